@@ -82,6 +82,11 @@ pub fn ancestors(role: &str) -> impl Iterator<Item = &str> {
     role.rmatch_indices('/').map(|(at, _)| &role[..at])
 }
 
+/// The first component of a role's path: the role that quota is set for.
+pub fn top_level(role: &str) -> &str {
+    role.split_once('/').map_or(role, |(top_level, _)| top_level)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -144,6 +144,12 @@ pub struct Flags {
     /// Mesos does. By default only frameworks that name their own least amounts are offered that.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub headroom_scraps: bool,
+    /// Kill tasks above their role's guarantee when another role stays below its own. By default that role waits until tasks end.
+    #[arg(long, default_value_t = false, action = ArgAction::Set)]
+    pub preemption: bool,
+    /// How long a role stays below its guarantee before --preemption kills tasks for it.
+    #[arg(long, value_name = "DURATION", default_value = "30secs")]
+    pub preemption_grace: flag::Duration,
     /// Resources that do not count towards a share.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', action = ArgAction::Set, value_parser = trimmed)]
     pub fair_sharing_excluded_resource_names: Vec<String>,

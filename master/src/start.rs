@@ -142,6 +142,7 @@ pub fn prepare_with(
             allocator: flags.allocator()?,
             ping_interval: *flags.agent_ping_timeout,
             max_ping_timeouts: flags.max_agent_ping_timeouts,
+            preemption_grace: flags.preemption.then_some(*flags.preemption_grace),
             registry_gc_interval: (*flags.registry_gc_interval).max(Duration::from_secs(1)),
             flags: Arc::new(flag::shown(&flags)),
             changed_flags: Arc::new(flag::changed(&own_flags, &Flags::default())),

@@ -5,16 +5,26 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use api::resources::Resources;
+use api::roles::top_level;
 
 use crate::Allocator;
 use crate::quota::plain_amounts;
 use crate::quota::{Ledger, Quota};
 use crate::tables::amounts::Amounts;
 use crate::tables::bits::Bits;
-use crate::tables::frameworks::top_level;
 use crate::tables::keys::{AgentKey, ClientKey, QuotaKey, RoleKey};
 
 impl Allocator {
+    /// The roles that want offers, and lack more of their guarantees than is free. None while offers wait after a failover.
+    pub fn starved_roles(&self) -> Vec<String> {
+        let starved = self.ledger.iter().map(|(_, account)| account).filter(|account| {
+            !self.is_held()
+                && account.unsatisfied().iter().any(|(name, missing)| missing > self.ledger.free.get(name))
+                && self.clients_under(&account.role).iter().any(|client| self.active.contains(client))
+        });
+        starved.map(|account| account.role.to_string()).collect()
+    }
+
     /// Adds to what a role consumes of its quota, if it has one.
     pub(crate) fn consume(&mut self, role: RoleKey, plain: &Amounts) {
         if let Some(key) = self.roles[role.0].quota {

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::resources::{Entry, Resources};
+use api::roles::top_level;
 use api::v1::FrameworkInfo;
 
 use crate::Allocator;
 use crate::quota::plain_amounts;
 use crate::sorter::Sorter;
 use crate::tables::amounts::{Amounts, Pool};
-use crate::tables::frameworks::{Client, Role, min_allocatable, top_level};
+use crate::tables::frameworks::{Client, Role, min_allocatable};
 use crate::tables::keys::{AgentKey, ClientKey, FrameworkKey, RoleKey};
 
 impl Allocator {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::resources::{Quantities, Scalar};
+use api::roles::top_level;
 use api::v1::framework_info::{Capability, capability};
 use api::v1::{FrameworkId, FrameworkInfo, OfferFilters};
 
@@ -108,9 +109,4 @@ impl Role {
     pub(crate) fn is_nested(&self) -> bool {
         self.name.contains('/')
     }
-}
-
-/// The first component of a role's path: the role quota is set for.
-pub(crate) fn top_level(role: &str) -> &str {
-    role.split_once('/').map_or(role, |(top_level, _)| top_level)
 }

@@ -102,6 +102,17 @@ impl Master {
             Err(error) => cluster.fatal = Some(error.to_string()),
         });
         self.collect_garbage_later(ctx);
+        self.watch_guarantees(ctx);
+    }
+
+    /// With `--preemption`, asks the allocator at each of its intervals which guarantees it cannot keep.
+    fn watch_guarantees(&mut self, ctx: &mut Context<Self>) {
+        let (Some(grace), Some(allocator)) = (self.setup.preemption_grace, &self.allocator) else { return };
+        let starved = ctx.dispatch(allocator, |allocator, _| allocator.state().starved_roles());
+        ctx.then(starved, move |master, starved, ctx| {
+            master.act(ctx, |cluster| cluster.preempt_for(starved.unwrap_or_default(), grace));
+            ctx.delay(master.setup.allocator.allocation_interval, Self::watch_guarantees);
+        });
     }
 
     fn collect_garbage_later(&mut self, ctx: &mut Context<Self>) {

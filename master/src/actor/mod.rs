@@ -72,6 +72,8 @@ pub(crate) struct Setup {
     pub(crate) ping_interval: Duration,
     pub(crate) max_ping_timeouts: u32,
     pub(crate) registry_gc_interval: Duration,
+    /// `None` without `--preemption`.
+    pub(crate) preemption_grace: Option<Duration>,
     pub(crate) flags: Arc<BTreeMap<String, String>>,
     /// Those that differ from their defaults, with these.
     pub(crate) changed_flags: Arc<BTreeMap<String, Option<String>>>,

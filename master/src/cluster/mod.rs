@@ -17,6 +17,7 @@ mod ids;
 pub(crate) mod offers;
 mod operator;
 mod policy;
+mod preemption;
 mod quota;
 mod recovery;
 mod reservations;
@@ -110,6 +111,10 @@ pub(crate) struct Cluster {
     asked: Option<RequestId>,
     /// Operators who wait until an agent has written what they changed there, by the uuid of the operation.
     confirming: BTreeMap<Vec<u8>, (RequestId, AgentId)>,
+    /// Since when the allocator cannot give each of these roles its guarantee.
+    starved_since: BTreeMap<String, Time>,
+    /// Tasks that were killed for the guarantees of roles, with the names of these.
+    preempted: BTreeMap<(FrameworkId, TaskId), String>,
     /// Whether [`Change`]s are recorded.
     pub(crate) has_subscribers: bool,
     /// Why this master has to end, when an event found a reason.
@@ -136,6 +141,8 @@ impl Cluster {
             proven: Proven::default(),
             asked: None,
             confirming: BTreeMap::new(),
+            starved_since: BTreeMap::new(),
+            preempted: BTreeMap::new(),
             has_subscribers: false,
             fatal: None,
             now: Time::EPOCH,

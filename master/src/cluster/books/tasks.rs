@@ -3,16 +3,16 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use api::internal::{StatusUpdate, StatusUpdateMessage};
+use api::internal::{KillTaskMessage, StatusUpdate, StatusUpdateMessage};
 use api::resources::Resources;
 use api::v1::task_status::{Reason, Source};
-use api::v1::{AgentId, FrameworkId, TaskId, TaskState, TaskStatus};
+use api::v1::{AgentId, FrameworkId, KillPolicy, TaskId, TaskState, TaskStatus};
 
 use super::Change;
 use super::resources::charge;
 use crate::cluster::Cluster;
 use crate::cluster::agents::Agent;
-use crate::cluster::effect::{Effect, FrameworkEvent};
+use crate::cluster::effect::{AgentMessage, Effect, FrameworkEvent};
 use crate::cluster::frameworks::sum;
 use crate::cluster::tasks::{MasterStatus, TaskRecord, Transition, complete_status};
 
@@ -139,6 +139,24 @@ impl Cluster {
         });
     }
 
+    /// Tells the agent of a task to kill it.
+    pub(crate) fn send_kill(
+        &mut self,
+        framework_id: &FrameworkId,
+        task_id: TaskId,
+        kill_policy: Option<KillPolicy>,
+    ) {
+        let agent_id = self.task(framework_id, &task_id).map(|task| task.agent_id.clone());
+        let Some(agent) = agent_id.and_then(|id| self.agents.get_mut(&id)) else { return };
+        // Repeated when the agent reregisters, because the message below may be lost.
+        agent.killed.insert((framework_id.clone(), task_id.clone()));
+        if agent.connected {
+            let pid = agent.pid.clone();
+            let framework_id = framework_id.clone();
+            self.send(&pid, AgentMessage::KillTask(KillTaskMessage { framework_id, task_id, kill_policy }));
+        }
+    }
+
     /// Moves a task to the completed tasks of its framework.
     pub(crate) fn remove_task(&mut self, framework_id: &FrameworkId, task_id: &TaskId) {
         let Some(task) = self.detach_task(framework_id, task_id) else { return };
@@ -159,8 +177,9 @@ impl Cluster {
         if task.holds_resources() {
             self.release(framework_id, &task.agent_id, task.resources());
         }
+        let key = (framework_id.clone(), task_id.clone());
+        self.preempted.remove(&key);
         if let Some(agent) = self.agents.get_mut(&task.agent_id) {
-            let key = (framework_id.clone(), task_id.clone());
             agent.tasks.remove(&key);
             agent.killed.remove(&key);
         }

@@ -1,13 +1,11 @@
 //! KILL: tells an agent to end a task. A status update reports the outcome.
 
-use api::internal::KillTaskMessage;
 use api::v1::FrameworkId;
 use api::v1::scheduler::call::Kill;
 
 use libprocess::quoted;
 
 use crate::cluster::Cluster;
-use crate::cluster::effect::AgentMessage;
 
 impl Cluster {
     pub(crate) fn kill(&mut self, framework_id: &FrameworkId, kill: Kill) {
@@ -21,14 +19,6 @@ impl Cluster {
             tracing::warn!(framework = %framework_id, task = %quoted(&task_id), "ignoring a KILL: the task is on another agent");
             return;
         }
-        let agent_id = task.agent_id.clone();
-        let Some(agent) = self.agents.get_mut(&agent_id) else { return };
-        // Repeated when the agent reregisters, because the message below may be lost.
-        agent.killed.insert((framework_id.clone(), task_id.clone()));
-        if agent.connected {
-            let pid = agent.pid.clone();
-            let framework_id = framework_id.clone();
-            self.send(&pid, AgentMessage::KillTask(KillTaskMessage { framework_id, task_id, kill_policy }));
-        }
+        self.send_kill(framework_id, task_id, kill_policy);
     }
 }

@@ -11,8 +11,9 @@ use crate::cluster::tasks::MasterStatus;
 
 impl Cluster {
     /// An agent reports the state of a task.
-    pub(crate) fn status_update(&mut self, from: &Upid, message: StatusUpdateMessage) {
+    pub(crate) fn status_update(&mut self, from: &Upid, mut message: StatusUpdateMessage) {
         self.count("master/messages_status_update");
+        self.explain_preemption(&message.update.framework_id, &mut message.update.status);
         if let Err(why) = self.try_status_update(from, message) {
             tracing::warn!(from = %quoted(from), why, "ignoring a status update");
             self.count("master/invalid_status_updates");

@@ -32,6 +32,7 @@ mod agents;
 mod frameworks;
 mod offers;
 mod operator;
+mod preemption;
 mod recovery;
 mod removals;
 mod reservations;

@@ -1,0 +1,44 @@
+//! Tasks that are killed for the guarantee of another role.
+
+use super::*;
+
+impl World {
+    /// Three tasks use three of four cpus, and the last one is offered. The role `web` has this guarantee.
+    fn full(guarantee: &str) -> World {
+        let mut world = World::running(framework());
+        let tasks = vec![command("t2", "cpus:1;mem:64"), command("t3", "cpus:1;mem:64")];
+        world.offer("S0", "cpus:2;mem:128").accept(&["O1"], vec![launch(tasks)]);
+        world.cluster.set_quota("web".into(), &resources(guarantee), false).unwrap();
+        world.settle();
+        world.offer("S0", "cpus:1;mem:64").log.clear();
+        world
+    }
+
+    fn starved(&mut self, at: f64, roles: &[&str]) -> &mut Self {
+        self.log.push_str(&format!("at {at} s: {roles:?}\n"));
+        let roles = roles.iter().map(|role| (*role).to_owned()).collect();
+        self.cluster.at(Time::from_secs_f64(at)).preempt_for(roles, Duration::from_secs(30));
+        self.settle();
+        self
+    }
+}
+
+#[test]
+fn after_the_grace_offers_are_rescinded_and_just_enough_is_killed_once() {
+    let mut world = World::full("cpus:2");
+    for at in [200.0, 229.0, 230.0, 260.0] {
+        world.starved(at, &["web"]);
+    }
+    world.status(1, "t2", TaskState::TaskKilled).acknowledge("t2", TaskState::TaskKilled);
+    assert!(world.cluster.preempted.is_empty());
+    assert_eq!(world.count("master/tasks_preempted"), 1);
+    world.expect(expect![[r#""#]]);
+}
+
+#[test]
+fn the_grace_begins_again_when_the_role_was_satisfied() {
+    let mut world = World::full("cpus:3");
+    world.starved(200.0, &["web"]).starved(210.0, &[]).starved(220.0, &["web"]).starved(240.0, &["web"]);
+    assert_eq!(world.count("master/tasks_preempted"), 0);
+    assert_eq!(world.starved(250.0, &["web"]).count("master/tasks_preempted"), 2);
+}
