@@ -182,3 +182,31 @@ fn of_several_schedulers_one_works_and_another_takes_over() {
     cluster.agent.signal("-USR1");
     cluster.agent.wait(SOON);
 }
+
+#[test]
+fn a_full_store_refuses_changes_and_the_scheduler_goes_on() {
+    let port = free_port();
+    let flags = [
+        "--ip=127.0.0.1",
+        "--registry=in_memory",
+        "--services",
+        "--services_port=0",
+        "--max_store_entries=20",
+    ];
+    let _master = Daemon::start(mesos().args(["master", &format!("--port={port}")]).args(flags));
+    eventually(SOON, "the scheduler serves", || get_json(port, "/services/v2/apps")["apps"].is_array());
+    let create = |n: usize| {
+        send(
+            port,
+            "POST",
+            "/services/v2/apps",
+            &json!({"id": format!("a{n}"), "cmd": "true", "instances": 0}),
+        )
+    };
+    let (status, why) = (0..20).map(create).find(|(status, _)| *status != 201).expect("a refusal");
+    assert!(status == 507 && why.contains("--max_store_entries"), "{status} {why}");
+    for app in ["a0", "a1"] {
+        assert_eq!(send(port, "DELETE", &format!("/services/v2/apps/{app}"), &Value::Null).0, 200);
+    }
+    assert_eq!(create(20).0, 201);
+}

@@ -82,6 +82,17 @@ pub struct List {
     pub version: Version,
     /// By their names.
     pub entries: BTreeMap<String, Entry>,
+    /// How much more the account may store. `None` without limits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub room: Option<Size>,
+}
+
+/// A number of entries, and the bytes of their names and values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs)]
+pub struct Size {
+    pub entries: u64,
+    pub bytes: u64,
 }
 
 /// Which entries to list.

@@ -118,7 +118,7 @@ impl Writer {
     fn list(&self, prefix: &str) -> List {
         let below = self.entries.iter().filter(|(name, _)| name.starts_with(prefix));
         let entries = below.map(|(name, entry)| (name.clone(), entry.clone())).collect();
-        List { version: Version(self.n_changes), entries }
+        List { version: Version(self.n_changes), entries, room: None }
     }
 
     /// Writes the entries. They are on the disk when it returns.

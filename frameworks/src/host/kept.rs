@@ -10,10 +10,11 @@ use libprocess::Future;
 use serde_json::Value;
 
 use super::Hosted;
+use super::usage::Usage;
 use crate::driver::SchedulerCalls;
 
-/// A key with its value. `None` deletes it.
-pub(crate) type Entry = (String, Option<Value>);
+/// A key with its value in JSON. `None` deletes it.
+pub(crate) type Entry = (String, Option<String>);
 /// To do when everything before it is stored.
 type Then<S> = Box<dyn FnOnce(&mut S, &mut SchedulerCalls<'_, S>) + Send>;
 
@@ -37,23 +38,32 @@ pub(super) struct Kept {
 /// What a scheduler has not stored yet, and what waits for that.
 pub struct Unstored<S: Hosted> {
     kept: Kept,
+    usage: Usage,
     is_writing: bool,
     entries: Vec<Entry>,
     waiting: Vec<Then<S>>,
 }
 
 impl<S: Hosted> Unstored<S> {
-    pub(super) fn new(kept: Kept) -> Unstored<S> {
-        Unstored { kept, is_writing: false, entries: Vec::new(), waiting: Vec::new() }
+    pub(super) fn new(kept: Kept, usage: Usage) -> Unstored<S> {
+        Unstored { kept, usage, is_writing: false, entries: Vec::new(), waiting: Vec::new() }
     }
 
     pub(crate) fn add(&mut self, entries: impl IntoIterator<Item = Entry>) {
-        self.entries.extend(entries);
+        for (key, value) in entries {
+            self.usage.note(format!("{}:{key}", self.kept.of), value.as_deref());
+            self.entries.push((key, value));
+        }
+    }
+
+    /// Whether the store is so full that nothing new may begin.
+    pub(crate) fn is_full(&self) -> bool {
+        self.usage.is_full()
     }
 
     /// The next start registers with this id, or anew.
     pub(crate) fn framework_is(&mut self, id: Option<&FrameworkId>) {
-        self.add([(FRAMEWORK.to_owned(), id.map(|id| id.to_string().into()))]);
+        self.add([(FRAMEWORK.to_owned(), id.map(|id| Value::from(id.as_str()).to_string()))]);
     }
 
     /// Does this when all entries so far are stored.
@@ -116,16 +126,15 @@ impl Kept {
     ///
     /// # Errors
     /// Names the entry that is damaged.
-    pub(super) fn read(&self, list: List) -> Result<(Option<FrameworkId>, BTreeMap<String, Value>), String> {
+    pub(super) fn read(&self, list: List) -> Result<(Option<FrameworkId>, BTreeMap<String, String>), String> {
         let prefix = format!("{}:", self.of);
-        let value = |(name, entry): (String, api::store::Entry)| {
-            let value = serde_json::from_str(&entry.value);
-            let value = value.map_err(|error| format!("the entry `{name}` is damaged: {error}"))?;
-            Ok((name.strip_prefix(&prefix).unwrap_or(&name).to_owned(), value))
-        };
-        let mut entries =
-            list.entries.into_iter().map(value).collect::<Result<BTreeMap<_, Value>, String>>()?;
-        let framework = entries.remove(FRAMEWORK).and_then(|id| Some(id.as_str()?.into()));
+        let key = |name: String| name.strip_prefix(&prefix).unwrap_or(&name).to_owned();
+        let mut entries: BTreeMap<_, _> =
+            list.entries.into_iter().map(|(name, it)| (key(name), it.value)).collect();
+        let framework = entries.remove(FRAMEWORK).map(|id| serde_json::from_str::<String>(&id)).transpose();
+        let framework = framework
+            .map_err(|error| format!("the entry `{FRAMEWORK}` is damaged: {error}"))?
+            .map(Into::into);
         Ok((framework, entries))
     }
 
@@ -139,7 +148,6 @@ impl Kept {
             n_bytes += name.len();
             match value {
                 Some(value) => {
-                    let value = value.to_string();
                     n_bytes += value.len();
                     change.set.insert(name, value);
                 }
@@ -178,7 +186,7 @@ mod tests {
         let fence = ("holder".to_owned(), Version(7));
         let kept = Kept { store: Arc::new(Nowhere), fence: Some(fence.clone()), of: "services" };
         assert!(kept.changes(Vec::new()).is_empty());
-        let long = Value::from("x".repeat(400_000));
+        let long = "x".repeat(400_000);
         let mut entries: Vec<Entry> = (0..7).map(|n| (n.to_string(), Some(long.clone()))).collect();
         entries.push(("0".to_owned(), None));
         let changes = kept.changes(entries);

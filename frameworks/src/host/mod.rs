@@ -10,12 +10,13 @@ mod access;
 mod journal;
 mod kept;
 mod lease;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::api::store::{Store, StoreError};
+use ::api::store::{List, Store, StoreError};
 use ::api::v1::framework_info::{Capability, capability::Type};
 use ::api::v1::{FrameworkId, FrameworkInfo};
 use auth::{Account, Rights};
@@ -23,12 +24,13 @@ use detector::{CONTENDER, LeaderIs, Masters, WatchLeader};
 use libprocess::http::{Method, Realm, Request, Response, RouteOptions, StatusCode};
 use libprocess::{Abandoned, Context, Future, Pid, Process, Promise, Upid};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 pub use self::access::by_address;
 pub use self::journal::{Journal, JournalError};
 use self::kept::Kept;
 pub(crate) use self::kept::{Entry, Unstored};
+use self::usage::Usage;
 use crate::driver::{Outcome, Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess};
 
 /// For how long tasks go on without their scheduler: a week.
@@ -55,7 +57,7 @@ pub trait Hosted: Scheduler {
     ///
     /// # Errors
     /// Names the entry that is damaged.
-    fn load(entries: BTreeMap<String, Value>, unstored: Unstored<Self>) -> Result<Self, String>;
+    fn load(entries: BTreeMap<String, String>, unstored: Unstored<Self>) -> Result<Self, String>;
 
     /// Whose resources it uses.
     fn roles(&self) -> Vec<String>;
@@ -175,16 +177,31 @@ impl<S: Hosted> Host<S> {
             if host.n_starts != n {
                 return;
             }
-            let started = match listed {
-                Ok(Ok(list)) => host.start(list, kept, ctx),
+            match listed {
+                Ok(Ok(list)) => host.load(list, kept, ctx),
                 Ok(Err(StoreError::Unavailable(_))) => {
-                    ctx.delay(RETRY, move |host, ctx| host.begin_again(n, ctx));
-                    return;
+                    _ = ctx.delay(RETRY, move |host, ctx| host.begin_again(n, ctx))
                 }
-                Ok(Err(error)) => Err(error.to_string()),
-                Err(Abandoned) => Err("the store has ended".to_owned()),
-            };
-            match started {
+                Ok(Err(error)) => host.failed(error.to_string(), ctx),
+                Err(Abandoned) => host.failed("the store has ended".to_owned(), ctx),
+            }
+        });
+    }
+
+    /// Decodes the entries on another thread: the master beside this process is at its busiest after a failover.
+    fn load(&mut self, list: List, kept: Kept, ctx: &mut Context<Self>) {
+        let loaded = ctx.blocking(move || {
+            let usage = Usage::of(&list);
+            let (id, entries) = kept.read(list)?;
+            Ok((id, S::load(entries, Unstored::new(kept, usage))?))
+        });
+        let n = self.n_starts;
+        ctx.then(loaded, move |host, loaded, ctx| {
+            if host.n_starts != n {
+                return;
+            }
+            let loaded = loaded.unwrap_or_else(|_| Err("the entries could not be read".to_owned()));
+            match loaded.and_then(|(id, hosted)| host.start(id, hosted, ctx)) {
                 Ok(()) => (host.options.told)(Told::Works),
                 Err(why) => host.failed(why, ctx),
             }
@@ -198,10 +215,13 @@ impl<S: Hosted> Host<S> {
         }
     }
 
-    fn start(&mut self, list: ::api::store::List, kept: Kept, ctx: &mut Context<Self>) -> Result<(), String> {
+    fn start(
+        &mut self,
+        id: Option<FrameworkId>,
+        mut hosted: S,
+        ctx: &mut Context<Self>,
+    ) -> Result<(), String> {
         let Some((masters, account)) = self.cluster() else { return Ok(()) };
-        let (id, entries) = kept.read(list)?;
-        let mut hosted = S::load(entries, Unstored::new(kept))?;
         let is_beside = matches!(self.options.seat, Seat::BesideMaster);
         let framework = self.framework(id, hosted.roles(), is_beside);
         hosted.begin(&framework, &self.listener);
@@ -302,6 +322,11 @@ fn ask<S: Hosted>(
 ) -> Future<Response> {
     let (promise, answer) = Promise::new();
     let call = move |hosted: &mut S, calls: &mut SchedulerCalls<'_, S>| {
+        if hosted.unstored().is_full() && matches!(request.method, Method::POST | Method::PUT | Method::PATCH)
+        {
+            let why = "the store is full; delete something, or raise the masters' --max_store_entries and --max_store_size";
+            return promise.set(message(StatusCode::INSUFFICIENT_STORAGE, why));
+        }
         let answered = hosted.answer(calls, path, request, rights);
         hosted.unstored().then(move |_, _| promise.set(answered));
         hosted.after_change(calls);

@@ -12,7 +12,6 @@ use api::v1::{
 };
 use auth::Rights;
 use libprocess::http::{Request, Response};
-use serde_json::Value;
 
 use super::core::{Jobs, Kill};
 use crate::driver::{Scheduler, SchedulerCalls, refuse_for};
@@ -47,7 +46,7 @@ impl Hosted for JobScheduler {
     type Listener = ();
 
     fn load(
-        entries: BTreeMap<String, Value>,
+        entries: BTreeMap<String, String>,
         unstored: Unstored<JobScheduler>,
     ) -> Result<JobScheduler, String> {
         Ok(JobScheduler { jobs: Jobs::load(entries)?, unstored, is_suppressed: false })

@@ -81,7 +81,7 @@ impl Hosted for Marathon {
         &[("/v2", "Marathon's API: apps, pods, groups, deployments.")];
     type Listener = Option<NameServer>;
 
-    fn load(entries: BTreeMap<String, Value>, unstored: Unstored<Marathon>) -> Result<Marathon, String> {
+    fn load(entries: BTreeMap<String, String>, unstored: Unstored<Marathon>) -> Result<Marathon, String> {
         let services = Services::load(entries)?;
         Ok(Marathon {
             user: crate::user(),
@@ -169,7 +169,15 @@ impl Scheduler for Marathon {
         let mut launches: Vec<(OfferId, Vec<Operation>)> = Vec::new();
         let mut unused = Vec::new();
         for offer in offers {
+            if self.unstored.is_full() {
+                tracing::warn!(
+                    "no instance can start: the store is full; see --max_store_entries and --max_store_size"
+                );
+                unused.push(offer.id);
+                continue;
+            }
             let operations = self.services.offer(&offer, now, || calls.uuid());
+            self.unstored.add(self.services.take_unstored());
             if operations.is_empty() { unused.push(offer.id) } else { launches.push((offer.id, operations)) }
         }
         if !unused.is_empty() {
@@ -268,6 +276,9 @@ impl Marathon {
 
     /// Sends an event to those who listen. One that does not read is cut off by the bound of its stream.
     pub(super) fn tell(&mut self, event: &Value) {
+        if self.listeners.is_empty() {
+            return;
+        }
         let kind = event["eventType"].as_str().unwrap_or_default();
         let text = format!("event: {kind}\r\ndata: {event}\r\n\r\n");
         let mut left = Vec::new();

@@ -9,9 +9,9 @@ use serde::Serialize;
 #[command(rename_all = "snake_case")]
 pub struct StoreLimits {
     /// How many entries each account may keep with the masters, at `/store`.
-    #[arg(long, value_name = "N", default_value_t = 100_000)]
+    #[arg(long, value_name = "N", default_value_t = 250_000)]
     pub max_store_entries: u64,
     /// How many bytes these entries may have together.
-    #[arg(long, value_name = "SIZE", default_value = "64MB")]
+    #[arg(long, value_name = "SIZE", default_value = "128MB")]
     pub max_store_size: flag::Bytes,
 }

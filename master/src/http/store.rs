@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use api::store::{CHANGE_MAX, Change, Changed, List, NAME_MAX, Query, Store, StoreError, Version, WAIT_MAX};
+use api::store::{
+    CHANGE_MAX, Change, Changed, List, NAME_MAX, Query, Size, Store, StoreError, Version, WAIT_MAX,
+};
 use auth::Action;
 use auth::gate::forbidden;
 use libprocess::http::{Answer, Method, Request, Response, StatusCode};
@@ -92,7 +94,12 @@ impl Master {
             let seen = query.changed.map(|(seen, _)| seen);
             let is_same = seen.is_some_and(|seen| seen == entries.version_below(&query.prefix));
             if !is_same || ctx.now() >= until {
-                return promise.follow(ctx.blocking(move || Ok(entries.list(&query.prefix))));
+                let limits = master.setup.store_limits;
+                let room = Some(
+                    entries.room(Size { entries: limits.max_store_entries, bytes: *limits.max_store_size }),
+                );
+                return promise
+                    .follow(ctx.blocking(move || Ok(List { room, ..entries.list(&query.prefix) })));
             }
             let (of, at_most) = (owner.clone(), until - ctx.now());
             let changed = ctx.dispatch(&master.registrar, move |registrar, ctx| {

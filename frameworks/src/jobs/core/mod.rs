@@ -20,8 +20,6 @@ mod when;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use serde_json::Value;
-
 pub(super) use change::Refusal;
 pub(super) use job::{Finished, History, Job, Kept, Overrides, Retry, Schedule};
 pub(super) use run::{Run, Stage, Task};
@@ -60,14 +58,14 @@ impl Jobs {
     ///
     /// # Errors
     /// The entry that cannot be read, and why.
-    pub(super) fn load(entries: impl IntoIterator<Item = (String, Value)>) -> Result<Jobs, String> {
+    pub(super) fn load(entries: impl IntoIterator<Item = (String, String)>) -> Result<Jobs, String> {
         let mut jobs = Jobs::default();
         for (key, value) in entries {
             let wrong = |error: serde_json::Error| format!("the entry `{key}` is damaged: {error}");
             if let Some(id) = key.strip_prefix(JOB) {
-                jobs.jobs.insert(id.to_owned(), serde_json::from_value(value).map_err(wrong)?);
+                jobs.jobs.insert(id.to_owned(), serde_json::from_str(&value).map_err(wrong)?);
             } else if let Some(id) = key.strip_prefix(RUN) {
-                let run: Run = serde_json::from_value(value).map_err(wrong)?;
+                let run: Run = serde_json::from_str(&value).map_err(wrong)?;
                 jobs.owners.extend(run.task().map(|task| (task.id.clone(), id.to_owned())));
                 jobs.runs.insert(id.to_owned(), run);
             }
@@ -87,11 +85,11 @@ impl Jobs {
     pub(super) fn take_unstored(&mut self) -> Vec<Entry> {
         let (jobs, runs) = (std::mem::take(&mut self.unstored_jobs), std::mem::take(&mut self.unstored_runs));
         let jobs = jobs.into_iter().map(|id| {
-            let job = self.jobs.get(&id).and_then(|job| serde_json::to_value(job).ok());
+            let job = self.jobs.get(&id).and_then(|job| serde_json::to_string(job).ok());
             (format!("{JOB}{id}"), job)
         });
         let runs = runs.into_iter().map(|id| {
-            let run = self.runs.get(&id).and_then(|run| serde_json::to_value(run).ok());
+            let run = self.runs.get(&id).and_then(|run| serde_json::to_string(run).ok());
             (format!("{RUN}{id}"), run)
         });
         jobs.chain(runs).collect()

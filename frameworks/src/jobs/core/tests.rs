@@ -89,7 +89,7 @@ impl World {
     }
 
     /// As after the death of this program.
-    fn restart(&mut self, stored: &mut BTreeMap<String, Value>) {
+    fn restart(&mut self, stored: &mut BTreeMap<String, String>) {
         for (key, value) in self.jobs.take_unstored() {
             match value {
                 Some(value) => _ = stored.insert(key, value),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use libprocess::http::Method;
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use super::shapes::{self, Embedded};
@@ -12,6 +13,15 @@ use crate::services::definition::{self, App, Invalid, PathId, Service};
 
 /// The longest definition. Up to 25 versions of an app are stored as one entry, which is limited.
 const DEFINITION_MAX: usize = 64 << 10;
+
+/// A list whose items are made while it is written. As values, ten thousand apps would take a hundred megabytes.
+struct OneByOne<I>(I);
+
+impl<I: Iterator<Item = Value> + Clone> Serialize for OneByOne<I> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.clone())
+    }
+}
 
 impl Call<'_, '_> {
     /// Paths are matched by their last parts, because an id has any number of them.
@@ -127,10 +137,13 @@ impl Call<'_, '_> {
                 && has("id", id.as_str())
                 && has("cmd", app.cmd.as_deref().unwrap_or_default())
             {
-                apps.push(shapes::app(&self.marathon.services, id, managed, app, &embedded, self.now));
+                apps.push((id, managed, app));
             }
         }
-        ok(&json!({"apps": apps}))
+        let shown = apps.iter().map(|(id, managed, app)| {
+            shapes::app(&self.marathon.services, id, managed, app, &embedded, self.now)
+        });
+        ok(&BTreeMap::from([("apps", OneByOne(shown))]))
     }
 
     fn create(&mut self, definition: Map<String, Value>, group: &PathId) -> Answered {

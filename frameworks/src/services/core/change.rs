@@ -86,7 +86,8 @@ impl Services {
                 (None, _) => {}
             }
         }
-        let deployment = Deployment { id: id.clone(), version, steps: plan.steps, current: 0, before };
+        let deployment =
+            Deployment { id: id.clone(), version, steps: plan.steps, current: 0, waits_at: 0.into(), before };
         if !deployment.steps.is_empty() {
             self.deployments.push(deployment.clone());
             self.begin_step(&deployment, version);
@@ -256,14 +257,14 @@ impl Services {
         let mut taken: BTreeSet<u16> = others.chain(changes.values().flatten().flat_map(ports)).collect();
         // Also those of services in this change, which keep theirs.
         let in_use: BTreeSet<u16> = self.all.values().flat_map(|it| ports(it.service())).collect();
+        let mut unused = SERVICE_PORTS.filter(|port| !in_use.contains(port));
         for (id, service) in changes.iter_mut() {
             let Some(Service::App(app)) = service else { continue };
             // A new definition keeps the ports of the old one.
             let old = self.all.get(id).map(|it| ports(it.service())).unwrap_or_default();
             for (n, port) in app.service_ports_mut().into_iter().enumerate().filter(|(_, port)| **port == 0) {
                 let kept = old.get(n).copied().filter(|port| *port > 0 && !taken.contains(port));
-                let free =
-                    || SERVICE_PORTS.into_iter().find(|port| !taken.contains(port) && !in_use.contains(port));
+                let free = || unused.find(|port| !taken.contains(port));
                 *port = kept.or_else(free).ok_or(Refusal::NoServicePort)?;
                 taken.insert(*port);
             }

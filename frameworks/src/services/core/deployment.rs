@@ -1,5 +1,6 @@
 //! Deployments: a change of some apps and pods, in steps.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use serde::de::Error as _;
@@ -18,6 +19,9 @@ pub(crate) struct Deployment {
     pub(crate) steps: Vec<Step>,
     /// The index of the step that is being carried out.
     pub(crate) current: usize,
+    /// The index of the action that was last found incomplete. The next search begins there: a step may have thousands.
+    #[serde(skip)]
+    pub(super) waits_at: Cell<usize>,
     /// The services before the change, to revert it. `None` if there was none.
     pub(crate) before: BTreeMap<PathId, Option<Service>>,
 }
@@ -93,11 +97,14 @@ impl Deployment {
 
 impl Services {
     pub(super) fn is_step_done(&self, deployment: &Deployment) -> bool {
-        deployment.actions().iter().all(|action| match (action.kind, self.all.get(&action.id)) {
+        let is_done = |action: &Action| match (action.kind, self.all.get(&action.id)) {
             (Kind::Stop, managed) => managed.is_none(),
             (Kind::Start, _) | (_, None) => true,
             (Kind::Scale | Kind::Restart, Some(managed)) => managed.is_settled(),
-        })
+        };
+        let actions = deployment.actions();
+        let mut order = (0..actions.len()).map(|n| (deployment.waits_at.get() + n) % actions.len());
+        order.find(|n| !is_done(&actions[*n])).inspect(|n| deployment.waits_at.set(*n)).is_none()
     }
 
     /// The step of the deployment at this index is done.
@@ -206,8 +213,11 @@ fn levels(needs: &BTreeMap<PathId, Vec<PathId>>) -> Result<BTreeMap<PathId, usiz
         let mut found = Vec::new();
         left.retain(|app| {
             // A dependency may be a group: all apps in it.
-            let within = |it: &&PathId| needs[*app].iter().any(|need| it.is_within(need)) && it != app;
-            let level = needs.keys().filter(within).map(|it| levels.get(it).map(|level: &usize| level + 1));
+            let needed = needs[*app].iter().flat_map(|need| {
+                let from = needs.range::<PathId, _>(need..).map(|(id, _)| id);
+                from.take_while(|it| it.as_str().starts_with(need.as_str())).filter(|it| it.is_within(need))
+            });
+            let level = needed.filter(|it| it != app).map(|it| levels.get(it).map(|level: &usize| level + 1));
             match level.into_iter().try_fold(0, |most, level| level.map(|level| level.max(most))) {
                 Some(level) => {
                     found.push(((*app).clone(), level));

@@ -94,7 +94,7 @@ pub(crate) struct Queue {
     pub(crate) last_unused_at: Option<Moment>,
     pub(crate) last_used_at: Option<Moment>,
     /// The last offer of each agent that did not fit, and why.
-    pub(crate) rejected: BTreeMap<String, (api::v1::Offer, super::Mismatch, Moment)>,
+    pub(crate) rejected: BTreeMap<String, (Arc<api::v1::Offer>, super::Mismatch, Moment)>,
 }
 
 impl Managed {
@@ -194,6 +194,9 @@ impl Managed {
 
     /// Up to so many instances for which `may` is true, in the order in which they should end.
     pub(crate) fn select(&self, n: usize, may: impl Fn(&Instance) -> bool) -> Vec<String> {
+        if n == 0 {
+            return Vec::new();
+        }
         let may_end = |it: &&Instance| !it.is_leaving() && !it.is_waiting() && may(it);
         let mut instances: Vec<_> = self.instances.values().filter(may_end).collect();
         let is_youngest_first = self.enforced().is_youngest_first();
@@ -219,7 +222,9 @@ impl Managed {
     }
 
     pub(crate) fn note_end(&mut self, instance: Instance, now: Moment) {
-        self.terminated.push_front((instance, now));
-        self.terminated.truncate(TERMINATIONS);
+        if self.service().is_pod() {
+            self.terminated.push_front((instance, now));
+            self.terminated.truncate(TERMINATIONS);
+        }
     }
 }

@@ -60,6 +60,10 @@ pub(super) struct Services {
     removed: Vec<groups::Removed>,
     /// The services of the instances, by the ids of these.
     owners: HashMap<String, PathId>,
+    /// Includes all services that have instances to launch.
+    queued: BTreeSet<PathId>,
+    /// The roles of all services, as they were last stored.
+    roles: BTreeSet<String>,
     /// Volumes that nobody needs any more, by the instances that had them.
     unneeded: BTreeMap<String, volumes::Unneeded>,
     last_version: Moment,
@@ -163,6 +167,7 @@ impl Services {
 
     fn settle(&mut self, id: &PathId, now: Moment) {
         self.changed.insert(id.clone());
+        self.queued.remove(id);
         let Some(managed) = self.all.get_mut(id) else { return };
         let config = managed.config;
         let is_old = |it: &Instance| it.config != config;
@@ -186,6 +191,8 @@ impl Services {
             managed.queue.since = (next.launch > 0).then(|| managed.queue.since.unwrap_or(now));
             if next.launch == 0 {
                 managed.queue = managed::Queue::default();
+            } else {
+                self.queued.insert(id.clone());
             }
         }
         for instance in kills {

@@ -1,6 +1,7 @@
 //! Launches instances on offers.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use api::v1::offer::{Operation, operation};
 use api::v1::{Offer, Resource};
@@ -25,16 +26,30 @@ pub(super) struct Taken {
 impl Services {
     /// The roles for which offers are needed now.
     pub(in crate::services) fn wanted_roles(&self, now: Moment) -> BTreeSet<String> {
-        let waiting = self.all.values().filter(|managed| managed.to_launch > 0 && managed.delay.until <= now);
-        let roles = waiting.filter_map(|managed| managed.enforced().role());
+        let roles = self.waiting(now).filter_map(|(_, managed)| managed.enforced().role());
         roles.chain(self.roles_to_free()).map(str::to_owned).collect()
     }
 
     /// All roles that the framework has.
     pub(in crate::services) fn roles(&self) -> BTreeSet<&str> {
+        self.roles
+            .iter()
+            .map(String::as_str)
+            .chain(self.roles_to_free())
+            .chain([&*self.settings.role])
+            .collect()
+    }
+
+    pub(super) fn collect_roles(&mut self) {
         let services = self.all.values().flat_map(|managed| [managed.service(), managed.enforced()]);
-        let roles = services.filter_map(|service| service.role()).chain(self.roles_to_free());
-        roles.chain([&*self.settings.role]).collect()
+        let roles: BTreeSet<_> = services.filter_map(|service| service.role()).collect();
+        self.roles = roles.into_iter().map(str::to_owned).collect();
+    }
+
+    /// The services that may launch instances now.
+    fn waiting(&self, now: Moment) -> impl Iterator<Item = (&PathId, &Managed)> {
+        let queued = self.queued.iter().filter_map(|id| self.all.get_key_value(id));
+        queued.filter(move |(_, managed)| managed.to_launch > 0 && managed.delay.until <= now)
     }
 
     /// Uses an offer: returns what to do with it, nothing if it does not fit. The instances have to be stored first.
@@ -45,14 +60,10 @@ impl Services {
         mut uuid: impl FnMut() -> Uuid,
     ) -> Vec<Operation> {
         let mut operations = self.clean(offer, now);
-        let mut waiting: Vec<_> = self
-            .all
-            .iter()
-            .filter(|(_, managed)| managed.to_launch > 0 && managed.delay.until <= now)
-            .map(|(id, managed)| (managed.queue.since, id.clone()))
-            .collect();
+        let mut waiting: Vec<_> =
+            self.waiting(now).map(|(id, managed)| (managed.queue.since, id.clone())).collect();
         waiting.sort();
-        let mut tasks = Vec::new();
+        let (mut tasks, mut shared) = (Vec::new(), None);
         let mut pool = Pool::new(offer);
         for (_, id) in waiting {
             let Some(managed) = self.all.get_mut(&id) else { continue };
@@ -91,10 +102,12 @@ impl Services {
                 queue.last_unused_at = Some(now);
                 let agent = offer.agent_id.as_str();
                 if queue.rejected.len() < REJECTED_MAX || queue.rejected.contains_key(agent) {
+                    let offer = shared.get_or_insert_with(|| Arc::new(offer.clone()));
                     queue.rejected.insert(agent.to_owned(), (offer.clone(), why, now));
                 }
             } else {
                 queue.last_used_at = Some(now);
+                self.queued.remove(&id);
             }
         }
         if !tasks.is_empty() {
@@ -254,6 +267,7 @@ pub(super) fn take(
         all.for_each(|resource| volumes::reserve(resource, &role, &id));
         made = made.iter().zip(&instance.volumes).map(|(disk, volume)| volumes::make(disk, volume)).collect();
     }
+    tasks.shrink_to_fit();
     instance.tasks = tasks;
     Ok(Taken { tasks: resources, executor, volumes: made })
 }

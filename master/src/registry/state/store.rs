@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::store::{Entry, List, Version};
+use api::store::{Entry, List, Size, Version};
 use imbl::OrdMap;
 use prost::Message as _;
 
@@ -78,7 +78,13 @@ impl Entries {
 
     pub(crate) fn list(&self, prefix: &str) -> List {
         let entries = self.below(prefix).map(|(name, entry)| (name.clone(), Entry::clone(entry)));
-        List { version: self.version_below(prefix), entries: entries.collect() }
+        List { version: self.version_below(prefix), entries: entries.collect(), room: None }
+    }
+
+    /// How much more there may be within these limits.
+    pub(crate) fn room(&self, limits: Size) -> Size {
+        let entries = limits.entries.saturating_sub(self.by_name.len() as u64);
+        Size { entries, bytes: limits.bytes.saturating_sub(self.n_bytes) }
     }
 
     fn set(&mut self, name: String, entry: Entry) {

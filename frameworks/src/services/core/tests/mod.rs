@@ -68,7 +68,7 @@ struct Running {
 struct World {
     services: Services,
     /// What is on the disk.
-    stored: BTreeMap<String, Value>,
+    stored: BTreeMap<String, String>,
     now: Moment,
     n_ids: u128,
     agents: BTreeMap<String, Vec<Resource>>,
