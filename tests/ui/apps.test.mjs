@@ -32,6 +32,9 @@ before(async () => {
   await services('/apps', { ...sleeps, id: '/shop/web', instances: 3, labels: { team: 'shop' } })
   await services('/apps', { ...sleeps, id: '/shop/db' })
   await services('/apps', { ...sleeps, id: '/greedy', cpus: 1000 })
+  await cluster.mesos('jobs', 'add', 'backup', '--cron=30 6 29 2 *', '--time_zone=Europe/Berlin', '--command=echo saved $((6 * 7)) files')
+  await cluster.mesos('jobs', 'add', 'report', '--after=backup', '--command=exit 1')
+  await cluster.mesos('jobs', 'run', 'backup')
   await running('/shop/web', 3)
   await running('/shop/db', 1)
 })
@@ -48,10 +51,11 @@ const heading = (page, name) => page.getByRole('heading', { level: 1, name, exac
 const pages = {
   apps: ['#/apps', 'Apps', '/shop/web'], app: [at('/shop/web'), '/shop/web', '3 of 3'], versions: [at('/shop/web', '/versions'), '/shop/web', 'current'],
   definition: [at('/shop/web', '/definition'), '/shop/web', '"instances": 3'], 'why-app': [at('/greedy', '/why'), '/greedy', 'Too little cpus'], deployments: ['#/deployments', 'Deployments', '/greedy'],
+  jobs: ['#/jobs', 'Jobs', /^failed$/], job: ['#/jobs/backup', 'backup', /^succeeded$/],
 }
 
 for (const [scheme, width] of [['light', 1400], ['dark', 1400], ['light', 390], ['dark', 390]]) {
-  test(`the pages of apps are accessible in the ${scheme} theme with ${width} px`, async () => {
+  test(`the pages of apps and jobs are accessible in the ${scheme} theme with ${width} px`, async () => {
     const page = await open(browser, cluster, '', { scheme, width })
     const findings = []
     for (const [name, [hash, title, shown]] of Object.entries(pages)) {
@@ -114,5 +118,24 @@ test('an app is run, scaled, changed, taken back and removed', async () => {
   await page.getByText('No such app.').waitFor()
   // The browser logs the 404 of an app that has ended.
   assert.deepEqual(page.complaints.filter(it => !it.includes('404')), [])
+  await page.context().close()
+})
+
+test('a job is run by hand, its log is one click away, and it is removed', async () => {
+  await cluster.mesos('jobs', 'add', 'count', '--command=echo counted $((6 * 7))')
+  const page = await open(browser, cluster, '#/jobs')
+  const dialog = page.locator('dialog[open]')
+  await page.getByRole('link', { name: 'count' }).click()
+  await page.getByText('It has not run yet.').waitFor()
+  await page.getByRole('button', { name: 'Run now' }).click()
+  await dialog.getByRole('button', { name: 'Run now' }).click()
+  await page.getByRole('row', { name: /succeeded/ }).getByRole('link', { name: /^Log of/ }).click()
+  await page.getByText('counted 42').waitFor()
+  assert.deepEqual(page.complaints, [])
+  await page.goBack()
+  await page.getByRole('button', { name: 'Remove' }).click()
+  await dialog.getByRole('textbox').fill('count')
+  await dialog.getByRole('button', { name: 'Remove' }).click()
+  await page.getByText('No such job.').waitFor()
   await page.context().close()
 })

@@ -79,6 +79,12 @@ export class Cluster {
     this.#processes.delete(name)
   }
 
+  /** Runs a command of `mesos`, which has to succeed. */
+  async mesos(...words) {
+    const [status] = await once(spawn(process.env.MESOS, [...words, `--master=${this.masters.join(',')}`], { stdio: ['ignore', 'ignore', 'inherit'] }), 'exit')
+    if (status !== 0) throw new Error(`mesos ${words.join(' ')} exits with ${status}`)
+  }
+
   /** Runs a command as a task. */
   task(name, command, ...flags) {
     const child = spawn(process.env.MESOS, ['execute', `--master=${this.masters.join(',')}`, `--name=${name}`, `--command=${command}`, ...flags], { stdio: 'ignore' })

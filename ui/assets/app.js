@@ -10,13 +10,13 @@ import { Overview } from './pages/overview.js'
 
 const pages = [
   [['', 'Overview', 'problems', 'o'], ['map', 'Map', '', 'm']],
-  [['apps', 'Apps', '', 'p'], ['deployments', 'Deployments', '', 'd']],
+  [['apps', 'Apps', '', 'p'], ['deployments', 'Deployments', '', 'd'], ['jobs', 'Jobs', '', '']],
   [['agents', 'Agents', 'agents', 'a'], ['tasks', 'Tasks', 'tasks', 't'], ['frameworks', 'Frameworks', 'frameworks', 'f'], ['roles', 'Roles', 'roles', 'r'], ['offers', 'Offers', 'offers', 's']],
   [['maintenance', 'Maintenance', 'machines', ''], ['masters', 'Masters', 'masters', ''], ['events', 'Events', '', 'e'], ['flags', 'Flags', '', '']],
 ]
 
 /** The pages of one thing. */
-const details = { agents: 'agent', tasks: 'task', frameworks: 'framework', apps: 'app' }
+const details = { agents: 'agent', tasks: 'task', frameworks: 'framework', apps: 'app', jobs: 'job' }
 const files = new Set([...pages.flat().map(([to]) => to), 'log', 'login'])
 /** The file in `pages/`, which is loaded when it is first opened. */
 const fileOf = ([name = '', id]) => id && details[name] || (files.has(name) ? name : undefined)

@@ -1,11 +1,11 @@
-// The scheduler of services: apps, their instances and deployments.
+// The schedulers of services and of jobs.
 
 import { useEffect, useState } from './vendor/hooks.mjs'
 import { account, again } from './live.js'
 
-/** Asks it. Throws what it refuses, in its words. */
+/** Asks the one that has this path. Throws what it refuses, in its words. */
 export async function ask(path, method = 'GET', body) {
-  const answer = await fetch(`/services/v2${path}`, { method, ...body && { headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) } })
+  const answer = await fetch(`${path.startsWith('/jobs') ? '/jobs/v1' : '/services/v2'}${path}`, { method, ...body && { headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) } })
   const text = await answer.text()
   const said = (() => { try { return JSON.parse(text) } catch { return undefined } })()
   if (answer.ok) return said

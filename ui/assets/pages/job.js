@@ -1,0 +1,38 @@
+// One job: its runs, and its definition.
+
+import { Empty, Facts, Page, State, Tabs, address, html, quoted, useNow } from '../parts.js'
+import { JobActions } from '../actions/job.js'
+import { at, useService } from '../services.js'
+import { day, number, span } from '../words.js'
+import { embedded, nextRun, openJob, stateOf, stateOfRun, when } from './jobs.js'
+
+function Runs({ job: { activeRuns, history } }) {
+  const now = useNow()
+  const runs = [
+    ...activeRuns.map(run => ({ ...run, state: stateOfRun(run), tasks: run.tasks.map(task => task.id) })),
+    ...history.successfulFinishedRuns.map(run => ({ ...run, state: 'succeeded' })),
+    ...history.failedFinishedRuns.map(run => ({ ...run, state: 'failed' })),
+  ].sort((one, other) => at(other.createdAt) - at(one.createdAt))
+  if (runs.length === 0) return html`<${Empty} title="It has not run yet." />`
+  return html`<div class="scroll"><table>
+    <thead><tr><th scope="col">Began</th><th scope="col">State</th><th scope="col" class="n">For</th><th scope="col" class="n wide">Attempts</th><th scope="col" class="rest wide">Run</th><td></td></tr></thead>
+    <tbody>${runs.map(run => html`<tr key=${run.id}>
+      <th scope="row">${day(at(run.createdAt))}</th><td><${State} of=${run.state} /></td><td class="n">${span(Math.max(0, (at(run.finishedAt) ?? now) - at(run.createdAt)))}</td>
+      <td class="n wide">${number(run.tasks.length)}</td><td class="rest wide muted">${run.id}</td>
+      <td class="n">${run.tasks.length > 0 && html`<a class="plain icon i-log" aria-label="Log of ${run.id}" href=${address('log', { filter: run.tasks.at(-1) })}></a>`}</td></tr>`)}</tbody>
+  </table></div>`
+}
+
+export default function Job({ path: [, id, tab] }) {
+  const { said: job, error } = useService(`/jobs/${encodeURIComponent(id)}?${embedded}&embed=history`)
+  if (!job) return html`<${Page} title=${id} command="mesos jobs">${error && html`<${Empty} title=${error.status === 404 ? 'No such job.' : 'The scheduler of jobs does not answer.'}>${error.message} <a class="within" href="#/jobs">All jobs</a><//>`}<//>`
+  const { activeRuns, history, historySummary, ...definition } = job
+  return html`<${Page} title=${id} note=${html`<${State} of=${stateOf(job)} />`} actions=${html`<${JobActions} job=${job} />`} command=${`mesos jobs show ${quoted(id)}`}>
+    <${Facts} of=${[
+      ['Runs', when(job)], ['Next run', nextRun(job)], ['Command', job.run.cmd ?? job.run.args?.join(' ')], ['Cpus', number(job.run.cpus)], ['Mem, MB', number(job.run.mem)],
+      ['Succeeded', number(history.successCount)], ['Failed', number(history.failureCount)], ['Description', job.description],
+    ]} />
+    <${Tabs} label="Of this job" at=${tab ? 'Definition' : 'Runs'} of=${[['Runs', openJob(job)], ['Definition', `${openJob(job)}/definition`]]} />
+    ${tab ? html`<pre class="text">${JSON.stringify(definition, null, 2)}</pre>` : html`<${Runs} job=${job} />`}
+  <//>`
+}

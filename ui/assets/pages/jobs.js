@@ -1,0 +1,54 @@
+// The jobs: commands that run by schedule, after others, or on demand.
+
+import { useState } from '../vendor/hooks.mjs'
+import { Age, Empty, Page, State, address, html } from '../parts.js'
+import { at, useService } from '../services.js'
+import { day, number, plural } from '../words.js'
+
+/** How many rows are added at a time. */
+const part = 100
+
+export const openJob = ({ id }) => address(`jobs/${encodeURIComponent(id)}`)
+
+export const stateOfRun = ({ status }) => ({ INITIAL: 'waiting', STARTING: 'starting', ACTIVE: 'running' })[status]
+
+/** That of its oldest run that goes on, or of the last one that has ended. */
+export function stateOf({ activeRuns, historySummary: { lastSuccessAt, lastFailureAt } }) {
+  if (activeRuns.length > 0) return stateOfRun(activeRuns[0])
+  return lastFailureAt > (lastSuccessAt ?? '') ? 'failed' : lastSuccessAt ? 'succeeded' : 'new'
+}
+
+export function when({ schedules, dependencies = [] }) {
+  const times = schedules.filter(it => it.enabled).map(it => `${it.cron} ${it.timezone}`)
+  return [...times, ...dependencies.map(it => `after ${it.id}`)].join(', ') || 'on demand'
+}
+
+export function nextRun({ schedules }) {
+  const [next] = schedules.filter(it => it.enabled && it.nextRunAt).map(it => it.nextRunAt).sort()
+  return next && day(at(next))
+}
+
+export const embedded = 'embed=activeRuns&embed=schedules&embed=historySummary'
+
+function Row({ job }) {
+  const { successCount, failureCount, lastSuccessAt, lastFailureAt } = job.historySummary
+  const last = [lastSuccessAt, lastFailureAt].filter(Boolean).sort().at(-1)
+  return html`<tr><th scope="row"><a href=${openJob(job)}>${job.id}</a></th><td><${State} of=${stateOf(job)} /></td>
+    <td class="n">${last ? html`<${Age} at=${at(last)} /> ago` : '–'}</td><td class="n wide">${number(successCount)}</td><td class="n wide">${number(failureCount)}</td>
+    <td class="wide">${nextRun(job) ?? '–'}</td><td class="rest wide muted">${when(job)}</td></tr>`
+}
+
+export default function Jobs() {
+  const { said, error } = useService(`/jobs?${embedded}`)
+  const [shown, show] = useState(part)
+  const jobs = said?.toSorted((one, other) => (stateOf(other) === 'failed') - (stateOf(one) === 'failed'))
+  return html`<${Page} title="Jobs" note=${jobs && plural(jobs.length, 'job')} command="mesos jobs">
+    ${!jobs && error && html`<${Empty} title="The scheduler of jobs does not answer.">${error.message}<//>`}
+    ${jobs?.length === 0 && html`<${Empty} title="There are no jobs.">Add one: <code>mesos jobs add tick --master=${location.host} --cron='* * * * *' --command=date</code><//>`}
+    ${jobs?.length > 0 && html`<div class="scroll"><table>
+      <thead><tr><th scope="col">Job</th><th scope="col">State</th><th scope="col" class="n">Last ended</th><th scope="col" class="n wide">Succeeded</th><th scope="col" class="n wide">Failed</th>
+        <th scope="col" class="wide">Next run</th><th scope="col" class="rest wide">Runs</th></tr></thead>
+      <tbody>${jobs.slice(0, shown).map(job => html`<${Row} key=${job.id} job=${job} />`)}</tbody></table></div>`}
+    ${jobs?.length > shown && html`<p><button onClick=${() => show(shown + part)}>Show more</button></p>`}
+  <//>`
+}
