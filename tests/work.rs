@@ -40,6 +40,11 @@ fn the_output_and_files_of_tasks_are_read() {
     let mut lines: Vec<_> = both.lines().collect();
     lines.sort_unstable();
     assert_eq!(lines, ["other | three", "writes ! bad", "writes | one", "writes | two"]);
+    framework.launch("dated", "echo 2001-01-01T00:00:00Z old; echo $(date -Iseconds) new; sleep 1000");
+    eventually(SOON, "only the new line", || {
+        let read = run(&cluster, &["logs", "--since=1hrs", "dated"]).1;
+        read.ends_with(" new\n") && read.lines().count() == 1
+    });
     let (code, list, _) = run(&cluster, &["files", "writes"]);
     let names: Vec<_> = list.lines().skip(1).filter_map(|line| line.split_whitespace().last()).collect();
     assert_eq!((code, names), (Some(0), vec!["stderr", "stdout", "sub/"]), "{list}");

@@ -9,7 +9,7 @@ use api::v1::{TaskState, TaskStatus};
 use frameworks::execute::Event;
 
 use crate::client::Client;
-use crate::commands::work::{OF_TASK, Output, Task, Wishes, talk};
+use crate::commands::work::{Begin, OF_TASK, Output, Task, Wishes, talk};
 
 /// How often the output of running tasks is read.
 const READ_INTERVAL: Duration = Duration::from_millis(200);
@@ -56,7 +56,7 @@ impl Show {
                 Err(RecvTimeoutError::Timeout) => {
                     for output in self.running.values_mut() {
                         // The agent may be restarting. At the end it counts.
-                        let _ = output.read(None);
+                        let _ = output.read(Begin::Start);
                     }
                 }
                 Ok(None) | Err(RecvTimeoutError::Disconnected) => break,
@@ -127,7 +127,8 @@ impl Show {
     fn join(&mut self, task: &Task, mut written: Output) {
         let wishes = Wishes { input: true, is_terminal: true, can_leave: false };
         // A shell has written its first line already.
-        let joined = written.read(None).and_then(|_| talk(&task.ways(&self.client)?, &task.attach(), wishes));
+        let joined =
+            written.read(Begin::Start).and_then(|_| talk(&task.ways(&self.client)?, &task.attach(), wishes));
         if let Err(error) = joined {
             self.problem = Some(format!("{error:#}"));
         }
@@ -136,7 +137,7 @@ impl Show {
 
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the last words")]
 fn read_rest(output: &mut Output) -> anyhow::Result<()> {
-    while output.read(None)? {
+    while output.read(Begin::Start)? {
         std::thread::sleep(LAST_WORDS);
     }
     output.finish();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 
-use super::output::{OF_TASK, Output};
+use super::output::{Begin, OF_TASK, Output};
 use super::sandbox::{Sandbox, Task, tasks};
 use crate::client::{Client, ClusterFlags, Refusal};
 use crate::commands::apps::task_filter;
@@ -35,6 +35,12 @@ pub(crate) struct LogsFlags {
     /// Begin with the last lines.
     #[arg(long = "tail", value_name = "LINES")]
     tail: Option<usize>,
+    /// Leave out what is older than this: 10mins.
+    ///
+    /// Exact for lines that begin with a time such as 2026-01-31T12:00:00Z. A file without times is left out only if it was not
+    /// written since then.
+    #[arg(long = "since", value_name = "DURATION", conflicts_with = "tail")]
+    since: Option<api::flag::Duration>,
     /// Only the standard output.
     #[arg(long = "stdout", default_value_t = false, action = ArgAction::Set, conflicts_with = "stderr")]
     stdout: bool,
@@ -51,11 +57,18 @@ pub(crate) struct LogsFlags {
     cluster: ClusterFlags,
 }
 
+impl LogsFlags {
+    fn begin(&self) -> Begin {
+        let since = self.since.map(|age| Begin::Since(crate::output::now() - age.as_secs_f64()));
+        since.or(self.tail.map(Begin::Tail)).unwrap_or(Begin::Start)
+    }
+}
+
 struct Followed {
     task: Task,
     /// `None` until its agent was reached.
     output: Option<Output>,
-    tail: Option<usize>,
+    begin: Begin,
     /// Set when the task had ended before its files were last read.
     ended: bool,
     /// Its files are read once more.
@@ -84,13 +97,13 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     let is_one = flags.stdout || flags.stderr;
     let files: Vec<_> = OF_TASK.into_iter().filter(|name| !is_one || *name != left_out).collect();
     let mut known: BTreeSet<_> = found.iter().map(Task::key).collect();
-    let mut all: Vec<_> = found.into_iter().map(|task| Followed::new(task, flags.tail)).collect();
+    let mut all: Vec<_> = found.into_iter().map(|task| Followed::new(task, flags.begin())).collect();
     let mut is_first = true;
     while !all.is_empty() {
         if flags.follow && !is_first {
             let started = tasks(&client, &filter)?.into_iter().filter(|task| !task.has_ended());
             let new = started.filter(|task| known.insert(task.key()));
-            all.extend(new.map(|task| Followed::new(task, None)));
+            all.extend(new.map(|task| Followed::new(task, Begin::Start)));
         }
         is_first = false;
         // From the second task on, lines need names.
@@ -143,7 +156,7 @@ fn daemon(client: &Client, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     }
     let mut output = Output::new(sandbox, &["log"]);
     loop {
-        while output.read(flags.tail)? {}
+        while output.read(flags.begin())? {}
         if !flags.follow {
             return Ok(ExitCode::SUCCESS);
         }
@@ -152,8 +165,8 @@ fn daemon(client: &Client, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
 }
 
 impl Followed {
-    fn new(task: Task, tail: Option<usize>) -> Followed {
-        Followed { task, output: None, tail, ended: false, is_last: false }
+    fn new(task: Task, begin: Begin) -> Followed {
+        Followed { task, output: None, begin, ended: false, is_last: false }
     }
 
     /// Prints what the task has written since the last time. False if that is nothing.
@@ -164,7 +177,7 @@ impl Followed {
             none => none.insert(Output::new(self.task.sandbox(client)?, files)),
         };
         output.label = has_label.then(|| self.task.id.clone());
-        output.read(self.tail)
+        output.read(self.begin)
     }
 
     fn finish(&mut self, tells_end: bool) {

@@ -9,6 +9,6 @@ mod output;
 mod sandbox;
 mod talk;
 
-pub(crate) use output::{OF_TASK, Output, end_of};
+pub(crate) use output::{Begin, OF_TASK, Output, end_of};
 pub(crate) use sandbox::{Sandbox, Task};
 pub(crate) use talk::{Wishes, talk};

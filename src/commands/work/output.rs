@@ -10,6 +10,16 @@ const TAIL_BYTES: u64 = 1 << 20;
 /// The two files of a task.
 pub(crate) const OF_TASK: [&str; 2] = ["stdout", "stderr"];
 
+/// Where printing begins.
+#[derive(Clone, Copy)]
+pub(crate) enum Begin {
+    Start,
+    /// So many lines before the end.
+    Tail(usize),
+    /// At this time, in seconds since 1970, or earlier where the time of a line is unknown.
+    Since(f64),
+}
+
 /// One of the files.
 struct Stream {
     name: &'static str,
@@ -34,17 +44,24 @@ impl Output {
         Output { sandbox, streams: files.iter().map(stream).collect(), label: None }
     }
 
-    /// Prints what is new, at first the last lines only if `tail` is given. Returns false if that is nothing.
-    pub(crate) fn read(&mut self, tail: Option<usize>) -> anyhow::Result<bool> {
+    /// Prints what is new, the first time from `begin`. Returns false if that is nothing.
+    pub(crate) fn read(&mut self, begin: Begin) -> anyhow::Result<bool> {
         let (sandbox, label) = (&self.sandbox, self.label.as_deref());
         let mut has_read = false;
         for stream in &mut self.streams {
             if stream.begins {
-                if let Some(lines) = tail {
-                    stream.skip_to_tail(sandbox, lines, label)?;
-                } else {
-                    for older in older_files(sandbox, stream.name)? {
-                        stream.print_rest(sandbox, &older, 0, label)?;
+                match begin {
+                    Begin::Start => {
+                        for older in older_files(sandbox, stream.name)? {
+                            stream.print_rest(sandbox, &older, 0, label)?;
+                        }
+                    }
+                    Begin::Tail(lines) => stream.skip_to_tail(sandbox, lines, label)?,
+                    Begin::Since(time) => {
+                        for older in older_files(sandbox, stream.name)? {
+                            stream.print_rest(sandbox, &older, offset_at(sandbox, &older, time)?, label)?;
+                        }
+                        stream.offset = offset_at(sandbox, stream.name, time)?;
                     }
                 }
                 stream.begins = false;
@@ -95,6 +112,40 @@ pub(crate) fn end_of(sandbox: &Sandbox, file: &str) -> anyhow::Result<Option<(u6
         text.extend(piece);
     }
     Ok(Some((begin, text)))
+}
+
+/// How many bytes of a file are known to be older than `time`: all if it was not written since, otherwise those up to the last line
+/// that begins with an earlier time.
+fn offset_at(sandbox: &Sandbox, file: &str, time: f64) -> anyhow::Result<u64> {
+    let files = sandbox.list("")?.unwrap_or_default();
+    // Agents tell whole seconds.
+    if let Some(old) =
+        files.iter().find(|it| it.path.rsplit('/').next() == Some(file) && it.mtime + 1.0 < time)
+    {
+        return Ok(old.size);
+    }
+    let mut offset = 0;
+    while let Some((_, text)) = sandbox.read(file, offset)?
+        && let n_older @ 1.. = older_than(&text, time)
+    {
+        offset += n_older as u64;
+    }
+    Ok(offset)
+}
+
+/// The length of the whole lines at the beginning of `text` that were written before `time`.
+fn older_than(text: &[u8], time: f64) -> usize {
+    let (mut end, mut n_older) = (0, 0);
+    for line in text.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n")) {
+        end += line.len();
+        let word = line.split(|byte| b" \t\n[]".contains(byte)).find(|word| !word.is_empty());
+        match word.and_then(|word| str::from_utf8(word).ok()?.parse::<jiff::Timestamp>().ok()) {
+            Some(at) if at.as_duration().as_secs_f64() < time => n_older = end,
+            Some(_) => break,
+            None => {}
+        }
+    }
+    n_older
 }
 
 /// Goes back over this many ends of lines. `Err` has the number of those that must be in earlier text.
@@ -186,6 +237,13 @@ impl Stream {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_lines_that_are_known_to_be_older_are_skipped() {
+        let text = "first\n[1970-01-01T01:00:10+01:00] old\nunknown\n1970-01-01T00:00:30.5Z new\n";
+        assert!(text[older_than(text.as_bytes(), 20.0)..].starts_with("unknown"));
+        assert_eq!([5.0, 40.0].map(|time| older_than(text.as_bytes(), time)), [0, text.len()]);
+    }
 
     #[test]
     fn lines_are_counted_over_several_files() {
