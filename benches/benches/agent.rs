@@ -22,7 +22,7 @@ use benches::daemons::{self, Daemon, eventually, mesos, scratch};
 use benches::http::get_json;
 use benches::launch::{accept, carry_out, offer_of, resources, task};
 use benches::scheduler::{Scheduler, of};
-use benches::{Reach, is_full, note, percentile, print_load, row, sized};
+use benches::{Reach, is_full, ms, note, percentile, print_load, row, sized};
 
 fn main() {
     daemons::run(bench)
@@ -93,10 +93,6 @@ fn bench() -> Result<(), Box<dyn Error>> {
     fetch(&master)?;
     agent.end();
     Ok(())
-}
-
-fn ms(start: Instant) -> f64 {
-    start.elapsed().as_secs_f64() * 1e3
 }
 
 /// Whether the master has the agent.

@@ -63,7 +63,7 @@ fn bench() -> Result<(), Box<dyn Error>> {
         per_second.push(launch_many(&mut scheduler, n)?);
     }
     let what = "100 `true` tasks at once, HTTP API, median";
-    row(what, percentile(&mut per_second, 0.5), "tasks/s", Reach::AtLeast(400.0));
+    row(what, percentile(&mut per_second, 0.5), "tasks/s", Reach::AtLeast(800.0));
     scheduler.call(of(call::Type::Teardown))?;
     scheduler.settle()?;
     Ok(())

@@ -21,7 +21,7 @@ use benches::http::{Connection, JSON, get_json};
 use benches::images::{Registry, layer, programs};
 use benches::launch::{accept, offer_of, task};
 use benches::scheduler::{Scheduler, of};
-use benches::{Reach, is_full, note, peers, percentile, print_load, row, sized};
+use benches::{Reach, is_full, ms, note, peers, percentile, print_load, row, sized};
 use rand::RngCore;
 use serde_json::{Value, json};
 
@@ -75,10 +75,6 @@ fn container(image: &str) -> ContainerInfo {
         mesos: Some(container_info::MesosInfo { image: Some(image) }),
         ..Default::default()
     }
-}
-
-fn ms(start: Instant) -> f64 {
-    start.elapsed().as_secs_f64() * 1e3
 }
 
 fn bench() -> Result<(), Box<dyn Error>> {

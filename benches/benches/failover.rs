@@ -19,11 +19,11 @@ use std::error::Error;
 use std::path::Path;
 
 use benches::daemons::{self, scratch};
+use benches::emulated::{self, Frameworks, Load, Racks};
 use benches::failover::group;
 use benches::failover::registry::Group;
 use benches::failover::storm::{self, Figures, Storm};
-use benches::failover::takeover::Cluster;
-use benches::{Reach, chosen_parts, is_full, note, percentile, print_load, row, sized};
+use benches::{Reach, is_full, note, percentile, print_load, row, runs, sized};
 
 /// The allocator of the `mesos` command.
 #[global_allocator]
@@ -40,8 +40,6 @@ fn main() {
 }
 
 fn bench() -> Result<(), Box<dyn Error>> {
-    let chosen = chosen_parts();
-    let runs = |part: &str| chosen.is_empty() || chosen.iter().any(|it| it == part);
     print_load();
     let work = scratch()?;
     if runs("registry") {
@@ -86,7 +84,7 @@ fn bench() -> Result<(), Box<dyn Error>> {
         row("  longest wait for an answer", figures.answer_gap_ms, "ms", Reach::AtMost(600.0));
     }
     if runs("takeover") {
-        takeover(&work)?;
+        takeover()?;
     }
     Ok(())
 }
@@ -107,25 +105,31 @@ fn show(figures: &Figures) {
     note("  agents told to come back later", figures.n_put_off as f64, "times");
 }
 
-fn takeover(work: &Path) -> Result<(), Box<dyn Error>> {
+fn takeover() -> Result<(), Box<dyn Error>> {
     daemons::binary()?;
-    let mut cluster = Cluster::start(work, sized(100))?;
+    let mut masters = emulated::Group::start(&[])?;
+    let agents = Racks::start(&masters, sized(100), "cpus:64;mem:65536")?;
+    let framework = Frameworks::start(&masters, 1, Load::default())?;
     let mut took = Vec::new();
     for _ in 0..sized(50) {
-        cluster.settle()?;
-        took.push(cluster.kill_leader()?);
+        took.push(framework.first_offer(masters.kill_leader())?.as_secs_f64());
+        masters.heal()?;
+        agents.wait_for_all(&masters)?;
     }
     let (median, slowest) = (percentile(&mut took, 0.5), percentile(&mut took, 1.0));
     row("from the death of the leader to the first offer, median of 50", median, "s", Reach::AtMost(2.0));
     row("  the slowest", slowest, "s", Reach::AtMost(3.0));
     let mut took = Vec::new();
     for _ in 0..sized(20) {
-        cluster.settle()?;
-        took.push(cluster.transfer()?);
+        took.push(framework.first_offer(masters.transfer()?)?.as_secs_f64());
+        masters.heal()?;
+        agents.wait_for_all(&masters)?;
     }
     let (median, slowest) = (percentile(&mut took, 0.5), percentile(&mut took, 1.0));
     row("from handing over to the first offer, median of 20", median, "s", Reach::AtMost(0.3));
     note("  the slowest", slowest, "s");
-    cluster.end();
+    masters.end();
+    framework.end();
+    agents.end();
     Ok(())
 }

@@ -2,7 +2,8 @@
 //! status of 1,000 tasks is updated each second. Needs the release binary (`cargo build --release`), Chromium and npm.
 //!
 //! - What lists cost the master that are followed by 20 readers, as open pages do.
-//! - How long people wait, and what an open page costs their browser (`tests/ui/measure`).
+//! - How long people wait, and what an open page costs their browser (`tests/ui/measure`). It is open for a minute, or
+//!   with `-- 1hrs` for an hour.
 //!
 //! The short form has no browser.
 
@@ -15,8 +16,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use benches::daemons;
+use benches::http::Connection;
 use benches::large::LargeCluster;
-use benches::{Reach, is_full, note, print_load, row, sized};
+use benches::{Reach, chosen_parts, is_full, ms, note, percentile, print_load, row, sized};
 use serde::Deserialize;
 
 const N_READERS: usize = 20;
@@ -89,7 +91,7 @@ fn readers(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
                 while stream.read(&mut bytes).is_ok_and(|n| n > 0) {}
             });
         }
-        let watched = busy().and_then(|busy| Ok((busy, cluster.master.resident_bytes()?)));
+        let watched = busy().and_then(|busy| Ok((busy, cluster.master.resident_bytes()?, health(cluster)?)));
         for stream in &streams {
             let _ = stream.shutdown(std::net::Shutdown::Both);
         }
@@ -101,13 +103,26 @@ fn readers(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
     row("  for each", each(watched.0 - idle.0), "% of a core", Reach::AtMost(1.0));
     let more = watched.1 as f64 - idle.1 as f64;
     row("  its memory", each(more / 1e6).max(0.001), "MB", Reach::AtMost(1.0));
+    row("/health meanwhile, median", watched.2, "ms", Reach::AtMost(1.0));
     Ok(())
+}
+
+fn health(cluster: &LargeCluster) -> io::Result<f64> {
+    let (mut connection, mut took) = (Connection::open(cluster.master.address)?, Vec::new());
+    for _ in 0..sized(1_000) {
+        let start = Instant::now();
+        connection.get("/health", &mut Vec::new())?;
+        took.push(ms(start));
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    Ok(percentile(&mut took, 0.5))
 }
 
 fn browser(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
     let measure = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/ui/measure");
+    let open = api::duration::parse(chosen_parts().first().map_or("1mins", String::as_str))?;
     let output = Command::new(measure)
-        .args([&cluster.master.address.to_string(), "60"])
+        .args([cluster.master.address.to_string(), open.as_secs().to_string()])
         .stderr(Stdio::inherit())
         .output()?;
     if !output.status.success() {
@@ -122,6 +137,6 @@ fn browser(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
     row("an open page: the browser's thread", measured.busy, "% of a core", Reach::AtMost(5.0));
     row("  its longest block", measured.blocked, "ms", Reach::AtMost(50.0));
     row("  heap", measured.heap_after, "MB", Reach::AtMost(60.0));
-    note("  heap a minute before", measured.heap_before, "MB");
+    note("  heap when it was opened", measured.heap_before, "MB");
     Ok(())
 }

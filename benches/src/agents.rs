@@ -16,7 +16,7 @@ use api::v1::{
 use detector::ComeBack;
 use libprocess::{Context, Id, Node, Pid, Process, Runtime, Time, Upid};
 
-use crate::failover::Result;
+use crate::Result;
 
 /// The framework that all tasks belong to.
 pub const FRAMEWORK: &str = "7e1c5d5c-0d3c-4a3a-9d58-1d9a3c8f0b11-0000";

@@ -155,7 +155,8 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    fn start(arguments: &[&str], port: u16) -> io::Result<Daemon> {
+    /// Starts `mesos` with these arguments. Does not wait for it.
+    pub fn start(arguments: &[&str], port: u16) -> io::Result<Daemon> {
         let port_flag = format!("--port={port}");
         let mut arguments = arguments.to_vec();
         arguments.extend_from_slice(&["--ip=127.0.0.1", &port_flag, "--logging_level=ERROR"]);
@@ -205,6 +206,11 @@ impl Daemon {
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
         Ok(kib.ok_or_else(|| io::Error::other("/proc does not show VmRSS"))? * 1024)
+    }
+
+    /// The number of its open files and sockets.
+    pub fn n_descriptors(&self) -> io::Result<usize> {
+        Ok(std::fs::read_dir(format!("/proc/{}/fd", self.pid))?.count())
     }
 
     /// The processor time that the daemon has used.

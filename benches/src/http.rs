@@ -51,8 +51,12 @@ impl Connection {
 
     /// Sends a POST request with one write.
     pub fn post(&mut self, path: &str, headers: &[(&str, &str)], body: &[u8]) -> io::Result<()> {
+        self.write("POST", path, headers, body)
+    }
+
+    fn write(&mut self, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> io::Result<()> {
         let mut request =
-            format!("POST {path} HTTP/1.1\r\nHost: {}\r\nContent-Length: {}\r\n", self.host, body.len());
+            format!("{method} {path} HTTP/1.1\r\nHost: {}\r\nContent-Length: {}\r\n", self.host, body.len());
         for (name, value) in headers {
             request.push_str(&format!("{name}: {value}\r\n"));
         }
@@ -117,4 +121,16 @@ pub fn get_json(to: SocketAddr, path: &str) -> io::Result<serde_json::Value> {
     let mut body = Vec::new();
     Connection::open(to)?.get(path, &mut body)?;
     Ok(serde_json::from_slice(&body)?)
+}
+
+/// Sends JSON over a new connection. Any answer but a success is an error.
+pub fn request(to: SocketAddr, method: &str, path: &str, json: &serde_json::Value) -> io::Result<()> {
+    let (mut connection, mut body) = (Connection::open(to)?, Vec::new());
+    connection.write(method, path, &JSON, json.to_string().as_bytes())?;
+    match connection.read_response(&mut body)?.status {
+        200..300 => Ok(()),
+        status => {
+            Err(io::Error::other(format!("`{method} {path}`: {status} {}", String::from_utf8_lossy(&body))))
+        }
+    }
 }

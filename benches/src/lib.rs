@@ -6,16 +6,21 @@
 pub mod agents;
 pub mod allocator;
 pub mod daemons;
+pub mod emulated;
 pub mod failover;
 pub mod http;
 pub mod images;
 pub mod large;
 pub mod launch;
 pub mod peers;
+pub mod plot;
 pub mod scheduler;
 
 use std::ops::Div;
 use std::time::{Duration, Instant};
+
+/// The result of a bench, or of a part of it.
+pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// The longest a bench waits for anything.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,6 +38,17 @@ pub fn sized<N: Ord + Div<Output = N> + From<u8>>(full: N) -> N {
 /// The parts of a bench that the command line names: `cargo bench ... -- PART PART`.
 pub fn chosen_parts() -> Vec<String> {
     std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect()
+}
+
+/// Whether the command line names this part, or none.
+pub fn runs(part: &str) -> bool {
+    let chosen = chosen_parts();
+    chosen.is_empty() || chosen.iter().any(|it| it == part)
+}
+
+/// The milliseconds since `start`.
+pub fn ms(start: Instant) -> f64 {
+    start.elapsed().as_secs_f64() * 1e3
 }
 
 /// The shortest time of a few runs: other load on the machine only makes a run slower.

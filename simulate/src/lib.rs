@@ -12,6 +12,7 @@ pub mod fairness;
 mod results;
 pub mod scenario;
 
+pub use cluster::agent::Agent as EmulatedAgent;
 pub use cluster::{Progress, RunError, run};
 pub use results::plot::{PlotError, plot};
 pub use results::{FrameworkOutcome, Outcome, Sample, mean, quantile};

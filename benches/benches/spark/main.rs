@@ -1,10 +1,11 @@
 //! `cargo bench -p mesos-benches --bench spark`: counts the words of a text of 200 MB with Spark, on an agent with one CPU and on one with
 //! two. Shows time, CPUs and memory of both runs side by side, draws them, and says whether twice the CPUs made it faster. Takes a
-//! minute.
+//! minute (`-- count`). Then it compares a scheduler in Java with one in Rust (`-- drivers`).
 //!
 //! Needs a JDK, the release build (`cargo build --release --workspace`), and Spark 3.5 in `SPARK_HOME`: `tests/jvm/spark DIRECTORY`
 //! downloads it to `DIRECTORY/spark`. The short form does nothing without Spark.
 
+mod drivers;
 mod job;
 mod plot;
 mod text;
@@ -14,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use benches::daemons::{self, scratch};
-use benches::{Reach, is_full, print_load, row, sized};
+use benches::{Reach, is_full, print_load, row, runs, sized};
 use job::{Run, count, most};
 
 fn main() {
@@ -32,11 +33,22 @@ fn bench() -> Result<(), Box<dyn Error>> {
     };
     print_load();
     let work = scratch()?;
-    let (text, program) = (work.join("text"), work.join("wordcount.jar"));
-    let expected = text::write(&text, sized(200_000_000))?;
+    let program = work.join("programs.jar");
     compile(&spark, &work, &program)?;
-    let one = count(&spark, &program, &text, 1)?;
-    let two = count(&spark, &program, &text, 2)?;
+    if runs("count") {
+        count_words(&spark, &program, &work.join("text"))?;
+    }
+    if runs("drivers") {
+        let jar = spark.join("jars/mesos-1.4.3-shaded-protobuf.jar");
+        drivers::compare(&format!("{}:{}", program.display(), jar.display()))?;
+    }
+    Ok(())
+}
+
+fn count_words(spark: &Path, program: &Path, text: &Path) -> Result<(), Box<dyn Error>> {
+    let expected = text::write(text, sized(200_000_000))?;
+    let one = count(spark, program, text, 1)?;
+    let two = count(spark, program, text, 2)?;
     for run in [&one, &two] {
         if !run.output.contains(&expected) {
             return Err(format!("the words are counted wrongly: {} instead of {expected}", run.output).into());
@@ -56,10 +68,11 @@ fn bench() -> Result<(), Box<dyn Error>> {
 }
 
 fn compile(spark: &Path, work: &Path, program: &Path) -> Result<(), Box<dyn Error>> {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/jvm/WordCount.java");
+    let sources = ["WordCount", "Burst", "Events", "Tasks"]
+        .map(|name| format!("{}/../tests/jvm/{name}.java", env!("CARGO_MANIFEST_DIR")));
     let classes = work.join("classes");
     let jars = spark.join("jars/*");
-    succeed(Command::new("javac").arg("-nowarn").arg("-d").arg(&classes).arg("-cp").arg(jars).arg(source))?;
+    succeed(Command::new("javac").arg("-nowarn").arg("-d").arg(&classes).arg("-cp").arg(jars).args(sources))?;
     succeed(Command::new("jar").arg("cf").arg(program).arg("-C").arg(&classes).arg("."))
 }
 

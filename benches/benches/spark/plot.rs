@@ -1,16 +1,12 @@
 //! Draws two runs side by side, as SVG: the CPUs and the memory over time, allocated and used.
 
-use frameworks::picture::{
-    Area, BLUE, FAINT, GRID, INK, ORANGE, PlotError, Result as Drawn, short, svg as picture, write,
-};
+use benches::plot::{Curve, over_time};
+use frameworks::picture::{Area, BLUE, ORANGE, PlotError, Result as Drawn, svg as picture, write};
 use plotters::prelude::*;
 
 use super::job::{Run, Sample, most};
 
 const COLORS: [RGBColor; 2] = [BLUE, ORANGE];
-
-/// A value over time, in seconds.
-type Curve = Vec<(f64, f64)>;
 
 /// The picture as the text of an SVG file.
 pub(crate) fn svg(runs: [&Run; 2]) -> Result<String, PlotError> {
@@ -35,28 +31,6 @@ pub(crate) fn svg(runs: [&Run; 2]) -> Result<String, PlotError> {
 }
 
 fn draw(area: &Area<'_>, caption: &str, end: f64, used: [Curve; 2], allocated: [Curve; 2]) -> Drawn {
-    let top = most(used.iter().chain(&allocated).flatten().map(|point| point.1)).max(1.0) * 1.1;
-    let mut chart = ChartBuilder::on(area)
-        .margin_top(30)
-        .margin_right(8)
-        .x_label_area_size(30)
-        .y_label_area_size(64)
-        .build_cartesian_2d(0.0..end, 0.0..top)?;
-    chart
-        .configure_mesh()
-        .disable_x_mesh()
-        .bold_line_style(GRID)
-        .light_line_style(TRANSPARENT)
-        .axis_style(FAINT)
-        .label_style(("sans-serif", 13).into_font().color(&FAINT))
-        .x_label_formatter(&|x| format!("{x:.0} s"))
-        .y_label_formatter(&|y| short(*y))
-        .y_labels(6)
-        .draw()?;
-    area.draw(&Text::new(caption.to_owned(), (8, 8), ("sans-serif", 15).into_font().color(&INK)))?;
-    for ((used, allocated), color) in used.into_iter().zip(allocated).zip(COLORS) {
-        chart.draw_series(LineSeries::new(allocated, color.stroke_width(1)))?;
-        chart.draw_series(LineSeries::new(used, color.stroke_width(3)))?;
-    }
-    Ok(())
+    let lines = |curves: [Curve; 2], width| curves.into_iter().zip(COLORS.map(|it| it.stroke_width(width)));
+    over_time(area, caption, end, lines(allocated, 1).chain(lines(used, 3)).collect())
 }

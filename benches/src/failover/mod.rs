@@ -3,11 +3,9 @@
 pub mod group;
 pub mod registry;
 pub mod storm;
-pub mod takeover;
 pub mod turns;
 
-/// The result of a bench, or of a part of it.
-pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+use crate::Result;
 
 /// The processor time that this process has used, in seconds.
 pub fn processor_seconds() -> f64 {

@@ -1,6 +1,6 @@
 //! Runs a scenario: a master, its agents and frameworks on the simulation host.
 
-mod agent;
+pub(crate) mod agent;
 mod faults;
 mod framework;
 mod hosts;

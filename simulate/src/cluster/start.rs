@@ -98,7 +98,7 @@ impl Cluster {
         let hostname = self.hosts.name(class, nth);
         let id = format!("slave-{hostname}");
         let info = AgentInfo { hostname, ..infos[class].clone() };
-        let agent = self.sim.spawn(*node, id, Agent::new(master.upid().clone(), info))?;
+        let agent = self.sim.spawn(*node, id, Agent::new(Some(master.upid().clone()), info))?;
         pids[class][nth as usize] = Some(agent);
         Ok(())
     }

@@ -1,8 +1,4 @@
-//! `cargo bench -p mesos-benches --bench services`: what a step of `mesos submit` costs. Needs the release binary:
-//! `cargo build --release` first.
-//!
-//! - An array of 100,000 steps of `true` on one agent with two cores: from the start of the command to its end, for each step.
-//! - The same by HyperQueue's `LocalCluster` from PyPI, if it can be installed.
+//! What a step of `mesos submit` costs, beside HyperQueue.
 
 use std::error::Error;
 use std::io;
@@ -10,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use benches::daemons::{self, Daemon, scratch};
-use benches::{Reach, is_full, note, print_load, row, sized, timed};
+use benches::{Reach, is_full, note, row, sized, timed};
 
 /// The most milliseconds that a step may cost.
 const STEP_MS_MAX: f64 = 1.5;
@@ -31,13 +27,7 @@ with LocalCluster(worker_config=WorkerConfig(cores=2)) as cluster:
     print((time.monotonic() - begin) * 1000 / n)
 ";
 
-fn main() {
-    daemons::run(bench)
-}
-
-fn bench() -> Result<(), Box<dyn Error>> {
-    daemons::binary()?;
-    print_load();
+pub(crate) fn bench() -> Result<(), Box<dyn Error>> {
     let (work, n) = (scratch()?, sized(100_000u32));
     let master = Daemon::master(&[&format!("--work_dir={}", work.join("master").display())])?;
     let work_dir = format!("--work_dir={}", work.join("agent").display());

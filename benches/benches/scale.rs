@@ -1,0 +1,114 @@
+//! `cargo bench -p mesos-benches --bench scale [-- AGENTS…]`: masters with 100,000 agents and a million tasks, or with other numbers
+//! of agents. Needs the release binary: `cargo build --release` first.
+//!
+//! Three masters are processes of their own. This process emulates the agents, each with ten cpus, and runs ten frameworks that use
+//! every cpu. Nine of ten tasks never end. The others take 30 s on average, as in the Mesos paper. All share the cores of this machine.
+//!
+//! - Overhead (figure 10 of the paper): from the start of a new framework until its one task, which takes no time, has finished.
+//! - Lists: what the web page asks for.
+//! - Failover: the leader is killed.
+//! - Placements: the short tasks take 4 s, so that more end than the master can replace. Each has two updates, which are acknowledged.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use benches::daemons::{self, eventually};
+use benches::emulated::{Frameworks, Group, Load, Racks};
+use benches::http::get_json;
+use benches::{Reach, Result, chosen_parts, is_full, ms, note, percentile, print_load, rate, row, sized};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+fn main() {
+    daemons::run(|| {
+        print_load();
+        let sizes = chosen_parts();
+        if sizes.is_empty() {
+            return bench(if is_full() { 100_000 } else { 50 });
+        }
+        sizes
+            .iter()
+            .try_for_each(|n| bench(n.parse().map_err(|_| format!("`{n}` is not a number of agents"))?))
+    })
+}
+
+fn bench(n_agents: usize) -> Result<()> {
+    let n_tasks = 10 * n_agents as u64;
+    println!("{n_agents} agents, {n_tasks} tasks");
+    let mut masters = Group::start(&["--allocation_interval=10ms"])?;
+    let start = Instant::now();
+    let agents = Racks::start(&masters, n_agents, "cpus:10;mem:10240")?;
+    note("all agents register", ms(start) / 1e3, "s");
+    note("  memory of the leader", gigabytes(&masters)?, "GB");
+
+    let start = Instant::now();
+    let load = Load { n_lasting: n_tasks / 10 * 9, mean_ms: sized(30_000).into(), ..Load::default() };
+    let frameworks = Frameworks::start(&masters, 10, load)?;
+    let load = &frameworks.load;
+    for tenth in 1..=10 {
+        eventually("tasks start", || load.n_started.load(Relaxed) >= n_tasks / 10 * tenth)?;
+    }
+    note("all tasks start", ms(start) / 1e3, "s");
+    // Tasks that have ended meanwhile are replaced first.
+    std::thread::sleep(Duration::from_millis(sized(10_000)));
+    overhead(&masters, &frameworks)?;
+    row("memory of the leader", gigabytes(&masters)?, "GB", Reach::AtMost(3.0));
+    lists(&masters)?;
+
+    let killed = masters.kill_leader();
+    let took = frameworks.first_offer(killed)?.as_secs_f64();
+    row("from the death of the leader to the first offer", took, "s", Reach::AtMost(5.0));
+    masters.find_leader()?;
+    agents.wait_for_all(&masters)?;
+    note("  until all agents are back", ms(killed) / 1e3, "s");
+    note("  memory of the new leader", gigabytes(&masters)?, "GB");
+    let n_running = masters.metric("master/tasks_running");
+    assert!(n_running >= Some(load.n_lasting as f64), "only {n_running:?} tasks run after the failover");
+
+    load.mean_ms.store(sized(4_000), Relaxed);
+    std::thread::sleep(Duration::from_millis(sized(20_000)));
+    let (start, before) = (Instant::now(), load.n_started.load(Relaxed));
+    std::thread::sleep(Duration::from_millis(sized(60_000)));
+    let per_second = rate(load.n_started.load(Relaxed) - before, start.elapsed());
+    row("placements, for a minute", per_second, "tasks/s", Reach::AtLeast(n_agents as f64 / 10.0));
+    note("  memory of the leader", gigabytes(&masters)?, "GB");
+    masters.end();
+    frameworks.end();
+    agents.end();
+    Ok(())
+}
+
+fn gigabytes(masters: &Group) -> Result<f64> {
+    Ok(masters.leader().resident_bytes()? as f64 / 1e9)
+}
+
+fn overhead(masters: &Group, frameworks: &Frameworks) -> Result<()> {
+    let n_started = || frameworks.load.n_started.load(Relaxed);
+    let (start, used, before) = (Instant::now(), masters.leader().processor_time()?, n_started());
+    let mut took = Vec::new();
+    for _ in 0..sized(300) {
+        took.push(frameworks.overhead()?.as_secs_f64() * 1e3);
+        // So that this takes longer than a round of pings.
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    let used = masters.leader().processor_time()? - used;
+    note("overhead of a launch, median", percentile(&mut took, 0.5), "ms");
+    row("  99th percentile", percentile(&mut took, 0.99), "ms", Reach::AtMost(50.0));
+    note("  other launches meanwhile", rate(n_started() - before, start.elapsed()), "tasks/s");
+    note("  the leader uses", used.div_duration_f64(start.elapsed()), "cores");
+    Ok(())
+}
+
+fn lists(masters: &Group) -> Result<()> {
+    for path in ["/views/summary", "/views/agents?rows=60", "/views/tasks?rows=60", "/metrics/snapshot"] {
+        let mut took = Vec::new();
+        for _ in 0..5 {
+            let start = Instant::now();
+            get_json(masters.leader().address, path)?;
+            took.push(ms(start));
+        }
+        note(&format!("GET {path}, median"), percentile(&mut took, 0.5), "ms");
+    }
+    Ok(())
+}

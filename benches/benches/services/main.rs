@@ -1,0 +1,117 @@
+//! `cargo bench -p mesos-benches --bench services [-- start | many | array]`: services and jobs. Needs the release binary:
+//! `cargo build --release` first.
+//!
+//! - `start`: an app is scaled from 0 to 1,000 instances of `sleep` on 20 real agents. Then the leader of three masters is killed.
+//! - `many`: 10,000 apps with 100,000 instances on 1,000 emulated agents. The memory is that of the leading master with its scheduler.
+//! - `array`: 100,000 steps of `true` on one agent with two cores, from the start of `mesos submit` to its end. The same by
+//!   HyperQueue's `LocalCluster` from PyPI, if it can be installed.
+
+mod array;
+
+use std::io;
+use std::time::Instant;
+
+use benches::daemons::{self, Daemon, eventually, free_port, scratch};
+use benches::emulated::{Frameworks, Group, Load, Racks};
+use benches::http::{Connection, get_json, request};
+use benches::{Reach, Result, ms, note, percentile, print_load, row, runs, sized};
+use serde_json::{Value, json};
+
+const FLAGS: [&str; 2] = ["--services", "--services_port=0"];
+
+fn main() {
+    daemons::run(|| {
+        print_load();
+        let parts = [("start", start as fn() -> _), ("many", many), ("array", array::bench)];
+        parts.into_iter().filter(|(name, _)| runs(name)).try_for_each(|(_, part)| part())
+    })
+}
+
+fn app(id: &str, instances: usize) -> Value {
+    json!({"id": id, "cmd": "sleep infinity", "cpus": 0.1, "mem": 32, "instances": instances})
+}
+
+fn get(masters: &Group, path: &str) -> Value {
+    get_json(masters.leader().address, &format!("/services/v2/{path}")).unwrap_or_default()
+}
+
+/// Waits until the scheduler serves, and has no deployment.
+fn settle(masters: &Group) -> io::Result<()> {
+    eventually("no deployment is left", || get(masters, "deployments") == json!([]))
+}
+
+/// The milliseconds until the apps are as defined.
+fn deploy(masters: &Group, apps: Vec<Value>) -> io::Result<f64> {
+    settle(masters)?;
+    let start = Instant::now();
+    request(masters.leader().address, "PUT", "/services/v2/apps", &apps.into())?;
+    settle(masters).map(|()| ms(start))
+}
+
+/// Kills the leader, and returns when that was. The next one has to know the instances of `/app-0`.
+fn fail_over(masters: &mut Group, n_instances: usize) -> io::Result<Instant> {
+    let killed = masters.kill_leader();
+    masters.find_leader()?;
+    eventually("the next leader has the app", || {
+        get(masters, "apps/app-0")["app"]["tasksRunning"] == n_instances
+    })?;
+    row(
+        "  from the death of the leader until the next one serves /v2",
+        ms(killed) / 1e3,
+        "s",
+        Reach::AtMost(2.0),
+    );
+    Ok(killed)
+}
+
+fn start() -> Result<()> {
+    let (mut masters, work) = (Group::start(&FLAGS)?, scratch()?);
+    let (list, n_agents) = (format!("--master={}", masters.list()), sized(20));
+    let agent = |n| {
+        let work_dir = format!("--work_dir={}/{n}", work.display());
+        Daemon::start(&["agent", &list, &work_dir, "--resources=cpus:5;mem:4096"], free_port()?)
+    };
+    let agents = (0..n_agents).map(agent).collect::<io::Result<Vec<_>>>()?;
+    eventually("all agents are registered", || masters.count("agents", "") == Some(n_agents))?;
+    deploy(&masters, vec![app("/app-0", 0)])?;
+    let took = deploy(&masters, vec![app("/app-0", sized(1_000))])?;
+    row("from 0 to 1,000 instances on 20 agents", took / 1e3, "s", Reach::AtMost(10.0));
+    fail_over(&mut masters, sized(1_000))?;
+    masters.end();
+    agents.into_iter().for_each(Daemon::end);
+    Ok(())
+}
+
+fn many() -> Result<()> {
+    let mut masters = Group::start(&FLAGS)?;
+    let agents = Racks::start(&masters, sized(1_000), "cpus:11;mem:4096;ports:[31000-32000]")?;
+    let apps: Vec<_> = (0..sized(10_000)).map(|n| app(&format!("/app-{n}"), 10)).collect();
+    let took = apps.chunks(500).map(|apps| deploy(&masters, apps.to_vec())).sum::<io::Result<f64>>()?;
+    note("10,000 apps with 100,000 instances start", took / 1e3, "s");
+
+    let (mut lists, mut changes) = (Vec::new(), Vec::new());
+    for n in 1..=sized(10) {
+        let start = Instant::now();
+        Connection::open(masters.leader().address)?.get("/services/v2/apps", &mut Vec::new())?;
+        lists.push(ms(start) / 1e3);
+        changes.push(deploy(&masters, vec![app(&format!("/app-{n}"), 11)])?);
+    }
+    row("  memory", masters.leader().resident_bytes()? as f64 / 1e6, "MB", Reach::AtMost(500.0));
+    row("  GET /v2/apps", percentile(&mut lists, 0.5), "s", Reach::AtMost(0.5));
+    row(
+        "  one app is changed, until its new instance runs",
+        percentile(&mut changes, 0.5),
+        "ms",
+        Reach::AtMost(50.0),
+    );
+
+    let other = Frameworks::start(&masters, 1, Load::default())?;
+    let took = other.first_offer(fail_over(&mut masters, 10)?)?;
+    row("  until another framework has an offer", took.as_secs_f64(), "s", Reach::AtMost(2.0));
+    agents.wait_for_all(&masters)?;
+    assert_eq!(masters.count("tasks", "state:running"), Some(10 * apps.len() + changes.len()));
+    masters.end();
+    other.end();
+    agents.end();
+    Ok(())
+}

@@ -1,0 +1,164 @@
+//! Frameworks on the real driver: some keep a cluster full, others measure how long one task takes.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
+
+use api::resources::{Name, Resources};
+use api::v1::{FrameworkInfo, MasterInfo, Offer, TaskState, TaskStatus};
+use detector::Masters;
+use frameworks::driver::{Scheduler, SchedulerCalls, SchedulerDriver, ids_of, refuse_for};
+use libprocess::{Node, Runtime};
+
+use super::Group;
+use crate::launch::task;
+use crate::{Result, TIMEOUT};
+
+/// What every task needs.
+const SLOT: &str = "cpus:1;mem:1024";
+
+/// What the frameworks that keep a cluster full launch, and what they count.
+#[derive(Default)]
+pub struct Load {
+    /// So many tasks, the first ones, never end.
+    pub n_lasting: u64,
+    /// The mean time of the others, in milliseconds. With 0 there are none.
+    pub mean_ms: AtomicU64,
+    /// Tasks that were launched.
+    pub n_launched: AtomicU64,
+    /// Tasks that were reported to run.
+    pub n_started: AtomicU64,
+}
+
+/// All frameworks, on one thread.
+pub struct Frameworks {
+    /// Shared by those that keep the cluster full.
+    pub load: Arc<Load>,
+    node: Node,
+    masters: Masters,
+    /// When each got its first offer after it reregistered.
+    first_offers: mpsc::Receiver<Instant>,
+}
+
+fn info(name: &str) -> FrameworkInfo {
+    let (checkpoint, failover_timeout) = (Some(true), Some(3600.0));
+    FrameworkInfo {
+        user: "root".into(),
+        name: name.into(),
+        checkpoint,
+        failover_timeout,
+        ..Default::default()
+    }
+}
+
+impl Frameworks {
+    /// Starts `n` frameworks that launch a task on each cpu that they are offered.
+    pub fn start(group: &Group, n: usize, load: Load) -> Result<Frameworks> {
+        let node = Node::builder().listen("127.0.0.1:0").runtime(Runtime::new(1)?).start()?;
+        let (load, (offered, first_offers)) = (Arc::new(load), mpsc::channel());
+        for n in 0..n {
+            let filler = Filler { load: load.clone(), offered: offered.clone(), has_new_master: false };
+            SchedulerDriver::start(&node, filler, info(&format!("load-{n}")), group.list())?;
+        }
+        crate::daemons::eventually("the frameworks are registered", || {
+            group.count("frameworks", "load-") == Some(n)
+        })?;
+        Ok(Frameworks { load, node, masters: group.list(), first_offers })
+    }
+
+    /// The time from `since` to the first offer of a new leader.
+    pub fn first_offer(&self, since: Instant) -> Result<Duration> {
+        loop {
+            if let Some(took) = self.first_offers.recv_timeout(TIMEOUT)?.checked_duration_since(since) {
+                return Ok(took);
+            }
+        }
+    }
+
+    /// The overhead of a launch, as the Mesos paper defines it: a new framework registers, gets an offer, launches a task that
+    /// takes no time, and hears that it has finished.
+    pub fn overhead(&self) -> Result<Duration> {
+        let ((finished, end), start) = (mpsc::channel(), Instant::now());
+        let probe = Probe { has_launched: false, finished };
+        SchedulerDriver::start(&self.node, probe, info("probe"), self.masters.clone())?;
+        Ok(end.recv_timeout(TIMEOUT).map_err(|_| "the task of a new framework does not finish")? - start)
+    }
+
+    /// Ends all frameworks.
+    pub fn end(self) {
+        let _ = self.node.shutdown().wait(TIMEOUT);
+    }
+}
+
+fn n_cpus(offer: &Offer) -> u64 {
+    Resources::from_checked(&offer.resources).scalar_quantities().get(&Name::CPUS).thousandths() / 1000
+}
+
+struct Filler {
+    load: Arc<Load>,
+    offered: mpsc::Sender<Instant>,
+    has_new_master: bool,
+}
+
+impl Scheduler for Filler {
+    fn reregistered(&mut self, _: &mut SchedulerCalls<'_, Self>, _: &MasterInfo) {
+        self.has_new_master = true;
+    }
+
+    fn resource_offers(&mut self, calls: &mut SchedulerCalls<'_, Self>, offers: Vec<Offer>) {
+        if std::mem::take(&mut self.has_new_master) {
+            let _ = self.offered.send(Instant::now());
+        }
+        let mean = self.load.mean_ms.load(Relaxed) as f64 / 1e3;
+        if mean == 0.0 {
+            return calls.decline(ids_of(&offers), Some(refuse_for(TIMEOUT)));
+        }
+        for offer in offers {
+            let task = |_| {
+                let n = self.load.n_launched.fetch_add(1, Relaxed);
+                let command = match n < self.load.n_lasting {
+                    true => "sleep infinity".to_owned(),
+                    false => format!("sleep {:.3}", -mean * (1.0 - rand::random::<f64>()).ln()),
+                };
+                task(&offer, format!("task-{n}"), &command, SLOT)
+            };
+            let tasks = (0..n_cpus(&offer)).map(task).collect();
+            calls.launch(vec![offer.id], tasks, Some(refuse_for(Duration::ZERO)));
+        }
+    }
+
+    fn status_update(&mut self, _: &mut SchedulerCalls<'_, Self>, status: TaskStatus) {
+        if status.state() == TaskState::TaskRunning && status.uuid.is_some() {
+            self.load.n_started.fetch_add(1, Relaxed);
+        }
+    }
+}
+
+struct Probe {
+    has_launched: bool,
+    finished: mpsc::Sender<Instant>,
+}
+
+impl Scheduler for Probe {
+    fn resource_offers(&mut self, calls: &mut SchedulerCalls<'_, Self>, mut offers: Vec<Offer>) {
+        if let Some(n) = offers.iter().position(|offer| !self.has_launched && n_cpus(offer) > 0) {
+            let offer = offers.swap_remove(n);
+            self.has_launched = true;
+            let task = task(&offer, calls.uuid().to_string(), "sleep 0", SLOT);
+            calls.launch(vec![offer.id], vec![task], None);
+            calls.suppress(Vec::new());
+        }
+        calls.decline(ids_of(&offers), None);
+    }
+
+    fn status_update(&mut self, calls: &mut SchedulerCalls<'_, Self>, status: TaskStatus) {
+        if status.state() == TaskState::TaskFinished {
+            let _ = self.finished.send(Instant::now());
+            calls.stop(false);
+        } else if status.state().is_terminal() {
+            // Its agent has left.
+            self.has_launched = false;
+            calls.revive(Vec::new());
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Emulated agents in racks. A rack has one connection to each master, because a process cannot open one for each agent.
+
+use std::time::Duration;
+
+use api::v1::AgentInfo;
+use detector::{Follower, Leader};
+use libprocess::{Context, Id, Node, Pid, Process, Runtime};
+use rand::Rng as _;
+use simulate::EmulatedAgent;
+
+use super::Group;
+use crate::daemons::eventually;
+use crate::launch::resources;
+use crate::{Result, TIMEOUT};
+
+const RACKS_MAX: usize = 1_000;
+
+/// All agents, on one thread.
+pub struct Racks {
+    racks: Vec<(Node, Pid<Rack>)>,
+    n_agents: usize,
+}
+
+impl Racks {
+    /// Starts agents that each have these resources, and waits until they are registered.
+    pub fn start(group: &Group, n_agents: usize, each: &str) -> Result<Racks> {
+        let (runtime, n_racks) = (Runtime::new(1)?, n_agents.min(RACKS_MAX));
+        let mut racks = Racks { racks: Vec::new(), n_agents };
+        for n in 0..n_racks {
+            let info =
+                |n| AgentInfo { hostname: format!("a{n}"), resources: resources(each), ..Default::default() };
+            let infos = (n..n_agents).step_by(n_racks).map(info).collect();
+            let node = Node::builder().listen("127.0.0.1:0").runtime(runtime.clone()).start()?;
+            let rack = node
+                .spawn("rack", Rack { follower: Follower::new(group.list()), infos, agents: Vec::new() })?;
+            racks.racks.push((node, rack));
+        }
+        racks.wait_for_all(group)?;
+        Ok(racks)
+    }
+
+    /// Waits until all agents are registered with the leader.
+    pub fn wait_for_all(&self, group: &Group) -> Result<()> {
+        Ok(eventually("all agents are registered", || {
+            group.metric("master/slaves_active") == Some(self.n_agents as f64)
+        })?)
+    }
+
+    /// The agents of a rack leave the cluster, and as many new ones join it.
+    pub fn replace(&self, nth: usize) {
+        self.racks[nth % self.racks.len()].1.call(Rack::fill);
+    }
+
+    /// Ends all agents.
+    pub fn end(self) {
+        let ended: Vec<_> = self.racks.iter().map(|(node, _)| node.shutdown()).collect();
+        ended.into_iter().for_each(|ended| _ = ended.wait(TIMEOUT));
+    }
+}
+
+/// Follows the leader for the agents of its node.
+struct Rack {
+    follower: Follower,
+    infos: Vec<AgentInfo>,
+    agents: Vec<Pid<EmulatedAgent>>,
+}
+
+impl Process for Rack {
+    fn initialize(&mut self, ctx: &mut Context<Self>) {
+        self.fill(ctx);
+        if let Err(error) = self.follower.start(ctx, Self::leader_is) {
+            eprintln!("the detector of a rack does not start: {error}");
+        }
+    }
+}
+
+impl Rack {
+    fn fill(&mut self, ctx: &mut Context<Self>) {
+        for agent in self.agents.drain(..) {
+            agent.call(EmulatedAgent::leave);
+        }
+        let master = self.follower.leader().map(|leader| leader.pid.clone());
+        for info in &self.infos {
+            self.agents
+                .extend(ctx.spawn(Id::prefix("slave"), EmulatedAgent::new(master.clone(), info.clone())));
+        }
+    }
+
+    fn leader_is(&mut self, leader: Option<Leader>, spread: Duration, ctx: &mut Context<Self>) {
+        self.follower.set_leader(leader.clone());
+        for agent in &self.agents {
+            let (master, after) =
+                (leader.as_ref().map(|it| it.pid.clone()), spread.mul_f64(ctx.rng().random()));
+            agent.call(move |agent, ctx| agent.follow(master, after, ctx));
+        }
+    }
+}
