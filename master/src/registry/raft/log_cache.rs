@@ -10,6 +10,8 @@ use super::stored::{Stored, StoredSnapshot, append_entries};
 
 /// The number of entries before a snapshot that stay in memory. Members that lack only these need no snapshot.
 const KEPT: u64 = 1024;
+/// The most bytes of these. One change of the store may have megabytes.
+const KEPT_BYTES: usize = 8 << 20;
 
 /// The log up to its end, including entries that are not durable yet.
 pub(super) struct LogCache {
@@ -46,7 +48,13 @@ impl LogCache {
 
     /// Replaces old entries by a snapshot that this member made.
     pub(super) fn compact(&mut self, snapshot: StoredSnapshot) {
-        let until = snapshot.index.saturating_sub(KEPT);
+        let mut n_bytes = 0;
+        let replaced = self.entries.iter().rev().skip_while(|entry| entry.index > snapshot.index);
+        let fitting = replaced.take_while(|entry| {
+            n_bytes += entry.data.len();
+            n_bytes <= KEPT_BYTES
+        });
+        let until = snapshot.index.saturating_sub(KEPT.min(fitting.count() as u64));
         self.snapshot = snapshot;
         self.wants_snapshot.set(false);
         let n_old = self.entries.partition_point(|entry| entry.index <= until);
@@ -129,5 +137,21 @@ impl Storage for LogCache {
         *metadata.mut_conf_state() = conf_state;
         snapshot.data = self.snapshot.image.encode_to_vec().into();
         Ok(snapshot)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_stays_before_a_snapshot_is_limited_in_number_and_size() {
+        for (size, n_kept) in [(1, KEPT), (1 << 20, 8)] {
+            let mut log = LogCache::new(Stored::default());
+            let entry = Entry { data: vec![0; size].into(), ..Entry::default() };
+            log.append((1..=2_010).map(|index| Entry { index, ..entry.clone() }).collect());
+            log.compact(StoredSnapshot { index: 2_000, ..StoredSnapshot::default() });
+            assert_eq!((log.first_index().unwrap(), log.last()), (2_001 - n_kept, 2_010));
+        }
     }
 }

@@ -146,16 +146,19 @@ impl Registry {
 
     /// The entries of all accounts, for a snapshot.
     pub(crate) fn encoded_store(&self) -> Vec<u8> {
-        let of = |(owner, entries): (&String, &Entries)| {
-            let stored = |(name, entry): (&String, &Arc<Entry>)| Stored {
-                owner: owner.clone(),
-                name: name.clone(),
-                version: entry.version.0,
-                value: entry.value.clone(),
-            };
-            entries.by_name.iter().map(stored).collect::<Vec<_>>()
-        };
-        StoreImage { entries: self.store.iter().flat_map(of).collect() }.encode_to_vec()
+        let mut encoded = Vec::new();
+        for (owner, entries) in &self.store {
+            for (name, entry) in &entries.by_name {
+                let (owner, name, value) = (owner.clone(), name.clone(), entry.value.clone());
+                // The field of a `StoreImage`, without a copy of all entries.
+                prost::encoding::message::encode(
+                    1,
+                    &Stored { owner, name, version: entry.version.0, value },
+                    &mut encoded,
+                );
+            }
+        }
+        encoded
     }
 
     /// The same registry with the entries of a snapshot.
