@@ -86,7 +86,7 @@ fn errors_name_the_line_and_what_was_expected() {
         "[[agents]]",
         "[master]\nwork_dir = \"/tmp\"\n[[agents]]",
         expect![[r#"
-        line 3: expected one of agent_ping_timeout, agent_removal_rate_limit, agent_reregister_timeout, allocation_interval, fair_sharing_excluded_resource_names, filter_gpu_resources, framework_sorter, headroom_scraps, max_agent_ping_timeouts, min_allocatable_resources, offer_timeout, role_sorter, roles, user_sorter, found `work_dir`
+        line 3: expected one of agent_ping_timeout, agent_removal_rate_limit, agent_reregister_timeout, allocation_interval, fair_sharing_excluded_resource_names, filter_gpu_resources, framework_sorter, headroom_scraps, max_agent_ping_timeouts, min_allocatable_resources, offer_timeout, preemption, preemption_grace, role_sorter, roles, user_sorter, found `work_dir`
           3 | work_dir = "/tmp""#]],
     );
     check(

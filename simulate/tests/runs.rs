@@ -119,3 +119,19 @@ fn preemption_gives_a_role_its_guarantee_back() {
     assert_eq!(n_lost(&with), [web, batch + web]);
     assert_eq!(with.frameworks[0].waits.len() as u64, 40 + web, "all of them run again");
 }
+
+#[test]
+fn a_framework_has_its_mandatory_slots_after_the_time_of_one_task() {
+    let outcome = run(include_str!("../../docs/paper/mandatory.toml"), &[]);
+    let waits = &outcome.frameworks[1].waits;
+    assert!(waits.len() == 20 && waits.iter().all(|wait| *wait < 101.0) && mean(waits) > 20.0, "{waits:?}");
+}
+
+#[test]
+fn all_scenarios_of_the_paper_begin_to_run() {
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/paper")).unwrap();
+    for path in files.map(|file| file.unwrap().path()).filter(|path| path.extension().unwrap() == "toml") {
+        let outcome = run(&std::fs::read_to_string(&path).unwrap(), &[("end", "5secs")]);
+        assert!(outcome.frameworks.iter().any(|it| it.n_offers > 0), "{}", path.display());
+    }
+}

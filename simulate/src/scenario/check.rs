@@ -14,7 +14,7 @@ use super::{Agents, Jobs, Scenario};
 const MOST_AGENTS: u64 = 100_000;
 
 /// The flags of a master that make a difference here. Others would open files or connections.
-const FLAGS: [&str; 14] = [
+const FLAGS: [&str; 16] = [
     "agent_ping_timeout",
     "agent_removal_rate_limit",
     "agent_reregister_timeout",
@@ -26,6 +26,8 @@ const FLAGS: [&str; 14] = [
     "max_agent_ping_timeouts",
     "min_allocatable_resources",
     "offer_timeout",
+    "preemption",
+    "preemption_grace",
     "role_sorter",
     "roles",
     "user_sorter",

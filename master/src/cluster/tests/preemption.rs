@@ -31,14 +31,27 @@ fn after_the_grace_offers_are_rescinded_and_just_enough_is_killed_once() {
     }
     world.status(1, "t2", TaskState::TaskKilled).acknowledge("t2", TaskState::TaskKilled);
     assert!(world.cluster.preempted.is_empty());
-    assert_eq!(world.count("master/tasks_preempted"), 1);
-    world.expect(expect![[r#""#]]);
+    assert_eq!(world.count("tasks_preempted"), 1);
+    world.expect(expect![[r#"
+        at 200 s: ["web"]
+        at 229 s: ["web"]
+        at 230 s: ["web"]
+        -> framework rescind O2
+          recovered offered cpus:1; mem:64
+        -> agent kill t2
+        at 260 s: ["web"]
+        agent reports t2 TASK_KILLED
+        -> framework t2 TASK_KILLED REASON_CONTAINER_PREEMPTED (ack): Preempted for the guarantee of role web
+          recovered used cpus:1; mem:64
+        ACKNOWLEDGE
+        -> agent acknowledge t2
+    "#]]);
 }
 
 #[test]
 fn the_grace_begins_again_when_the_role_was_satisfied() {
     let mut world = World::full("cpus:3");
     world.starved(200.0, &["web"]).starved(210.0, &[]).starved(220.0, &["web"]).starved(240.0, &["web"]);
-    assert_eq!(world.count("master/tasks_preempted"), 0);
-    assert_eq!(world.starved(250.0, &["web"]).count("master/tasks_preempted"), 2);
+    assert_eq!(world.count("tasks_preempted"), 0);
+    assert_eq!(world.starved(250.0, &["web"]).count("tasks_preempted"), 2);
 }
