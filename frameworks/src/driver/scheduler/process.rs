@@ -169,6 +169,8 @@ impl<S: Scheduler> SchedulerProcess<S> {
         if self.follower.leader().is_some() {
             // The waits have grown while no master answered; this one runs.
             self.backoff.reset();
+            // Only those that come back after a failover all come at once.
+            let spread = if self.session.framework_id().is_some() { spread } else { Duration::ZERO };
             let wait = self.backoff.spread_over(spread, ctx.rng()).max(self.follower.wait_min(ctx.now()));
             self.retry_after(wait, ctx);
         }
