@@ -146,14 +146,15 @@ fn accounts() -> Result<(), Box<dyn Error>> {
     let open = Daemon::master(&["--registry=in_memory"])?;
     let closed =
         Daemon::master(&["--registry=in_memory", &credentials, acls, "--authenticate_http_readwrite"])?;
-    let mut best = [0.0_f64; 2];
-    for _ in 0..3 {
-        for (best, master) in best.iter_mut().zip([&open, &closed]) {
-            *best = best.max(rate(master.address)?);
-        }
+    // Many short pairs: where the kernel runs client and server changes more than accounts do.
+    let (mut rates, mut ratios) = (Vec::new(), Vec::new());
+    for _ in 0..sized(50) {
+        let without = rate(open.address)?;
+        rates.push(without);
+        ratios.push(rate(closed.address)? / without);
     }
-    note("GET_WEIGHTS without accounts", best[0], "per second");
-    row("  with an account and lists", best[1] / best[0], "times as many", Reach::AtLeast(0.9));
+    note("GET_WEIGHTS without accounts, median", percentile(&mut rates, 0.5), "per second");
+    row("  with an account and lists", percentile(&mut ratios, 0.5), "times as many", Reach::AtLeast(0.9));
     open.end();
     closed.end();
     Ok(())
@@ -170,7 +171,7 @@ fn rate(master: SocketAddr) -> io::Result<f64> {
     })?;
     let mut connection = Connection::open(master)?;
     let (mut n, begin) = (0.0, Instant::now());
-    while begin.elapsed() < Duration::from_millis(sized(1_000)) {
+    while begin.elapsed() < Duration::from_millis(sized(100)) {
         ask(&mut connection, &mut body)?;
         n += 1.0;
     }

@@ -8,6 +8,7 @@
 //! - Lists: what the web page asks for.
 //! - Failover: the leader is killed.
 //! - Placements: the short tasks take 4 s, so that more end than the master can replace. Each has two updates, which are acknowledged.
+//!   Left out for other numbers of agents.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -66,13 +67,9 @@ fn bench(n_agents: usize) -> Result<()> {
     let n_running = masters.metric("master/tasks_running");
     assert!(n_running >= Some(load.n_lasting as f64), "only {n_running:?} tasks run after the failover");
 
-    load.mean_ms.store(sized(4_000), Relaxed);
-    std::thread::sleep(Duration::from_millis(sized(20_000)));
-    let (start, before) = (Instant::now(), load.n_started.load(Relaxed));
-    std::thread::sleep(Duration::from_millis(sized(60_000)));
-    let per_second = rate(load.n_started.load(Relaxed) - before, start.elapsed());
-    row("placements, for a minute", per_second, "tasks/s", Reach::AtLeast(n_agents as f64 / 10.0));
-    note("  memory of the leader", gigabytes(&masters)?, "GB");
+    if chosen_parts().is_empty() {
+        placements(&masters, load)?;
+    }
     masters.end();
     frameworks.end();
     agents.end();
@@ -107,8 +104,21 @@ fn lists(masters: &Group) -> Result<()> {
             let start = Instant::now();
             get_json(masters.leader().address, path)?;
             took.push(ms(start));
+            // Masters answer two requests for metrics a second.
+            std::thread::sleep(Duration::from_millis(sized(500)));
         }
         note(&format!("GET {path}, median"), percentile(&mut took, 0.5), "ms");
     }
+    Ok(())
+}
+
+fn placements(masters: &Group, load: &Load) -> Result<()> {
+    load.mean_ms.store(sized(4_000), Relaxed);
+    std::thread::sleep(Duration::from_millis(sized(20_000)));
+    let (start, before) = (Instant::now(), load.n_started.load(Relaxed));
+    std::thread::sleep(Duration::from_millis(sized(60_000)));
+    let per_second = rate(load.n_started.load(Relaxed) - before, start.elapsed());
+    row("placements, for a minute", per_second, "tasks/s", Reach::AtLeast(10_000.0));
+    note("  memory of the leader", gigabytes(masters)?, "GB");
     Ok(())
 }

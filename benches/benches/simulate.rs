@@ -3,6 +3,10 @@
 use benches::{Reach, note, row, sized, timed};
 use simulate::scenario::Scenario;
 
+/// The allocator of the `mesos` command.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// A day of so many agents with 16 cpus. Five teams have jobs of 100 tasks, which use four fifths of the cpus.
 fn day(n_agents: u32, n_jobs: u32) -> String {
     let mut text = format!(

@@ -34,7 +34,8 @@ pub struct Load {
 pub struct Frameworks {
     /// Shared by those that keep the cluster full.
     pub load: Arc<Load>,
-    node: Node,
+    /// The first one is for those that measure, then one for each of the others.
+    nodes: Vec<Node>,
     masters: Masters,
     /// When each got its first offer after it reregistered.
     first_offers: mpsc::Receiver<Instant>,
@@ -54,16 +55,18 @@ fn info(name: &str) -> FrameworkInfo {
 impl Frameworks {
     /// Starts `n` frameworks that launch a task on each cpu that they are offered.
     pub fn start(group: &Group, n: usize, load: Load) -> Result<Frameworks> {
-        let node = Node::builder().listen("127.0.0.1:0").runtime(Runtime::new(1)?).start()?;
+        let runtime = Runtime::new(1)?;
+        let node = |_| Ok(Node::builder().listen("127.0.0.1:0").runtime(runtime.clone()).start()?);
+        let nodes = (0..=n).map(node).collect::<Result<Vec<_>>>()?;
         let (load, (offered, first_offers)) = (Arc::new(load), mpsc::channel());
-        for n in 0..n {
+        for (n, node) in nodes.iter().enumerate().skip(1) {
             let filler = Filler { load: load.clone(), offered: offered.clone(), has_new_master: false };
-            SchedulerDriver::start(&node, filler, info(&format!("load-{n}")), group.list())?;
+            SchedulerDriver::start(node, filler, info(&format!("load-{n}")), group.list())?;
         }
         crate::daemons::eventually("the frameworks are registered", || {
             group.count("frameworks", "load-") == Some(n)
         })?;
-        Ok(Frameworks { load, node, masters: group.list(), first_offers })
+        Ok(Frameworks { load, nodes, masters: group.list(), first_offers })
     }
 
     /// The time from `since` to the first offer of a new leader.
@@ -80,13 +83,13 @@ impl Frameworks {
     pub fn overhead(&self) -> Result<Duration> {
         let ((finished, end), start) = (mpsc::channel(), Instant::now());
         let probe = Probe { has_launched: false, finished };
-        SchedulerDriver::start(&self.node, probe, info("probe"), self.masters.clone())?;
+        SchedulerDriver::start(&self.nodes[0], probe, info("probe"), self.masters.clone())?;
         Ok(end.recv_timeout(TIMEOUT).map_err(|_| "the task of a new framework does not finish")? - start)
     }
 
     /// Ends all frameworks.
     pub fn end(self) {
-        let _ = self.node.shutdown().wait(TIMEOUT);
+        self.nodes.iter().for_each(|node| _ = node.shutdown().wait(TIMEOUT));
     }
 }
 

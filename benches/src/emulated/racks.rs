@@ -41,9 +41,8 @@ impl Racks {
 
     /// Waits until all agents are registered with the leader.
     pub fn wait_for_all(&self, group: &Group) -> Result<()> {
-        Ok(eventually("all agents are registered", || {
-            group.metric("master/slaves_active") == Some(self.n_agents as f64)
-        })?)
+        let is_complete = || group.metric("master/slaves_active") == Some(self.n_agents as f64);
+        Ok(eventually("all agents are registered", is_complete)?)
     }
 
     /// The agents of a rack leave the cluster, and as many new ones join it.

@@ -10,7 +10,7 @@ use api::v1::framework_info::capability::Type;
 use api::v1::offer::Operation;
 use api::v1::{
     AgentId, DurationInfo, ExecutorId, FrameworkId, FrameworkInfo, KillPolicy, MasterInfo, Offer, OfferId,
-    TaskStatus,
+    TaskId, TaskStatus,
 };
 use auth::Rights;
 use base64::Engine as _;
@@ -331,14 +331,22 @@ impl Marathon {
         let known: Vec<_> =
             self.services.tasks().map(|(task, agent)| (task.into(), Some(agent.into()))).collect();
         // After their launch, or the master would say that they are gone.
-        self.when_stored(move |_, calls| {
-            if !known.is_empty() {
-                calls.reconcile(known);
-            }
-            calls.reconcile(Vec::new());
-        });
+        self.when_stored(move |_, calls| ask_for_states(known, calls));
         Unstored::write(self, calls);
         let next = (2 * wait).min(RECONCILIATION);
         calls.after(wait, move |marathon, calls| marathon.reconcile(registration, next, calls));
     }
+}
+
+/// Asks for the states of these tasks, a part at a time so that other events come in between, and then for all.
+fn ask_for_states(mut tasks: Vec<(TaskId, Option<AgentId>)>, calls: &mut Calls<'_>) {
+    const PART: usize = 1_000;
+    const PAUSE: Duration = Duration::from_millis(50);
+    if !tasks.is_empty() {
+        calls.reconcile(tasks.split_off(tasks.len().saturating_sub(PART)));
+    }
+    if tasks.is_empty() {
+        return calls.reconcile(Vec::new());
+    }
+    calls.after(PAUSE, move |_, calls| ask_for_states(tasks, calls));
 }

@@ -264,6 +264,8 @@ fn timed_out(cluster: &mut Cluster, timeout: Timeout) {
         Timeout::AgentReregistration { id, connection } => {
             cluster.agent_reregistration_timed_out(&id, connection);
         }
+        Timeout::MoreOffers { id, n_unanswered } => cluster.send_offers(&id, n_unanswered),
+        Timeout::MoreStates(id) => cluster.send_states(&id),
         Timeout::Recovery => cluster.recovery_timed_out(),
         Timeout::Removal => cluster.removal_permitted(),
         Timeout::Confirmation(operation) => cluster.confirmation_timed_out(&operation),

@@ -185,6 +185,10 @@ pub(crate) enum Timeout {
     FrameworkFailover { id: FrameworkId, subscription: u64 },
     /// An offer or inverse offer was not answered.
     Offer(OfferId),
+    /// A framework has offers that were not sent yet. It had not answered so many others.
+    MoreOffers { id: FrameworkId, n_unanswered: usize },
+    /// A framework has asked for the states of all its tasks, and has not got all yet.
+    MoreStates(FrameworkId),
     /// A disconnected agent has not reregistered.
     AgentReregistration { id: AgentId, connection: u64 },
     /// The agents of the registry had time to reregister after a failover.

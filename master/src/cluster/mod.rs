@@ -30,13 +30,13 @@ pub(crate) use books::Change;
 pub(crate) use ids::Ids;
 pub use operator::{OperatorError, OperatorRequest};
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::hooks::Hooks;
 use api::resources::Resources;
-use api::v1::{AgentId, FrameworkId, MasterInfo, TaskId, TaskState, TimeInfo, WeightInfo};
+use api::v1::{AgentId, FrameworkId, MasterInfo, OfferId, TaskId, TaskState, TimeInfo, WeightInfo};
 use imbl::OrdMap;
 use libprocess::{Time, Upid};
 
@@ -98,7 +98,13 @@ pub(crate) struct Cluster {
     pub frameworks: Frameworks,
     pub agents: Agents,
     pub offers: Offers,
+    /// Offers that did not fit into the last message to their framework.
+    unsent_offers: BTreeMap<FrameworkId, VecDeque<OfferId>>,
     pub inverse_offers: InverseOffers,
+    /// Frameworks that are being told the states of all their tasks.
+    reconciling: BTreeMap<FrameworkId, calls::Reconciliation>,
+    /// Those of the task that was launched last. The next one often has the same, and shares them.
+    last_resources: Arc<Resources>,
     /// Agents that wait to be marked unreachable.
     pub(crate) removals: Removals,
     /// Quotas, weights and maintenance, as the registry holds them.
@@ -137,6 +143,9 @@ impl Cluster {
             agents: Agents::default(),
             offers: OrdMap::new(),
             inverse_offers: OrdMap::new(),
+            unsent_offers: BTreeMap::new(),
+            reconciling: BTreeMap::new(),
+            last_resources: Arc::default(),
             admitted_at_recovery: 0,
             proven: Proven::default(),
             asked: None,

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use api::resources::{Entry, Resources};
 use api::v1::{OperationState, TaskState};
 use libprocess::Context;
 use libprocess::metrics::Queued;
 
 use crate::actor::Master;
 use crate::cluster::Cluster;
+use crate::cluster::agents::Sums;
 use crate::cluster::frameworks::Framework;
 use crate::metrics::counters::{OPERATIONS, name};
 
@@ -17,18 +17,27 @@ use crate::metrics::counters::{OPERATIONS, name};
 pub(crate) struct Gauges {
     version: Option<u64>,
     values: BTreeMap<String, f64>,
+    /// From the last point of the history, which another thread makes every few seconds.
+    sampled: Sums,
 }
 
-const RESOURCES: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
+impl Gauges {
+    pub(crate) fn set_sampled(&mut self, sums: Sums) {
+        (self.sampled, self.version) = (sums, None);
+    }
+}
+
+/// With more agents, the gauges of resources are sampled: to add them up would delay offers.
+const SUMMED_AGENTS_MAX: usize = 10_000;
+
+const AGENTS: [&str; 4] = ["slaves_disconnected", "slaves_connected", "slaves_inactive", "slaves_active"];
+/// In the order of [`Sums`].
+const RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
 
 pub(crate) fn install(ctx: &mut Context<Master>) {
     let mut gauge = |name: &str, value: fn(&Cluster) -> f64| {
         ctx.pull_gauge(&format!("master/{name}"), move |master: &Master| value(&master.cluster));
     };
-    gauge("slaves_connected", |it| agents(it, |agent| agent.connected));
-    gauge("slaves_disconnected", |it| agents(it, |agent| !agent.connected));
-    gauge("slaves_active", |it| agents(it, |agent| agent.active));
-    gauge("slaves_inactive", |it| agents(it, |agent| !agent.active));
     gauge("slaves_unreachable", |it| it.agents.unreachable.len() as f64);
     gauge("frameworks_connected", |it| frameworks(it, Framework::is_connected));
     gauge("frameworks_disconnected", |it| frameworks(it, |framework| !framework.is_connected()));
@@ -47,6 +56,9 @@ pub(crate) fn install(ctx: &mut Context<Master>) {
     ctx.queue_gauge("master/event_queue_http_requests", Queued::Requests);
     ctx.pull_gauge("master/operator_event_stream_subscribers", |master: &Master| master.subscribed.n as f64);
     ctx.pull_gauge("master/elected", |master: &Master| f64::from(master.serves()));
+    for key in AGENTS {
+        ctx.pull_gauge(&format!("master/{key}"), move |master: &Master| total(master, key));
+    }
     for (state, _) in OPEN {
         for kind in [None].into_iter().chain(OPERATIONS.map(Some)) {
             let kind = kind.map(|kind| format!("{}/", name(kind))).unwrap_or_default();
@@ -72,10 +84,6 @@ const OPEN: [(&str, Option<OperationState>); 4] = [
     ("unreachable", Some(OperationState::OperationUnreachable)),
 ];
 
-fn agents(cluster: &Cluster, which: impl Fn(&crate::cluster::agents::Agent) -> bool) -> f64 {
-    cluster.agents.registered.values().filter(|agent| which(agent)).count() as f64
-}
-
 fn frameworks(cluster: &Cluster, which: impl Fn(&Framework) -> bool) -> f64 {
     cluster.frameworks.registered.values().filter(|framework| which(framework)).count() as f64
 }
@@ -83,30 +91,24 @@ fn frameworks(cluster: &Cluster, which: impl Fn(&Framework) -> bool) -> f64 {
 fn total(master: &Master, key: &str) -> f64 {
     let mut gauges = master.gauges.borrow_mut();
     if gauges.version != Some(master.version) {
-        gauges.values = totals(&master.cluster);
+        gauges.values = totals(&master.cluster, gauges.sampled);
         gauges.version = Some(master.version);
     }
     gauges.values.get(key).copied().unwrap_or(0.0)
 }
 
-fn totals(cluster: &Cluster) -> BTreeMap<String, f64> {
-    let mut values = BTreeMap::new();
-    let mut add = |resources: &Resources, what: &str| {
-        for entry in resources.iter() {
-            let Some(amount) = entry.scalar().filter(|_| RESOURCES.contains(&entry.name().as_str())) else {
-                continue;
-            };
-            let revocable = if Entry::is_revocable(entry) { "_revocable" } else { "" };
-            *values.entry(format!("{}{revocable}_{what}", entry.name())).or_insert(0.0) += amount.to_f64();
-        }
-    };
-    for agent in cluster.agents.registered.values() {
-        add(&agent.total, "total");
-        for used in agent.used.values() {
-            add(used, "used");
+fn totals(cluster: &Cluster, sampled: Sums) -> BTreeMap<String, f64> {
+    let agents = &cluster.agents.registered;
+    let (mut n_agents, mut operations) = ([0.0; 4], Vec::new());
+    for agent in agents.values() {
+        n_agents[usize::from(agent.connected)] += 1.0;
+        n_agents[2 + usize::from(agent.active)] += 1.0;
+        if !agent.operations.is_empty() {
+            operations.extend(agent.operations.values());
         }
     }
-    for operation in cluster.agents.registered.values().flat_map(|agent| agent.operations.values()) {
+    let mut values: BTreeMap<_, _> = AGENTS.map(str::to_owned).into_iter().zip(n_agents).collect();
+    for operation in operations {
         let kind = name(operation.info.r#type());
         let state = operation.latest_status.state();
         for (shown, _) in OPEN.iter().filter(|(_, of)| of.is_none_or(|of| of == state)) {
@@ -114,11 +116,15 @@ fn totals(cluster: &Cluster) -> BTreeMap<String, f64> {
             *values.entry(format!("operations/{kind}/{shown}")).or_insert(0.0) += 1.0;
         }
     }
-    for name in RESOURCES {
-        for revocable in ["", "_revocable"] {
-            let of = |what: &str| values.get(&format!("{name}{revocable}_{what}")).copied().unwrap_or(0.0);
-            let percent = if of("total") > 0.0 { of("used") / of("total") } else { 0.0 };
-            values.insert(format!("{name}{revocable}_percent"), percent);
+    let sums =
+        if agents.len() > SUMMED_AGENTS_MAX { sampled } else { Sums::of(agents.values().map(AsRef::as_ref)) };
+    for (n, name) in RESOURCES.into_iter().enumerate() {
+        for (kind, revocable) in ["", "_revocable"].into_iter().enumerate() {
+            let (total, used) = (sums.total[n][kind], sums.used[n][kind]);
+            let percent = if total > 0.0 { used / total } else { 0.0 };
+            for (what, value) in [("total", total / 1e3), ("used", used / 1e3), ("percent", percent)] {
+                values.insert(format!("{name}{revocable}_{what}"), value);
+            }
         }
     }
     values

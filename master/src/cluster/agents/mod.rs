@@ -5,11 +5,13 @@ mod register;
 mod remove;
 mod reregister;
 mod reregistration;
+mod sums;
 mod unreachable;
 mod update;
 
 pub(crate) use register::total;
 pub(crate) use reregistration::Reregistration;
+pub(crate) use sums::Sums;
 pub(crate) use unreachable::Removals;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -1,5 +1,6 @@
 //! Adds and changes frameworks in the tables, and tells agents of them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::internal::UpdateFrameworkMessage;
@@ -12,7 +13,23 @@ use crate::cluster::capabilities::FrameworkCapabilities;
 use crate::cluster::effect::{AgentMessage, AllocatorCall, Connection, Effect, OfferOptions};
 use crate::cluster::frameworks::Framework;
 
+/// The most agents that all hear of a framework, as in Apache Mesos, whether they have anything of it or not.
+const BROADCAST_MAX: usize = 1_000;
+
 impl Cluster {
+    /// The agents that have to know when a framework changes or ends.
+    pub(crate) fn agents_to_tell_of(&self, id: &FrameworkId) -> Vec<Upid> {
+        let Some(framework) =
+            self.frameworks.get(id).filter(|_| self.agents.registered.len() > BROADCAST_MAX)
+        else {
+            return self.agents.registered.values().map(|agent| agent.pid.clone()).collect();
+        };
+        let with_tasks = framework.tasks.values().map(|task| &task.agent_id);
+        let agents: BTreeSet<_> =
+            with_tasks.chain(framework.executors.keys().map(|(agent, _)| agent)).collect();
+        agents.into_iter().filter_map(|id| Some(self.agents.get(id)?.pid.clone())).collect()
+    }
+
     /// Adds a framework that this master did not register: an agent runs its tasks, or it sent its own id.
     pub(crate) fn recover_framework(&mut self, id: &FrameworkId, info: FrameworkInfo) {
         let mut framework = Framework::new(id.clone(), info, OfferOptions::default(), self.now);
@@ -72,7 +89,7 @@ impl Cluster {
 
     /// Sends every agent a framework's info and the address of its driver.
     pub(crate) fn broadcast_framework(&mut self, id: &FrameworkId) {
-        let agents: Vec<Upid> = self.agents.registered.values().map(|agent| agent.pid.clone()).collect();
+        let agents = self.agents_to_tell_of(id);
         self.send_framework(id, &agents);
     }
 

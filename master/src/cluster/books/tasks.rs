@@ -17,7 +17,7 @@ use crate::cluster::frameworks::sum;
 use crate::cluster::tasks::{MasterStatus, TaskRecord, Transition, complete_status};
 
 impl Cluster {
-    pub(crate) fn add_task(&mut self, task: TaskRecord) {
+    pub(crate) fn add_task(&mut self, mut task: TaskRecord) {
         let (framework_id, state) = (task.framework_id.clone(), task.state());
         if let (Some(framework), Some(agent)) =
             (self.frameworks.get_mut(&framework_id), self.agents.get_mut(&task.agent_id))
@@ -25,7 +25,10 @@ impl Cluster {
             if task.holds_resources() {
                 charge(framework, agent, task.resources());
             }
-            agent.tasks.insert((framework_id.clone(), task.task_id.clone()));
+            // Copies of an id share their memory.
+            (task.framework_id, task.agent_id) = (framework.id.clone(), agent.id.clone());
+            task.share_resources(&mut self.last_resources);
+            agent.tasks.insert((framework.id.clone(), task.task_id.clone()));
             let task = Arc::new(task);
             framework.tasks.insert(task.task_id.clone(), task.clone());
             self.count_new_tasks(&framework_id, state, 1);

@@ -15,6 +15,8 @@ mod update_framework;
 
 pub(crate) use accept::{adapt_resources, prepare_resources};
 
+pub(super) use reconcile::Reconciliation;
+
 use api::v1::FrameworkId;
 use api::v1::scheduler::{Call, call::Type};
 

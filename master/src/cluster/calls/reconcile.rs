@@ -1,27 +1,52 @@
 //! RECONCILE: tells a framework the states of its tasks.
 
+use std::time::Duration;
+
 use api::v1::task_status::Reason;
 use api::v1::{AgentId, FrameworkId, TaskId, TaskState, TimeInfo};
 
 use crate::cluster::Cluster;
+use crate::cluster::effect::{Effect, Timeout};
 use crate::cluster::tasks::{MasterStatus, TaskRecord};
+
+/// How many states a framework gets at once when it asks for all, and the time until it gets more. A million would hold up the master
+/// for seconds, and overflow the connection.
+const STATES_MAX: usize = 2_000;
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// How far a framework has been told the states of all its tasks.
+#[derive(Debug, Default)]
+pub(crate) struct Reconciliation {
+    next: TaskId,
+    /// It has asked again meanwhile.
+    repeats: bool,
+}
 
 impl Cluster {
     /// Answers for `tasks`, or for all tasks if the list is empty.
     pub(crate) fn reconcile(&mut self, framework_id: &FrameworkId, tasks: &[(TaskId, Option<AgentId>)]) {
         self.count("master/messages_reconcile_tasks");
         if tasks.is_empty() {
-            let all: Vec<_> = self
-                .frameworks
-                .get(framework_id)
-                .map(|framework| framework.tasks.values().cloned().collect())
-                .unwrap_or_default();
-            for task in all {
-                self.tell_latest(framework_id, &task);
+            match self.reconciling.get_mut(framework_id) {
+                Some(reconciliation) => reconciliation.repeats = true,
+                None => self.send_states(framework_id),
             }
         }
         for (task_id, agent_id) in tasks {
             self.reconcile_task(framework_id, task_id, agent_id.as_ref());
+        }
+    }
+
+    /// Answers for the next part of all tasks.
+    pub(crate) fn send_states(&mut self, id: &FrameworkId) {
+        let Reconciliation { next, repeats } = self.reconciling.remove(id).unwrap_or_default();
+        let Some(all) = self.frameworks.get(id).map(|framework| framework.tasks.clone()) else { return };
+        let mut tasks = all.range(next..);
+        tasks.by_ref().take(STATES_MAX).for_each(|(_, task)| self.tell_latest(id, task));
+        let rest = tasks.next().map(|(next, _)| Reconciliation { next: next.clone(), repeats });
+        if let Some(rest) = rest.or(repeats.then(Reconciliation::default)) {
+            self.reconciling.insert(id.clone(), rest);
+            self.push(Effect::Delay { after: PAUSE, then: Timeout::MoreStates(id.clone()) });
         }
     }
 

@@ -245,7 +245,7 @@ impl Cluster {
             _ => None,
         };
         self.deactivate_framework(id, false);
-        let agents: Vec<Upid> = self.agents.registered.values().map(|agent| agent.pid.clone()).collect();
+        let agents = self.agents_to_tell_of(id);
         for pid in agents {
             self.send(
                 &pid,

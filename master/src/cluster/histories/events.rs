@@ -367,6 +367,8 @@ impl History {
             Timeout::AgentReregistration { id, connection } => {
                 self.cluster.agent_reregistration_timed_out(&id, connection);
             }
+            Timeout::MoreOffers { id, n_unanswered } => self.cluster.send_offers(&id, n_unanswered),
+            Timeout::MoreStates(id) => self.cluster.send_states(&id),
             Timeout::Recovery => self.cluster.recovery_timed_out(),
             Timeout::Removal => self.cluster.removal_permitted(),
             Timeout::Confirmation(operation) => self.cluster.confirmation_timed_out(&operation),

@@ -4,19 +4,25 @@ mod inverse;
 mod offer;
 
 pub(crate) use inverse::{InverseOfferRecord, InverseOffers};
+#[cfg(test)]
+pub(crate) use offer::OFFERS_MAX;
 
 use std::sync::Arc;
 
 use api::resources::Resources;
+use api::v1::resource::AllocationInfo;
 use api::v1::{AgentId, FrameworkId, Offer, OfferId};
 use imbl::OrdMap;
 use libprocess::Time;
 
-/// An outstanding offer, with all its fields. A framework sees those that it understands.
+use crate::cluster::agents::Agent;
+
+/// An outstanding offer.
 #[derive(Debug)]
 pub(crate) struct OfferRecord {
-    pub offer: Offer,
-    /// Read from `offer`.
+    id: OfferId,
+    framework_id: FrameworkId,
+    agent_id: AgentId,
     pub resources: Resources,
     pub role: String,
     pub made: Time,
@@ -24,15 +30,37 @@ pub(crate) struct OfferRecord {
 
 impl OfferRecord {
     pub(crate) fn id(&self) -> &OfferId {
-        &self.offer.id
+        &self.id
     }
 
     pub(crate) fn framework_id(&self) -> &FrameworkId {
-        &self.offer.framework_id
+        &self.framework_id
     }
 
     pub(crate) fn agent_id(&self) -> &AgentId {
-        &self.offer.agent_id
+        &self.agent_id
+    }
+
+    pub(crate) fn allocation_info(&self) -> Option<AllocationInfo> {
+        Some(AllocationInfo { role: Some(self.role.clone()) })
+    }
+
+    /// The message, with all its fields. A framework sees those that it understands.
+    pub(crate) fn to_offer(&self, agent: &Agent) -> Offer {
+        let executors = agent.executors.get(&self.framework_id);
+        Offer {
+            id: self.id.clone(),
+            framework_id: self.framework_id.clone(),
+            agent_id: agent.id.clone(),
+            hostname: agent.info.hostname.clone(),
+            url: Some(agent.url()),
+            domain: agent.info.domain.clone(),
+            resources: self.resources.to_messages(),
+            attributes: agent.info.attributes.clone(),
+            executor_ids: executors.map(|executors| executors.keys().cloned().collect()).unwrap_or_default(),
+            unavailability: agent.unavailability,
+            allocation_info: self.allocation_info(),
+        }
     }
 }
 

@@ -1,52 +1,87 @@
 //! Makes offers of what the allocator allocated, and rescinds them when they time out.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use allocator::AgentAllocation;
 use api::internal::ResourceOffersMessage;
-use api::resources::{Resources, downgrade_all};
-use api::v1::resource::AllocationInfo;
+use api::resources::downgrade_all;
 use api::v1::{FrameworkId, Offer, OfferId};
 
 use crate::cluster::Cluster;
-use crate::cluster::agents::Agent;
 use crate::cluster::capabilities::FrameworkCapabilities;
 use crate::cluster::effect::{Effect, FrameworkEvent, Timeout};
-use crate::cluster::frameworks::Framework;
 use crate::cluster::offers::OfferRecord;
+
+/// The most offers in one message. A driver answers all of them at once, and its connection drops what does not fit.
+pub(crate) const OFFERS_MAX: usize = 2_000;
+/// The time between two such messages to one framework.
+const PAUSE: Duration = Duration::from_millis(20);
 
 impl Cluster {
     /// Offers allocated resources to a framework: one offer for each agent and role.
     pub(crate) fn offer(&mut self, framework_id: &FrameworkId, allocations: Vec<AgentAllocation>) {
-        let mut shown = ResourceOffersMessage::default();
+        let mut made = Vec::new();
         for AgentAllocation { agent_id, role, resources } in allocations {
-            let framework = self.frameworks.get(framework_id).filter(|framework| framework.active);
-            let agent = self.agents.get(&agent_id).filter(|agent| agent.active);
+            let framework = self.frameworks.get_mut(framework_id).filter(|framework| framework.active);
+            let agent = self.agents.get_mut(&agent_id).filter(|agent| agent.active);
             // The framework or the agent may have left since the allocator decided.
             let (Some(framework), Some(agent)) = (framework, agent) else {
                 self.recover_offered(framework_id, &agent_id, resources, None);
                 continue;
             };
-            let id = self.ids.next_offer();
-            let offer = compose(id.clone(), framework, agent, &role, &resources);
-            shown.pids.push(agent.pid.to_string());
-            shown.offers.push(for_framework(&offer, framework.capabilities));
-            let made = self.now;
-            self.offers.insert(id.clone(), Arc::new(OfferRecord { offer, resources, role, made }));
-            self.count_of(framework_id, "offers/sent");
-            if let Some(framework) = self.frameworks.get_mut(framework_id) {
-                framework.offers.insert(id.clone());
-                framework.offered = Some(made);
+            let (id, framework_id) = (self.ids.next_offer(), framework.id.clone());
+            framework.offers.insert(id.clone());
+            framework.offered = Some(self.now);
+            agent.offers.insert(id.clone());
+            made.push(id.clone());
+            self.offers.insert(
+                id.clone(),
+                Arc::new(OfferRecord { id, framework_id, agent_id, resources, role, made: self.now }),
+            );
+        }
+        let is_waiting = self.unsent_offers.contains_key(framework_id);
+        self.unsent_offers.entry(framework_id.clone()).or_default().extend(made);
+        if !is_waiting {
+            self.send_offers(framework_id, 0);
+        }
+    }
+
+    /// Sends a framework the next of its offers, unless it is still answering many others: it had `n_unanswered` a moment ago.
+    pub(crate) fn send_offers(&mut self, id: &FrameworkId, n_unanswered: usize) {
+        let (Some(mut unsent), Some(framework)) = (self.unsent_offers.remove(id), self.frameworks.get(id))
+        else {
+            return;
+        };
+        let n_offers = framework.offers.len();
+        let is_busy = (OFFERS_MAX..n_unanswered).contains(&n_offers.saturating_sub(unsent.len()));
+        let mut shown = ResourceOffersMessage::default();
+        while !is_busy
+            && shown.offers.len() < OFFERS_MAX
+            && let Some(offer) = unsent.pop_front()
+        {
+            // It may have been rescinded meanwhile.
+            if let Some(offer) = self.offers.get(&offer)
+                && let Some(agent) = self.agents.get(offer.agent_id())
+            {
+                shown.pids.push(agent.pid.to_string());
+                shown.offers.push(for_framework(offer.to_offer(agent), framework.capabilities));
             }
-            if let Some(agent) = self.agents.get_mut(&agent_id) {
-                agent.offers.insert(id.clone());
-            }
+        }
+        for offer in &shown.offers {
+            self.count_of(id, "offers/sent");
             if let Some(after) = self.rules.offer_timeout {
-                self.push(Effect::Delay { after, then: Timeout::Offer(id) });
+                self.push(Effect::Delay { after, then: Timeout::Offer(offer.id.clone()) });
             }
         }
         if !shown.offers.is_empty() {
-            self.tell(framework_id, FrameworkEvent::Offers(shown));
+            self.tell(id, FrameworkEvent::Offers(shown));
+        }
+        if !unsent.is_empty() {
+            let then =
+                Timeout::MoreOffers { id: id.clone(), n_unanswered: n_offers.saturating_sub(unsent.len()) };
+            self.push(Effect::Delay { after: PAUSE, then });
+            self.unsent_offers.insert(id.clone(), unsent);
         }
     }
 
@@ -60,26 +95,8 @@ impl Cluster {
     }
 }
 
-fn compose(id: OfferId, framework: &Framework, agent: &Agent, role: &str, resources: &Resources) -> Offer {
-    let executors = agent.executors.get(&framework.id);
-    Offer {
-        id,
-        framework_id: framework.id.clone(),
-        agent_id: agent.id.clone(),
-        hostname: agent.info.hostname.clone(),
-        url: Some(agent.url()),
-        domain: agent.info.domain.clone(),
-        resources: resources.to_messages(),
-        attributes: agent.info.attributes.clone(),
-        executor_ids: executors.map(|executors| executors.keys().cloned().collect()).unwrap_or_default(),
-        unavailability: agent.unavailability,
-        allocation_info: Some(AllocationInfo { role: Some(role.to_owned()) }),
-    }
-}
-
 /// Converts an offer to the format that the framework understands.
-fn for_framework(offer: &Offer, capabilities: FrameworkCapabilities) -> Offer {
-    let mut shown = offer.clone();
+fn for_framework(mut shown: Offer, capabilities: FrameworkCapabilities) -> Offer {
     // Only agents use these ports.
     shown.resources.retain(|resource| resource.name != "ephemeral_ports");
     if !capabilities.multi_role {
@@ -92,7 +109,7 @@ fn for_framework(offer: &Offer, capabilities: FrameworkCapabilities) -> Offer {
         && let Err(error) = downgrade_all(&mut shown.resources)
     {
         // A bug: the allocator offers such frameworks no refined reservations.
-        tracing::error!(offer = %offer.id, %error, "an offer cannot be converted to the old format");
+        tracing::error!(offer = %shown.id, %error, "an offer cannot be converted to the old format");
     }
     shown
 }

@@ -191,7 +191,7 @@ impl Cluster {
     /// Acknowledges the finished operations of a framework that is being removed.
     pub(crate) fn acknowledge_operations_of(&mut self, framework_id: &FrameworkId) {
         let mut owed = Vec::new();
-        for agent in self.agents.registered.values() {
+        for agent in self.agents.registered.values().filter(|agent| !agent.operations.is_empty()) {
             for operation in agent.operations.values() {
                 let status = operation.statuses.last().unwrap_or(&operation.latest_status);
                 if operation.framework_id.as_ref() == Some(framework_id)

@@ -139,6 +139,11 @@ impl TaskRecord {
         })
     }
 
+    /// Uses the memory of `last` if that is equal, and replaces it otherwise.
+    pub(crate) fn share_resources(&mut self, last: &mut Arc<Resources>) {
+        if self.resources == *last { self.resources = last.clone() } else { *last = self.resources.clone() }
+    }
+
     pub(crate) fn to_task(&self) -> Task {
         Task {
             task_id: self.task_id.clone(),

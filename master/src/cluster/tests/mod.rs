@@ -30,6 +30,7 @@ use crate::registry::{Kind, Machines, Marked, Registry, Weights};
 
 mod agents;
 mod frameworks;
+mod large;
 mod offers;
 mod operator;
 mod preemption;

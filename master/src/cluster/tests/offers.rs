@@ -97,7 +97,10 @@ fn frameworks_get_and_answer_inverse_offers() {
     world.answer(false, "O2", None).answer(false, "O2", None);
     world.ask(7).answer(true, "O3", Some(Filters { refuse_seconds: Some(60.0) }));
     let offer = world.offer("S0", "cpus:3;mem:960").cluster.offers.get_max().unwrap().1.clone();
-    assert_eq!(offer.offer.unavailability, Some(unavailability(7)));
+    assert_eq!(
+        offer.to_offer(world.cluster.agents.get(offer.agent_id()).unwrap()).unavailability,
+        Some(unavailability(7))
+    );
     world.expect(expect![[r#"
         -> framework offers O1 cpus:3; mem:960
         plan Some(7)

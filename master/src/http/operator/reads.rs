@@ -150,7 +150,7 @@ pub(super) fn frameworks(seen: &Snapshot) -> response::GetFrameworks {
             resources: Vec::new(),
         });
         get_frameworks::Framework {
-            offers: offers().map(|record| record.offer.clone()).collect(),
+            offers: offers().filter_map(|it| Some(it.to_offer(seen.agents.get(it.agent_id())?))).collect(),
             offered_resources: sum(offers().map(|record| &record.resources)).to_endpoint_messages(),
             inverse_offers: inverse_offers.collect(),
             allocated_resources: it.total_used().to_endpoint_messages(),

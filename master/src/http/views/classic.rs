@@ -238,7 +238,7 @@ fn task_fragment(task: &Task) -> Vec<u8> {
 fn offer_fields(mut object: Object<'_>, offer: &OfferRecord) {
     object.field("id", &offer.id().value);
     object.field("framework_id", &offer.framework_id().value);
-    object.optional("allocation_info", offer.offer.allocation_info.as_ref());
+    object.optional("allocation_info", offer.allocation_info().as_ref());
     object.field("slave_id", &offer.agent_id().value);
     object.serialize("resources", &Classic(&offer.resources));
     object.end();

@@ -7,7 +7,8 @@ use api::v1::TaskState;
 use web::json::Object;
 
 use super::Seen;
-use super::summary::{RESOURCES, n_unreachable_tasks, usage};
+use super::summary::{RESOURCES, n_unreachable_tasks};
+use crate::cluster::agents::Sums;
 
 /// The time between two points.
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
@@ -30,11 +31,12 @@ pub(super) struct Point {
 }
 
 impl Point {
-    pub(super) fn of(seen: &Seen) -> Point {
+    pub(super) fn of(seen: &Seen, sums: &Sums) -> Point {
         let tasks = |state: TaskState| seen.snapshot.tasks.get(&state).copied().unwrap_or_default();
+        let part = |n: usize| sums.used[n].iter().sum::<f64>() / sums.total[n].iter().sum::<f64>().max(1.0);
         Point {
             at: seen.now,
-            used: usage(&seen.snapshot).map(|it| (it.used_part() * 1e4).round() / 1e4),
+            used: std::array::from_fn(|n| (part(n) * 1e4).round() / 1e4),
             running: tasks(TaskState::TaskRunning),
             staging: tasks(TaskState::TaskStaging) + tasks(TaskState::TaskStarting),
             unreachable: n_unreachable_tasks(&seen.snapshot),

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::v1::FrameworkId;
+use api::v1::{FrameworkId, TaskState};
 
 use super::Seen;
-use super::rows::{agents, frameworks, masters, tasks};
+use super::rows::{agents, frameworks, masters};
 use super::value::Value;
 use super::window::Row;
 use crate::cluster::frameworks::Framework;
@@ -154,15 +154,22 @@ fn lost_agents(seen: &Seen) -> Vec<Problem> {
 }
 
 fn failed_tasks(seen: &Seen) -> Vec<Problem> {
+    const FAILED: [TaskState; 3] = [TaskState::TaskFailed, TaskState::TaskError, TaskState::TaskLost];
     let mut groups: BTreeMap<(&str, &str), (usize, f64)> = BTreeMap::new();
-    for row in tasks(&seen.snapshot) {
-        if !matches!(row.value("state"), Value::Text(state) if matches!(&*state, "failed" | "error" | "lost"))
-        {
-            continue;
-        }
-        let brief = row.task.brief();
+    let snapshot = &seen.snapshot;
+    // Tasks whose end is not acknowledged yet are among those that run, of which there may be a million.
+    let some_wait = FAILED.iter().any(|state| snapshot.tasks.get(state).is_some_and(|n| *n > 0));
+    let tasks = snapshot.frameworks.values().chain(&snapshot.completed).flat_map(|framework| {
+        let waiting = framework.tasks.values().take_while(move |_| some_wait);
+        waiting
+            .chain(framework.unreachable_tasks.iter())
+            .chain(&framework.completed_tasks)
+            .map(move |task| (framework, task))
+    });
+    for (framework, task) in tasks.filter(|(_, task)| FAILED.contains(&task.state())) {
+        let brief = task.brief();
         let Some(since) = brief.since.filter(|since| *since > seen.now - FAILED_FOR) else { continue };
-        let (n, last) = groups.entry((row.framework(), &brief.reason)).or_default();
+        let (n, last) = groups.entry((&framework.info.name, &brief.reason)).or_default();
         *n += 1;
         *last = last.max(since);
     }

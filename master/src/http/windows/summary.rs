@@ -35,12 +35,6 @@ pub(crate) struct Use {
     pub(crate) largest: Option<(f64, String, String)>,
 }
 
-impl Use {
-    pub(crate) fn used_part(&self) -> f64 {
-        if self.total > 0.0 { self.used / self.total } else { 0.0 }
-    }
-}
-
 /// In the order of [`RESOURCES`].
 pub(crate) fn usage(snapshot: &Snapshot) -> [Use; 4] {
     let mut all: [Use; 4] = Default::default();

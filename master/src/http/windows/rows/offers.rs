@@ -45,7 +45,9 @@ impl<'a> Row<'a> for OfferRow<'a> {
             }
             "framework_id" => Value::text(it.framework_id().as_str()),
             "role" => Value::filled(&it.role),
-            "agent" => Value::filled(&it.offer.hostname),
+            "agent" => {
+                Value::filled(self.snapshot.agent_info(it.agent_id()).map_or("", |info| &info.hostname))
+            }
             "agent_id" => Value::text(it.agent_id().as_str()),
             "since" => Value::time(Some(it.made.as_secs_f64())),
             "cpus" | "mem" | "disk" | "gpus" => Value::Number(amount(&it.resources, column)),
