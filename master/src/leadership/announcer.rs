@@ -1,7 +1,7 @@
 //! Announces this node's master in ZooKeeper while it leads, for the agents, frameworks and tools of Apache Mesos.
 //!
 //! Raft decides who leads; ZooKeeper only tells it. Apache's programs follow the child with the lowest number, so only the
-//! leader has one. A new leader first creates its own and then deletes those of its group: nobody sees a moment without one.
+//! leader has one. A new leader first creates its own and then deletes older ones of its group: nobody sees a moment without one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -112,11 +112,12 @@ enum Step<'a> {
 
 /// `children` are the masters at the path, each with whether it belongs to this group.
 fn next_step<'a>(children: &'a [(Member, bool)], own: Option<&str>) -> Step<'a> {
-    let Some(own) = own.filter(|own| children.iter().any(|(child, _)| child.name == *own)) else {
+    let Some((own, _)) = children.iter().find(|(child, _)| Some(&*child.name) == own) else {
         let foreign = children.iter().find(|(_, is_ours)| !is_ours);
         return foreign.map_or(Step::Create, |(child, _)| Step::Foreign(child));
     };
-    let left = children.iter().find(|(child, is_ours)| *is_ours && child.name != own);
+    // A higher number hides nobody. It may be that of the next leader, if this master has lost the lead while it waited for ZooKeeper.
+    let left = children.iter().find(|(child, is_ours)| *is_ours && child.sequence < own.sequence);
     left.map_or(Step::Wait, |(child, _)| Step::Delete(child))
 }
 
@@ -202,6 +203,9 @@ enum Problem {
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, SeedableRng as _};
+
     use super::*;
 
     fn child(sequence: u64, is_ours: bool) -> (Member, bool) {
@@ -218,6 +222,110 @@ mod tests {
         assert_eq!(next_step(&both[1..], own), Step::Wait);
         // Somebody has deleted it, or the session has expired.
         assert_eq!(next_step(&both[..1], own), Step::Create);
+    }
+
+    /// How far a master is in one look. Anything can happen between two of these stages.
+    #[derive(Default)]
+    enum Look {
+        #[default]
+        Idle,
+        /// It had its lease in this term.
+        Begun(u64),
+        Listed(u64, Vec<(Member, bool)>),
+    }
+
+    /// Three masters and a ZooKeeper.
+    #[derive(Default)]
+    struct Model {
+        seed: u64,
+        leader: usize,
+        term: u64,
+        looks: [Look; 3],
+        /// The last child of each master, with its term.
+        own: [Option<(u64, String)>; 3],
+        /// Each with the master that has its session. `None` if that has died.
+        children: Vec<(Member, Option<usize>)>,
+        n_created: u64,
+        n_deleted: u64,
+    }
+
+    impl Model {
+        fn own(&self, n: usize, term: u64) -> Option<String> {
+            self.own[n].clone().filter(|(of, _)| *of == term).map(|(_, name)| name)
+        }
+
+        fn advance(&mut self, n: usize) {
+            match std::mem::take(&mut self.looks[n]) {
+                Look::Idle if n == self.leader => self.looks[n] = Look::Begun(self.term),
+                Look::Idle => self.end_session(n),
+                Look::Begun(term) => {
+                    let listed = self.children.iter().map(|(it, _)| child(it.sequence, true));
+                    self.looks[n] = Look::Listed(term, listed.collect());
+                }
+                Look::Listed(term, listed) => match next_step(&listed, self.own(n, term).as_deref()) {
+                    Step::Create => {
+                        self.n_created += 1;
+                        let (new, _) = child(self.n_created, true);
+                        self.own[n] = Some((term, new.name.clone()));
+                        self.children.push((new, Some(n)));
+                    }
+                    Step::Delete(old) => {
+                        let of_leader = self.own(self.leader, self.term);
+                        assert_ne!(
+                            of_leader.as_ref(),
+                            Some(&old.name),
+                            "seed {}: the leader is deleted",
+                            self.seed
+                        );
+                        let n_before = self.children.len();
+                        self.children.retain(|(it, _)| it != old);
+                        assert!(
+                            n_before == 0 || !self.children.is_empty(),
+                            "seed {}: none is left",
+                            self.seed
+                        );
+                        self.n_deleted += 1;
+                    }
+                    step => assert_eq!(step, Step::Wait),
+                },
+            }
+        }
+
+        fn end_session(&mut self, n: usize) {
+            self.children.retain(|(_, of)| *of != Some(n));
+            (self.looks[n], self.own[n]) = (Look::Idle, None);
+        }
+
+        /// Its children stay until their session expires.
+        fn crash(&mut self, n: usize) {
+            self.children.iter_mut().for_each(|(_, of)| *of = of.filter(|of| *of != n));
+            self.end_session(n);
+        }
+    }
+
+    #[test]
+    fn no_history_deletes_the_leader_or_the_last_announcement() {
+        let mut n_deleted = 0;
+        for seed in 0..2000 {
+            let (mut rng, mut model) = (StdRng::seed_from_u64(seed), Model { seed, ..Model::default() });
+            for _ in 0..300 {
+                let n = rng.random_range(0..3);
+                match rng.random_range(0..40) {
+                    0..3 => (model.leader, model.term) = (n, model.term + 1),
+                    3 => model.crash(n),
+                    4 => model.end_session(n),
+                    5 => model.children.retain(|(_, of)| of.is_some()),
+                    6..20 => model.advance(model.leader),
+                    _ => model.advance(n),
+                }
+            }
+            // The leader is found even if all others hang, and no session expires.
+            (0..100).for_each(|_| model.advance(model.leader));
+            let first = model.children.first().map(|(it, _)| it.name.clone());
+            assert!(first.is_some() && first == model.own(model.leader, model.term), "seed {seed}");
+            n_deleted += model.n_deleted;
+        }
+        assert!(n_deleted > 2000, "only {n_deleted} were deleted");
     }
 
     #[test]
