@@ -34,7 +34,7 @@ pub(crate) struct ClusterFlags {
     credential: Option<PathBuf>,
     /// The keys of the cluster, if it has some: the directory that `mesos keys init` has made. By default those of the context.
     #[arg(long = "keys", value_name = "DIR")]
-    keys: Option<PathBuf>,
+    pub(crate) keys: Option<PathBuf>,
 }
 
 impl ClusterFlags {

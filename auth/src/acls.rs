@@ -19,6 +19,8 @@ enum Kind {
     Names,
     /// Roles: `eng/%` stands for all roles below `eng`.
     Roles,
+    /// Groups of services: `/shop` stands for itself and all that is in it.
+    Groups,
     /// Only everything or nothing can be named.
     Whole,
 }
@@ -39,6 +41,8 @@ actions! {
     RegisterFramework = "register_frameworks", "roles", Roles;
     /// Run tasks as a user.
     RunTask = "run_tasks", "users", Names;
+    /// Change the services in a group. Apache Mesos has no such list.
+    DeployService = "deploy_services", "groups", Groups;
     /// End the framework of a principal.
     Teardown = "teardown_frameworks", "framework_principals", Names;
     /// Reserve resources for a role.
@@ -181,6 +185,10 @@ impl Entity {
         match (self, to) {
             (Entity::Any | Entity::None, _) => true,
             (Entity::Some(_), None) => false,
+            (Entity::Some(names), Some(to)) if kind == Kind::Groups => names.iter().any(|group| {
+                let rest = to.strip_prefix(group.trim_end_matches('/'));
+                rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+            }),
             (Entity::Some(names), Some(to)) => names.iter().any(|name| match name.strip_suffix("/%") {
                 Some(above) if kind == Kind::Roles => {
                     to.strip_prefix(above).is_some_and(|rest| rest.starts_with('/'))
@@ -349,6 +357,11 @@ fn entry_of(entry: &Value, objects: &str, kind: Kind) -> Result<(Entity, Entity)
     };
     let (principals, those) = (part("principals")?, part(objects)?);
     let Entity::Some(names) = &those else { return Ok((principals, those)) };
+    if kind == Kind::Groups
+        && let Some(name) = names.iter().find(|name| !name.starts_with('/') || name.contains(['%', '*']))
+    {
+        return Err(format!("`{name}` is no group; `/shop` stands for that group and all that is in it"));
+    }
     match names.iter().find(|name| !ENDPOINTS.contains(&name.as_str())) {
         _ if kind == Kind::Whole => Err(format!("`{objects}` can only have the type ANY or NONE")),
         Some(path) if objects == "paths" => Err(format!("`{path}` is not one of {}", ENDPOINTS.join(", "))),
@@ -482,6 +495,10 @@ mod tests {
             (
                 r#"{"run_tasks":[{"principals":{"type":"ALL"},"users":{"type":"ANY"}}]}"#,
                 "entry 1 of `run_tasks`: `principals`: the type is one of SOME, ANY and NONE",
+            ),
+            (
+                r#"{"deploy_services":[{"principals":{"type":"ANY"},"groups":{"values":["shop"]}}]}"#,
+                "entry 1 of `deploy_services`: `shop` is no group",
             ),
             ("/nowhere/acls", "could not read the file `/nowhere/acls`"),
         ] {

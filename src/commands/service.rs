@@ -8,9 +8,11 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use api::store::Store;
+use auth::Gate;
+use auth::flags::{Daemon, HttpFlags};
 use clap::{ArgAction, Args};
 use frameworks::driver::address_for;
-use frameworks::host::{Journal, Options, Seat, Told, by_address};
+use frameworks::host::{Journal, Options, Seat, Told, by_account_or_address};
 use frameworks::store::MastersStore;
 use frameworks::{jobs, services};
 use master::Network;
@@ -20,6 +22,7 @@ use super::{SHUTDOWN_TIMEOUT, interrupted, start_node};
 use crate::client::ClusterFlags;
 use crate::flags::LogFlags;
 use crate::http;
+use crate::keys::Keys;
 
 /// How long the masters may take to hear that another scheduler can take over.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,15 +47,42 @@ pub(crate) struct ServiceFlags {
     /// Keep the apps in this directory, for masters of Apache Mesos. By default, the masters keep them.
     #[arg(long = "work_dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
-    /// From where apps may be changed: 10.1.0.0/16,10.2.3.4. By default, only from this machine.
+    /// From where apps may be changed without an account: 10.1.0.0/16,10.2.3.4. By default, only from this machine.
     #[arg(long = "allow_changes_from", value_name = "CIDR,…", value_delimiter = ',', action = ArgAction::Set)]
     allow_changes_from: Vec<Network>,
+    /// The accounts of clients, as in --credentials of a master. Every request to the API needs one then.
+    #[arg(long = "http_credentials", alias = "credentials", value_name = "FILE")]
+    http_credentials: Option<PathBuf>,
+    #[command(flatten)]
+    http: HttpFlags,
     #[command(flatten)]
     jobs: JobPorts,
     #[command(flatten)]
     cluster: ClusterFlags,
     #[command(flatten)]
     log: LogFlags,
+}
+
+impl ServiceFlags {
+    /// Reads the accounts of clients, and what they may do.
+    fn gate(&self, keys: Option<&Keys>) -> anyhow::Result<Gate> {
+        let (mut accounts, mut http) = (self.http_credentials.clone(), self.http.clone());
+        if let Some(keys) = keys {
+            keys.protect_service(&mut accounts, &mut http);
+        }
+        // The whole API is in this realm, and accounts have no other use here.
+        http.authenticate_http_readwrite |=
+            accounts.is_some() || http.jwt_secret_key.is_some() || http.authenticate_http_readonly;
+        let gate = http.read(Daemon {
+            realms: "mesos-service",
+            delegate: services::ID,
+            credentials: "http_credentials",
+            accounts: accounts.as_deref(),
+            needs_accounts: false,
+            closed: Vec::new(),
+        });
+        gate.map_err(|invalid| anyhow::anyhow!("--{}: {}", invalid.flag, invalid.why))
+    }
 }
 
 pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
@@ -63,10 +93,19 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
         Some(ip) => ip,
         None => address_for(&masters)?,
     };
-    let address = SocketAddr::new(ip, flags.port).to_string();
-    let builder =
-        libprocess::Node::builder().listen(address).delegate(services::ID).tls(http::tls().cloned());
-    let node = start_node(builder)?;
+    let keys = flags.cluster.keys.as_deref().map(Keys::open).transpose()?;
+    let gate = flags.gate(keys.as_ref())?;
+    // The certificate of people names no machine, so clients could not verify it.
+    let tls = keys.as_ref().map(Keys::of_master).transpose()?.or_else(|| http::tls().cloned());
+    let listen = |port: u16, delegate: &str| {
+        let at = SocketAddr::new(ip, port).to_string();
+        let node = start_node(libprocess::Node::builder().listen(at).delegate(delegate).tls(tls.clone()))?;
+        if let Some(guard) = gate.clone().guard() {
+            node.set_guard(guard);
+        }
+        anyhow::Ok(node)
+    };
+    let node = listen(flags.port, services::ID)?;
     let url = format!("{}://{}", http::scheme(), node.address());
     let networks = flags.allow_changes_from;
     let may_change = Arc::new(move |from: IpAddr| {
@@ -89,7 +128,7 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
             },
             store: store.clone(),
             url: url.clone(),
-            admit: by_address(move |from| may_change(from)),
+            admit: by_account_or_address(gate.clone(), move |from| may_change(from)),
             told,
         }
     };
@@ -104,10 +143,7 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
     });
     let jobs = node.spawn(jobs::ID, jobs::Host::new(options(hears), ()))?;
     serve_versions(&jobs, &node)?;
-    let ports = flags.jobs.serve(&jobs, |port| {
-        let at = SocketAddr::new(ip, port).to_string();
-        start_node(libprocess::Node::builder().listen(at).delegate(jobs::ID).tls(http::tls().cloned()))
-    })?;
+    let ports = flags.jobs.serve(&jobs, |port| listen(port, jobs::ID))?;
     let failed = loop {
         match told.recv() {
             Ok(Some(Told::Works)) => println!("services at {url}"),

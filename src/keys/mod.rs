@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use auth::Account;
+use auth::flags::HttpFlags;
 use libprocess::Tls;
 use libprocess::tls::machines;
 
@@ -54,7 +55,7 @@ impl Keys {
         Ok(Tls::new(certificate, key, self.path("authority.crt")).with_env()?)
     }
 
-    /// For the node of a master.
+    /// For the node of a master, or of `mesos service`.
     pub(crate) fn of_master(&self) -> anyhow::Result<Tls> {
         self.tls("daemon")
     }
@@ -74,6 +75,13 @@ impl Keys {
         security.authenticate_http_frameworks = true;
         security.http.authenticate_http_readonly = true;
         security.http.authenticate_http_readwrite = true;
+    }
+
+    /// The same for the API of `mesos service`.
+    pub(crate) fn protect_service(&self, credentials: &mut Option<PathBuf>, http: &mut HttpFlags) {
+        credentials.get_or_insert_with(|| self.path("accounts.json"));
+        http.acls.get_or_insert_with(|| self.path("acls.json").display().to_string());
+        http.authenticate_http_readonly = true;
     }
 
     /// See [`protect_master`](Self::protect_master).

@@ -17,8 +17,13 @@ fn acls() -> String {
     let mut lists = json!({});
     for action in Action::all() {
         let objects = ["users", "roles", "agents", "flags", "level", "logs", "machines", "images", "paths"];
-        let others =
-            ["resource_providers", "framework_principals", "reserver_principals", "creator_principals"];
+        let others = [
+            "groups",
+            "resource_providers",
+            "framework_principals",
+            "reserver_principals",
+            "creator_principals",
+        ];
         let list = objects.into_iter().chain(others).find_map(|objects| {
             let entry = json!([{ "principals": { "values": ["guest"] }, objects: { "type": "NONE" } }]);
             let is_right = json!({ action.name(): entry }).to_string().parse::<auth::Acls>().is_ok();

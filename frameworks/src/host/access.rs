@@ -1,25 +1,27 @@
-//! Who may change apps, if that depends on the client's address only.
+//! Who may change apps at a scheduler that does not run beside a master.
 
 use std::net::IpAddr;
 
-use auth::Rights;
+use auth::Gate;
 use libprocess::Future;
 use libprocess::http::{Method, Request, Response, StatusCode};
 
 use super::{Admit, message};
 
-/// Accepts changes from the addresses for which `may_change` is true, and never from another site's page. Everybody may read.
-pub fn by_address(may_change: impl Fn(IpAddr) -> bool + Send + 'static) -> Admit {
+/// Accepts changes from accounts and from the addresses for which `may_change` is true, but never from another site's page. The
+/// node has to have the guard of `gate`.
+pub fn by_account_or_address(gate: Gate, may_change: impl Fn(IpAddr) -> bool + Send + 'static) -> Admit {
     Box::new(move |request| {
         let is_read = matches!(request.method, Method::GET | Method::HEAD);
         let checked = if is_read { Ok(()) } else { check(&request, &may_change) };
-        Future::ready(checked.map(|()| (request, Rights::default())))
+        let rights = gate.rights(request.principal.clone());
+        Future::ready(checked.map(|()| (request, rights)))
     })
 }
 
 fn check(request: &Request, may_change: impl Fn(IpAddr) -> bool) -> Result<(), Response> {
     let refused = |why: &str| Err(message(StatusCode::FORBIDDEN, why));
-    if request.peer.is_some_and(|peer| !may_change(peer.ip())) {
+    if request.principal.is_none() && request.peer.is_some_and(|peer| !may_change(peer.ip())) {
         return refused(
             "changes are accepted only from the machine of the scheduler, or from those in --allow_changes_from",
         );

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `lease` | which of several schedulers works |
 //! | `kept` | what a scheduler has in its store: with the masters, or in the `journal` on a disk |
-//! | `access` | who may use an API, if that depends on the client's address only |
+//! | `access` | who may use an API, if no master decides that |
 
 mod access;
 mod journal;
@@ -26,7 +26,7 @@ use libprocess::{Abandoned, Context, Future, Pid, Process, Promise, Upid};
 use serde::Serialize;
 use serde_json::json;
 
-pub use self::access::by_address;
+pub use self::access::by_account_or_address;
 pub use self::journal::{Journal, JournalError};
 use self::kept::Kept;
 pub(crate) use self::kept::{Entry, Unstored};

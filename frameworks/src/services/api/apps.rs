@@ -88,8 +88,16 @@ impl Call<'_, '_> {
 
     /// Replaces definitions, as a deployment.
     pub(super) fn update(&mut self, request: Request) -> Result<Started, Failure> {
+        let request = Request { force: request.force || self.has("force"), ..request };
+        // Force cancels whole deployments, also for their other services.
+        let deployments = self.marathon.services.deployments.iter();
+        let cancelled =
+            deployments.filter(|it| request.force && request.services.keys().any(|id| it.affects(id)));
+        for id in request.groups.keys().chain(cancelled.flat_map(|it| it.before.keys())) {
+            self.check_change(id)?;
+        }
         for (id, service) in &request.services {
-            self.check_users_of(id)?;
+            self.check_change(id)?;
             let Some(service) = service else { continue };
             self.check_users(service)?;
             if serde_json::to_vec(service).is_ok_and(|text| text.len() > DEFINITION_MAX) {
@@ -106,7 +114,6 @@ impl Call<'_, '_> {
             }
             _ => None,
         };
-        let request = Request { force: request.force || self.has("force"), ..request };
         let started = self.marathon.services.update(request, id, self.now)?;
         if let Some(event) = event {
             self.marathon.when_stored(move |marathon, _| marathon.tell(&event));

@@ -20,7 +20,7 @@ impl Call<'_, '_> {
             ([id], &Method::DELETE) => {
                 let deployment = self.marathon.services.deployments.iter().find(|it| it.id == **id);
                 for id in deployment.iter().flat_map(|deployment| deployment.before.keys()) {
-                    self.check_users_of(id)?;
+                    self.check_change(id)?;
                 }
                 let deployment = deployment
                     .ok_or_else(|| Failure::new(404, format!("DeploymentPlan {id} does not exist")))?;
@@ -69,7 +69,7 @@ impl Call<'_, '_> {
             }
             ([id @ .., "delay"], &Method::DELETE) => {
                 let id = path_id(id)?;
-                self.check_users_of(&id)?;
+                self.check_change(&id)?;
                 let managed = self.marathon.services.all.get_mut(&id).filter(|managed| managed.to_launch > 0);
                 let managed = managed.ok_or_else(|| {
                     Failure::new(404, format!("Application {id} not found in tasks queue."))

@@ -6,6 +6,7 @@ use libprocess::http::{Method, Response};
 use serde_json::json;
 
 use super::{Answered, Call, Failure, ok};
+use crate::services::definition::PathId;
 
 /// The version of Marathon whose API this is. Clients compare it.
 const VERSION: &str = "1.10.0";
@@ -48,6 +49,7 @@ impl Call<'_, '_> {
 
     /// Ends the scheduler, so that another one, or its next start, goes on.
     fn abdicate(&mut self) -> Answered {
+        self.check_change(&PathId::root())?;
         if ["backup", "restore"].iter().any(|name| self.request.query.contains_key(*name)) {
             return Err(Failure::new(
                 400,

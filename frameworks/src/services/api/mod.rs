@@ -180,8 +180,17 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    /// The same for a service that exists.
-    fn check_users_of(&self, id: &PathId) -> Result<(), Failure> {
+    /// Whether the client may change the service or group with this id, which need not exist yet.
+    fn check_change(&self, id: &PathId) -> Result<(), Failure> {
+        if !self.rights.allow(Action::DeployService, Some(id.as_str())) {
+            return Err(Failure::new(
+                403,
+                format!("you may not change {id}; see `deploy_services` in --acls"),
+            ));
+        }
+        if !self.rights.allow_some(Action::RunTask) {
+            return Err(Failure::new(403, "you may not run tasks; see `run_tasks` in --acls"));
+        }
         self.marathon.services.all.get(id).map_or(Ok(()), |managed| self.check_users(managed.service()))
     }
 

@@ -107,6 +107,7 @@ impl Call<'_, '_> {
 
     /// Ends instances; others take their place. Returns their last status.
     fn kill_instances(&mut self, id: &PathId, ids: &[String]) -> Result<Vec<Value>, Failure> {
+        self.check_change(id)?;
         let (managed, pod) = self.pod(id)?;
         let status = |instance: &String| {
             let found = managed.instances.get(instance).map(|it| pod_status::of_instance(managed, pod, it));

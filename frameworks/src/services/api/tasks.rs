@@ -112,7 +112,7 @@ impl Call<'_, '_> {
         let services = &self.marathon.services;
         let found: Vec<_> = ids.iter().filter_map(|id| services.instance(id)).collect();
         for (id, _) in &found {
-            self.check_users_of(id)?;
+            self.check_change(id)?;
         }
         let shown = |(id, instance): &(&PathId, &Instance)| {
             Some(shapes::task(id, services.all.get(*id)?.app()?, instance))

@@ -1,5 +1,7 @@
 //! The scheduler of services beside the masters, and the store of the masters: with real daemons.
 
+mod access;
+#[path = "../support/mod.rs"]
 mod support;
 
 use std::process::Stdio;
@@ -11,6 +13,15 @@ const JSON: (&str, &str) = ("Content-Type", "application/json");
 
 fn send(port: u16, method: &str, path: &str, body: &Value) -> (u16, String) {
     request(port, method, path, &[JSON], body.to_string().as_bytes()).expect("an answer")
+}
+
+/// A master without agents, and the port of its services.
+fn lone_master(flags: &[&str]) -> (Daemon, u16) {
+    let port = free_port();
+    let mut master = mesos();
+    master.args(["master", "--ip=127.0.0.1", "--registry=in_memory", "--services", "--logging_level=ERROR"]);
+    master.args([format!("--port={}", free_port()), format!("--services_port={port}")]);
+    (Daemon::start(master.args(flags)), port)
 }
 
 /// Three masters that keep services running.

@@ -1,0 +1,107 @@
+//! Who may change which services: beside a master, and at `mesos service`.
+
+use super::*;
+
+/// Flags with which `admin` may change everything, and `alice` the group `/shop`.
+fn accounts(dir: &std::path::Path) -> [String; 2] {
+    let accounts = ["admin", "alice"].map(|name| json!({"principal": name, "secret": "s"}));
+    let file = dir.join("accounts");
+    std::fs::write(&file, json!({"credentials": accounts}).to_string()).expect("it is written");
+    let acls = json!({"deploy_services": [
+        {"principals": {"values": ["admin"]}, "groups": {"values": ["/"]}},
+        {"principals": {"values": ["alice"]}, "groups": {"values": ["/shop"]}},
+        {"principals": {"type": "ANY"}, "groups": {"type": "NONE"}},
+    ]});
+    [format!("--credentials={}", file.display()), format!("--acls={acls}")]
+}
+
+fn status(port: u16, who: &str, method: &str, path: &str, body: &Value) -> Option<u16> {
+    let account = auth::Account::new(who, "s").basic();
+    let headers = [JSON, ("Authorization", &account)];
+    request(port, method, path, &headers, body.to_string().as_bytes()).map(|(status, _)| status)
+}
+
+fn wait_for(port: u16) {
+    eventually(SOON, "the scheduler serves", || {
+        status(port, "admin", "GET", "/v2/apps", &json!({})) == Some(200)
+    });
+}
+
+/// There is no agent, so no deployment ends.
+fn check_groups(port: u16) {
+    wait_for(port);
+    let app = |id: &str| json!({"id": id, "cmd": "true"});
+    let container =
+        json!({"name": "a", "exec": {"command": {"shell": "true"}}, "resources": {"cpus": 1, "mem": 32}});
+    for (who, method, path, body, expected) in [
+        ("stranger", "GET", "/v2/apps", json!({}), 401),
+        ("stranger", "POST", "/v1/jobs", json!({}), 401),
+        ("alice", "POST", "/v2/apps", app("/shop/eu/web"), 201),
+        ("alice", "POST", "/v2/apps", app("/shopping/web"), 403),
+        ("alice", "POST", "/v2/apps", app("/shop/../web"), 403),
+        ("alice", "PUT", "/v2/apps", json!([app("/shop/db"), app("/bank/db")]), 403),
+        ("alice", "GET", "/v2/apps/shop/db", json!({}), 404),
+        ("admin", "PUT", "/v2/apps", json!([app("/shop/db"), app("/bank/db")]), 200),
+        ("alice", "DELETE", "/v2/apps/shop/db?force=true", json!({}), 403),
+        ("alice", "POST", "/v2/apps/bank/db/restart", json!({}), 403),
+        ("alice", "DELETE", "/v2/queue/bank/db/delay", json!({}), 403),
+        ("alice", "PATCH", "/v2/groups/shop", json!({"enforceRole": true}), 200),
+        ("alice", "PATCH", "/v2/groups/bank", json!({"enforceRole": true}), 403),
+        ("alice", "POST", "/v2/groups", json!({"id": "/empty"}), 403),
+        ("alice", "DELETE", "/v2/groups/bank", json!({}), 403),
+        ("admin", "POST", "/v2/pods", json!({"id": "/pod", "containers": [container]}), 201),
+        ("alice", "DELETE", "/v2/pods/pod::instances", json!([]), 403),
+        ("alice", "DELETE", "/v2/apps/shop/eu/web?force=true", json!({}), 200),
+        ("alice", "DELETE", "/v2/leader", json!({}), 403),
+        ("admin", "DELETE", "/v2/leader", json!({}), 200),
+    ] {
+        assert_eq!(status(port, who, method, path, &body), Some(expected), "{who}: {method} {path} {body}");
+    }
+}
+
+#[test]
+fn groups_say_who_may_deploy_into_them() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [accounts, acls] = accounts(dir.path());
+    let (_master, port) = lone_master(&[&accounts, &acls, "--authenticate_http_readwrite"]);
+    check_groups(port);
+}
+
+#[test]
+fn schedulers_without_a_master_beside_them_have_their_own_accounts() {
+    let (dir, master) = (tempfile::tempdir().expect("a directory"), free_port());
+    let _master = support::master(master, dir.path());
+    let flags = accounts(dir.path());
+    let start = || {
+        let (mut service, port) = (mesos(), free_port());
+        service.args(["service", &format!("--port={port}"), &format!("--master=127.0.0.1:{master}")]);
+        let service = Daemon::start(service.args(&flags).arg("--logging_level=ERROR").stdout(Stdio::null()));
+        wait_for(port);
+        (service, port)
+    };
+    let (_service, port) = start();
+    check_groups(port);
+}
+
+#[test]
+fn keys_protect_a_scheduler() {
+    let dir = tempfile::tempdir().expect("a directory");
+    assert!(mesos().args(["keys", "init"]).arg(dir.path()).output().expect("it runs").status.success());
+    let (keys, master, port) = (format!("--keys={}", dir.path().display()), free_port(), free_port());
+    let _master = Daemon::start(master_command(master, dir.path()).arg(&keys));
+    let flags = [keys, format!("--port={port}"), format!("--master=127.0.0.1:{master}")];
+    let _service =
+        Daemon::start(mesos().args(["service", "--logging_level=ERROR"]).args(flags).stdout(Stdio::null()));
+    let curl = |path: &str, flags: &str| {
+        let mut curl = std::process::Command::new("curl");
+        curl.current_dir(dir.path()).args(["-s", "-m10", "--cacert", "authority.crt", "-w%{http_code}"]);
+        let done = curl.args(flags.split(' ')).arg(format!("https://127.0.0.1:{port}{path}")).output();
+        String::from_utf8_lossy(&done.expect("curl runs").stdout).into_owned()
+    };
+    let (person, agent) = ("--cert client.crt --key client.key", "--cert daemon.crt --key daemon.key");
+    eventually(SOON, "it is registered", || curl("/v2/info", person).contains(r#""frameworkId":""#));
+    for (who, status) in [(&*format!("{person} -uadmin:wrong"), "401"), (agent, "403"), (person, "201")] {
+        let answer = curl("/v2/groups", &format!(r#"{who} -d {{"id":"shop"}}"#));
+        assert!(answer.ends_with(status), "{who}: {answer}");
+    }
+}
