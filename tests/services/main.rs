@@ -221,3 +221,28 @@ fn a_full_store_refuses_changes_and_the_scheduler_goes_on() {
     }
     assert_eq!(create(20).0, 201);
 }
+
+#[test]
+fn a_long_change_is_whole_or_absent_after_a_restart() {
+    let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
+    let flags = ["--services", "--services_port=0", "--max_store_size=5MB"];
+    let start = || {
+        let master = Daemon::start(master_command(port, dir.path()).args(flags));
+        eventually(SOON, "the scheduler serves", || get_json(port, "/services/v2/deployments").is_array());
+        master
+    };
+    let put = |group: &str| {
+        let app = |n| json!({"id": format!("/{group}/a{n}"), "cmd": "x".repeat(5000), "instances": 0});
+        send(port, "PUT", "/services/v2/apps", &(0..500).map(app).collect()).0
+    };
+    let master = start();
+    assert_eq!(put("fits"), 200);
+    // The store takes the first commit of this one, and refuses a later one.
+    assert_eq!(put("more"), 503);
+    drop(master);
+    let _master = start();
+    let count = |group: &str| {
+        get_json(port, &format!("/services/v2/apps?id={group}"))["apps"].as_array().map(Vec::len)
+    };
+    assert_eq!((count("fits"), count("more")), (Some(500), Some(0)));
+}

@@ -41,6 +41,9 @@ pub enum JournalError {
 struct Line {
     key: String,
     value: Option<String>,
+    /// The change goes on in the next line, and does not count without it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    more: bool,
 }
 
 /// The open journal. A thread writes it.
@@ -77,7 +80,9 @@ impl Journal {
         let new = directory.join("services.new");
         let mut file = File::create(&new).map_err(failed)?;
         let all = entries.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
-        file.write_all(&lines(all)).and_then(|()| file.sync_all()).map_err(failed)?;
+        // Each entry is a change of its own, so a damaged line costs no others.
+        let all: Vec<u8> = all.flat_map(|entry| lines([entry])).collect();
+        file.write_all(&all).and_then(|()| file.sync_all()).map_err(failed)?;
         fs::rename(&new, &path).and_then(|()| File::open(directory)?.sync_all()).map_err(failed)?;
         let file = OpenOptions::new().append(true).open(&path).map_err(failed)?;
         let entry = |(name, value)| (name, Entry { version: Version(1), value });
@@ -148,7 +153,7 @@ fn read(path: &Path) -> Result<BTreeMap<String, String>, JournalError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
         Err(error) => return Err(failed(error)),
     };
-    let (mut entries, mut damaged) = (BTreeMap::new(), None);
+    let (mut entries, mut change, mut damaged) = (BTreeMap::new(), Vec::new(), None);
     for (n, line) in BufReader::new(file).split(b'\n').enumerate() {
         let line = line.map_err(failed)?;
         // Only the last line may be incomplete: the program or the machine has died while it was written.
@@ -156,8 +161,15 @@ fn read(path: &Path) -> Result<BTreeMap<String, String>, JournalError> {
             return Err(JournalError::Damaged { path: path.to_owned(), line });
         }
         match serde_json::from_slice::<Line>(&line) {
-            Ok(Line { key, value: Some(value) }) => _ = entries.insert(key, value),
-            Ok(Line { key, value: None }) => _ = entries.remove(&key),
+            Ok(line) if line.more => change.push(line),
+            Ok(last) => {
+                for Line { key, value, .. } in change.drain(..).chain([last]) {
+                    match value {
+                        Some(value) => _ = entries.insert(key, value),
+                        None => _ = entries.remove(&key),
+                    }
+                }
+            }
             Err(_) => damaged = Some(n + 1),
         }
     }
@@ -166,9 +178,10 @@ fn read(path: &Path) -> Result<BTreeMap<String, String>, JournalError> {
 
 fn lines(entries: impl IntoIterator<Item = (String, Option<String>)>) -> Vec<u8> {
     let mut lines = Vec::new();
-    for (key, value) in entries {
+    let mut entries = entries.into_iter().peekable();
+    while let Some((key, value)) = entries.next() {
         // Texts can always be written.
-        if serde_json::to_writer(&mut lines, &Line { key, value }).is_ok() {
+        if serde_json::to_writer(&mut lines, &Line { key, value, more: entries.peek().is_some() }).is_ok() {
             lines.push(b'\n');
         }
     }
@@ -199,6 +212,17 @@ mod tests {
                 Err(JournalError::Used(_)) if std::time::Instant::now() < end => std::thread::yield_now(),
                 opened => return opened,
             }
+        }
+    }
+
+    #[test]
+    fn a_change_that_is_cut_off_does_not_count() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let change = lines(["/a", "/b"].map(|key| (key.to_owned(), Some("1".to_owned()))));
+        for length in 0..=change.len() {
+            fs::write(file.path(), &change[..length]).unwrap();
+            let n_entries = if length + 1 < change.len() { 0 } else { 2 };
+            assert_eq!(read(file.path()).unwrap().len(), n_entries, "{length}");
         }
     }
 

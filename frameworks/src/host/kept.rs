@@ -10,6 +10,7 @@ use libprocess::Future;
 use serde_json::Value;
 
 use super::Hosted;
+use super::commits::Commits;
 use super::usage::Usage;
 use crate::driver::SchedulerCalls;
 
@@ -18,8 +19,6 @@ pub(crate) type Entry = (String, Option<String>);
 /// To do when everything before it is stored.
 type Then<S> = Box<dyn FnOnce(&mut S, &mut SchedulerCalls<'_, S>) + Send>;
 
-/// A change ends with the entry that makes it longer than this.
-const CHANGE_BYTES: usize = 1 << 20;
 /// How long a scheduler waits until it writes again to a store that has not answered.
 const RETRY: Duration = Duration::from_millis(500);
 /// The key of the framework's id.
@@ -40,20 +39,23 @@ pub struct Unstored<S: Hosted> {
     kept: Kept,
     usage: Usage,
     is_writing: bool,
-    entries: Vec<Entry>,
+    commits: Commits,
     waiting: Vec<Then<S>>,
 }
 
 impl<S: Hosted> Unstored<S> {
-    pub(super) fn new(kept: Kept, usage: Usage) -> Unstored<S> {
-        Unstored { kept, usage, is_writing: false, entries: Vec::new(), waiting: Vec::new() }
+    /// Completes or discards what the last scheduler has left half written: in `list` at once, in the store with the first write.
+    pub(super) fn new(kept: Kept, list: &mut List) -> Unstored<S> {
+        let mut usage = Usage::of(list);
+        let commits = Commits::recover(kept.of, list, &mut usage);
+        Unstored { kept, usage, is_writing: false, commits, waiting: Vec::new() }
     }
 
+    /// The next scheduler finds all of these entries, or none.
     pub(crate) fn add(&mut self, entries: impl IntoIterator<Item = Entry>) {
-        for (key, value) in entries {
-            self.usage.note(format!("{}:{key}", self.kept.of), value.as_deref());
-            self.entries.push((key, value));
-        }
+        let (usage, of) = (&mut self.usage, self.kept.of);
+        let note = |(key, value): &Entry| usage.note(format!("{of}:{key}"), value.as_deref());
+        self.commits.add(entries.into_iter().inspect(note));
     }
 
     /// Whether the store is so full that nothing new may begin.
@@ -77,7 +79,7 @@ impl<S: Hosted> Unstored<S> {
         if unstored.is_writing {
             return;
         }
-        let changes = unstored.kept.changes(std::mem::take(&mut unstored.entries));
+        let changes = unstored.commits.take(unstored.kept.fence.as_ref());
         let waiting = std::mem::take(&mut unstored.waiting);
         unstored.is_writing = true;
         write_next(scheduler, changes, waiting, calls);
@@ -95,7 +97,7 @@ fn write_next<S: Hosted>(
         waiting.into_iter().for_each(|then| then(scheduler, calls));
         let unstored = scheduler.unstored();
         unstored.is_writing = false;
-        if !unstored.entries.is_empty() || !unstored.waiting.is_empty() {
+        if !unstored.commits.is_empty() || !unstored.waiting.is_empty() {
             Unstored::write(scheduler, calls);
         }
         return;
@@ -136,62 +138,5 @@ impl Kept {
             .map_err(|error| format!("the entry `{FRAMEWORK}` is damaged: {error}"))?
             .map(Into::into);
         Ok((framework, entries))
-    }
-
-    /// Divides entries into changes of a limited length. Only the last value of each entry counts.
-    pub(super) fn changes(&self, entries: Vec<Entry>) -> VecDeque<Change> {
-        let mut changes = VecDeque::new();
-        let empty = Change { expected: self.fence.iter().cloned().collect(), ..Change::default() };
-        let (mut change, mut n_bytes) = (empty.clone(), 0);
-        for (key, value) in entries.into_iter().collect::<BTreeMap<_, _>>() {
-            let name = format!("{}:{key}", self.of);
-            n_bytes += name.len();
-            match value {
-                Some(value) => {
-                    n_bytes += value.len();
-                    change.set.insert(name, value);
-                }
-                None => _ = change.delete.insert(name),
-            }
-            if n_bytes >= CHANGE_BYTES {
-                changes.push_back(std::mem::replace(&mut change, empty.clone()));
-                n_bytes = 0;
-            }
-        }
-        if n_bytes > 0 {
-            changes.push_back(change);
-        }
-        changes
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    struct Nowhere;
-
-    impl Store for Nowhere {
-        fn list(&self, _: Query) -> Future<Result<List, StoreError>> {
-            Future::ready(Ok(List::default()))
-        }
-
-        fn change(&self, _: Change) -> Future<Result<Version, StoreError>> {
-            Future::ready(Ok(Version::NONE))
-        }
-    }
-
-    #[test]
-    fn many_entries_are_several_changes_and_each_depends_on_the_fence() {
-        let fence = ("holder".to_owned(), Version(7));
-        let kept = Kept { store: Arc::new(Nowhere), fence: Some(fence.clone()), of: "services" };
-        assert!(kept.changes(Vec::new()).is_empty());
-        let long = "x".repeat(400_000);
-        let mut entries: Vec<Entry> = (0..7).map(|n| (n.to_string(), Some(long.clone()))).collect();
-        entries.push(("0".to_owned(), None));
-        let changes = kept.changes(entries);
-        let counts: Vec<_> = changes.iter().map(|it| (it.delete.len(), it.set.len())).collect();
-        assert_eq!(counts, [(1, 3), (0, 3)]);
-        assert!(changes.iter().all(|it| it.expected == [fence.clone()].into()));
     }
 }

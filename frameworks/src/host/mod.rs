@@ -4,9 +4,11 @@
 //! | --- | --- |
 //! | `lease` | which of several schedulers works |
 //! | `kept` | what a scheduler has in its store: with the masters, or in the `journal` on a disk |
+//! | `commits` | how a change of any size is stored as a whole |
 //! | `access` | who may use an API, if no master decides that |
 
 mod access;
+mod commits;
 mod journal;
 mod kept;
 mod lease;
@@ -30,7 +32,6 @@ pub use self::access::by_account_or_address;
 pub use self::journal::{Journal, JournalError};
 use self::kept::Kept;
 pub(crate) use self::kept::{Entry, Unstored};
-use self::usage::Usage;
 use crate::driver::{Outcome, Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess};
 
 /// For how long tasks go on without their scheduler: a week.
@@ -189,11 +190,11 @@ impl<S: Hosted> Host<S> {
     }
 
     /// Decodes the entries on another thread: the master beside this process is at its busiest after a failover.
-    fn load(&mut self, list: List, kept: Kept, ctx: &mut Context<Self>) {
+    fn load(&mut self, mut list: List, kept: Kept, ctx: &mut Context<Self>) {
         let loaded = ctx.blocking(move || {
-            let usage = Usage::of(&list);
+            let unstored = Unstored::new(kept.clone(), &mut list);
             let (id, entries) = kept.read(list)?;
-            Ok((id, S::load(entries, Unstored::new(kept, usage))?))
+            Ok((id, S::load(entries, unstored)?))
         });
         let n = self.n_starts;
         ctx.then(loaded, move |host, loaded, ctx| {
