@@ -33,7 +33,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
   curl -H 'Content-Type: application/json' localhost:8080/v2/apps -d '{\"id\":\"web\",\"cmd\":\"python3 -m http.server $PORT0\",\"instances\":3}'
 
 Programs written for Marathon find its API at this address, and `mesos jobs` the jobs. Tasks go on while this command does not run. Of several such commands one
-works; the others send clients there, and take over when it ends. `mesos master --services` does the same without another daemon.")]
+works; the others pass requests on to it, and take over when it ends. `mesos master --services` does the same without another daemon.")]
 pub(crate) struct ServiceFlags {
     /// The port of the API.
     #[arg(long = "port", default_value_t = 8080)]

@@ -79,7 +79,9 @@ fn schedulers_without_a_master_beside_them_have_their_own_accounts() {
         wait_for(port);
         (service, port)
     };
-    let (_service, port) = start();
+    let _works = start();
+    // This one passes the requests on, with their accounts.
+    let (_standby, port) = start();
     check_groups(port);
 }
 

@@ -27,6 +27,7 @@ fn lone_master(flags: &[&str]) -> (Daemon, u16) {
 /// Three masters that keep services running.
 struct Masters {
     ports: Vec<u16>,
+    services_ports: [u16; 3],
     running: Vec<Daemon>,
     dir: tempfile::TempDir,
 }
@@ -34,8 +35,12 @@ struct Masters {
 impl Masters {
     fn start() -> Masters {
         let ports = (0..3).map(|_| free_port()).collect();
-        let mut masters =
-            Masters { ports, running: Vec::new(), dir: tempfile::tempdir().expect("a directory") };
+        let mut masters = Masters {
+            ports,
+            services_ports: [(); 3].map(|()| free_port()),
+            running: Vec::new(),
+            dir: tempfile::tempdir().expect("a directory"),
+        };
         masters.running = (0..3).map(|n| masters.master(n)).collect();
         masters
     }
@@ -49,7 +54,7 @@ impl Masters {
             "master",
             "--ip=127.0.0.1",
             "--services",
-            &format!("--services_port={}", free_port()),
+            &format!("--services_port={}", self.services_ports[n]),
             &format!("--port={}", self.ports[n]),
             &format!("--masters={}", self.list()),
             &format!("--work_dir={}", self.dir.path().join(format!("master-{n}")).display()),
@@ -90,7 +95,15 @@ fn the_next_leader_goes_on_with_a_deployment() {
         "nobody needs one yet"
     );
     let app = json!({"id": "web", "cmd": "exec sleep 1000", "cpus": 0.01, "mem": 8, "instances": N});
-    let created = send(masters.ports[first], "POST", "/services/v2/apps", &app);
+    let proxy = masters.services_ports[(first + 1) % 3];
+    eventually(SOON, "a standby passes requests on", || {
+        get_json(proxy, "/v2/leader")["leader"] == format!("127.0.0.1:{}", masters.services_ports[first])
+            && get_json(proxy, "/v1/jobs") == json!([])
+    });
+    assert_eq!(get(proxy, "/v2/events").expect("an answer").0, 302);
+    let foreign = request(proxy, "POST", "/v2/apps", &[("Origin", "http://example.org")], b"{}");
+    assert_eq!(foreign.expect("an answer").0, 403, "the standby checks what the leader cannot see");
+    let created = send(proxy, "POST", "/v2/apps", &app);
     assert_eq!(created.0, 201, "{}", created.1);
     let standby = masters.ports[(first + 1) % 3];
     assert_eq!(get(standby, "/services/v2/apps").expect("an answer").0, 307);
@@ -168,17 +181,20 @@ fn of_several_schedulers_one_works_and_another_takes_over() {
     let running = |port: u16| get_json(port, "/v2/apps/web")["app"]["tasksRunning"] == 2;
     eventually(SOON, "the app runs", || running(one));
     let mut second = start(other);
-    eventually(SOON, "the second one sends clients to the first", || {
-        get(other, "/v2/apps/web").is_some_and(|(status, _)| status == 302)
+    eventually(SOON, "the second one sends listeners to the first", || {
+        get(other, "/v2/events").is_some_and(|(status, _)| status == 302)
     });
-    assert_eq!(send(other, "PUT", "/v2/apps/web", &json!({"instances": 3})).0, 307);
+    assert_eq!(send(other, "PUT", "/v2/apps/web", &json!({"instances": 2})).0, 200);
+    assert!(running(other));
+    assert_eq!(get_json(other, "/v2/leader")["leader"], format!("127.0.0.1:{one}"));
+    assert_eq!(request(other, "POST", "/v2/apps/none/restart", &[], b"").expect("an answer").0, 404);
 
     first.signal("-KILL");
     first.wait(SOON);
     eventually(SOON, "the second one takes over", || running(other));
     // The first one comes back, and the second one leaves.
     let mut first = start(one);
-    eventually(SOON, "the first one stands by", || get(one, "/v2/apps").is_some_and(|(it, _)| it == 302));
+    eventually(SOON, "the first one stands by", || get(one, "/v2/events").is_some_and(|(it, _)| it == 302));
     second.signal("-TERM");
     assert!(second.wait(SOON).success());
     eventually(SOON, "the first one works again", || running(one));

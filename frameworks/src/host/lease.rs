@@ -7,11 +7,9 @@
 use std::time::Duration;
 
 use api::store::{Change, List, Query, StoreError, Version};
-use libprocess::http::{Method, Request, Response, StatusCode};
 use libprocess::{Abandoned, Context, Future, Promise};
 
 use super::{Host, Hosted, Seat, Told};
-use crate::store::encoded;
 
 /// The entries of the lease of services, or of jobs.
 fn holder<S: Hosted>() -> String {
@@ -34,24 +32,13 @@ pub(super) struct Lease {
     /// The version of the entry `holder`, while this scheduler holds the lease.
     held: Option<Version>,
     /// The URL of another one that holds it.
-    elsewhere: Option<String>,
+    pub(super) elsewhere: Option<String>,
 }
 
 impl Lease {
     /// The entry on which all changes depend.
     pub(super) fn fence<S: Hosted>(&self) -> Option<(String, Version)> {
         self.held.map(|version| (holder::<S>(), version))
-    }
-
-    /// The answer to a client if another scheduler works.
-    pub(super) fn redirect(&self, request: &Request) -> Option<Response> {
-        let url = self.elsewhere.as_ref()?;
-        let query = if request.query_string.is_empty() { "" } else { "?" };
-        let location = format!("{url}{}{query}{}", encoded(&request.path), request.query_string);
-        // After a 302 many clients send `GET`, whatever it was before.
-        let is_read = request.method == Method::GET;
-        let status = if is_read { StatusCode::FOUND } else { StatusCode::TEMPORARY_REDIRECT };
-        Some(Response::new(status).header("Location", &location))
     }
 }
 

@@ -5,6 +5,7 @@
 //! | `lease` | which of several schedulers works |
 //! | `kept` | what a scheduler has in its store: with the masters, or in the `journal` on a disk |
 //! | `commits` | how a change of any size is stored as a whole |
+//! | `requests`, `proxy` | from a client to the scheduler: here, or on another node |
 //! | `access` | who may use an API, if no master decides that |
 
 mod access;
@@ -12,6 +13,8 @@ mod commits;
 mod journal;
 mod kept;
 mod lease;
+mod proxy;
+mod requests;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -23,15 +26,17 @@ use ::api::v1::framework_info::{Capability, capability::Type};
 use ::api::v1::{FrameworkId, FrameworkInfo};
 use auth::{Account, Rights};
 use detector::{CONTENDER, LeaderIs, Masters, WatchLeader};
-use libprocess::http::{Method, Realm, Request, Response, RouteOptions, StatusCode};
-use libprocess::{Abandoned, Context, Future, Pid, Process, Promise, Upid};
-use serde::Serialize;
-use serde_json::json;
+use libprocess::http::{Request, Response};
+use libprocess::{Abandoned, Context, Future, Pid, Process, Upid};
 
 pub use self::access::by_account_or_address;
 pub use self::journal::{Journal, JournalError};
 use self::kept::Kept;
 pub(crate) use self::kept::{Entry, Unstored};
+use self::proxy::Elsewhere;
+pub use self::requests::Port;
+pub(crate) use self::requests::response;
+use self::requests::{add_routes, message};
 use crate::driver::{Outcome, Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess};
 
 /// For how long tasks go on without their scheduler: a week.
@@ -85,7 +90,8 @@ pub trait Hosted: Scheduler {
     ) -> Response;
 }
 
-/// Checks where a request comes from. Returns it with what the client may do, or the answer that refuses it.
+/// Checks where a request comes from. Returns it with what the client may do, or the answer that refuses it. A redirect
+/// means that the client has passed all checks, and another master leads.
 pub type Admit = Box<dyn Fn(Request) -> Future<Result<(Request, Rights), Response>> + Send>;
 
 /// When the scheduler runs, and for which masters.
@@ -94,7 +100,7 @@ pub enum Seat {
     BesideMaster,
     /// Always: no other scheduler uses the store.
     Alone(Masters, Option<Account>),
-    /// While it is the one that works, of all that use the store. The others send clients to its address.
+    /// While it is the one that works, of all that use the store. The others pass requests on to it.
     OneOfSeveral(Masters, Option<Account>),
 }
 
@@ -129,6 +135,8 @@ pub struct Host<S: Hosted> {
     listener: S::Listener,
     /// The id of the master that leads on this node, and that master.
     master: Option<(String, Masters)>,
+    /// The master that leads on another node.
+    leader: Option<Elsewhere>,
     lease: lease::Lease,
     /// Counts the starts of the scheduler. What an earlier one still tells is ignored.
     n_starts: u64,
@@ -138,7 +146,15 @@ pub struct Host<S: Hosted> {
 impl<S: Hosted> Host<S> {
     /// A process that is to be spawned.
     pub fn new(options: Options, listener: S::Listener) -> Host<S> {
-        Host { options, listener, master: None, lease: Default::default(), n_starts: 0, scheduler: None }
+        Host {
+            options,
+            listener,
+            master: None,
+            leader: None,
+            lease: Default::default(),
+            n_starts: 0,
+            scheduler: None,
+        }
     }
 
     /// A master has told who leads. The scheduler of a former leader ends, even if that leads again: another one may have worked
@@ -147,6 +163,8 @@ impl<S: Hosted> Host<S> {
         if !from.is_on_same_node(ctx.upid()) {
             return;
         }
+        let other = message.leader.as_ref().filter(|leader| !leader.pid.is_on_same_node(ctx.upid()));
+        self.leader = other.map(Elsewhere::beside);
         let leader = message.leader.filter(|leader| leader.pid.is_on_same_node(ctx.upid()));
         if self.master.as_ref().map(|(id, _)| id) != leader.as_ref().map(|leader| &leader.id) {
             self.end(ctx);
@@ -287,68 +305,6 @@ impl<S: Hosted> Host<S> {
             ctx.delay(RESTART, move |host, ctx| host.begin_again(n, ctx));
         });
     }
-
-    /// Answers a request for one of the paths of its API.
-    pub fn answer(
-        &mut self,
-        path: &'static str,
-        request: Request,
-        ctx: &mut Context<Self>,
-    ) -> Future<Response> {
-        if let Some(elsewhere) = self.lease.redirect(&request) {
-            return Future::ready(elsewhere);
-        }
-        const LOST: &str = "the scheduler has ended; look whether the change has taken effect";
-        let (promise, answer) = Promise::new();
-        ctx.then((self.options.admit)(request), move |host, admitted, _| match (admitted, &host.scheduler) {
-            (Ok(Ok((request, rights))), Some(scheduler)) => {
-                let answer = ask(scheduler, path, request, rights).outcome();
-                promise.follow(answer.map(|answer| answer.unwrap_or_else(|_| unavailable(LOST))));
-            }
-            (Ok(Err(refused)), _) => promise.set(refused),
-            (Ok(Ok(_)), None) | (Err(_), _) => {
-                promise.set(unavailable("the scheduler is starting; try again"));
-            }
-        });
-        answer
-    }
-}
-
-/// Has a scheduler answer when all that it has changed is stored.
-fn ask<S: Hosted>(
-    scheduler: &Pid<SchedulerProcess<S>>,
-    path: &'static str,
-    request: Request,
-    rights: Rights,
-) -> Future<Response> {
-    let (promise, answer) = Promise::new();
-    let call = move |hosted: &mut S, calls: &mut SchedulerCalls<'_, S>| {
-        if hosted.unstored().is_full() && matches!(request.method, Method::POST | Method::PUT | Method::PATCH)
-        {
-            let why = "the store is full; delete something, or raise the masters' --max_store_entries and --max_store_size";
-            return promise.set(message(StatusCode::INSUFFICIENT_STORAGE, why));
-        }
-        let answered = hosted.answer(calls, path, request, rights);
-        hosted.unstored().then(move |_, _| promise.set(answered));
-        hosted.after_change(calls);
-    };
-    scheduler.call(move |process, ctx| process.with(ctx, call));
-    answer
-}
-
-/// An answer in JSON.
-pub(crate) fn response(status: StatusCode, body: &impl Serialize) -> Response {
-    let body = serde_json::to_vec(body).unwrap_or_default();
-    Response::new(status).header("Content-Type", "application/json").body(body)
-}
-
-fn message(status: StatusCode, text: &str) -> Response {
-    response(status, &json!({"message": text}))
-}
-
-/// The answer while no scheduler works.
-fn unavailable(text: &str) -> Response {
-    message(StatusCode::SERVICE_UNAVAILABLE, text).header("Retry-After", "1")
 }
 
 fn why(ended: Result<Outcome, Abandoned>) -> String {
@@ -375,40 +331,5 @@ impl<S: Hosted> Process for Host<S> {
 
     fn finalize(&mut self, ctx: &mut Context<Self>) {
         self.end(ctx);
-    }
-}
-
-/// Serves the same API on another node, for example at the port of Marathon. With the id of the [`Host`] all of it, with another one
-/// only the path of that name.
-pub struct Port<S: Hosted>(pub Pid<Host<S>>);
-
-impl<S: Hosted> Process for Port<S> {
-    fn initialize(&mut self, ctx: &mut Context<Self>) {
-        let own = ctx.upid().id().to_string();
-        let below = if own == S::ID { "" } else { &own };
-        add_routes::<S, _>(ctx, below, |port: &mut Port<S>, path, request, _| {
-            port.0.dispatch(move |host, ctx| host.answer(path, request, ctx)).flatten()
-        });
-    }
-}
-
-type Answer<P> = fn(&mut P, &'static str, Request, &mut Context<P>) -> Future<Response>;
-
-/// `below`: the first part of the paths that are wanted, if the id of the process is that part.
-fn add_routes<S: Hosted, P: Process>(ctx: &mut Context<P>, below: &str, answer: Answer<P>) {
-    for &(path, help) in S::PATHS {
-        let route = if below.is_empty() {
-            path
-        } else if path.trim_start_matches('/') == below {
-            "/"
-        } else {
-            continue;
-        };
-        let options = RouteOptions { catch_all: true, ..RouteOptions::help(help) }.realm(Realm::ReadWrite);
-        ctx.route_with(route, options, move |process, request, ctx| answer(process, path, request, ctx));
-    }
-    if below.is_empty() {
-        let ping = RouteOptions::help("Answers `pong`.").only(Method::GET);
-        ctx.route_shared("/ping", ping, |_| Response::text(StatusCode::OK, "pong").into());
     }
 }

@@ -65,20 +65,19 @@ impl Master {
         request: Request,
         ctx: &mut Context<Self>,
     ) -> Future<Result<(Request, Rights), Response>> {
-        if let Some(elsewhere) = self.turn_away(&request, ctx) {
-            return Future::ready(Err(elsewhere));
-        }
+        // The redirect comes last: the caller may follow it for the client, and the leader then sees only this master.
+        let elsewhere = self.turn_away(&request, ctx);
         let rights = self.rights(&request);
         // `HEAD` arrives as `GET`.
         if request.method == Method::GET {
-            return Future::ready(Ok((request, rights)));
+            return Future::ready(elsewhere.map_or(Ok((request, rights)), Err));
         }
         if self.is_foreign(&request, ctx) {
             return Future::ready(Err(from_elsewhere(&request)));
         }
         let allowed = self.allowed_or_known(&request, ctx);
         allowed.map(move |allowed| match allowed {
-            Ok(()) => Ok((request, rights)),
+            Ok(()) => elsewhere.map_or(Ok((request, rights)), Err),
             Err(why) => Err(Response::text(StatusCode::FORBIDDEN, why)),
         })
     }
