@@ -319,11 +319,11 @@ fn serve_services(
     let url = match listen(at, frameworks::services::ID, tls.clone()) {
         Ok(port) => {
             let url = services::url(&port, &tls);
-            services::start(node, master, Some((port, url.clone())), names_at)?;
+            services::start(node, master, Some((port, url.clone())), names_at, None)?;
             Ok(url)
         }
         Err(error) => {
-            services::start(node, master, None, names_at)?;
+            services::start(node, master, None, names_at, None)?;
             Err(error)
         }
     };

@@ -66,7 +66,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
         let url = services::url(&api, &tls);
         let ip = listen.ip.unwrap_or(IpAddr::from([0, 0, 0, 0]));
         let names_at = services.dns_port.map(|port| SocketAddr::new(ip, port));
-        let jobs = services::start(&own_node, &master, Some((api, url)), names_at)?;
+        let jobs = services::start(&own_node, &master, Some((api, url)), names_at, services.services_role)?;
         for node in
             services.jobs.serve(&jobs, |port| self::node(&listen, port, frameworks::jobs::ID, tls.clone()))?
         {

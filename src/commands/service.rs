@@ -17,7 +17,7 @@ use frameworks::store::MastersStore;
 use frameworks::{jobs, services};
 use master::Network;
 
-use super::services::{JobPorts, name_server, serve_versions};
+use super::services::{JobPorts, name_server, role, serve_versions};
 use super::{SHUTDOWN_TIMEOUT, interrupted, start_node};
 use crate::client::ClusterFlags;
 use crate::flags::LogFlags;
@@ -41,6 +41,9 @@ pub(crate) struct ServiceFlags {
     /// The IP address to listen on, which the masters must be able to reach. By default, that of the network to them.
     #[arg(long = "ip", value_name = "IP")]
     ip: Option<IpAddr>,
+    /// The role of services that name none, as Marathon's --mesos_role. By default `*`.
+    #[arg(long = "services_role", alias = "mesos_role", value_name = "ROLE", value_parser = role)]
+    services_role: Option<String>,
     /// Answer questions for the names of apps at this port, by DNS: `web.marathon.mesos` has the addresses of /web.
     #[arg(long = "dns_port", value_name = "PORT")]
     dns_port: Option<u16>,
@@ -135,7 +138,8 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
     let names = flags.dns_port.map(|port| name_server(SocketAddr::new(ip, port))).transpose()?;
     let (of_services, of_jobs) = (tell.clone(), tell);
     let hears = Box::new(move |told| _ = of_services.send(Some(told)));
-    let services = node.spawn(services::ID, services::Host::new(options(hears), names))?;
+    let services =
+        node.spawn(services::ID, services::Host::new(options(hears), names).with_role(flags.services_role))?;
     let hears = Box::new(move |told| {
         if matches!(told, Told::Failed(_)) {
             let _ = of_jobs.send(Some(told));

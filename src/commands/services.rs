@@ -18,6 +18,9 @@ pub(super) struct ServicesFlags {
     /// The port of these APIs. The master has them below /services/ and /jobs/, too.
     #[arg(long = "services_port", default_value_t = 8080)]
     pub(super) services_port: u16,
+    /// The role of services that name none, as Marathon's --mesos_role. By default `*`.
+    #[arg(long = "services_role", value_name = "ROLE", value_parser = role)]
+    pub(super) services_role: Option<String>,
     /// Answer questions for the names of apps at this port, by DNS: `web.marathon.mesos` has the addresses of /web.
     #[arg(long = "dns_port", value_name = "PORT", requires = "services")]
     pub(super) dns_port: Option<u16>,
@@ -58,6 +61,11 @@ pub(super) fn serve_versions(host: &Pid<jobs::Host>, node: &Node) -> anyhow::Res
     Ok(jobs::VERSIONS.into_iter().try_for_each(|id| node.spawn(id, Port(host.clone())).map(drop))?)
 }
 
+/// Reads the value of `--services_role`.
+pub(super) fn role(text: &str) -> Result<String, String> {
+    api::roles::validate(text).map(|()| text.to_owned()).map_err(|error| error.to_string())
+}
+
 /// Starts a name server for the apps.
 pub(super) fn name_server(at: SocketAddr) -> anyhow::Result<NameServer> {
     let server = NameServer::start(at)
@@ -78,6 +86,7 @@ pub(super) fn start(
     master: &master::Handle,
     port: Option<(Node, String)>,
     names_at: Option<SocketAddr>,
+    role: Option<String>,
 ) -> anyhow::Result<Pid<jobs::Host>> {
     let url = port.as_ref().map(|(_, url)| url.clone()).unwrap_or_default();
     let options = |owner: &str| {
@@ -91,7 +100,8 @@ pub(super) fn start(
         }
     };
     let names = names_at.map(name_server).transpose()?;
-    let services = node.spawn(services::ID, services::Host::new(options(services::ID), names))?;
+    let services =
+        node.spawn(services::ID, services::Host::new(options(services::ID), names).with_role(role))?;
     let jobs = node.spawn(jobs::ID, jobs::Host::new(options(jobs::ID), ()))?;
     if let Some((port, _)) = port {
         if let Some(guard) = master.guard.clone() {

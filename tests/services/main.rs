@@ -262,3 +262,34 @@ fn a_long_change_is_whole_or_absent_after_a_restart() {
     };
     assert_eq!((count("fits"), count("more")), (Some(500), Some(0)));
 }
+
+#[test]
+fn a_dump_of_marathon_keeps_its_groups_and_gets_the_role_of_the_scheduler() {
+    let app = |id: &str, role: &str| json!({"id": id, "cmd": "x", "instances": 0, "role": role, "acceptedResourceRoles": [role]});
+    let dump = json!({"id": "/", "apps": [app("/lb", "slave_public")], "dependencies": [], "groups": [
+        {"id": "/shop", "enforceRole": true, "dependencies": ["lb"], "apps": [app("/shop/web", "shop")]},
+    ]});
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(file.path(), dump.to_string()).expect("it is written");
+    for (flags, role) in [(&[][..], "*"), (&["--services_role=slave_public"], "slave_public")] {
+        let (_master, port) = lone_master(flags);
+        eventually(SOON, "the scheduler serves", || get_json(port, "/v2/deployments").is_array());
+        let deploy = |flags: &[&str]| {
+            let service = format!("--service=127.0.0.1:{port}");
+            let done =
+                mesos().args(["deploy", &service]).args(flags).arg(file.path()).output().expect("it runs");
+            assert!(done.status.success(), "{done:?}");
+            String::from_utf8_lossy(&done.stderr).into_owned()
+        };
+        assert_eq!(deploy(&[]).contains("the role slave_public is left out of 1 app"), role == "*");
+        let root = get_json(port, "/v2/groups");
+        let (lb, shop) = (&root["apps"][0], &root["groups"][0]);
+        assert_eq!(json!([lb["role"], lb["acceptedResourceRoles"]]), json!([role, [role]]));
+        assert_eq!(
+            json!([shop["enforceRole"], shop["dependencies"], shop["apps"][0]["role"]]),
+            json!([true, ["/lb"], "shop"])
+        );
+        // It fails if anything would change.
+        deploy(&["--dry-run"]);
+    }
+}

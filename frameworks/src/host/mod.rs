@@ -65,6 +65,9 @@ pub trait Hosted: Scheduler {
     /// Names the entry that is damaged.
     fn load(entries: BTreeMap<String, String>, unstored: Unstored<Self>) -> Result<Self, String>;
 
+    /// Sets the role of work that names none. Only services have one.
+    fn set_role(&mut self, _role: &str) {}
+
     /// Whose resources it uses.
     fn roles(&self) -> Vec<String>;
 
@@ -133,6 +136,7 @@ pub struct Options {
 pub struct Host<S: Hosted> {
     options: Options,
     listener: S::Listener,
+    role: Option<String>,
     /// The id of the master that leads on this node, and that master.
     master: Option<(String, Masters)>,
     /// The master that leads on another node.
@@ -149,12 +153,19 @@ impl<S: Hosted> Host<S> {
         Host {
             options,
             listener,
+            role: None,
             master: None,
             leader: None,
             lease: Default::default(),
             n_starts: 0,
             scheduler: None,
         }
+    }
+
+    /// See [`Hosted::set_role`].
+    #[must_use]
+    pub fn with_role(self, role: Option<String>) -> Host<S> {
+        Host { role, ..self }
     }
 
     /// A master has told who leads. The scheduler of a former leader ends, even if that leads again: another one may have worked
@@ -242,6 +253,9 @@ impl<S: Hosted> Host<S> {
     ) -> Result<(), String> {
         let Some((masters, account)) = self.cluster() else { return Ok(()) };
         let is_beside = matches!(self.options.seat, Seat::BesideMaster);
+        if let Some(role) = &self.role {
+            hosted.set_role(role);
+        }
         let framework = self.framework(id, hosted.roles(), is_beside);
         hosted.begin(&framework, &self.listener);
         let options = SchedulerOptions {

@@ -27,6 +27,38 @@ pub fn apps_in(document: Value) -> Result<BTreeMap<String, Value>, String> {
     Ok(request.services.into_iter().filter_map(written).collect())
 }
 
+/// The settings of the groups in a document, by their ids. Only those that the document names, so that others can stay as they are.
+/// [`apps_in`] says what is wrong with a document.
+pub fn groups_in(document: &Value) -> BTreeMap<String, Value> {
+    let mut found = BTreeMap::new();
+    match document {
+        Value::Array(list) => found.extend(list.iter().flat_map(groups_in)),
+        Value::Object(group) if is_group(group) => add_settings(document, &PathId::root(), &mut found),
+        _ => {}
+    }
+    found
+}
+
+fn is_group(object: &Map<String, Value>) -> bool {
+    object.contains_key("apps") || object.contains_key("groups")
+}
+
+fn add_settings(group: &Value, parent: &PathId, found: &mut BTreeMap<String, Value>) {
+    let Ok(id) = PathId::resolve(group["id"].as_str().unwrap_or("/"), parent) else { return };
+    let mut settings = Map::new();
+    if let Some(needs) = group["dependencies"].as_array() {
+        let needs = needs.iter().filter_map(|need| PathId::resolve(need.as_str()?, &id.parent()).ok());
+        settings.insert("dependencies".to_owned(), needs.map(|need| need.to_string()).collect());
+    }
+    if let Some(enforces) = group["enforceRole"].as_bool() {
+        settings.insert("enforceRole".to_owned(), enforces.into());
+    }
+    if !settings.is_empty() {
+        found.insert(id.to_string(), settings.into());
+    }
+    group["groups"].as_array().into_iter().flatten().for_each(|inner| add_settings(inner, &id, found));
+}
+
 /// A time such as `2015-09-25T15:13:48.343Z`, in seconds since 1970.
 pub fn seconds_of(time: &str) -> Option<f64> {
     Moment::parse(time).map(|moment| moment.0 as f64 / 1000.0)
@@ -39,7 +71,7 @@ fn read(document: Value, request: &mut Request) -> Result<(), String> {
             if let Some(app @ Value::Object(_)) = object.remove("app") {
                 return read(app, request);
             }
-            if object.contains_key("apps") || object.contains_key("groups") {
+            if is_group(&object) {
                 return read_root(&object, request);
             }
             let name = object.get("id").and_then(Value::as_str).unwrap_or("without an id").to_owned();

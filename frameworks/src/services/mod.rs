@@ -19,7 +19,7 @@ mod health;
 mod scheduler;
 
 pub use endpoints::NameServer;
-pub use files::{apps_in, seconds_of};
+pub use files::{apps_in, groups_in, seconds_of};
 
 /// The id of the process that runs the scheduler. Its API is below this path.
 pub const ID: &str = "services";

@@ -97,6 +97,10 @@ impl Hosted for Marathon {
         })
     }
 
+    fn set_role(&mut self, role: &str) {
+        role.clone_into(&mut self.services.settings.role);
+    }
+
     fn roles(&self) -> Vec<String> {
         self.services.roles().into_iter().map(str::to_owned).collect()
     }

@@ -7,15 +7,15 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Args;
-use frameworks::services::apps_in;
+use frameworks::services::{apps_in, groups_in};
 use serde_json::Value;
 
 use super::GoFlags;
 use super::api::{Services, id, is_pod, path_of, path_of_pod};
 use super::follow::Started;
 use super::plan::Plan;
-use crate::client::Refusal;
-use crate::output::print;
+use crate::client::{Refusal, encoded};
+use crate::output::{counted, print};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -39,16 +39,44 @@ pub(crate) struct DeployFlags {
     go: GoFlags,
 }
 
+/// What the files have, by ids.
+#[derive(Default)]
+struct Files {
+    apps: BTreeMap<String, Value>,
+    groups: BTreeMap<String, Value>,
+    /// The apps that are from a dump of the root group.
+    dumped: BTreeSet<String>,
+}
+
 pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
-    let mut wanted = BTreeMap::new();
+    let mut files = Files::default();
     for file in &flags.files {
-        read(file, &mut wanted)?;
+        read(file, &mut files)?;
     }
+    let Files { apps: mut wanted, groups, dumped } = files;
     if wanted.is_empty() {
         return Err(Refusal::Usage("the files have no apps".to_owned()).into());
     }
     let services = flags.go.services()?;
     let running = running(&services)?;
+    if !dumped.is_empty() {
+        let info = services.get("/info")?;
+        let own = info["marathon_config"]["mesos_role"].as_str().unwrap_or("*");
+        let mut counts = BTreeMap::<String, u32>::new();
+        for (id, app) in wanted.iter_mut().filter(|(id, _)| dumped.contains(*id)) {
+            let group = id.rsplit_once('/').and_then(|(group, _)| group.split('/').nth(1));
+            let present = running.get(id).and_then(|it| it["role"].as_str());
+            for role in remove_other_roles(app, &[Some(own), group, present]) {
+                *counts.entry(role).or_default() += 1;
+            }
+        }
+        for (role, n) in counts {
+            let apps = counted(n.into(), "app");
+            eprintln!(
+                "the role {role} is left out of {apps}; a scheduler with --services_role={role} keeps it"
+            );
+        }
+    }
     let ends = match &flags.prune {
         Some(group) => {
             let group = format!("/{}", group.trim_matches('/'));
@@ -59,13 +87,38 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
         }
         None => BTreeSet::new(),
     };
-    carry_out(&Plan::new(&running, wanted, &ends), &services, &flags.go)
+    let mut plan = Plan::new(&running, wanted, &ends);
+    if !groups.is_empty() {
+        plan.add_groups(&groups_in(&services.get("/groups?embed=group.groups")?), groups);
+    }
+    carry_out(&plan, &services, &flags.go)
+}
+
+/// Removes the roles that are not `allowed` from a definition, and returns them. Marathon writes its own default role into every
+/// definition, and a scheduler with another one refuses that.
+fn remove_other_roles(app: &mut Value, allowed: &[Option<&str>]) -> BTreeSet<String> {
+    let is_allowed = |role: &Value| allowed.contains(&role.as_str());
+    let mut removed = Vec::new();
+    if !is_allowed(&app["role"]) {
+        removed.extend(app.as_object_mut().and_then(|app| app.remove("role")));
+    }
+    let at = if is_pod(app) { "/scheduling/placement" } else { "" };
+    if let Some(Value::Object(fields)) = app.pointer_mut(at)
+        && let Some(Value::Array(roles)) = fields.get_mut("acceptedResourceRoles")
+        && !roles.is_empty()
+    {
+        removed.extend(roles.extract_if(.., |role| *role != "*" && !is_allowed(role)));
+        if roles.is_empty() {
+            roles.push("*".into());
+        }
+    }
+    removed.iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
 /// Says what the plan changes, does it, and waits for it.
 pub(super) fn carry_out(plan: &Plan, services: &Services, go: &GoFlags) -> anyhow::Result<ExitCode> {
     let wanted = plan.wanted();
-    if wanted.is_empty() && plan.ends().next().is_none() {
+    if wanted.is_empty() && plan.ends().chain(plan.groups()).next().is_none() {
         println!("{}", plan.text());
         return Ok(ExitCode::SUCCESS);
     }
@@ -73,6 +126,10 @@ pub(super) fn carry_out(plan: &Plan, services: &Services, go: &GoFlags) -> anyho
         print(&format!("{}\n", plan.text()));
     }
     go.change.go_on(&if go.change.dry_run { plan.text() } else { plan.in_short() }, plan.asks())?;
+    // Groups come first: they decide the roles of their apps, and the order in which these start.
+    for (id, settings) in plan.groups() {
+        services.ask("PUT", &format!("/groups/{}", encoded(id.trim_matches('/'))), Some(settings))?;
+    }
     let mut all = Vec::new();
     let (pods, apps): (Vec<_>, Vec<_>) = wanted.into_iter().partition(is_pod);
     if !apps.is_empty() {
@@ -115,7 +172,7 @@ pub(super) fn running(services: &Services) -> anyhow::Result<BTreeMap<String, Va
 }
 
 /// Adds the apps of a file, or of all files below a directory.
-fn read(path: &Path, apps: &mut BTreeMap<String, Value>) -> anyhow::Result<()> {
+fn read(path: &Path, files: &mut Files) -> anyhow::Result<()> {
     let shown = path.display();
     if path.is_dir() {
         let entries = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
@@ -126,7 +183,7 @@ fn read(path: &Path, apps: &mut BTreeMap<String, Value>) -> anyhow::Result<()> {
         let is_wanted = |path: &PathBuf| {
             path.extension().is_some_and(|it| it == "json") || path.is_dir() && !path.is_symlink()
         };
-        return entries.iter().filter(|path| is_wanted(path)).try_for_each(|path| read(path, apps));
+        return entries.iter().filter(|path| is_wanted(path)).try_for_each(|path| read(path, files));
     }
     let text = if path == Path::new("-") {
         let mut text = String::new();
@@ -135,11 +192,14 @@ fn read(path: &Path, apps: &mut BTreeMap<String, Value>) -> anyhow::Result<()> {
         std::fs::read_to_string(path)
     };
     let text = text.with_context(|| format!("could not read `{shown}`"))?;
-    let document = serde_json::from_str(&text)
+    let document: Value = serde_json::from_str(&text)
         .map_err(|error| Refusal::Usage(format!("`{shown}` is not JSON: {error}")))?;
+    files.groups.extend(groups_in(&document));
+    let is_dump = document["id"] == "/";
     let found = apps_in(document).map_err(|why| Refusal::Usage(format!("`{shown}`: {why}")))?;
     for (id, app) in found {
-        if apps.insert(id.clone(), app).is_some() {
+        files.dumped.extend(is_dump.then(|| id.clone()));
+        if files.apps.insert(id.clone(), app).is_some() {
             return Err(Refusal::Usage(format!("{id} is defined twice, the second time in `{shown}`")).into());
         }
     }

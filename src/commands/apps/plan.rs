@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::api::is_pod;
 use crate::output::{counted, megabytes, number};
@@ -29,6 +29,11 @@ pub(super) enum Kind {
         new: Value,
         fields: Vec<Field>,
         replaces: bool,
+    },
+    /// New settings of a group.
+    Group {
+        settings: Value,
+        fields: Vec<Field>,
     },
     Same,
     End(Value),
@@ -63,11 +68,34 @@ impl Plan {
         Plan { steps }
     }
 
+    /// Adds the groups whose `wanted` settings differ from the `present` ones.
+    pub(super) fn add_groups(&mut self, present: &BTreeMap<String, Value>, wanted: BTreeMap<String, Value>) {
+        let defaults = json!({"dependencies": [], "enforceRole": false});
+        for (id, settings) in wanted {
+            let (old, mut fields) = (present.get(&id).unwrap_or(&defaults), Vec::new());
+            for (name, new) in settings.as_object().into_iter().flatten() {
+                compare(name, old.get(name), Some(new), &mut fields);
+            }
+            if !fields.is_empty() {
+                self.steps.push(Step { id, kind: Kind::Group { settings, fields } });
+            }
+        }
+        self.steps.sort_by(|one, other| one.id.cmp(&other.id));
+    }
+
+    /// The groups that change, with the settings to send.
+    pub(super) fn groups(&self) -> impl Iterator<Item = (&str, &Value)> {
+        self.steps.iter().filter_map(|step| match &step.kind {
+            Kind::Group { settings, .. } => Some((&*step.id, settings)),
+            _ => None,
+        })
+    }
+
     /// The definitions to send.
     pub(super) fn wanted(&self) -> Vec<Value> {
         let wanted = self.steps.iter().filter_map(|step| match &step.kind {
             Kind::New(new) | Kind::Change { new, .. } => Some(new.clone()),
-            Kind::Same | Kind::End(_) => None,
+            Kind::Group { .. } | Kind::Same | Kind::End(_) => None,
         });
         wanted.collect()
     }
@@ -108,6 +136,9 @@ impl Plan {
         let lines = self.steps.iter().map(|Step { id, kind }| match kind {
             Kind::New(new) => format!("+ {id:width$}  {}", described(new)),
             Kind::End(old) => format!("- {id:width$}  ends, with {}", instances(old)),
+            Kind::Group { fields, .. } => fields
+                .iter()
+                .fold(format!("~ {id:width$}  a group"), |text, field| format!("{text}\n      {field}")),
             Kind::Same => format!("  {id:width$}  is so already"),
             Kind::Change { old, fields, replaces, .. } => {
                 let what = if *replaces && wanted(old) > 0.0 {
@@ -217,7 +248,6 @@ fn compare(path: &str, old: Option<&Value>, new: Option<&Value>, found: &mut Vec
 #[cfg(test)]
 mod tests {
     use frameworks::services::apps_in;
-    use serde_json::json;
 
     use super::*;
 
