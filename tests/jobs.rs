@@ -127,3 +127,16 @@ fn an_array_goes_on_after_its_death_and_others_wait_for_it() {
     let (code, text) = run(&submit(&["--name=a"], "other"));
     assert_eq!((code, text.contains("choose another --name")), (1, true), "{text}");
 }
+
+#[test]
+fn a_job_of_chronos_fails_when_it_takes_too_long() {
+    let cluster = Local::start(&["--resources=cpus:1;mem:512;disk:512", "--services_port=0"]);
+    eventually(SOON, "the scheduler serves", || get_json(cluster.port, "/jobs/v1/jobs").is_array());
+    let job = br#"{"name": "slow", "command": "sleep 1000", "schedule": "R1//PT1H", "retries": 0, "maxCompletionTime": 1}"#;
+    let (status, why) =
+        support::post(cluster.port, "/jobs/v1/scheduler/iso8601", &[], job).expect("an answer");
+    assert_eq!(status, 204, "{why}");
+    eventually(SOON, "it has failed", || {
+        get_json(cluster.port, "/jobs/v1/scheduler/jobs")[0]["errorCount"] == 1
+    });
+}

@@ -65,6 +65,8 @@ pub(super) fn read(definition: Map<String, Value>, now: Moment) -> Result<Job, S
         return Err("custom executors are not supported here: leave `executor` empty".to_owned());
     }
     let retries = fields.number("retries", 2.0)? as u32;
+    let max_completion_secs =
+        Some(fields.number("maxCompletionTime", 0.0)?.ceil() as u32).filter(|secs| *secs > 0);
     let is_disabled = fields.take("disabled")?.unwrap_or(false);
     let description = fields.text("description")?;
     let app = app(&mut fields)?;
@@ -76,6 +78,7 @@ pub(super) fn read(definition: Map<String, Value>, now: Moment) -> Result<Job, S
         parents,
         retry: Retry { times: Some(retries), within_secs: None },
         max_launch_delay: MAX_LAUNCH_DELAY,
+        max_completion_secs,
         is_disabled,
         notes: fields.0,
     })
@@ -213,6 +216,7 @@ pub(super) fn write(kept: &Kept) -> Value {
     });
     let Value::Object(object) = &mut shape else { return shape };
     object.extend(job.notes.clone());
+    object.extend(job.max_completion_secs.map(|secs| ("maxCompletionTime".to_owned(), secs.into())));
     if let Some(container) = &app.container
         && let Some(docker) = &container.docker
     {
@@ -257,7 +261,7 @@ mod tests {
         let given = json!({
             "name": "SAMPLE_JOB 1", "command": "/bin/report", "arguments": ["-v"], "shell": false, "epsilon": "PT15M",
             "schedule": "R10/2026-12-24T05:52:00.000Z/PT2S", "scheduleTimeZone": "", "owner": "bob@example.org",
-            "async": false, "cpus": "0.5", "mem": 64, "retries": 1, "constraints": [["rack", "EQUALS", "r1"]],
+            "async": false, "cpus": "0.5", "mem": 64, "retries": 1, "maxCompletionTime": 90, "constraints": [["rack", "EQUALS", "r1"]],
             "environmentVariables": [{"name": "A", "value": "1"}], "executor": "", "lastError": "2014-03-01T00:10:15.957Z",
         });
         let mut job = job(given.clone()).unwrap();

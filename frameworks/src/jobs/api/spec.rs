@@ -147,6 +147,7 @@ impl JobSpec {
             id: self.id,
             description: self.description,
             max_launch_delay: self.run.max_launch_delay,
+            max_completion_secs: None,
             app: App { labels: self.labels, ..self.run.into_app()? },
             schedules,
             parents: self.dependencies.into_iter().map(|it| it.id).collect(),

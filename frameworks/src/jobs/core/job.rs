@@ -29,6 +29,9 @@ pub(crate) struct Job {
     pub(crate) retry: Retry,
     /// A run that does not run after so many seconds is given up.
     pub(crate) max_launch_delay: u64,
+    /// A task that runs for longer is killed, and counts as failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) max_completion_secs: Option<u32>,
     /// Runs only when a user starts it.
     #[serde(default)]
     pub(crate) is_disabled: bool,

@@ -1,6 +1,6 @@
 //! Launches runs on offers.
 
-use api::v1::{Offer, TaskInfo, TaskState};
+use api::v1::{DurationInfo, Offer, TaskInfo, TaskState};
 
 use super::{Job, Jobs, Run, Task};
 use crate::services::definition::{App, EnvValue};
@@ -43,7 +43,9 @@ fn launch(job: &Job, run: &mut Run, offer: &Offer, room: &mut Room<'_>, now: Mom
     for (name, value) in variables(job, run, &app, &id, offer) {
         app.env.entry(name.to_owned()).or_insert(EnvValue::Text(value));
     }
-    let task = room.take(&job.id, &id, app)?;
+    let mut task = room.take(&job.id, &id, app)?;
+    task.max_completion_time =
+        job.max_completion_secs.map(|secs| DurationInfo { nanoseconds: i64::from(secs) * 1_000_000_000 });
     run.launched(Task {
         id,
         agent_id: offer.agent_id.to_string(),

@@ -33,6 +33,7 @@ fn job(id: &str, parents: &[&str]) -> Job {
         parents: parents.iter().map(|it| (*it).to_owned()).collect(),
         retry: Retry { times: Some(0), within_secs: None },
         max_launch_delay: 60,
+        max_completion_secs: None,
         is_disabled: false,
         notes: Map::new(),
     }
