@@ -293,3 +293,22 @@ fn a_dump_of_marathon_keeps_its_groups_and_gets_the_role_of_the_scheduler() {
         deploy(&["--dry-run"]);
     }
 }
+
+#[test]
+fn metrics_and_logging_have_the_shapes_of_marathon() {
+    let port = free_port();
+    let cluster = support::Local::start(&[&format!("--services_port={port}")]);
+    eventually(SOON, "the scheduler serves", || get_json(port, "/v2/deployments").is_array());
+    assert_eq!(send(port, "POST", "/v2/apps", &json!({"id": "a", "cmd": "x", "instances": 0})).0, 201);
+    assert_eq!(get_json(port, "/metrics")["gauges"]["marathon.apps.active.gauge"], json!({"value": 1}));
+    let text = |port, path| get(port, path).expect("an answer").1;
+    assert!(text(port, "/metrics/prometheus").contains("\nmarathon_apps_active_gauge 1\n"));
+    assert!(text(cluster.port, "/metrics").contains("\nmaster_elected 1"), "the master keeps its own");
+    let set = |level: &str| {
+        send(port, "POST", "/logging", &json!({"logger": "a", "level": level, "durationSeconds": 1}))
+    };
+    assert_eq!(set("loud").0, 422);
+    assert_eq!(set("debug"), (200, r#"{"ROOT":"DEBUG"}"#.to_owned()));
+    eventually(SOON, "the level is as before", || get_json(port, "/logging")["ROOT"] == "INFO");
+    assert_eq!(text(port, "/logging/toggle"), "0\n");
+}

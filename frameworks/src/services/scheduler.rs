@@ -77,8 +77,12 @@ impl Hosted for Marathon {
         Type::GpuResources,
         Type::RegionAware,
     ];
-    const PATHS: &'static [(&'static str, &'static str)] =
-        &[("/v2", "Marathon's API: apps, pods, groups, deployments.")];
+    const PATHS: &'static [(&'static str, &'static str)] = &[
+        ("/v2", "Marathon's API: apps, pods, groups, deployments."),
+        ("/metrics", "Counts of services, as Marathon has them."),
+        ("/metrics/prometheus", "The same in Prometheus's text format."),
+        ("/logging", "Shows and sets the level of the log."),
+    ];
     type Listener = Option<NameServer>;
 
     fn load(entries: BTreeMap<String, String>, unstored: Unstored<Marathon>) -> Result<Marathon, String> {
@@ -141,8 +145,8 @@ impl Hosted for Marathon {
         Unstored::write(self, calls);
     }
 
-    fn answer(&mut self, calls: &mut Calls<'_>, _: &str, request: Request, rights: Rights) -> Response {
-        super::api::answer(self, calls, request, rights)
+    fn answer(&mut self, calls: &mut Calls<'_>, path: &str, request: Request, rights: Rights) -> Response {
+        super::api::answer(self, calls, path, request, rights)
     }
 }
 

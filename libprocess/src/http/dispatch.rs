@@ -45,8 +45,9 @@ fn target(node: &NodeInner, raw: &str) -> Option<Target> {
     let id = percent_decoded(first, true);
     let delegate = || node.delegate().and_then(|id| node.find(id));
     if let Some(upid) = node.find(&id) {
-        // Some built-in processes give way to a route of the delegate.
-        let yields = crate::builtin::REPLACEABLE.contains(&&*id);
+        // Some built-in processes give way to a route of the delegate. They keep their paths below it, such as `/metrics/snapshot`.
+        let yields = crate::builtin::REPLACEABLE.contains(&&*id)
+            && node.find_route(&upid, below).is_none_or(|(name, _)| name.is_empty());
         if yields && let Some(target) = delegate().and_then(|upid| below_process(node, upid, raw, true)) {
             return Some(target);
         }

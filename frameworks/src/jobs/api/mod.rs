@@ -32,6 +32,7 @@ pub(super) const PATHS: &[(&str, &str)] = &[
     ("/v1", "Jobs, as Metronome and Chronos have them."),
     ("/scheduler", "Jobs, as Chronos had them."),
     ("/info", "The version of this API."),
+    ("/metrics", "Counts of jobs and runs."),
     ("/leader", "The address of the scheduler of jobs."),
 ];
 
@@ -109,7 +110,7 @@ impl Call<'_> {
         match (below.trim_start_matches('/'), &path[..]) {
             ("v1", ["jobs", path @ ..]) => self.jobs(path),
             ("v1", ["queue"]) => self.queue(),
-            ("v1", ["metrics"]) => self.metrics(),
+            ("v1", ["metrics"]) | ("metrics", []) => self.metrics(),
             ("v1", ["scheduler", path @ ..]) => self.chronos(path),
             ("scheduler", path) => self.chronos(path),
             ("v0", ["scheduled-jobs", path @ ..]) => self.scheduled_jobs(path),

@@ -8,6 +8,7 @@
 //! | `deployments` | `deployments`, `queue` |
 //! | `pods`, `pod_status` | `pods` |
 //! | `info` | `info`, `leader`, `events`, `plugins`, and `endpoints`, which Marathon does not have |
+//! | `monitoring` | none, but `/metrics` and `/logging` beside it |
 //! | `views` | `views/apps`: a list for people, which Marathon does not have either |
 
 mod apps;
@@ -15,6 +16,7 @@ mod deployments;
 mod groups;
 mod info;
 mod labels;
+mod monitoring;
 mod pod_status;
 mod pods;
 mod shapes;
@@ -118,11 +120,12 @@ impl From<Refusal> for Failure {
 pub(super) fn answer(
     marathon: &mut Marathon,
     calls: &mut Calls<'_>,
+    route: &str,
     request: Request,
     rights: Rights,
 ) -> Response {
     let now = Moment::of(calls.now());
-    Call { marathon, calls, request, rights, now }.route().unwrap_or_else(|failure| {
+    Call { marathon, calls, request, rights, now }.route(route).unwrap_or_else(|failure| {
         response(StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST), &failure.body)
     })
 }
@@ -143,13 +146,15 @@ fn created(started: &Started, body: &Value) -> Answered {
 }
 
 impl Call<'_, '_> {
-    fn route(&mut self) -> Answered {
+    fn route(&mut self, route: &str) -> Answered {
         if !self.rights.allow(Action::ViewFramework, Some(&self.marathon.user)) {
             return Err(Failure::new(403, "you may not see this framework"));
         }
         let path = std::mem::take(&mut self.request.rest);
         let path: Vec<&str> = path.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
         match path[..] {
+            _ if route == "/logging" => self.logging(),
+            _ if route.starts_with("/metrics") => self.metrics(route == "/metrics/prometheus"),
             ["apps", ref path @ ..] => self.apps(path),
             ["groups", ref path @ ..] => self.groups(path),
             ["tasks", ref path @ ..] => self.tasks(path),

@@ -1,0 +1,90 @@
+//! `/metrics` and `/logging`, in the shapes of Marathon.
+
+use std::time::Duration;
+
+use auth::Action;
+use libprocess::LogChange;
+use libprocess::http::{Method, Response, StatusCode};
+use serde_json::{Map, json};
+
+use super::{Answered, Call, Failure, ok};
+use crate::services::definition::Invalid;
+
+/// Marathon's names for the verbosities of the log.
+const LEVELS: [&str; 3] = ["INFO", "DEBUG", "TRACE"];
+
+/// Takes a change of the log back: after its time, or when the scheduler ends before that.
+struct Temporary(LogChange);
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        self.0.undo();
+    }
+}
+
+impl Call<'_, '_> {
+    pub(super) fn metrics(&self, is_for_prometheus: bool) -> Answered {
+        if self.request.method != Method::GET {
+            return self.other_method();
+        }
+        if !self.rights.allow(Action::GetEndpoint, Some("/metrics/snapshot")) {
+            return Err(Failure::new(403, "you may not read metrics"));
+        }
+        let services = &self.marathon.services;
+        let active = || services.all.values().filter(|it| !it.is_leaving);
+        let instances = || services.all.values().flat_map(|it| it.instances.values());
+        let staged = instances().filter(|it| !it.is_waiting() && it.started_at().is_none());
+        let counts = [
+            ("marathon.apps.active", active().filter(|it| !it.service().is_pod()).count()),
+            ("marathon.pods.active", active().filter(|it| it.service().is_pod()).count()),
+            ("marathon.deployments.active", services.deployments.len()),
+            ("marathon.instances.running", instances().filter(|it| it.is_running()).count()),
+            ("marathon.instances.staged", staged.count()),
+        ];
+        if is_for_prometheus {
+            let lines = counts
+                .map(|(name, n)| format!("# TYPE {0}_gauge gauge\n{0}_gauge {n}\n", name.replace('.', "_")));
+            return Ok(Response::text(StatusCode::OK, lines.concat()));
+        }
+        let gauges = Map::from_iter(counts.map(|(name, n)| (format!("{name}.gauge"), json!({"value": n}))));
+        ok(
+            &json!({"version": "4.0.0", "gauges": gauges, "counters": {}, "histograms": {}, "meters": {}, "timers": {}}),
+        )
+    }
+
+    /// The program has one logger, whatever a request names.
+    pub(super) fn logging(&mut self) -> Answered {
+        match self.request.method {
+            Method::GET => {}
+            Method::POST => self.set_level()?,
+            _ => return self.other_method(),
+        }
+        ok(&json!({"ROOT": LEVELS[libprocess::log_level().min(2) as usize]}))
+    }
+
+    fn set_level(&mut self) -> Result<(), Failure> {
+        if !self.rights.allow(Action::SetLogLevel, None)
+            || !self.rights.allow(Action::GetEndpoint, Some("/logging/toggle"))
+        {
+            return Err(Failure::new(403, "you may not change the log"));
+        }
+        let body = self.body()?;
+        let level = match body["level"].as_str().unwrap_or_default().to_ascii_lowercase().as_str() {
+            "error" | "warn" | "info" => 0,
+            "debug" => 1,
+            "trace" => 2,
+            _ => {
+                return Err(Invalid::value("/level", "must be one of trace, debug, info, warn, error").into());
+            }
+        };
+        let secs: Option<u32> = serde_json::from_value(body["durationSeconds"].clone())
+            .map_err(|_| Invalid::json("/durationSeconds", "expected a whole number of seconds"))?;
+        let change = libprocess::set_log_level(level)
+            .ok_or_else(|| Failure::new(501, "the log of this program cannot be changed while it runs"))?;
+        if let Some(secs) = secs {
+            let change = Temporary(change);
+            self.calls.after(Duration::from_secs(secs.into()), move |_, _| drop(change));
+        }
+        Ok(())
+    }
+}
