@@ -1,6 +1,7 @@
 //! The scheduler of services beside the masters, and the store of the masters: with real daemons.
 
 mod access;
+mod launches;
 #[path = "../support/mod.rs"]
 mod support;
 

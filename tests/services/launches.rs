@@ -1,0 +1,87 @@
+//! What instances get at their launch, and when they count as ready.
+
+use super::*;
+use crate::support::{Local, agent_command};
+
+fn create(port: u16, app: &Value) {
+    eventually(SOON, "the scheduler serves", || get_json(port, "/services/v2/deployments").is_array());
+    let (status, why) = send(port, "POST", "/services/v2/apps", app);
+    assert_eq!(status, 201, "{why}");
+}
+
+#[test]
+fn an_old_instance_runs_until_the_new_one_is_ready() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = Local::start(&["--resources=cpus:1;mem:512;ports:[29400-29499]", "--services_port=0"]);
+    let port = cluster.port;
+    let deployments = || get_json(port, "/services/v2/deployments");
+    let tasks =
+        || get_json(port, "/services/v2/tasks?status=running")["tasks"].as_array().cloned().expect("a list");
+    create(port, &json!({"id": "web", "cmd": "exec sleep 1000", "cpus": 0.1}));
+    eventually(SOON, "it runs", || deployments() == json!([]));
+    let old = tasks()[0]["id"].clone();
+    let change = json!({
+        "cmd": format!("exec python3 -m http.server -d {} $PORT0", dir.path().display()),
+        "portDefinitions": [{"port": 0, "name": "http-api"}],
+        "readinessChecks": [{"path": "/ready", "intervalSeconds": 2, "timeoutSeconds": 1, "preserveLastResponse": true}],
+    });
+    assert_eq!(send(port, "PUT", "/services/v2/apps/web", &change).0, 200);
+    eventually(SOON, "the deployment says what it waits for", || {
+        let result = &deployments()[0]["currentActions"][0]["readinessCheckResults"][0];
+        result["ready"] == false && result["lastResponse"]["status"] == 404
+    });
+    assert_eq!(tasks().len(), 2);
+    std::fs::write(dir.path().join("ready"), "").expect("it is written");
+    eventually(SOON, "the upgrade is complete", || deployments() == json!([]));
+    assert!(matches!(&tasks()[..], [new] if new["id"] != old));
+}
+
+#[test]
+fn a_secret_reaches_its_task_and_never_the_masters() {
+    const SECRET: &str = "swordfish-4711";
+    let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
+    let (secrets, seen) = (dir.path().join("secrets"), dir.path().join("seen"));
+    std::fs::create_dir_all(secrets.join("db")).expect("a directory");
+    std::fs::write(secrets.join("db/password"), SECRET).expect("it is written");
+    let master = Daemon::start(master_command(port, dir.path()).args(["--services", "--services_port=0"]));
+    let agent =
+        Daemon::start(agent_command(port, dir.path()).arg(format!("--secret_dir={}", secrets.display())));
+    let _cluster = Cluster { port, master, agent, dir };
+    let app = |id: &str, source: &str| {
+        json!({
+            "id": id, "cmd": format!("printf %s $PASSWORD > {}; exec sleep 1000", seen.display()),
+            "secrets": {"it": {"source": source}}, "env": {"PASSWORD": {"secret": "it"}},
+        })
+    };
+    create(port, &app("web", "db/password"));
+    eventually(SOON, "the task has it", || std::fs::read_to_string(&seen).is_ok_and(|it| it == SECRET));
+    for path in ["/services/v2/apps/web", "/state"] {
+        let text = get_json(port, path).to_string();
+        assert!(text.contains("web.instance-") && !text.contains(SECRET), "{text}");
+    }
+    create(port, &app("lacks", "db/none"));
+    eventually(SOON, "a missing secret is named", || {
+        get_json(port, "/services/v2/apps/lacks")["app"]["lastTaskFailure"]["message"]
+            .to_string()
+            .contains("db/none")
+    });
+}
+
+#[test]
+fn a_local_cluster_says_that_the_port_of_services_is_taken_and_goes_on() {
+    // Another program may have 8080 now and free it later, so the test takes a port of its own.
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let taken_port = taken.local_addr().expect("an address").port().to_string();
+    let (log, port) = (tempfile::NamedTempFile::new().expect("a file"), free_port());
+    let mut local = mesos();
+    local.args(["local", &format!("--port={port}"), "--services_port", &taken_port]);
+    let mut local = Daemon::start(local.stdout(Stdio::null()).stderr(log.reopen().expect("a file")));
+    eventually(SOON, "it names the port and the flag", || {
+        let said = std::fs::read_to_string(log.path()).expect("text");
+        said.contains(&taken_port) && said.contains("--services_port names another")
+    });
+    create(port, &json!({"id": "web", "cmd": "exec sleep 1000", "cpus": 0.1}));
+    eventually(SOON, "the app runs", || get_json(port, "/services/v2/apps/web")["app"]["tasksRunning"] == 1);
+    local.signal("-TERM");
+    local.wait(SOON);
+}
