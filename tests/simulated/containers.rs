@@ -66,6 +66,12 @@ impl Computer {
         self.n_boots += 1;
     }
 
+    /// An executor dies with its task. False if there is none.
+    pub fn crash_an_executor(&self, sim: &mut Simulation) -> bool {
+        let first = sim.with(&self.containers, |it| it.running.values().next().map(|it| it.0.clone()));
+        first.flatten().map(|executor| sim.terminate(executor.upid())).is_some()
+    }
+
     /// The machine for the next agent.
     pub fn host(&self) -> Host {
         let containers = self.containers.clone();

@@ -81,7 +81,7 @@ fn services_are_started_once_while_leaders_die() {
 
 #[test]
 fn an_upgrade_keeps_its_capacity_while_everything_around_it_dies() {
-    seeds(8).for_each(upgrade::run);
+    upgrade::run_all(seeds(20));
 }
 
 #[test]

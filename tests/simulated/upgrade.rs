@@ -1,56 +1,121 @@
-//! An upgrade of a service, while masters, with the scheduler beside them, and agents die and start again. Tasks outlive all of them, so
-//! only the upgrade ends any, and enough of them run all the time.
+//! Upgrades with random strategies, while masters, agents, instances and the scheduler die. After each event of the simulation, the
+//! tasks that really run are compared with the limits of the strategy.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
+use api::v1::TaskId;
 use libprocess::http::Method;
 use serde_json::json;
 
+use crate::containers::Computer;
 use crate::services::{PATIENCE, change, cluster};
 use crate::world::{N_AGENTS, World};
 
-const INSTANCES: usize = 6;
-/// With a health capacity of a half, and an over-capacity of a third.
-const LEAST: usize = 3;
-const MOST: usize = 8;
-
-/// Whether a leader says that nothing is being deployed.
-fn is_complete(world: &mut World) -> bool {
-    let answer = world.ask(Method::GET, "/services/v2/deployments", "", Duration::from_secs(1));
-    answer.is_some_and(|(status, text)| status.is_success() && text == "[]")
+struct Upgrade {
+    world: World,
+    computers: Vec<Computer>,
+    /// The health capacity, less the instances that have crashed: a kill may be under way at that moment.
+    least: usize,
+    most: usize,
 }
 
-pub fn run(seed: u64) {
+impl Upgrade {
+    fn tasks(&self) -> BTreeSet<TaskId> {
+        self.computers.iter().flat_map(|it| it.tasks.lock().running().cloned().collect::<Vec<_>>()).collect()
+    }
+
+    /// Lets time pass, at most until a task starts or ends.
+    fn watch(&mut self, span: Duration) {
+        let count = || self.computers.iter().map(|it| it.tasks.lock().running().count()).sum::<usize>();
+        let before = count();
+        let _ = self.world.sim.run_until(span, |_| count() != before);
+        let (n, limits, seed) = (count(), self.least..=self.most, self.world.sim.seed().0);
+        assert!(limits.contains(&n), "seed {seed}: {n} instances run, not {limits:?}");
+    }
+
+    /// Waits until `n` tasks run, none of them is `old`, and a leader says that nothing is being deployed.
+    fn complete(&mut self, n: usize, old: &BTreeSet<TaskId>) {
+        let (end, seed) = (self.world.sim.now() + PATIENCE, self.world.sim.seed().0);
+        loop {
+            let tasks = self.tasks();
+            if tasks.len() == n && tasks.is_disjoint(old) {
+                let answer =
+                    self.world.ask(Method::GET, "/services/v2/deployments", "", Duration::from_secs(1));
+                if answer.is_some_and(|(status, text)| status.is_success() && text == "[]") {
+                    return;
+                }
+            }
+            assert!(self.world.sim.now() < end, "seed {seed}: the deployment does not end: {tasks:?}");
+            self.watch(Duration::from_millis(200));
+        }
+    }
+
+    fn inject_fault(&mut self) {
+        let agent = self.world.draw(0..N_AGENTS as u64) as usize;
+        match self.world.draw(0..8) {
+            0 | 1 => self.world.replace_leader(),
+            // Only the scheduler ends.
+            2 => drop(self.world.ask(Method::DELETE, "/services/v2/leader", "", Duration::ZERO)),
+            3..6 => self.world.restart_agent(agent),
+            _ => {
+                let mut computers = self.computers.iter().cycle().skip(agent).take(N_AGENTS);
+                if computers.any(|it| it.crash_an_executor(&mut self.world.sim)) {
+                    self.least = self.least.saturating_sub(1);
+                }
+            }
+        }
+    }
+}
+
+/// Returns the number of faults that came while old instances ran.
+fn run(seed: u64) -> u64 {
     let mut world = cluster(seed);
+    let n = world.draw(1..7) as usize;
+    // In hundredths.
+    let health = [0, 30, 50, 80, 100][world.draw(0..5) as usize];
+    let over = [0, 0, 34, 50, 100][world.draw(0..5) as usize];
     let app = json!({
-        "id": "/web", "cmd": "sleep", "cpus": 0.5, "mem": 32, "instances": INSTANCES, "portDefinitions": [],
-        "upgradeStrategy": {"minimumHealthCapacity": 0.5, "maximumOverCapacity": 0.34}, "backoffSeconds": 0,
-        "unreachableStrategy": "disabled",
+        "id": "/web", "cmd": "sleep", "cpus": 0.5, "mem": 32, "instances": n, "portDefinitions": [],
+        "upgradeStrategy": {"minimumHealthCapacity": health as f64 / 100.0, "maximumOverCapacity": over as f64 / 100.0},
+        "backoffSeconds": 0, "unreachableStrategy": "disabled",
     });
     change(&mut world, &Method::POST, "/services/v2/apps", &app);
-    let end = world.sim.now() + PATIENCE;
-    while !is_complete(&mut world) || world.tasks().0 < INSTANCES {
-        assert!(world.sim.now() < end, "seed {seed}: the app does not start");
-        world.run_for(Duration::from_millis(200));
-    }
-    change(&mut world, &Method::PUT, "/services/v2/apps/web", &json!({"env": {"VERSION": "2"}}));
-    let end = world.sim.now() + PATIENCE;
-    loop {
-        for _ in 0..world.draw(1..60) {
-            world.run_for(Duration::from_millis(20));
-            let (n, _) = world.tasks();
-            assert!((LEAST..=MOST + 1).contains(&n), "seed {seed}: {n} instances run");
+    let mut upgrade = Upgrade { computers: world.computers(), world, least: 0, most: n };
+    upgrade.complete(n, &BTreeSet::new());
+    let old = upgrade.tasks();
+    upgrade.least = (n * health).div_ceil(100);
+    // One more only if the strategy allows neither a kill nor a launch.
+    upgrade.most = (n + n * over / 100).max(upgrade.least + 1);
+    change(&mut upgrade.world, &Method::PUT, "/services/v2/apps/web", &json!({"env": {"VERSION": "2"}}));
+    let mut n_faults = 0;
+    for _ in 0..upgrade.world.draw(1..6) {
+        // Most faults come soon after a step, while its messages are under way.
+        for longest in [2_000_000, 20_000] {
+            let span = Duration::from_micros(upgrade.world.draw(1..longest));
+            upgrade.watch(span);
         }
-        match world.draw(0..8) {
-            0 | 1 => world.replace_leader(),
-            2..5 => {
-                let agent = world.draw(0..N_AGENTS as u64) as usize;
-                world.restart_agent(agent);
-            }
-            _ if is_complete(&mut world) => break,
-            _ => {}
-        }
-        assert!(world.sim.now() < end, "seed {seed}: the upgrade does not end");
+        n_faults += u64::from(!upgrade.tasks().is_disjoint(&old));
+        upgrade.inject_fault();
     }
-    assert_eq!(world.tasks().0, INSTANCES);
+    upgrade.complete(n, &old);
+    // Checks the invariants of masters and agents.
+    upgrade.world.run_for(Duration::ZERO);
+    n_faults
+}
+
+/// Runs these seeds on all processors.
+pub fn run_all(seeds: Range<u64>) {
+    let n_threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let start = |part| {
+        let seeds = seeds.clone().skip(part).step_by(n_threads);
+        std::thread::spawn(move || seeds.map(run).sum::<u64>())
+    };
+    let parts: Vec<_> = (0..n_threads).map(start).collect();
+    let n_faults: u64 =
+        parts.into_iter().map(|it| it.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))).sum();
+    let n_seeds = seeds.end - seeds.start;
+    println!("{n_seeds} upgrades: {n_faults} faults while old instances ran");
+    assert!(n_seeds < 10 || n_faults > n_seeds, "only {n_faults} faults");
 }

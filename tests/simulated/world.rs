@@ -180,6 +180,10 @@ impl World {
         self.agents.iter().map(count).fold((0, 0), |all, one| (all.0 + one.0, all.1 + one.1))
     }
 
+    pub fn computers(&self) -> Vec<Computer> {
+        self.agents.iter().map(|agent| agent.computer.clone()).collect()
+    }
+
     fn start_services(&mut self, n: usize) {
         let MasterNode { node, contender, .. } = &self.masters[n];
         let Some(contender) = contender.clone() else { return };

@@ -184,11 +184,11 @@ mod tests {
                 counts.leaving += step.kill_old + step.kill_old_unhealthy;
                 counts.new_waiting += step.launch;
                 if step.kill_old > 0 {
-                    let fewer = usize::from(has_volumes);
+                    let fewer = usize::from(keep == most && has_volumes);
                     prop_assert!(counts.old + counts.new + fewer >= keep, "{before:?} {step:?}");
                 }
                 if step.launch > 0 {
-                    let more = usize::from(!has_volumes || before.old == 0);
+                    let more = usize::from(keep == most && !has_volumes);
                     prop_assert!(before.all() + step.launch <= most + more, "{before:?} {step:?}");
                 }
                 match events.next() {

@@ -135,7 +135,9 @@ proptest! {
         // With volumes, the first step may need one instance less.
         world.keep = if has_volumes { keep.min(n - 1) } else { keep };
         world.update(definition("b"), false).unwrap();
-        let most = n + (n as f64 * strategy["maximumOverCapacity"].as_f64().unwrap() + 1e-9).floor() as usize + 1;
+        let most = n + (n as f64 * strategy["maximumOverCapacity"].as_f64().unwrap() + 1e-9).floor() as usize;
+        // One more only if the strategy allows neither a kill nor a launch.
+        let most = most + usize::from(keep == most && !has_volumes);
         for event in events {
             world.happen(event);
             prop_assert!(world.n_existing() <= most, "{} of {most} after {event:?}", world.n_existing());
