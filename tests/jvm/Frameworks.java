@@ -35,6 +35,7 @@ public class Frameworks {
         MesosNativeLibrary.load();
         check(MesosNativeLibrary.version().equals(new MesosNativeLibrary.Version(1, 11, 0)), "the version of Mesos");
         statuses();
+        teardown();
         exceptions();
         failover();
         Events marathon = new LikeMarathon();
@@ -80,6 +81,17 @@ public class Frameworks {
         checkThrows(NullPointerException.class, () -> new MesosSchedulerDriver(null, framework("none"), master));
         System.gc();
         System.out.println("ok: the status of a driver that cannot start");
+    }
+
+    /** A framework ends while its executor runs. The caller looks for the shutdown in the output of that executor. */
+    private static void teardown() throws InterruptedException {
+        Events events = new Events();
+        MesosSchedulerDriver driver = new MesosSchedulerDriver(events, framework("ends"), master, false);
+        driver.start();
+        Offer offer = offer(events);
+        driver.launchTasks(offer.getId(), Collections.singleton(task("0", "long", offer.getSlaveId())), NOW);
+        await(events, driver, "0", TaskState.TASK_RUNNING);
+        driver.stop();
     }
 
     /** An exception in a callback aborts the driver. */

@@ -53,11 +53,13 @@ public class Tasks implements Executor {
 
     @Override
     public void reregistered(ExecutorDriver driver, SlaveInfo agent) {
-        System.out.println("reregistered");
+        System.out.println("reregistered on " + agent.getHostname());
     }
 
     @Override
-    public void disconnected(ExecutorDriver driver) {}
+    public void disconnected(ExecutorDriver driver) {
+        System.out.println("disconnected");
+    }
 
     @Override
     public void shutdown(ExecutorDriver driver) {
@@ -67,6 +69,6 @@ public class Tasks implements Executor {
 
     @Override
     public void error(ExecutorDriver driver, String message) {
-        System.err.println(message);
+        System.out.println("error: " + message);
     }
 }
