@@ -69,6 +69,13 @@ class Server:
         with open(self.config, "w") as config:
             config.write(f"tickTime=200\ndataDir={FOLDER}/zookeeper\nclientPort={self.port}\n"
                          "clientPortAddress=127.0.0.1\nadmin.enableServer=false\n")
+        self.start()
+
+    def kill(self):
+        os.killpg(self.process.pid, signal.SIGKILL)
+        self.process.wait(SOON)
+
+    def start(self):
         self.process = start("zookeeper", "/usr/share/zookeeper/bin/zkServer.sh", "start-foreground", self.config)
 
     def client(self, **options):
@@ -139,6 +146,39 @@ def main():
     os.killpg(server.process.pid, signal.SIGCONT)
     until("it is announced again", lambda: [it["port"] for it in announced("/a/mesos")] == [port])
     print("ok: a cluster does not need its ZooKeeper")
+
+    # The leader changes while ZooKeeper is dead. That restarts with the announcement of the old one.
+    def leads(port):
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics/snapshot", timeout=5) as answer:
+            return json.load(answer).get("master/elected") == 1
+
+    def announced_ports():
+        return [it["port"] for it in announced("/a/mesos")]
+
+    masters[leader["port"]] = master(f"master-{leader['port']}", leader["port"], *flags)
+    reader.stop()
+    server.kill()
+    dead = port
+    masters.pop(dead).kill()
+    port = until("another master leads without ZooKeeper", lambda: next(filter(leads, masters), None))
+    server.start()
+    reader = server.client()
+    until("the restarted ZooKeeper has only the new leader", lambda: announced_ports() == [port])
+    until("the agent follows it", lambda: active_agents(port) == 1)
+    print("ok: the leader changes while ZooKeeper is dead")
+
+    # The leader hangs. The only other master has no majority, so only the expiry of the session can delete the announcement.
+    hung = port
+    masters[hung].send_signal(signal.SIGSTOP)
+    until("its session expires", lambda: announced_ports() == [])
+    masters[dead] = master(f"master-{dead}", dead, *flags)
+    [port] = until("another master is announced", announced_ports)
+    children = reader.get_children("/a/mesos")
+    masters[hung].send_signal(signal.SIGCONT)
+    until("the old leader sends clients to the new one", lambda: state(hung)["pid"] == f"master@127.0.0.1:{port}")
+    until("the agent follows it", lambda: active_agents(port) == 1)
+    assert port != hung and reader.get_children("/a/mesos") == children, (hung, port, children)
+    print("ok: a leader whose session has expired leaves its successor alone")
 
     # A cluster of Apache Mesos gets masters of ours, and then its own again. The agent follows them, and keeps its id.
     writer = server.client()
