@@ -256,7 +256,10 @@ impl<S: Hosted> Host<S> {
         if let Some(role) = &self.role {
             hosted.set_role(role);
         }
-        let framework = self.framework(id, hosted.roles(), is_beside);
+        // The master takes the name of the account for a missing principal, and then refuses updates without it.
+        let principal =
+            if is_beside { Some(S::ID.to_owned()) } else { account.as_ref().map(|it| it.principal.clone()) };
+        let framework = self.framework(id, hosted.roles(), principal);
         hosted.begin(&framework, &self.listener);
         let options = SchedulerOptions {
             implicit_acknowledgements: false,
@@ -280,7 +283,12 @@ impl<S: Hosted> Host<S> {
         Ok(())
     }
 
-    fn framework(&self, id: Option<FrameworkId>, roles: Vec<String>, is_beside: bool) -> FrameworkInfo {
+    fn framework(
+        &self,
+        id: Option<FrameworkId>,
+        roles: Vec<String>,
+        principal: Option<String>,
+    ) -> FrameworkInfo {
         let capability = |it: Type| Capability { r#type: Some(it as i32) };
         FrameworkInfo {
             user: crate::user(),
@@ -291,7 +299,7 @@ impl<S: Hosted> Host<S> {
             checkpoint: Some(true),
             failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
             webui_url: Some(self.options.url.clone()).filter(|url| !url.is_empty()),
-            principal: is_beside.then(|| S::ID.to_owned()),
+            principal,
             ..FrameworkInfo::default()
         }
     }
