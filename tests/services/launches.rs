@@ -85,3 +85,27 @@ fn a_local_cluster_says_that_the_port_of_services_is_taken_and_goes_on() {
     local.signal("-TERM");
     local.wait(SOON);
 }
+
+#[test]
+fn a_scheduler_with_a_principal_makes_uses_and_frees_a_volume() {
+    let seen = tempfile::NamedTempFile::new().expect("a file");
+    let cluster = Local::start(&["--resources=cpus:1;mem:512;disk:100", "--services_port=0"]);
+    let port = cluster.port;
+    let cmd = format!("printf x >> data/log; cat data/log > {}; exec sleep 1000", seen.path().display());
+    let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
+    create(
+        port,
+        &json!({"id": "db", "cmd": cmd, "cpus": 0.1, "container": {"type": "MESOS", "volumes": [volume]}}),
+    );
+    let has_written = |text: &str| {
+        std::fs::read_to_string(seen.path()).is_ok_and(|it| it == text)
+            && get_json(port, "/services/v2/deployments") == json!([])
+    };
+    eventually(SOON, "it runs", || has_written("x"));
+    assert_eq!(send(port, "POST", "/services/v2/apps/db/restart", &json!({})).0, 200);
+    eventually(SOON, "the next task has the same data", || has_written("xx"));
+    assert_eq!(send(port, "DELETE", "/services/v2/apps/db", &json!({})).0, 200);
+    eventually(SOON, "nothing is reserved", || {
+        get_json(port, "/slaves")["slaves"][0]["reserved_resources"] == json!({})
+    });
+}

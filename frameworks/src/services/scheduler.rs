@@ -111,6 +111,7 @@ impl Hosted for Marathon {
 
     fn begin(&mut self, framework: &FrameworkInfo, names: &Option<NameServer>) {
         self.framework = framework.clone();
+        self.services.settings.principal.clone_from(&framework.principal);
         if let Some(server) = names {
             server.know(Some(self.directory.names()));
         }

@@ -78,13 +78,15 @@ pub(super) struct Services {
 pub(super) struct Settings {
     /// The role of services that name none.
     pub(super) role: String,
+    /// That of the framework. Masters refuse reservations and volumes without it.
+    pub(super) principal: Option<String>,
     /// The region of the masters. Services stay there unless a constraint names another.
     pub(super) region: Option<String>,
 }
 
 impl Default for Settings {
     fn default() -> Settings {
-        Settings { role: "*".to_owned(), region: None }
+        Settings { role: "*".to_owned(), principal: None, region: None }
     }
 }
 

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::instance::{LocalVolume, Task, new_id};
 use super::pool::{Access, Mismatch, Pool};
-use super::{Instance, Managed, Moment, Phase, Services, constraints, launch, volumes};
+use super::{Instance, Managed, Moment, Phase, Services, Settings, constraints, launch, volumes};
 use crate::services::definition::{PathId, Service};
 
 /// How many rejected offers are remembered for each service.
@@ -70,7 +70,7 @@ impl Services {
             managed.queue.processed += 1;
             let mut mismatch = None;
             while managed.to_launch > 0 {
-                match fit(&id, managed, offer, &mut pool, self.settings.region.as_deref(), now, &mut uuid) {
+                match fit(&id, managed, offer, &mut pool, &self.settings, now, &mut uuid) {
                     Ok((instance, taken)) => {
                         managed.to_launch -= 1;
                         let service = managed.enforced().clone();
@@ -127,7 +127,7 @@ fn fit(
     managed: &Managed,
     offer: &Offer,
     pool: &mut Pool,
-    home: Option<&str>,
+    settings: &Settings,
     now: Moment,
     uuid: &mut impl FnMut() -> Uuid,
 ) -> Result<(Instance, Taken), Mismatch> {
@@ -143,7 +143,7 @@ fn fit(
     if again.is_none() {
         // Old instances will go.
         let others = managed.instances.values().filter(|it| it.config == config && !it.is_leaving());
-        if !constraints::hold(&service, offer, others, home) {
+        if !constraints::hold(&service, offer, others, settings.region.as_deref()) {
             return Err(Mismatch::UnfulfilledConstraint);
         }
         // Volumes that wait for their agent are used before there are new ones.
@@ -177,7 +177,7 @@ fn fit(
         readiness: None,
     });
     let mut left = pool.clone();
-    let taken = take(&service, &mut instance, &mut left, now)?;
+    let taken = take(&service, &mut instance, &mut left, settings.principal.as_deref(), now)?;
     *pool = left;
     instance.launches += 1;
     (instance.version, instance.config, instance.staged_at) = (managed.enforced, config, now);
@@ -208,6 +208,7 @@ pub(super) fn take(
     service: &Service,
     instance: &mut Instance,
     pool: &mut Pool,
+    principal: Option<&str>,
     now: Moment,
 ) -> Result<Taken, Mismatch> {
     let is_reserving = instance.launches == 0 && !instance.volumes.is_empty();
@@ -264,8 +265,12 @@ pub(super) fn take(
     }
     if is_reserving {
         let all = resources.iter_mut().flatten().chain(&mut executor).chain(&mut made);
-        all.for_each(|resource| volumes::reserve(resource, &role, &id));
-        made = made.iter().zip(&instance.volumes).map(|(disk, volume)| volumes::make(disk, volume)).collect();
+        all.for_each(|resource| volumes::reserve(resource, &role, principal, &id));
+        made = made
+            .iter()
+            .zip(&instance.volumes)
+            .map(|(disk, volume)| volumes::make(disk, volume, principal))
+            .collect();
     }
     tasks.shrink_to_fit();
     instance.tasks = tasks;

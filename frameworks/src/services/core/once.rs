@@ -49,7 +49,7 @@ impl<'a> Room<'a> {
             readiness: None,
         };
         let mut left = self.pool.clone();
-        let taken = take(&service, &mut instance, &mut left, Moment::default()).ok()?;
+        let taken = take(&service, &mut instance, &mut left, None, Moment::default()).ok()?;
         self.pool = left;
         let app = service.as_app()?;
         let mut task = launch::task(&PathId::root(), app, &instance, self.offer, taken);

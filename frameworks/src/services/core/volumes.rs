@@ -77,20 +77,24 @@ fn is_wanted(source: &Source, volume: &Persistent) -> bool {
 }
 
 /// The reservation of an instance.
-pub(super) fn reserve(resource: &mut Resource, role: &str, instance: &str) {
+pub(super) fn reserve(resource: &mut Resource, role: &str, principal: Option<&str>, instance: &str) {
     let label = Label { key: OWNER.to_owned(), value: Some(instance.to_owned()) };
     resource.reservations.push(ReservationInfo {
         r#type: Some(reservation_info::Type::Dynamic as i32),
         role: Some(role.to_owned()),
+        principal: principal.map(str::to_owned),
         labels: Some(Labels { labels: vec![label] }),
         ..ReservationInfo::default()
     });
 }
 
 /// Makes a volume of reserved disk.
-pub(super) fn make(disk: &Resource, volume: &LocalVolume) -> Resource {
+pub(super) fn make(disk: &Resource, volume: &LocalVolume, principal: Option<&str>) -> Resource {
     let info = DiskInfo {
-        persistence: Some(Persistence { id: volume.persistence_id.clone(), principal: None }),
+        persistence: Some(Persistence {
+            id: volume.persistence_id.clone(),
+            principal: principal.map(str::to_owned),
+        }),
         volume: Some(Volume {
             container_path: volume.container_path.clone(),
             mode: volume::Mode::Rw as i32,
