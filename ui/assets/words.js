@@ -22,7 +22,10 @@ export const clock = (at, seconds = false) => new Date(at * 1000)
 
 /** Seconds since 1970 → "Sat 19 Dec 02:00" */
 export const day = at => new Date(at * 1000)
-  .toLocaleString('en-GB', { weekday: 'short', day: 'numeric', month: 'short', hour: '2-digit', minute: '2-digit' })
+  .toLocaleString('en-GB', {
+    weekday: 'short', day: 'numeric', month: 'short', hour: '2-digit', minute: '2-digit',
+    year: Math.abs(at - Date.now() / 1000) > 180 * 86400 ? 'numeric' : undefined,
+  })
 
 /** The unit in which an amount of a resource is short, and what to divide by. */
 export function unit(resource, largest) {

@@ -29,7 +29,7 @@ export default function Job({ path: [, id, tab] }) {
   const { activeRuns, history, historySummary, ...definition } = job
   return html`<${Page} title=${id} note=${html`<${State} of=${stateOf(job)} />`} actions=${html`<${JobActions} job=${job} />`} command=${`mesos jobs show ${quoted(id)}`}>
     <${Facts} of=${[
-      ['Runs', when(job)], ['Next run', nextRun(job)], ['Command', job.run.cmd ?? job.run.args?.join(' ')], ['Cpus', number(job.run.cpus)], ['Mem, MB', number(job.run.mem)],
+      ['Schedule', when(job)], ['Next run', nextRun(job)], ['Command', job.run.cmd ?? job.run.args?.join(' ')], ['Cpus', number(job.run.cpus)], ['Mem, MB', number(job.run.mem)],
       ['Succeeded', number(history.successCount)], ['Failed', number(history.failureCount)], ['Description', job.description],
     ]} />
     <${Tabs} label="Of this job" at=${tab ? 'Definition' : 'Runs'} of=${[['Runs', openJob(job)], ['Definition', `${openJob(job)}/definition`]]} />

@@ -47,7 +47,7 @@ export default function Jobs() {
     ${jobs?.length === 0 && html`<${Empty} title="There are no jobs.">Add one: <code>mesos jobs add tick --master=${location.host} --cron='* * * * *' --command=date</code><//>`}
     ${jobs?.length > 0 && html`<div class="scroll"><table>
       <thead><tr><th scope="col">Job</th><th scope="col">State</th><th scope="col" class="n">Last ended</th><th scope="col" class="n wide">Succeeded</th><th scope="col" class="n wide">Failed</th>
-        <th scope="col" class="wide">Next run</th><th scope="col" class="rest wide">Runs</th></tr></thead>
+        <th scope="col" class="wide">Next run</th><th scope="col" class="rest wide">Schedule</th></tr></thead>
       <tbody>${jobs.slice(0, shown).map(job => html`<${Row} key=${job.id} job=${job} />`)}</tbody></table></div>`}
     ${jobs?.length > shown && html`<p><button onClick=${() => show(shown + part)}>Show more</button></p>`}
   <//>`
