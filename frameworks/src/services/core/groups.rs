@@ -37,7 +37,9 @@ impl Services {
         &'a self,
         group: &'a PathId,
     ) -> impl Iterator<Item = (&'a PathId, &'a Managed)> {
-        self.all.iter().filter(|(id, managed)| !managed.is_leaving && id.is_within(group))
+        let from = self.all.range::<PathId, _>(group..);
+        from.take_while(|(id, _)| id.as_str().starts_with(group.as_str()))
+            .filter(|(id, managed)| !managed.is_leaving && id.is_within(group))
     }
 
     pub(in crate::services) fn has_group(&self, group: &PathId) -> bool {
