@@ -1,6 +1,6 @@
 //! What agents tell about tasks, and what time brings.
 
-use api::v1::{TaskState, TaskStatus};
+use api::v1::{TaskState, TaskStatus, task_status};
 
 use super::{Jobs, Kill, Overrides, Stage};
 use crate::services::Moment;
@@ -32,6 +32,10 @@ impl Jobs {
             TaskState::TaskRunning => {
                 task.started_at.get_or_insert(now);
                 task.unreachable_since = None;
+                // A kill is lost while no master is connected.
+                if task.killed_at.is_some() && status.reason() == task_status::Reason::Reconciliation {
+                    self.kill(&id, now);
+                }
             }
             TaskState::TaskUnreachable => _ = task.unreachable_since.get_or_insert(now),
             state if state.is_terminal() || matches!(state, TaskState::TaskLost | TaskState::TaskUnknown) => {

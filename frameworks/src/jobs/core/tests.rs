@@ -202,3 +202,21 @@ fn runs_are_stopped_and_given_up() {
     world.tell(&task[0], TaskState::TaskRunning);
     assert_eq!(world.jobs.take_kills()[0].task_id, task[0]);
 }
+
+#[test]
+fn a_lost_kill_is_repeated_when_reconciliation_finds_the_task() {
+    let mut world = World::new([job("a", &[])]);
+    world.jobs.start("a", Overrides::default(), world.now).unwrap();
+    let found = TaskStatus {
+        task_id: world.launch()[0].as_str().into(),
+        state: TaskState::TaskRunning as i32,
+        reason: Some(api::v1::task_status::Reason::Reconciliation as i32),
+        ..TaskStatus::default()
+    };
+    world.jobs.status(&found, world.now);
+    let run = world.jobs.runs_of("a").next().unwrap().id.clone();
+    world.jobs.stop(&run, world.now);
+    assert_eq!(world.jobs.take_kills().len(), 1);
+    world.jobs.status(&found, world.now);
+    assert_eq!(world.jobs.take_kills().len(), 1);
+}

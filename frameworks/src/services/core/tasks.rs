@@ -89,6 +89,12 @@ impl Services {
                 self.note_failure(id, instance_id, state, status, now);
                 self.kill(instance_id, now);
             }
+        } else if instance.is_leaving()
+            && state == TaskState::TaskRunning
+            && status.reason() == task_status::Reason::Reconciliation
+        {
+            // A kill is lost while no master is connected.
+            self.kill(instance_id, now);
         } else if matches!(instance.phase, Phase::Away(_) | Phase::Inactive(_)) {
             instance.phase = Phase::Active;
             self.unstored.instances.insert(instance_id.to_owned());

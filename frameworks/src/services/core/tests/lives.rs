@@ -185,3 +185,21 @@ fn a_service_has_the_role_of_its_group_or_of_the_scheduler() {
     }
     assert!(!world.services.all.contains_key(&id("/other")));
 }
+
+#[test]
+fn a_lost_kill_is_repeated_when_reconciliation_finds_the_task() {
+    let mut world = World::new(&["a"]);
+    world.update(json!([{"id": "/web", "cmd": "a"}]), false).unwrap();
+    world.settle();
+    world.remove("/web");
+    let task = world.killed().remove(0);
+    world.tasks.get_mut(&task).unwrap().is_killed = false;
+    let reason = Some(api::v1::task_status::Reason::Reconciliation as i32);
+    let state = TaskState::TaskRunning as i32;
+    world.services.status(
+        &TaskStatus { task_id: task.as_str().into(), state, reason, ..TaskStatus::default() },
+        world.now,
+    );
+    world.act();
+    assert_eq!(world.killed(), [task]);
+}
