@@ -8,18 +8,21 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use api::store::Store;
+use auth::Gate;
+use auth::flags::{Daemon, HttpFlags};
 use clap::{ArgAction, Args};
 use frameworks::driver::address_for;
-use frameworks::host::{Journal, Options, Seat, Told, by_address};
+use frameworks::host::{Journal, Options, Seat, Told, by_account_or_address};
 use frameworks::store::MastersStore;
 use frameworks::{jobs, services};
 use master::Network;
 
-use super::services::{JobPorts, name_server, serve_versions};
+use super::services::{JobPorts, name_server, role, serve_versions};
 use super::{SHUTDOWN_TIMEOUT, interrupted, start_node};
 use crate::client::ClusterFlags;
 use crate::flags::LogFlags;
 use crate::http;
+use crate::keys::Keys;
 
 /// How long the masters may take to hear that another scheduler can take over.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,7 +33,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
   curl -H 'Content-Type: application/json' localhost:8080/v2/apps -d '{\"id\":\"web\",\"cmd\":\"python3 -m http.server $PORT0\",\"instances\":3}'
 
 Programs written for Marathon find its API at this address, and `mesos jobs` the jobs. Tasks go on while this command does not run. Of several such commands one
-works; the others send clients there, and take over when it ends. `mesos master --services` does the same without another daemon.")]
+works; the others pass requests on to it, and take over when it ends. `mesos master --services` does the same without another daemon.")]
 pub(crate) struct ServiceFlags {
     /// The port of the API.
     #[arg(long = "port", default_value_t = 8080)]
@@ -38,21 +41,51 @@ pub(crate) struct ServiceFlags {
     /// The IP address to listen on, which the masters must be able to reach. By default, that of the network to them.
     #[arg(long = "ip", value_name = "IP")]
     ip: Option<IpAddr>,
+    /// The role of services that name none, as Marathon's --mesos_role. By default `*`.
+    #[arg(long = "services_role", alias = "mesos_role", value_name = "ROLE", value_parser = role)]
+    services_role: Option<String>,
     /// Answer questions for the names of apps at this port, by DNS: `web.marathon.mesos` has the addresses of /web.
     #[arg(long = "dns_port", value_name = "PORT")]
     dns_port: Option<u16>,
     /// Keep the apps in this directory, for masters of Apache Mesos. By default, the masters keep them.
     #[arg(long = "work_dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
-    /// From where apps may be changed: 10.1.0.0/16,10.2.3.4. By default, only from this machine.
+    /// From where apps may be changed without an account: 10.1.0.0/16,10.2.3.4. By default, only from this machine.
     #[arg(long = "allow_changes_from", value_name = "CIDR,…", value_delimiter = ',', action = ArgAction::Set)]
     allow_changes_from: Vec<Network>,
+    /// The accounts of clients, as in --credentials of a master. Every request to the API needs one then.
+    #[arg(long = "http_credentials", alias = "credentials", value_name = "FILE")]
+    http_credentials: Option<PathBuf>,
+    #[command(flatten)]
+    http: HttpFlags,
     #[command(flatten)]
     jobs: JobPorts,
     #[command(flatten)]
     cluster: ClusterFlags,
     #[command(flatten)]
     log: LogFlags,
+}
+
+impl ServiceFlags {
+    /// Reads the accounts of clients, and what they may do.
+    fn gate(&self, keys: Option<&Keys>) -> anyhow::Result<Gate> {
+        let (mut accounts, mut http) = (self.http_credentials.clone(), self.http.clone());
+        if let Some(keys) = keys {
+            keys.protect_service(&mut accounts, &mut http);
+        }
+        // The whole API is in this realm, and accounts have no other use here.
+        http.authenticate_http_readwrite |=
+            accounts.is_some() || http.jwt_secret_key.is_some() || http.authenticate_http_readonly;
+        let gate = http.read(Daemon {
+            realms: "mesos-service",
+            delegate: services::ID,
+            credentials: "http_credentials",
+            accounts: accounts.as_deref(),
+            needs_accounts: false,
+            closed: Vec::new(),
+        });
+        gate.map_err(|invalid| anyhow::anyhow!("--{}: {}", invalid.flag, invalid.why))
+    }
 }
 
 pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
@@ -63,10 +96,19 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
         Some(ip) => ip,
         None => address_for(&masters)?,
     };
-    let address = SocketAddr::new(ip, flags.port).to_string();
-    let builder =
-        libprocess::Node::builder().listen(address).delegate(services::ID).tls(http::tls().cloned());
-    let node = start_node(builder)?;
+    let keys = flags.cluster.keys.as_deref().map(Keys::open).transpose()?;
+    let gate = flags.gate(keys.as_ref())?;
+    // The certificate of people names no machine, so clients could not verify it.
+    let tls = keys.as_ref().map(Keys::of_master).transpose()?.or_else(|| http::tls().cloned());
+    let listen = |port: u16, delegate: &str| {
+        let at = SocketAddr::new(ip, port).to_string();
+        let node = start_node(libprocess::Node::builder().listen(at).delegate(delegate).tls(tls.clone()))?;
+        if let Some(guard) = gate.clone().guard() {
+            node.set_guard(guard);
+        }
+        anyhow::Ok(node)
+    };
+    let node = listen(flags.port, services::ID)?;
     let url = format!("{}://{}", http::scheme(), node.address());
     let networks = flags.allow_changes_from;
     let may_change = Arc::new(move |from: IpAddr| {
@@ -89,14 +131,15 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
             },
             store: store.clone(),
             url: url.clone(),
-            admit: by_address(move |from| may_change(from)),
+            admit: by_account_or_address(gate.clone(), move |from| may_change(from)),
             told,
         }
     };
     let names = flags.dns_port.map(|port| name_server(SocketAddr::new(ip, port))).transpose()?;
     let (of_services, of_jobs) = (tell.clone(), tell);
     let hears = Box::new(move |told| _ = of_services.send(Some(told)));
-    let services = node.spawn(services::ID, services::Host::new(options(hears), names))?;
+    let services =
+        node.spawn(services::ID, services::Host::new(options(hears), names).with_role(flags.services_role))?;
     let hears = Box::new(move |told| {
         if matches!(told, Told::Failed(_)) {
             let _ = of_jobs.send(Some(told));
@@ -104,10 +147,7 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
     });
     let jobs = node.spawn(jobs::ID, jobs::Host::new(options(hears), ()))?;
     serve_versions(&jobs, &node)?;
-    let ports = flags.jobs.serve(&jobs, |port| {
-        let at = SocketAddr::new(ip, port).to_string();
-        start_node(libprocess::Node::builder().listen(at).delegate(jobs::ID).tls(http::tls().cloned()))
-    })?;
+    let ports = flags.jobs.serve(&jobs, |port| listen(port, jobs::ID))?;
     let failed = loop {
         match told.recv() {
             Ok(Some(Told::Works)) => println!("services at {url}"),

@@ -77,8 +77,12 @@ impl Hosted for Marathon {
         Type::GpuResources,
         Type::RegionAware,
     ];
-    const PATHS: &'static [(&'static str, &'static str)] =
-        &[("/v2", "Marathon's API: apps, pods, groups, deployments.")];
+    const PATHS: &'static [(&'static str, &'static str)] = &[
+        ("/v2", "Marathon's API: apps, pods, groups, deployments."),
+        ("/metrics", "Counts of services, as Marathon has them."),
+        ("/metrics/prometheus", "The same in Prometheus's text format."),
+        ("/logging", "Shows and sets the level of the log."),
+    ];
     type Listener = Option<NameServer>;
 
     fn load(entries: BTreeMap<String, String>, unstored: Unstored<Marathon>) -> Result<Marathon, String> {
@@ -97,12 +101,17 @@ impl Hosted for Marathon {
         })
     }
 
+    fn set_role(&mut self, role: &str) {
+        role.clone_into(&mut self.services.settings.role);
+    }
+
     fn roles(&self) -> Vec<String> {
         self.services.roles().into_iter().map(str::to_owned).collect()
     }
 
     fn begin(&mut self, framework: &FrameworkInfo, names: &Option<NameServer>) {
         self.framework = framework.clone();
+        self.services.settings.principal.clone_from(&framework.principal);
         if let Some(server) = names {
             server.know(Some(self.directory.names()));
         }
@@ -137,8 +146,8 @@ impl Hosted for Marathon {
         Unstored::write(self, calls);
     }
 
-    fn answer(&mut self, calls: &mut Calls<'_>, _: &str, request: Request, rights: Rights) -> Response {
-        super::api::answer(self, calls, request, rights)
+    fn answer(&mut self, calls: &mut Calls<'_>, path: &str, request: Request, rights: Rights) -> Response {
+        super::api::answer(self, calls, path, request, rights)
     }
 }
 

@@ -1,5 +1,8 @@
 //! The scheduler of services beside the masters, and the store of the masters: with real daemons.
 
+mod access;
+mod launches;
+#[path = "../support/mod.rs"]
 mod support;
 
 use std::process::Stdio;
@@ -13,9 +16,19 @@ fn send(port: u16, method: &str, path: &str, body: &Value) -> (u16, String) {
     request(port, method, path, &[JSON], body.to_string().as_bytes()).expect("an answer")
 }
 
+/// A master without agents, and the port of its services.
+fn lone_master(flags: &[&str]) -> (Daemon, u16) {
+    let port = free_port();
+    let mut master = mesos();
+    master.args(["master", "--ip=127.0.0.1", "--registry=in_memory", "--services", "--logging_level=ERROR"]);
+    master.args([format!("--port={}", free_port()), format!("--services_port={port}")]);
+    (Daemon::start(master.args(flags)), port)
+}
+
 /// Three masters that keep services running.
 struct Masters {
     ports: Vec<u16>,
+    services_ports: [u16; 3],
     running: Vec<Daemon>,
     dir: tempfile::TempDir,
 }
@@ -23,8 +36,12 @@ struct Masters {
 impl Masters {
     fn start() -> Masters {
         let ports = (0..3).map(|_| free_port()).collect();
-        let mut masters =
-            Masters { ports, running: Vec::new(), dir: tempfile::tempdir().expect("a directory") };
+        let mut masters = Masters {
+            ports,
+            services_ports: [(); 3].map(|()| free_port()),
+            running: Vec::new(),
+            dir: tempfile::tempdir().expect("a directory"),
+        };
         masters.running = (0..3).map(|n| masters.master(n)).collect();
         masters
     }
@@ -38,7 +55,7 @@ impl Masters {
             "master",
             "--ip=127.0.0.1",
             "--services",
-            &format!("--services_port={}", free_port()),
+            &format!("--services_port={}", self.services_ports[n]),
             &format!("--port={}", self.ports[n]),
             &format!("--masters={}", self.list()),
             &format!("--work_dir={}", self.dir.path().join(format!("master-{n}")).display()),
@@ -79,7 +96,15 @@ fn the_next_leader_goes_on_with_a_deployment() {
         "nobody needs one yet"
     );
     let app = json!({"id": "web", "cmd": "exec sleep 1000", "cpus": 0.01, "mem": 8, "instances": N});
-    let created = send(masters.ports[first], "POST", "/services/v2/apps", &app);
+    let proxy = masters.services_ports[(first + 1) % 3];
+    eventually(SOON, "a standby passes requests on", || {
+        get_json(proxy, "/v2/leader")["leader"] == format!("127.0.0.1:{}", masters.services_ports[first])
+            && get_json(proxy, "/v1/jobs") == json!([])
+    });
+    assert_eq!(get(proxy, "/v2/events").expect("an answer").0, 302);
+    let foreign = request(proxy, "POST", "/v2/apps", &[("Origin", "http://example.org")], b"{}");
+    assert_eq!(foreign.expect("an answer").0, 403, "the standby checks what the leader cannot see");
+    let created = send(proxy, "POST", "/v2/apps", &app);
     assert_eq!(created.0, 201, "{}", created.1);
     let standby = masters.ports[(first + 1) % 3];
     assert_eq!(get(standby, "/services/v2/apps").expect("an answer").0, 307);
@@ -157,17 +182,20 @@ fn of_several_schedulers_one_works_and_another_takes_over() {
     let running = |port: u16| get_json(port, "/v2/apps/web")["app"]["tasksRunning"] == 2;
     eventually(SOON, "the app runs", || running(one));
     let mut second = start(other);
-    eventually(SOON, "the second one sends clients to the first", || {
-        get(other, "/v2/apps/web").is_some_and(|(status, _)| status == 302)
+    eventually(SOON, "the second one sends listeners to the first", || {
+        get(other, "/v2/events").is_some_and(|(status, _)| status == 302)
     });
-    assert_eq!(send(other, "PUT", "/v2/apps/web", &json!({"instances": 3})).0, 307);
+    assert_eq!(send(other, "PUT", "/v2/apps/web", &json!({"instances": 2})).0, 200);
+    assert!(running(other));
+    assert_eq!(get_json(other, "/v2/leader")["leader"], format!("127.0.0.1:{one}"));
+    assert_eq!(request(other, "POST", "/v2/apps/none/restart", &[], b"").expect("an answer").0, 404);
 
     first.signal("-KILL");
     first.wait(SOON);
     eventually(SOON, "the second one takes over", || running(other));
     // The first one comes back, and the second one leaves.
     let mut first = start(one);
-    eventually(SOON, "the first one stands by", || get(one, "/v2/apps").is_some_and(|(it, _)| it == 302));
+    eventually(SOON, "the first one stands by", || get(one, "/v2/events").is_some_and(|(it, _)| it == 302));
     second.signal("-TERM");
     assert!(second.wait(SOON).success());
     eventually(SOON, "the first one works again", || running(one));
@@ -209,4 +237,79 @@ fn a_full_store_refuses_changes_and_the_scheduler_goes_on() {
         assert_eq!(send(port, "DELETE", &format!("/services/v2/apps/{app}"), &Value::Null).0, 200);
     }
     assert_eq!(create(20).0, 201);
+}
+
+#[test]
+fn a_long_change_is_whole_or_absent_after_a_restart() {
+    let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
+    let flags = ["--services", "--services_port=0", "--max_store_size=5MB"];
+    let start = || {
+        let master = Daemon::start(master_command(port, dir.path()).args(flags));
+        eventually(SOON, "the scheduler serves", || get_json(port, "/services/v2/deployments").is_array());
+        master
+    };
+    let put = |group: &str| {
+        let app = |n| json!({"id": format!("/{group}/a{n}"), "cmd": "x".repeat(5000), "instances": 0});
+        send(port, "PUT", "/services/v2/apps", &(0..500).map(app).collect()).0
+    };
+    let master = start();
+    assert_eq!(put("fits"), 200);
+    // The store takes the first commit of this one, and refuses a later one.
+    assert_eq!(put("more"), 503);
+    drop(master);
+    let _master = start();
+    let count = |group: &str| {
+        get_json(port, &format!("/services/v2/apps?id={group}"))["apps"].as_array().map(Vec::len)
+    };
+    assert_eq!((count("fits"), count("more")), (Some(500), Some(0)));
+}
+
+#[test]
+fn a_dump_of_marathon_keeps_its_groups_and_gets_the_role_of_the_scheduler() {
+    let app = |id: &str, role: &str| json!({"id": id, "cmd": "x", "instances": 0, "role": role, "acceptedResourceRoles": [role]});
+    let dump = json!({"id": "/", "apps": [app("/lb", "slave_public")], "dependencies": [], "groups": [
+        {"id": "/shop", "enforceRole": true, "dependencies": ["lb"], "apps": [app("/shop/web", "shop")]},
+    ]});
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(file.path(), dump.to_string()).expect("it is written");
+    for (flags, role) in [(&[][..], "*"), (&["--services_role=slave_public"], "slave_public")] {
+        let (_master, port) = lone_master(flags);
+        eventually(SOON, "the scheduler serves", || get_json(port, "/v2/deployments").is_array());
+        let deploy = |flags: &[&str]| {
+            let service = format!("--service=127.0.0.1:{port}");
+            let done =
+                mesos().args(["deploy", &service]).args(flags).arg(file.path()).output().expect("it runs");
+            assert!(done.status.success(), "{done:?}");
+            String::from_utf8_lossy(&done.stderr).into_owned()
+        };
+        assert_eq!(deploy(&[]).contains("the role slave_public is left out of 1 app"), role == "*");
+        let root = get_json(port, "/v2/groups");
+        let (lb, shop) = (&root["apps"][0], &root["groups"][0]);
+        assert_eq!(json!([lb["role"], lb["acceptedResourceRoles"]]), json!([role, [role]]));
+        assert_eq!(
+            json!([shop["enforceRole"], shop["dependencies"], shop["apps"][0]["role"]]),
+            json!([true, ["/lb"], "shop"])
+        );
+        // It fails if anything would change.
+        deploy(&["--dry-run"]);
+    }
+}
+
+#[test]
+fn metrics_and_logging_have_the_shapes_of_marathon() {
+    let port = free_port();
+    let cluster = support::Local::start(&[&format!("--services_port={port}")]);
+    eventually(SOON, "the scheduler serves", || get_json(port, "/v2/deployments").is_array());
+    assert_eq!(send(port, "POST", "/v2/apps", &json!({"id": "a", "cmd": "x", "instances": 0})).0, 201);
+    assert_eq!(get_json(port, "/metrics")["gauges"]["marathon.apps.active.gauge"], json!({"value": 1}));
+    let text = |port, path| get(port, path).expect("an answer").1;
+    assert!(text(port, "/metrics/prometheus").contains("\nmarathon_apps_active_gauge 1\n"));
+    assert!(text(cluster.port, "/metrics").contains("\nmaster_elected 1"), "the master keeps its own");
+    let set = |level: &str| {
+        send(port, "POST", "/logging", &json!({"logger": "a", "level": level, "durationSeconds": 1}))
+    };
+    assert_eq!(set("loud").0, 422);
+    assert_eq!(set("debug"), (200, r#"{"ROOT":"DEBUG"}"#.to_owned()));
+    eventually(SOON, "the level is as before", || get_json(port, "/logging")["ROOT"] == "INFO");
+    assert_eq!(text(port, "/logging/toggle"), "0\n");
 }
