@@ -218,7 +218,14 @@ pub fn disabled(rules: &str, delegate: &str) -> Result<BTreeSet<String>, String>
     for path in paths {
         let path = path.as_str().filter(|path| path.starts_with('/'));
         let path = path.ok_or("each path is a text that begins with a slash")?.trim_end_matches('/');
-        disabled.extend([path.to_owned(), format!("/{delegate}{path}")]);
+        // The guard sees the route that answers, not its old name.
+        let route = match path.strip_prefix(&format!("/{delegate}")).unwrap_or(path) {
+            "/stats.json" => "/metrics/snapshot",
+            _ => path.strip_suffix(".json").unwrap_or(path),
+        };
+        for path in [path, route] {
+            disabled.extend([path.to_owned(), format!("/{delegate}{path}")]);
+        }
     }
     Ok(disabled)
 }

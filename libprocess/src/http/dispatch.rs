@@ -79,6 +79,15 @@ async fn find(node: &NodeInner, raw: &str) -> Result<Target, Response> {
 /// The route of a process for the path `below` it.
 fn below_process(node: &NodeInner, upid: Upid, below: &str, prefix: bool) -> Option<Target> {
     let below = below.trim_matches('/');
+    // Tools of Mesos's early years ask for `/state.json` and `/stats.json`. The guard sees the route that answers.
+    let is_route = |path: &str| node.find_route(&upid, path).is_some_and(|(name, _)| name == path);
+    let below = match below.strip_suffix(".json").filter(|plain| !plain.is_empty() && !is_route(below)) {
+        Some(plain) if is_route(plain) => plain,
+        Some("stats") if node.delegate().is_some_and(|id| id == upid.id()) => {
+            return below_process(node, node.find("metrics")?, "snapshot", true);
+        }
+        _ => below,
+    };
     let (name, route) = node.find_route(&upid, below)?;
     let rest = below[name.len()..].split('/').filter(|part| !part.is_empty());
     let rest = rest.map(|part| percent_decoded(part, false).into_owned()).collect();

@@ -1,5 +1,8 @@
 //! Who is let in, and what each may do: a master with accounts and access control lists.
 
+mod old_paths;
+mod refusals;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::v1::master::call::Type;
@@ -163,9 +166,11 @@ fn every_call_needs_an_account_and_a_right() {
     let all = (1..100).filter_map(|n| Type::try_from(n).ok()).map(|kind| kind.as_str_name());
     assert_eq!(named, all.collect());
     for (call, for_guest, for_admin) in &calls {
+        let before = cluster.settings();
         assert_eq!(cluster.call("", "", call), 401, "{call}");
         assert_eq!(cluster.call("guest", "wrong", call), 401, "{call}");
         assert_eq!(cluster.call("guest", "g", call), *for_guest, "{call}");
+        assert_eq!(cluster.settings(), before, "{call}");
         assert_eq!(cluster.call("admin", "a", call), *for_admin, "{call}");
     }
     let challenged = get(cluster.node.address(), "/state");
