@@ -151,6 +151,7 @@ pub fn prepare_with(
             webui_dir: flags.webui_dir.clone(),
             bounds: Bounds::default(),
             security,
+            trusts_apache_wire: flags.security.trust_apache_wire,
             changes_from: ChangesFrom(flags.allow_master_changes_from.clone()),
             max_subscribers: flags.max_operator_event_stream_subscribers,
             store_limits: flags.store_limits,

@@ -21,6 +21,11 @@ impl Master {
             let error = Some(auth::cram_md5::NO_AUTHENTICATOR.to_owned());
             return ctx.reply(AuthenticationErrorMessage { error });
         }
+        if from.claimed_from().is_some() && !self.setup.trusts_apache_wire {
+            let why = "Apache's wire proves no sender, and this master runs with --trust_apache_wire=false";
+            tracing::warn!(client = %quoted(&message.pid), "refusing to authenticate: {why}");
+            return ctx.reply(AuthenticationErrorMessage { error: Some(why.to_owned()) });
+        }
         let client = Upid::parse_ip(&message.pid).filter(|client| client.address() == from.address());
         // Its messages will come as this one does: over Apache's wire the sender is only claimed.
         let Some(client) = client.map(|client| from.beside(client.id())) else {
@@ -37,6 +42,9 @@ impl Master {
             match proved {
                 Ok(Ok(principal)) => {
                     tracing::info!(%client, principal = %quoted(&principal), "authenticated");
+                    if let Some(ip) = client.claimed_from() {
+                        tracing::warn!(%client, %ip, "by --trust_apache_wire, any program at this IP address can speak for this client");
+                    }
                     // The proof ends with the link, also if the client never registers.
                     ctx.link(&client);
                     master.act_when_allowed(ctx, move |cluster| cluster.prove(client, principal));

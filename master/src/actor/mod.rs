@@ -84,6 +84,8 @@ pub(crate) struct Setup {
     pub(crate) changes_from: ChangesFrom,
     /// Who has to prove who it is, and who may do what.
     pub(crate) security: auth::Gate,
+    /// Whether a sender that is only claimed may authenticate.
+    pub(crate) trusts_apache_wire: bool,
     /// Files of this master that clients may read.
     pub(crate) places: Places,
     /// How many operators may follow the events at a time.

@@ -319,9 +319,11 @@ impl Cluster {
         self.frameworks.get(id).filter(|framework| framework.pid() == Some(from))
     }
 
-    /// The registered agent, if `from` is its address.
+    /// The registered agent, if `from` is its address. Its account ends with its link: another program may have the address then.
     pub(crate) fn agent_of(&self, id: &AgentId, from: &Upid) -> Option<&Agent> {
-        self.agents.get(id).filter(|agent| agent.pid == *from)
+        self.agents
+            .get(id)
+            .filter(|agent| agent.pid == *from && (agent.connected || self.has_agent_proved_itself(from)))
     }
 }
 

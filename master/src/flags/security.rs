@@ -34,6 +34,10 @@ pub struct SecurityFlags {
     /// Agents need an account: their --credential.
     #[arg(long, alias = "authenticate_slaves", default_value_t = false, action = ArgAction::Set)]
     pub authenticate_agents: bool,
+    /// Agents and drivers of Apache Mesos may authenticate. Their messages are known only by name and IP address, so another
+    /// program on their machine can speak for them. Set it to false if the cluster has none.
+    #[arg(long, default_value_t = true, action = ArgAction::Set)]
+    pub trust_apache_wire: bool,
     /// How schedulers prove who they are in the v1 API: by default as other HTTP clients do.
     #[arg(long, value_name = "LIST", value_delimiter = ',', action = ArgAction::Set)]
     pub http_framework_authenticators: Vec<Authenticator>,
@@ -67,6 +71,11 @@ impl SecurityFlags {
             needs_accounts: self.authenticate_agents || self.authenticate_frameworks,
             closed: self.authenticate_http_frameworks.then_some(schedulers).into_iter().collect(),
         })?;
+        if self.trust_apache_wire && (self.authenticate_agents || self.authenticate_frameworks) {
+            tracing::info!(
+                "accounts count on Apache's wire, too, which proves no sender; --trust_apache_wire=false refuses that"
+            );
+        }
         let limits = limits(self.rate_limits.as_deref())?;
         // Masters with the same key for tokens know who is signed in at another one, or was before they started again.
         let sessions = gate.key.as_ref().map_or_else(Key::random, |key| key.for_purpose("sessions"));

@@ -119,7 +119,8 @@ impl Cluster {
         self.count("master/messages_operation_status_update");
         let id = message.slave_id.clone().unwrap_or_default();
         let uuid = message.operation_uuid.unwrap_or_default().value;
-        let Some(agent) = self.agents.get_mut(&id).filter(|agent| agent.pid == *from) else {
+        let is_from_agent = self.agent_of(&id, from).is_some();
+        let Some(agent) = self.agents.get_mut(&id).filter(|_| is_from_agent) else {
             return self.count("master/invalid_operation_status_updates");
         };
         let status = message.status;

@@ -32,7 +32,7 @@ impl Cluster {
         if self.agents.get(&agent_id).is_none() {
             return Err("its agent is unknown");
         }
-        if self.agents.get(&agent_id).is_some_and(|agent| agent.pid != *from) {
+        if self.agent_of(&agent_id, from).is_none() {
             return Err("the sender is not its agent");
         }
         if update.uuid.as_ref().is_some_and(|uuid| uuid.len() != 16) {

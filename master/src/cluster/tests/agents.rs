@@ -234,3 +234,24 @@ fn a_restarted_agent_is_not_taken_for_the_one_before_it() {
         -> agent registered S1
     "#]]);
 }
+
+#[test]
+fn a_new_link_from_the_address_of_an_agent_has_to_authenticate_again() {
+    let mut world = World::running(FrameworkInfo { checkpoint: Some(true), ..framework() });
+    world.cluster.rules.authenticate_agents = true;
+    world.cluster.prove(pid(1), "node".to_owned());
+    let agent = world.cluster.agents.at(&pid(1)).cloned().unwrap();
+    world.cluster.agent_exited(&pid(1));
+    world.status(1, "t1", TaskState::TaskFailed);
+    world.cluster.unregister_agent(&pid(1), &agent);
+    world.settle();
+    assert_eq!(world.count("invalid_status_updates"), 1);
+    assert!(world.cluster.agents.get(&agent).is_some());
+
+    world.cluster.prove(pid(1), "node".to_owned());
+    world.status(1, "t1", TaskState::TaskFailed);
+    world.cluster.unregister_agent(&pid(1), &agent);
+    world.settle();
+    assert_eq!(world.count("invalid_status_updates"), 1);
+    assert!(world.cluster.agents.get(&agent).is_none());
+}
