@@ -12,6 +12,7 @@ mod keys;
 mod logging;
 mod notify;
 mod output;
+mod profiler;
 mod progress;
 mod run;
 mod tls;

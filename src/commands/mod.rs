@@ -34,7 +34,7 @@ use libprocess::{Future, Node, NodeBuilder, Promise, Tls, Version};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::flags::ListenFlags;
-use crate::logging;
+use crate::{logging, profiler};
 
 /// How long a node may take to end its processes.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,10 +53,11 @@ fn node(listen: &ListenFlags, port: u16, delegate: &str, tls: Option<Tls>) -> an
     start_node(builder)
 }
 
-/// Starts a node that answers `/version`.
+/// Starts a node that answers `/version` and the paths of the profilers.
 fn start_node(builder: NodeBuilder) -> anyhow::Result<Node> {
     let node = builder.start()?;
     node.spawn("version", Version::new(web::version_document()))?;
+    profiler::start(&node)?;
     Ok(node)
 }
 

@@ -66,6 +66,13 @@ impl Node {
         self.inner.spawn(id.into().checked()?, process)
     }
 
+    /// Starts the processes with the reserved ids `profiler` and `memory-profiler`. The program brings them, because only it
+    /// knows its allocator.
+    pub fn spawn_profilers(&self, cpu: impl Process, memory: impl Process) -> Result<(), SpawnError> {
+        self.inner.spawn("profiler".into(), cpu)?;
+        self.inner.spawn("memory-profiler".into(), memory).map(drop)
+    }
+
     /// Starts a process on the worker with this index (modulo the number of workers). Processes on one worker
     /// exchange messages faster.
     pub fn spawn_on<P: Process>(
