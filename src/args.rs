@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use clap::{Arg, ArgAction, Command};
 
 use apache::ApacheFlags;
+pub(crate) use apache::with_reasons;
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub(crate) enum FlagError {
@@ -375,10 +376,10 @@ mod tests {
             let env = env.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned()));
             normalize(&command().name("master"), &given, env).map_err(|error| error.to_string())
         };
-        let env = [("MESOS_LOG_DIR", "/var/log"), ("MESOS_MODULES", "")];
+        let env = [("MESOS_MEMORY_PROFILING", "1"), ("MESOS_MODULES", "")];
         assert_eq!(
-            check(&["--log-dir", "/l", "--no-registry_strict", "--port=1"], &env).unwrap(),
-            ["--ignored_flags=log_dir,registry_strict,modules", "--port=1"]
+            check(&["--memory-profiling", "1", "--no-registry_strict", "--port=1"], &env).unwrap(),
+            ["--ignored_flags=memory_profiling,registry_strict,modules", "--port=1"]
         );
         assert!(check(&["--modules", "file:///m"], &[]).is_err());
         // Clap reports it.

@@ -50,8 +50,10 @@ pub(crate) struct Cli {
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Run a master.
+    #[command(version)]
     Master(Box<MasterFlags>),
     /// Run an agent.
+    #[command(version)]
     Agent(Box<AgentFlags>),
     /// Run a cluster in this process, until Ctrl-C.
     Local(LocalFlags),

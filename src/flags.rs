@@ -1,10 +1,15 @@
 //! Flags that several commands have, and the parsers of their values.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::Context;
 use clap::{ArgAction, Args};
 use detector::{HostPort, InvalidMasters, Masters};
 use serde::Serialize;
+
+use crate::args;
+use crate::logging::{self, LogFile};
 
 /// The values of `--logging_level`.
 pub(crate) const LOG_LEVELS: [&str; 3] = ["INFO", "WARNING", "ERROR"];
@@ -23,7 +28,7 @@ pub(crate) struct ListenFlags {
     pub(crate) advertise_port: Option<u16>,
     /// Use TLS and accounts: the directory that `mesos keys init` has made. Every client then needs its keys, or an account.
     #[arg(long = "keys", value_name = "DIR")]
-    pub(crate) keys: Option<std::path::PathBuf>,
+    pub(crate) keys: Option<PathBuf>,
 }
 
 #[derive(Args, Debug, Clone, Serialize)]
@@ -31,7 +36,11 @@ pub(crate) struct LogFlags {
     /// The lowest level that is logged to stderr. RUST_LOG overrides it: RUST_LOG=info,master=debug.
     #[arg(long = "logging_level", value_name = "LEVEL", default_value = "INFO", value_parser = LOG_LEVELS)]
     pub(crate) logging_level: String,
-    /// Log nothing.
+    /// Write the log to a file in this directory, too. Two files of at most 32 MB are kept. On masters and agents the file is the
+    /// default of --external_log_file, so `mesos logs` and the web page show it.
+    #[arg(long = "log_dir", value_name = "DIR")]
+    pub(crate) log_dir: Option<PathBuf>,
+    /// Log nothing to stderr.
     #[arg(long = "quiet", default_value_t = false, action = ArgAction::Set)]
     pub(crate) quiet: bool,
     /// Flags that only Apache's daemons have. `args` puts together which were given.
@@ -41,12 +50,19 @@ pub(crate) struct LogFlags {
 }
 
 impl LogFlags {
-    /// Starts the log of a daemon.
-    pub(crate) fn start(&self) {
-        crate::logging::start(&self.logging_level, self.quiet);
+    /// Starts the log of a daemon. Returns the path of its file in `--log_dir`.
+    pub(crate) fn start(&self, daemon: &str) -> anyhow::Result<Option<PathBuf>> {
+        let path = self.log_dir.as_ref().map(|dir| dir.join(format!("mesos-{daemon}.log")));
+        let file = path.as_deref().map(|path| {
+            LogFile::create(path)
+                .with_context(|| format!("cannot write `{}`; choose another --log_dir", path.display()))
+        });
+        logging::start_with_file(&self.logging_level, self.quiet, file.transpose()?);
         if let Some(flags) = &self.ignored_flags {
-            tracing::warn!(flags, "these flags of Apache Mesos have no effect here");
+            // In one line, because the log leaves out lines that come too fast.
+            tracing::warn!("these flags of Apache Mesos have no effect here: {}", args::with_reasons(flags));
         }
+        Ok(path)
     }
 }
 

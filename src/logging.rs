@@ -1,5 +1,6 @@
-//! Writes the log to stderr, one line for each event.
+//! Writes the log to stderr and to a file, one line for each event.
 
+mod file;
 mod queue;
 mod rate_limit;
 
@@ -12,18 +13,31 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, fmt, reload};
 
+pub(crate) use file::LogFile;
+use file::Tee;
 use queue::Queue;
 use rate_limit::RateLimit;
 
 /// How long the program waits at its end until stderr has taken the log.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-static LOG: OnceLock<(Arc<Queue>, RateLimit)> = OnceLock::new();
+struct Log {
+    queue: Arc<Queue>,
+    rate_limit: RateLimit,
+    to_stderr: bool,
+}
+
+static LOG: OnceLock<Log> = OnceLock::new();
 
 /// Starts the log. `level` is `INFO`, `WARNING` or `ERROR`. `RUST_LOG` overrides it, and `/logging/toggle` raises it for a
 /// while.
 pub(crate) fn start(level: &str, quiet: bool) {
-    if quiet {
+    start_with_file(level, quiet, None);
+}
+
+/// [`start`], with a copy in a file. The file is written also if the log is `quiet`.
+pub(crate) fn start_with_file(level: &str, quiet: bool, file: Option<LogFile>) {
+    if quiet && file.is_none() {
         return;
     }
     let level = match level.to_ascii_uppercase().as_str() {
@@ -38,13 +52,13 @@ pub(crate) fn start(level: &str, quiet: bool) {
     let (queue, rate_limit) = (Arc::new(Queue::default()), RateLimit::default());
     let lines = fmt::layer()
         .with_writer(queue.clone())
-        .with_ansi(std::io::stderr().is_terminal())
+        .with_ansi(file.is_none() && std::io::stderr().is_terminal())
         .with_timer(SystemTime)
         .with_target(false);
     let subscriber = tracing_subscriber::registry().with(filter).with(rate_limit.clone()).with(lines);
     // Fails if the log has started already.
     if subscriber.try_init().is_ok() {
-        write_to_stderr(queue, rate_limit);
+        start_writer(queue, rate_limit, Tee { file, to_stderr: !quiet });
         libprocess::set_log_toggler(move |verbosity| {
             let filter = match verbosity {
                 0 => initial(),
@@ -57,10 +71,11 @@ pub(crate) fn start(level: &str, quiet: bool) {
     }
 }
 
-fn write_to_stderr(queue: Arc<Queue>, rate_limit: RateLimit) {
+fn start_writer(queue: Arc<Queue>, rate_limit: RateLimit, out: Tee) {
+    let to_stderr = out.to_stderr;
     let (writer, limit) = (queue.clone(), rate_limit.clone());
     let thread = std::thread::Builder::new().name("log".to_owned());
-    let thread = thread.spawn(move || writer.write_to(std::io::stderr(), || limit.report_omitted()));
+    let thread = thread.spawn(move || writer.write_to(out, || limit.report_omitted()));
     if let Err(error) = thread {
         eprintln!("could not start the thread of the log, so nothing is logged: {error}");
         return;
@@ -84,17 +99,17 @@ fn write_to_stderr(queue: Arc<Queue>, rate_limit: RateLimit) {
             panicked.flush(FLUSH_TIMEOUT);
         }
     }));
-    let _ = LOG.set((queue, rate_limit));
+    let _ = LOG.set(Log { queue, rate_limit, to_stderr });
 }
 
 /// Call this at the end of the program: writes the rest of the log, then `text`.
 pub(crate) fn finish(text: &str) {
-    match LOG.get() {
-        Some((queue, rate_limit)) => {
-            rate_limit.report_omitted();
-            queue.append(text.as_bytes());
-            queue.flush(FLUSH_TIMEOUT);
-        }
-        None => drop(std::io::stderr().write_all(text.as_bytes())),
+    if let Some(log) = LOG.get() {
+        log.rate_limit.report_omitted();
+        log.queue.append(text.as_bytes());
+        log.queue.flush(FLUSH_TIMEOUT);
+    }
+    if !LOG.get().is_some_and(|log| log.to_stderr) {
+        let _ = std::io::stderr().write_all(text.as_bytes());
     }
 }

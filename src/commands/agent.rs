@@ -40,7 +40,7 @@ pub(crate) struct AgentFlags {
 pub(super) const EXECUTORS_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitCode> {
-    flags.log.start();
+    let log_file = flags.log.start("agent")?;
     let AgentFlags { port, listen, log, mut agent } = *flags;
     if agent.recover == agent::Recover::Cleanup {
         let processes = agent::clean_up(agent)?;
@@ -59,6 +59,7 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     };
     let node = node(&listen, port, "slave(1)", tls)?;
     agent.ip = listen.ip;
+    agent.external_log_file = agent.external_log_file.or(log_file);
     agent.others = flag::shown(&log);
     agent.others.insert("port".to_owned(), port.to_string());
     let master = agent.master.clone();

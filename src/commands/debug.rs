@@ -223,7 +223,9 @@ impl Archive {
         let name = format!("{folder}/log");
         match Sandbox::of_daemon(client, agent).and_then(|sandbox| end_of(&sandbox, "log")) {
             Ok(Some((_, text))) => self.add(&name, &text),
-            Ok(None) => self.missing.push_str(&format!("{name}: it runs without --external_log_file\n")),
+            Ok(None) => {
+                self.missing.push_str(&format!("{name}: it runs without --log_dir or --external_log_file\n"))
+            }
             Err(error) => self.missing.push_str(&format!("{name}: {error:#}\n")),
         }
     }

@@ -41,9 +41,10 @@ pub(crate) struct MasterFlags {
 }
 
 pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<ExitCode> {
-    flags.log.start();
+    let log_file = flags.log.start("master")?;
     let interrupted = interrupted()?;
     let MasterFlags { port, listen, services, log, mut master } = *flags;
+    master.external_log_file = master.external_log_file.or(log_file);
     master.others = flag::shown(&log);
     master.others.extend(flag::shown(&services));
     master.others.insert("port".to_owned(), port.to_string());

@@ -56,7 +56,7 @@ pub(crate) struct ServiceFlags {
 }
 
 pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
-    flags.log.start();
+    flags.log.start("service")?;
     let interrupted = interrupted()?;
     let masters = flags.cluster.masters()?;
     let ip = match flags.ip {

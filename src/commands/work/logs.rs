@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(250);
   mesos logs --agent=a71 --tail=50 the log of an agent itself
 
 With several tasks, each line begins with the name of its task. `!` marks stderr. Daemons have a log here if they run with
---external_log_file. Exits with 3 if there is no such task or log.")]
+--log_dir or --external_log_file. Exits with 3 if there is no such task or log.")]
 pub(crate) struct LogsFlags {
     /// The tasks: names, ids, or any filter of `mesos tasks`.
     #[arg(value_name = "TASK", required_unless_present_any = ["agent", "leader"])]
@@ -150,8 +150,9 @@ fn daemon(client: &Client, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     let sandbox = Sandbox::of_daemon(client, agent)?;
     if sandbox.read("log", 0)?.is_none() {
         let who = agent.map_or("the leading master".to_owned(), |agent| format!("agent {agent}"));
-        let why =
-            format!("{who} names no log; start it with --external_log_file=FILE, and write its log there");
+        let why = format!(
+            "{who} names no log; start it with --log_dir=DIR, or name the file of its log with --external_log_file"
+        );
         return Err(Refusal::NotFound(why).into());
     }
     let mut output = Output::new(sandbox, &["log"]);

@@ -103,7 +103,7 @@ export default function Agent({ path: [, id, tab = 'tasks'] }) {
         : tab === 'reservations' ? html`<div class="stack"><${Resources} id=${id} name=${name} version=${row.since} /></div>`
         : tab === 'flags' ? flags && html`<${FlagTable} flags=${flags} />`
         : tab === 'log' ? hasLog ? html`<${Log} files=${[{ agent: id, name: 'log', path: LOG }]} label="Log of ${name}" />`
-          : flags && html`<${Empty} title="Its log is not here.">The agent has no <code>--external_log_file</code>, or you may not read it.<//>`
+          : flags && html`<${Empty} title="Its log is not here.">The agent has no <code>--log_dir</code>, or you may not read it.<//>`
         : html`<${List} view="tasks" only=${`agent_id:=${id}`} columns=${taskColumns.filter(({ title }) => title !== 'Agent')} sort="-since" ...${taskList}
           empty=${html`<${Empty} title="No task has run here.">Ask <code>mesos why ${name}</code><//>`} />`}
     </section>

@@ -5,7 +5,7 @@ import { Empty, Page, State, html } from '../parts.js'
 import { FlagTable } from '../flags.js'
 import { plural } from '../words.js'
 
-const OWN = new Set(['advertise_ip', 'advertise_port', 'domain', 'external_log_file', 'hostname', 'ip', 'port', 'work_dir'])
+const OWN = new Set(['advertise_ip', 'advertise_port', 'domain', 'external_log_file', 'hostname', 'ip', 'log_dir', 'port', 'work_dir'])
 
 /** What each master answers, by its name. Those that do not answer are left out. */
 function useFlags({ masters = [], leader } = {}) {

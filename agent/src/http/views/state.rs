@@ -71,6 +71,7 @@ fn write(agent: &Agent, rights: &Rights, pid: &str, mut state: Object<'_>) {
     classic::attributes(state.object("attributes"), &workload.info.attributes);
     if rights.allow(Action::ViewFlags, None) {
         let flags = api::flag::shown(&*agent.flags);
+        state.optional("log_dir", flags.get("log_dir"));
         state.optional("external_log_file", flags.get("external_log_file"));
         state.serialize("flags", &flags);
     }

@@ -54,6 +54,7 @@ fn state(snapshot: &Snapshot, out: &mut Vec<u8>) {
     write_leader(&mut object, info);
     if snapshot.rights.allow(Action::ViewFlags, None) {
         object.optional("cluster", snapshot.cluster_name.as_ref());
+        object.optional("log_dir", snapshot.flags.get("log_dir"));
         object.optional("external_log_file", snapshot.flags.get("external_log_file"));
         object.serialize("flags", &*snapshot.flags);
     }
