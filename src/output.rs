@@ -4,10 +4,7 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use comfy_table::{
-    Attribute, Cell, CellAlignment, Color, ColumnConstraint, ContentArrangement, Row, Table, TableStyle,
-    Width,
-};
+use comfy_table::{Attribute, Cell, CellAlignment, Color, ColumnConstraint, Row, Table, TableStyle, Width};
 
 use crate::client::Refusal;
 
@@ -31,9 +28,6 @@ impl Rows {
         let mut table = Table::new();
         table.load_style(TableStyle::new()).set_truncation_indicator("…");
         let is_terminal = std::io::stdout().is_terminal();
-        let arrangement =
-            if is_terminal { ContentArrangement::Dynamic } else { ContentArrangement::Disabled };
-        table.set_content_arrangement(arrangement);
         if self.has_header && self.widths.is_empty() {
             table.set_header(self.heads.iter().map(|(title, _)| Cell::new(title)));
         }
@@ -60,8 +54,30 @@ impl Rows {
         if self.widths.is_empty() {
             self.widths = table.column_max_content_widths();
         }
+        if let Some(room @ 1..) = table.width().filter(|_| is_terminal) {
+            self.fit(&mut table, room);
+        }
         let text = table.trim_fmt();
         if text.is_empty() { text } else { text + "\n" }
+    }
+
+    /// Makes the widest columns narrower until the table fits. Earlier parts count, so that columns stay in their places.
+    fn fit(&mut self, table: &mut Table, room: u16) {
+        for (width, needed) in self.widths.iter_mut().zip(table.column_max_content_widths()) {
+            *width = needed.max(*width).clamp(1, room);
+        }
+        let mut widths = self.widths.clone();
+        let all: usize = widths.iter().map(|width| usize::from(*width) + 2).sum();
+        // The space after the last column is not printed.
+        for _ in usize::from(room) + 2..all {
+            let columns = widths.iter_mut().zip(&self.heads);
+            let wide = columns.filter(|(width, (title, _))| usize::from(**width) > title.len().max(1));
+            let Some(widest) = wide.map(|(width, _)| width).max() else { break };
+            *widest -= 1;
+        }
+        table.set_constraints(
+            widths.into_iter().map(|it| ColumnConstraint::Absolute(Width::Fixed(it.saturating_add(2)))),
+        );
     }
 }
 
@@ -81,6 +97,28 @@ fn coloured(text: &str) -> Cell {
 pub(crate) fn print(text: &str) -> bool {
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_ok()
+}
+
+/// Breaks long lines between words, on a terminal. Commands stay in one line, because people copy them.
+pub(crate) fn wrapped(text: &str) -> String {
+    let size = std::io::stdout().is_terminal().then(crossterm::terminal::size);
+    let Some(Ok((width @ 1.., _))) = size else { return text.to_owned() };
+    let mut out = String::new();
+    for line in text.lines() {
+        let is_command = line.trim_start().starts_with("mesos ");
+        let mut column = 0;
+        for word in line.split_inclusive(' ') {
+            if !is_command && column > 0 && column + n_visible(word.trim_end()) > usize::from(width) {
+                out.truncate(out.trim_end_matches(' ').len());
+                out.push_str("\n  ");
+                column = 2;
+            }
+            out.push_str(word);
+            column += n_visible(word);
+        }
+        out.push('\n');
+    }
+    out
 }
 
 /// The time between two looks of [`watch`].
@@ -180,6 +218,14 @@ pub(crate) fn number(number: f64) -> String {
         out.push(digit);
     }
     if rounded < 0.0 { format!("-{out}") } else { out }
+}
+
+/// A word of a command that people copy into a shell.
+pub(crate) fn shell_word(word: &str) -> String {
+    match word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:=".contains(c)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
 }
 
 /// `1 task`, `2 tasks`

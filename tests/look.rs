@@ -1,6 +1,10 @@
 //! Commands that show a cluster, on a real one, in a pipe.
 
+#[path = "look/daemons.rs"]
+mod daemons;
 mod support;
+#[path = "look/terminal.rs"]
+mod terminal;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -30,7 +34,7 @@ fn lists_show_what_runs_and_what_failed() {
     let sleep = format!("sleep 7000.{}", std::process::id());
     let _web = cluster.execute("web", &sleep);
     assert_eq!(run(&cluster, &["tasks", "web", "--until=state:running", "--timeout=1mins"]).0, Some(0));
-    cluster.execute("backup", "exit 3").wait(SOON);
+    cluster.execute("backup", "echo no tape >&2; exit 3").wait(SOON);
 
     let (code, out, error) = run(&cluster, &["tasks"]);
     assert_eq!((code, error.as_str()), (Some(0), ""));
@@ -45,6 +49,19 @@ fn lists_show_what_runs_and_what_failed() {
     assert_eq!((&json[0]["state"], &json[0]["cpus"]), (&"running".into(), &1.0.into()));
     let (_, shown, _) = run(&cluster, &["tasks", "show", "backup"]);
     assert!(shown.contains("exited with status 3") && shown.contains("failed"), "{shown}");
+    assert!(
+        shown.contains("sandbox  /frameworks/") && shown.contains("/executors/backup/runs/latest"),
+        "{shown}"
+    );
+    eventually(SOON, "its framework has ended", || {
+        run(&cluster, &["why", "backup"]).1.starts_with("Task backup failed")
+    });
+    let (_, why, _) = run(&cluster, &["why", "backup"]);
+    assert!(
+        ["exited with status 3", "  no tape\n", "mesos logs backup"].iter().all(|it| why.contains(it)),
+        "{why}"
+    );
+    assert!(run(&cluster, &["why", "task:web", "-o", "json"]).1.contains(r#""answer":"Task web is running"#));
     // The words of Mesos's own command.
     assert!(run(&cluster, &["task", "inspect", "backup"]).1.contains("exited with status 3"));
     assert!(run(&cluster, &["framework", "inspect", "web"]).1.contains("connected"));
@@ -183,6 +200,8 @@ fn a_followed_list_has_one_line_for_each_change() {
                 "-o",
                 "jsonl",
                 "state:finished",
+                // The reason may come after the state, which is a change of its own.
+                "reason:exited with status 0",
                 &format!("--master={}", cluster.address()),
             ])
             .stdout(std::fs::File::create(&log).expect("a file")),

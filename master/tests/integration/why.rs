@@ -70,7 +70,10 @@ impl Cluster {
         };
         let config =
             QuotaConfig { role: role.into(), guarantees: amounts(guaranteed), limits: amounts(limits) };
-        let request = OperatorRequest::UpdateQuota { configs: vec![config], force: true };
+        self.operate(OperatorRequest::UpdateQuota { configs: vec![config], force: true });
+    }
+
+    fn operate(&self, request: OperatorRequest) {
         let done = self.master.pid.dispatch(move |master, ctx| master.operate(request, ctx)).flatten();
         done.wait(PATIENCE).unwrap().unwrap();
     }
@@ -166,4 +169,39 @@ fn a_demand_that_no_agent_can_meet_is_explained() {
         let reply = get(cluster.node.address(), &format!("/views/why?of={of}"));
         assert!(reply.status == status && reply.text().contains(why), "{} {}", reply.status, reply.text());
     }
+}
+
+#[test]
+fn an_unused_agent_is_offered_after_each_advice() {
+    let cluster = Cluster::start();
+    let free = "cpus:4; mem:1024 are free on localhost";
+    let why = cluster.why("localhost", free);
+    assert_eq!(helps(&why), ["A framework that subscribes"]);
+    let id = api::v1::AgentId::from(why["id"].as_str().unwrap());
+    let mut spark = cluster.subscribe("spark", "*");
+    decline(&mut spark);
+
+    assert_eq!(helps(&cluster.why("localhost", &format!("{free}."))), ["spark revives its offers"]);
+    spark.call(of(call::Type::Revive));
+    spark.wait(event::Type::Offers);
+
+    cluster.operate(OperatorRequest::Deactivate(id.clone()));
+    assert_eq!(helps(&cluster.why("localhost", "localhost is deactivated")), ["Reactivate localhost"]);
+    cluster.operate(OperatorRequest::Reactivate(id.clone()));
+    assert_eq!(spark.wait(event::Type::Offers).offers.unwrap().offers[0].agent_id, id);
+}
+
+#[test]
+fn a_waiting_demand_is_met_after_the_advice() {
+    let cluster = Cluster::start();
+    let mut first = cluster.subscribe("first", "*");
+    first.wait(event::Type::Offers);
+    let mut second = cluster.subscribe("second", "*");
+    assert_eq!(helps(&cluster.why("cpus:64", "No agent has")), ["A smaller demand, or a larger agent"]);
+    let why = cluster.why("cpus:4", "1 agent is large enough for cpus:4, but others hold too much");
+    assert_eq!(helps(&why), ["Another agent, or tasks that end"]);
+    cluster.add_agent("slave(2)");
+    let offers = second.wait(event::Type::Offers).offers.unwrap().offers;
+    let cpus = offers[0].resources.iter().find(|it| it.name == "cpus").unwrap();
+    assert_eq!(cpus.scalar, Some(Scalar { value: 4.0 }));
 }

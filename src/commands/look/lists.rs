@@ -114,7 +114,7 @@ pub(crate) fn run(list: &'static List, flags: ListFlags) -> anyhow::Result<ExitC
 }
 
 /// A filter of these words. A value with spaces came in quotes, which the shell has removed.
-fn joined(words: &[&str]) -> String {
+pub(super) fn joined(words: &[&str]) -> String {
     let quoted = |word: &&str| match word.split_once(':') {
         Some((key, value)) if value.contains(' ') => format!("{key}:\"{value}\""),
         _ => (*word).to_owned(),

@@ -6,8 +6,9 @@ use std::process::ExitCode;
 use clap::{ArgAction, Args};
 use serde::Deserialize;
 
+use super::lists::joined;
 use crate::client::{Client, ClusterFlags, path};
-use crate::output::{Look, counted, now, number, print, span, watch};
+use crate::output::{Look, counted, now, number, print, span, watch, wrapped};
 
 /// The exit code if there are problems.
 const PROBLEMS: u8 = 8;
@@ -21,8 +22,11 @@ const PROBLEMS: u8 = 8;
 
 Exits with 0 if there is no problem, with 8 if there are some, and with 5 if no master answers.")]
 pub(crate) struct StatusFlags {
+    /// Only these problems: words, and terms such as state:unreachable or not:state:failed.
+    #[arg(value_name = "FILTER")]
+    filter: Vec<String>,
     /// Print the answer of the master.
-    #[arg(short = 'o', long = "output", value_name = "FORM", value_parser = ["json"])]
+    #[arg(short = 'o', long = "output", value_name = "FORM", value_parser = ["json", "jsonl"])]
     output: Option<String>,
     /// Go on. In a pipe, each problem is a line when it begins and when it is over.
     #[arg(short = 'w', long = "watch", default_value_t = false, action = ArgAction::Set)]
@@ -67,18 +71,19 @@ struct Problem {
 
 pub(crate) fn run(flags: StatusFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
+    let filter = joined(&flags.filter.iter().map(String::as_str).collect::<Vec<_>>());
     let is_json = flags.output.is_some();
     if flags.watch {
         let mut known = Vec::new();
         return watch(|| {
-            let report = Report::ask(&client)?;
+            let report = Report::ask(&client, &filter)?;
             let whole = report.text(is_json)?;
             let news = if is_json { whole.clone() } else { changes(&known, &report.found) };
             known = report.found;
             Ok(Look { whole, news })
         });
     }
-    let report = Report::ask(&client)?;
+    let report = Report::ask(&client, &filter)?;
     print(&report.text(is_json)?);
     Ok(if report.found.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(PROBLEMS) })
 }
@@ -91,8 +96,8 @@ struct Report {
 }
 
 impl Report {
-    fn ask(client: &Client) -> anyhow::Result<Report> {
-        let problems = client.get("/views/problems?rows=1000")?;
+    fn ask(client: &Client, filter: &str) -> anyhow::Result<Report> {
+        let problems = client.get(&path("/views/problems", &[("filter", filter), ("rows", "1000")]))?;
         let summary = client.get("/views/summary")?;
         let found = serde_json::from_str::<Problems>(&problems)?.rows;
         Ok(Report { summary, problems, found })
@@ -102,7 +107,7 @@ impl Report {
         let Report { summary, problems, found } = self;
         Ok(match is_json {
             true => format!("{{\"summary\":{summary},\"problems\":{problems}}}\n"),
-            false => describe(&serde_json::from_str(summary)?) + &list(found),
+            false => wrapped(&(describe(&serde_json::from_str(summary)?) + &list(found))),
         })
     }
 }
@@ -182,7 +187,7 @@ impl Problem {
     }
 }
 
-/// Each problem on a line, and below it the command that shows more. Nothing is cut: a terminal wraps long lines.
+/// Each problem on a line, and below it the command that shows more. Nothing is cut.
 fn list(problems: &[Problem]) -> String {
     let text = |it: &Problem| {
         let when = it.since.map(|at| span(now() - at)).map(|since| match it.happened {

@@ -1,14 +1,16 @@
 //! `mesos why`: why somebody is offered nothing, and what would help.
 
+mod task;
+
 use std::process::ExitCode;
 
 use clap::{ArgAction, Args};
 use serde::Deserialize;
 
-use crate::client::{Client, ClusterFlags, path};
+use crate::client::{Client, ClusterFlags, Refusal, path};
 use crate::commands::apps::SchedulerFlags;
 use crate::commands::apps::why::explain;
-use crate::output::{Look, Rows, number, print, watch};
+use crate::output::{Look, Rows, number, print, watch, wrapped};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -17,19 +19,20 @@ use crate::output::{Look, Rows, number, print, watch};
   mesos why role:eng               why nobody in role eng gets any
   mesos why a31                    why agent a31 is not used
   mesos why app:/web               why an app has fewer instances than it should have
+  mesos why backup                 why that task failed; task:backup if a framework has its name
   mesos why spark -w               until Ctrl-C
   mesos why 'cpus:64;mem:1024'     whether any agent has room for such a task
 
 Exits with 0 if there is an answer, whatever it is.")]
 pub(crate) struct WhyFlags {
-    /// A framework, role:NAME, app:NAME, an agent, or the resources of a task.
+    /// A framework, role:NAME, app:NAME, an agent, a task, or the resources of a task.
     #[arg(value_name = "WHOM")]
     of: String,
     /// Only this agent.
     #[arg(value_name = "AGENT")]
     on: Option<String>,
     /// Print the answer of the master.
-    #[arg(short = 'o', long = "output", value_name = "FORM", value_parser = ["json"])]
+    #[arg(short = 'o', long = "output", value_name = "FORM", value_parser = ["json", "jsonl"])]
     output: Option<String>,
     /// Go on. In a pipe, each new answer is a line.
     #[arg(short = 'w', long = "watch", default_value_t = false, action = ArgAction::Set)]
@@ -91,12 +94,24 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
                 (why.text, why.short)
             });
         }
-        if flags.output.is_some() {
-            let answer = client.get(&asked)? + "\n";
+        let is_json = flags.output.is_some();
+        if let Some(name) = flags.of.strip_prefix("task:") {
+            let none = || Refusal::NotFound(format!("no task is called `{name}`; `mesos tasks` lists them"));
+            return Ok(task::explain(&client, name, is_json)?.ok_or_else(none)?);
+        }
+        let answer = match client.get(&asked) {
+            Err(error)
+                if flags.on.is_none() && matches!(error.downcast_ref(), Some(Refusal::NotFound(_))) =>
+            {
+                return task::explain(&client, &flags.of, is_json).ok().flatten().ok_or(error);
+            }
+            answer => answer? + "\n",
+        };
+        if is_json {
             return Ok((answer.clone(), answer));
         }
-        let answer: Answer = client.get_json(&asked)?;
-        Ok((answer.text(flags.on.as_deref()), format!("{}\n", answer.answer)))
+        let answer: Answer = serde_json::from_str(&answer)?;
+        Ok((wrapped(&answer.text(flags.on.as_deref())), format!("{}\n", answer.answer)))
     };
     if flags.watch {
         let mut known = String::new();

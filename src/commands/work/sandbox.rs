@@ -11,7 +11,7 @@ use socket2::Socket;
 
 use super::talk::Way;
 use crate::client::{Client, Refusal, ask_agent, encoded, open, path};
-use crate::commands::look::lists::{AGENTS, find, text};
+use crate::commands::look::lists::{AGENTS, Object, find, text};
 use crate::http;
 
 /// How many tasks one command works with.
@@ -237,6 +237,16 @@ struct Read {
 }
 
 impl Sandbox {
+    /// That of a row of `mesos tasks`.
+    pub(crate) fn of_row(client: &Client, task: &Object) -> anyhow::Result<Sandbox> {
+        serde_json::from_value::<Task>(Value::Object(task.clone()))?.sandbox(client)
+    }
+
+    /// Its path in `/files`.
+    pub(crate) fn directory(&self) -> &str {
+        &self.directory
+    }
+
     /// Where an agent has its own log, or the leading master without a name.
     pub(crate) fn of_daemon(client: &Client, agent: Option<&str>) -> anyhow::Result<Sandbox> {
         let agent = agent.map(|name| find(&AGENTS, client, name, "")).transpose()?;

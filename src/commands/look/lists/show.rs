@@ -7,7 +7,8 @@ use serde_json::Value;
 use super::columns::{Object, named, text, texts};
 use super::{List, find};
 use crate::client::{Client, path};
-use crate::output::{Rows, now, number, print, span};
+use crate::commands::work::Sandbox;
+use crate::output::{Rows, now, number, print, shell_word, span};
 
 /// `mesos tasks show web`: everything that is known of one row.
 pub(super) fn show(list: &List, client: &Client, name: &str) -> anyhow::Result<ExitCode> {
@@ -29,6 +30,17 @@ pub(super) fn show(list: &List, client: &Client, name: &str) -> anyhow::Result<E
     print(&rows.lines(&row.iter().map(cells).collect::<Vec<_>>()));
     if list.view == "tasks" {
         print(&history(client, row)?);
+        // Not in a table, which would cut the path.
+        print(&match Sandbox::of_row(client, row) {
+            Ok(sandbox) => {
+                format!(
+                    "\nsandbox  {}\n         mesos files {}\n",
+                    sandbox.directory(),
+                    shell_word(&text(row, "id"))
+                )
+            }
+            Err(why) => format!("\nsandbox  {why}\n"),
+        });
     }
     Ok(ExitCode::SUCCESS)
 }

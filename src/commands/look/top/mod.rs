@@ -25,7 +25,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const FRAME: Duration = Duration::from_millis(100);
 
 #[derive(Args, Debug, Clone)]
-#[command(after_help = "Keys:
+#[command(after_help = "Examples:
+  mesos top rack:r7
+  mesos top tasks state:failed
+
+Keys:
   1 to 4   agents, tasks, frameworks, roles
   /        filter the list: state:failed, rack:r7
   o        another order
@@ -36,6 +40,9 @@ const FRAME: Duration = Duration::from_millis(100);
   d        drain the chosen agent; it asks first
   q        quit")]
 pub(crate) struct TopFlags {
+    /// The first list (agents, tasks, frameworks or roles), its filter, or both.
+    #[arg(value_name = "FILTER")]
+    filter: Vec<String>,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
@@ -56,8 +63,9 @@ pub(crate) fn run(flags: TopFlags) -> anyhow::Result<ExitCode> {
         "`mesos top` needs a terminal; `mesos status -w` and `mesos agents -w` do not"
     );
     let client = flags.cluster.client()?;
-    // So that a wrong address is an error, not an empty screen.
-    client.get("/views/summary")?;
+    let mut view = View::of(&flags.filter);
+    // So that a wrong address or filter is an error, not an empty screen.
+    look(&client, &view.wanted())?;
     // Ctrl-C ends a command that was started from here, not this program.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let _caught = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
@@ -66,13 +74,17 @@ pub(crate) fn run(flags: TopFlags) -> anyhow::Result<ExitCode> {
     let asks = client.clone();
     std::thread::Builder::new().name("asks".to_owned()).spawn(move || ask(&asks, &wants, &answers))?;
     let mut terminal = ratatui::init();
-    let mut view = View::default();
     let _ = wanted.send(view.wanted());
+    // Each drawing writes to the terminal, even if the screen is the same.
+    let mut has_news = true;
     let outcome = loop {
         while let Ok(answer) = answered.try_recv() {
             view.take(answer, crate::output::now());
+            has_news = true;
         }
-        if let Err(error) = terminal.draw(|frame| view.draw(frame)) {
+        if std::mem::take(&mut has_news)
+            && let Err(error) = terminal.draw(|frame| view.draw(frame))
+        {
             break Err(error.into());
         }
         let key = match next_key() {
@@ -80,6 +92,7 @@ pub(crate) fn run(flags: TopFlags) -> anyhow::Result<ExitCode> {
             Ok(None) => continue,
             Err(error) => break Err(error),
         };
+        has_news = true;
         let before = view.wanted();
         match view.press(key) {
             Pressed::Nothing => {}

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::lists::{LISTS, amount, filled};
 use super::{Seen, Wanted};
-use crate::commands::look::lists::{Object, float, text};
+use crate::commands::look::lists::{Object, float, joined, text};
 use crate::output::number;
 
 /// Over how many looks the rate of tasks is an average.
@@ -50,6 +50,13 @@ pub(super) struct View {
 }
 
 impl View {
+    /// The first screen. The words are a filter, perhaps after the name of a list.
+    pub(super) fn of(words: &[String]) -> View {
+        let list = LISTS.iter().position(|list| words.first().is_some_and(|word| word == list.view));
+        let filter: Vec<_> = words.iter().skip(usize::from(list.is_some())).map(String::as_str).collect();
+        View { list: list.unwrap_or(0), filter: joined(&filter), ..View::default() }
+    }
+
     pub(super) fn wanted(&self) -> Wanted {
         (self.list, self.order, self.filter.clone())
     }

@@ -1,9 +1,9 @@
 //! Why an agent is not used.
 
-use allocator::explain::{Explanation, Kind};
+use allocator::explain::{Explanation, Kind, Standing};
 use api::v1::{AgentId, FrameworkId};
 
-use super::{Answer, Reason};
+use super::{Answer, Help, Reason};
 use crate::http::windows::Seen;
 use crate::http::windows::rows::agents;
 use crate::http::windows::summary::RESOURCES;
@@ -14,12 +14,34 @@ pub(super) fn answer(id: &AgentId, explanations: &[Explanation], seen: &Seen) ->
     let state = agent.map_or("unknown", |agent| agent.state());
     let mut good = false;
     let mut reasons = Vec::new();
+    let mut help = Vec::new();
+    let mut advise = |what: String, effect: &str| {
+        let advice = Help { what, effect: effect.to_owned(), role: None };
+        if !help.contains(&advice) {
+            help.push(advice);
+        }
+    };
+    match state {
+        "deactivated" | "drained" => {
+            advise(format!("Reactivate {name}"), "`mesos agents reactivate` does that.")
+        }
+        "disconnected" | "unreachable" => {
+            advise(format!("{name} connects again"), "Check its agent and its network.")
+        }
+        "active" if explanations.is_empty() => advise("A framework that subscribes".to_owned(), ""),
+        _ => {}
+    }
     for explanation in explanations {
         let framework = seen.snapshot.frameworks.get(&FrameworkId::from(explanation.framework_id.as_str()));
         let framework = framework.map_or(&*explanation.framework_id, |framework| &framework.info.name);
         for role in &explanation.roles {
             for group in role.agents.iter().flatten() {
                 good |= group.reason == Kind::WouldBeOffered;
+                let is_suppressed =
+                    group.reason == Kind::NotTakingTurns && matches!(role.standing, Standing::Suppressed);
+                if is_suppressed || group.reason == Kind::Refused {
+                    advise(format!("{framework} revives its offers"), "Only its scheduler can do that.");
+                }
                 // The longer text may name frameworks and roles that the reader may not see.
                 let agent = group.agents.first().filter(|_| !seen.snapshot.rights.are_limited());
                 let detail = agent.map_or(&group.text, |agent| &agent.text).clone();
@@ -52,7 +74,7 @@ pub(super) fn answer(id: &AgentId, explanations: &[Explanation], seen: &Seen) ->
         answer,
         n_agents: 1,
         reasons,
-        help: Vec::new(),
+        help,
         turns: Vec::new(),
     }
 }

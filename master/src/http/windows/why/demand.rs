@@ -31,6 +31,7 @@ pub(super) fn answer(demand: &Resources, seen: &Seen) -> Answer {
             impossible(demand, &agents)
         }
         (_, n, 0) => {
+            help.push(Help { what: "Another agent, or tasks that end".to_owned(), ..Help::default() });
             let large = if n == 1 { "1 agent is".to_owned() } else { format!("{n} agents are") };
             format!("{large} large enough for {demand}, but others hold too much of what they have.")
         }

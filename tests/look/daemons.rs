@@ -1,0 +1,80 @@
+//! What masters and agents show of themselves: logs, memory, and the paths of Mesos's early years.
+
+use std::fs::{File, read_to_string};
+
+use crate::run;
+use crate::support::{
+    Cluster, Daemon, SOON, agent_command_at, eventually, free_port, get, get_json, master_command, mesos,
+};
+
+/// A cluster that logs to `logs/`, and the port of its agent. The master is quiet.
+fn start() -> (Cluster, u16) {
+    let (dir, port, agent_port) = (tempfile::tempdir().expect("a directory"), free_port(), free_port());
+    let flags = [format!("--log_dir={}/logs", dir.path().display()), "--logbufsecs=1".to_owned()];
+    let stderr = |name: &str| File::create(dir.path().join(name)).expect("a file");
+    let master = Daemon::start(
+        master_command(port, dir.path()).args(&flags).arg("--quiet").stderr(stderr("master.err")),
+    );
+    let agent = Daemon::start(
+        agent_command_at(agent_port, port, dir.path()).args(&flags).stderr(stderr("agent.err")),
+    );
+    let cluster = Cluster { port, master, agent, dir };
+    cluster.wait_for_agents(1);
+    (cluster, agent_port)
+}
+
+#[test]
+fn logs_in_log_dir_are_read_through_the_master() {
+    let (cluster, agent_port) = start();
+    let warning = "--logbufsecs (the log is written at once)";
+    for (whose, port) in [("--leader", cluster.port), ("--agent=S0", agent_port)] {
+        eventually(SOON, whose, || run(&cluster, &["logs", whose]).1.contains(warning));
+        assert_eq!(get_json(port, "/state")["log_dir"].as_str(), cluster.dir.path().join("logs").to_str());
+    }
+    let read = |name: &str| read_to_string(cluster.dir.path().join(name)).expect("a file");
+    eventually(SOON, "stderr has it, too", || read("agent.err").contains(warning));
+    assert_eq!(read("master.err"), "");
+}
+
+#[test]
+fn flags_that_end_a_daemon_at_once_say_why() {
+    for (words, code, why) in [
+        (["master", "--log_dir=/dev/null/logs"], 1, "choose another --log_dir"),
+        (["agent", "--egress_burst=1MB"], 2, "this agent does not limit traffic"),
+        (["agent", "--version"], 0, env!("CARGO_PKG_VERSION")),
+    ] {
+        let done = mesos().args(words).output().expect("it runs");
+        let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+        assert!(done.status.code() == Some(code) && said.contains(why), "{words:?}: {said}");
+    }
+}
+
+#[test]
+fn old_paths_and_profilers_answer() {
+    let (cluster, agent) = start();
+    let master = cluster.port;
+    for (port, path, status, text) in [
+        (master, "/state.json", 200, "activated_slaves"),
+        (master, "/master/state.json", 200, "activated_slaves"),
+        (master, "/tasks.json", 200, "tasks"),
+        (master, "/roles.json", 200, "roles"),
+        (master, "/stats.json", 200, "master/elected"),
+        (master, "/system/stats.json", 200, "avg_load_1min"),
+        (master, "/nothing.json", 404, ""),
+        (master, "/files/stats.json", 404, ""),
+        (master, "/files/read.json?path=/master/log&offset=0", 200, "data"),
+        (agent, "/files/browse.json?path=/slave/log", 200, "["),
+        (agent, "/files/download.json?path=/slave/log", 200, "logbufsecs"),
+        (agent, "/state.json", 200, "completed_frameworks"),
+        (agent, "/slave(1)/stats.json", 200, "slave/registered"),
+        (agent, "/monitor/statistics.json", 200, "[]"),
+        (master, "/profiler/start", 400, "perf record"),
+        (agent, "/memory-profiler/download/raw", 400, "uses mimalloc"),
+        (agent, "/memory-profiler/state", 200, "mimalloc_version"),
+    ] {
+        let answer = get(port, path).expect("an answer");
+        assert!(answer.0 == status && answer.1.contains(text), "{path}: {answer:?}");
+    }
+    let memory = get_json(master, "/memory-profiler/statistics");
+    assert!(memory["committed"]["current"].as_u64() > Some(0), "{memory}");
+}
