@@ -36,13 +36,23 @@ fn an_operator_changes_roles_and_what_belongs_to_them() {
         (
             "quota set eng --guarantee=cpus:1;mem:100 --limit=cpus:3",
             0,
-            "eng: guarantee cpus – → 1, mem – → 100; limit cpus – → 3. Held now: –",
+            "eng: guarantee cpus – → 1, mem – → 100; limit cpus – → 3. Held now: –\nBack with: mesos quota remove eng",
         ),
         ("quota set eng --limit=cpus:2", 0, "eng: limit cpus 3 → 2"),
         ("quota set eng --guarantee=mem:99999999", 6, "Add --force to guarantee it nevertheless"),
         ("quota", 0, "eng   cpus:1; mem:100  cpus:2"),
         ("quota -o jsonl", 0, r#""limits":{"cpus":2.0}"#),
-        ("quota remove eng", 0, "eng: no quota"),
+        (
+            "quota set eng --limit=gpus:0",
+            0,
+            "Back with: mesos quota remove eng && mesos quota set eng --guarantee 'cpus:1;mem:100' --limit cpus:2",
+        ),
+        (
+            "quota set eng --limit=gpus:1",
+            0,
+            "Back with: mesos quota set eng --guarantee 'cpus:1;mem:100' --limit 'cpus:2;gpus:0'",
+        ),
+        ("quota remove eng", 0, "eng: no quota\nBack with: mesos quota set eng --guarantee"),
         ("quota remove eng", 6, "Role 'eng' has no quota set"),
         (
             "reservations add HOST disk:100;cpus:1 --role=eng --dry-run",
@@ -67,6 +77,8 @@ fn an_operator_changes_roles_and_what_belongs_to_them() {
         ("volumes destroy HOST data --yes", 0, "HOST: volume data is gone"),
         ("reservations remove HOST disk:100;cpus:1 --role=eng", 0, "is for all roles again"),
         ("reservations remove HOST cpus:1 --role=eng", 3, "HOST has no cpus reserved for eng"),
+        ("volumes create HOST soon --disk=5 --role=ops --no-wait", 0, "HOST: volume soon of 5 MB for ops"),
+        ("reservations add HOST cpus:1 --role=ops --no-wait", 0, "HOST: reserved cpus:1 for ops"),
         ("reservations add nobody cpus:1 --role=eng", 3, "no agent `nobody`"),
     ] {
         let (words, said) = (words.replace("HOST", &host), said.replace("HOST", &host));
@@ -89,8 +101,7 @@ fn an_operator_ends_a_framework_and_takes_a_machine_down() {
     let completed = || get_json(cluster.port, "/frameworks")["completed_frameworks"][0]["id"] == *id;
     eventually(SOON, "it has ended", completed);
 
-    assert_eq!(mesos(&cluster, "maintenance start S0").0, 6, "it is not in the schedule");
-    let (code, said) = mesos(&cluster, "maintenance schedule S0 --for=1hrs");
+    let (code, said) = mesos(&cluster, "maintenance schedule S0 --from now --for=1hrs");
     assert_eq!(code, 0, "{said}");
     assert!(mesos(&cluster, "maintenance").1.contains("planned"));
     let (code, said) = mesos(&cluster, "agents drain S0 --yes");
@@ -149,4 +160,15 @@ fn several_machines_are_changed_at_once() {
         assert!(exit == code && text.contains(said), "mesos {words:?}: exit code {exit}\n{text}");
     }
     eventually(SOON, "only its agent ends", || get_json(cluster.port, "/state")["activated_slaves"] == 2);
+
+    // A machine needs no window to go down, and may be drained before.
+    assert_eq!(run(&["agents", "drain", "127.0.0.3"]).0, 0);
+    let (code, said) = run(&["maintenance", "start", "127.0.0.3"]);
+    assert!(code == 0 && said.contains("127.0.0.3: down"), "{said}");
+    assert!(run(&["maintenance"]).1.contains("sat 19 Dec 02:00–06:00"), "other windows stay");
+    let down = "! 2 machines are down for maintenance  127.0.0.2 and 127.0.0.3";
+    eventually(SOON, "the status names them", || run(&["status"]).1.contains(down));
+    assert_eq!(run(&["status", "not:maintenance"]).0, 0);
+    assert_eq!(run(&["maintenance", "stop", "127.0.0.2", "127.0.0.3"]).0, 0);
+    eventually(SOON, "there is no problem", || run(&["status"]).0 == 0);
 }

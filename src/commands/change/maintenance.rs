@@ -53,14 +53,14 @@ enum Change {
     Schedule {
         #[command(flatten)]
         hosts: Hosts,
-        /// When it begins, in UTC: 'sat 02:00', '2026-12-24 02:00', or 2h from now.
-        #[arg(long = "from", value_name = "TIME", default_value = "0s", value_parser = start)]
+        /// When it begins, in UTC: now, 'sat 02:00', '2026-12-24 02:00', or 2h from now.
+        #[arg(long = "from", value_name = "TIME", default_value = "now", value_parser = start)]
         from: i64,
         /// How long it takes. By default, the end is open.
         #[arg(long = "for", value_name = "DURATION", value_parser = flags::duration)]
         long: Option<Duration>,
     },
-    /// Take scheduled machines down: their tasks end, and their agents are shut down.
+    /// Take machines down, scheduled or not: their tasks end, and their agents are shut down.
     Start(Hosts),
     /// Use machines again, and remove them from the schedule.
     Stop(Hosts),
@@ -100,8 +100,7 @@ pub(crate) fn run(flags: MaintenanceFlags) -> anyhow::Result<ExitCode> {
             let (client, agents, machines) = named.find()?;
             let (shown, tasks) = (hosts(&agents), agents.iter().map(|agent| agent.tasks).sum());
             named.flags.go_on(&format!("{shown}: {} will be killed", counted(tasks, "task")), tasks > 0.0)?;
-            let part = json!({ "machines": machines });
-            client.call(&json!({ "type": "START_MAINTENANCE", "start_maintenance": part }))?;
+            take_down(&client, &machines)?;
             let names: Vec<_> = agents.iter().map(|agent| &*agent.host).collect();
             println!("{shown}: down. Back with: mesos maintenance stop {}", names.join(" "));
         }
@@ -125,6 +124,34 @@ pub(crate) fn run(flags: MaintenanceFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// The API takes only scheduled machines down, so the others get a window from now on.
+fn take_down(client: &Client, machines: &[Value]) -> anyhow::Result<()> {
+    let mut windows = windows(client)?;
+    let scheduled = || windows.iter().flat_map(|window| window["machine_ids"].as_array()).flatten();
+    let new: Vec<_> = machines.iter().filter(|it| !scheduled().any(|id| is_same(id, it))).cloned().collect();
+    if !new.is_empty() {
+        let window = Window { from: start("now").map_err(anyhow::Error::msg)?, long: None };
+        windows.push(json!({ "machine_ids": new, "unavailability": window.message() }));
+        update(client, windows)?;
+    }
+    let down =
+        client.call(&json!({ "type": "START_MAINTENANCE", "start_maintenance": { "machines": machines } }));
+    // Frameworks would leave machines that stay up.
+    if down.is_err()
+        && !new.is_empty()
+        && without(client, &new).and_then(|rest| update(client, rest)).is_err()
+    {
+        return down.context("the machines are in the schedule now; `mesos maintenance` shows their states");
+    }
+    down
+}
+
+/// Masters compare host names without their case.
+fn is_same(one: &Value, other: &Value) -> bool {
+    let host = |id: &Value| id["hostname"].as_str().map(str::to_ascii_lowercase);
+    one["ip"] == other["ip"] && host(one) == host(other)
+}
+
 fn update(client: &Client, windows: Vec<Value>) -> anyhow::Result<()> {
     let part = json!({ "schedule": { "windows": windows } });
     client.call(&json!({ "type": "UPDATE_MAINTENANCE_SCHEDULE", "update_maintenance_schedule": part }))
@@ -141,7 +168,7 @@ fn without(client: &Client, machines: &[Value]) -> anyhow::Result<Vec<Value>> {
     let mut windows = windows(client)?;
     for window in &mut windows {
         if let Some(ids) = window["machine_ids"].as_array_mut() {
-            ids.retain(|id| !machines.contains(id));
+            ids.retain(|id| !machines.iter().any(|it| is_same(id, it)));
         }
     }
     windows.retain(|window| window["machine_ids"].as_array().is_some_and(|ids| !ids.is_empty()));

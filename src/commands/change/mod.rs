@@ -166,11 +166,28 @@ pub(super) fn reservation(role: &str) -> Value {
     reservation
 }
 
+/// For changes that an agent has to write.
+#[derive(Args, Debug, Clone, Copy)]
+pub(super) struct WaitFlags {
+    /// Wait until the agent has written the change. With --no-wait the answer of the master is enough.
+    #[arg(long = "wait", default_value_t = true, action = ArgAction::Set)]
+    wait: bool,
+}
+
 /// Makes a call about resources of an agent, and waits until the agent has written it.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the agent")]
-pub(super) fn convert(client: &Client, agent: &Agent, kind: &str, mut part: Value) -> anyhow::Result<()> {
+pub(super) fn convert(
+    client: &Client,
+    agent: &Agent,
+    kind: &str,
+    mut part: Value,
+    flags: WaitFlags,
+) -> anyhow::Result<()> {
     part["agent_id"] = json!({ "value": agent.id });
     client.call(&json!({ "type": kind, kind.to_lowercase(): part }))?;
+    if !flags.wait {
+        return Ok(());
+    }
     let is_pending = |operation: &Value| {
         operation["agent_id"]["value"] == *agent.id
             && operation["latest_status"]["state"] == "OPERATION_PENDING"

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{ChangeFlags, resources, reworded};
 use crate::client::{Client, ClusterFlags, Refusal, path};
 use crate::commands::look::lists::{FormFlags, List, Object, column, print_all, text};
-use crate::output::number;
+use crate::output::{number, shell_word};
 
 static QUOTAS: List = List {
     view: "quotas",
@@ -106,15 +106,14 @@ pub(crate) fn run(flags: QuotaFlags) -> anyhow::Result<ExitCode> {
             let client = flags.client()?;
             let old = quotas(&client)?.into_iter().find(|it| it.role == role);
             let mut quota = old.unwrap_or_else(|| Quota { role, ..Quota::default() });
+            let before = quota.clone();
             let mut changes = Vec::new();
             for (what, text, amounts) in
                 [("guarantee", guarantee, &mut quota.guarantees), ("limit", limit, &mut quota.limits)]
             {
                 let Some(text) = text else { continue };
-                let wanted = resources(&text)?.scalar_quantities();
-                let changed = wanted.iter().map(|(name, amount)| {
-                    let value = amount.to_f64();
-                    let old = amounts.insert(name.to_string(), Amount { value });
+                let changed = parse(&text)?.into_iter().map(|(name, value)| {
+                    let old = amounts.insert(name.clone(), Amount { value });
                     let old = old.map_or("–".to_owned(), |old| number(old.value));
                     format!("{name} {old} → {}", number(value))
                 });
@@ -127,17 +126,58 @@ pub(crate) fn run(flags: QuotaFlags) -> anyhow::Result<ExitCode> {
             let set = client.call(&json!({ "type": "UPDATE_QUOTA", "update_quota": part }));
             // The API has a field where this command has a flag.
             set.map_err(|error| reworded(error, |why| why.replace("Set 'force'", "Add --force")))?;
-            println!("{plan}");
+            println!("{plan}\nBack with: {}", undo(&before, &quota));
         }
         Some(Change::Remove { role, flags }) => {
             let client = flags.client()?;
             flags.go_on(&format!("{role}: no guarantee and no limit any more"), false)?;
+            let before = quotas(&client)?.into_iter().find(|it| it.role == role);
             let part = json!({ "role": role });
             client.call(&json!({ "type": "REMOVE_QUOTA", "remove_quota": part }))?;
             println!("{role}: no quota");
+            if let Some(before) = before {
+                println!("Back with: {}", undo(&before, &Quota::default()));
+            }
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Reads `cpus:8;gpus:0`. Resources leave out an amount of 0, but it is a limit.
+fn parse(text: &str) -> anyhow::Result<BTreeMap<String, f64>> {
+    let (mut amounts, mut others) = (BTreeMap::new(), Vec::new());
+    for part in text.split(';') {
+        match part.trim().strip_suffix(":0") {
+            Some(name) => amounts.extend([(name.to_owned(), 0.0)]),
+            None => others.push(part),
+        }
+    }
+    if !others.is_empty() {
+        let others = resources(&others.join(";"))?.scalar_quantities();
+        amounts.extend(others.iter().map(|(name, amount)| (name.to_string(), amount.to_f64())));
+    }
+    Ok(amounts)
+}
+
+/// The command that restores a quota.
+fn undo(before: &Quota, now: &Quota) -> String {
+    let role = shell_word(&before.role);
+    let (mut flags, mut has_new_names) = (String::new(), false);
+    for (flag, before, now) in
+        [("guarantee", &before.guarantees, &now.guarantees), ("limit", &before.limits, &now.limits)]
+    {
+        has_new_names |= now.keys().any(|name| !before.contains_key(name));
+        let amounts: Vec<_> = before.iter().map(|(name, it)| format!("{name}:{}", it.value)).collect();
+        if !amounts.is_empty() {
+            flags.push_str(&format!(" --{flag} {}", shell_word(&amounts.join(";"))));
+        }
+    }
+    match (flags.is_empty(), has_new_names) {
+        (true, _) => format!("mesos quota remove {role}"),
+        // `set` keeps what it does not name.
+        (false, true) => format!("mesos quota remove {role} && mesos quota set {role}{flags}"),
+        (false, false) => format!("mesos quota set {role}{flags}"),
+    }
 }
 
 fn quotas(client: &Client) -> anyhow::Result<Vec<Quota>> {

@@ -6,7 +6,9 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::{Agent, ChangeFlags, convert, hosts, reservation, reserved, resources, resources_of, role_of};
+use super::{
+    Agent, ChangeFlags, WaitFlags, convert, hosts, reservation, reserved, resources, resources_of, role_of,
+};
 use crate::client::{Client, ClusterFlags, Refusal};
 use crate::commands::look::lists::{FormFlags, List, Object, amount, column, float, print_all, text};
 use crate::output::number;
@@ -50,6 +52,8 @@ struct Reserved {
     role: String,
     #[command(flatten)]
     flags: ChangeFlags,
+    #[command(flatten)]
+    wait: WaitFlags,
 }
 
 static RESERVATIONS: List = List {
@@ -75,7 +79,7 @@ pub(crate) fn run(flags: ReservationsFlags) -> anyhow::Result<ExitCode> {
             it.flags.go_on(&format!("{}: {resources} only for {role}", hosts(&agents)), agents.len() > 1)?;
             reserved.iter_mut().for_each(|resource| resource["reservations"] = json!([reservation(role)]));
             for agent in agents {
-                convert(&client, &agent, "RESERVE_RESOURCES", json!({ "resources": reserved }))?;
+                convert(&client, &agent, "RESERVE_RESOURCES", json!({ "resources": reserved }), it.wait)?;
                 println!("{}: reserved {resources} for {role}", agent.host);
             }
         }
@@ -87,7 +91,7 @@ pub(crate) fn run(flags: ReservationsFlags) -> anyhow::Result<ExitCode> {
                 let there = resources_of(&client, &agent.id)?;
                 let reserved = reserved.iter().map(|resource| it.reserved_as(resource, &there, &agent));
                 let reserved = reserved.collect::<Result<Vec<_>, _>>()?;
-                convert(&client, &agent, "UNRESERVE_RESOURCES", json!({ "resources": reserved }))?;
+                convert(&client, &agent, "UNRESERVE_RESOURCES", json!({ "resources": reserved }), it.wait)?;
                 println!("{}: {} is for all roles again", agent.host, it.resources);
             }
         }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::{Agent, ChangeFlags, convert, reservation, reserved, resources_of, role_of};
+use super::{Agent, ChangeFlags, WaitFlags, convert, reservation, reserved, resources_of, role_of};
 use crate::client::{Client, ClusterFlags, Refusal};
 use crate::commands::look::lists::{
     AGENTS, FormFlags, List, Object, amount, column, find, float, print_all, text,
@@ -91,6 +91,8 @@ struct OnAgent {
     agent: String,
     #[command(flatten)]
     flags: ChangeFlags,
+    #[command(flatten)]
+    wait: WaitFlags,
 }
 
 #[derive(Args, Debug, Clone)]
@@ -125,14 +127,14 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
             }
             let mounted = json!({ "mode": "RW", "container_path": path });
             made["disk"] = json!({ "persistence": persistence, "volume": mounted });
-            convert(&client, &agent, "CREATE_VOLUMES", json!({ "volumes": [made] }))?;
+            convert(&client, &agent, "CREATE_VOLUMES", json!({ "volumes": [made] }), on.wait)?;
             println!("{text}");
         }
         Change::Destroy(volume) => {
             let (client, agent, found) = volume.find()?;
             let Named { on, id } = &volume;
             on.flags.go_on(&format!("{}: the data in volume {id} will be deleted", agent.host), true)?;
-            convert(&client, &agent, "DESTROY_VOLUMES", json!({ "volumes": [found] }))?;
+            convert(&client, &agent, "DESTROY_VOLUMES", json!({ "volumes": [found] }), on.wait)?;
             let role = role_of(&found).unwrap_or_default();
             println!("{}: volume {id} is gone. Its disk stays reserved for {role}", agent.host);
         }
@@ -141,7 +143,13 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
             let text = format!("{}: volume {} has {} MB more", agent.host, volume.id, number(by));
             volume.on.flags.go_on(&text, false)?;
             let addition = free_disk(&client, &agent, &found["reservations"], by)?;
-            convert(&client, &agent, "GROW_VOLUME", json!({ "volume": found, "addition": addition }))?;
+            convert(
+                &client,
+                &agent,
+                "GROW_VOLUME",
+                json!({ "volume": found, "addition": addition }),
+                volume.on.wait,
+            )?;
             println!("{text}");
         }
         Change::Shrink { volume, by } => {
@@ -149,7 +157,7 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
             let text = format!("{}: volume {} has {} MB less", agent.host, volume.id, number(by));
             volume.on.flags.go_on(&text, false)?;
             let part = json!({ "volume": found, "subtract": { "value": by } });
-            convert(&client, &agent, "SHRINK_VOLUME", part)?;
+            convert(&client, &agent, "SHRINK_VOLUME", part, volume.on.wait)?;
             println!("{text}");
         }
     }
@@ -209,7 +217,14 @@ fn free_disk(client: &Client, agent: &Agent, reservations: &Value, needed: f64) 
     let missing = needed - find()?.as_ref().map_or(0.0, mb);
     if missing > 0.0 {
         disk["scalar"] = json!({ "value": missing });
-        convert(client, agent, "RESERVE_RESOURCES", json!({ "resources": [disk] }))?;
+        // The volume needs it, so this step always waits.
+        convert(
+            client,
+            agent,
+            "RESERVE_RESOURCES",
+            json!({ "resources": [disk] }),
+            WaitFlags { wait: true },
+        )?;
     }
     disk["scalar"] = json!({ "value": needed });
     Ok(disk)

@@ -6,13 +6,13 @@ use time::{Date, Duration, Month, OffsetDateTime, PrimitiveDateTime, Time, Weekd
 use crate::flags;
 use crate::output::now;
 
-const HELP: &str = "expected a time such as 'sat 02:00' or '2026-12-24 02:00', or a duration such as 2h";
+const HELP: &str = "expected a time such as now, 'sat 02:00' or '2026-12-24 02:00', or a duration such as 2h";
 const SECOND: i64 = 1_000_000_000;
 
 /// Reads a time as nanoseconds since 1970.
 pub(super) fn start(text: &str) -> Result<i64, String> {
     let now = now();
-    if let Ok(wait) = flags::duration(text) {
+    if let Ok(wait) = flags::duration(if text == "now" { "0s" } else { text }) {
         // Whole seconds are enough, and easier to read.
         return Ok((now + wait.as_secs_f64()) as i64 * SECOND);
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::v1::FrameworkId;
 
 use super::Seen;
-use super::rows::{agents, frameworks, masters, tasks};
+use super::rows::{agents, frameworks, machines, masters, tasks};
 use super::value::Value;
 use super::window::Row;
 use crate::cluster::frameworks::Framework;
@@ -109,6 +109,7 @@ fn all(seen: &Seen) -> Vec<Problem> {
     all.extend(roles_without_their_guarantee(seen).take(EACH_MAX));
     all.extend(drains(seen).take(EACH_MAX));
     all.extend(masters_behind(seen));
+    all.extend(machines_down(seen));
     all
 }
 
@@ -262,6 +263,25 @@ fn drains(seen: &Seen) -> impl Iterator<Item = Problem> {
         link: format!("#/tasks?filter=agent:{}", agent.host()),
         see: "Tasks",
         command: format!("mesos tasks agent:{}", agent.host()),
+        ..Problem::default()
+    })
+}
+
+/// Their agents are in no list any more, and cannot return until an operator ends the maintenance.
+fn machines_down(seen: &Seen) -> Option<Problem> {
+    let down: Vec<_> = machines(&seen.snapshot).filter(|it| it.is_down()).map(|it| it.name()).collect();
+    let (what, detail) = match down[..] {
+        [] => return None,
+        [one] => (format!("Machine {one} is down for maintenance"), String::new()),
+        _ => (format!("{} machines are down for maintenance", down.len()), named(&down)),
+    };
+    Some(Problem {
+        key: "machines down".to_owned(),
+        what,
+        detail,
+        link: "#/maintenance".to_owned(),
+        see: "Maintenance",
+        command: "mesos maintenance".to_owned(),
         ..Problem::default()
     })
 }

@@ -16,6 +16,16 @@ pub(crate) fn machines(snapshot: &Snapshot) -> impl Iterator<Item = MachineRow<'
     snapshot.policy.machines().filter(move |_| sees).map(|(_, machine)| MachineRow(machine))
 }
 
+impl<'a> MachineRow<'a> {
+    pub(crate) fn is_down(&self) -> bool {
+        self.0.mode() == Mode::Down
+    }
+
+    pub(crate) fn name(&self) -> &'a str {
+        if self.0.id.hostname().is_empty() { self.0.id.ip() } else { self.0.id.hostname() }
+    }
+}
+
 impl<'a> Row<'a> for MachineRow<'a> {
     const COLUMNS: &'static [&'static str] = &["host", "ip", "state", "begins", "ends"];
     const ID: &'static str = "host";
