@@ -139,3 +139,32 @@ test('a job is run by hand, its log is one click away, and it is removed', async
   await page.getByText('No such job.').waitFor()
   await page.context().close()
 })
+
+test('the page of a task kills an instance of an app, and a run of a job', async () => {
+  const page = await open(browser, cluster)
+  const dialog = page.getByRole('dialog')
+  const first = async filter => (await cluster.get(`/views/tasks?filter=${encodeURIComponent(filter)}`)).rows[0]
+  const kill = async (name, scales) => {
+    const task = await until(`${name} runs`, () => first(`${name} state:running`))
+    await page.evaluate(hash => { location.hash = hash }, `#/tasks/${task.framework_id}/${task.id}`)
+    await page.getByText(task.id, { exact: true }).first().waitFor()
+    await page.getByRole('button', { name: 'Kill…' }).click()
+    if (scales) await dialog.getByLabel('Do not replace it').check()
+    await dialog.getByLabel('To go on, type').fill(name)
+    await page.screenshot({ path: `${shots}/kill-${name}.png` })
+    await dialog.getByRole('button', { name: 'Kill', exact: true }).click()
+    await until(`${name} is killed`, () => first(`id:${task.id} state:killed`))
+    await page.getByRole('button', { name: 'Kill…' }).waitFor({ state: 'detached' })
+  }
+  await services('/apps', { ...sleeps, id: '/worker' })
+  await running('/worker', 1)
+  await kill('worker')
+  await running('/worker', 1)
+  await kill('worker', true)
+  assert.equal((await services('/apps/worker')).app.instances, 0)
+  await cluster.mesos('jobs', 'add', 'slow', `--command=${sleeps.cmd}`)
+  await fetch(`http://${await cluster.leader()}/jobs/v1/jobs/slow/runs`, { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: '{}' })
+  await kill('slow')
+  assert.deepEqual(page.complaints, [])
+  await page.context().close()
+})

@@ -56,17 +56,21 @@ for (const scheme of ['light', 'dark']) {
   })
 }
 
-test('the pages fit on a phone', async () => {
-  const page = await open(browser, cluster, '', { scheme: 'light', width: 390, height: 844 })
-  for (const [name, [hash, title]] of Object.entries(pages())) {
-    await page.evaluate(hash => { location.hash = hash }, hash || '#/')
-    await heading(page, title)
-    await page.screenshot({ path: `${shots}/${name}-phone.png` })
-    const width = await page.evaluate(() => document.documentElement.scrollWidth)
-    assert.ok(width <= 390, `${name} is ${width} px wide`)
-  }
-  await page.context().close()
-})
+for (const scheme of ['light', 'dark']) {
+  test(`the pages fit on a phone in the ${scheme} theme`, async () => {
+    const page = await open(browser, cluster, '', { scheme, width: 380, height: 844 })
+    for (const [name, [hash, title]] of Object.entries(pages())) {
+      await page.evaluate(hash => { location.hash = hash }, hash || '#/')
+      await heading(page, title)
+      await page.waitForFunction(() => !document.querySelector('main table') || document.querySelector('main tbody tr:not(.space)'))
+      await page.screenshot({ path: `${shots}/${name}-phone-${scheme}.png` })
+      const width = await page.evaluate(() => document.documentElement.scrollWidth)
+      assert.ok(width <= 380, `${name} is ${width} px wide`)
+    }
+    assert.deepEqual(page.complaints, [])
+    await page.context().close()
+  })
+}
 
 test('numbers are those of /state', async () => {
   const state = await cluster.get('/state')

@@ -3,6 +3,7 @@
 import { useDocument, useView } from '../live.js'
 import { Age, Bar, Empty, Facts, Page, Plot, State, Ticks, address, html, quoted, useNow } from '../parts.js'
 import { Teardown } from '../actions/framework.js'
+import { Kill } from '../actions/task.js'
 import { Inside, commands, runs } from '../task/inside.js'
 import { pointsFor, useContainers } from '../usage.js'
 import { clock, number } from '../words.js'
@@ -52,7 +53,7 @@ function Task({ framework, id, tab = 'log' }) {
   const limits = task.limits ?? {}
   const amount = name => `${number(task.resources[name] ?? 0)}${limits[name] ? ` to ${limits[name].value === 'Infinity' ? 'no limit' : number(limits[name].value)}` : ''}`
   return html`<${Page} title=${task.name} note=${html`<${State} of=${state} />${row?.since && html` for <${Age} at=${row.since} />`}`} command=${`mesos ${commands[tab] ?? 'tasks show'} ${quoted(id)}`}
-      keys=${[...tab === 'log' ? [['click', 'link a line']] : [], ['l', 'log'], ['f', 'files'], ['s', 'shell']]} actions=${html`<div class="actions end"><${Teardown} id=${framework} name=${row?.framework ?? framework} /></div>`}>
+      keys=${[...tab === 'log' ? [['click', 'link a line']] : [], ['l', 'log'], ['f', 'files'], ['s', 'shell']]} actions=${html`<div class="actions end">${row && runs(row.state) && html`<${Kill} task=${row} />`}<${Teardown} id=${framework} name=${row?.framework ?? framework} /></div>`}>
     <${Facts} of=${[
       ['Framework', html`<a href=${address(`frameworks/${framework}`)}>${row?.framework ?? framework}</a>`],
       ['Role', row?.role],
