@@ -8,6 +8,8 @@ use libfuzzer_sys::fuzz_target;
 fuzz_target!(|body: &[u8]| {
     check::<v1::scheduler::Call>(body);
     check::<v1::master::Call>(body);
+    check::<v1::agent::Call>(body);
+    check::<v1::executor::Call>(body);
     check::<v0::scheduler::Call>(body);
     check::<internal::ReregisterSlaveMessage>(body);
     check::<internal::StatusUpdateMessage>(body);

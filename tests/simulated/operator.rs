@@ -19,11 +19,13 @@ struct Request {
     /// Is in the answer, or is not any more.
     text: String,
     is_there: bool,
+    /// It is done, too, if this agent is gone.
+    or_gone: Option<String>,
 }
 
 fn request(kind: &str, part: Value, read: &'static str, text: impl Into<String>, is_there: bool) -> Request {
     let call = json!({ "type": kind, kind.to_lowercase(): part });
-    Request { call, read, text: text.into(), is_there }
+    Request { call, read, text: text.into(), is_there, or_gone: None }
 }
 
 /// All that operators ask for, in an order in which each one is possible.
@@ -39,6 +41,9 @@ fn requests(agents: &[String]) -> Vec<Request> {
             json!({ "persistence": { "id": "v" }, "volume": { "container_path": "data", "mode": "RW" } });
         volume
     };
+    let mut refined = disk(23);
+    refined["reservations"] =
+        json!([{ "type": "DYNAMIC", "role": "db" }, { "type": "DYNAMIC", "role": "db/logs" }]);
     let on_first = |mut part: Value| {
         part["agent_id"] = id(0);
         part
@@ -59,6 +64,8 @@ fn requests(agents: &[String]) -> Vec<Request> {
             true,
         ),
         request("RESERVE_RESOURCES", on_first(json!({ "resources": [disk(71)] })), agent, amount(71), true),
+        request("RESERVE_RESOURCES", on_first(json!({ "resources": [refined] })), agent, "db/logs", true),
+        request("UNRESERVE_RESOURCES", on_first(json!({ "resources": [refined] })), agent, "db/logs", false),
         request("CREATE_VOLUMES", on_first(json!({ "volumes": [volume(11)] })), agent, amount(11), true),
         request(
             "GROW_VOLUME",
@@ -110,7 +117,8 @@ impl World {
         loop {
             self.wait_for_leader();
             if let Some((StatusCode::OK, said)) = self.call(&json!({ "type": request.read }), PATIENCE) {
-                return said.contains(&request.text) == request.is_there;
+                let is_gone = request.or_gone.as_ref().is_some_and(|id| !said.contains(id));
+                return is_gone || said.contains(&request.text) == request.is_there;
             }
         }
     }
@@ -146,4 +154,36 @@ pub fn run(seed: u64) {
     for request in requests(&ids) {
         world.carry_out(&request);
     }
+    world.asked_gone.push(agents[2].clone());
+    drain_for_good(&mut world, &ids[2]);
+    guarantee(&mut world);
+}
+
+/// A later leader finishes the drain, and marks the agent as gone.
+fn drain_for_good(world: &mut World, id: &str) {
+    let part =
+        json!({ "agent_id": { "value": id }, "max_grace_period": { "seconds": 7 }, "mark_gone": true });
+    let drain = request("DRAIN_AGENT", part.clone(), "GET_AGENTS", r#""nanoseconds":7000000000"#, true);
+    world.carry_out(&Request { or_gone: Some(id.to_owned()), ..drain });
+    let (gone, end) = (request("DRAIN_AGENT", part, "GET_AGENTS", id, false), world.sim.now() + PATIENCE);
+    while !world.shows(&gone) {
+        assert!(world.sim.now() < end, "seed {}: the drained agent is not gone", world.sim.seed().0);
+        world.run_for(Duration::from_millis(100));
+    }
+}
+
+/// Each new leader checks guarantees against the agents. Only top-level roles have any.
+fn guarantee(world: &mut World) {
+    let of = |role: &str, cpus: u32, force: bool| {
+        let configs = json!([{ "role": role, "guarantees": { "cpus": { "value": cpus } } }]);
+        let part = json!({ "quota_configs": configs, "force": force });
+        request("UPDATE_QUOTA", part, "GET_QUOTA", format!(r#""value":{cpus}.0"#), true)
+    };
+    world.carry_out(&of("eng", 2, false));
+    for refused in [of("eng", 999, false), of("eng/ml", 1, true)] {
+        let answer = world.call(&refused.call, PATIENCE);
+        assert!(matches!(answer, Some((StatusCode::BAD_REQUEST, _))), "{}: {answer:?}", refused.call);
+        assert!(!world.shows(&refused));
+    }
+    world.carry_out(&of("eng", 999, true));
 }
