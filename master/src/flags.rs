@@ -207,6 +207,10 @@ pub struct Flags {
     #[arg(skip)]
     #[serde(skip)]
     pub hooks: Hooks,
+    /// Whether it serves the lists of the web page. Their history would take a tenth of the time of a simulation.
+    #[arg(skip = true)]
+    #[serde(skip)]
+    pub has_lists: bool,
     /// How the allocator measures shares, if not by DRF.
     #[arg(skip)]
     #[serde(skip)]

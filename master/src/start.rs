@@ -148,6 +148,7 @@ pub fn prepare_with(
             changed_flags: Arc::new(flag::changed(&own_flags, &Flags::default())),
             cluster_name: flags.cluster.clone(),
             whitelist: flags.whitelist.clone(),
+            has_lists: flags.has_lists,
             webui_dir: flags.webui_dir.clone(),
             bounds: Bounds::default(),
             security,

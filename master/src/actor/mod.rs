@@ -79,6 +79,7 @@ pub(crate) struct Setup {
     pub(crate) changed_flags: Arc<BTreeMap<String, Option<String>>>,
     pub(crate) cluster_name: Option<String>,
     pub(crate) whitelist: Option<PathBuf>,
+    pub(crate) has_lists: bool,
     pub(crate) webui_dir: Option<PathBuf>,
     pub(crate) bounds: Bounds,
     pub(crate) changes_from: ChangesFrom,

@@ -196,7 +196,7 @@ fn flags(scenario: &Scenario) -> Flags {
         args.push(format!("--weights={}", weights.join(",")));
     }
     // The scenario was checked.
-    Flags::try_parse_from(args).unwrap_or_default()
+    Flags { has_lists: false, ..Flags::try_parse_from(args).unwrap_or_default() }
 }
 
 /// What all agents have together.

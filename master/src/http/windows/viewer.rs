@@ -43,7 +43,7 @@ impl Process for Viewer {
 
 impl Master {
     pub(crate) fn start_viewer(&mut self, ctx: &mut Context<Self>) {
-        let Some(allocator) = self.allocator.clone() else { return };
+        let Some(allocator) = self.allocator.clone().filter(|_| self.setup.has_lists) else { return };
         let viewer = Viewer {
             master: ctx.pid(),
             allocator,
