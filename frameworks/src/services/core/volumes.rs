@@ -84,7 +84,6 @@ pub(super) fn reserve(resource: &mut Resource, role: &str, principal: Option<&st
         role: Some(role.to_owned()),
         principal: principal.map(str::to_owned),
         labels: Some(Labels { labels: vec![label] }),
-        ..ReservationInfo::default()
     });
 }
 
