@@ -169,7 +169,7 @@ pub fn clean_up(mut flags: Flags) -> Result<usize, StartError> {
     if let Some(settings) = flags.docker() {
         n_ended += Docker::start(settings).and_then(|docker| docker.stop_others(&[])).map_err(no_docker)?;
     }
-    Write::Remove { path: layout.latest_agent() }.perform()?;
+    Write::Remove { path: layout.latest_agent() }.durable().perform()?;
     Ok(n_ended)
 }
 

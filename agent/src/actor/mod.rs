@@ -238,7 +238,7 @@ impl Agent {
         if self.state == AgentState::Terminating && is_done {
             if !self.leaving {
                 // Nothing is left to go on with, so the next agent starts anew.
-                self.write(Write::Remove { path: self.workload.settings.layout.latest_agent() });
+                self.write(Write::Remove { path: self.workload.settings.layout.latest_agent() }.durable());
             }
             // Pending writes, such as the last sentinel, are finished first.
             journal::then(self, |_, ctx| ctx.terminate_self());

@@ -73,14 +73,11 @@ impl Agent {
             return;
         }
         let info = message.operation_info;
-        let (state, why) = match outcome(&self.workload.checkpointed_resources, &info) {
-            Ok(resources) => {
-                self.store_resources(resources, ctx);
-                (OperationState::OperationFinished, None)
-            }
+        let (state, why, resources) = match outcome(&self.workload.checkpointed_resources, &info) {
+            Ok(resources) => (OperationState::OperationFinished, None, Some(resources)),
             Err(why) => {
                 tracing::warn!(why, "an operation failed");
-                (OperationState::OperationFailed, Some(why))
+                (OperationState::OperationFailed, Some(why), None)
             }
         };
         // With it the update is acknowledged: by the framework that gave the operation an id, otherwise by the master. A master of
@@ -103,7 +100,10 @@ impl Agent {
             uuid: message.operation_uuid,
         };
         self.operations.known.insert(operation.uuid.value.clone(), operation.clone());
-        self.write_resources();
+        match resources {
+            Some(resources) => self.store_resources(resources, ctx),
+            None => self.write_resources(),
+        }
         journal::then(self, move |agent, ctx| {
             agent.tell_operation(&operation, ctx);
             agent.retry_operations(ctx);
@@ -204,7 +204,7 @@ impl Agent {
             operations: self.operations.all().cloned().collect(),
             resources: self.workload.checkpointed_resources.clone(),
         };
-        self.write(Write::message(self.workload.settings.layout.resource_state(), &state));
+        self.write(Write::message(self.workload.settings.layout.resource_state(), &state).durable());
     }
 
     /// Makes and removes volumes, and writes the new list of what has to outlive the agent.
@@ -218,16 +218,19 @@ impl Agent {
         let new = volumes(&resources);
         // Data is given up only for good: if the agent dies in between, the volume exists and is empty.
         let mut destroyed = Vec::new();
-        for (n, (path, volume)) in old.into_iter().filter(|(path, _)| !new.contains_key(path)).enumerate() {
-            let to = layout.destroyed_volumes(&volume).join(format!("{}-{n}", ctx.now().as_nanos()));
+        for (n, (path, volume)) in old.iter().filter(|(path, _)| !new.contains_key(*path)).enumerate() {
+            let path = path.clone();
+            let to = layout.destroyed_volumes(volume).join(format!("{}-{n}", ctx.now().as_nanos()));
             destroyed.push(to.clone());
-            self.write(match is_mount(&volume) {
-                true => Write::Empty { path, into: to },
-                false => Write::Rename { path, to },
+            self.write(match is_mount(volume) {
+                true => Write::Empty { path, into: to }.durable(),
+                false => Write::Rename { path, to }.durable(),
             });
         }
         for path in new.into_keys() {
-            self.write(Write::Directory { path });
+            let is_new = !old.contains_key(&path);
+            let write = Write::Directory { path };
+            self.write(if is_new { write.durable() } else { write });
         }
         self.workload.checkpointed_resources = resources;
         self.write_resources();

@@ -9,7 +9,7 @@ use api::v1::ContainerId;
 use libprocess::Context;
 
 use super::{Agent, AgentState};
-use crate::checkpoint::{ExecutorPath, FORKED_PID, Write};
+use crate::checkpoint::{ExecutorPath, FORKED_PID, Write, journal};
 use crate::containers::tracker::leftovers::forked;
 use crate::recovery::PastContainer;
 use crate::workload::Workload;
@@ -25,15 +25,11 @@ impl Agent {
         }
         self.operations.recover(std::mem::take(&mut past.operations));
         self.recover_standalone(std::mem::take(&mut past.standalone), ctx);
-        let was_registered = past.info.is_some();
         let over = past.over.clone();
         let updates = self.workload.recover(past);
         if let Some(helpers) = &self.helpers {
             helpers.updates.call(|manager, _| manager.recover(updates));
             helpers.collector.call(|collector, ctx| collector.schedule_since(over, ctx));
-        }
-        if was_registered {
-            self.checkpoint_itself();
         }
         ctx.delay(*self.flags.executor_reregistration_timeout, |agent, ctx| {
             if agent.state == AgentState::Recovering {
@@ -78,12 +74,12 @@ impl Agent {
     pub(super) fn checkpoint_itself(&mut self) {
         let (id, layout) = (self.workload.agent_id(), &self.workload.settings.layout);
         let writes = [
-            Write::Link { path: layout.latest_agent(), target: id.to_string().into() },
             Write::message(layout.agent_info(&id), &self.workload.info),
+            Write::Link { path: layout.latest_agent(), target: id.to_string().into() },
             Write::text(layout.boot_id(), self.boot_id.clone()),
         ];
         for write in writes {
-            self.write(write);
+            self.write(write.durable());
         }
     }
 
@@ -106,6 +102,11 @@ impl Agent {
             helpers.collector.call(move |collector, ctx| collector.remove_now(destroyed, ctx));
         }
         self.detect(ctx);
+        // Not earlier: a busy disk could use up the time that executors have to come back.
+        if self.workload.info.id.is_some() {
+            self.checkpoint_itself();
+            journal::run(self, ctx);
+        }
         self.oversubscribe(ctx);
         if let Some(drain) = self.workload.draining {
             self.turn(ctx, |workload| workload.drain(drain));

@@ -233,6 +233,7 @@ impl Agent {
             return;
         }
         let timeout = message.connection.and_then(|connection| connection.total_ping_timeout_seconds);
+        self.workload.rebooted = false;
         self.checkpoint_itself();
         journal::run(self, ctx);
         self.connected(from, timeout, ctx);
@@ -254,6 +255,7 @@ impl Agent {
         for reconciliation in message.reconciliations {
             self.turn(ctx, |workload| workload.reconcile(&reconciliation));
         }
+        self.workload.rebooted = false;
     }
 
     /// Stores the agent id from the master. If the agent already has another id, it ends with an error.

@@ -111,7 +111,7 @@ fn perform<P: Journaled>(disk: Arc<dyn Disk>, writes: Vec<Write>, ctx: &mut Cont
         for write in writes {
             match disk.write(&write) {
                 Err(error) => failed.push((write, error)),
-                Ok(()) if matches!(write, Write::Replace { .. }) => {
+                Ok(()) if write.replaces() => {
                     // An earlier write of this file that failed is out of date.
                     failed.retain(|(earlier, _)| earlier.path() != write.path());
                 }

@@ -1,18 +1,19 @@
-//! Checkpoints: files that a restarted agent reads. They are written completely or not at all.
+//! Checkpoints: files that a restarted agent reads. It finds their whole content or none.
 
 mod disk;
+mod files;
 pub(crate) mod journal;
 mod layout;
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt, symlink};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use prost::Message;
 
 pub use self::disk::Disk;
 pub(crate) use self::disk::FileSystem;
+use self::files::{append, empty, link, parent, remove, rename, replace, sync_upwards};
 pub(crate) use self::layout::{ExecutorPath, FORKED_PID, LATEST, Layout, SENTINEL, TASK_INFO, is_mount};
 
 /// The largest record to read. The agent received each record in one message, and messages are smaller than this, so a
@@ -119,9 +120,25 @@ pub enum Write {
         /// The file.
         path: PathBuf,
     },
+    /// A change that survives a power cut. It waits for the disk, so it is too slow for the files of each task.
+    Durable(Box<Write>),
 }
 
 impl Write {
+    /// The same change, synced to the disk.
+    #[must_use]
+    pub fn durable(self) -> Write {
+        Write::Durable(Box::new(self))
+    }
+
+    /// Whether it makes earlier writes of its file obsolete.
+    fn replaces(&self) -> bool {
+        match self {
+            Write::Durable(write) => write.replaces(),
+            write => matches!(write, Write::Replace { .. }),
+        }
+    }
+
     /// A file with one message in Mesos's format: its length in four bytes of native order, then the message.
     pub fn message(path: PathBuf, message: &impl Message) -> Write {
         Write::Replace { path, bytes: record(message) }
@@ -152,14 +169,23 @@ impl Write {
             | Write::Rename { path, .. }
             | Write::Empty { path, .. }
             | Write::Remove { path } => path,
+            Write::Durable(write) => write.path(),
         }
     }
 
     /// Performs the change. Blocks.
     pub fn perform(&self) -> Result<(), CheckpointError> {
+        self.change(false)
+    }
+
+    fn change(&self, syncs: bool) -> Result<(), CheckpointError> {
         let path = self.path();
         let written = match self {
-            Write::Replace { bytes, .. } => replace(path, bytes),
+            Write::Durable(write) => {
+                write.change(true)?;
+                write.sync()
+            }
+            Write::Replace { bytes, .. } => replace(path, bytes, syncs),
             Write::Append { bytes, key, .. } => match append(path, bytes) {
                 Err(source) if remove(key).is_ok() => {
                     return Err(CheckpointError::LeftOut { path: path.to_owned(), source });
@@ -174,6 +200,16 @@ impl Write {
         };
         written.map_err(|source| CheckpointError::Write { path: path.to_owned(), source })
     }
+
+    /// Syncs the directories that the change has touched.
+    fn sync(&self) -> io::Result<()> {
+        match self {
+            Write::Append { path, .. } | Write::Directory { path } => sync_upwards(path),
+            Write::Rename { path, to } => sync_upwards(to).and_then(|()| sync_upwards(parent(path))),
+            Write::Empty { path, into } => sync_upwards(into).and_then(|()| sync_upwards(path)),
+            write => sync_upwards(parent(write.path())),
+        }
+    }
 }
 
 fn record(message: &impl Message) -> Vec<u8> {
@@ -182,73 +218,6 @@ fn record(message: &impl Message) -> Vec<u8> {
     bytes.extend_from_slice(&(length as u32).to_ne_bytes());
     message.encode_raw(&mut bytes);
     bytes
-}
-
-fn parent(path: &Path) -> &Path {
-    path.parent().unwrap_or(Path::new("."))
-}
-
-/// Only the agent's user may read the file: descriptions of executors hold their environment.
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let directory = parent(path);
-    fs::create_dir_all(directory)?;
-    let mut file = tempfile::NamedTempFile::new_in(directory)?;
-    file.write_all(bytes)?;
-    file.persist(path).map_err(|error| error.error)?;
-    Ok(())
-}
-
-fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let open = || OpenOptions::new().create(true).append(true).mode(0o600).open(path);
-    let mut file = match open() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            fs::create_dir_all(parent(path))?;
-            open()?
-        }
-        opened => opened?,
-    };
-    let whole = file.metadata()?.len();
-    file.write_all(bytes).inspect_err(|_| {
-        // Remove the partial record, because it would make later ones unreadable. If this fails, too, the reader
-        // reports it.
-        let _ = file.set_len(whole);
-    })
-}
-
-fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        // A read-only disk reports an error even if the file does not exist.
-        Err(error) if fs::exists(path).unwrap_or(true) => Err(error),
-        _ => Ok(()),
-    }
-}
-
-fn rename(path: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir_all(parent(to))?;
-    match fs::rename(path, to) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        renamed => renamed,
-    }
-}
-
-fn empty(path: &Path, into: &Path) -> io::Result<()> {
-    fs::create_dir_all(into)?;
-    for entry in fs::read_dir(path)? {
-        let entry = entry?;
-        if !into.starts_with(entry.path()) {
-            fs::rename(entry.path(), into.join(entry.file_name()))?;
-        }
-    }
-    Ok(())
-}
-
-fn link(path: &Path, target: &Path) -> io::Result<()> {
-    let directory = parent(path);
-    fs::create_dir_all(directory)?;
-    // Created under another name and renamed, so that a reader finds the old target or the new one.
-    let temporary = tempfile::Builder::new().make_in(directory, |path| symlink(target, path))?;
-    temporary.persist(path).map_err(|error| error.error)?;
-    Ok(())
 }
 
 /// The content of a file of records.
@@ -302,6 +271,19 @@ pub(crate) fn parse_records<M: Message + Default>(
         at += 4 + length as usize;
     }
     Ok(Records { records, whole_bytes: at as u64, partial_bytes: (bytes.len() - at) as u64 })
+}
+
+/// The size of the records before the first damaged one. A power cut can leave zeros or other bytes in a file that was not synced.
+pub(crate) fn intact_bytes<M: Message + Default>(bytes: &[u8]) -> usize {
+    let mut at = 0;
+    while let Some((prefix, rest)) = bytes[at..].split_first_chunk::<4>()
+        && let Some(body) = rest.get(..u32::from_ne_bytes(*prefix) as usize)
+        && !body.is_empty()
+        && M::decode(body).is_ok()
+    {
+        at += 4 + body.len();
+    }
+    at
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use prost::Message;
 use super::{Past, PastContainer, PastExecutor, PastFramework, PastTask};
 use crate::checkpoint::{
     CheckpointError, Disk, ExecutorPath, FORKED_PID, LATEST, Layout, Records, SENTINEL, TASK_INFO, Write,
-    parse_records,
+    intact_bytes, parse_records,
 };
 use crate::error::with_causes;
 use crate::workload::{COMPLETED_FRAMEWORKS_MAX, task_state};
@@ -23,7 +23,8 @@ const AGENT_SENTINEL: &str = "agent.sentinel";
 
 /// Reads what an earlier agent has left, with at most `completed_max` ended executors of each framework. Blocks.
 ///
-/// An agent may have been killed at any moment, so missing files are no errors. A damaged file is one if `strict`.
+/// An agent may have been killed at any moment, so missing files are no errors. A damaged file is one if `strict`,
+/// unless a power cut explains it.
 pub(crate) fn read(
     disk: &dyn Disk,
     layout: &Layout,
@@ -31,7 +32,8 @@ pub(crate) fn read(
     strict: bool,
     completed_max: usize,
 ) -> Result<Past, CheckpointError> {
-    let mut reader = Reader { disk, layout, strict, completed_max, past: Past::default() };
+    let mut reader =
+        Reader { disk, layout, strict, completed_max, may_be_torn: false, past: Past::default() };
     reader.agent(boot_id)?;
     Ok(reader.past)
 }
@@ -41,6 +43,8 @@ struct Reader<'a> {
     layout: &'a Layout,
     strict: bool,
     completed_max: usize,
+    /// The files that are read now were not synced, and the machine has restarted.
+    may_be_torn: bool,
     past: Past,
 }
 
@@ -80,6 +84,7 @@ impl Reader<'_> {
         let drain = self.layout.drain_config(&id);
         self.past.drain = self.message(&drain, "DrainConfig")?;
         self.past.drained_since = self.disk.modified(&drain);
+        self.may_be_torn = self.past.rebooted;
         let mut completed = Vec::new();
         for name in self.names(&self.layout.agent_meta(&id).join("frameworks"))? {
             let framework_id = FrameworkId::from(name);
@@ -140,6 +145,10 @@ impl Reader<'_> {
         let meta = layout.framework_meta(agent, id);
         let Some(mut info) = self.message::<FrameworkInfo>(&meta.join("framework.info"), "FrameworkInfo")?
         else {
+            // Otherwise the next task of the framework would bring back the files below, which may be torn.
+            if self.past.rebooted {
+                self.disk.remove(&meta).map_err(|source| CheckpointError::Write { path: meta, source })?;
+            }
             return Ok(None);
         };
         info.id = Some(id.clone());
@@ -277,6 +286,15 @@ impl Reader<'_> {
         kind: &'static str,
     ) -> Result<Vec<M>, CheckpointError> {
         let Some(mut bytes) = self.disk.read(path)? else { return Ok(Vec::new()) };
+        if self.may_be_torn {
+            let intact = intact_bytes::<M>(&bytes);
+            if intact < bytes.len() {
+                tracing::warn!(path = %path.display(), "a checkpoint was torn when the machine stopped");
+                // The next agent does not know of the reboot, and would refuse the file.
+                bytes.truncate(intact);
+                self.disk.write(&Write::Replace { path: path.to_owned(), bytes: bytes.clone() })?;
+            }
+        }
         match parse_records(path, &bytes, kind) {
             Ok(Records { records, whole_bytes, partial_bytes }) => {
                 if partial_bytes > 0 {

@@ -18,7 +18,7 @@ impl Workload {
         if self.draining.as_ref() != Some(&config) {
             info!("draining");
             let file = self.settings.layout.drain_config(&self.agent_id());
-            self.effects.push(Effect::Write(Write::message(file, &config)));
+            self.effects.push(Effect::Write(Write::message(file, &config).durable()));
         }
         self.draining = Some(config);
         self.drained_since.get_or_insert(self.now);
@@ -43,7 +43,7 @@ impl Workload {
             info!("drained");
             self.drained_since = None;
             let path = self.settings.layout.drain_config(&self.agent_id());
-            self.effects.push(Effect::Write(Write::Remove { path }));
+            self.effects.push(Effect::Write(Write::Remove { path }.durable()));
         }
     }
 

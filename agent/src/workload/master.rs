@@ -2,10 +2,11 @@
 
 use api::internal::{ReconcileTasksMessage, ReregisterSlaveMessage};
 use api::v1::task_status::Reason;
-use api::v1::{ExecutorId, FrameworkId, FrameworkInfo, Task};
+use api::v1::{ExecutorId, FrameworkId, FrameworkInfo, Task, TaskState};
 use tracing::warn;
 
-use super::framework::dropped;
+use super::framework::{aware, dropped};
+use super::recovery::REBOOTED;
 use super::{Effect, ExecutorEvent, ExecutorState, FrameworkState, Workload, archive, launch};
 
 impl Workload {
@@ -50,15 +51,22 @@ impl Workload {
             return;
         }
         let info = framework.map(|framework| &framework.info).or(reconciliation.framework.as_ref());
-        let state = dropped(info.unwrap_or(&FrameworkInfo::default()));
+        let unknown = FrameworkInfo::default();
+        let info = info.unwrap_or(&unknown);
+        let (state, reason, message) = match self.rebooted {
+            // TASK_DROPPED would say that the task has not run.
+            true => (aware(info, TaskState::TaskGone), Reason::AgentRestarted, REBOOTED),
+            false => {
+                (dropped(info), Reason::Reconciliation, "the task never reached this agent, or is long over")
+            }
+        };
         for status in &reconciliation.statuses {
             let known =
                 self.frameworks.get(framework_id).is_some_and(|f| f.executor_with(&status.task_id).is_some());
             if known {
                 continue;
             }
-            let message = "the task never reached this agent, or is long over";
-            let (executor_id, reason) = (status.executor_id.clone(), Some(Reason::Reconciliation));
+            let (executor_id, reason) = (status.executor_id.clone(), Some(reason));
             let update =
                 self.agent_update(framework_id, &status.task_id, executor_id, state, reason, message);
             self.effects.push(Effect::Store { update: Box::new(update), file: None, then: None });

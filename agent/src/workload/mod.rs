@@ -212,6 +212,8 @@ pub(crate) struct Workload {
     pub drained_since: Option<f64>,
     /// The agent is shutting down, so it does not wait for acknowledgements.
     terminating: bool,
+    /// The machine has restarted, and the agent has not reregistered yet. The files of tasks may be lost.
+    pub rebooted: bool,
 }
 
 impl Workload {
@@ -231,6 +233,7 @@ impl Workload {
             draining: None,
             drained_since: None,
             terminating: false,
+            rebooted: false,
         }
     }
 

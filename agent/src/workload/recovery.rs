@@ -18,6 +18,8 @@ use crate::checkpoint::ExecutorPath;
 use crate::containers::{ContainerConfig, Termination};
 use crate::recovery::{Past, PastExecutor, PastFramework, PastTask};
 
+pub(super) const REBOOTED: &str = "the machine of the agent was restarted";
+
 /// The updates of a task that an earlier agent has stored.
 #[derive(Debug)]
 pub(crate) struct PastUpdates {
@@ -37,6 +39,7 @@ impl Workload {
         if let Some(id) = past.info.and_then(|info| info.id) {
             self.info.id = Some(id);
         }
+        self.rebooted = past.rebooted;
         self.draining = past.drain;
         self.drained_since = past.drained_since.map(Time::as_secs_f64);
         for framework in past.completed.into_iter().chain(past.frameworks) {
@@ -137,11 +140,12 @@ impl Workload {
         let gone = aware(&framework.info, TaskState::TaskGone);
         let user = Executor::user_of(&past.info, &framework.info, self.settings.flags.switch_user);
         let pending_termination = match (had_registered, rebooted) {
-            (false, _) => {
+            (false, false) => {
                 let message = "the agent restarted before the task had reached its executor";
                 Some(ended(dropped(&framework.info), message))
             }
-            (true, true) => Some(ended(gone, "the machine of the agent was restarted")),
+            // A power cut may have lost the note that it had registered.
+            (_, true) => Some(ended(gone, REBOOTED)),
             (true, false) => None,
         };
         let mut executor = Executor { user: user.clone(), pending_termination, ..as_it_was };

@@ -139,6 +139,7 @@ impl Story {
 
 fn written(write: &Write) -> String {
     match write {
+        Write::Durable(write) => format!("{} and sync", written(write)),
         Write::Replace { path, .. } => format!("write {}", path.display()),
         Write::Append { path, .. } => format!("append {}", path.display()),
         Write::Directory { path } => format!("make {}", path.display()),
