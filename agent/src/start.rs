@@ -165,7 +165,7 @@ pub fn clean_up(mut flags: Flags) -> Result<usize, StartError> {
     let _lock = lock(&flags.work_dir)?;
     flags.work_dir = fs::canonicalize(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
     let layout = Layout::new(&flags.work_dir);
-    let mut n_ended = leftovers::end(&layout, &boot_id(), &BTreeSet::new());
+    let mut n_ended = leftovers::end(&layout, &boot_id(), &BTreeSet::new(), &BTreeSet::new());
     if let Some(settings) = flags.docker() {
         n_ended += Docker::start(settings).and_then(|docker| docker.stop_others(&[])).map_err(no_docker)?;
     }
@@ -266,7 +266,7 @@ fn prepare_here(address: SocketAddr, mut flags: Flags) -> Result<Prepared, Start
     let prepared = prepare(address, flags, host)?;
     cache::clear(&fetcher.cache);
     let (running, sandboxes) = prepared.agent.running();
-    let n_ended = leftovers::end(&layout, &boot_id, &sandboxes);
+    let n_ended = leftovers::end(&layout, &boot_id, &sandboxes, &prepared.agent.recovered_runs());
     if n_ended > 0 {
         tracing::warn!(processes = n_ended, "killed processes that an earlier agent had left running");
     }

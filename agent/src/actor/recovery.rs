@@ -70,6 +70,20 @@ impl Agent {
         running
     }
 
+    /// The checkpoint directories of the executors that this agent takes over, running or not. Only before it has started.
+    pub(crate) fn recovered_runs(&self) -> BTreeSet<PathBuf> {
+        let mut runs = BTreeSet::new();
+        let Some(agent) = self.past.info.as_ref().and_then(|it| it.id.as_ref()) else { return runs };
+        for past in &self.past.frameworks {
+            let Some(framework) = &past.info.id else { continue };
+            for executor in &past.executors {
+                let path = ExecutorPath { agent, framework, executor: &executor.info.executor_id };
+                runs.insert(self.workload.settings.layout.run_meta(path, &executor.container_id));
+            }
+        }
+        runs
+    }
+
     /// Writes the agent's description and the id of the boot.
     pub(super) fn checkpoint_itself(&mut self) {
         let (id, layout) = (self.workload.agent_id(), &self.workload.settings.layout);

@@ -21,8 +21,15 @@ const STARTED: &str = "forked.started";
 
 /// Kills them and returns their number. Containers with their sandbox in `kept` go on. Blocks until the others are gone.
 /// No agent may use the `work_dir` meanwhile.
+///
+/// The checkpoints in `recovered` get no sentinel: their last updates may not be acknowledged yet.
 #[expect(clippy::disallowed_methods, reason = "it runs before there is an actor")]
-pub(crate) fn end(layout: &Layout, boot_id: &str, kept: &BTreeSet<PathBuf>) -> usize {
+pub(crate) fn end(
+    layout: &Layout,
+    boot_id: &str,
+    kept: &BTreeSet<PathBuf>,
+    recovered: &BTreeSet<PathBuf>,
+) -> usize {
     let mut runs = unfinished_runs(layout);
     // `meta` has the same directories as `work_dir`.
     let sandbox = |run: &Path| run.strip_prefix(layout.meta()).map(|run| layout.work_dir().join(run));
@@ -46,7 +53,7 @@ pub(crate) fn end(layout: &Layout, boot_id: &str, kept: &BTreeSet<PathBuf>) -> u
         }
         std::thread::sleep(PAUSE);
     }
-    for run in runs {
+    for run in runs.iter().filter(|run| !recovered.contains(*run)) {
         if let Err(error) = Write::marker(run.join(SENTINEL)).perform() {
             tracing::warn!(%error, "could not mark a container of an earlier agent as ended; the next start checks it again");
         }
@@ -201,7 +208,7 @@ mod tests {
         let mut taken_over = sleeper(&format!("{}/slaves/S0/kept", directory.path().display()));
         let kept = BTreeSet::from([directory.path().join("slaves/S0/kept")]);
 
-        assert_eq!(end(&layout, "boot", &kept), 2);
+        assert_eq!(end(&layout, "boot", &kept, &BTreeSet::new()), 2);
         for ended in [&mut named, &mut inside] {
             assert!(!ended.wait().unwrap().success());
         }
@@ -211,6 +218,6 @@ mod tests {
             others.wait().unwrap();
         }
         assert!(unfinished_runs(&layout).is_empty(), "every container has a sentinel");
-        assert_eq!(end(&layout, "boot", &kept), 0);
+        assert_eq!(end(&layout, "boot", &kept, &BTreeSet::new()), 0);
     }
 }

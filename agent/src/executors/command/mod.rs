@@ -67,8 +67,12 @@ impl CommandExecutor {
         self.link.connected();
     }
 
-    fn reregistered(&mut self, _message: ExecutorReregisteredMessage, _ctx: &mut Context<Self>) {
+    fn reregistered(&mut self, _message: ExecutorReregisteredMessage, ctx: &mut Context<Self>) {
         self.link.connected();
+        if self.task.is_none() {
+            // The earlier agent died before it sent the task, and this one has dropped it.
+            self.shut_down(ctx);
+        }
     }
 
     fn reconnect(&mut self, from: &Upid, _message: ReconnectExecutorMessage, ctx: &mut Context<Self>) {

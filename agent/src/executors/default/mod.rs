@@ -110,8 +110,19 @@ impl DefaultExecutor {
         let running: Vec<_> = self.tasks.values().filter(|it| !it.over).collect();
         let again: Vec<_> = running.into_iter().map(|it| (it.task.task_id.clone(), it.runs)).collect();
         for (task_id, runs) in again {
-            if runs { self.wait_for(&task_id, ctx) } else { self.launch(&task_id, ctx) }
+            if runs {
+                self.wait_for(&task_id, ctx)
+            } else {
+                self.launch(&task_id, ctx)
+            }
+            // A signal may have been lost with the agent.
+            if let Some((at, _)) = self.tasks.get(&task_id).and_then(|it| it.deadline.as_ref()) {
+                let signal = if *at <= ctx.now() { Signal::SIGKILL } else { Signal::SIGTERM };
+                self.signal(&task_id, signal, ctx);
+            }
         }
+        // The earlier agent died before it sent the first group, and this one has dropped it.
+        self.shutting_down |= self.tasks.is_empty();
         self.end_if_done(ctx);
     }
 
