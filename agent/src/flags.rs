@@ -83,6 +83,9 @@ pub struct Flags {
     /// The longest time that an executor waits between two attempts to reconnect to its agent.
     #[arg(long, default_value = "2secs")]
     pub executor_reregistration_timeout: Duration,
+    /// How often a restarted agent asks executors with a driver to reconnect. By default it asks once.
+    #[arg(long)]
+    pub executor_reregistration_retry_interval: Option<Duration>,
     /// How long an executor may take to shut down, unless it sets its own grace period.
     #[arg(long, default_value = "5secs")]
     pub executor_shutdown_grace_period: Duration,
@@ -119,6 +122,9 @@ pub struct Flags {
     /// The part of the disk to keep free, 0 to 1. The fuller the disk is, the earlier directories are deleted.
     #[arg(long, default_value_t = 0.1)]
     pub gc_disk_headroom: f64,
+    /// Delete the sandbox of a nested container --gc_delay after its own end, even if its executor still runs.
+    #[arg(long, default_value_t = false, action = ArgAction::Set)]
+    pub gc_non_executor_container_sandboxes: bool,
     /// How often to check the disk usage.
     #[arg(long, default_value = "1mins")]
     pub disk_watch_interval: Duration,

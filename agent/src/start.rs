@@ -292,6 +292,9 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
     if *flags.registration_backoff_factor > BACKOFF_FACTOR_MAX {
         return refused("registration_backoff_factor", "it must be at most 1mins");
     }
+    if flags.executor_reregistration_retry_interval.as_ref().is_some_and(|it| it.is_zero()) {
+        return refused("executor_reregistration_retry_interval", "it must be more than 0secs");
+    }
     let invalid = |flag| move |reason| StartError::Flag { flag, reason };
     let (estimator, controller) =
         (&flags.oversubscription.resource_estimator, &flags.oversubscription.qos_controller);

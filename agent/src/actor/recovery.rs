@@ -36,8 +36,20 @@ impl Agent {
                 agent.turn(ctx, Workload::recovery_timeout);
             }
         });
+        self.reconnect_later(ctx);
         // Carries out the effects.
         self.turn(ctx, |_| ());
+    }
+
+    /// Repeats the request to reconnect. A driver may have answered the first one over its connection to the dead agent.
+    fn reconnect_later(&self, ctx: &mut Context<Self>) {
+        let Some(interval) = self.flags.executor_reregistration_retry_interval.as_deref() else { return };
+        ctx.delay(*interval, |agent, ctx| {
+            if agent.state == AgentState::Recovering {
+                agent.turn(ctx, Workload::reconnect_again);
+                agent.reconnect_later(ctx);
+            }
+        });
     }
 
     /// The containers of an earlier agent that still run, and their sandboxes. Only before this one has started.

@@ -205,6 +205,15 @@ impl Workload {
         self.executors().any(|(_, executor)| executor.state == ExecutorState::Recovering)
     }
 
+    /// Asks the drivers that have not come back yet once more.
+    pub(crate) fn reconnect_again(&mut self) {
+        for executor in self.frameworks.values().flat_map(|framework| framework.executors.values()) {
+            if let (ExecutorState::Recovering, Some(Link::Process(to))) = (executor.state, &executor.link) {
+                self.effects.push(Effect::Reconnect { to: to.clone() });
+            }
+        }
+    }
+
     /// The time to come back is over. Executors that have not done so are ended.
     pub(crate) fn recovery_timeout(&mut self) {
         let late = self.executors().filter(|(_, executor)| executor.state == ExecutorState::Recovering);

@@ -232,8 +232,19 @@ impl Agent {
                     waiting.set(termination.clone());
                 }
                 inner.ended = Some(termination);
+                self.collect_nested(&report.container_id);
                 self.standalone_ended(&report.container_id, ctx);
             }
+        }
+    }
+
+    /// Schedules the removal of the sandbox of a nested container that has ended. Its checkpoints stay: they have its exit status.
+    fn collect_nested(&self, id: &ContainerId) {
+        if self.flags.gc_non_executor_container_sandboxes
+            && id.parent.is_some()
+            && let (Some([sandbox, _]), Some(helpers)) = (self.directories(id), &self.helpers)
+        {
+            helpers.collector.call(move |collector, ctx| collector.schedule(vec![sandbox], ctx));
         }
     }
 
