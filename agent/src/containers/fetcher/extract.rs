@@ -1,7 +1,7 @@
 //! Extracts archives. No file of an archive lands outside of the directory, and the disk never becomes full.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::Path;
 
 use bzip2::read::MultiBzDecoder;
@@ -13,27 +13,41 @@ use super::FetchError;
 /// The part of the disk that an archive leaves free.
 const FREE_MIN: f64 = 0.02;
 /// How often the disk is looked at.
-const CHECKED_BYTES: u64 = 32 << 20;
+const CHECKED_BYTES: u64 = 1 << 20;
+/// The room that even a small file takes.
+const BLOCK_BYTES: f64 = 4096.0;
+
+/// Tells how many bytes may still be written.
+type Spare<'a> = &'a dyn Fn() -> f64;
 
 /// Extracts an archive into a directory. Its format shows in `name`. Returns false for other files.
 pub(super) fn extract(archive: &Path, name: &str, directory: &Path) -> Result<bool, FetchError> {
+    extract_within(archive, name, directory, &|| spare_bytes(directory))
+}
+
+fn extract_within(
+    archive: &Path,
+    name: &str,
+    directory: &Path,
+    spare: Spare<'_>,
+) -> Result<bool, FetchError> {
     let lower = name.to_lowercase();
     let ends = |suffixes: &[&str]| suffixes.iter().any(|suffix| lower.ends_with(suffix));
     let open = || File::open(archive).map(BufReader::new);
     let extracted = if ends(&[".tar"]) {
-        open().and_then(|file| unpack(file, directory))
+        open().and_then(|file| unpack(file, directory, spare))
     } else if ends(&[".tgz", ".tar.gz"]) {
-        open().and_then(|file| unpack(MultiGzDecoder::new(file), directory))
+        open().and_then(|file| unpack(MultiGzDecoder::new(file), directory, spare))
     } else if ends(&[".tbz2", ".tar.bz2"]) {
-        open().and_then(|file| unpack(MultiBzDecoder::new(file), directory))
+        open().and_then(|file| unpack(MultiBzDecoder::new(file), directory, spare))
     } else if ends(&[".txz", ".tar.xz"]) {
-        open().and_then(|file| unpack(XzReader::new(file, true), directory))
+        open().and_then(|file| unpack(XzReader::new(file, true), directory, spare))
     } else if ends(&[".zip"]) {
-        open().and_then(|file| unzip(file, directory))
+        open().and_then(|file| unzip(file, directory, spare))
     } else if ends(&[".gz"]) {
         open().and_then(|file| {
             let to = directory.join(&name[..name.len() - ".gz".len()]);
-            let mut from = Guarded { inner: MultiGzDecoder::new(file), directory, unchecked: 0 };
+            let mut from = Guarded { inner: MultiGzDecoder::new(file), spare, unchecked: 0 };
             io::copy(&mut from, &mut File::create(to)?).map(drop)
         })
     } else {
@@ -46,8 +60,8 @@ pub(super) fn extract(archive: &Path, name: &str, directory: &Path) -> Result<bo
     })
 }
 
-fn unpack(tar: impl Read, directory: &Path) -> io::Result<()> {
-    let mut archive = tar::Archive::new(Guarded { inner: tar, directory, unchecked: 0 });
+fn unpack(tar: impl Read, directory: &Path, spare: Spare<'_>) -> io::Result<()> {
+    let mut archive = tar::Archive::new(Guarded { inner: tar, spare, unchecked: 0 });
     let mut directories = Vec::new();
     let checked = |done: io::Result<bool>, name: &Path| match done {
         Ok(true) => Ok(()),
@@ -72,10 +86,15 @@ fn unpack(tar: impl Read, directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn unzip(file: BufReader<File>, directory: &Path) -> io::Result<()> {
-    let mut archive = zip::ZipArchive::new(file)?;
-    // The sizes in an archive are checked while it is read.
-    if archive.decompressed_size().is_some_and(|size| size as f64 > spare_bytes(directory)) {
+fn unzip(file: BufReader<File>, directory: &Path, spare: Spare<'_>) -> io::Result<()> {
+    // Guarded, because others write to the disk meanwhile.
+    let mut archive = zip::ZipArchive::new(Guarded { inner: file, spare, unchecked: 0 })?;
+    // The library stops a file that is larger than declared. Its own sum is missing for an archive that was written as a stream.
+    let mut size = 0.0;
+    for index in 0..archive.len() {
+        size += archive.by_index_raw(index)?.size() as f64 + BLOCK_BYTES;
+    }
+    if size > spare() {
         return Err(full());
     }
     archive.extract(directory)?;
@@ -85,7 +104,7 @@ fn unzip(file: BufReader<File>, directory: &Path) -> io::Result<()> {
 /// Stops when the disk is nearly full.
 struct Guarded<'a, R> {
     inner: R,
-    directory: &'a Path,
+    spare: Spare<'a>,
     unchecked: u64,
 }
 
@@ -95,11 +114,17 @@ impl<R: Read> Read for Guarded<'_, R> {
         self.unchecked += length as u64;
         if self.unchecked > CHECKED_BYTES {
             self.unchecked = 0;
-            if spare_bytes(self.directory) <= 0.0 {
+            if (self.spare)() <= CHECKED_BYTES as f64 {
                 return Err(full());
             }
         }
         Ok(length)
+    }
+}
+
+impl<R: Seek> Seek for Guarded<'_, R> {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        self.inner.seek(to)
     }
 }
 
@@ -150,5 +175,48 @@ mod tests {
         tar.finish().unwrap();
         assert!(extract(&archive, "x.tar", &inner).is_err());
         assert!(!outer.path().join("bad").exists());
+    }
+
+    #[test]
+    fn bombs_are_stopped_before_the_disk_is_full() {
+        const ROOM: u64 = 3 << 20;
+        let zeros = vec![0; 5 << 20];
+        let gzip = |bytes: &[u8]| {
+            let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+            packed.write_all(bytes).unwrap();
+            packed.finish().unwrap()
+        };
+        let (mut tar, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+        header.set_size(zeros.len() as u64);
+        tar.append_data(&mut header, "zeros", &zeros[..]).unwrap();
+        let mut streamed = Vec::new();
+        let mut zip = zip::ZipWriter::new_stream(&mut streamed);
+        zip.start_file("zeros", zip::write::SimpleFileOptions::default()).unwrap();
+        zip.write_all(&zeros).unwrap();
+        zip.finish().unwrap();
+        let mut lying = streamed.clone();
+        while let Some(at) = lying.windows(4).rposition(|it| it == (zeros.len() as u32).to_le_bytes()) {
+            lying[at..at + 4].copy_from_slice(&100_u32.to_le_bytes());
+        }
+        let (full, larger) = ("would fill the disk", "larger than its declared");
+        for (name, bytes, why) in [
+            ("zeros.gz", gzip(&zeros), full),
+            ("x.tgz", gzip(&tar.into_inner().unwrap()), full),
+            ("streamed.zip", streamed, full),
+            ("lying.zip", lying, larger),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let (directory, archive) = (directory.path(), directory.path().join(name));
+            fs::write(&archive, bytes).unwrap();
+            let written = || fs::metadata(directory.join("zeros")).map_or(0, |it| it.len());
+            let error =
+                extract_within(&archive, name, directory, &|| ROOM as f64 - written() as f64).unwrap_err();
+            assert!(crate::error::with_causes(&error).contains(why), "{name}: {error:?}");
+            assert!(written() <= ROOM, "{name}");
+            if why == full {
+                assert!(extract_within(&archive, name, directory, &|| f64::INFINITY).unwrap());
+                assert_eq!(written(), zeros.len() as u64, "{name} fits on a larger disk");
+            }
+        }
     }
 }

@@ -120,6 +120,7 @@ fn fetch(item: &Item, orders: &Orders) -> Result<(), FetchError> {
     match (&item.cached, source) {
         // The archive itself stays in the cache.
         (Some(cached), _) if extracts && extract(cached, &name, directory)? => return Ok(()),
+        // This calls `copy_file_range`, which makes a reflink where the file system has them.
         (Some(path), _) => drop(fs::copy(path, &to).map_err(failed)?),
         (None, Source::Local(path)) => drop(fs::copy(path, &to).map_err(failed)?),
         (None, Source::Network) => {
