@@ -200,7 +200,7 @@ fn lock(work_dir: &Path) -> Result<File, StartError> {
 /// Names the invalid flag. The node does not change.
 pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
     let Prepared { agent, failure } = prepare_here(node.address(), flags)?;
-    let files = Files::new(agent.places(), agent.may_read());
+    let files = Files::new(agent.places(), agent.may_read(), agent.virtual_paths());
     if let Some(guard) = agent.security.gate.clone().guard() {
         node.set_guard(guard);
     }

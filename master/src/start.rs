@@ -87,7 +87,7 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
     if let Some(guard) = guard.clone() {
         node.set_guard(guard);
     }
-    node.spawn("files", Files::new(files::one(LOG, log), may_read))?;
+    node.spawn("files", Files::new(files::one(LOG, log), may_read, || vec![LOG.to_owned()]))?;
     let contender = node.spawn(detector::CONTENDER, contender)?;
     let pid = contender.dispatch(|contender, _| contender.master()).wait(START_TIMEOUT);
     let pid = pid.ok().flatten().ok_or(StartError::Ended)?;

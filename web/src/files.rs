@@ -202,14 +202,36 @@ fn read_real(path: &Path, offset: u64, length: u64) -> io::Result<(u64, Vec<u8>)
 
 /// The process `files`, which answers `/files/browse`, `/files/read` and `/files/download`.
 pub struct Files {
+    /// Lists the virtual paths of all places. May block.
+    names: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
     places: Places,
     may_read: MayRead,
 }
 
 impl Files {
-    /// For the files in these places.
-    pub fn new(places: Places, may_read: MayRead) -> Files {
-        Files { places, may_read }
+    /// For the files in these places. `names` lists their virtual paths, and may block.
+    pub fn new(
+        places: Places,
+        may_read: MayRead,
+        names: impl Fn() -> Vec<String> + Send + Sync + 'static,
+    ) -> Files {
+        Files { names: Arc::new(names), places, may_read }
+    }
+
+    fn debug(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
+        let (files, names) = (self.readable(&request), self.names.clone());
+        let answered: Future<Response> = ctx.blocking(move || {
+            let mut out = Vec::new();
+            let mut object = Object::new(&mut out);
+            for name in names() {
+                if let Ok(real) = locate(&files, &name) {
+                    object.field(&name, &real.to_string_lossy());
+                }
+            }
+            object.end();
+            request.json(out)
+        });
+        answered.into()
     }
 
     fn readable(&self, request: &Request) -> Readable {
@@ -352,11 +374,7 @@ impl Process for Files {
         ctx.route_with("/browse", read("The files in a directory."), Self::browse);
         ctx.route_with("/read", read("A part of a file."), Self::read);
         ctx.route_with("/download", read("A whole file."), Self::download);
-        // Mesos lists the places here. Ours are found when they are asked for.
-        let debug = read("The places of files, as far as they are fixed.");
-        ctx.route_with("/debug", debug, |_: &mut Files, request: Request, _: &mut Context<Files>| {
-            request.json("{}")
-        });
+        ctx.route_with("/debug", read("The virtual paths, each with its real one."), Self::debug);
     }
 }
 

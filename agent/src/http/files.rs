@@ -25,6 +25,21 @@ impl Agent {
         Arc::new(move |path: &str| log(path).or_else(|| place(&layout, path)))
     }
 
+    /// Lists the virtual paths: the log, and the latest sandbox of each executor.
+    pub(crate) fn virtual_paths(&self) -> impl Fn() -> Vec<String> + Send + Sync + use<> {
+        let layout = self.workload.settings.layout.clone();
+        move || {
+            let below =
+                |path: PathBuf| std::fs::read_dir(path).into_iter().flatten().flatten().map(|it| it.path());
+            let id = std::fs::read_link(layout.latest_agent()).unwrap_or_default();
+            let agent = layout.work_dir().join("slaves").join(id);
+            let executors = below(agent.join("frameworks")).flat_map(|it| below(it.join("executors")));
+            let name =
+                |it: PathBuf| Some(format!("/{}/runs/latest", it.strip_prefix(&agent).ok()?.display()));
+            executors.filter_map(name).chain([LOG.to_owned()]).collect()
+        }
+    }
+
     /// Whether a client may read files of a place: those of the user who owns the sandbox or volume, or the log.
     pub(crate) fn may_read(&self) -> MayRead {
         let (security, log) = (self.security.clone(), self.flags.external_log_file.clone());
