@@ -12,6 +12,7 @@
 
 use std::error::Error;
 use std::io;
+use std::process::Output;
 use std::time::{Duration, Instant};
 
 use api::v1::TaskState;
@@ -74,10 +75,11 @@ fn execute(master: &Daemon) -> io::Result<f64> {
     let master = format!("--master={}", master.address);
     let mut command = mesos(&["execute", &master, "--name=bench", "--command=echo hi"])?;
     let start = Instant::now();
-    let status = command.status()?;
+    let Output { status, stderr, .. } = command.output()?;
     let took = start.elapsed().as_secs_f64() * 1e3;
     if !status.success() {
-        return Err(io::Error::other(format!("`mesos execute` fails: {status}")));
+        let said = String::from_utf8_lossy(&stderr);
+        return Err(io::Error::other(format!("`mesos execute` fails: {status}: {said}")));
     }
     Ok(took)
 }

@@ -1,6 +1,6 @@
 //! Removes directories that are no longer needed: after `--gc_delay`, or earlier if the disk fills up.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,8 @@ fn max_age(delay: Duration, headroom: f64, usage: f64) -> Duration {
 /// The directories to remove, with their times, and those that are being removed.
 #[derive(Debug, Default)]
 struct Schedule {
-    due: BTreeMap<PathBuf, Time>,
+    /// Not sorted, because these paths are long and slow to compare.
+    due: HashMap<PathBuf, Time>,
     /// The same entries, sorted by time.
     order: BTreeSet<(Time, PathBuf)>,
     removing: BTreeSet<PathBuf>,

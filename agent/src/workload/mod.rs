@@ -205,7 +205,7 @@ pub(crate) struct Workload {
     /// The executor in each container.
     containers: BTreeMap<ContainerId, (FrameworkId, ExecutorId)>,
     /// Directories whose removal is scheduled. A new container that needs one must cancel the removal.
-    to_remove: std::collections::BTreeSet<PathBuf>,
+    to_remove: std::collections::HashSet<PathBuf>,
     /// Set while the agent is being drained.
     pub draining: Option<DrainConfig>,
     /// When that began, in seconds since the epoch.

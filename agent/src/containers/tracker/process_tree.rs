@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io;
+use std::io::{self, Read as _};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::{Pid, getpgrp, getsid};
-use rustix::process::{Resource, Rlimit, getrlimit, prlimit};
+use rustix::process::{Resource, Rlimit, WaitId, WaitIdOptions, getrlimit, prlimit, waitid};
 
 use super::Tracker;
 
@@ -90,10 +90,9 @@ impl ProcessTrees {
     /// Takes the processes started for the container out of the table.
     fn take(&self, container: &ContainerId) -> BTreeMap<u32, Started> {
         let mut started = self.started();
-        let (taken, left) =
-            std::mem::take(&mut *started).into_iter().partition(|(_, it)| it.container == *container);
-        *started = left;
-        taken
+        let pids: Vec<u32> =
+            started.iter().filter(|(_, it)| it.container == *container).map(|(pid, _)| *pid).collect();
+        pids.iter().filter_map(|pid| started.remove_entry(pid)).collect()
     }
 
     /// The remaining processes of ended containers, from all agents in this program. Also loggers and terminals that have
@@ -213,7 +212,7 @@ fn is_marked(pid: u32) -> bool {
 
 /// The mark of a process. Its descendants have it, too.
 fn mark_on(pid: u32) -> Option<u64> {
-    let limits = fs::read_to_string(format!("/proc/{pid}/limits")).ok()?;
+    let limits = read(&format!("/proc/{pid}/limits")).ok()?;
     let locks = limits.lines().find_map(|line| line.strip_prefix("Max file locks"))?;
     locks.split_ascii_whitespace().nth(1)?.parse().ok()
 }
@@ -230,6 +229,23 @@ fn left_behind(adopted: &Adopted) -> Vec<u32> {
 /// From now on, orphaned descendants become children of this process.
 pub(crate) fn adopt_orphans() -> io::Result<()> {
     nix::sys::prctl::set_child_subreaper(true).map_err(io::Error::from)
+}
+
+/// Whether this process has children, zombies included. Much cheaper than a look at `/proc`.
+pub(crate) fn has_children() -> bool {
+    // Also those that send no signal at their end.
+    let all = WaitIdOptions::from_bits_retain(nix::libc::__WALL as u32);
+    let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT | all;
+    !matches!(waitid(WaitId::All, peek), Err(rustix::io::Errno::CHILD))
+}
+
+/// Reads a file of `/proc`. These have no size, so `fs::read_to_string` would read them in many small pieces.
+fn read(path: &str) -> io::Result<String> {
+    let mut bytes = Vec::with_capacity(4096);
+    // With `take` there is no call that asks for the size.
+    fs::File::open(path)?.take(u64::MAX).read_to_end(&mut bytes)?;
+    // A process can give itself a name that is not UTF-8.
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn parse_pids(text: &str) -> impl Iterator<Item = u32> {
@@ -251,7 +267,7 @@ pub(crate) fn all() -> Vec<u32> {
 fn children(pid: u32) -> Vec<u32> {
     let mut found = Vec::new();
     for thread in pids_in(&format!("/proc/{pid}/task")) {
-        match fs::read_to_string(format!("/proc/{pid}/task/{thread}/children")) {
+        match read(&format!("/proc/{pid}/task/{thread}/children")) {
             Ok(list) => found.extend(parse_pids(&list)),
             Err(_) if fs::exists("/proc/thread-self/children").unwrap_or(false) => {}
             // This kernel does not list the children of a thread.
@@ -297,7 +313,7 @@ pub struct Stat {
 impl Stat {
     /// Reads the file; `None` if there is no such process.
     pub(crate) fn of(pid: u32) -> Option<Stat> {
-        Stat::parse(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+        Stat::parse(&read(&format!("/proc/{pid}/stat")).ok()?)
     }
 
     fn parse(text: &str) -> Option<Stat> {
@@ -357,7 +373,9 @@ pub(crate) fn kill_any_tree(top: u32) -> BTreeSet<u32> {
 
 /// Kills all descendants of `pid`, but not `pid` itself.
 pub(crate) fn kill_descendants(pid: u32) {
-    kill_all(pid, BTreeSet::new());
+    if pid != std::process::id() || has_children() {
+        kill_all(pid, BTreeSet::new());
+    }
 }
 
 fn kill_all(top: u32, mut stopped: BTreeSet<u32>) -> BTreeSet<u32> {

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use api::resources::Resources;
 use api::v1::task_status::Reason;
 use api::v1::{TaskInfo, TaskState};
-use libprocess::Context;
+use libprocess::{Context, Future};
 use serde_json::Value;
 
 use super::CommandExecutor;
 use super::running::{self, Ending, Start, verdict};
 use crate::containers::Ceiling;
 use crate::containers::docker::{Description, Exit, Orders, RunError, Supervisor, Wanted};
+use crate::containers::tracker::process_tree;
 use crate::error::with_causes;
 use crate::executors::checks::Elsewhere;
 
@@ -31,6 +32,9 @@ impl Place {
 
     /// Ends all processes of the task: at once, or by asking them.
     pub(super) fn end(&self, at_once: bool, ctx: &mut Context<CommandExecutor>) {
+        if matches!(self, Place::Here) && !process_tree::has_children() {
+            return;
+        }
         let place = self.clone();
         drop(ctx.blocking(move || match (place, at_once) {
             (Place::Here, true) => running::end(),
@@ -57,7 +61,11 @@ impl CommandExecutor {
         match &self.place {
             Place::Here => {
                 let start = Start { command: task.command.clone().unwrap_or_default(), role };
-                let started = ctx.blocking(move || start.start());
+                // A thread costs more than the start of a shell. Another program may be on a disk that does not answer.
+                let started = match start.command.shell() {
+                    true => Future::ready(start.start()),
+                    false => ctx.blocking(move || start.start()),
+                };
                 ctx.then(started, move |executor, started, ctx| match started {
                     Ok(Ok(pid)) => {
                         executor.started(None, ctx);
