@@ -15,6 +15,7 @@ use crate::checkpoint::{
     CheckpointError, Disk, ExecutorPath, FORKED_PID, LATEST, Layout, Records, SENTINEL, TASK_INFO, Write,
     intact_bytes, parse_records,
 };
+use crate::containers::tracker::leftovers::forked;
 use crate::error::with_causes;
 use crate::workload::{COMPLETED_FRAMEWORKS_MAX, task_state};
 
@@ -244,6 +245,11 @@ impl Reader<'_> {
         let inside = meta.join("containers");
         for name in self.names(&inside)? {
             let (inner, meta) = (outer.child(name.clone()), inside.join(name));
+            let pid = meta.join(FORKED_PID);
+            // The launcher makes the status file before the program starts. Without it, the executor can repeat its launch.
+            if forked(&pid).is_none() && !self.exists(&Layout::status(&pid))? {
+                continue;
+            }
             let below = self.below(&meta, &inner)?;
             found.push(self.container(&meta, inner)?);
             found.extend(below);
