@@ -191,6 +191,18 @@ impl Agent {
         });
     }
 
+    /// Calls `f` when all status updates so far are on disk.
+    pub(crate) fn after_updates(&mut self, f: impl FnOnce() + Send + 'static, ctx: &mut Context<Self>) {
+        journal::then(self, |agent, _| {
+            let Some(helpers) = &agent.helpers else { return };
+            helpers.updates.call(|manager, ctx| {
+                journal::then(manager, |_, _| f());
+                journal::run(manager, ctx);
+            });
+        });
+        journal::run(self, ctx);
+    }
+
     pub(super) fn pause_updates(&mut self) {
         if let Some(helpers) = &self.helpers {
             helpers.updates.call(|manager, _| manager.pause());

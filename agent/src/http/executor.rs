@@ -169,7 +169,9 @@ fn identify(
     });
     ctx.then(found, move |agent, found, ctx| {
         let Ok(found) = found else { return };
-        promise.set(match found {
+        let is_checkpointed = agent.workload.executor_of(&container_id).is_some_and(|it| it.checkpoint);
+        let is_stored = is_checkpointed && found.is_ok() && call.r#type() == call::Type::Update;
+        let response = match found {
             Ok(holder) => {
                 if call.r#type() != call::Type::Subscribe {
                     agent.streams.callers.insert(container_id, (peer, holder));
@@ -181,7 +183,12 @@ fn identify(
                 Response::text(StatusCode::SERVICE_UNAVAILABLE, text)
             }
             Err(_) => refuse(&call, peer),
-        });
+        };
+        match is_stored {
+            // pymesos never repeats an update that was accepted, so it would be lost with the agent.
+            true => agent.after_updates(move || promise.set(response), ctx),
+            false => promise.set(response),
+        }
     });
 }
 
