@@ -2,15 +2,10 @@
 //! disk outlive the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent::{
-    Ceiling, CheckpointError, ContainerConfig, Containerizer, Disk, Host, Machine, Report, ReportKind,
-    Termination, Usage, Write,
-};
+use agent::{Ceiling, ContainerConfig, Containerizer, Host, Machine, Report, ReportKind, Termination, Usage};
 use api::v1::{ContainerId, Resource, TaskId, TaskInfo, TaskState};
 use frameworks::driver::{Executor, ExecutorCalls, ExecutorEnvironment, ExecutorProcess};
 use libprocess::sim::{SimNode, Simulation};
@@ -18,6 +13,9 @@ use libprocess::{Context, Deferred, Future, Id, Pid, Process, Upid};
 use nix::sys::signal::Signal;
 use parking_lot::Mutex;
 use rand::Rng as _;
+use rand::rngs::StdRng;
+
+use crate::disk::{Countdown, MemoryDisk};
 
 /// The resources of every agent.
 pub const RESOURCES: &str = "cpus:4;mem:1024;disk:100";
@@ -28,6 +26,8 @@ pub struct Tasks {
     /// Tasks run until they are killed. Otherwise they end after some seconds.
     pub are_endless: bool,
     pub n_started: usize,
+    /// Also those before a reboot.
+    pub started: BTreeSet<TaskId>,
     /// The cpus of each task that runs.
     running: BTreeMap<TaskId, f64>,
     /// Tasks whose executor was shut down.
@@ -46,7 +46,7 @@ impl Tasks {
 #[derive(Clone)]
 pub struct Computer {
     pub tasks: Arc<Mutex<Tasks>>,
-    disk: Arc<MemoryDisk>,
+    pub disk: Arc<MemoryDisk>,
     /// Runs on a node of its own.
     containers: Pid<Containers>,
     n_boots: u64,
@@ -60,87 +60,41 @@ impl Computer {
     }
 
     /// The machine was restarted: nothing runs any more.
-    pub fn reboot(&mut self, sim: &mut Simulation, node: SimNode) {
-        self.tasks = Arc::default();
+    pub fn reboot(&mut self, sim: &mut Simulation, node: SimNode, rng: &mut StdRng) {
+        self.disk.cut_power(rng);
+        let Tasks { are_endless, started, .. } = std::mem::take(&mut *self.tasks.lock());
+        self.tasks = Arc::new(Mutex::new(Tasks { are_endless, started, ..Tasks::default() }));
         self.containers = Containers::start(sim, node, &self.tasks);
         self.n_boots += 1;
     }
 
+    /// One of the executors dies without a last update.
+    pub fn crash_executor(&self) {
+        self.containers.call(|containers, ctx| {
+            let nth = ctx.rng().random_range(0..containers.running.len().max(1));
+            if let Some((executor, _)) = containers.running.values().nth(nth) {
+                ctx.terminate(executor);
+            }
+        });
+    }
+
+    pub fn n_containers(&self, sim: &mut Simulation) -> usize {
+        sim.with(&self.containers, |containers| containers.running.len()).expect("it runs")
+    }
+
     /// The machine for the next agent.
     pub fn host(&self) -> Host {
-        let containers = self.containers.clone();
+        let (containers, countdown) = (self.containers.clone(), self.disk.countdown.clone());
         Host {
             machine: Machine::default(),
             boot_id: format!("boot {}", self.n_boots),
             disk: self.disk.clone(),
             containerizer: Box::new(move |ctx| {
                 let agent_side = ctx.spawn(Id::prefix("containerizer"), AgentSide)?;
-                Ok(Arc::new(Simulated { agent_side, containers }))
+                Ok(Arc::new(Simulated { agent_side, containers, countdown }))
             }),
             lock: None,
         }
-    }
-}
-
-enum Entry {
-    File(Vec<u8>),
-    Link(PathBuf),
-}
-
-#[derive(Default)]
-struct MemoryDisk(Mutex<BTreeMap<PathBuf, Entry>>);
-
-impl Disk for MemoryDisk {
-    fn write(&self, write: &Write) -> Result<(), CheckpointError> {
-        let mut entries = self.0.lock();
-        match write.clone() {
-            Write::Replace { path, bytes } => drop(entries.insert(path, Entry::File(bytes))),
-            Write::Append { path, bytes, .. } => {
-                let entry = entries.entry(path).or_insert(Entry::File(Vec::new()));
-                if let Entry::File(all) = entry {
-                    all.extend(bytes);
-                }
-            }
-            Write::Link { path, target } => drop(entries.insert(path, Entry::Link(target))),
-            Write::Remove { path } => drop(entries.remove(&path)),
-            // Volumes are empty here, and the map has no empty directories.
-            Write::Directory { .. } | Write::Rename { .. } | Write::Empty { .. } => {}
-        }
-        Ok(())
-    }
-
-    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, CheckpointError> {
-        Ok(self.0.lock().get(path).and_then(|entry| match entry {
-            Entry::File(bytes) => Some(bytes.clone()),
-            Entry::Link(_) => None,
-        }))
-    }
-
-    fn list(&self, directory: &Path) -> Result<Vec<String>, CheckpointError> {
-        let entries = self.0.lock();
-        let below = entries.keys().filter_map(|path| path.strip_prefix(directory).ok()?.iter().next());
-        let names: BTreeSet<_> = below.filter_map(|name| name.to_str()).map(str::to_owned).collect();
-        Ok(names.into_iter().collect())
-    }
-
-    fn link_target(&self, link: &Path) -> Result<Option<PathBuf>, CheckpointError> {
-        Ok(self.0.lock().get(link).and_then(|entry| match entry {
-            Entry::Link(target) => Some(target.clone()),
-            Entry::File(_) => None,
-        }))
-    }
-
-    fn probe(&self, _: &Path) -> Result<(), CheckpointError> {
-        Ok(())
-    }
-
-    fn remove(&self, directory: &Path) -> io::Result<()> {
-        self.0.lock().retain(|path, _| !path.starts_with(directory));
-        Ok(())
-    }
-
-    fn usage(&self) -> Option<f64> {
-        None
     }
 }
 
@@ -152,6 +106,15 @@ impl Process for AgentSide {}
 struct Simulated {
     agent_side: Pid<AgentSide>,
     containers: Pid<Containers>,
+    countdown: Countdown,
+}
+
+impl Simulated {
+    fn call(&self, f: impl FnOnce(&mut Containers, &mut Context<Containers>) + Send + 'static) {
+        self.countdown.around(|| {
+            self.containers.call(f);
+        });
+    }
 }
 
 impl Containerizer for Simulated {
@@ -160,11 +123,11 @@ impl Containerizer for Simulated {
     }
 
     fn launch(&self, config: ContainerConfig, report: Deferred<Report>) {
-        self.containers.call(move |containers, ctx| containers.launch(config, report, ctx));
+        self.call(move |containers, ctx| containers.launch(config, report, ctx));
     }
 
     fn recover(&self, config: ContainerConfig, report: Deferred<Report>) {
-        self.containers.call(move |containers, _| containers.recover(config.id, report));
+        self.call(move |containers, _| containers.recover(config.id, report));
     }
 
     fn update(&self, _: &ContainerId, _: Vec<Resource>, _: Ceiling) -> Future<()> {
@@ -185,7 +148,7 @@ impl Containerizer for Simulated {
 
     fn destroy(&self, container: &ContainerId) {
         let id = container.clone();
-        self.containers.call(move |containers, ctx| {
+        self.call(move |containers, ctx| {
             if let Some((executor, _)) = containers.running.get(&id) {
                 ctx.terminate(executor);
             }
@@ -264,6 +227,9 @@ impl Executor for Sleeper {
             let mut tasks = self.tasks.lock();
             tasks.running.insert(task.task_id.clone(), cpus);
             tasks.n_started += 1;
+            if !tasks.started.insert(task.task_id.clone()) {
+                tasks.broken.push(format!("{} runs twice", task.task_id));
+            }
             if tasks.running.values().sum::<f64>() > 4.0 {
                 let running: Vec<_> = tasks.running.keys().map(TaskId::to_string).collect();
                 tasks.broken.push(format!("more tasks than there are cpus: {running:?}"));

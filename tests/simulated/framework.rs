@@ -24,6 +24,8 @@ pub struct Framework {
     /// The number of tasks to keep running.
     pub want: usize,
     pub tasks: BTreeMap<TaskId, Belief>,
+    /// The updates from agents, and all terminal ones.
+    pub heard: Vec<TaskStatus>,
     pub n_launched: usize,
     pub n_ended: usize,
     pub n_offers: usize,
@@ -36,6 +38,7 @@ impl Framework {
         Framework {
             want,
             tasks: BTreeMap::new(),
+            heard: Vec::new(),
             n_launched: 0,
             n_ended: 0,
             n_offers: 0,
@@ -124,6 +127,9 @@ impl Scheduler for Framework {
     }
 
     fn status_update(&mut self, _: &mut SchedulerCalls<'_, Self>, status: TaskStatus) {
+        if status.uuid.is_some() || status.state().is_terminal() {
+            self.heard.push(status.clone());
+        }
         let state = status.state();
         if state.is_terminal() {
             self.n_ended += usize::from(self.tasks.remove(&status.task_id).is_some());

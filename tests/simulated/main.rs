@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub)] // A test.
 
 mod containers;
+mod disk;
 mod framework;
 mod operator;
 mod services;

@@ -1,5 +1,7 @@
 //! A simulated cluster: three masters, some agents and a framework. Injects faults, and checks invariants.
 
+mod crash_points;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -252,7 +254,7 @@ impl World {
         let it = &mut self.agents[n];
         self.sim.crash(it.executors);
         self.sim.restart(it.executors);
-        it.computer.reboot(&mut self.sim, it.executors);
+        it.computer.reboot(&mut self.sim, it.executors, &mut self.rng);
     }
 
     /// The leader dies, and its machine starts again.
@@ -395,6 +397,9 @@ impl World {
         let mut first = true;
         let left = end - self.sim.now();
         let _ = self.sim.run_until(left, |_| !std::mem::take(&mut first));
+        if self.agents[0].computer.disk.countdown.is_over() {
+            self.crash_agent(0);
+        }
         self.check();
     }
 
@@ -418,7 +423,7 @@ impl World {
     /// Injects a random fault, or heals one.
     pub fn inject_fault(&mut self) {
         let (m, a) = (self.rng.random_range(0..N_MASTERS), self.rng.random_range(0..N_AGENTS));
-        match self.rng.random_range(0..20) {
+        match self.rng.random_range(0..21) {
             0 => self.crash_master(m),
             1 => {
                 if let Some((leader, _)) = self.acting().pop() {
@@ -430,13 +435,14 @@ impl World {
                     self.start_master(n);
                 }
             }),
-            4 if self.rng.random_bool(0.2) => self.cut_power(a),
+            4 if self.rng.random_bool(0.4) => self.cut_power(a),
             4 => self.crash_agent(a),
             5 | 6 => (0..N_AGENTS).for_each(|n| {
                 if self.agents[n].up.is_none() {
                     self.start_agent(n);
                 }
             }),
+            19 => self.agents[a].computer.crash_executor(),
             15 => self.sim.stop(self.agents[a].node),
             // Cuts the leader off from the other masters only, or from the agents and the framework only.
             7 | 8 => {
