@@ -1,6 +1,6 @@
 "use strict";
 
-// Usage: node commands.js HOST PORT [INSTANCES]
+// Usage: node commands.js HOST PORT [INSTANCES] [COMMAND]
 //
 // A scheduler on npm's mesos-framework, unmodified. Runs a shell command INSTANCES times, waits for all of them, and ends
 // with a teardown. Exits with 0 if all have finished.
@@ -9,6 +9,7 @@ const { Scheduler, Mesos } = require("mesos-framework");
 const builder = Mesos.getMesos();
 
 const [host, port, instances] = [process.argv[2], Number(process.argv[3]), Number(process.argv[4] || 3)];
+const command = process.argv[5] || "echo hello from $MESOS_EXECUTOR_ID";
 
 const scheduler = new Scheduler({
     masterUrl: host,
@@ -20,7 +21,7 @@ const scheduler = new Scheduler({
         greetings: {
             priority: 1,
             instances: instances,
-            commandInfo: new builder.CommandInfo(null, null, true, "echo hello from $MESOS_EXECUTOR_ID", null, null),
+            commandInfo: new builder.CommandInfo(null, null, true, command, null, null),
             resources: { cpus: 0.2, mem: 32, ports: 1, disk: 0 },
         },
     },

@@ -1,0 +1,205 @@
+"""Kills an agent in a loop, under command tasks, task groups, and executors on pymesos and on our driver.
+
+Usage: kills.py PATH-OF-MESOS DIRECTORY KILLS
+
+Each kind has a task that must outlive all kills. Short tasks are launched and killed meanwhile. Every other kill hits the
+agent while it starts.
+"""
+
+import collections
+import getpass
+import pathlib
+import random
+import signal
+import socket
+import subprocess
+import sys
+import time
+
+from pymesos import MesosSchedulerDriver, Scheduler, encode_data
+
+from pi_scheduler import HERE, scalar
+
+MESOS, WORK, N_KILLS = sys.argv[1], pathlib.Path(sys.argv[2]).resolve(), int(sys.argv[3])
+MASTER, AGENT = 16150, 16151
+KINDS = ["command", "group", "pymesos", "driver"]
+LIVE = ["TASK_STAGING", "TASK_STARTING", "TASK_RUNNING"]
+SMALL = [scalar("cpus", 0.1), scalar("mem", 32)]
+
+
+class Framework(Scheduler):
+    def __init__(self):
+        self.offers = {}
+        self.heard = {}  # task id -> its updates
+
+    def resourceOffers(self, driver, offers):
+        self.offers.update({offer["id"]["value"]: offer for offer in offers})
+
+    def offerRescinded(self, driver, offer_id):
+        self.offers.pop(offer_id["value"], None)
+
+    def statusUpdate(self, driver, status):
+        heard = self.heard[status["task_id"]["value"]]
+        # An update is repeated until the agent has the acknowledgement.
+        if not heard or heard[-1].get("uuid") != status.get("uuid"):
+            heard.append(status)
+
+    def states(self, name):
+        return [status["state"] for status in self.heard[name]]
+
+    def live(self):
+        return {name for name in self.heard if all(state in LIVE for state in self.states(name))}
+
+    def launch(self, driver, kinds, name, command):
+        until("an offer", lambda: self.offers)
+        offers = [self.offers.pop(key) for key in list(self.offers)]
+        operations = [self.operation(offers[0], kind, f"{name}-{kind}", command) for kind in kinds]
+        driver.acceptOffers([offer["id"] for offer in offers], operations, {"refuse_seconds": 0})
+
+    def operation(self, offer, kind, name, command):
+        def task(name):
+            self.heard[name] = []
+            line = {"value": f"echo {name} >> {WORK}/ran; {command}"}
+            return {"name": name, "task_id": {"value": name}, "agent_id": offer["agent_id"], "resources": SMALL, "command": line}
+
+        def executor(name, **more):
+            resources = SMALL + [scalar("disk", 1)]
+            return {"executor_id": {"value": name}, "framework_id": offer["framework_id"], "resources": resources, **more}
+
+        one = task(name)
+        if kind == "group":
+            group = {"executor": executor(name, type="DEFAULT"), "task_group": {"tasks": [one, task(name + "-2")]}}
+            return {"type": "LAUNCH_GROUP", "launch_group": group}
+        if kind == "pymesos":
+            one["data"] = encode_data(one.pop("command")["value"].encode())
+            one["executor"] = executor(kind, command={"value": f"{sys.executable} {HERE}/kills_executor.py"})
+        if kind == "driver":
+            # A worker of `mesos submit` for the command `true`. It gets no steps, and waits until it is killed.
+            del one["command"]
+            one["data"] = encode_data(b"\n\x04true")
+            one["executor"] = executor(name, command={"value": f"{MESOS} submit-executor"})
+        return {"type": "LAUNCH", "launch": {"task_infos": [one]}}
+
+    def kill_workers(self, driver):
+        for name in self.live():
+            if name.startswith("short") and name.endswith("driver") and self.heard[name]:
+                driver.killTask({"value": name})
+
+
+def until(what, is_true, shown=lambda: ""):
+    deadline = time.monotonic() + 30
+    while not is_true():
+        assert time.monotonic() < deadline, f"not within 30 s: {what} {shown()}"
+        time.sleep(0.005)
+
+
+def is_registered():
+    # The metrics tell it, too, but only twice a second.
+    return "INFO registered" in (WORK / "kills-agent.log").read_text()
+
+
+def is_listening():
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", AGENT)) == 0
+
+
+def daemon(kind, port, *flags):
+    with open(WORK / f"kills-{kind}.log", "w") as log:
+        words = [MESOS, kind, "--ip=127.0.0.1", f"--port={port}", f"--work_dir={WORK}/kills-{kind}", *flags]
+        return subprocess.Popen(words, stdout=log, stderr=log)
+
+
+def start_agent():
+    return daemon(
+        "agent", AGENT, f"--master=master@127.0.0.1:{MASTER}", "--resources=cpus:100;mem:32000;disk:1000", "--gc_delay=0secs",
+        "--registration_backoff_factor=0secs", "--executor_reregistration_timeout=15secs",
+    )
+
+
+def processes():
+    """The pids of all processes in containers of the agent."""
+    line = f"grep -lsaF MESOS_DIRECTORY={WORK}/kills-agent/ /proc/[0-9]*/environ"
+    return {path.split("/")[2] for path in subprocess.run(line, shell=True, capture_output=True, text=True).stdout.split()}
+
+
+def check(framework, stays):
+    ran = collections.Counter((WORK / "ran").read_text().split())
+    ends = collections.Counter()
+    for name, heard in framework.heard.items():
+        states, kind = framework.states(name), name.split("-")[1]
+        shown = f"{name} ran {ran[name]} times: {[(it['state'], it.get('message')) for it in heard]}"
+        places = [LIVE.index(state) if state in LIVE else len(LIVE) for state in states]
+        assert ran[name] <= 1 and places == sorted(places), shown
+        if name in stays:
+            assert states[-1] == "TASK_RUNNING", shown
+            continue
+        end = states[places.index(len(LIVE))]
+        if kind == "driver":
+            # A killed worker does not wait until an agent has its last update.
+            has_left = any("exited with status 0" in it.get("message", "") for it in heard)
+            assert end == "TASK_KILLED" or has_left or "TASK_RUNNING" not in states, shown
+        elif kind == "group" and not all(ran[name.removesuffix("-2") + suffix] for suffix in ["", "-2"]):
+            # If one task of a group does not start, the other one is killed.
+            assert end != ("TASK_DROPPED" if ran[name] else "TASK_FINISHED"), shown
+        else:
+            assert (end == "TASK_FINISHED") == bool(ran[name]), shown
+        ends[kind, end] += 1
+    assert all(ends[kind, "TASK_FINISHED"] + ends[kind, "TASK_KILLED"] for kind in KINDS), ends
+    print(f"{N_KILLS} kills:", ", ".join(f"{n} {kind} {end}" for (kind, end), n in sorted(ends.items())))
+
+
+def main():
+    framework = Framework()
+    info = {"user": getpass.getuser(), "name": "kills", "checkpoint": True, "capabilities": [{"type": "PARTITION_AWARE"}]}
+    driver = MesosSchedulerDriver(framework, info, f"127.0.0.1:{MASTER}")
+    master, agent = daemon("master", MASTER, "--allocation_interval=20ms"), start_agent()
+
+    def restart():
+        nonlocal agent
+        assert agent.poll() is None, "the agent has ended by itself"
+        agent.kill()
+        agent.wait()
+        # A child of the agent has its port until it executes its program.
+        until("a free port", lambda: not is_listening())
+        agent = start_agent()
+        return time.monotonic()
+
+    try:
+        until("the agent", is_registered)
+        driver.start()
+        began = time.monotonic()
+        framework.launch(driver, KINDS, "stays", "exec sleep 1000")
+        stays = framework.live()
+        until("the first tasks", lambda: all("TASK_RUNNING" in framework.states(name) for name in stays))
+        until("their commands", lambda: (WORK / "ran").exists() and len((WORK / "ran").read_text().split()) == 4)
+        before, start_takes = processes(), time.monotonic() - began
+        for n in range(N_KILLS // 2):
+            framework.kill_workers(driver)
+            framework.launch(driver, [KINDS[n % len(KINDS)]], f"short{n}", "true")
+            # The moments of the kills are the test. They follow the speed of the machine.
+            time.sleep(random.uniform(0, min(start_takes, 0.5) * 0.7))
+            if n < len(KINDS):
+                until("the first task of a kind", lambda: all("TASK_RUNNING" in framework.states(it) for it in framework.heard))
+            restart()
+            time.sleep(random.uniform(0, min(start_takes, 0.5)))
+            began = restart()
+            until("the agent", is_registered)
+            start_takes = time.monotonic() - began
+
+        def have_ended():
+            framework.kill_workers(driver)
+            return framework.live() <= stays
+
+        until("the short tasks end", have_ended, lambda: {name: framework.states(name) for name in framework.live()})
+        check(framework, stays)
+        until("the same processes as before", lambda: processes() == before, lambda: processes() ^ before)
+    finally:
+        driver.stop()
+        driver.join()
+        agent.send_signal(signal.SIGUSR1)
+        master.terminate()
+        agent.wait()
+        master.wait()
+
+
+main()

@@ -1,0 +1,31 @@
+"""The executor of kills.py. Runs the data of each task as a shell command."""
+
+import subprocess
+import time
+
+import pymesos.process
+from pymesos import MesosExecutorDriver, decode_data
+
+from pi_executor import PiExecutor
+
+
+class ShellExecutor(PiExecutor):
+    def run(self, driver, task):
+        self.update(driver, task, "TASK_RUNNING")
+        subprocess.run(decode_data(task["data"]), shell=True, check=True)
+        self.update(driver, task, "TASK_FINISHED")
+
+    @staticmethod
+    def update(driver, task, state):
+        status = {"task_id": task["task_id"], "state": state}
+        # Without a limit: on a busy machine, many agents in a row die before they answer.
+        while True:
+            try:
+                return driver.sendStatusUpdate(status)
+            except Exception:
+                time.sleep(0.02)
+
+
+# By default pymesos waits two seconds before it connects again, which is too slow for hundreds of restarts.
+pymesos.process.SLEEP_TIMEOUT_MAX = 0.02
+MesosExecutorDriver(ShellExecutor()).run()
