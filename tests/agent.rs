@@ -174,3 +174,27 @@ fn a_stopped_executor_ends_with_its_task_or_its_framework() {
     drop(framework);
     eventually(SOON, "the framework has no process left", || processes_with(&left).is_empty());
 }
+
+#[test]
+fn a_read_only_disk_for_sandboxes_is_named_to_the_framework() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let test = "a_read_only_disk_for_sandboxes_is_named_to_the_framework";
+    let cluster = Cluster::start_in(dir);
+    let Some(disk) = SmallDisk::mount(test, &cluster.dir.path().join("agent/slaves")) else { return };
+    let remount = |options| {
+        assert!(
+            Command::new("mount").args(["-o", options]).arg(&disk.0).status().expect("it runs").success()
+        );
+    };
+    remount("remount,ro");
+    let framework = Framework::start(cluster.port);
+    framework.launch("first", "true");
+    let dropped = framework.until("first", "TASK_DROPPED");
+    assert!(
+        dropped.message().contains("sandbox") && dropped.message().contains("Read-only file system"),
+        "{dropped:?}"
+    );
+    remount("remount,rw");
+    framework.launch("later", "true");
+    framework.until("later", "TASK_FINISHED");
+}

@@ -1,11 +1,16 @@
 //! Agents are killed and started again while tasks run.
 
+#[path = "recovery/files.rs"]
+mod files;
+#[path = "recovery/flags.rs"]
+mod flags;
 #[path = "support/framework.rs"]
 mod framework;
 mod support;
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use framework::Framework;
@@ -30,9 +35,30 @@ impl Restarting {
         self.cluster.agent.wait(SOON);
     }
 
+    /// A cluster whose agent has more flags.
+    fn with(flags: &[&str]) -> Restarting {
+        let mut it = Restarting::start();
+        it.until_registered();
+        it.end_agent("-TERM");
+        it.start_agent_with(flags);
+        it.until_registered();
+        it
+    }
+
     fn start_agent(&mut self) {
-        let mut command = agent_command_at(self.agent_port, self.cluster.port, self.cluster.dir.path());
-        self.cluster.agent = Daemon::start(&mut command);
+        self.start_agent_with(&[]);
+    }
+
+    fn start_agent_with(&mut self, flags: &[&str]) {
+        self.cluster.agent = Daemon::start(self.agent_command().args(flags));
+    }
+
+    fn metric(&self, name: &str) -> Option<f64> {
+        get_json(self.agent_port, "/metrics/snapshot")[name].as_f64()
+    }
+
+    fn agent_command(&self) -> Command {
+        agent_command_at(self.agent_port, self.cluster.port, self.cluster.dir.path())
     }
 
     /// The ids of all agents that the master knows, and whether one of them is connected.

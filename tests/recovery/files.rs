@@ -1,0 +1,68 @@
+//! The files of tasks stay within their limits: cache, output and sandboxes.
+
+use std::fs;
+
+use api::v1::command_info::Uri;
+
+use crate::framework::{Framework, task};
+use crate::support::{SOON, eventually, get_json};
+use crate::{Restarting, unique_sleep};
+
+#[test]
+fn a_full_cache_evicts_the_file_that_was_used_longest_ago() {
+    let it = Restarting::with(&["--fetcher_cache_size=2KB"]);
+    let framework = Framework::start(it.cluster.port);
+    // The source changes in each round, so the content tells in which one it was downloaded.
+    for (round, (name, downloaded)) in (0..).zip([("a", 0), ("b", 1), ("a", 0), ("c", 3), ("a", 0), ("b", 5)])
+    {
+        let (id, source) = (format!("t{round}"), it.cluster.dir.path().join(name));
+        fs::write(&source, [round; 1000]).expect("written");
+        let uri = Uri { value: source.display().to_string(), cache: Some(true), ..Uri::default() };
+        let command = format!("cp {name} seen; echo changed > {name}");
+        framework.launch_with(&id, &command, |task| task.command.get_or_insert_default().uris.push(uri));
+        framework.until(&id, "TASK_FINISHED");
+        assert_eq!(fs::read(it.sandbox(&id).join("seen")).expect("fetched"), [downloaded; 1000], "{id}");
+    }
+    assert_eq!(it.metric("containerizer/fetcher/cache_size_used_bytes"), Some(2000.0));
+}
+
+#[test]
+fn huge_output_takes_only_the_room_of_its_limits() {
+    let size = std::env::var("OUTPUT_SIZE").unwrap_or_else(|_| "200M".to_owned());
+    let it = Restarting::with(&["--max_stdout_size=1MB", "--logrotate_stdout_options=rotate 2"]);
+    let framework = Framework::start(it.cluster.port);
+    framework.launch("t", &format!("yes a line | head -c {size}; echo end"));
+    framework.until("t", "TASK_FINISHED");
+    let sandbox = it.sandbox("t");
+    eventually(SOON, "the last line", || {
+        fs::read(sandbox.join("stdout")).is_ok_and(|it| it.ends_with(b"end\n"))
+    });
+    let files = fs::read_dir(&sandbox).expect("a directory").flatten();
+    let bytes: u64 = files.map(|it| it.metadata().expect("a file").len()).sum();
+    assert!((1 << 20..=3 << 20).contains(&bytes), "{bytes} bytes");
+}
+
+#[test]
+fn the_virtual_paths_are_listed_with_their_real_ones() {
+    let it = Restarting::start();
+    let framework = Framework::start(it.cluster.port);
+    framework.launch("t", "true");
+    framework.until("t", "TASK_FINISHED");
+    let listed = get_json(it.agent_port, "/files/debug");
+    let (name, real) = listed.as_object().and_then(|all| all.iter().next()).expect("a path");
+    assert!(name.starts_with("/frameworks/") && name.ends_with("/executors/t/runs/latest"), "{listed}");
+    assert_eq!(real.as_str(), it.sandbox("t").canonicalize().expect("a sandbox").to_str());
+}
+
+#[test]
+fn the_sandbox_of_a_nested_container_is_deleted_while_its_executor_runs() {
+    let it = Restarting::with(&["--gc_non_executor_container_sandboxes", "--gc_delay=10ms"]);
+    let framework = Framework::start(it.cluster.port);
+    framework.launch_group(vec![task("stays", &unique_sleep(20)), task("ends", "true")]);
+    framework.until("stays", "TASK_RUNNING");
+    framework.until("ends", "TASK_FINISHED");
+    let tasks = it.sandbox("executor of stays").join("tasks");
+    eventually(SOON, "only one sandbox is left", || {
+        tasks.join("ends").is_symlink() && !tasks.join("ends").exists() && tasks.join("stays").exists()
+    });
+}

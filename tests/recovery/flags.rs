@@ -1,0 +1,116 @@
+//! The flags of recovery, and damaged checkpoints.
+
+use std::fs;
+use std::path::PathBuf;
+
+use api::internal::ReconnectExecutorMessage;
+use api::v1::task_status::Reason;
+use libprocess::{Context, Node, Process};
+
+use crate::framework::{Framework, task};
+use crate::support::{SOON, eventually, processes_with};
+use crate::{Restarting, unique_sleep};
+
+impl Restarting {
+    /// Runs the task `t`, and kills the agent under it.
+    fn killed_under(&mut self, command: &str) -> Framework {
+        let framework = Framework::start(self.cluster.port);
+        framework.launch("t", command);
+        framework.until("t", "TASK_RUNNING");
+        self.end_agent("-KILL");
+        framework
+    }
+
+    /// A checkpoint of the container of `t`.
+    fn checkpoint(&self, name: &str) -> PathBuf {
+        let work = self.cluster.dir.path().join("agent");
+        work.join("meta").join(self.sandbox("t").strip_prefix(&work).expect("inside")).join(name)
+    }
+}
+
+#[test]
+fn a_cleanup_ends_the_tasks_and_the_next_agent_has_another_id() {
+    let (mut it, command) = (Restarting::start(), unique_sleep(10));
+    let (before, _) = it.agents();
+    let _framework = it.killed_under(&command);
+    assert!(!processes_with(&command).is_empty());
+    it.start_agent_with(&["--recover=cleanup"]);
+    assert!(it.cluster.agent.wait(SOON).success());
+    assert!(processes_with(&command).is_empty());
+    it.start_agent();
+    eventually(SOON, "another id", || it.agents().0.iter().any(|id| !before.contains(id)));
+}
+
+#[test]
+fn a_damaged_checkpoint_is_named_and_stops_only_a_strict_agent() {
+    let (mut it, command) = (Restarting::start(), unique_sleep(11));
+    let framework = it.killed_under(&command);
+    let damaged = it.cluster.dir.path().join("agent/meta/slaves/latest/drain.config");
+    fs::write(damaged, [0xff; 8]).expect("written");
+    let refused = it.agent_command().output().expect("it runs");
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(
+        !refused.status.success() && said.contains("drain.config") && said.contains("--strict=false"),
+        "{said}"
+    );
+    it.start_agent_with(&["--strict=false"]);
+    it.until_registered();
+    assert_eq!(it.metric("slave/recovery_errors"), Some(1.0));
+    framework.kill("t");
+    framework.until("t", "TASK_KILLED");
+}
+
+#[test]
+fn after_a_reboot_a_task_with_torn_checkpoints_is_gone() {
+    for torn in ["tasks/t/task.updates", "tasks/t/task.info"] {
+        let mut it = Restarting::start();
+        let (before, _) = it.agents();
+        let framework = it.killed_under(&unique_sleep(12));
+        fs::write(it.checkpoint(torn), [0xff; 8]).expect("written");
+        fs::remove_file(it.checkpoint("pids/libprocess.pid")).expect("removed");
+        fs::write(it.cluster.dir.path().join("agent/meta/boot_id"), "earlier").expect("written");
+        it.start_agent();
+        assert_eq!(framework.until("t", "TASK_GONE").reason(), Reason::AgentRestarted);
+        assert_eq!(it.agents().0, before);
+    }
+}
+
+#[test]
+fn tasks_end_when_no_agent_comes_within_the_recovery_timeout() {
+    let (mut it, command) = (Restarting::with(&["--recovery_timeout=200ms"]), unique_sleep(13));
+    let group = Framework::start(it.cluster.port);
+    group.launch_group(vec![task("member", &command)]);
+    group.until("member", "TASK_RUNNING");
+    let _framework = it.killed_under(&command);
+    eventually(SOON, "both tasks end", || processes_with(&command).is_empty());
+}
+
+/// Counts the requests to reconnect, and answers none.
+struct Silent(usize);
+
+impl Silent {
+    fn reconnect(&mut self, _: ReconnectExecutorMessage, _: &mut Context<Self>) {
+        self.0 += 1;
+    }
+}
+
+impl Process for Silent {
+    fn initialize(&mut self, ctx: &mut Context<Self>) {
+        ctx.install(Self::reconnect);
+    }
+}
+
+#[test]
+fn a_silent_executor_is_asked_again_until_its_time_is_over() {
+    let mut it = Restarting::start();
+    let framework = it.killed_under(&unique_sleep(14));
+    let node = Node::builder().listen("127.0.0.1:0").start().expect("a node");
+    let silent = node.spawn("silent", Silent(0)).expect("a process");
+    fs::write(it.checkpoint("pids/libprocess.pid"), silent.upid().to_string()).expect("written");
+    it.start_agent_with(&[
+        "--executor_reregistration_retry_interval=20ms",
+        "--executor_reregistration_timeout=1secs",
+    ]);
+    eventually(SOON, "three requests", || silent.dispatch(|it, _| it.0 >= 3).wait(SOON) == Ok(true));
+    assert_eq!(framework.until("t", "TASK_GONE").reason(), Reason::ExecutorReregistrationTimeout);
+}
