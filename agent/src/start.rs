@@ -165,11 +165,11 @@ pub fn clean_up(mut flags: Flags) -> Result<usize, StartError> {
     let _lock = lock(&flags.work_dir)?;
     flags.work_dir = fs::canonicalize(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
     let layout = Layout::new(&flags.work_dir);
-    let mut n_ended = leftovers::end(&layout, &boot_id(), &BTreeSet::new());
+    let mut n_ended = leftovers::end(&layout, &boot_id(), &BTreeSet::new(), &BTreeSet::new());
     if let Some(settings) = flags.docker() {
         n_ended += Docker::start(settings).and_then(|docker| docker.stop_others(&[])).map_err(no_docker)?;
     }
-    Write::Remove { path: layout.latest_agent() }.perform()?;
+    Write::Remove { path: layout.latest_agent() }.durable().perform()?;
     Ok(n_ended)
 }
 
@@ -200,7 +200,7 @@ fn lock(work_dir: &Path) -> Result<File, StartError> {
 /// Names the invalid flag. The node does not change.
 pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
     let Prepared { agent, failure } = prepare_here(node.address(), flags)?;
-    let files = Files::new(agent.places(), agent.may_read());
+    let files = Files::new(agent.places(), agent.may_read(), agent.virtual_paths());
     if let Some(guard) = agent.security.gate.clone().guard() {
         node.set_guard(guard);
     }
@@ -266,7 +266,7 @@ fn prepare_here(address: SocketAddr, mut flags: Flags) -> Result<Prepared, Start
     let prepared = prepare(address, flags, host)?;
     cache::clear(&fetcher.cache);
     let (running, sandboxes) = prepared.agent.running();
-    let n_ended = leftovers::end(&layout, &boot_id, &sandboxes);
+    let n_ended = leftovers::end(&layout, &boot_id, &sandboxes, &prepared.agent.recovered_runs());
     if n_ended > 0 {
         tracing::warn!(processes = n_ended, "killed processes that an earlier agent had left running");
     }
@@ -291,6 +291,9 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
     }
     if *flags.registration_backoff_factor > BACKOFF_FACTOR_MAX {
         return refused("registration_backoff_factor", "it must be at most 1mins");
+    }
+    if flags.executor_reregistration_retry_interval.as_ref().is_some_and(|it| it.is_zero()) {
+        return refused("executor_reregistration_retry_interval", "it must be more than 0secs");
     }
     let invalid = |flag| move |reason| StartError::Flag { flag, reason };
     let (estimator, controller) =

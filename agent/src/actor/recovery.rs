@@ -9,7 +9,7 @@ use api::v1::ContainerId;
 use libprocess::Context;
 
 use super::{Agent, AgentState};
-use crate::checkpoint::{ExecutorPath, FORKED_PID, Write};
+use crate::checkpoint::{ExecutorPath, FORKED_PID, Write, journal};
 use crate::containers::tracker::leftovers::forked;
 use crate::recovery::PastContainer;
 use crate::workload::Workload;
@@ -25,23 +25,31 @@ impl Agent {
         }
         self.operations.recover(std::mem::take(&mut past.operations));
         self.recover_standalone(std::mem::take(&mut past.standalone), ctx);
-        let was_registered = past.info.is_some();
         let over = past.over.clone();
         let updates = self.workload.recover(past);
         if let Some(helpers) = &self.helpers {
             helpers.updates.call(|manager, _| manager.recover(updates));
             helpers.collector.call(|collector, ctx| collector.schedule_since(over, ctx));
         }
-        if was_registered {
-            self.checkpoint_itself();
-        }
         ctx.delay(*self.flags.executor_reregistration_timeout, |agent, ctx| {
             if agent.state == AgentState::Recovering {
                 agent.turn(ctx, Workload::recovery_timeout);
             }
         });
+        self.reconnect_later(ctx);
         // Carries out the effects.
         self.turn(ctx, |_| ());
+    }
+
+    /// Repeats the request to reconnect. A driver may have answered the first one over its connection to the dead agent.
+    fn reconnect_later(&self, ctx: &mut Context<Self>) {
+        let Some(interval) = self.flags.executor_reregistration_retry_interval.as_deref() else { return };
+        ctx.delay(*interval, |agent, ctx| {
+            if agent.state == AgentState::Recovering {
+                agent.turn(ctx, Workload::reconnect_again);
+                agent.reconnect_later(ctx);
+            }
+        });
     }
 
     /// The containers of an earlier agent that still run, and their sandboxes. Only before this one has started.
@@ -74,16 +82,30 @@ impl Agent {
         running
     }
 
+    /// The checkpoint directories of the executors that this agent takes over, running or not. Only before it has started.
+    pub(crate) fn recovered_runs(&self) -> BTreeSet<PathBuf> {
+        let mut runs = BTreeSet::new();
+        let Some(agent) = self.past.info.as_ref().and_then(|it| it.id.as_ref()) else { return runs };
+        for past in &self.past.frameworks {
+            let Some(framework) = &past.info.id else { continue };
+            for executor in &past.executors {
+                let path = ExecutorPath { agent, framework, executor: &executor.info.executor_id };
+                runs.insert(self.workload.settings.layout.run_meta(path, &executor.container_id));
+            }
+        }
+        runs
+    }
+
     /// Writes the agent's description and the id of the boot.
     pub(super) fn checkpoint_itself(&mut self) {
         let (id, layout) = (self.workload.agent_id(), &self.workload.settings.layout);
         let writes = [
-            Write::Link { path: layout.latest_agent(), target: id.to_string().into() },
             Write::message(layout.agent_info(&id), &self.workload.info),
+            Write::Link { path: layout.latest_agent(), target: id.to_string().into() },
             Write::text(layout.boot_id(), self.boot_id.clone()),
         ];
         for write in writes {
-            self.write(write);
+            self.write(write.durable());
         }
     }
 
@@ -106,6 +128,11 @@ impl Agent {
             helpers.collector.call(move |collector, ctx| collector.remove_now(destroyed, ctx));
         }
         self.detect(ctx);
+        // Not earlier: a busy disk could use up the time that executors have to come back.
+        if self.workload.info.id.is_some() {
+            self.checkpoint_itself();
+            journal::run(self, ctx);
+        }
         self.oversubscribe(ctx);
         if let Some(drain) = self.workload.draining {
             self.turn(ctx, |workload| workload.drain(drain));

@@ -205,13 +205,15 @@ pub(crate) struct Workload {
     /// The executor in each container.
     containers: BTreeMap<ContainerId, (FrameworkId, ExecutorId)>,
     /// Directories whose removal is scheduled. A new container that needs one must cancel the removal.
-    to_remove: std::collections::BTreeSet<PathBuf>,
+    to_remove: std::collections::HashSet<PathBuf>,
     /// Set while the agent is being drained.
     pub draining: Option<DrainConfig>,
     /// When that began, in seconds since the epoch.
     pub drained_since: Option<f64>,
     /// The agent is shutting down, so it does not wait for acknowledgements.
     terminating: bool,
+    /// The machine has restarted, and the agent has not reregistered yet. The files of tasks may be lost.
+    pub rebooted: bool,
 }
 
 impl Workload {
@@ -231,6 +233,7 @@ impl Workload {
             draining: None,
             drained_since: None,
             terminating: false,
+            rebooted: false,
         }
     }
 
