@@ -2,12 +2,13 @@
 
 mod containerizers;
 mod disk;
+mod isolation;
 mod oversubscription;
 mod security;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use api::flag::{Bytes, Duration};
 use api::hooks::Hooks;
@@ -30,6 +31,7 @@ use crate::resources::{self, Machine};
 
 pub use containerizers::ContainerizerFlags;
 pub use disk::DiskFlags;
+pub use isolation::{Backend, IsolationFlags, Launcher};
 pub use oversubscription::OversubscriptionFlags;
 pub(crate) use security::Security;
 pub use security::SecurityFlags;
@@ -50,7 +52,7 @@ pub struct Flags {
     pub ip: Option<IpAddr>,
     /// The `mesos` command, which starts containers; by default this program.
     #[arg(skip = std::env::current_exe().unwrap_or_else(|_| "mesos".into()))]
-    #[serde(serialize_with = "posix")]
+    #[serde(skip)]
     pub launcher: PathBuf,
     /// The resources to offer: `cpus:4;mem:1024;ports:[31000-32000]`, or a JSON array. Missing ones are detected.
     #[arg(long)]
@@ -129,16 +131,13 @@ pub struct Flags {
     #[command(flatten)]
     #[serde(flatten)]
     pub containerizers: ContainerizerFlags,
-    /// The isolators, separated by commas (docs/containers.md). `posix/cpu`, `posix/mem` and `disk/du` measure. `cgroups/cpu`,
-    /// `cgroups/mem`, `cgroups/pids`, `cgroups/devices`, `cgroups/blkio`, `cgroups/cpuset`, `cgroups/hugetlb` and
-    /// `cgroups/perf_event` limit by control groups, which need root; `cgroups/all` has all that this machine can.
-    /// `filesystem/linux` gives containers mounts of their own, for volumes; `namespaces/pid` and `namespaces/ipc` hide others'
-    /// processes and memory; `posix/rlimits`, `linux/nnp`, `linux/capabilities` and `linux/seccomp` limit what processes may do.
-    /// `network/cni` connects containers to networks of their own. `docker/runtime` runs images of Docker and OCI.
-    /// `volume/secret` gives containers secrets as files. `network/ports` looks for ports that a container does not have.
-    /// `gpu/nvidia` gives each container GPUs of its own. `disk/xfs` limits the disk by quotas of XFS.
-    #[arg(long, default_value = "posix/cpu,posix/mem")]
+    /// The isolators, separated by commas. --help lists them.
+    #[arg(long, default_value = "posix/cpu,posix/mem", long_help = isolators::needs::help())]
     pub isolation: String,
+    /// What containers get by default, and what they may ask for.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub containers: IsolationFlags,
     /// How much disk containers may use.
     #[command(flatten)]
     #[serde(flatten)]
@@ -290,6 +289,7 @@ impl Flags {
                 limits_cpu: self.cgroups_enable_cfs,
                 limits_swap: self.cgroups_limit_swap,
                 revocable_is_low: self.oversubscription.revocable_cpu_low_priority,
+                pids_max: self.containers.cgroups_pids_max,
             },
             gpus: gpu::Settings {
                 devices: self.nvidia_gpu_devices.clone(),
@@ -306,6 +306,7 @@ impl Flags {
                 configurations: self.network_cni_config_dir.clone(),
                 state: self.work_dir.join("networks"),
                 has_metrics: self.network_cni_metrics,
+                dns: self.containers.default_container_dns.clone().unwrap_or_default(),
             },
             store: self.images().store,
             enforces_disk: self.disk.enforce_container_disk_quota,
@@ -325,6 +326,7 @@ impl Flags {
                     .map(|resources| resources.ports()),
             },
             secrets: self.secret_dir.clone(),
+            flags: self.containers.clone(),
         }
     }
 
@@ -332,6 +334,7 @@ impl Flags {
         ImageSettings {
             store: self.docker_store_dir.clone().unwrap_or_else(|| self.work_dir.join("store/docker")),
             registry: self.docker_registry.clone(),
+            mirrors: self.containers.docker_registry_mirrors.clone().unwrap_or_default(),
             accounts: self.docker_config.clone(),
             secrets: Secrets(self.secret_dir.clone()),
             stall: *self.fetcher_stall_timeout,
@@ -353,6 +356,7 @@ impl Flags {
             stop_timeout: *flags.docker_stop_timeout,
             remove_delay: *flags.docker_remove_delay,
             kills_orphans: flags.docker_kill_orphans,
+            dns: self.containers.default_container_dns.clone().unwrap_or_default(),
         })
     }
 
@@ -411,11 +415,6 @@ fn log_size(text: &str) -> Result<Bytes, LimitError> {
 /// Shows a number of files as an option of logrotate.
 fn rotate<S: Serializer>(kept: &u32, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(&format_args!("rotate {kept}"))
-}
-
-/// Shows the launcher as `posix`, Mesos's name for this way of starting containers.
-fn posix<S: Serializer>(_: &Path, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str("posix")
 }
 
 #[cfg(test)]

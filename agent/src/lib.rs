@@ -39,14 +39,15 @@ mod workload;
 
 pub use self::actor::{Agent, Host, StartContainerizer};
 pub use self::checkpoint::{CheckpointError, Disk, Records, Write, read_records};
+pub use self::containers::dns::DefaultDns;
 pub use self::containers::images::ImageGcConfig;
 pub use self::containers::isolators::{IsolationError, Isolator, IsolatorError, Limitation};
 pub use self::containers::launch::Preparation;
 pub use self::containers::tracker::Stat;
 pub use self::containers::{Ceiling, ContainerConfig, Containerizer, Report, ReportKind, Termination, Usage};
 pub use self::flags::{
-    ContainerizerFlags, DiskFlags, Flags, OversubscriptionFlags, ReconfigurationPolicy, Recover,
-    SecurityFlags,
+    Backend, ContainerizerFlags, DiskFlags, Flags, IsolationFlags, Launcher, OversubscriptionFlags,
+    ReconfigurationPolicy, Recover, SecurityFlags,
 };
 pub use self::resources::Machine;
 pub use self::resources::oversubscription::{

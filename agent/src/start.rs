@@ -225,6 +225,9 @@ fn prepare_here(address: SocketAddr, mut flags: Flags) -> Result<Prepared, Start
     // Executors need absolute paths, because they start in another directory.
     fs::create_dir_all(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
     flags.work_dir = fs::canonicalize(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
+    let launcher = isolators::needs::launcher(flags.containers.launcher, &flags.isolation);
+    flags.containers.launcher =
+        Some(launcher.map_err(|reason| StartError::Flag { flag: "launcher", reason })?);
     let isolators = isolators::named(&flags.isolation, &flags.isolators())?;
     let isolators: Isolators = isolators.iter().chain(flags.own_isolators.iter()).cloned().collect();
     let layout = Layout::new(&flags.work_dir);
@@ -247,6 +250,7 @@ fn prepare_here(address: SocketAddr, mut flags: Flags) -> Result<Prepared, Start
         isolators: isolators.clone(),
         docker: docker.clone(),
         runs_processes: flags.containerizers.names("mesos"),
+        default_container: flags.containers.default_container_info.clone(),
         fetcher: fetcher.clone(),
         images: flags.images(),
         tracker: Arc::new(ProcessTrees::new()),

@@ -48,14 +48,12 @@ const OF_AGENT: &[(&str, Use)] = &[
     ("csi_plugin_config_dir", Refused(NO_PROVIDERS)),
     ("disk_profile_adaptor", Refused(NO_MODULES)),
     ("http_command_executor", Ignored),
-    ("launcher", Ignored),
     ("launcher_dir", Ignored),
     ("resource_provider_config_dir", Refused(NO_PROVIDERS)),
     ("runtime_dir", Ignored),
     ("secret_resolver", Refused(NO_MODULES)),
     ("systemd_enable_support", Ignored),
     ("systemd_runtime_directory", Ignored),
-    ("volume_gid_range", Ignored),
     ("zk_session_timeout", Ignored),
 ];
 

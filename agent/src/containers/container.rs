@@ -11,13 +11,13 @@ use nix::sys::signal::Signal;
 use super::containerizer::{Containers, Turn};
 use super::docker::is_for_docker;
 use super::fetcher::cache::{Cache, CachedFile};
-use super::images::{Image, Images, image_of};
+use super::images::{Images, Pulled, image_of};
 use super::isolators::{Isolation, IsolatorError, Limitation};
 use super::launch::{self, Launcher, SandboxError, Way};
-use super::tracker::{self, Stat};
+use super::measurement::Measurement;
+use super::tracker;
 use super::{
-    Ceiling, ContainerConfig, ContainerizerSettings, Report, ReportKind, Termination, Usage, metrics,
-    wait_status,
+    Ceiling, ContainerConfig, ContainerizerSettings, Report, ReportKind, Termination, metrics, wait_status,
 };
 use crate::error::with_causes;
 use crate::resources::scalar_amount;
@@ -151,13 +151,14 @@ impl Container {
         })
     }
 
-    fn pulled(&mut self, image: Result<Result<Arc<Image>, String>, Abandoned>, ctx: &mut Context<Self>) {
+    fn pulled(&mut self, images: Result<Vec<Pulled>, Abandoned>, ctx: &mut Context<Self>) {
         if !matches!(self.state, State::Queued) {
             return;
         }
-        match image {
-            Ok(Ok(image)) => {
-                self.config = Arc::new(ContainerConfig { image: Some(image), ..(*self.config).clone() });
+        match images.map(|images| images.into_iter().collect::<Result<Vec<_>, _>>()) {
+            Ok(Ok(mut volume_images)) => {
+                let image = image_of(self.config.container.as_ref()).and_then(|_| volume_images.pop());
+                self.config = Arc::new(ContainerConfig { image, volume_images, ..(*self.config).clone() });
                 self.begin(ctx);
             }
             Ok(Err(why)) => {
@@ -381,7 +382,11 @@ impl Container {
     fn kill(&mut self, ctx: &mut Context<Self>) {
         if !matches!(self.state, State::Preparing) {
             let (settings, config) = (self.settings.clone(), self.config.clone());
-            drop(ctx.blocking(move || settings.tracker.kill(&config.id)));
+            let isolation = self.isolation.clone();
+            drop(ctx.blocking(move || {
+                isolation.kill();
+                settings.tracker.kill(&config.id);
+            }));
         }
     }
 
@@ -425,6 +430,7 @@ impl Container {
             (self.settings.clone(), self.config.clone(), self.isolation.clone());
         let was_killed = self.destroying;
         let cleaned = ctx.blocking(move || {
+            isolation.kill();
             settings.tracker.end(&config.id);
             let cause = if was_killed { None } else { isolation.cause_of_end() };
             let failed = isolation.cleanup();
@@ -509,34 +515,14 @@ impl Container {
         if is_for_docker(self.config.container.as_ref()) { Future::ready(()) } else { done }
     }
 
-    /// The container's current usage; `None` if it is not running.
-    pub(super) fn usage(&mut self, ctx: &mut Context<Self>) -> Future<Option<Usage>> {
-        if !matches!(self.state, State::Running) {
-            return Future::ready(None);
-        }
-        let (settings, config, isolation) =
-            (self.settings.clone(), self.config.clone(), self.isolation.clone());
-        let mut usage = Usage::default();
-        let statistics = &mut usage.statistics;
-        statistics.timestamp = ctx.now().as_secs_f64();
-        statistics.cpus_soft_limit = Some(scalar_amount(&self.resources, "cpus"));
-        let megabytes = scalar_amount(&self.resources, "mem");
-        statistics.mem_soft_limit_bytes = Some((megabytes * 1024.0 * 1024.0) as u64);
-        let limits = self.limits;
-        ctx.blocking(move || {
-            let processes = isolation.counts_processes().then(|| settings.tracker.processes(&config.id));
-            let stats: Vec<Stat> = processes.into_iter().flatten().filter_map(Stat::of).collect();
-            let statistics = &mut usage.statistics;
-            // Without a limit, a container can use all that the machine has.
-            let machine = |name| crate::resources::whole_machine(name);
-            let most = |limit: f64, name| if limit.is_finite() { Some(limit) } else { machine(name) };
-            statistics.cpus_limit =
-                limits.cpus.map_or(statistics.cpus_soft_limit, |limit| most(limit, "cpus"));
-            let bytes = |megabytes: f64| (megabytes * 1024.0 * 1024.0) as u64;
-            statistics.mem_limit_bytes =
-                limits.mem.map_or(statistics.mem_soft_limit_bytes, |limit| most(limit, "mem").map(bytes));
-            isolation.measure(&stats, &mut usage);
-            Some(usage)
+    /// `None` if the container is not running.
+    pub(super) fn measurement(&self) -> Option<Measurement> {
+        matches!(self.state, State::Running).then(|| Measurement {
+            config: self.config.clone(),
+            isolation: self.isolation.clone(),
+            cpus: scalar_amount(&self.resources, "cpus"),
+            mem: scalar_amount(&self.resources, "mem"),
+            limits: self.limits,
         })
     }
 }
@@ -587,16 +573,18 @@ impl Process for Container {
             });
             return ctx.then(found, Self::found);
         }
-        match (image_of(self.config.container.as_ref()), &self.helpers.images) {
-            (Some(image), Some(images)) => {
-                let (image, config) = (image.clone(), self.config.clone());
-                let errors = Box::new(move || launch::errors_of(&config).ok());
-                let pulled = images.dispatch(move |images, ctx| images.get(image, errors, ctx));
-                let pulled = pulled.flatten();
-                ctx.then(pulled, Self::pulled);
-            }
-            _ => self.begin(ctx),
-        }
+        let container = self.config.container.as_ref().filter(|it| !is_for_docker(Some(it)));
+        let of_volumes = container.into_iter().flat_map(|it| &it.volumes).filter_map(|it| it.image.as_ref());
+        let wanted: Vec<_> = of_volumes.chain(image_of(self.config.container.as_ref())).cloned().collect();
+        let Some(images) = self.helpers.images.as_ref().filter(|_| !wanted.is_empty()) else {
+            return self.begin(ctx);
+        };
+        let pulled = wanted.into_iter().map(|image| {
+            let config = self.config.clone();
+            let errors = Box::new(move || launch::errors_of(&config).ok());
+            images.dispatch(move |images, ctx| images.get(image, errors, ctx)).flatten()
+        });
+        ctx.then(Future::all(pulled), Self::pulled);
     }
 
     /// The agent ends. A container goes on if the next agent can find it.

@@ -15,7 +15,7 @@ use super::isolators::{Isolation, Isolators};
 use super::tracker::Tracker;
 use super::{
     Ceiling, ContainerConfig, Containerizer, ContainerizerSettings, Report, ReportKind, Termination, Usage,
-    metrics,
+    measurement, metrics,
 };
 
 /// Runs containers as process trees. One of these processes may have a Docker engine run the actual container.
@@ -93,12 +93,23 @@ impl Containerizer for MesosContainerizer {
     }
 
     fn usage(&self, container: &ContainerId) -> Future<Option<Usage>> {
-        let id = container.clone();
-        let usage = self.actor.dispatch(move |it, _| match it.containers.get(&id) {
-            Some(kept) => kept.pid.dispatch(|container, ctx| container.usage(ctx)).flatten(),
-            None => Future::ready(None),
+        self.usages(vec![container.clone()]).map(|mut usages| usages.pop().flatten())
+    }
+
+    fn usages(&self, containers: Vec<ContainerId>) -> Future<Vec<Option<Usage>>> {
+        let (promise, usages) = Promise::new();
+        self.actor.call(move |it, ctx| {
+            let asked = containers.iter().map(|id| match it.containers.get(id) {
+                Some(kept) => kept.pid.dispatch(|container, _| container.measurement()).outcome(),
+                None => Future::ready(Ok(None)),
+            });
+            ctx.then(Future::all(asked), |it, all, ctx| {
+                // A container that has ended meanwhile has no usage.
+                let all = all.into_iter().flatten().map(|one| one.ok().flatten()).collect();
+                promise.follow(measurement::take_all(all, &it.settings.tracker, ctx));
+            });
         });
-        usage.flatten()
+        usages
     }
 
     fn processes(&self, container: &ContainerId) -> Vec<u32> {
@@ -190,12 +201,15 @@ impl Containers {
     /// Adds a container. `runs` if an earlier agent has launched it.
     fn add(
         &mut self,
-        config: ContainerConfig,
+        mut config: ContainerConfig,
         runs: bool,
         report: Deferred<Report>,
         ctx: &mut Context<Self>,
     ) {
         let id = config.id.clone();
+        if id.parent.is_none() && config.container.is_none() {
+            config.container.clone_from(&self.settings.default_container);
+        }
         let has_image = image_of(config.container.as_ref()).is_some();
         let news = ctx.defer(|it: &mut Self, news: Report, _| it.pass_on(news));
         let (alive, gone) = Promise::new();
@@ -298,6 +312,8 @@ impl Containers {
 impl Process for Containers {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         metrics::install(ctx);
+        let docker = self.settings.docker.iter().flat_map(|docker| docker.iter());
+        metrics::refresh(self.settings.isolators.iter().chain(docker).cloned().collect(), ctx);
         if self.images.is_some() {
             let name = "containerizer/mesos/filesystem/containers_new_rootfs";
             ctx.pull_gauge(name, |it: &Self| {
@@ -368,6 +384,7 @@ mod tests {
                 isolators: isolators.into(),
                 docker: None,
                 runs_processes: true,
+                default_container: None,
                 fetcher: FetcherSettings {
                     frameworks_home: None,
                     hadoop_home: None,
@@ -392,6 +409,7 @@ mod tests {
                 limits: Ceiling::default(),
                 stdio: None,
                 image: None,
+                volume_images: Vec::new(),
                 forked_pid: None,
             };
             let node = Node::local().unwrap();

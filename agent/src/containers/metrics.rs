@@ -1,6 +1,14 @@
-//! What the containerizer counts when something of an ended container stays. The names are those of Apache Mesos.
+//! The metrics of the containerizer and its isolators. The names are those of Apache Mesos.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use libprocess::{Context, Process};
+
+use super::isolators::Isolator;
+
+/// How old the metrics of isolators may be. They read files, so they are not asked for each request.
+const INTERVAL: Duration = Duration::from_secs(2);
 
 const CONTAINERS: &str = "containerizer/mesos/container_destroy_errors";
 /// Of root file systems. Mesos counts each kind of them apart, too, and `bind` always has a counter.
@@ -23,4 +31,19 @@ pub(super) fn count<P: Process>(failed: &[&str], ctx: &Context<P>) {
     if failed.contains(&"docker/runtime") {
         ROOTS.into_iter().for_each(|name| ctx.metrics().counter(name).inc());
     }
+}
+
+/// Lets the isolators set their metrics, now and from time to time.
+pub(super) fn refresh<P: Process>(mut isolators: Vec<Arc<dyn Isolator>>, ctx: &mut Context<P>) {
+    if isolators.is_empty() {
+        return;
+    }
+    let metrics = ctx.metrics();
+    let done = ctx.blocking(move || {
+        isolators.retain(|isolator| isolator.set_metrics(&metrics));
+        isolators
+    });
+    ctx.then(done, |_, isolators, ctx| {
+        ctx.delay(INTERVAL, |_, ctx| refresh(isolators.unwrap_or_default(), ctx));
+    });
 }

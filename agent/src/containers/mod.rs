@@ -4,6 +4,7 @@
 
 mod container;
 mod containerizer;
+pub(crate) mod dns;
 pub(crate) mod docker;
 pub(crate) mod environment;
 pub(crate) mod fetcher;
@@ -11,6 +12,7 @@ pub(crate) mod gc;
 pub(crate) mod images;
 pub(crate) mod isolators;
 pub(crate) mod launch;
+mod measurement;
 mod metrics;
 pub(crate) mod rotation;
 pub(crate) mod stdio;
@@ -20,7 +22,7 @@ pub(crate) mod wait_status;
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::v1::task_status::Reason;
@@ -64,6 +66,11 @@ pub trait Containerizer: Send + Sync + 'static {
     /// The container's usage; `None` if it is not running.
     fn usage(&self, container: &ContainerId) -> Future<Option<Usage>>;
 
+    /// The same for several containers, in their order.
+    fn usages(&self, containers: Vec<ContainerId>) -> Future<Vec<Option<Usage>>> {
+        Future::all(containers.iter().map(|id| self.usage(id).outcome().map(|usage| usage.ok().flatten())))
+    }
+
     /// The pids of the container's processes. This one blocks.
     fn processes(&self, container: &ContainerId) -> Vec<u32>;
 
@@ -95,6 +102,8 @@ pub(crate) struct ContainerizerSettings {
     pub(crate) docker: Option<Isolators>,
     /// Whether there are others.
     pub(crate) runs_processes: bool,
+    /// `--default_container_info`
+    pub(crate) default_container: Option<ContainerInfo>,
     pub(crate) fetcher: FetcherSettings,
     pub(crate) images: ImageSettings,
     pub(crate) tracker: Arc<dyn Tracker>,
@@ -134,8 +143,18 @@ pub struct ContainerConfig {
     pub(crate) stdio: Option<Stdio>,
     /// Its image, once that is there.
     pub(crate) image: Option<Arc<Image>>,
+    /// Those of its volumes, in their order.
+    pub(crate) volume_images: Vec<Arc<Image>>,
     /// Where to write the pid of its first process. Such a container goes on if the agent ends.
     pub forked_pid: Option<PathBuf>,
+}
+
+impl ContainerConfig {
+    /// A directory that has the sandbox, and that no task can replace. Each inner sandbox is at `containers/ID` in the one around it.
+    pub(crate) fn outermost_sandbox(&self) -> &Path {
+        let n_around = std::iter::successors(self.id.parent.as_deref(), |id| id.parent.as_deref()).count();
+        self.sandbox.ancestors().nth(2 * n_around).unwrap_or(&self.sandbox)
+    }
 }
 
 /// The most that a container may use, if that is not what its resources say. A limit may be infinite.

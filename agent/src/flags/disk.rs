@@ -19,7 +19,7 @@ pub struct DiskFlags {
     pub container_disk_watch_interval: Duration,
     /// With disk/xfs: ids of projects for sandboxes and volumes. Agents with work directories on the same file system need
     /// different ones.
-    #[arg(long, value_name = "RANGES", default_value = "[5000-10000]", value_parser = projects)]
+    #[arg(long, value_name = "RANGES", default_value = "[5000-10000]", value_parser = ids)]
     #[serde(serialize_with = "text")]
     pub xfs_project_range: Ranges,
     /// With disk/xfs and --enforce_container_disk_quota: end containers that write more than they may, and tell their
@@ -42,8 +42,8 @@ impl DiskFlags {
     }
 }
 
-fn projects(text: &str) -> Result<Ranges, String> {
-    // Files without a project have 0.
+pub(super) fn ids(text: &str) -> Result<Ranges, String> {
+    // Files without a project have 0, and so has the group of root.
     let is_id = |range: Range| range.begin > 0 && u32::try_from(range.end).is_ok();
     match text.parse() {
         Ok(Value::Ranges(ranges)) if !ranges.is_empty() && ranges.iter().all(is_id) => Ok(ranges),

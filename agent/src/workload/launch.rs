@@ -288,6 +288,7 @@ impl Workload {
             ),
             stdio: None,
             image: None,
+            volume_images: Vec::new(),
             forked_pid,
         })
     }

@@ -168,6 +168,7 @@ impl Agent {
             limits: launch.limits,
             stdio: None,
             image: None,
+            volume_images: Vec::new(),
             forked_pid: outlives_agent.then(|| meta.join(FORKED_PID)),
         }))
     }

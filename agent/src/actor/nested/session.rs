@@ -133,6 +133,7 @@ impl Agent {
                 limits: Ceiling::default(),
                 stdio: Some(launch.stdio),
                 image: None,
+                volume_images: Vec::new(),
                 forked_pid: None,
             };
             let report = ctx.defer(|agent: &mut Self, report: Report, ctx| agent.nested_report(report, ctx));

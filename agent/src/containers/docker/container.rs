@@ -75,7 +75,7 @@ pub(crate) fn start(
     match there {
         Ok(_) if !description.pulls_always => {}
         Err(error) if !error.is_missing() => return Err(error.into()),
-        _ => pull(&engine, orders, &image, is_cancelled)?,
+        _ => super::pulls::timed(&orders.place, || pull(&engine, orders, &image, is_cancelled))?,
     }
     make_sources(&description.body)?;
     let name = orders.place.name.clone();

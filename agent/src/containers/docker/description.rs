@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::parameters;
 use crate::containers::Ceiling;
+use crate::containers::dns::{self, DefaultDns};
 use crate::containers::environment::variables;
 use crate::resources::scalar_amount;
 
@@ -39,6 +40,7 @@ pub(crate) struct Place {
     pub(crate) limits_cpu: bool,
     /// The persistent volumes, as mounts.
     pub(crate) volumes: Vec<Value>,
+    pub(crate) dns: DefaultDns,
 }
 
 /// What a container shall run, and with how much.
@@ -98,6 +100,16 @@ impl Place {
         host["Privileged"] = json!(docker.privileged());
         host["NetworkMode"] = json!(network);
         host["Mounts"] = json!(mounts);
+        let servers = match &*network {
+            "host" | "none" => None,
+            "bridge" => self.dns.of(dns::Mode::Bridge, "bridge"),
+            name => self.dns.of(dns::Mode::User, name),
+        };
+        if let Some(dns) = servers.filter(|_| !docker.parameters.iter().any(|it| it.key.starts_with("dns"))) {
+            host["Dns"] = json!(dns.nameservers);
+            host["DnsSearch"] = json!(dns.search);
+            host["DnsOptions"] = json!(dns.options);
+        }
         let mut body = json!({
             "Image": docker.image,
             "Env": self.environment(wanted),
@@ -283,6 +295,7 @@ mod tests {
             sandbox: "/w/s".into(),
             sandbox_directory: "/mnt".into(),
             limits_cpu: false,
+            dns: DefaultDns::default(),
             volumes: vec![],
         };
         let wanted = Wanted {

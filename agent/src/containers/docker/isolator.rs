@@ -11,6 +11,7 @@ use api::resources::Resources;
 use api::v1::task_status::Reason;
 use api::v1::volume::Mode;
 use api::v1::{ContainerId, ContainerStatus, Resource, ResourceStatistics};
+use libprocess::metrics::Metrics;
 use serde_json::{Value, json};
 
 use super::container::{Container, networks_in, pid_in};
@@ -18,6 +19,7 @@ use super::description::{LABEL, bind, shares};
 use super::engine::{Call, Engine, EngineError};
 use super::{Orders, Place, Wanted};
 use crate::checkpoint::Layout;
+use crate::containers::dns::DefaultDns;
 use crate::containers::isolators::{Isolator, IsolatorError, Limitation};
 use crate::containers::launch::{Preparation, Program};
 use crate::containers::tracker::{Stat, process_tree};
@@ -46,6 +48,7 @@ pub(crate) struct Settings {
     /// How long a container is kept after its end.
     pub(crate) remove_delay: Duration,
     pub(crate) kills_orphans: bool,
+    pub(crate) dns: DefaultDns,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -237,6 +240,7 @@ impl Isolator for Docker {
             sandbox_directory: settings.sandbox_directory.clone(),
             limits_cpu: settings.limits_cpu,
             volumes: self.0.volumes(config),
+            dns: settings.dns.clone(),
         };
         let kind = kind_of(config);
         let (executor, program) = match &config.container {
@@ -268,6 +272,11 @@ impl Isolator for Docker {
             is_of_agent: true,
             ..Preparation::default()
         })
+    }
+
+    fn set_metrics(&self, metrics: &Metrics) -> bool {
+        super::pulls::collect(self.0.settings.layout.work_dir(), metrics);
+        true
     }
 
     fn resume(&self, config: &ContainerConfig) {

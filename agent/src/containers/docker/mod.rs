@@ -10,6 +10,7 @@ mod description;
 mod engine;
 mod isolator;
 mod parameters;
+mod pulls;
 mod socket;
 mod supervisor;
 

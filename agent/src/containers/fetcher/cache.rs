@@ -184,6 +184,7 @@ impl Cache {
             limits: Ceiling::default(),
             stdio: None,
             image: None,
+            volume_images: Vec::new(),
             forked_pid: None,
         }
     }

@@ -26,10 +26,11 @@ pub(super) fn unpack(mut blob: impl Read, to: &Path) -> io::Result<()> {
     let mut magic = Vec::new();
     blob.by_ref().take(4).read_to_end(&mut magic)?;
     let is_gzip = magic.starts_with(&[0x1f, 0x8b]);
-    if magic == [0x28, 0xb5, 0x2f, 0xfd] {
-        return Err(io::Error::other("layers packed with zstd are not supported"));
-    }
+    let is_zstd = matches!(magic[..], [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18]);
     let blob = BufReader::with_capacity(PIECE, io::Cursor::new(magic).chain(blob));
+    if is_zstd {
+        return entries(super::zstd::Frames::new(blob), to);
+    }
     if is_gzip { entries(flate2::bufread::MultiGzDecoder::new(blob), to) } else { entries(blob, to) }
 }
 

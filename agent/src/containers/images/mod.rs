@@ -1,5 +1,6 @@
 //! Images of containers, from archives and registries. All containers share the layers of an image; each has its changes for itself.
 
+mod address;
 mod copy;
 mod layer;
 mod manifest;
@@ -9,6 +10,7 @@ mod reference;
 mod registry;
 mod store;
 mod stream;
+mod zstd;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,6 +33,7 @@ pub(super) use self::prune::LAYERS;
 pub(super) use self::reference::Reference;
 pub(super) use self::registry::account;
 use self::store::Store;
+pub(super) use self::store::make_private;
 use super::isolators::secrets::Secrets;
 use super::launch::Program;
 
@@ -41,6 +44,8 @@ pub(crate) struct ImageSettings {
     pub(crate) store: PathBuf,
     /// `--docker_registry`: an address, or a directory of archives.
     pub(crate) registry: String,
+    /// `--docker_registry_mirrors`
+    pub(crate) mirrors: String,
     /// `--docker_config`: the JSON with credentials.
     pub(crate) accounts: Option<String>,
     /// Where tasks find theirs.
@@ -69,6 +74,7 @@ impl ImageSettings {
         ImageSettings {
             store: directory.join("store"),
             registry: String::new(),
+            mirrors: String::new(),
             accounts: None,
             secrets: Secrets::default(),
             stall: Duration::from_secs(60),
@@ -104,7 +110,7 @@ pub(crate) struct Image {
     pub(crate) runtime: Runtime,
 }
 
-type Pulled = Result<Arc<Image>, String>;
+pub(super) type Pulled = Result<Arc<Image>, String>;
 
 /// The image that a container asks for.
 pub(super) fn image_of(container: Option<&ContainerInfo>) -> Option<&api::v1::Image> {

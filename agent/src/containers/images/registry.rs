@@ -3,19 +3,20 @@
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::ScopedJoinHandle;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Deserialize;
 use serde_json::Value;
-use ureq::http::StatusCode;
+use ureq::http::{Response, StatusCode};
 
 use super::manifest::{Blob, Config, Manifest};
 use super::progress::Progress;
 use super::reference::Reference;
 use super::store::{Store, hash_of, name_of};
 use super::stream::Stream;
-use super::{ImageSettings, layer};
+use super::{ImageSettings, address, layer};
 use crate::containers::fetcher::download;
 use crate::error::with_causes;
 
@@ -27,6 +28,9 @@ const DOCUMENT_MAX: u64 = 8 << 20;
 
 /// How many layers are fetched at once.
 const AT_ONCE: usize = 3;
+/// The pauses before a request is repeated.
+const PAUSES: [Duration; 3] =
+    [Duration::from_millis(100), Duration::from_millis(400), Duration::from_millis(1600)];
 
 pub(super) struct Registry<'a> {
     reference: &'a Reference,
@@ -48,36 +52,25 @@ struct Token {
 impl<'a> Registry<'a> {
     pub(super) fn new(
         settings: &'a ImageSettings,
+        address: &str,
         reference: &'a Reference,
         accounts: Option<&str>,
         progress: &'a Progress,
-    ) -> Result<Registry<'a>, String> {
-        let default = settings.registry.trim_end_matches('/');
-        let address = match &reference.registry {
-            Some(host) if host == "docker.io" => "https://registry-1.docker.io".to_owned(),
-            Some(host)
-                if host.ends_with(":80") || host.starts_with("localhost") || host.starts_with("127.") =>
-            {
-                format!("http://{host}")
-            }
-            Some(host) => format!("https://{host}"),
-            None if default.contains("://") => default.to_owned(),
-            None => format!("https://{default}"),
-        };
-        let is_hub = address.ends_with("docker.io");
+    ) -> Registry<'a> {
+        // A mirror has the same names as its registry.
+        let is_hub = address::of(settings, reference).ends_with(".docker.io");
         let library = if is_hub && !reference.repository.contains('/') { "library/" } else { "" };
-        let host = address.split("://").last().unwrap_or_default().to_owned();
-        Ok(Registry {
+        Registry {
             account: [accounts, settings.accounts.as_deref()]
                 .into_iter()
                 .flatten()
-                .find_map(|accounts| account(accounts, &host)),
+                .find_map(|accounts| account(accounts, address::host(address))),
             reference,
             progress,
             client: download::agent(settings.stall),
             base: format!("{address}/v2/{library}{}", reference.repository),
             token: None,
-        })
+        }
     }
 
     /// Puts the missing layers into the store. Returns the names of all.
@@ -177,21 +170,47 @@ impl<'a> Registry<'a> {
         Ok(text)
     }
 
+    /// Repeats the request if the connection breaks, or the server is in trouble.
+    #[expect(clippy::disallowed_methods, reason = "it does not run on an actor's thread")]
+    fn ask(
+        &self,
+        uri: &str,
+        query: &[(&str, &str)],
+        accept: &str,
+        authorization: Option<&String>,
+    ) -> Result<Response<Vec<u8>>, String> {
+        let once = || -> Result<_, ureq::Error> {
+            let mut request =
+                self.client.get(uri).query_pairs(query.iter().copied()).header("Accept", accept);
+            if let Some(authorization) = authorization {
+                request = request.header("Authorization", authorization);
+            }
+            let (head, mut body) = request.call()?.into_parts();
+            Ok(Response::from_parts(head, body.with_config().limit(DOCUMENT_MAX).read_to_vec()?))
+        };
+        let is_busy =
+            |status: StatusCode| status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+        let mut pauses = PAUSES.into_iter();
+        loop {
+            let why = match once() {
+                Ok(response) if !is_busy(response.status()) => return Ok(response),
+                Ok(response) => format!("the registry answered {}", response.status()),
+                Err(error) => error.to_string(),
+            };
+            let pause = pauses.next().ok_or_else(|| self.failed(&why))?;
+            self.progress.say(&format!("fetching `{uri}`: {why}; trying again"));
+            std::thread::sleep(pause);
+        }
+    }
+
     fn get(&mut self, path: &str) -> Result<Vec<u8>, String> {
         let uri = format!("{}/{path}", self.base);
         for attempt in 0..2 {
-            let mut request = self.client.get(&uri).header("Accept", MANIFESTS);
-            if let Some(authorization) = self.authorization() {
-                request = request.header("Authorization", authorization);
-            }
-            let mut response = request.call().map_err(|error| self.failed(&error.to_string()))?;
+            let response = self.ask(&uri, &[], MANIFESTS, self.authorization())?;
             let challenge =
                 response.headers().get("WWW-Authenticate").and_then(|it| it.to_str().ok()).map(str::to_owned);
             match (response.status(), challenge) {
-                (StatusCode::OK, _) => {
-                    let read = response.body_mut().with_config().limit(DOCUMENT_MAX).read_to_vec();
-                    return read.map_err(|error| self.failed(&error.to_string()));
-                }
+                (StatusCode::OK, _) => return Ok(response.into_body()),
                 (StatusCode::UNAUTHORIZED, Some(challenge)) if attempt == 0 => self.answer(&challenge)?,
                 (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => {
                     return Err(self.failed("the registry wants an account; the `config` of the image names one, or --docker_config"));
@@ -211,18 +230,13 @@ impl<'a> Registry<'a> {
             rest.split('"').next()
         };
         let realm = value("realm").ok_or_else(|| self.failed("the registry names no place for tokens"))?;
-        let mut request = self.client.get(realm);
-        for name in ["service", "scope"] {
-            if let Some(value) = value(name) {
-                request = request.query(name, value);
-            }
+        if self.account.is_some() && self.base.starts_with("https://") && !realm.starts_with("https://") {
+            return Err(self.failed("its place for tokens has no TLS, so the account is not sent there"));
         }
-        if let Some(account) = &self.account {
-            request = request.header("Authorization", account);
-        }
-        let mut response = request.call().map_err(|error| self.failed(&error.to_string()))?;
-        let text = response.body_mut().with_config().limit(DOCUMENT_MAX).read_to_vec();
-        let token: Option<Token> = text.ok().and_then(|text| serde_json::from_slice(&text).ok());
+        let query: Vec<_> =
+            ["service", "scope"].into_iter().filter_map(|it| Some((it, value(it)?))).collect();
+        let response = self.ask(realm, &query, "application/json", self.account.as_ref())?;
+        let token: Option<Token> = serde_json::from_slice(response.body()).ok();
         let token = token.and_then(|it| it.token.or(it.access_token));
         let token = token.ok_or_else(|| {
             self.failed(
@@ -260,12 +274,13 @@ mod tests {
     use super::super::store::hash;
     use super::*;
 
-    /// Answers requests for these paths, if they have the token. Returns the address.
+    /// Answers requests for these paths, if they have the token. The first request for each path fails. Returns the address.
     fn registry(documents: BTreeMap<String, Vec<u8>>) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let own = address.clone();
         std::thread::spawn(move || {
+            let mut asked = std::collections::BTreeSet::new();
             for stream in listener.incoming() {
                 let mut stream = stream.unwrap();
                 let lines = BufReader::new(stream.try_clone().unwrap()).lines().map(Result::unwrap);
@@ -273,6 +288,9 @@ mod tests {
                 let path = lines.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default();
                 let is_known = lines.iter().any(|line| line.to_lowercase() == "authorization: bearer t");
                 let (status, more, body) = match documents.get(path) {
+                    _ if asked.insert(path.to_owned()) => {
+                        ("503 Service Unavailable", String::new(), Vec::new())
+                    }
                     _ if path.starts_with("/token?service=r&scope=s") => {
                         ("200 OK", String::new(), br#"{"token":"t"}"#.to_vec())
                     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use ring::digest::{Context as Hash, Digest, SHA256};
@@ -13,7 +14,7 @@ use super::manifest::{Config, Manifest, Saved};
 use super::progress::Progress;
 use super::reference::Reference;
 use super::registry::Registry;
-use super::{Image, ImageSettings, layer};
+use super::{Image, ImageSettings, address, layer};
 use crate::error::with_causes;
 
 /// How much of its hash names a layer. Whole ones would not fit into the options of a mount.
@@ -30,6 +31,12 @@ pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, String> {
     let failed = |why: String| format!("`{}`: {why}", path.display());
     let text = fs::read(path).map_err(|error| failed(error.to_string()))?;
     serde_json::from_slice(&text).map_err(|error| failed(error.to_string()))
+}
+
+/// Makes a directory for the files of images. Tasks must not reach it: an image can bring a program that runs as root.
+pub(in crate::containers) fn make_private(directory: &Path) -> io::Result<()> {
+    fs::create_dir_all(directory)?;
+    fs::set_permissions(directory, fs::Permissions::from_mode(0o700))
 }
 
 impl Store {
@@ -63,7 +70,7 @@ impl Store {
         };
         let store = &self.settings.store;
         for part in ["layers", "images", "staging"] {
-            fs::create_dir_all(store.join(part)).map_err(|error| failed("store", error))?;
+            make_private(&store.join(part)).map_err(|error| failed("store", error))?;
         }
         let staging = tempfile::tempdir_in(store.join("staging")).map_err(|error| failed("store", error))?;
         let (layers, config) = if self.settings.registry.starts_with('/') {
@@ -72,7 +79,14 @@ impl Store {
             let layers: io::Result<Vec<String>> = layers.collect();
             (layers.map_err(|error| failed("unpack", error))?, config)
         } else {
-            Registry::new(&self.settings, reference, accounts, progress)?.pull(self, staging.path())?
+            let pull = |address: &str| {
+                // A failed attempt leaves files that were never checked.
+                let own = tempfile::tempdir_in(staging.path()).map_err(|error| failed("store", error))?;
+                Registry::new(&self.settings, address, reference, accounts, progress).pull(self, own.path())
+            };
+            let mirrors = address::mirrors(&self.settings, reference);
+            let mirrored = mirrors.iter().find_map(|it| pull(it).inspect_err(|why| progress.say(why)).ok());
+            mirrored.map_or_else(|| pull(&address::of(&self.settings, reference)), Ok)?
         };
         let image = Image { layers, runtime: config.config.unwrap_or_default() };
         let text = serde_json::to_vec(&image).map_err(|error| failed("store", error.into()))?;

@@ -107,7 +107,7 @@ impl Read for Stream<'_> {
                 Err(error) => {
                     self.body = None;
                     self.n_failed += 1;
-                    if self.n_failed == TRIES {
+                    if self.n_failed >= TRIES {
                         return Err(error);
                     }
                     (self.report)(&format!("fetching `{}`: {error}; trying again", self.uri));

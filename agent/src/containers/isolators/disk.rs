@@ -13,6 +13,7 @@ use api::resources::{Entry, Resources};
 use api::v1::resource::disk_info::source;
 use api::v1::task_status::Reason;
 use api::v1::{ContainerId, Resource, ResourceStatistics, value};
+use libprocess::metrics::Metrics;
 use libprocess::{Future, Promise};
 
 use super::{Isolator, IsolatorError, Limitation};
@@ -48,6 +49,11 @@ pub(super) trait Meter: Send + Sync + 'static {
     /// A container may use this tree from now on.
     fn limit(&self, _tree: &Tree) -> io::Result<()> {
         Ok(())
+    }
+
+    /// See [`Isolator::set_metrics`].
+    fn set_metrics(&self, _work_dir: &Path, _metrics: &Metrics) -> bool {
+        false
     }
 
     /// The system calls that containers may make, so that they cannot change what is measured.
@@ -171,6 +177,10 @@ fn limitation(used: u64, quota: u64) -> Limitation {
 impl<M: Meter> Isolator for Disks<M> {
     fn name(&self) -> &'static str {
         M::NAME
+    }
+
+    fn set_metrics(&self, metrics: &Metrics) -> bool {
+        self.0.meter.set_metrics(self.0.layout.work_dir(), metrics)
     }
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {

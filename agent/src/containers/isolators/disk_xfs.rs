@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::resources::Ranges;
+use libprocess::metrics::Metrics;
 use nix::libc;
 use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, ResolveFlags, openat, openat2};
 use rustix::io::Errno;
@@ -113,6 +114,18 @@ impl Meter for Projects {
         limit(&directory, project, soft, hard)
     }
 
+    fn set_metrics(&self, work_dir: &Path, metrics: &Metrics) -> bool {
+        let total = self.settings.projects.count() as f64;
+        metrics.gauge("containerizer/mesos/disk/project_ids_total").set(total);
+        if let Ok(directory) = open(work_dir) {
+            let next = |it: &NextQuota| next_quota(&directory, it.project.checked_add(1)?);
+            let all = std::iter::successors(next_quota(&directory, 1), next);
+            let n_used = all.filter(|it| it.n_files > 0 && self.is_ours(it.project)).count();
+            metrics.gauge("containerizer/mesos/disk/project_ids_free").set(total - n_used as f64);
+        }
+        true
+    }
+
     /// The owner of a file may give it to another project, and so use the quota of others.
     fn system_calls(&self) -> Option<Profile> {
         let forbidden = [
@@ -210,6 +223,28 @@ fn quota(command: i32, directory: impl AsFd, project: u32, quota: &mut libc::dqb
         libc::syscall(libc::SYS_quotactl_fd, directory, command, project, std::ptr::from_mut(quota))
     };
     if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+/// `struct if_nextdqblk` of linux/quota.h.
+#[repr(C)]
+#[derive(Default)]
+struct NextQuota {
+    space: [u64; 3],
+    limits_of_files: [u64; 2],
+    n_files: u64,
+    times: [u64; 2],
+    valid: u32,
+    project: u32,
+}
+
+/// The first project from this id on that the file system knows.
+fn next_quota(directory: &OwnedFd, from: u32) -> Option<NextQuota> {
+    const Q_GETNEXTQUOTA: i32 = 0x80_0009;
+    let (mut found, command) = (NextQuota::default(), Q_GETNEXTQUOTA << 8 | OF_PROJECTS);
+    // SAFETY: the kernel writes this structure.
+    let done =
+        unsafe { libc::syscall(libc::SYS_quotactl_fd, directory.as_raw_fd(), command, from, &raw mut found) };
+    (done == 0).then_some(found)
 }
 
 fn no_quota() -> libc::dqblk {

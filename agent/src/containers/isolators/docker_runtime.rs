@@ -1,4 +1,6 @@
 //! `docker/runtime`: containers with an image see its files, with their changes on top, and run with its environment.
+//!
+//! It also does the work of `volume/image`, which mounts an image as a volume.
 
 use std::fs;
 use std::io;
@@ -8,41 +10,79 @@ use api::v1::ContainerId;
 use nix::mount::MsFlags;
 use nix::sched::{CloneFlags, unshare};
 
-use super::{Isolator, IsolatorError};
+use super::filesystem_linux::{FilesystemLinux, Place};
+use super::{Isolator, IsolatorError, Settings, namespaces};
 use crate::checkpoint::Layout;
 use crate::containers::ContainerConfig;
-use crate::containers::images::{LAYERS, copy};
+use crate::containers::images::{Image, LAYERS, copy, make_private};
 use crate::containers::launch::{Mount, Namespace, Overlay, Preparation, Wish, is_administrator};
+use crate::flags::Backend;
 
 /// The variable that tells our executors what the image says about programs.
 pub(crate) const IMAGE_VARIABLE: &str = "MESOS_IMAGE_RUNTIME";
 
 /// Devices of the host that every container may use.
 const DEVICES: [&str; 6] = ["full", "null", "random", "tty", "urandom", "zero"];
-/// What a container may read of the kernel's settings, but not change.
-const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
-/// What tells of the host, or changes it.
-const HIDDEN: [&str; 10] = [
-    "/proc/acpi",
-    "/proc/asound",
-    "/proc/kcore",
-    "/proc/keys",
-    "/proc/key-users",
-    "/proc/latency_stats",
-    "/proc/sched_debug",
-    "/proc/scsi",
-    "/proc/timer_list",
-    "/sys/firmware",
-];
 /// Containers on the network of the host need its names.
 const NAMES: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
 
 pub(super) struct DockerRuntime {
-    pub(super) layout: Layout,
-    pub(super) store: PathBuf,
-    pub(super) sandbox_directory: PathBuf,
-    /// Each container gets a copy of its image, because [`probe`] has failed.
-    pub(super) copies: bool,
+    layout: Layout,
+    store: PathBuf,
+    places: FilesystemLinux,
+    /// Each container gets a copy of its image.
+    copies: bool,
+}
+
+impl DockerRuntime {
+    /// The error says what is missing.
+    pub(super) fn new(settings: &Settings, places: FilesystemLinux) -> Result<DockerRuntime, String> {
+        let copies = match settings.flags.image_provisioner_backend {
+            Some(Backend::Copy) => true,
+            Some(Backend::Overlay) => probe(&settings.layout).map(|()| false)?,
+            None => {
+                let probed = probe(&settings.layout);
+                if let Err(why) = &probed {
+                    tracing::warn!(why, "each container gets a copy of its image, which takes time and disk");
+                }
+                probed.is_err()
+            }
+        };
+        Ok(DockerRuntime { layout: settings.layout.clone(), store: settings.store.clone(), places, copies })
+    }
+
+    /// Makes a directory for the files of an image. Returns it, and what the launcher has to mount there.
+    fn provision(&self, image: &Image, place: &Path) -> Result<(PathBuf, Option<Overlay>), IsolatorError> {
+        let overlay = Overlay {
+            store: self.store.join("layers"),
+            layers: image.layers.clone(),
+            upper: place.join("upper"),
+            work: place.join("work"),
+        };
+        let root = place.join("root");
+        for directory in [&overlay.upper, &overlay.work, &root] {
+            fs::create_dir_all(directory).map_err(failed("make the root file system"))?;
+        }
+        if self.copies {
+            let layers = overlay.layers.iter().map(|name| overlay.store.join(name));
+            copy(layers, &root).map_err(failed("copy the image"))?;
+        }
+        Ok((root, (!self.copies).then_some(overlay)))
+    }
+
+    /// The mounts of the volumes that are images.
+    fn volumes(&self, config: &ContainerConfig, place: &Path) -> Result<Vec<Mount>, IsolatorError> {
+        let volumes = config.container.iter().flat_map(|it| &it.volumes).filter(|it| it.image.is_some());
+        let mut mounts = Vec::new();
+        for (n, (volume, image)) in volumes.zip(&config.volume_images).enumerate() {
+            let found = self.places.place(config, &volume.container_path).map_err(io::Error::other);
+            let Place { target, inside } = found.map_err(failed("mount an image as a volume"))?;
+            let (source, overlay) = self.provision(image, &place.join(format!("volumes/{n}")))?;
+            let read_only = volume.mode() == api::v1::volume::Mode::Ro;
+            mounts.push(Mount { inside, overlay, read_only, ..Mount::bind(source, target) });
+        }
+        Ok(mounts)
+    }
 }
 
 fn failed(what: &str) -> impl FnOnce(io::Error) -> IsolatorError {
@@ -50,49 +90,32 @@ fn failed(what: &str) -> impl FnOnce(io::Error) -> IsolatorError {
     move |source| IsolatorError { isolator: "docker/runtime", what, source }
 }
 
-fn mount(source: impl Into<PathBuf>, target: impl Into<PathBuf>, read_only: bool) -> Mount {
-    Mount { source: source.into(), target: target.into(), read_only, ..Mount::default() }
-}
-
-fn file_system(kind: &str, target: &str, options: &str, read_only: bool) -> Mount {
-    let (file_system, options) = (Some(kind.to_owned()), options.to_owned());
-    Mount { file_system, options, ..mount(kind, target, read_only) }
-}
-
 /// The mounts of every container with an image, except for those that it asks for.
 fn furniture(sandbox: &Path, at: &Path) -> Vec<Mount> {
     // In a namespace for users, `/sys` cannot be made, and the group of terminals is unknown.
     let (sys, terminals) = if is_administrator() {
-        (file_system("sysfs", "/sys", "", true), "newinstance,ptmxmode=0666,mode=0620,gid=5")
+        (Mount::file_system("sysfs", "/sys", "").read_only(), "newinstance,ptmxmode=0666,mode=0620,gid=5")
     } else {
-        (mount("/sys", "/sys", true), "newinstance,ptmxmode=0666,mode=0620")
+        (Mount::bind("/sys", "/sys").read_only(), "newinstance,ptmxmode=0666,mode=0620")
     };
     let mut mounts = vec![
-        file_system("proc", "/proc", "", false),
+        Mount::file_system("proc", "/proc", ""),
         sys,
-        file_system("tmpfs", "/dev", "mode=755", false),
-        file_system("devpts", "/dev/pts", terminals, false),
-        file_system("tmpfs", "/dev/shm", "mode=1777", false),
+        Mount::file_system("tmpfs", "/dev", "mode=755"),
+        Mount::file_system("devpts", "/dev/pts", terminals),
+        Mount::file_system("tmpfs", "/dev/shm", "mode=1777"),
     ];
     let devices = DEVICES.iter().map(|name| format!("/dev/{name}"));
-    mounts.extend(devices.map(|path| mount(&path, path.as_str(), false)));
-    let own = READ_ONLY.iter().filter(|path| Path::new(path).exists());
-    mounts.extend(own.map(|path| mount(*path, *path, true)));
-    for path in HIDDEN.iter().map(Path::new).filter(|path| path.exists()) {
-        mounts.push(if path.is_dir() {
-            Mount { target: path.to_owned(), ..file_system("tmpfs", "", "size=0", true) }
-        } else {
-            mount("/dev/null", path, true)
-        });
-    }
+    mounts.extend(devices.map(|path| Mount::bind(&path, path.as_str())));
+    mounts.extend(namespaces::masks());
     let names = NAMES.iter().filter(|path| Path::new(path).exists());
-    mounts.extend(names.map(|path| mount(*path, *path, true)));
-    mounts.push(mount(sandbox, at, false));
+    mounts.extend(names.map(|path| Mount::bind(*path, *path).read_only()));
+    mounts.push(Mount::bind(sandbox, at));
     mounts
 }
 
 /// Tries whether images can be mounted in the work directory. The error says what is missing.
-pub(super) fn probe(layout: &Layout) -> Result<(), String> {
+fn probe(layout: &Layout) -> Result<(), String> {
     if !is_administrator() {
         return Err("only an agent with the rights of root mounts images".to_owned());
     }
@@ -132,24 +155,26 @@ impl Isolator for DockerRuntime {
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
         let grants = vec![Wish::Image];
-        let Some(image) = &config.image else { return Ok(Preparation { grants, ..Preparation::default() }) };
+        if config.image.is_none() && config.volume_images.is_empty() {
+            return Ok(Preparation { grants, ..Preparation::default() });
+        }
         let place = self.layout.provisioned(&config.id);
-        let overlay = Overlay {
-            store: self.store.join("layers"),
-            layers: image.layers.clone(),
-            upper: place.join("upper"),
-            work: place.join("work"),
-        };
-        let root = place.join("root");
-        for directory in [&overlay.upper, &overlay.work, &root] {
-            fs::create_dir_all(directory).map_err(failed("make the root file system"))?;
-        }
+        make_private(&place).map_err(failed("make the root file system"))?;
         // For those who remove images.
-        fs::write(place.join(LAYERS), image.layers.join("\n")).map_err(failed("note its layers"))?;
-        if self.copies {
-            let layers = overlay.layers.iter().map(|name| overlay.store.join(name));
-            copy(layers, &root).map_err(failed("copy the image"))?;
-        }
+        let layers: Vec<_> =
+            config.image.iter().chain(&config.volume_images).map(|it| it.layers.join("\n")).collect();
+        fs::write(place.join(LAYERS), layers.join("\n")).map_err(failed("note its layers"))?;
+        let volumes = self.volumes(config, &place)?;
+        let Some(image) = &config.image else {
+            // An image can bring a program that runs as root.
+            return Ok(Preparation {
+                grants,
+                mounts: volumes,
+                no_new_privileges: true,
+                ..Preparation::default()
+            });
+        };
+        let (root, overlay) = self.provision(image, &place)?;
         let runtime = &image.runtime;
         let mut environment: std::collections::BTreeMap<_, _> = runtime
             .env
@@ -157,7 +182,7 @@ impl Isolator for DockerRuntime {
             .filter_map(|it| it.split_once('='))
             .map(|(n, v)| (n.to_owned(), v.to_owned()))
             .collect();
-        let sandbox = self.sandbox_directory.display().to_string();
+        let sandbox = self.places.sandbox_directory.display().to_string();
         environment.insert("MESOS_SANDBOX".to_owned(), sandbox);
         // The command executor has its task's command only later.
         let is_executor = config.command.arguments.get(1).is_some_and(|word| word == "executor");
@@ -171,15 +196,15 @@ impl Isolator for DockerRuntime {
             Some(program.map_err(|why| failed("find the program")(io::Error::other(why)))?)
         };
         let directory = match runtime.working_dir.as_str() {
-            "" => self.sandbox_directory.clone(),
+            "" => self.places.sandbox_directory.clone(),
             directory => directory.into(),
         };
         Ok(Preparation {
             grants,
             joins: config.id.parent.is_some(),
             namespaces: vec![Namespace::Mount],
-            mounts: furniture(&config.sandbox, &self.sandbox_directory),
-            overlay: (!self.copies).then_some(overlay),
+            mounts: [furniture(&config.sandbox, &self.places.sandbox_directory), volumes].concat(),
+            overlay,
             root: Some(root),
             directory: Some(directory),
             program,

@@ -3,23 +3,28 @@
 
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use api::resources::Resources;
 use api::v1::volume::{self, Mode, source};
 use api::v1::{ContainerInfo, Volume};
+use rustix::fs::{AtFlags, Gid, Uid, chownat, mkdirat};
+use rustix::io::Errno;
 
 use super::secrets::secret_in;
 use super::{Isolator, IsolatorError};
 use crate::checkpoint::Layout;
 use crate::containers::ContainerConfig;
-use crate::containers::launch::{Mount, Namespace, Preparation, Wish, give_to, make_sandbox, owner_of};
+use crate::containers::launch::{Mount, Namespace, Preparation, Wish, make_sandbox, open_path, owner_of};
 use crate::error::with_causes;
 
+#[derive(Clone)]
 pub(super) struct FilesystemLinux {
     pub(super) layout: Layout,
     /// Where containers with an image have their sandbox.
     pub(super) sandbox_directory: PathBuf,
+    /// Missing directories of the host are made below these.
+    pub(super) may_create: Vec<PathBuf>,
 }
 
 /// Where something is mounted.
@@ -40,7 +45,7 @@ impl FilesystemLinux {
             };
         }
         let sandbox = if has_image { &self.sandbox_directory } else { &config.sandbox };
-        let is_below = path.components().all(|part| matches!(part, std::path::Component::Normal(_)));
+        let is_below = path.components().all(|part| matches!(part, Component::Normal(_)));
         if !is_below || path.as_os_str().is_empty() {
             return Err(format!("`{}` leads out of the sandbox", path.display()));
         }
@@ -70,6 +75,12 @@ impl FilesystemLinux {
     fn host_path(&self, config: &ContainerConfig, path: &str) -> Result<PathBuf, String> {
         let found = Path::new(path);
         if found.is_absolute() {
+            let leads_up = found.components().any(|part| part == Component::ParentDir);
+            let allowed = self.may_create.iter().find(|it| it.is_absolute() && found.starts_with(it));
+            if let Some(allowed) = allowed.filter(|_| !leads_up && !found.exists()) {
+                let made = fs::create_dir_all(allowed).and_then(|()| Ok(make_below(allowed, found, None)?));
+                made.map_err(|error| format!("cannot make `{path}`: {error}"))?;
+            }
             return if found.exists() {
                 Ok(found.to_owned())
             } else {
@@ -79,7 +90,11 @@ impl FilesystemLinux {
         inside(config, &config.sandbox, path)
     }
 
-    fn sandbox_path(&self, config: &ContainerConfig, it: &source::SandboxPath) -> Result<PathBuf, String> {
+    pub(super) fn sandbox_path(
+        &self,
+        config: &ContainerConfig,
+        it: &source::SandboxPath,
+    ) -> Result<PathBuf, String> {
         let sandbox = match it.r#type() {
             source::sandbox_path::Type::Parent => {
                 // `…/containers/ID` is in the sandbox of the outer container.
@@ -95,25 +110,37 @@ impl FilesystemLinux {
 /// A directory in a sandbox. Missing ones are made for the container's user.
 fn inside(config: &ContainerConfig, sandbox: &Path, path: &str) -> Result<PathBuf, String> {
     let owner = owner_of(config).map_err(|error| with_causes(&error))?;
-    let failed = |error: io::Error| format!("cannot use `{path}` in the sandbox: {error}");
     make_sandbox(config, owner.as_ref()).map_err(|error| with_causes(&error))?;
-    let sandbox = sandbox.canonicalize().map_err(failed)?;
-    let mut found = sandbox.clone();
-    for part in Path::new(path.trim_start_matches('/')).components() {
-        found.push(part);
-        match fs::create_dir(&found) {
-            Ok(()) => give_to(&found, owner.as_ref()).map_err(|error| with_causes(&error))?,
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                found = found.canonicalize().map_err(failed)?;
-            }
-            Err(error) => return Err(failed(error)),
-        }
-        // The user may have put a link there. Nothing is made behind it.
-        if !found.starts_with(&sandbox) {
-            return Err(format!("`{path}` leads out of the sandbox"));
+    let below = Path::new(path.trim_start_matches('/'));
+    if below.components().any(|part| part == Component::ParentDir) {
+        return Err(format!("`{path}` leads out of the sandbox"));
+    }
+    let found = sandbox.join(below);
+    let owner = owner.map(|it| (Uid::from_raw(it.uid.as_raw()), Gid::from_raw(it.gid.as_raw())));
+    match make_below(config.outermost_sandbox(), &found, owner) {
+        Ok(()) => Ok(found),
+        Err(Errno::LOOP) => Err(format!("`{path}` has a symbolic link, which could lead out of the sandbox")),
+        Err(error) => Err(format!("cannot use `{path}` in the sandbox: {error}")),
+    }
+}
+
+/// Makes the missing directories of a path. Tasks can change what is in `base`, so no link is followed there.
+fn make_below(base: &Path, path: &Path, owner: Option<(Uid, Gid)>) -> Result<(), Errno> {
+    let mut reached = base.to_owned();
+    let mut at = open_path(base, base)?;
+    for part in path.strip_prefix(base).map_err(|_| Errno::XDEV)? {
+        let is_new = match mkdirat(&at, part, rustix::fs::Mode::from_raw_mode(0o755)) {
+            Err(Errno::EXIST) => false,
+            made => made.map(|()| true)?,
+        };
+        reached.push(part);
+        at = open_path(&reached, base)?;
+        if let Some((uid, gid)) = owner.filter(|_| is_new) {
+            // Fails if a file has taken the place of the directory.
+            chownat(&at, ".", Some(uid), Some(gid), AtFlags::empty())?;
         }
     }
-    Ok(found)
+    Ok(())
 }
 
 pub(super) fn has_image(container: Option<&ContainerInfo>) -> bool {
@@ -140,8 +167,8 @@ impl Isolator for FilesystemLinux {
                 mounts.push(Mount { source, target, inside, read_only, ..Mount::default() });
             }
             let volumes = config.container.iter().flat_map(|container| &container.volumes);
-            // `volume/secret` mounts the others.
-            for volume in volumes.filter(|volume| secret_in(volume).is_none()) {
+            // `volume/secret` and `docker/runtime` mount the others.
+            for volume in volumes.filter(|volume| secret_in(volume).is_none() && volume.image.is_none()) {
                 let mount = self.volume(config, volume);
                 mounts
                     .push(mount.map_err(|why| format!("the volume at `{}`: {why}", volume.container_path))?);

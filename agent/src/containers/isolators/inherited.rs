@@ -30,6 +30,10 @@ impl<T: Clone> Inherited<T> {
         None
     }
 
+    pub(super) fn any(&self, is_it: impl Fn(&T) -> bool) -> bool {
+        self.all().values().any(is_it)
+    }
+
     pub(super) fn note(&self, container: &ContainerId, given: T) {
         self.all().insert(container.clone(), given);
     }

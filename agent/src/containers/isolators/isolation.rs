@@ -82,6 +82,11 @@ impl Isolation {
         });
     }
 
+    /// Does not wait for other calls: one of them may hang until the container has ended.
+    pub(crate) fn kill(&self) {
+        self.isolators.iter().for_each(|isolator| isolator.kill(&self.container));
+    }
+
     pub(crate) fn cause_of_end(&self) -> Option<Limitation> {
         self.isolators.iter().find_map(|isolator| isolator.cause_of_end(&self.container))
     }

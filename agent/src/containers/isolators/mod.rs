@@ -9,11 +9,12 @@ mod disk_du;
 pub(crate) mod disk_xfs;
 pub(crate) mod docker_runtime;
 mod filesystem_linux;
+pub(crate) mod gids;
 pub(crate) mod gpu;
 mod inherited;
 mod isolation;
 mod namespaces;
-mod needs;
+pub(crate) mod needs;
 mod operator_files;
 pub(crate) mod ports;
 mod posix_cpu;
@@ -30,6 +31,7 @@ use std::time::Duration;
 use api::v1::task_status::Reason;
 use api::v1::{ContainerId, ContainerStatus, Resource, ResourceStatistics};
 use libprocess::Future;
+use libprocess::metrics::Metrics;
 
 use self::disk::{Disks, Meter};
 use self::docker_runtime::DockerRuntime;
@@ -41,6 +43,7 @@ use super::launch::Preparation;
 use super::tracker::Stat;
 use super::{Ceiling, ContainerConfig};
 use crate::checkpoint::Layout;
+use crate::flags::{IsolationFlags, Launcher};
 
 pub(super) use self::isolation::Isolation;
 
@@ -130,6 +133,14 @@ pub trait Isolator: Send + Sync + 'static {
     /// Adds facts about the container, such as addresses and control groups.
     fn status(&self, _container: &ContainerId, _status: &mut ContainerStatus) {}
 
+    /// Kills all processes of the container at once, if it can. It may be called at any time, also during other calls.
+    fn kill(&self, _container: &ContainerId) {}
+
+    /// Sets its metrics. It is called every few seconds, until it returns false because it has none.
+    fn set_metrics(&self, _metrics: &Metrics) -> bool {
+        false
+    }
+
     /// Called when the agent starts, with the containers of an earlier agent that still run. Cleans up after all
     /// others.
     fn recover(&self, _running: &[ContainerId]) -> Result<(), IsolatorError> {
@@ -195,6 +206,7 @@ pub(crate) struct Settings {
     pub(crate) ports: ports::Settings,
     /// `--secret_dir`
     pub(crate) secrets: Option<PathBuf>,
+    pub(crate) flags: IsolationFlags,
 }
 
 /// An isolator that ends containers with this measure if they use too much disk.
@@ -230,10 +242,19 @@ pub(crate) fn named(isolation: &str, settings: &Settings) -> Result<Isolators, I
     });
     let secrets = Secrets(settings.secrets.clone());
     let mut isolators: Vec<Arc<dyn Isolator>> = Vec::new();
+    let flags = &settings.flags;
+    let places = FilesystemLinux {
+        layout: settings.layout.clone(),
+        sandbox_directory: settings.sandbox_directory.clone(),
+        may_create: flags.host_path_volume_force_creation.iter().flat_map(std::env::split_paths).collect(),
+    };
     let mut parts = Vec::new();
     let mut has_gpus = false;
     let (groups, others): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| cgroups::is_one(name));
     for name in others {
+        if flags.launcher == Some(Launcher::Posix) && needs::namespaces(&name) {
+            return Err(IsolationError::Missing(format!("`{name}` needs --launcher=linux")));
+        }
         if let Some(lack) = needs::Host::this().lacks(&name) {
             return Err(IsolationError::Missing(lack));
         }
@@ -253,8 +274,8 @@ pub(crate) fn named(isolation: &str, settings: &Settings) -> Result<Isolators, I
             }
             // Links in the sandbox; what an agent without `filesystem/linux` does. The other one is always there.
             "filesystem/posix" | "environment_secret" => continue,
-            // Parts of `filesystem/linux`.
-            "volume/host_path" | "volume/sandbox_path" => {
+            // Parts of `filesystem/linux` and `docker/runtime`.
+            "volume/host_path" | "volume/sandbox_path" | "volume/image" => {
                 parts.push(name);
                 continue;
             }
@@ -269,31 +290,18 @@ pub(crate) fn named(isolation: &str, settings: &Settings) -> Result<Isolators, I
                 disks(projects.map_err(IsolationError::Missing)?, ends, settings)?
             }
             "linux/capabilities" => Arc::new(rights::LinuxCapabilities::new(settings.capabilities.clone())),
-            "filesystem/linux" => Arc::new(FilesystemLinux {
-                layout: settings.layout.clone(),
-                sandbox_directory: settings.sandbox_directory.clone(),
-            }),
-            "volume/secret" => Arc::new(SecretVolumes {
-                secrets: secrets.clone(),
-                places: FilesystemLinux {
-                    layout: settings.layout.clone(),
-                    sandbox_directory: settings.sandbox_directory.clone(),
-                },
-            }),
+            "filesystem/linux" => Arc::new(places.clone()),
+            "volume/secret" => Arc::new(SecretVolumes { secrets: secrets.clone(), places: places.clone() }),
             "docker/runtime" => {
-                let probed = docker_runtime::probe(&settings.layout);
-                if let Err(why) = &probed {
-                    tracing::warn!(why, "each container gets a copy of its image, which takes time and disk");
-                }
-                Arc::new(DockerRuntime {
-                    copies: probed.is_err(),
-                    layout: settings.layout.clone(),
-                    store: settings.store.clone(),
-                    sandbox_directory: settings.sandbox_directory.clone(),
-                })
+                Arc::new(DockerRuntime::new(settings, places.clone()).map_err(IsolationError::Missing)?)
             }
-            "namespaces/pid" => Arc::new(namespaces::Pids),
-            "namespaces/ipc" => Arc::new(namespaces::Ipc),
+            "namespaces/pid" => {
+                Arc::new(namespaces::Pids { may_share: !flags.disallow_sharing_agent_pid_namespace })
+            }
+            "namespaces/ipc" => Arc::new(namespaces::Ipc {
+                may_share: !flags.disallow_sharing_agent_ipc_namespace,
+                default_bytes: flags.default_container_shm_size.map(|size| *size),
+            }),
             _ => {
                 let unsupported = UNSUPPORTED.iter().find(|it| it.0 == name);
                 return Err(match unsupported {
@@ -302,6 +310,9 @@ pub(crate) fn named(isolation: &str, settings: &Settings) -> Result<Isolators, I
                 });
             }
         });
+    }
+    if let Some(range) = &flags.volume_gid_range {
+        isolators.push(Arc::new(gids::Gids::new(range.clone(), places).map_err(IsolationError::Missing)?));
     }
     // Its variables replace those of an image.
     isolators.push(Arc::new(EnvironmentSecrets(secrets)));
@@ -336,23 +347,7 @@ mod tests {
     use super::*;
 
     fn named(names: &str) -> Result<Isolators, IsolationError> {
-        let cgroups = cgroups::Settings { root: "mesos".into(), ..Default::default() };
-        let settings = Settings {
-            cgroups,
-            capabilities: Default::default(),
-            layout: Layout::new("/w"),
-            sandbox_directory: "/sandbox".into(),
-            store: "/store".into(),
-            cni: Default::default(),
-            gpus: Default::default(),
-            enforces_disk: false,
-            disk_interval: Duration::from_secs(15),
-            xfs: Default::default(),
-            seccomp: Default::default(),
-            ports: Default::default(),
-            secrets: None,
-        };
-        super::named(names, &settings)
+        super::named(names, &crate::Flags::new("m", "/w").isolators())
     }
 
     #[test]
@@ -364,6 +359,15 @@ mod tests {
         assert_eq!(named("gpu").err(), Some(IsolationError::Unknown("gpu".into())));
         assert!(named("volume/csi").err().unwrap().to_string().contains("no resource providers"));
         assert!(named("linux/seccomp").err().unwrap().to_string().contains("--seccomp_config_dir"));
+    }
+
+    #[test]
+    fn the_posix_launcher_makes_no_namespaces() {
+        let mut settings = crate::Flags::new("m", "/w").isolators();
+        settings.flags.launcher = Some(Launcher::Posix);
+        assert!(super::named("posix/cpu,linux/nnp", &settings).is_ok());
+        let refusal = super::named("filesystem/linux", &settings).err().unwrap().to_string();
+        assert!(refusal.ends_with("needs --launcher=linux"), "{refusal}");
     }
 
     #[test]

@@ -1,19 +1,48 @@
 //! `namespaces/pid` and `namespaces/ipc`: containers see only their own processes, and share no memory with others.
 
+use std::io;
+use std::path::Path;
+
 use api::v1::linux_info::IpcMode;
 
 use super::{Isolator, IsolatorError};
 use crate::containers::ContainerConfig;
 use crate::containers::launch::{Mount, Namespace, Preparation, Wish};
 
-fn file_system(kind: &str, target: &str, options: String) -> Mount {
-    Mount {
-        source: kind.into(),
-        target: target.into(),
-        file_system: Some(kind.to_owned()),
-        options,
-        ..Mount::default()
-    }
+/// What a container may read of the kernel's settings, but not change.
+const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
+/// What tells of the host, or changes it.
+const HIDDEN: [&str; 10] = [
+    "/proc/acpi",
+    "/proc/asound",
+    "/proc/kcore",
+    "/proc/keys",
+    "/proc/key-users",
+    "/proc/latency_stats",
+    "/proc/sched_debug",
+    "/proc/scsi",
+    "/proc/timer_list",
+    "/sys/firmware",
+];
+
+/// The mounts that protect and hide parts of a new `/proc`.
+pub(super) fn masks() -> impl Iterator<Item = Mount> {
+    let protected =
+        READ_ONLY.into_iter().filter(|path| Path::new(path).exists()).map(|path| Mount::bind(path, path));
+    let hidden = HIDDEN.into_iter().filter_map(|path| {
+        let is_directory = std::fs::metadata(path).ok()?.is_dir();
+        Some(if is_directory {
+            Mount::file_system("tmpfs", path, "size=0")
+        } else {
+            Mount::bind("/dev/null", path)
+        })
+    });
+    protected.chain(hidden).map(Mount::read_only)
+}
+
+fn not_shared(isolator: &'static str, kind: &str) -> IsolatorError {
+    let source = io::Error::other(format!("the agent has --disallow_sharing_agent_{kind}_namespace"));
+    IsolatorError { isolator, what: "share the namespace of the agent".to_owned(), source }
 }
 
 /// What is inside a container shares its namespaces.
@@ -21,7 +50,10 @@ fn joins(grants: Vec<Wish>) -> Preparation {
     Preparation { joins: true, grants, ..Preparation::default() }
 }
 
-pub(super) struct Pids;
+pub(super) struct Pids {
+    /// Whether a container may ask for the namespace of the agent.
+    pub(super) may_share: bool,
+}
 
 impl Isolator for Pids {
     fn name(&self) -> &'static str {
@@ -36,19 +68,27 @@ impl Isolator for Pids {
             return Ok(joins(grants));
         }
         if linux.is_some_and(|linux| linux.share_pid_namespace()) {
+            if !self.may_share {
+                return Err(not_shared(self.name(), "pid"));
+            }
             return Ok(Preparation { grants, ..Preparation::default() });
         }
-        // With an image, all of `/proc` is made by `docker/runtime`, which hides parts of it.
+        // With an image, all of `/proc` is made by `docker/runtime`.
         let mounts = match config.image {
             Some(_) => Vec::new(),
-            None => vec![file_system("proc", "/proc", String::new())],
+            None => std::iter::once(Mount::file_system("proc", "/proc", "")).chain(masks()).collect(),
         };
         let namespaces = vec![Namespace::Pid];
         Ok(Preparation { grants, joins: is_inner, namespaces, mounts, ..Preparation::default() })
     }
 }
 
-pub(super) struct Ipc;
+pub(super) struct Ipc {
+    /// Whether a container may ask for the namespace of the agent.
+    pub(super) may_share: bool,
+    /// The size of `/dev/shm`, unless the container names one.
+    pub(super) default_bytes: Option<u64>,
+}
 
 impl Isolator for Ipc {
     fn name(&self) -> &'static str {
@@ -63,10 +103,14 @@ impl Isolator for Ipc {
             return Ok(joins(grants));
         }
         if mode == IpcMode::ShareParent {
+            if !self.may_share {
+                return Err(not_shared(self.name(), "ipc"));
+            }
             return Ok(Preparation { grants, ..Preparation::default() });
         }
-        let size = linux.and_then(|linux| linux.shm_size).map_or(String::new(), |mb| format!(",size={mb}m"));
-        let mounts = vec![file_system("tmpfs", "/dev/shm", format!("mode=1777{size}"))];
+        let bytes = linux.and_then(|linux| linux.shm_size).map(|megabytes| u64::from(megabytes) << 20);
+        let size = bytes.or(self.default_bytes).map_or(String::new(), |bytes| format!(",size={bytes}"));
+        let mounts = vec![Mount::file_system("tmpfs", "/dev/shm", &format!("mode=1777{size}"))];
         let joins = config.id.parent.is_some();
         Ok(Preparation { grants, joins, namespaces: vec![Namespace::Ipc], mounts, ..Preparation::default() })
     }

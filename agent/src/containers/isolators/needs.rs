@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::containers::launch::{is_administrator, may_separate};
+use crate::flags::Launcher;
 
 enum Need {
     /// The agent runs as root.
@@ -13,21 +14,104 @@ enum Need {
     Namespaces,
     /// A file of `/proc`, and the option of the kernel that it comes with.
     Kernel(&'static str, &'static str),
+    /// Something that is checked when the isolator is made.
+    Other(&'static str),
 }
-use Need::{Administrator, Kernel, Namespaces, Root};
+use Need::{Administrator, Kernel, Namespaces, Other, Root};
 
-/// Isolators that are not here work on every machine, or check by themselves.
-const NEEDS: [(&str, &[Need]); 9] = [
-    ("disk/xfs", &[Root]),
-    ("docker/runtime", &[Namespaces]),
-    ("filesystem/linux", &[Namespaces]),
-    ("linux/capabilities", &[Root]),
-    ("linux/seccomp", &[Kernel("sys/kernel/seccomp/actions_avail", "SECCOMP_FILTER")]),
-    ("namespaces/ipc", &[Namespaces, Kernel("self/ns/ipc", "IPC_NS")]),
-    ("namespaces/pid", &[Namespaces, Kernel("self/ns/pid", "PID_NS")]),
-    ("network/cni", &[Root, Administrator, Kernel("self/ns/net", "NET_NS"), Kernel("self/ns/uts", "UTS_NS")]),
-    ("volume/secret", &[Namespaces]),
+const MOUNTS: Need = Other("filesystem/linux");
+
+/// Each isolator, what it does, and what it needs.
+const NEEDS: &[(&str, &str, &[Need])] = &[
+    ("cgroups/all", "all of cgroups/* that the machine has", &[Root]),
+    ("cgroups/blkio", "counts the use of disks", &[Root, Other("the controller blkio or io")]),
+    ("cgroups/cpu", "limits processor time", &[Root, Other("the controller cpu")]),
+    ("cgroups/cpuset", "a group for choosing cores", &[Root, Other("the controller cpuset")]),
+    ("cgroups/devices", "only harmless devices", &[Root, Other("the controller devices or BPF")]),
+    ("cgroups/hugetlb", "a group for huge pages", &[Root, Other("the controller hugetlb")]),
+    ("cgroups/mem", "limits memory", &[Root, Other("the controller memory")]),
+    ("cgroups/perf_event", "a group for perf", &[Root, Other("the controller perf_event")]),
+    ("cgroups/pids", "limits processes", &[Root, Other("the controller pids")]),
+    ("disk/du", "measures disk space", &[]),
+    ("disk/xfs", "limits disk space", &[Root, Other("XFS with prjquota")]),
+    ("docker/runtime", "images of Docker and OCI", &[Namespaces, MOUNTS]),
+    ("environment_secret", "secrets as variables; always on", &[]),
+    ("filesystem/linux", "mounts of its own", &[Namespaces]),
+    ("filesystem/posix", "persistent volumes as links", &[]),
+    ("gpu/nvidia", "GPUs of its own", &[Other("cgroups/devices"), Other("the driver of NVIDIA")]),
+    ("linux/capabilities", "limits what root may do", &[Root]),
+    ("linux/nnp", "no program gains rights", &[]),
+    (
+        "linux/seccomp",
+        "limits system calls",
+        &[Kernel("sys/kernel/seccomp/actions_avail", "SECCOMP_FILTER"), Other("--seccomp_config_dir")],
+    ),
+    ("namespaces/ipc", "hides shared memory", &[Namespaces, Kernel("self/ns/ipc", "IPC_NS"), MOUNTS]),
+    ("namespaces/pid", "hides processes", &[Namespaces, Kernel("self/ns/pid", "PID_NS"), MOUNTS]),
+    (
+        "network/cni",
+        "networks of its own",
+        &[
+            Root,
+            Administrator,
+            Kernel("self/ns/net", "NET_NS"),
+            Kernel("self/ns/uts", "UTS_NS"),
+            MOUNTS,
+            Other("plugins of CNI"),
+        ],
+    ),
+    ("network/ports", "only its own ports", &[]),
+    ("posix/cpu", "measures processor time", &[]),
+    ("posix/mem", "measures memory", &[]),
+    ("posix/rlimits", "limits of setrlimit", &[]),
+    ("volume/host_path", "directories of the machine", &[MOUNTS]),
+    ("volume/image", "images as volumes", &[MOUNTS, Other("docker/runtime")]),
+    ("volume/sandbox_path", "directories of sandboxes", &[MOUNTS]),
+    ("volume/secret", "secrets as files", &[Namespaces, MOUNTS]),
 ];
+
+fn of(isolator: &str) -> &'static [Need] {
+    NEEDS.iter().find(|it| it.0 == isolator).map_or(&[], |it| it.2)
+}
+
+/// Whether the launcher makes namespaces for this isolator.
+pub(super) fn namespaces(isolator: &str) -> bool {
+    of(isolator).iter().any(|need| matches!(need, Administrator | Namespaces))
+}
+
+/// The launcher for these isolators. The error says why the `chosen` one does not work here.
+pub(crate) fn launcher(chosen: Option<Launcher>, isolation: &str) -> Result<Launcher, String> {
+    match chosen {
+        Some(Launcher::Linux) if !is_administrator() && !may_separate() => {
+            Err("`linux` needs root with SYS_ADMIN, or namespaces for users; `posix` needs neither"
+                .to_owned())
+        }
+        Some(chosen) => Ok(chosen),
+        None if is_administrator() || isolation.split(',').any(|name| namespaces(name.trim())) => {
+            Ok(Launcher::Linux)
+        }
+        None => Ok(Launcher::Posix),
+    }
+}
+
+/// The long help of `--isolation`.
+pub(crate) fn help() -> String {
+    let words = |need: &Need| match need {
+        Root => "root".to_owned(),
+        Administrator => "SYS_ADMIN".to_owned(),
+        Namespaces => "root or user namespaces".to_owned(),
+        Kernel(_, option) => format!("CONFIG_{option}"),
+        Other(what) => (*what).to_owned(),
+    };
+    let mut help = "The isolators, separated by commas (docs/containers.md):\n".to_owned();
+    for (name, purpose, needs) in NEEDS {
+        help += &format!("\n{name:20} {purpose}");
+        if !needs.is_empty() {
+            help += &format!(". Needs {}", needs.iter().map(words).collect::<Vec<_>>().join(", "));
+        }
+    }
+    help
+}
 
 /// A machine with an agent.
 pub(super) struct Host<'a> {
@@ -49,12 +133,12 @@ impl Host<'_> {
 
     /// What an isolator needs and this machine does not have.
     pub(super) fn lacks(&self, isolator: &str) -> Option<String> {
-        let (_, needs) = NEEDS.iter().find(|(name, _)| *name == isolator)?;
-        let missing = needs.iter().find(|need| !match need {
+        let missing = of(isolator).iter().find(|need| !match need {
             Root => self.is_root,
             Administrator => self.is_administrator,
             Namespaces => self.is_administrator || (self.may_separate)(),
             Kernel(file, _) => self.proc.join(file).exists(),
+            Other(_) => true,
         })?;
         let what = match missing {
             Root => "an agent that runs as root".to_owned(),
@@ -67,6 +151,7 @@ impl Host<'_> {
                     .to_owned()
             }
             Kernel(_, option) => format!("a kernel with CONFIG_{option}"),
+Other(what) => (*what).to_owned(),
         };
         Some(format!("`{isolator}` needs {what}"))
     }
@@ -85,7 +170,7 @@ mod tests {
             may_separate: || false,
             proc: proc.path(),
         };
-        for (isolator, needs) in NEEDS {
+        for &(isolator, _, needs) in NEEDS.iter().filter(|it| !it.2.is_empty()) {
             let lacks = |is_root, is_administrator| {
                 host(is_root, is_administrator).lacks(isolator).unwrap_or_default()
             };

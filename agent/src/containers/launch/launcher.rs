@@ -66,6 +66,11 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     // `exec`.
     setsid().map_err(step("begin a session"))?;
     adopt_orphans().map_err(step("adopt orphans"))?;
+    for file in &plan.cgroups {
+        // 0 is the writer itself.
+        std::fs::write(file, "0")
+            .map_err(step(format!("enter the control group by `{}`", file.display())))?;
+    }
     line.clear();
     if agent.read_until(b'\n', &mut line).map_err(step("wait for the agent"))? == 0 {
         // The agent is dead or has cancelled the launch.
@@ -179,8 +184,9 @@ impl Identity {
             return Ok(Identity(None));
         }
         let name = CString::new(user.name.as_str()).map_err(step("name a user"))?;
-        let groups =
+        let mut groups =
             getgrouplist(&name, user.gid).map_err(step(format!("find the groups of `{}`", user.name)))?;
+        groups.extend(plan.gids.iter().copied().map(Gid::from_raw));
         Ok(Identity(Some((user, groups))))
     }
 

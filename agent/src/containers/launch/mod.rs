@@ -16,13 +16,14 @@ mod volumes;
 
 pub(super) use self::early::errors_of;
 pub(crate) use self::fork_server::ForkServer;
+pub(super) use self::namespaces::open_path;
 pub(crate) use self::own_program::read_only;
 pub use self::plan::Preparation;
 pub(crate) use self::plan::{
     Capabilities, LaunchPlan, Mount, Namespace, Overlay, ProcessLimit, Program, Run, Wish,
 };
 pub(super) use self::sandbox::{
-    Launcher, SandboxError, fetch, fetch_to_cache, give_to, make_sandbox, owner_of, start,
+    Launcher, SandboxError, fetch, fetch_to_cache, make_sandbox, owner_of, start,
 };
 pub(super) use self::seccomp::Profile;
 pub(super) use self::secret::Secret;

@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::{Component, Path, PathBuf};
 
+use nix::libc;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, StatVfsMountFlags, openat2, statat};
@@ -72,6 +73,8 @@ pub(super) fn furnish(plan: &LaunchPlan) -> Result<(), LaunchError> {
             Namespace::Mount => CloneFlags::CLONE_NEWNS,
             Namespace::Ipc => CloneFlags::CLONE_NEWIPC,
             Namespace::Hostname => CloneFlags::CLONE_NEWUTS,
+            Namespace::Cgroup => CloneFlags::CLONE_NEWCGROUP,
+            Namespace::Network => CloneFlags::CLONE_NEWNET,
             Namespace::Pid => CloneFlags::empty(),
         };
     }
@@ -79,6 +82,9 @@ pub(super) fn furnish(plan: &LaunchPlan) -> Result<(), LaunchError> {
         return Ok(());
     }
     unshare(flags).map_err(step("make namespaces"))?;
+    if flags.contains(CloneFlags::CLONE_NEWNET) {
+        raise_loopback().map_err(step("start the loopback interface"))?;
+    }
     if let Some(hostname) = &plan.hostname {
         nix::unistd::sethostname(hostname).map_err(step("set the host name"))?;
     }
@@ -98,7 +104,7 @@ pub(super) fn furnish(plan: &LaunchPlan) -> Result<(), LaunchError> {
     }
     let root = plan.root.as_deref().unwrap_or(Path::new("/"));
     for each in &plan.mounts {
-        each.mount(root).map_err(step(format!("mount `{}`", each.target.display())))?;
+        each.mount(root, &plan.untrusted).map_err(step(format!("mount `{}`", each.target.display())))?;
     }
     if plan.root.is_some() {
         let change = || -> io::Result<()> {
@@ -110,6 +116,31 @@ pub(super) fn furnish(plan: &LaunchPlan) -> Result<(), LaunchError> {
         change().map_err(step("change the root directory"))?;
     }
     Ok(())
+}
+
+fn raise_loopback() -> io::Result<()> {
+    let socket = std::os::unix::net::UnixDatagram::unbound()?;
+    // SAFETY: it consists of numbers, and of a pointer that may be null.
+    let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
+    request.ifr_name[..2].copy_from_slice(&b"lo".map(|byte| byte as libc::c_char));
+    request.ifr_ifru.ifru_flags = libc::IFF_UP as libc::c_short;
+    // SAFETY: the kernel reads this structure.
+    let done = unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS as _, &raw const request) };
+    if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+/// Opens a path, and follows no link in the part of it that is below `untrusted`.
+pub(crate) fn open_path(path: &Path, untrusted: &Path) -> rustix::io::Result<OwnedFd> {
+    let open = |path| rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+    match path.strip_prefix(untrusted) {
+        Ok(below) => open_below(&open(untrusted)?, below, true),
+        Err(_) => open(path),
+    }
+}
+
+/// A path that names an open file, wherever that is moved.
+fn path_of(file: &OwnedFd) -> PathBuf {
+    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 /// Opens a path below `base`. Links lead nowhere outside of it, and nowhere at all if they are `untrusted`.
@@ -139,42 +170,49 @@ impl Overlay {
 }
 
 impl Mount {
-    fn mount(&self, root: &Path) -> io::Result<()> {
+    fn mount(&self, root: &Path, sandbox: &Path) -> io::Result<()> {
+        if let Some(overlay) = &self.overlay {
+            overlay.mount(&self.source)?;
+        }
         let (base, below) = match &self.inside {
             Some(inside) => (join(root, inside), self.target.strip_prefix(inside).unwrap_or(&self.target)),
             None => (root.to_owned(), self.target.as_path()),
         };
         let untrusted = self.inside.is_some();
         let below: PathBuf = below.components().filter(|part| matches!(part, Component::Normal(_))).collect();
-        let base = rustix::fs::openat(
-            CWD,
-            &base,
-            OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC,
-            Mode::empty(),
-        )?;
-        let is_directory = self.file_system.is_some() || self.source.is_dir();
-        make(&base, &below, is_directory, untrusted)?;
-        let at = open_below(&base, &below, untrusted)?;
-        let target = format!("/proc/self/fd/{}", at.as_raw_fd());
+        let base = open_path(&base, sandbox)?;
+        // The descriptor is bound, not the path: a task may replace a directory of its sandbox by a link at any time.
+        let binds_source = self.file_system.is_none() && self.secret.is_none();
+        let source = binds_source.then(|| open_path(&self.source, sandbox)).transpose()?;
+        let at = match open_below(&base, &below, untrusted) {
+            Err(Errno::NOENT) => {
+                let is_directory =
+                    self.file_system.is_some() || source.as_ref().is_some_and(|it| path_of(it).is_dir());
+                make(&base, &below, is_directory, untrusted)?;
+                open_below(&base, &below, untrusted)?
+            }
+            at => at?,
+        };
+        let target = path_of(&at);
         let data = Some(self.options.as_str()).filter(|options| !options.is_empty());
         if let Some(kind) = &self.file_system {
             let flags =
                 MsFlags::MS_NOSUID | if self.read_only { MsFlags::MS_RDONLY } else { MsFlags::empty() };
-            mount(Some(kind.as_str()), target.as_str(), Some(kind.as_str()), flags, data)?;
+            mount(Some(kind.as_str()), &target, Some(kind.as_str()), flags, data)?;
             return Ok(());
         }
         let flags = MsFlags::MS_BIND | MsFlags::MS_REC;
         let secret = self.secret.as_ref().map(Secret::file).transpose()?;
-        let source = secret.as_ref().map_or_else(|| self.source.clone(), SecretFile::path);
-        mount(Some(&source), target.as_str(), NONE, flags, NONE)?;
+        let bound = secret.as_ref().map(SecretFile::path).or_else(|| source.as_ref().map(path_of));
+        mount(bound.as_ref(), &target, NONE, flags, NONE)?;
         drop(secret);
         if self.read_only {
             // The descriptor is that of the place below the mount.
             let at = open_below(&base, &below, untrusted)?;
-            let target = format!("/proc/self/fd/{}", at.as_raw_fd());
+            let target = path_of(&at);
             let flags =
                 MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | kept(&at)?;
-            mount(NONE, target.as_str(), NONE, flags, NONE)?;
+            mount(NONE, &target, NONE, flags, NONE)?;
         }
         Ok(())
     }

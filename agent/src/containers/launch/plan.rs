@@ -51,6 +51,9 @@ pub(crate) enum Namespace {
     Pid,
     Ipc,
     Hostname,
+    Cgroup,
+    /// With the loopback interface only.
+    Network,
 }
 
 /// Something to mount in a container.
@@ -68,6 +71,22 @@ pub(crate) struct Mount {
     pub(crate) read_only: bool,
     /// Binds a file with this content, not `source`.
     pub(crate) secret: Option<Secret>,
+    /// What is mounted at `source` first.
+    pub(crate) overlay: Option<Overlay>,
+}
+
+impl Mount {
+    pub(crate) fn bind(source: impl Into<PathBuf>, target: impl Into<PathBuf>) -> Mount {
+        Mount { source: source.into(), target: target.into(), ..Mount::default() }
+    }
+
+    pub(crate) fn file_system(kind: &str, target: impl Into<PathBuf>, options: &str) -> Mount {
+        Mount { file_system: Some(kind.to_owned()), options: options.to_owned(), ..Mount::bind(kind, target) }
+    }
+
+    pub(crate) fn read_only(self) -> Mount {
+        Mount { read_only: true, ..self }
+    }
 }
 
 /// The files of an image, with the changes of one container on top.
@@ -112,6 +131,10 @@ pub struct Preparation {
     pub(crate) grants: Vec<Wish>,
     /// The container is inside another one, and has to see what that one sees.
     pub(crate) joins: bool,
+    /// The files by which the launcher enters its control groups.
+    pub(crate) cgroups: Vec<PathBuf>,
+    /// Groups that its user gets in addition to its own.
+    pub(crate) gids: Vec<u32>,
     pub(crate) namespaces: Vec<Namespace>,
     pub(crate) mounts: Vec<Mount>,
     /// The file of a network namespace that is there already.
@@ -160,13 +183,7 @@ impl Preparation {
     /// Mounts a file system such as `tmpfs`, which only the container sees. The agent has to run as root.
     pub fn mount(mut self, file_system: &str, options: &str, target: impl Into<PathBuf>) -> Preparation {
         self.namespaces.push(Namespace::Mount);
-        self.mounts.push(Mount {
-            source: file_system.into(),
-            target: target.into(),
-            file_system: Some(file_system.to_owned()),
-            options: options.to_owned(),
-            ..Mount::default()
-        });
+        self.mounts.push(Mount::file_system(file_system, target, options));
         self
     }
 
@@ -189,6 +206,8 @@ impl Preparation {
         self.no_new_privileges |= other.no_new_privileges;
         self.is_of_agent |= other.is_of_agent;
         self.grants.extend(other.grants);
+        self.cgroups.extend(other.cgroups);
+        self.gids.extend(other.gids);
         self.limits.extend(other.limits);
         self.seccomp.extend(other.seccomp);
         self.namespaces.extend(other.namespaces);
@@ -211,6 +230,10 @@ pub(crate) struct LaunchPlan {
     pub(crate) environment: BTreeMap<String, String>,
     /// A process in the outer container. Its namespaces are entered first.
     pub(crate) enter: Option<u32>,
+    /// The sandbox of the outermost container. Tasks can change what is in it, so no mount follows a link there.
+    pub(crate) untrusted: PathBuf,
+    pub(crate) cgroups: Vec<PathBuf>,
+    pub(crate) gids: Vec<u32>,
     pub(crate) namespaces: Vec<Namespace>,
     pub(crate) network: Option<PathBuf>,
     pub(crate) hostname: Option<String>,

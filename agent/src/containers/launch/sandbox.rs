@@ -102,6 +102,8 @@ pub(crate) fn start(
         plan.enter = processes.get(1).or(processes.first()).copied();
     }
     plan.directory = preparation.directory.unwrap_or(plan.directory);
+    plan.cgroups = preparation.cgroups;
+    plan.gids = preparation.gids;
     plan.limits = preparation.limits;
     plan.capabilities = preparation.capabilities;
     plan.no_new_privileges = preparation.no_new_privileges;
@@ -185,6 +187,9 @@ fn plan(config: &ContainerConfig, owner: Option<&User>, run: Run) -> LaunchPlan 
         directory: config.sandbox.clone(),
         environment: config.environment.clone(),
         enter: None,
+        untrusted: config.outermost_sandbox().to_owned(),
+        cgroups: Vec::new(),
+        gids: Vec::new(),
         namespaces: Vec::new(),
         network: None,
         hostname: None,
@@ -219,7 +224,8 @@ fn refuse_unsupported(container: Option<&ContainerInfo>, grants: &[Wish]) -> Res
         return Err(SandboxError::Containerizer("a Docker container"));
     }
     let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
-    if image.is_some_and(|image| image.r#type() != image::Type::Docker) {
+    let images = || image.into_iter().chain(container.volumes.iter().filter_map(|it| it.image.as_ref()));
+    if images().any(|image| image.r#type() != image::Type::Docker) {
         let what = "an image that is not in the format of Docker or OCI";
         return Err(SandboxError::Unsupported(what, "appc/runtime, which is not supported"));
     }
@@ -228,12 +234,7 @@ fn refuse_unsupported(container: Option<&ContainerInfo>, grants: &[Wish]) -> Res
         return Err(SandboxError::Unsupported(what, "a trust in tasks that it does not give"));
     }
     let wishes = [
-        (
-            Wish::Image,
-            container.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some()),
-            "an image",
-            "docker/runtime",
-        ),
+        (Wish::Image, images().next().is_some(), "an image", "docker/runtime"),
         (Wish::Volumes, !container.volumes.is_empty(), "a volume", "filesystem/linux"),
         (
             Wish::Secrets,

@@ -23,6 +23,7 @@ use super::namespaces::make;
 use super::sandbox::{failed, give_to, owner_of};
 use super::{SandboxError, own_program};
 use crate::checkpoint::Write;
+use crate::containers::isolators::gids;
 use crate::containers::{ContainerConfig, ContainerizerSettings};
 
 const DIRECTORY: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
@@ -68,8 +69,13 @@ pub(crate) fn show_volumes(
         else {
             continue;
         };
-        fs::metadata(&target).map_err(failed(format!("the volume `{}`", target.display())))?;
-        give_to(&target, owner_of(config)?.as_ref())?;
+        let found = fs::metadata(&target).map_err(failed(format!("the volume `{}`", target.display())))?;
+        let mut owner = owner_of(config)?;
+        if let Some(owner) = owner.as_mut().filter(|_| volume.is_shared() && settings.has(gids::NAME)) {
+            // Its other users reach it by its group.
+            owner.gid = found.gid().into();
+        }
+        give_to(&target, owner.as_ref())?;
         let name = Path::new(&mounted.container_path);
         if matches!(way, Way::Plan) {
             if !runs {

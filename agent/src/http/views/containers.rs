@@ -6,7 +6,8 @@ use api::v1::{ContainerId, ContainerStatus, ExecutorId, FrameworkId, ResourceSta
 use auth::Rights;
 use libprocess::http::{Answer, Request, Response, StatusCode};
 use libprocess::{Context, Future, Promise};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 
 use crate::actor::Agent;
 use crate::http::rights::sees_container;
@@ -36,8 +37,8 @@ fn statistics_now(agent: &mut Agent, request: Request) -> Future<Response> {
     let all =
         measured(agent, &rights, |container| container.id.parent.is_none() && container.executor.is_some());
     all.map(move |all| {
-        let running = all.into_iter().filter(|container| container.statistics.is_some());
-        request.json(Value::Array(running.map(|container| document(container, false)).collect()).to_string())
+        let running = all.iter().filter(|container| container.statistics.is_some());
+        request.json(documents(running, false))
     })
 }
 
@@ -63,12 +64,7 @@ pub(in crate::http) fn containers(agent: &mut Agent, request: Request, _ctx: &mu
             && wanted(&framework_id, executor.map(|it| &*it.framework_id.value))
             && wanted(&executor_id, executor.map(|it| &*it.executor_id.value))
     });
-    all.map(move |all| {
-        request.json(
-            Value::Array(all.into_iter().map(|container| document(container, true)).collect()).to_string(),
-        )
-    })
-    .into()
+    all.map(move |all| request.json(documents(all.iter(), true))).into()
 }
 
 /// The containers whose first process does not run yet.
@@ -123,11 +119,11 @@ pub(in crate::http) fn measured(
     });
     let all: Vec<_> = all.filter(|it| wanted(it) && sees_container(agent, rights, &it.id)).collect();
     // A container that ends meanwhile has no usage.
-    let usages = Future::all(all.iter().map(|container| containerizer.usage(&container.id).outcome()));
+    let usages = containerizer.usages(all.iter().map(|container| container.id.clone()).collect());
     usages.map(move |usages| {
         let mut all = all;
         for (container, usage) in all.iter_mut().zip(usages) {
-            let Some(usage) = usage.ok().flatten() else { continue };
+            let Some(usage) = usage else { continue };
             container.statistics = Some(usage.statistics);
             let described = std::mem::replace(&mut container.status, usage.status);
             container.status.container_id = described.container_id;
@@ -140,22 +136,36 @@ pub(in crate::http) fn measured(
     })
 }
 
-fn document(container: Container, with_status: bool) -> Value {
-    let mut shown = json!({});
-    if let Some(Owner { framework_id, executor_id, name, source }) = container.executor {
-        shown = json!({
-            "framework_id": framework_id.value,
-            "executor_id": executor_id.value,
-            "executor_name": name,
-            "source": source,
-        });
-    }
-    if let Some(statistics) = container.statistics {
-        shown["statistics"] = api::json::to_value(&statistics);
-    }
-    if with_status {
-        shown["container_id"] = container.id.value.into();
-        shown["status"] = api::json::to_value(&container.status);
-    }
-    shown
+#[derive(Serialize)]
+struct Document<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    container_id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    executor_id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    executor_name: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    framework_id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    statistics: Option<&'a ResourceStatistics>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<&'a ContainerStatus>,
+}
+
+fn documents<'a>(containers: impl Iterator<Item = &'a Container>, with_status: bool) -> Vec<u8> {
+    let documents = containers.map(|container| {
+        let owner = container.executor.as_ref();
+        Document {
+            container_id: with_status.then_some(&*container.id.value),
+            executor_id: owner.map(|it| &*it.executor_id.value),
+            executor_name: owner.map(|it| &*it.name),
+            framework_id: owner.map(|it| &*it.framework_id.value),
+            source: owner.map(|it| &*it.source),
+            statistics: container.statistics.as_ref(),
+            status: with_status.then_some(&container.status),
+        }
+    });
+    api::json::to_vec(&documents.collect::<Vec<_>>())
 }

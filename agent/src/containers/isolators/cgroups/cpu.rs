@@ -3,10 +3,9 @@
 use api::v1::{Resource, ResourceStatistics};
 use cgroups_rs::fs::Cgroup;
 use cgroups_rs::fs::cpu::CpuController;
-use cgroups_rs::fs::cpuacct::CpuAcctController;
 use cgroups_rs::fs::error::Error;
 
-use super::{Controller, amount};
+use super::{Controller, Files, amount};
 use crate::containers::Ceiling;
 use crate::containers::tracker::process_tree::ticks_per_second;
 
@@ -40,7 +39,7 @@ impl Controller for Cpu {
         group: &Cgroup,
         resources: &[Resource],
         limits: Ceiling,
-        _is_new: bool,
+        is_new: bool,
     ) -> Result<(), Error> {
         let Some(cpu) = group.controller_of::<CpuController>() else { return Ok(()) };
         let version = usize::from(group.v2());
@@ -57,27 +56,26 @@ impl Controller for Cpu {
             // It may have had a quota for a task that has ended.
             None => -1,
         };
+        if is_new && quota < 0 {
+            return Ok(());
+        }
         cpu.set_cfs_quota_and_period(Some(quota), Some(PERIOD_MICROS as u64))?;
         Ok(())
     }
 
-    fn usage(&self, group: &Cgroup, usage: &mut ResourceStatistics) {
-        let Some(cpu) = group.controller_of::<CpuController>() else { return };
-        let stat = cpu.cpu().stat;
-        let number = |text: &str, name: &str| -> Option<f64> {
-            text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
-        };
-        usage.cpus_nr_periods = number(&stat, "nr_periods ").map(|it| it as u32);
-        usage.cpus_nr_throttled = number(&stat, "nr_throttled ").map(|it| it as u32);
-        let (throttled, user, system) = if group.v2() {
-            let seconds = |name| number(&stat, name).map(|micros| micros / 1e6);
-            (seconds("throttled_usec "), seconds("user_usec "), seconds("system_usec "))
+    fn usage(&self, files: &Files<'_>, usage: &mut ResourceStatistics) {
+        let throttled = if files.is_v2 { "throttled_usec" } else { "throttled_time" };
+        let names = ["nr_periods", "nr_throttled", throttled, "user_usec", "system_usec"];
+        let [periods, n_throttled, throttled, user, system] = files.numbers("cpu", "cpu.stat", names);
+        usage.cpus_nr_periods = periods.map(|it| it as u32);
+        usage.cpus_nr_throttled = n_throttled.map(|it| it as u32);
+        let seconds = |amount: Option<u64>, per_second: f64| amount.map(|it| it as f64 / per_second);
+        let [throttled, user, system] = if files.is_v2 {
+            [throttled, user, system].map(|micros| seconds(micros, 1e6))
         } else {
-            let accounted = group.controller_of::<CpuAcctController>().map(|it| it.cpuacct().stat);
-            let accounted = accounted.unwrap_or_default();
-            let seconds = |name| number(&accounted, name).map(|ticks| ticks / ticks_per_second());
-            let throttled = number(&stat, "throttled_time ").map(|nanos| nanos / 1e9);
-            (throttled, seconds("user "), seconds("system "))
+            let ticks = files.numbers("cpuacct", "cpuacct.stat", ["user", "system"]);
+            let [user, system] = ticks.map(|ticks| seconds(ticks, ticks_per_second()));
+            [seconds(throttled, 1e9), user, system]
         };
         usage.cpus_throttled_time_secs = throttled;
         usage.cpus_user_time_secs = user.or(usage.cpus_user_time_secs);

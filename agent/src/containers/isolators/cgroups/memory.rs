@@ -9,7 +9,7 @@ use cgroups_rs::fs::{Cgroup, Controller as _, MaxValue, error::Error};
 use libprocess::Future;
 
 use super::oom::{OomWatch, has_reached_limit};
-use super::{Controller, amount};
+use super::{Controller, Files, amount};
 use crate::containers::Ceiling;
 use crate::containers::isolators::Limitation;
 
@@ -43,9 +43,10 @@ impl Controller for Memory {
         let own = amount(resources, "mem", MEGABYTE).max(BYTES_MIN);
         // An infinite limit becomes the largest number, which the kernel takes for none.
         let bytes = limits.mem.map_or(own, |megabytes| ((megabytes * MEGABYTE) as i64).max(own));
-        let old = memory.memory_stat().limit_in_bytes;
+        let file = memory.path().join(if group.v2() { "memory.max" } else { "memory.limit_in_bytes" });
+        let old = || fs::read_to_string(&file).ok()?.trim().parse::<i64>().ok();
         // A lower limit could end a container for memory that it may still use: it only gets less when it is new.
-        let is_raised = is_new || old >= 0 && bytes > old;
+        let is_raised = is_new || old().is_some_and(|old| bytes > old);
         if group.v2() {
             // Without memory, all its processes end at once. Otherwise the executor may report the end of the task without the reason.
             if is_new && let Err(error) = fs::write(memory.path().join("memory.oom.group"), "1") {
@@ -69,27 +70,27 @@ impl Controller for Memory {
         Ok(())
     }
 
-    fn usage(&self, group: &Cgroup, usage: &mut ResourceStatistics) {
-        let Some(memory) = group.controller_of::<MemController>() else { return };
-        let found = memory.memory_stat();
-        let stat = |name: &str| found.stat.raw.get(name).copied();
-        usage.mem_total_bytes = Some(found.usage_in_bytes);
-        if group.v2() {
-            usage.mem_rss_bytes = stat("anon");
-            usage.mem_anon_bytes = stat("anon");
-            usage.mem_cache_bytes = stat("file");
-            usage.mem_file_bytes = stat("file");
-            usage.mem_mapped_file_bytes = stat("file_mapped");
-            usage.mem_unevictable_bytes = stat("unevictable");
+    fn usage(&self, files: &Files<'_>, usage: &mut ResourceStatistics) {
+        let number = |file| files.number("memory", file);
+        let (anon, file, mapped, unevictable, swap, kernel, total);
+        if files.is_v2 {
+            let names = ["anon", "file", "file_mapped", "unevictable", "kernel", "sock"];
+            [anon, file, mapped, unevictable, kernel, usage.mem_kmem_tcp_usage_bytes] =
+                files.numbers("memory", "memory.stat", names);
+            (total, swap) = (number("memory.current"), number("memory.swap.current"));
         } else {
-            usage.mem_rss_bytes = stat("total_rss");
-            usage.mem_anon_bytes = stat("total_rss");
-            usage.mem_cache_bytes = stat("total_cache");
-            usage.mem_file_bytes = stat("total_cache");
-            usage.mem_mapped_file_bytes = stat("total_mapped_file");
-            usage.mem_swap_bytes = stat("total_swap");
-            usage.mem_unevictable_bytes = stat("total_unevictable");
+            let names = ["total_rss", "total_cache", "total_mapped_file", "total_unevictable", "total_swap"];
+            [anon, file, mapped, unevictable, swap] = files.numbers("memory", "memory.stat", names);
+            (total, kernel) = (number("memory.usage_in_bytes"), number("memory.kmem.usage_in_bytes"));
         }
+        usage.mem_total_bytes = total;
+        usage.mem_total_memsw_bytes = total.map(|total| total + swap.unwrap_or(0));
+        (usage.mem_rss_bytes, usage.mem_anon_bytes) = (anon, anon);
+        (usage.mem_cache_bytes, usage.mem_file_bytes) = (file, file);
+        usage.mem_mapped_file_bytes = mapped;
+        usage.mem_unevictable_bytes = unevictable;
+        usage.mem_swap_bytes = swap;
+        usage.mem_kmem_usage_bytes = kernel;
     }
 
     fn watch(&self, watch: &OomWatch, group: &Cgroup) -> Option<Future<Limitation>> {

@@ -4,9 +4,13 @@
 //! one in it, `mesos/ID/mesos/INNER`, if it does not want to share. In version 2 the processes are in `leaf` below that, because
 //! only groups without processes may have others inside.
 
+mod blkio;
 mod cpu;
 mod device_program;
 mod devices;
+mod ending;
+mod files;
+mod hierarchy;
 mod memory;
 mod oom;
 mod pids;
@@ -15,16 +19,19 @@ mod plain;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use api::v1::{ContainerId, ContainerStatus, Resource, ResourceStatistics};
+use api::v1::{ContainerId, Resource, ResourceStatistics};
+use cgroups_rs::fs::Cgroup;
 use cgroups_rs::fs::error::Error;
-use cgroups_rs::fs::{Cgroup, hierarchies};
 use libprocess::Future;
 
+use self::ending::remove;
+use self::files::{Files, Root};
+use self::hierarchy::Hierarchy;
 use self::oom::OomWatch;
 use super::{Isolator, IsolatorError, Limitation};
-use crate::containers::launch::{Preparation, Wish};
+use crate::containers::launch::{Mount, Namespace, Preparation, Wish};
 use crate::containers::tracker::Stat;
 use crate::containers::{Ceiling, ContainerConfig};
 
@@ -32,6 +39,8 @@ use crate::containers::{Ceiling, ContainerConfig};
 const LEAF: &str = "leaf";
 /// Where the groups of inner containers are, in that of the outermost one.
 const INNER: &str = "mesos";
+/// The controller of version 1 that stops all processes of a group.
+const FREEZER: &str = "freezer";
 
 /// What the flags say.
 #[derive(Debug, Clone, Default)]
@@ -44,6 +53,8 @@ pub(crate) struct Settings {
     pub(crate) limits_swap: bool,
     /// `--revocable_cpu_low_priority`
     pub(crate) revocable_is_low: bool,
+    /// `--cgroups_pids_max`
+    pub(crate) pids_max: u32,
 }
 
 /// One kind of limit, such as `cgroups/cpu`.
@@ -70,7 +81,7 @@ trait Controller: Send + Sync {
         Ok(())
     }
 
-    fn usage(&self, _group: &Cgroup, _usage: &mut ResourceStatistics) {}
+    fn usage(&self, _files: &Files<'_>, _usage: &mut ResourceStatistics) {}
 
     /// Settled when the container exceeds the limit.
     fn watch(&self, _watch: &OomWatch, _group: &Cgroup) -> Option<Future<Limitation>> {
@@ -84,7 +95,11 @@ trait Controller: Send + Sync {
 }
 
 pub(crate) struct Cgroups {
-    settings: Settings,
+    hierarchy: Hierarchy,
+    /// The path of the group around those of all containers.
+    root: String,
+    /// Its directories: one for each controller in version 1.
+    roots: Vec<Root>,
     controllers: Vec<Box<dyn Controller>>,
     /// The names of the kernel's controllers.
     kernel: Vec<String>,
@@ -101,9 +116,9 @@ fn all(settings: &Settings) -> Vec<Box<dyn Controller>> {
     vec![
         Box::new(cpu::Cpu { limits: settings.limits_cpu, revocable_is_low: settings.revocable_is_low }),
         Box::new(memory::Memory { limits_swap: settings.limits_swap }),
-        Box::new(pids::Pids),
+        Box::new(pids::Pids { max: settings.pids_max }),
         Box::new(devices::Devices),
-        Box::new(plain::BLKIO),
+        Box::new(blkio::Blkio),
         Box::new(plain::CPUSET),
         Box::new(plain::HUGETLB),
         Box::new(plain::PERF_EVENT),
@@ -116,15 +131,14 @@ impl Cgroups {
         if !nix::unistd::geteuid().is_root() {
             return Err("control groups need an agent that runs as root".to_owned());
         }
-        let hierarchy = hierarchies::auto();
-        let is_v2 = hierarchy.v2();
+        let hierarchy = Hierarchy::find();
+        let is_v2 = matches!(hierarchy, Hierarchy::V2);
         if is_v2 && settings.limits_swap {
             let why =
                 "--cgroups_limit_swap is not there with version 2 of control groups, which this machine has";
             return Err(why.to_owned());
         }
-        let present: BTreeSet<String> =
-            hierarchy.subsystems().iter().map(|it| it.controller_name()).collect();
+        let present = hierarchy.controllers();
         let mut controllers = all(&settings);
         let version = usize::from(is_v2);
         let has = |it: &dyn Controller| {
@@ -149,9 +163,17 @@ impl Cgroups {
             }
         }
         let kernel: BTreeSet<&str> = controllers.iter().flat_map(|it| it.needs()[version]).copied().collect();
-        let kernel = kernel.into_iter().map(str::to_owned).collect();
+        let freezer = present.contains(FREEZER).then_some(FREEZER);
+        let kernel: Vec<_> = kernel.into_iter().chain(freezer).map(str::to_owned).collect();
+        let (root, roots) = hierarchy.make_root(&settings.root, &kernel).map_err(|error| {
+            format!(
+                "cannot make the control group `{}`: {error}; /sys/fs/cgroup has to be writable",
+                settings.root
+            )
+        })?;
+        roots.iter().filter(|it| it.controller == FREEZER).for_each(|it| ending::thaw_inside(&it.path));
         let oom = OomWatch::start().map_err(|error| format!("cannot watch for a lack of memory: {error}"))?;
-        Ok(Cgroups { settings, controllers, kernel, is_v2, oom })
+        Ok(Cgroups { hierarchy, root, roots, controllers, kernel, is_v2, oom })
     }
 
     /// Whether it can say for each container which devices that may open.
@@ -160,28 +182,48 @@ impl Cgroups {
     }
 
     fn path(&self, container: &ContainerId) -> String {
-        format!("{}/{}", self.settings.root, name_of(container).display())
+        format!("{}/{}", self.root, name_of(container).display())
     }
 
     /// That of its group in version 2.
     fn directory(&self, container: &ContainerId) -> PathBuf {
-        hierarchies::auto().root().join(self.path(container))
+        self.roots[0].path.join(name_of(container))
     }
 
     /// Whether the container does not share the group of another one.
     fn has_own(&self, container: &ContainerId) -> bool {
-        let is_there = || self.directories().iter().any(|it| it.join(name_of(container)).is_dir());
+        let is_there = || self.directories().any(|it| it.join(name_of(container)).is_dir());
         container.parent.as_deref().is_none_or(|outer| outer.parent.is_none() && is_there())
     }
 
-    /// The path of the group that has the container's processes.
-    fn innermost(&self, container: &ContainerId) -> String {
-        let mut owner = container;
-        while let Some(outer) = owner.parent.as_deref().filter(|_| !self.has_own(owner)) {
-            owner = outer;
+    /// What the launcher does to enter the group of `owner`, which is the container itself or one around it.
+    fn entry(&self, config: &ContainerConfig, owner: &ContainerId) -> Preparation {
+        let groups = self.roots.iter().map(|root| (&root.controller, root.path.join(name_of(owner))));
+        // An earlier agent with fewer controllers may have launched the outer container.
+        let groups: Vec<_> = groups.filter(|(_, group)| *owner == config.id || group.is_dir()).collect();
+        // To move a whole process, the kernel waits some milliseconds for all processors. It does not for a thread that moves itself.
+        let file = if self.is_v2 { Path::new(LEAF).join("cgroup.procs") } else { "tasks".into() };
+        let cgroups = groups.iter().map(|(_, group)| group.join(&file)).collect();
+        let mut entry = Preparation { grants: vec![Wish::Cgroups], cgroups, ..Preparation::default() };
+        // A container that sees the groups of the machine needs the whole path of its own, to find its limits.
+        let place = Path::new("/sys/fs/cgroup");
+        let mut volumes = config.container.iter().flat_map(|it| &it.volumes);
+        if config.image.is_some() && !volumes.any(|it| place.starts_with(&it.container_path)) {
+            entry.namespaces.push(Namespace::Cgroup);
+            entry.mounts.extend((!self.is_v2).then(|| Mount::file_system("tmpfs", place, "mode=755")));
+            entry
+                .mounts
+                .extend(groups.iter().map(|(name, group)| Mount::bind(group, place.join(name)).read_only()));
         }
-        let path = self.path(owner);
-        if self.is_v2 { format!("{path}/{LEAF}") } else { path }
+        entry
+    }
+
+    /// The container whose group has the processes of this one.
+    fn owner<'a>(&self, container: &'a ContainerId) -> &'a ContainerId {
+        match container.parent.as_deref() {
+            Some(outer) if !self.has_own(container) => self.owner(outer),
+            _ => container,
+        }
     }
 
     /// A handle. The group may not exist.
@@ -190,7 +232,7 @@ impl Cgroups {
     }
 
     fn at(&self, path: &str) -> Cgroup {
-        Cgroup::load_with_specified_controllers(hierarchies::auto(), path, self.kernel.clone())
+        self.hierarchy.group(path, &self.kernel)
     }
 
     fn failed(&self, what: &str, container: &ContainerId) -> impl FnOnce(Error) -> IsolatorError {
@@ -225,15 +267,8 @@ impl Cgroups {
     }
 
     /// The directories of all groups of containers.
-    fn directories(&self) -> Vec<PathBuf> {
-        let group = self.at(&self.settings.root);
-        let mut found = Vec::new();
-        if self.is_v2 {
-            found.push(hierarchies::auto().root().join(&self.settings.root));
-        } else {
-            found.extend(group.subsystems().iter().map(|it| it.to_controller().path().to_owned()));
-        }
-        found
+    fn directories(&self) -> impl Iterator<Item = &PathBuf> {
+        self.roots.iter().map(|root| &root.path)
     }
 }
 
@@ -243,11 +278,10 @@ impl Isolator for Cgroups {
     }
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
-        let granted = Preparation { grants: vec![Wish::Cgroups], ..Preparation::default() };
         let linux = config.container.as_ref().and_then(|container| container.linux_info.as_ref());
         if let Some(outer) = &config.id.parent {
             if linux.is_none_or(|linux| linux.share_cgroups()) {
-                return Ok(granted);
+                return Ok(self.entry(config, self.owner(outer)));
             }
             if outer.parent.is_some() {
                 let why = "only containers directly inside that of an executor can have one of their own";
@@ -256,16 +290,14 @@ impl Isolator for Cgroups {
             }
         }
         let path = self.path(&config.id);
-        let innermost = if self.is_v2 { format!("{path}/{LEAF}") } else { path.clone() };
+        let innermost = if self.is_v2 { format!("{path}/{LEAF}") } else { path };
         self.at(&innermost).create().map_err(self.failed("make", &config.id))?;
         if self.is_v2 {
             // The library does not tell if the kernel refuses to enable a controller.
-            let controllers = hierarchies::auto().root().join(&path).join("cgroup.controllers");
-            let there = fs::read_to_string(controllers).unwrap_or_default();
-            let missing = self.kernel.iter().find(|it| !there.split_whitespace().any(|word| word == **it));
-            if let Some(missing) = missing {
+            let there = hierarchy::controllers_of(&self.directory(&config.id));
+            if let Some(missing) = self.kernel.iter().find(|it| !there.contains(*it)) {
                 let why = format!(
-                    "the controller {missing} is not delegated to it; with systemd, the agent's unit needs Delegate=yes"
+                    "the controller {missing} is not delegated to it; with systemd, the agent needs the unit mesos-agent-containers"
                 );
                 let what = format!("limit the control group of {}", config.id);
                 return Err(IsolatorError { isolator: "cgroups", what, source: io::Error::other(why) });
@@ -275,12 +307,22 @@ impl Isolator for Cgroups {
         if config.id.parent.is_none() || !config.resources.is_empty() {
             self.limit(&config.id, &config.resources, config.limits, true)?;
         }
-        Ok(granted)
+        Ok(self.entry(config, &config.id))
     }
 
-    fn isolate(&self, container: &ContainerId, pid: u32) -> Result<(), IsolatorError> {
-        let group = self.at(&self.innermost(container));
-        group.add_task_by_tgid(u64::from(pid).into()).map_err(self.failed("enter", container))
+    fn kill(&self, container: &ContainerId) {
+        let root = self.roots.iter().find(|root| self.is_v2 || root.controller == FREEZER);
+        let Some(root) = root.filter(|_| self.has_own(container)) else { return };
+        let group = root.path.join(name_of(container));
+        let killed = if self.is_v2 {
+            fs::write(group.join("cgroup.kill"), "1")
+        } else {
+            ending::freeze_and_kill(&group)
+        };
+        if let Err(error) = killed {
+            // The group may be gone, and `cgroup.kill` needs Linux 5.14. The tracker kills the processes one by one.
+            tracing::debug!(%container, %error, "cannot kill a control group");
+        }
     }
 
     fn watch(&self, container: &ContainerId) -> Option<Future<Limitation>> {
@@ -296,7 +338,12 @@ impl Isolator for Cgroups {
             return None;
         }
         let group = self.group(container);
-        self.controllers.iter().find_map(|it| it.cause_of_end(&group))
+        let cause = self.controllers.iter().find_map(|it| it.cause_of_end(&group));
+        if container.parent.is_some() {
+            // Its task may have coped with a refused process.
+            return cause;
+        }
+        cause.or_else(|| pids::limitation(&Files::new(&self.roots, &container.value, self.is_v2)))
     }
 
     fn update(
@@ -310,16 +357,16 @@ impl Isolator for Cgroups {
 
     fn usage(&self, container: &ContainerId, _: &[Stat], usage: &mut ResourceStatistics) {
         if self.has_own(container) {
-            let group = self.group(container);
-            self.controllers.iter().for_each(|it| it.usage(&group, usage));
+            let name = name_of(container);
+            let name = name.to_string_lossy();
+            let files = Files::new(&self.roots, &name, self.is_v2);
+            self.controllers.iter().for_each(|it| it.usage(&files, usage));
         }
     }
 
-    fn status(&self, _container: &ContainerId, _status: &mut ContainerStatus) {}
-
     fn recover(&self, running: &[ContainerId]) -> Result<(), IsolatorError> {
         for directory in self.directories() {
-            for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
+            for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
                 let name = entry.file_name();
                 if !entry.path().is_dir() {
                     continue;
@@ -352,28 +399,6 @@ fn name_of(container: &ContainerId) -> PathBuf {
         Some(_) => [&container.root().value, INNER, &container.value].iter().collect(),
         None => PathBuf::from(&container.value),
     }
-}
-
-/// Removes a group, and those inside it. The kernel may take a moment to notice that its processes have ended.
-#[expect(clippy::disallowed_methods, reason = "isolators do not run on an actor's thread")]
-fn remove(group: &std::path::Path) {
-    for entry in fs::read_dir(group).into_iter().flatten().flatten() {
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            remove(&entry.path());
-        }
-    }
-    for attempt in 0..10 {
-        match fs::remove_dir(group) {
-            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-                std::thread::sleep(std::time::Duration::from_millis(1 << attempt));
-            }
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return tracing::warn!(group = %group.display(), %error, "a control group stays");
-            }
-            _ => return,
-        }
-    }
-    tracing::warn!(group = %group.display(), "a control group stays, because processes are in it");
 }
 
 /// The amount of a resource, in the kernel's unit.

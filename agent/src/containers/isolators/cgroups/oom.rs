@@ -65,7 +65,7 @@ impl OomWatch {
         describe: impl FnOnce() -> Limitation + Send + 'static,
     ) -> io::Result<Future<Limitation>> {
         // Of the end of a group, the kernel tells only in version 1. Each user can have only so many inotifies.
-        self.0.watched().1.retain(|_, it| it.group.exists());
+        self.0.watched().1.retain(|_, it| !it.is_v2 || it.group.exists());
         let event = if is_v2 {
             let changes = inotify::init(inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK)?;
             inotify::add_watch(&changes, group.join("memory.events.local"), inotify::WatchFlags::MODIFY)?;

@@ -7,7 +7,6 @@ pub(super) struct Plain {
     needs: [&'static [&'static str]; 2],
 }
 
-pub(super) const BLKIO: Plain = Plain { name: "cgroups/blkio", needs: [&["blkio"], &[]] };
 pub(super) const CPUSET: Plain = Plain { name: "cgroups/cpuset", needs: [&["cpuset"], &["cpuset"]] };
 pub(super) const HUGETLB: Plain = Plain { name: "cgroups/hugetlb", needs: [&["hugetlb"], &["hugetlb"]] };
 pub(super) const PERF_EVENT: Plain = Plain { name: "cgroups/perf_event", needs: [&["perf_event"], &[]] };

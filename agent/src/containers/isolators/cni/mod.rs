@@ -30,6 +30,7 @@ use serde_json::{Value, json};
 use self::plugins::{Network, Plugins, Verb};
 use super::{Isolator, IsolatorError};
 use crate::containers::ContainerConfig;
+use crate::containers::dns::{self, DefaultDns};
 use crate::containers::launch::{Mount, Namespace, Preparation, Wish};
 use crate::containers::tracker::Stat;
 
@@ -44,6 +45,7 @@ pub(crate) struct Settings {
     pub(crate) state: PathBuf,
     /// `--network_cni_metrics`
     pub(crate) has_metrics: bool,
+    pub(crate) dns: DefaultDns,
 }
 
 /// A network that a container has joined, or was about to when the agent ended.
@@ -161,6 +163,21 @@ fn make_namespace(file: &Path) -> io::Result<()> {
     made.join().map_err(|_| io::Error::other("the thread for it has failed"))?
 }
 
+/// The network `none`: the container has the loopback interface, and no other.
+fn without_network(config: &ContainerConfig, wanted: &[&NetworkInfo]) -> Result<Preparation, &'static str> {
+    if !matches!(wanted, [only] if only.port_mappings.is_empty()) {
+        return Err("a container in the network `none` has no other networks, and no port mappings");
+    }
+    if config.id.parent.is_none() && config.environment.contains_key("MESOS_AGENT_ENDPOINT") {
+        return Err(
+            "an executor cannot reach its agent from the network `none`; launch the task in a task group",
+        );
+    }
+    let hostname = config.container.as_ref().and_then(|it| it.hostname.clone());
+    let namespaces = vec![Namespace::Network, Namespace::Hostname];
+    Ok(Preparation { grants: vec![Wish::Network], namespaces, hostname, ..Preparation::default() })
+}
+
 impl Isolator for Cni {
     fn name(&self) -> &'static str {
         "network/cni"
@@ -174,6 +191,9 @@ impl Isolator for Cni {
             return Ok(Preparation { joins: config.id.parent.is_some(), grants, ..Preparation::default() });
         }
         let what = "join the networks of the container";
+        if wanted.iter().any(|info| info.name() == "none") {
+            return without_network(config, &wanted).map_err(|why| failed(what)(io::Error::other(why)));
+        }
         if config.environment.get("MESOS_AGENT_ENDPOINT").is_some_and(|it| it.starts_with("127.")) {
             let why = "its executor could not reach this agent, which listens on 127.0.0.1 only; start it with another --ip";
             return Err(failed(what)(io::Error::other(why)));
@@ -190,7 +210,10 @@ impl Isolator for Cni {
         let directory = self.directory(&config.id);
         let hostname = config.container.as_ref().and_then(|it| it.hostname.clone());
         let hostname = hostname.unwrap_or_else(|| config.id.value.clone());
-        let results: Vec<&Value> = joined.iter().map(|it| &it.result).collect();
+        let lack_servers = joined.iter().filter(|it| it.result["dns"]["nameservers"][0].is_null());
+        let defaults = lack_servers.filter_map(|it| self.settings.dns.of(dns::Mode::Cni, &it.network.name));
+        let defaults: Vec<Value> = defaults.map(|dns| json!({ "dns": dns })).collect();
+        let results: Vec<&Value> = joined.iter().map(|it| &it.result).chain(&defaults).collect();
         let files = result::files(&results, &hostname);
         let mut mounts = Vec::new();
         for (name, text) in files {

@@ -65,6 +65,7 @@ fn config(id: &str, n: f64) -> ContainerConfig {
         limits: Ceiling::default(),
         stdio: None,
         image: None,
+        volume_images: Vec::new(),
         forked_pid: None,
     }
 }

@@ -1,0 +1,34 @@
+//! The metric of Docker's pulls. A supervisor pulls, and leaves the time in a file for the agent.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use libprocess::metrics::Metrics;
+
+use super::Place;
+
+/// In the work directory.
+const DIRECTORY: &str = "docker_pulls";
+
+#[expect(clippy::disallowed_methods, reason = "it does not run on an actor's thread")]
+pub(super) fn timed<T>(place: &Place, pull: impl FnOnce() -> T) -> T {
+    let (start, directory) = (Instant::now(), place.work_dir.join(DIRECTORY));
+    let pulled = pull();
+    // The time is in the name, so the agent never reads half of it.
+    let file = directory.join(format!("{}.{}", place.name, start.elapsed().as_micros()));
+    if let Err(error) = fs::create_dir_all(&directory).and_then(|()| fs::write(file, "")) {
+        eprintln!("cannot note the time of the pull: {error}");
+    }
+    pulled
+}
+
+pub(super) fn collect(work_dir: &Path, metrics: &Metrics) {
+    let timer = metrics.timer("containerizer/docker/image_pull", Duration::from_secs(3600));
+    for file in fs::read_dir(work_dir.join(DIRECTORY)).into_iter().flatten().flatten().map(|it| it.path()) {
+        let micros = file.extension().and_then(|it| it.to_str()?.parse().ok());
+        if let (Some(micros), Ok(())) = (micros, fs::remove_file(&file)) {
+            timer.record(Duration::from_micros(micros));
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Finds the registry of an image, and its mirrors.
+
+use std::net::Ipv4Addr;
+
+use super::{ImageSettings, Reference};
+
+/// An address from a flag. It has TLS, unless it begins with `http://`.
+fn complete(address: &str) -> String {
+    let address = address.trim().trim_end_matches('/');
+    if address.contains("://") { address.to_owned() } else { format!("https://{address}") }
+}
+
+/// With the port, if there is one.
+pub(super) fn host(address: &str) -> &str {
+    address.split("://").last().unwrap_or_default()
+}
+
+/// Such as `https://quay.io`.
+pub(super) fn of(settings: &ImageSettings, reference: &Reference) -> String {
+    let default = complete(&settings.registry);
+    let Some(named) = reference.registry.as_deref().filter(|it| *it != host(&default)) else {
+        return default;
+    };
+    let (name, port) = named.split_once(':').unwrap_or((named, ""));
+    let is_local = name == "localhost" || name.parse().is_ok_and(|ip: Ipv4Addr| ip.is_loopback());
+    match named {
+        "docker.io" => "https://registry-1.docker.io".to_owned(),
+        _ if port == "80" || is_local && port != "443" => format!("http://{named}"),
+        _ => format!("https://{named}"),
+    }
+}
+
+/// Only the default registry has mirrors.
+pub(super) fn mirrors(settings: &ImageSettings, reference: &Reference) -> Vec<String> {
+    let is_default = of(settings, reference) == complete(&settings.registry);
+    settings.mirrors.split(',').filter(|it| is_default && !it.trim().is_empty()).map(complete).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_this_machine_and_port_80_are_asked_without_tls() {
+        let (registry, mirrors) = ("localhost:7".to_owned(), "a, http://b/".to_owned());
+        let settings = ImageSettings { registry, mirrors, ..ImageSettings::in_directory("/w".as_ref()) };
+        let image = |host: &str| format!("{host}/image").parse::<Reference>().unwrap();
+        for host in ["localhost", "localhost:5000", "127.0.0.2:5000", "example.org:80"] {
+            assert_eq!(of(&settings, &image(host)), format!("http://{host}"));
+        }
+        for host in ["localhost.example.org", "127.0.0.1.example.org:5000", "localhost:443", "localhost:7"] {
+            assert_eq!(of(&settings, &image(host)), format!("https://{host}"));
+        }
+        assert_eq!(super::mirrors(&settings, &image("team")), ["https://a", "http://b"]);
+        assert!(super::mirrors(&settings, &image("quay.io")).is_empty());
+    }
+}

@@ -1,0 +1,58 @@
+//! Reads layers that are packed with zstd. The library reads one frame, and a layer may have one for each file.
+
+use std::io::{self, BufRead, Read};
+
+use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
+use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
+
+pub(super) struct Frames<R> {
+    packed: R,
+    decoder: FrameDecoder,
+}
+
+impl<R> Frames<R> {
+    pub(super) fn new(packed: R) -> Frames<R> {
+        Frames { packed, decoder: FrameDecoder::new() }
+    }
+}
+
+impl<R: BufRead> Read for Frames<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.decoder.can_collect() == 0 {
+            if !self.decoder.is_finished() {
+                let one = BlockDecodingStrategy::UptoBlocks(1);
+                self.decoder.decode_blocks(&mut self.packed, one).map_err(io::Error::other)?;
+                continue;
+            }
+            if self.packed.fill_buf()?.is_empty() {
+                return Ok(0);
+            }
+            match self.decoder.reset(&mut self.packed) {
+                Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
+                    length,
+                    ..
+                })) => {
+                    io::copy(&mut self.packed.by_ref().take(length.into()), &mut io::sink())?;
+                }
+                begun => begun.map_err(io::Error::other)?,
+            }
+        }
+        self.decoder.read(buffer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ruzstd::encoding::{CompressionLevel, compress_to_vec};
+
+    use super::*;
+
+    #[test]
+    fn all_frames_are_read_and_a_cut_one_is_an_error() {
+        let frame = |text: &str| compress_to_vec(text.as_bytes(), CompressionLevel::Fastest);
+        let skipped = vec![0x50, 0x2a, 0x4d, 0x18, 1, 0, 0, 0, 7];
+        let packed = [frame("one "), skipped, frame("two")].concat();
+        assert_eq!(io::read_to_string(Frames::new(&packed[..])).unwrap(), "one two");
+        assert!(io::read_to_string(Frames::new(&packed[..packed.len() - 1])).is_err());
+    }
+}

@@ -1,0 +1,118 @@
+//! `cgroups/blkio`: counts what a container reads from disks and writes to them.
+
+use std::collections::BTreeMap;
+
+use api::v1::cgroup_info::blkio::{Operation, Statistics, Value, throttling};
+use api::v1::{ResourceStatistics, device};
+
+use super::{Controller, Files};
+
+pub(super) struct Blkio;
+
+#[derive(Clone, Copy)]
+enum Unit {
+    Requests,
+    Bytes,
+}
+
+/// For each unit, the amounts by operation. The sum of all devices has no number.
+#[derive(Debug, Default, PartialEq)]
+struct Devices(BTreeMap<Option<(u64, u64)>, [BTreeMap<Operation, u64>; 2]>);
+
+impl Devices {
+    fn add(&mut self, device: &str, unit: Unit, operation: Operation, amount: &str) {
+        let Some((major, minor)) = device.split_once(':') else { return };
+        let (Ok(major), Ok(minor), Ok(amount @ 1..)) = (major.parse(), minor.parse(), amount.parse::<u64>())
+        else {
+            return;
+        };
+        for device in [Some((major, minor)), None] {
+            let amounts = &mut self.0.entry(device).or_default()[unit as usize];
+            for operation in [operation, Operation::Total] {
+                *amounts.entry(operation).or_default() += amount;
+            }
+        }
+    }
+
+    /// Lines such as `8:0 Read 4096`.
+    fn add_v1(&mut self, text: &str, unit: Unit) {
+        for (device, rest) in text.lines().filter_map(|line| line.split_once(' ')) {
+            match rest.split_once(' ') {
+                Some(("Read", amount)) => self.add(device, unit, Operation::Read, amount),
+                Some(("Write", amount)) => self.add(device, unit, Operation::Write, amount),
+                Some(("Discard", amount)) => self.add(device, unit, Operation::Discard, amount),
+                _ => {}
+            }
+        }
+    }
+
+    /// Lines such as `8:0 rbytes=4096 rios=1`.
+    fn add_v2(&mut self, text: &str) {
+        for (device, rest) in text.lines().filter_map(|line| line.split_once(' ')) {
+            for (name, amount) in rest.split(' ').filter_map(|pair| pair.split_once('=')) {
+                let operation = match name {
+                    "rbytes" | "rios" => Operation::Read,
+                    "wbytes" | "wios" => Operation::Write,
+                    "dbytes" | "dios" => Operation::Discard,
+                    _ => continue,
+                };
+                let unit = if name.ends_with("bytes") { Unit::Bytes } else { Unit::Requests };
+                self.add(device, unit, operation, amount);
+            }
+        }
+    }
+
+    fn into_statistics(self) -> Statistics {
+        let value =
+            |(operation, amount): (Operation, u64)| Value { op: Some(operation as i32), value: Some(amount) };
+        let throttling = self.0.into_iter().map(|(device, [requests, bytes])| throttling::Statistics {
+            device: device.map(|(major_number, minor_number)| device::Number { major_number, minor_number }),
+            io_serviced: requests.into_iter().map(value).collect(),
+            io_service_bytes: bytes.into_iter().map(value).collect(),
+        });
+        Statistics { throttling: throttling.collect(), ..Default::default() }
+    }
+}
+
+impl Controller for Blkio {
+    fn name(&self) -> &'static str {
+        "cgroups/blkio"
+    }
+
+    fn needs(&self) -> [&'static [&'static str]; 2] {
+        [&["blkio"], &["io"]]
+    }
+
+    fn usage(&self, files: &Files<'_>, usage: &mut ResourceStatistics) {
+        let mut devices = Devices::default();
+        if files.is_v2 {
+            files.read("io", "io.stat", |text| devices.add_v2(text));
+        } else {
+            files.read("blkio", "blkio.throttle.io_serviced_recursive", |text| {
+                devices.add_v1(text, Unit::Requests)
+            });
+            if !devices.0.is_empty() {
+                files.read("blkio", "blkio.throttle.io_service_bytes_recursive", |text| {
+                    devices.add_v1(text, Unit::Bytes)
+                });
+            }
+        }
+        usage.blkio_statistics = Some(devices.into_statistics());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_versions_give_the_same_counters() {
+        let (mut one, mut two) = (Devices::default(), Devices::default());
+        one.add_v1("8:0 Read 1\n8:0 Sync 1\n8:0 Total 1\n8:16 Write 2\nTotal 3\n", Unit::Requests);
+        one.add_v1("8:0 Read 512\n8:16 Write 1024\n", Unit::Bytes);
+        two.add_v2("8:0 rbytes=512 wbytes=0 rios=1 wios=0\n8:16 wbytes=1024 wios=2 cost.usage=7\n");
+        assert_eq!(one, two);
+        let all = one.into_statistics().throttling;
+        assert_eq!((all.len(), all[0].io_service_bytes[0].value), (3, Some(1536)));
+    }
+}

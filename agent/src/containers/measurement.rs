@@ -1,0 +1,60 @@
+//! Measures what running containers use.
+
+use std::sync::Arc;
+
+use libprocess::{Context, Future, Process};
+
+use super::isolators::Isolation;
+use super::tracker::{Stat, Tracker};
+use super::{Ceiling, ContainerConfig, Usage};
+use crate::resources::whole_machine;
+
+/// How many threads share the containers of one request. To wake a thread for each would take longer than to measure them.
+const THREADS: usize = 8;
+
+/// What a container's actor knows about its usage. The isolators know the rest.
+pub(super) struct Measurement {
+    pub(super) config: Arc<ContainerConfig>,
+    pub(super) isolation: Arc<Isolation>,
+    pub(super) cpus: f64,
+    /// In megabytes.
+    pub(super) mem: f64,
+    pub(super) limits: Ceiling,
+}
+
+impl Measurement {
+    /// Blocks.
+    fn take(self, tracker: &dyn Tracker, timestamp: f64) -> Usage {
+        let processes = self.isolation.counts_processes().then(|| tracker.processes(&self.config.id));
+        let stats: Vec<Stat> = processes.into_iter().flatten().filter_map(Stat::of).collect();
+        // Without a limit, a container can use all that the machine has.
+        let most = |limit: f64, name| if limit.is_finite() { Some(limit) } else { whole_machine(name) };
+        let bytes = |megabytes: f64| (megabytes * 1024.0 * 1024.0) as u64;
+        let mut usage = Usage::default();
+        let statistics = &mut usage.statistics;
+        statistics.timestamp = timestamp;
+        statistics.cpus_soft_limit = Some(self.cpus);
+        statistics.mem_soft_limit_bytes = Some(bytes(self.mem));
+        statistics.cpus_limit = most(self.limits.cpus.unwrap_or(self.cpus), "cpus");
+        statistics.mem_limit_bytes = most(self.limits.mem.unwrap_or(self.mem), "mem").map(bytes);
+        self.isolation.measure(&stats, &mut usage);
+        usage
+    }
+}
+
+/// The usages in the same order.
+pub(super) fn take_all<P: Process>(
+    all: Vec<Option<Measurement>>,
+    tracker: &Arc<dyn Tracker>,
+    ctx: &mut Context<P>,
+) -> Future<Vec<Option<Usage>>> {
+    let (now, size) = (ctx.now().as_secs_f64(), all.len().div_ceil(THREADS));
+    let (mut left, mut parts) = (all.into_iter().peekable(), Vec::new());
+    while left.peek().is_some() {
+        let part: Vec<_> = left.by_ref().take(size).collect();
+        let (n, tracker) = (part.len(), tracker.clone());
+        let taken = ctx.blocking(move || part.into_iter().map(|it| Some(it?.take(&*tracker, now))).collect());
+        parts.push(taken.outcome().map(move |taken| taken.unwrap_or_else(|_| vec![None; n])));
+    }
+    Future::all(parts).map(|parts| parts.into_iter().flatten().collect())
+}
