@@ -1,5 +1,7 @@
 //! What containers can and cannot do, with isolators that need root.
 
+#[path = "containers/cgroups.rs"]
+mod cgroups;
 #[path = "containers/docker.rs"]
 mod docker;
 #[path = "containers/escapes.rs"]
@@ -14,9 +16,15 @@ mod images;
 mod many;
 #[path = "containers/oversubscription.rs"]
 mod oversubscription;
+#[path = "containers/registries.rs"]
+mod registries;
+#[path = "containers/restarts.rs"]
+mod restarts;
 mod support;
 #[path = "containers/users.rs"]
 mod users;
+#[path = "containers/volumes.rs"]
+mod volumes;
 #[path = "containers/wishes.rs"]
 mod wishes;
 
@@ -102,6 +110,22 @@ fn container(name: &str) -> Option<ContainerInfo> {
         mesos: Some(container_info::MesosInfo { image: Some(image) }),
         ..Default::default()
     })
+}
+
+/// A container of the type MESOS with these fields.
+fn described(mut fields: serde_json::Value) -> Option<ContainerInfo> {
+    fields["type"] = "MESOS".into();
+    Some(api::json::from_value(&fields).expect("a container"))
+}
+
+/// Whether the machine has a program, or another file. In CI it has to.
+fn has(test: &str, program: &str) -> bool {
+    let is_there = Path::new(program).exists();
+    if !is_there {
+        assert!(std::env::var("CI").as_deref() != Ok("true"), "{test}: needs {program}");
+        eprintln!("skipped {test}: needs {program}");
+    }
+    is_there
 }
 
 /// What a task has written, once the last line is `end`.

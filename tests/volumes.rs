@@ -60,7 +60,7 @@ impl Framework {
         let shared = Arc::<Mutex<Shared>>::default();
         let info: FrameworkInfo = read(&json!({
             "user": "root", "name": "a database", "roles": ["db"], "checkpoint": true, "principal": "dba",
-            "capabilities": [{"type": "MULTI_ROLE"}, {"type": "RESERVATION_REFINEMENT"}],
+            "capabilities": [{"type": "MULTI_ROLE"}, {"type": "RESERVATION_REFINEMENT"}, {"type": "SHARED_RESOURCES"}],
         }));
         let masters: detector::Masters = format!("127.0.0.1:{port}").parse().expect("a master");
         let driver = SchedulerDriver::start(&node, Keeper(shared.clone()), info, masters).expect("started");
@@ -214,6 +214,39 @@ fn a_mounted_volume_goes_with_its_task_and_can_be_read_from_outside() {
     framework.until("writes", "TASK_KILLED");
     eventually(SOON, "the executor does not have it any more", || !is_mounted());
     assert_eq!(fs::read_to_string(directory(&cluster, "v").join("file")).expect("kept"), "kept\n");
+}
+
+#[test]
+fn a_shared_volume_keeps_its_group_for_all_users() {
+    if !nix::unistd::geteuid().is_root() {
+        assert!(std::env::var("CI").as_deref() != Ok("true"), "--volume_gid_range needs root");
+        return eprintln!("skipped: --volume_gid_range needs root");
+    }
+    let mut cluster = Cluster::start();
+    cluster.agent.signal("-USR1");
+    cluster.agent.wait(SOON);
+    let mut command = agent_command(cluster.port, cluster.dir.path());
+    command.args(["--isolation=filesystem/linux", "--volume_gid_range=[40000-40009]"]);
+    cluster.agent = Daemon::start(&mut command);
+    cluster.wait_for_agents(1);
+    let framework = Framework::start(cluster.port);
+    let mut shared = volume("v");
+    shared["shared"] = json!({});
+    let as_user = |user: &str, command: &str| {
+        let mut launched = launch(user, command, std::slice::from_ref(&shared));
+        launched["launch"]["task_infos"][0]["command"]["user"] = user.into();
+        launched
+    };
+    framework.accept(&[
+        json!({"type": "RESERVE", "reserve": {"resources": [reserved("disk", 64.0)]}}),
+        json!({"type": "CREATE", "create": {"volumes": [shared]}}),
+        as_user("nobody", "until [ -e data/second ]; do sleep 0.05; done; touch data/first"),
+    ]);
+    framework.until("nobody", "TASK_RUNNING");
+    eventually(SOON, "it is offered again", || framework.is_offered("v"));
+    framework.accept(&[as_user("daemon", "touch data/second && test $(stat -c %g data/second) = 40000")]);
+    framework.until("daemon", "TASK_FINISHED");
+    framework.until("nobody", "TASK_FINISHED");
 }
 
 #[test]

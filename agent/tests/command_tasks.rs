@@ -71,6 +71,7 @@ fn the_launcher_runs_commands_before_the_program() {
     use std::io::Write;
     use std::process::{Command, Stdio};
     let plan = r#"{"user":null,"directory":"/","environment":{"COLOR":"green"},"namespaces":[],"mounts":[],
+        "untrusted":"/","cgroups":[],"gids":[],
         "limits":[],"no_new_privileges":false,"seccomp":[],"commands":[{"path":"/bin/echo","arguments":["echo","first"]}],
         "run":{"Program":{"path":"/bin/sh","arguments":["sh","-c","echo $COLOR"]}}}"#;
     let mut launcher = Command::new(env!("CARGO_BIN_EXE_agent-test-helper"))

@@ -26,7 +26,7 @@ use super::{cluster, root_of};
 const INSIDE: &str = "DOCKER_TEST_DIRECTORY";
 const IMAGE: &str = "127.0.0.1:5000/test:1";
 /// alice, secret
-const ACCOUNT: &str = "alice:$2b$04$yzh5OjjVM7N31ST2aJ2kV.wStx/cwZqDb31e/ERaKPz3FtluSF.Qq\n";
+pub(super) const ACCOUNT: &str = "alice:$2b$04$yzh5OjjVM7N31ST2aJ2kV.wStx/cwZqDb31e/ERaKPz3FtluSF.Qq\n";
 const CREDENTIALS: &str = r#"{"username":"alice","password":"secret"}"#;
 const PORT: u16 = 31_077;
 
@@ -187,7 +187,8 @@ fn tasks_run_in_docker_containers() {
     let socket = format!("--docker_socket={}", engine.socket.display());
     let accounts = json!({ "auths": { "127.0.0.1:5000": { "username": "alice", "password": "secret" } } });
     let accounts = format!("--docker_config={accounts}");
-    let flags = ["--containerizers=docker,mesos", &socket, &accounts, "--docker_remove_delay=0ns"];
+    let dns = r#"--default_container_dns={"docker":[{"network_mode":"BRIDGE","dns":{"nameservers":["192.0.2.1"]}}]}"#;
+    let flags = ["--containerizers=docker,mesos", &socket, &accounts, "--docker_remove_delay=0ns", dns];
     let Some((mut cluster, port)) = cluster("docker", &flags) else { return };
     let framework = Framework::start(cluster.port);
     let read = |command: &[&str]| {
@@ -236,6 +237,10 @@ fn tasks_run_in_docker_containers() {
     let status = framework.until("serves", "TASK_RUNNING");
     let inspected: Value = serde_json::from_slice(status.data()).expect("what `docker inspect` shows");
     assert_eq!(inspected[0]["State"]["Running"], true);
+    assert_eq!(inspected[0]["HostConfig"]["Dns"][0], "192.0.2.1");
+    eventually(SOON, "the pull is measured", || {
+        get_json(port, "/metrics/snapshot")["containerizer/docker/image_pull_ms"].as_f64() > Some(0.0)
+    });
     let info = &status.container_status.expect("a status").network_infos[0];
     assert!(info.ip_addresses[0].ip_address().starts_with("172.17."), "{info:?}");
     eventually(SOON, "it answers at the port of its host", || {

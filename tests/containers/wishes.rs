@@ -172,7 +172,7 @@ fn a_task_of_a_group_has_limits_of_its_own() {
 }
 
 /// The directories with this name.
-fn find(below: &Path, name: &str, found: &mut Vec<std::path::PathBuf>) {
+pub(super) fn find(below: &Path, name: &str, found: &mut Vec<std::path::PathBuf>) {
     for entry in fs::read_dir(below).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             if entry.file_name() == name {
@@ -209,4 +209,62 @@ fn a_task_listens_only_on_its_ports() {
     assert_eq!(failed.reason().as_str_name(), "REASON_CONTAINER_LIMITATION", "{failed:?}");
     assert!(failed.message().starts_with("Listening on port 31078"), "{}", failed.message());
     assert_eq!(framework.heard("has").last().map(String::as_str), Some("TASK_RUNNING"));
+}
+
+#[test]
+fn the_operator_sets_defaults_and_forbids_to_share_namespaces() {
+    let test = "the_operator_sets_defaults_and_forbids_to_share_namespaces";
+    let flags = [
+        "--isolation=filesystem/linux,namespaces/pid,namespaces/ipc",
+        "--disallow_sharing_agent_pid_namespace",
+        "--disallow_sharing_agent_ipc_namespace",
+        "--default_container_shm_size=3MB",
+        r#"--default_container_info={"type":"MESOS","volumes":[{"mode":"RO","host_path":"/etc","container_path":"given"}]}"#,
+    ];
+    let Some((cluster, port)) = cluster(test, &flags) else { return };
+    assert_eq!(get_json(port, "/flags")["flags"]["launcher"], "linux");
+    let framework = Framework::start(cluster.port);
+    let script = "ls given/passwd; grep -c '/dev/shm .*size=3072k' /proc/mounts
+        test -w /proc/sys/kernel/core_pattern || echo protected; cat /proc/timer_list /proc/keys; echo end";
+    framework.launch("plain", script);
+    assert_eq!(super::until_end(&cluster, "plain"), "given/passwd\n1\nprotected\nend\n");
+    let pid = LinuxInfo { share_pid_namespace: Some(true), ..Default::default() };
+    let ipc =
+        LinuxInfo { ipc_mode: Some(api::v1::linux_info::IpcMode::ShareParent as i32), ..Default::default() };
+    for (kind, linux) in [("pid", pid), ("ipc", ipc)] {
+        framework.launch_in(with_linux(linux), kind, "true");
+        let failed = framework.until(kind, "TASK_FAILED");
+        assert!(failed.message().contains(&format!("--disallow_sharing_agent_{kind}")), "{failed:?}");
+    }
+}
+
+#[test]
+fn a_task_in_the_network_none_reaches_only_itself() {
+    let test = "a_task_in_the_network_none_reaches_only_itself";
+    if !super::has(test, "/usr/lib/cni/loopback") {
+        return;
+    }
+    let Some((cluster, port)) = cluster(test, &["--isolation=filesystem/linux,network/cni"]) else { return };
+    let framework = Framework::start(cluster.port);
+    let none = || super::described(serde_json::json!({ "network_infos": [{ "name": "none" }] }));
+    let script = format!(
+        "ip -o link show up | cut -d' ' -f2; curl -s --noproxy '*' 127.0.0.1:{port}; echo $?; echo end"
+    );
+    let mut member = task("member", &script);
+    member.container = none();
+    framework.launch_group(vec![member]);
+    // 7 means that curl cannot connect.
+    assert_eq!(super::until_end(&cluster, "member"), "lo:\n7\nend\n");
+    framework.launch_in(none(), "alone", &script);
+    assert!(framework.until("alone", "TASK_FAILED").message().contains("in a task group"));
+}
+
+#[test]
+fn the_help_says_what_each_isolator_needs() {
+    let help = mesos().args(["agent", "--help"]).output().expect("it runs").stdout;
+    let help = String::from_utf8_lossy(&help);
+    assert!(
+        help.lines().any(|it| it.contains("disk/xfs") && it.ends_with("Needs root, XFS with prjquota")),
+        "{help}"
+    );
 }

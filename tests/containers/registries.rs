@@ -1,0 +1,143 @@
+//! The agent pulls from Debian's `docker-registry`.
+
+use std::fs;
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use super::docker::ACCOUNT;
+use super::support::{Daemon, SOON, eventually, free_port};
+use super::{Framework, TestImage, cluster_with, container, described, has};
+
+/// Starts a registry, and returns it with its host. All have the same images.
+fn registry(directory: &Path, has_tls: bool, has_accounts: bool) -> (Daemon, String) {
+    let host = format!("127.0.0.1:{}", free_port());
+    let mut settings = json!({ "version": "0.1", "http": { "addr": host },
+        "storage": { "filesystem": { "rootdirectory": directory.join("images") } } });
+    if has_tls {
+        settings["http"]["tls"] =
+            json!({ "certificate": directory.join("certificate"), "key": directory.join("key") });
+    }
+    if has_accounts {
+        settings["auth"] = json!({ "htpasswd": { "realm": "test", "path": directory.join("accounts") } });
+    }
+    let file = directory.join(&host);
+    fs::write(&file, settings.to_string()).expect("written");
+    let mut command = Command::new("docker-registry");
+    let daemon = Daemon::start(command.arg("serve").arg(file).stdout(Stdio::null()).stderr(Stdio::null()));
+    eventually(SOON, "the registry listens", || TcpStream::connect(&host).is_ok());
+    (daemon, host)
+}
+
+fn output(command: &mut Command) -> Vec<u8> {
+    let done = command.output().expect("it runs");
+    assert!(done.status.success(), "{command:?}: {done:?}");
+    done.stdout
+}
+
+/// Uploads `test:1`. One of its layers is packed with zstd, the other with gzip.
+fn push(directory: &Path, host: &str) {
+    let file = directory.join("upload");
+    let curl =
+        |arguments: &[&str]| output(Command::new("curl").args(["-fsS", "--noproxy", "*"]).args(arguments));
+    let put = |uri: &str, kind: &str| {
+        curl(&[
+            "-XPUT",
+            "-H",
+            &format!("Content-Type: {kind}"),
+            "--data-binary",
+            &format!("@{}", file.display()),
+            uri,
+        ]);
+    };
+    let blob = |bytes: &[u8], packer: &str, kind: &str| -> Value {
+        fs::write(&file, bytes).expect("written");
+        let packed = output(Command::new(packer).stdin(fs::File::open(&file).expect("opened")));
+        fs::write(&file, &packed).expect("written");
+        let digest = format!(
+            "sha256:{}",
+            String::from_utf8_lossy(&output(Command::new("sha256sum").arg(&file))[..64])
+        );
+        let place = curl(&["-XPOST", "-w", "%header{location}", &format!("{host}/v2/test/blobs/uploads/")]);
+        put(&format!("{}&digest={digest}", String::from_utf8_lossy(&place)), "application/octet-stream");
+        json!({ "mediaType": format!("application/vnd.oci.image.{kind}"), "digest": digest, "size": packed.len() })
+    };
+    let (image, kind) = (TestImage::with(&["/bin/sh"]), "application/vnd.oci.image.manifest.v1+json");
+    let config = blob(image.config.to_string().as_bytes(), "cat", "config.v1+json");
+    let layers = [
+        blob(&image.layers[0], "zstd", "layer.v1.tar+zstd"),
+        blob(&image.layers[1], "gzip", "layer.v1.tar+gzip"),
+    ];
+    let manifest = json!({ "schemaVersion": 2, "mediaType": kind, "config": config, "layers": layers });
+    fs::write(&file, manifest.to_string()).expect("written");
+    put(&format!("{host}/v2/test/manifests/1"), kind);
+}
+
+#[test]
+fn images_come_from_registries_with_and_without_tls_and_accounts() {
+    let test = "images_come_from_registries_with_and_without_tls_and_accounts";
+    if !has(test, "/usr/bin/docker-registry") || !has(test, "/usr/bin/zstd") {
+        return;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    let directory = directory.path();
+    let keys = || rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
+    let (own, other) = (keys(), keys());
+    fs::write(directory.join("certificate"), own.cert.pem()).expect("written");
+    fs::write(directory.join("other"), other.cert.pem()).expect("written");
+    fs::write(directory.join("key"), own.signing_key.serialize_pem()).expect("written");
+    fs::write(directory.join("accounts"), ACCOUNT).expect("written");
+    let all = [(false, false), (false, true), (true, false), (true, true)];
+    let all = all.map(|(has_tls, has_accounts)| registry(directory, has_tls, has_accounts));
+    let [open, closed, tls, tls_closed] = all.each_ref().map(|(_, host)| host);
+    push(directory, open);
+    // Each agent has an empty store, so it fetches the layers, too.
+    let agent = |registry: &str, mirrors: &str, trusted: &str| {
+        let (cluster, _) = cluster_with(test, &|command| {
+            command.arg("--isolation=filesystem/linux,docker/runtime");
+            command.args([
+                format!("--docker_registry={registry}"),
+                format!("--docker_registry_mirrors={mirrors}"),
+            ]);
+            command.env("SSL_CERT_FILE", directory.join(trusted));
+        })?;
+        Some((Framework::start(cluster.port), cluster))
+    };
+    let script = "read name < /etc/name; test $name = two";
+
+    for (scheme, host) in [("http", closed), ("https", tls_closed)] {
+        let Some((ref framework, _)) = agent(&format!("{scheme}://{host}"), "", "certificate") else {
+            return;
+        };
+        let launch = |password: &str| {
+            let accounts = json!({ "auths": { host: { "username": "alice", "password": password } } });
+            let config =
+                json!({ "type": "VALUE", "value": { "data": STANDARD.encode(accounts.to_string()) } });
+            let image = json!({ "type": "DOCKER", "docker": { "name": "test:1", "config": config } });
+            framework.launch_in(described(json!({ "mesos": { "image": image } })), password, script);
+        };
+        launch("wrong");
+        let failed = framework.until("wrong", "TASK_FAILED");
+        assert!(failed.message().contains("wants an account"), "{failed:?}");
+        launch("secret");
+        framework.until("secret", "TASK_FINISHED");
+    }
+
+    // The first mirror refuses, and so would the registry.
+    let Some((ref framework, _)) = agent(tls_closed, &format!("http://{closed},{tls}"), "certificate") else {
+        return;
+    };
+    framework.launch_in(container("test:1"), "mirrored", script);
+    framework.until("mirrored", "TASK_FINISHED");
+
+    let Some((ref framework, _)) = agent(tls, "", "other") else { return };
+    framework.launch_in(container("test:1"), "unknown", script);
+    framework.launch_in(container(&format!("{open}/test:1")), "open", script);
+    framework.until("open", "TASK_FINISHED");
+    let failed = framework.until("unknown", "TASK_FAILED");
+    assert!(failed.message().contains("certificate"), "{failed:?}");
+}
