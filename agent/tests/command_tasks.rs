@@ -89,6 +89,12 @@ fn the_launcher_runs_commands_before_the_program() {
 
 #[test]
 fn a_forked_launcher_shows_its_own_container_and_a_killed_server_is_replaced() {
+    // It kills all fork servers of its process, and a new launcher looks like one. So no other test may run in that process.
+    if std::env::var_os("TEST_RUNS_ALONE").is_none() {
+        let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
+        let done = alone.arg("a_killed_server_is_replaced").env("TEST_RUNS_ALONE", "1").output().unwrap();
+        return assert!(String::from_utf8_lossy(&done.stdout).contains("ok. 1 passed"), "{done:?}");
+    }
     let cluster = Cluster::start();
     let read = |pid: &str, file: &str| std::fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
     let servers = || {
@@ -115,7 +121,6 @@ fn a_forked_launcher_shows_its_own_container_and_a_killed_server_is_replaced() {
         let words: Vec<&str> = words.split('\0').skip(1).filter(|word| !word.is_empty()).collect();
         assert_eq!(words, ["containerizer", "launch", container]);
         assert_eq!(variables.trim_end_matches('\0'), format!("MESOS_DIRECTORY={}", sandbox.display()));
-        // Those of other tests in this program are replaced, too.
         for server in servers() {
             kill(nix::unistd::Pid::from_raw(server.parse().unwrap()), Signal::SIGKILL).unwrap();
         }
