@@ -17,12 +17,10 @@ use Use::{Ignored, Refused};
 
 const FIXED_ATTEMPT: &str = "each attempt to authenticate may take 5 s";
 const NO_APPC: &str = "Appc images are not supported";
-const NO_DEFAULTS: &str = "each task has to name this in its own ContainerInfo";
 const NO_DOCKER_VOLUMES: &str = "there is no isolator docker/volume";
 const NO_EXECUTOR_LIMIT: &str = "only network/port_mapping needs this limit, and there is no such isolator";
 const NO_IP6: &str = "this agent announces one address, that of --advertise_ip or --ip";
 const NO_MODULES: &str = "modules of Apache Mesos cannot be loaded here";
-const NO_NAMESPACE_RULE: &str = "this agent cannot forbid containers to share its namespaces";
 const NO_NET_CLS: &str = "this agent gives containers no net_cls handles";
 const NO_OWN_CGROUP: &str = "the agent does not limit itself; set limits in its systemd unit";
 const NO_PERF: &str = "this agent samples no perf events";
@@ -74,11 +72,6 @@ const OF_AGENT: &[(&str, Use)] = &[
         Refused("network/ports checks all ports, or the agent's with --check_agent_port_range_only"),
     ),
     ("csi_plugin_config_dir", Refused(NO_PROVIDERS)),
-    ("default_container_dns", Refused(NO_DEFAULTS)),
-    ("default_container_info", Refused(NO_DEFAULTS)),
-    ("default_container_shm_size", Refused(NO_DEFAULTS)),
-    ("disallow_sharing_agent_ipc_namespace", Refused(NO_NAMESPACE_RULE)),
-    ("disallow_sharing_agent_pid_namespace", Refused(NO_NAMESPACE_RULE)),
     ("disk_profile_adaptor", Refused(NO_MODULES)),
     ("docker_ignore_runtime", Refused("docker/runtime always uses the settings of an image")),
     ("docker_volume_checkpoint_dir", Ignored(NO_DOCKER_VOLUMES)),
@@ -92,13 +85,9 @@ const OF_AGENT: &[(&str, Use)] = &[
     ("egress_unique_flow_per_container", Refused(NO_SHAPING)),
     ("ephemeral_ports_per_container", Refused(NO_PORT_MAPPING)),
     ("eth0_name", Ignored(NO_PORT_MAPPING)),
-    ("executor_reregistration_retry_interval", Ignored("executors are asked once to reconnect")),
-    ("gc_non_executor_container_sandboxes", Ignored("they are deleted with that of their executor")),
-    ("host_path_volume_force_creation", Refused("make the paths on the host before tasks need them")),
     ("http_command_executor", Ignored("there is only one command executor")),
     ("http_executor_domain_sockets", Refused(NO_SOCKETS)),
     ("http_heartbeat_interval", Ignored("attached clients get a heartbeat every 30 s")),
-    ("image_provisioner_backend", Ignored("the agent chooses the backend itself")),
     ("ingress_burst", Refused(NO_SHAPING)),
     ("ingress_ceil_limit", Refused(NO_SHAPING)),
     ("ingress_isolate_existing_containers", Ignored(NO_PORT_MAPPING)),
@@ -106,7 +95,6 @@ const OF_AGENT: &[(&str, Use)] = &[
     ("ingress_rate_per_cpu", Refused(NO_SHAPING)),
     ("ip6", Ignored(NO_IP6)),
     ("ip6_discovery_command", Ignored(NO_IP6)),
-    ("launcher", Ignored("the isolators decide which namespaces a container has")),
     ("launcher_dir", Ignored("all helper programs are in this binary")),
     ("lo_name", Ignored(NO_PORT_MAPPING)),
     ("maximum_egress_rate_limit", Refused(NO_SHAPING)),
@@ -130,7 +118,6 @@ const OF_AGENT: &[(&str, Use)] = &[
     ("slave_subsystems", Refused(NO_OWN_CGROUP)),
     ("systemd_enable_support", Ignored(NO_SLICE)),
     ("systemd_runtime_directory", Ignored(NO_SLICE)),
-    ("volume_gid_range", Ignored("volumes get no groups of their own")),
     ("zk_session_timeout", Ignored("the timeout of an agent's session is fixed")),
 ];
 

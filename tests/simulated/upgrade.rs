@@ -61,7 +61,8 @@ impl Upgrade {
             3..6 => self.world.restart_agent(agent),
             _ => {
                 let mut computers = self.computers.iter().cycle().skip(agent).take(N_AGENTS);
-                if computers.any(|it| it.crash_an_executor(&mut self.world.sim)) {
+                if let Some(computer) = computers.find(|it| it.n_containers(&mut self.world.sim) > 0) {
+                    computer.crash_executor();
                     self.least = self.least.saturating_sub(1);
                 }
             }
