@@ -1,14 +1,21 @@
 //! The routes of a hosted scheduler, and the way of a request to it.
 
+use std::time::Duration;
+
 use auth::Rights;
 use libprocess::http::{Method, Realm, Request, Response, RouteOptions, StatusCode};
-use libprocess::{Context, Future, Pid, Process, Promise};
+use libprocess::{Context, Future, Pid, Process, Promise, Time};
 use serde::Serialize;
 use serde_json::json;
 
 use super::proxy::{self, Elsewhere, Proxied};
 use super::{Host, Hosted};
 use crate::driver::{SchedulerCalls, SchedulerProcess};
+
+/// How long a request waits for a scheduler that reads its store. Most clients do not try again.
+const START_WAIT: Duration = Duration::from_secs(2);
+const STARTING: &str = "the scheduler is starting; try again";
+const LOST: &str = "the scheduler has ended; look whether the change has taken effect";
 
 impl<S: Hosted> Host<S> {
     /// Answers a request to its own node. The port of a master redirects to the leader, as for all its paths.
@@ -29,28 +36,46 @@ impl<S: Hosted> Host<S> {
         leader: Option<Elsewhere>,
         ctx: &mut Context<Self>,
     ) -> Future<Response> {
-        const LOST: &str = "the scheduler has ended; look whether the change has taken effect";
         let elsewhere = leader.or_else(|| Elsewhere::at(self.lease.elsewhere.as_deref()?));
         let proxied = elsewhere.map(|to| Proxied::new(to, &format!("/{}{path}", S::ID), &request));
         let (promise, answer) = Promise::new();
         ctx.then((self.options.admit)(request), move |host, admitted, ctx| {
             match (admitted, &host.scheduler, proxied) {
-                (Ok(Ok((mut request, rights))), Some(scheduler), _) => {
-                    proxy::receive(&mut request, &host.options.url);
-                    let answer = ask(scheduler, path, request, rights).outcome();
-                    promise.follow(answer.map(|answer| answer.unwrap_or_else(|_| unavailable(LOST))));
-                }
                 (Ok(Ok(_)), None, Some(proxied)) => promise.follow(proxied.send(ctx)),
+                (Ok(Ok((mut request, rights))), ..) => {
+                    proxy::receive(&mut request, &host.options.url);
+                    host.answer_when_started(path, (request, rights), ctx.now() + START_WAIT, promise, ctx);
+                }
                 (Ok(Err(answer)), _, Some(proxied)) if answer.status.is_redirection() => {
                     promise.follow(proxied.send(ctx))
                 }
                 (Ok(Err(refused)), ..) => promise.set(refused),
-                (Ok(Ok(_)), None, None) | (Err(_), ..) => {
-                    promise.set(unavailable("the scheduler is starting; try again"));
-                }
+                (Err(_), ..) => promise.set(unavailable(STARTING)),
             }
         });
         answer
+    }
+
+    fn answer_when_started(
+        &mut self,
+        path: &'static str,
+        (request, rights): (Request, Rights),
+        until: Time,
+        promise: Promise<Response>,
+        ctx: &mut Context<Self>,
+    ) {
+        match &self.scheduler {
+            Some(scheduler) => {
+                let answer = ask(scheduler, path, request, rights).outcome();
+                promise.follow(answer.map(|answer| answer.unwrap_or_else(|_| unavailable(LOST))));
+            }
+            None if self.cluster().is_some() && ctx.now() < until => {
+                ctx.delay(START_WAIT / 100, move |host, ctx| {
+                    host.answer_when_started(path, (request, rights), until, promise, ctx)
+                });
+            }
+            None => promise.set(unavailable(STARTING)),
+        }
     }
 }
 
