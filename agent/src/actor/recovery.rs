@@ -1,5 +1,7 @@
 //! The start of an agent that takes over the executors of an earlier one, and the end of one that leaves them running.
 
+use std::time::Duration;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -13,6 +15,9 @@ use crate::checkpoint::{ExecutorPath, FORKED_PID, Write, journal};
 use crate::containers::tracker::leftovers::forked;
 use crate::recovery::PastContainer;
 use crate::workload::Workload;
+
+/// HTTP executors may pause for the whole timeout between two attempts, and those on pymesos do. The last one needs time to arrive.
+const LAST_ATTEMPT: Duration = Duration::from_secs(1);
 
 impl Agent {
     /// Takes over what an earlier agent has left, then looks for a master.
@@ -31,7 +36,7 @@ impl Agent {
             helpers.updates.call(|manager, _| manager.recover(updates));
             helpers.collector.call(|collector, ctx| collector.schedule_since(over, ctx));
         }
-        ctx.delay(*self.flags.executor_reregistration_timeout, |agent, ctx| {
+        ctx.delay(*self.flags.executor_reregistration_timeout + LAST_ATTEMPT, |agent, ctx| {
             if agent.state == AgentState::Recovering {
                 agent.turn(ctx, Workload::recovery_timeout);
             }
