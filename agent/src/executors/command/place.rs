@@ -13,7 +13,6 @@ use super::CommandExecutor;
 use super::running::{self, Ending, Start, verdict};
 use crate::containers::Ceiling;
 use crate::containers::docker::{Description, Exit, Orders, RunError, Supervisor, Wanted};
-use crate::containers::tracker::process_tree;
 use crate::error::with_causes;
 use crate::executors::checks::Elsewhere;
 
@@ -32,16 +31,13 @@ impl Place {
 
     /// Ends all processes of the task: at once, or by asking them.
     pub(super) fn end(&self, at_once: bool, ctx: &mut Context<CommandExecutor>) {
-        if matches!(self, Place::Here) && !process_tree::has_children() {
-            return;
+        match self.clone() {
+            // On this thread: a task at its limit of processes leaves none for the executor.
+            Place::Here if at_once => running::end(),
+            Place::Here => running::ask_to_end(),
+            Place::Docker(container) if at_once => drop(ctx.blocking(move || container.kill())),
+            Place::Docker(container) => drop(ctx.blocking(move || container.ask_to_end())),
         }
-        let place = self.clone();
-        drop(ctx.blocking(move || match (place, at_once) {
-            (Place::Here, true) => running::end(),
-            (Place::Here, false) => running::ask_to_end(),
-            (Place::Docker(container), true) => container.kill(),
-            (Place::Docker(container), false) => container.ask_to_end(),
-        }));
     }
 
     /// Where the probes of the task run.
