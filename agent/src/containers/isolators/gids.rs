@@ -54,6 +54,10 @@ impl Gids {
         if !nix::unistd::geteuid().is_root() {
             return Err("--volume_gid_range needs an agent that runs as root".to_owned());
         }
+        // Otherwise a task could link a file of the host into its volume, and have it given to its group.
+        if fs::read_to_string("/proc/sys/fs/protected_hardlinks").is_ok_and(|it| it.trim() == "0") {
+            return Err("--volume_gid_range needs `sysctl fs.protected_hardlinks=1`".to_owned());
+        }
         let file = places.layout.work_dir().join(STATE);
         let given = match fs::read(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Given::new()),

@@ -17,7 +17,9 @@ enum Unit {
 
 /// For each unit, the amounts by operation. The sum of all devices has no number.
 #[derive(Debug, Default, PartialEq)]
-struct Devices(BTreeMap<Option<(u64, u64)>, [BTreeMap<Operation, u64>; 2]>);
+struct Devices(BTreeMap<Option<(u64, u64)>, [Amounts; 2]>);
+
+type Amounts = BTreeMap<Operation, u64>;
 
 impl Devices {
     fn add(&mut self, device: &str, unit: Unit, operation: Operation, amount: &str) {
