@@ -43,23 +43,33 @@ impl Cluster {
         for account in roles.iter().filter_map(|role| accounts.get(role)) {
             missing += &(account.guaranteed.clone() - &account.consumed);
         }
-        // Offers count as unused, so other roles must not keep theirs.
-        let of_others =
-            self.offers.iter().filter(|(_, it)| !roles.iter().any(|role| role == top_level(&it.role)));
-        for offer in of_others.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            self.rescind_offer(&offer);
+        self.rescind_for(roles, missing.clone());
+        let lacking = missing - &unused;
+        if lacking.is_empty() {
+            return;
         }
         let agents = self.agents.registered.values().filter(|agent| agent.active);
         let candidates = agents.map(|agent| self.candidates(agent)).collect();
         let roles = roles.join(", ");
         for Candidate { tasks: (framework_id, task_ids), .. } in
-            victims::choose(candidates, accounts, missing - &unused)
+            victims::choose(candidates, accounts, lacking)
         {
             for task_id in task_ids {
                 tracing::info!(framework = %framework_id, task = %libprocess::quoted(&task_id), roles, "preempting a task");
                 self.count("master/tasks_preempted");
                 self.preempted.insert((framework_id.clone(), task_id.clone()), roles.clone());
                 self.send_kill(&framework_id, task_id, None);
+            }
+        }
+    }
+
+    /// Offers count as unused, so other roles must give up those that have what is `missing`.
+    fn rescind_for(&mut self, roles: &[String], mut missing: Quantities) {
+        for (id, offer) in &self.offers.clone() {
+            let left = missing.clone() - &plain(&offer.resources);
+            if left != missing && !roles.iter().any(|role| role == top_level(&offer.role)) {
+                missing = left;
+                self.rescind_offer(id);
             }
         }
     }

@@ -8,7 +8,7 @@ impl World {
         let mut world = World::running(framework());
         let tasks = vec![command("t2", "cpus:1;mem:64"), command("t3", "cpus:1;mem:64")];
         world.offer("S0", "cpus:2;mem:128").accept(&["O1"], vec![launch(tasks)]);
-        world.cluster.set_quota("web".into(), &resources(guarantee), false).unwrap();
+        world.cluster.set_quota("web".into(), &resources(guarantee), true).unwrap();
         world.settle();
         world.offer("S0", "cpus:1;mem:64").log.clear();
         world
@@ -54,4 +54,11 @@ fn the_grace_begins_again_when_the_role_was_satisfied() {
     world.starved(200.0, &["web"]).starved(210.0, &[]).starved(220.0, &["web"]).starved(240.0, &["web"]);
     assert_eq!(world.count("tasks_preempted"), 0);
     assert_eq!(world.starved(250.0, &["web"]).count("tasks_preempted"), 2);
+}
+
+#[test]
+fn a_guarantee_that_no_agent_can_keep_costs_no_task_and_no_offer() {
+    let mut world = World::full("gpus:1");
+    world.starved(200.0, &["web"]).starved(230.0, &["web"]);
+    assert_eq!((world.count("tasks_preempted"), world.cluster.offers.len()), (0, 1));
 }
