@@ -254,8 +254,7 @@ fn a_long_change_is_whole_or_absent_after_a_restart() {
     };
     let master = start();
     assert_eq!(put("fits"), 200);
-    // The store takes the first commit of this one, and refuses a later one.
-    assert_eq!(put("more"), 503);
+    assert_eq!(put("more"), 507);
     drop(master);
     let _master = start();
     let count = |group: &str| {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::store::{Change, List, Query, Store, StoreError, Version};
+use api::store::{Change, List, Query, Size, Store, StoreError, Version};
 use api::v1::FrameworkId;
 use libprocess::Future;
 use serde_json::Value;
@@ -58,9 +58,14 @@ impl<S: Hosted> Unstored<S> {
         self.commits.add(entries.into_iter().inspect(note));
     }
 
-    /// Whether the store is so full that nothing new may begin.
-    pub(crate) fn is_full(&self) -> bool {
-        self.usage.is_full()
+    /// Whether a client may add so much. The last tenth of the store is for launches, states of tasks, and deletions.
+    pub(crate) fn has_room_for(&self, more: Size) -> bool {
+        self.usage.stays_below(90, more)
+    }
+
+    /// Instances that end are replaced also when clients are refused.
+    pub(crate) fn has_room_to_launch(&self) -> bool {
+        self.usage.stays_below(97, Size::default())
     }
 
     /// The next start registers with this id, or anew.

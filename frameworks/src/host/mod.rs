@@ -45,6 +45,8 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 const RESTART: Duration = Duration::from_secs(5);
 /// How soon the store is asked again when it does not answer.
 const RETRY: Duration = Duration::from_millis(100);
+/// Why a change is refused with 507.
+pub(crate) const FULL: &str = "the store has no room for this; delete something, or raise the masters' --max_store_entries and --max_store_size";
 
 /// A scheduler with an API, which keeps its state in a store.
 pub trait Hosted: Scheduler {

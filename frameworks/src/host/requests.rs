@@ -88,10 +88,10 @@ fn ask<S: Hosted>(
 ) -> Future<Response> {
     let (promise, answer) = Promise::new();
     let call = move |hosted: &mut S, calls: &mut SchedulerCalls<'_, S>| {
-        if hosted.unstored().is_full() && matches!(request.method, Method::POST | Method::PUT | Method::PATCH)
+        if !hosted.unstored().has_room_for(Default::default())
+            && matches!(request.method, Method::POST | Method::PUT | Method::PATCH)
         {
-            let why = "the store is full; delete something, or raise the masters' --max_store_entries and --max_store_size";
-            return promise.set(message(StatusCode::INSUFFICIENT_STORAGE, why));
+            return promise.set(message(StatusCode::INSUFFICIENT_STORAGE, super::FULL));
         }
         let answered = hosted.answer(calls, path, request, rights);
         hosted.unstored().then(move |_, _| promise.set(answered));

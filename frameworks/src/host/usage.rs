@@ -35,10 +35,12 @@ impl Usage {
         }
     }
 
-    /// The last tenth is for what cannot be refused: tasks change their states, and a deletion is a deployment.
-    pub(super) fn is_full(&self) -> bool {
-        let is_near = |used: u64, limit: u64| used >= limit - limit / 10;
-        self.limits
-            .is_some_and(|it| is_near(self.sizes.len() as u64, it.entries) || is_near(self.n_bytes, it.bytes))
+    /// Whether less than `percent` of the limits would be used with so much more.
+    pub(super) fn stays_below(&self, percent: u64, more: Size) -> bool {
+        let is_below = |used: u64, limit: u64| used * 100 < limit.saturating_mul(percent);
+        self.limits.is_none_or(|it| {
+            is_below(self.sizes.len() as u64 + more.entries, it.entries)
+                && is_below(self.n_bytes + more.bytes, it.bytes)
+        })
     }
 }

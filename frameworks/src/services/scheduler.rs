@@ -178,7 +178,7 @@ impl Scheduler for Marathon {
         let mut launches: Vec<(OfferId, Vec<Operation>)> = Vec::new();
         let mut unused = Vec::new();
         for offer in offers {
-            if self.unstored.is_full() {
+            if !self.unstored.has_room_to_launch() {
                 tracing::warn!(
                     "no instance can start: the store is full; see --max_store_entries and --max_store_size"
                 );

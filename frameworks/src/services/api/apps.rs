@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use api::store::Size;
 use libprocess::http::Method;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use super::shapes::{self, Embedded};
 use super::{Answered, Call, Failure, created, deployed, labels, ok};
+use crate::host::{FULL, Hosted as _};
 use crate::services::core::{Managed, Moment, Request, Started};
 use crate::services::definition::{self, App, Invalid, PathId, Service};
 
@@ -21,6 +23,10 @@ impl<I: Iterator<Item = Value> + Clone> Serialize for OneByOne<I> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.0.clone())
     }
+}
+
+fn length_of(value: &impl Serialize) -> usize {
+    serde_json::to_vec(value).map_or(0, |text| text.len())
 }
 
 impl Call<'_, '_> {
@@ -96,14 +102,23 @@ impl Call<'_, '_> {
         for id in request.groups.keys().chain(cancelled.flat_map(|it| it.before.keys())) {
             self.check_change(id)?;
         }
+        let mut needed = Size::default();
         for (id, service) in &request.services {
             self.check_change(id)?;
             let Some(service) = service else { continue };
             self.check_users(service)?;
-            if serde_json::to_vec(service).is_ok_and(|text| text.len() > DEFINITION_MAX) {
+            let length = length_of(service);
+            // A large change is written beside the old entries at first, and its deployment keeps the old definitions.
+            let old =
+                self.marathon.services.all.get(id).map_or(0, |it| length_of(it) + length_of(&**it.service()));
+            needed = Size { entries: needed.entries + 1, bytes: needed.bytes + (length + old) as u64 };
+            if length > DEFINITION_MAX {
                 let why = format!("must not be longer than {DEFINITION_MAX} bytes");
                 return Err(Invalid::value("/", why).into());
             }
+        }
+        if needed.entries > 0 && !self.marathon.unstored().has_room_for(needed) {
+            return Err(Failure::new(507, FULL));
         }
         let id = self.calls.uuid().to_string();
         let event = match &request.services.values().collect::<Vec<_>>()[..] {
