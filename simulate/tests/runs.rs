@@ -65,7 +65,8 @@ fn the_same_seed_gives_the_same_bytes() {
 
 #[test]
 fn a_weight_of_two_gives_twice_the_share() {
-    let endless = TWO_TEAMS.replace("\"uniform 50 150\"", "3000").replace("title", "end = \"20mins\"\ntitle");
+    // Long, because the framework that registers first begins with the whole cluster.
+    let endless = TWO_TEAMS.replace("\"uniform 50 150\"", "3000").replace("title", "end = \"1hrs\"\ntitle");
     let outcome = run(&endless, &[("weight.ads", "2")]);
     let [ads, web] = [0, 1].map(|n| outcome.frameworks[n].share);
     // A part of the cluster has 80 slots, so shares change in steps of more than one percent.
