@@ -45,8 +45,11 @@ test('a log is followed, searched, and read from where somebody stopped', async 
   await log.locator('mark', { hasText: 'trouble 10' }).first().waitFor()
   await page.getByLabel('Find in the log').fill('')
   await page.getByRole('button', { name: 'stderr' }).click()
-  await log.getByText('trouble 10', { exact: true }).waitFor()
-  assert.doesNotMatch(await log.innerText(), /line/)
+  // The lines of both files have `trouble 10`, too, and stay until the next frame.
+  await until('only the lines of stderr', async () => {
+    const text = await log.innerText()
+    return /^trouble 10$/m.test(text) && !/line/.test(text)
+  })
   await page.getByRole('button', { name: 'Both' }).click()
   await until('enough to scroll', () => log.evaluate(box => box.scrollHeight > 2 * box.clientHeight))
   await log.evaluate(box => { box.scrollTop = -box.scrollHeight })
