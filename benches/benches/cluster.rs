@@ -42,6 +42,7 @@ fn bench() -> Result<(), Box<dyn Error>> {
     for (name, daemon) in [("master", &master), ("agent", &agent)] {
         let mb = daemon.resident_bytes()? as f64 / 1e6;
         row(&format!("resident memory of an idle {name}"), mb, "MB", Reach::AtMost(20.0));
+        note("  without the pages of the program", daemon.own_bytes()? as f64 / 1e6, "MB");
     }
 
     let mut took = Vec::new();

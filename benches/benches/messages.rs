@@ -99,14 +99,18 @@ fn libprocess_run(node: &Node, workers: (usize, usize), n_messages: u64, payload
     took / n_messages as u32
 }
 
-#[derive(actix::Message)]
-#[rtype(result = "()")]
 struct RawSmall(u64);
 
-#[derive(actix::Message)]
-#[rtype(result = "()")]
+impl actix::Message for RawSmall {
+    type Result = ();
+}
+
 struct RawGoOn {
     left: u64,
+}
+
+impl actix::Message for RawGoOn {
+    type Result = ();
 }
 
 struct RawCounter(Counter);

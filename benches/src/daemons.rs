@@ -202,10 +202,19 @@ impl Daemon {
 
     /// The resident memory of the daemon, in bytes.
     pub fn resident_bytes(&self) -> io::Result<u64> {
+        self.bytes_of("VmRSS:")
+    }
+
+    /// The same without the pages of the program, which all its processes share.
+    pub fn own_bytes(&self) -> io::Result<u64> {
+        self.bytes_of("RssAnon:")
+    }
+
+    fn bytes_of(&self, field: &str) -> io::Result<u64> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+        let line = status.lines().find_map(|line| line.strip_prefix(field));
         let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-        Ok(kib.ok_or_else(|| io::Error::other("/proc does not show VmRSS"))? * 1024)
+        Ok(kib.ok_or_else(|| io::Error::other(format!("/proc does not show {field}")))? * 1024)
     }
 
     /// The number of its open files and sockets.

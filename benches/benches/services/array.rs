@@ -40,9 +40,13 @@ pub(crate) fn bench() -> Result<(), Box<dyn Error>> {
     let each = took.as_secs_f64() * 1e3 / f64::from(n);
     row("an array of `true` on two cores: time for each step", each, "ms", Reach::AtMost(STEP_MS_MAX));
     if is_full() {
-        match hyperqueue(&work, n) {
-            Ok(each) => note("the same by HyperQueue", each, "ms"),
-            Err(error) => println!("HyperQueue cannot be compared: {error}"),
+        // With all of them it takes a quarter of an hour.
+        match hyperqueue(&work, n / 50) {
+            Ok(each) => note("2,000 of them by HyperQueue", each, "ms"),
+            Err(error) => println!(
+                "HyperQueue cannot be compared: {}",
+                error.to_string().lines().last().unwrap_or_default()
+            ),
         }
     }
     Ok(())

@@ -1,0 +1,91 @@
+//! `cargo bench -p mesos-benches --bench actors`: libprocess beside actix, ractor and kameo.
+//!
+//! Each library has the same actor, a player, in a file of its own. All mailboxes are unbounded.
+//!
+//! - Two players hit balls to each other: one ball shows the latency of a message, a thousand show the throughput.
+//! - A life: a thread outside of the library starts a player and sends it a ball, and the player ends.
+//!
+//! With two threads, libprocess and actix have one player on each. ractor and kameo leave that to tokio, which may keep
+//! both on one.
+
+mod with_actix;
+mod with_kameo;
+mod with_libprocess;
+mod with_ractor;
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use benches::{TIMEOUT, best_of, is_full, print_load, sized, timed};
+
+const N_RUNS: usize = 5;
+
+/// A player tells here of each ball that has no hits left.
+type Done = mpsc::Sender<()>;
+
+/// An actor library with its threads. A player returns a ball that has hits left. One without a partner ends instead.
+trait Library {
+    type Player: Clone;
+
+    fn with_threads(n_threads: usize) -> Self;
+
+    /// Starts a player, on that thread if the library lets its user choose.
+    fn start(&self, thread: usize, done: Done) -> Self::Player;
+
+    fn introduce(&self, player: &Self::Player, partner: Self::Player);
+
+    fn serve(&self, player: &Self::Player, n_hits: u64);
+}
+
+/// The time of a message with one ball and with a thousand, and that of a life.
+fn measure<L: Library>(n_threads: usize) -> [Duration; 3] {
+    let library = L::with_threads(n_threads);
+    let (done, finished) = mpsc::channel();
+    let wait_for = |n: u64| (0..n).for_each(|_| finished.recv_timeout(TIMEOUT).expect("all balls arrive"));
+    let [one, other] = [0, n_threads - 1].map(|thread| library.start(thread, done.clone()));
+    library.introduce(&one, other.clone());
+    library.introduce(&other, one.clone());
+    let play = |n_balls: u64, n_hits: u64| {
+        let game = || {
+            (0..n_balls).for_each(|_| library.serve(&one, n_hits));
+            wait_for(n_balls);
+        };
+        best_of(N_RUNS, || timed(game)).div_f64((n_balls * n_hits) as f64)
+    };
+    let n_lives: u64 = sized(10_000);
+    let lives = || {
+        (0..n_lives).for_each(|n| library.serve(&library.start(n as usize % n_threads, done.clone()), 0));
+        wait_for(n_lives);
+    };
+    [play(1, sized(50_000)), play(1000, sized(1000)), best_of(N_RUNS, || timed(lives)) / n_lives as u32]
+}
+
+fn tokio_with(n_threads: usize) -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(n_threads)
+        .enable_all()
+        .build()
+        .expect("threads")
+}
+
+fn main() {
+    print_load();
+    println!("{:<32} {:>10} {:>18} {:>18} {:>18}", "nanoseconds", "libprocess", "actix", "ractor", "kameo");
+    for (n_threads, threads) in [(1, "one thread"), (2, "two threads")] {
+        let ours = measure::<with_libprocess::Libprocess>(n_threads);
+        let peers = [
+            measure::<with_actix::Actix>(n_threads),
+            measure::<with_ractor::Ractor>(n_threads),
+            measure::<with_kameo::Kameo>(n_threads),
+        ];
+        for (n, what) in ["one ball", "1,000 balls", "a life"].iter().enumerate().filter(|_| is_full()) {
+            let beside = |peer: &[Duration; 3]| {
+                format!(" {:>10} ({:>4.1}x)", peer[n].as_nanos(), peer[n].div_duration_f64(ours[n]))
+            };
+            let peers: String = peers.iter().map(beside).collect();
+            println!("{:<32} {:>10}{peers}", format!("{what}, {threads}"), ours[n].as_nanos());
+        }
+    }
+    // The players that have a partner never end.
+    std::process::exit(0);
+}
