@@ -1,0 +1,198 @@
+//! Random series of events. The tables never contradict each other, and every task gets exactly one terminal update.
+//! When all containers have ended and all terminal updates are acknowledged, nothing is left.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proptest::prelude::*;
+
+use super::*;
+
+#[derive(Debug, Clone)]
+enum Step {
+    RunCommand,
+    RunOn(u8),
+    Kill(usize),
+    Register(u8),
+    Subscribe(u8),
+    Closed(usize),
+    Report(usize, bool),
+    Acknowledge,
+    Terminate(usize),
+    RegistrationTimeout(usize),
+    ShutdownExecutor(u8),
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        2 => Just(Step::RunCommand),
+        3 => (0u8..3).prop_map(Step::RunOn),
+        2 => (0usize..20).prop_map(Step::Kill),
+        2 => (0u8..3).prop_map(Step::Register),
+        2 => (0u8..3).prop_map(Step::Subscribe),
+        1 => (0usize..4).prop_map(Step::Closed),
+        4 => (0usize..20, any::<bool>()).prop_map(|(task, end)| Step::Report(task, end)),
+        3 => Just(Step::Acknowledge),
+        2 => (0usize..4).prop_map(Step::Terminate),
+        1 => (0usize..4).prop_map(Step::RegistrationTimeout),
+        1 => (0u8..3).prop_map(Step::ShutdownExecutor),
+    ]
+}
+
+struct History {
+    story: Story,
+    tasks: Vec<String>,
+    alive: BTreeSet<ContainerId>,
+    ends: BTreeMap<String, usize>,
+    to_acknowledge: Vec<String>,
+    acknowledged: BTreeSet<String>,
+    n_updates: u8,
+}
+
+impl History {
+    fn turn<R>(&mut self, step: impl FnOnce(&mut Workload) -> R) -> R {
+        let answer = step(&mut self.story.workload);
+        for effect in self.story.workload.take_effects() {
+            match effect {
+                Effect::Launch(launch) => {
+                    assert!(self.alive.insert(launch.id), "a container is launched once");
+                }
+                Effect::Store { update, .. } if task_state::of(&update.status).is_terminal() => {
+                    let task = update.status.task_id.to_string();
+                    *self.ends.entry(task.clone()).or_default() += 1;
+                    self.to_acknowledge.push(task);
+                }
+                _ => {}
+            }
+        }
+        self.story.workload.check_invariants();
+        answer
+    }
+
+    fn run(&mut self, make: impl Fn(&str) -> TaskInfo) {
+        let id = format!("t{}", self.tasks.len());
+        let run = RunTask {
+            framework: self.story.framework(),
+            framework_pid: None,
+            task: make(&id),
+            resource_versions: vec![],
+            launch_executor: None,
+        };
+        self.tasks.push(id);
+        self.turn(|workload| workload.run_task(run));
+    }
+
+    fn terminate(&mut self, container: &ContainerId) {
+        self.alive.remove(container);
+        let termination = Termination { status: Some(9), ..Default::default() };
+        self.turn(|workload| workload.terminated(container, termination));
+    }
+
+    fn acknowledge(&mut self, task: String) {
+        let id = TaskId::from(task.as_str());
+        self.acknowledged.insert(task);
+        self.turn(|workload| workload.end_acknowledged(&fw(), &id));
+    }
+
+    fn take(&mut self, step: Step) {
+        let nth = |set: &BTreeSet<ContainerId>, n: usize| set.iter().nth(n % set.len().max(1)).cloned();
+        match step {
+            Step::RunCommand => self.run(command_task),
+            Step::RunOn(executor) => self.run(|id| executor_task(id, &format!("e{executor}"))),
+            Step::Kill(task) => {
+                // Killing an ended task sends another terminal update on purpose, so this step skips ended tasks.
+                let known = |task: &&String| !self.ends.contains_key(*task);
+                if let Some(task) = self.tasks.get(task).filter(known) {
+                    let id = TaskId::from(task.as_str());
+                    self.turn(|workload| workload.kill_task(&fw(), &id, None));
+                }
+            }
+            Step::Register(executor) => {
+                let id = ExecutorId::from(format!("e{executor}"));
+                self.turn(|workload| workload.register_executor(&fw(), &id, None, pid()));
+            }
+            Step::Subscribe(executor) => {
+                let id = ExecutorId::from(format!("e{executor}"));
+                let _ = self.turn(|workload| workload.subscribe(&fw(), &id, &[], vec![]));
+            }
+            Step::Closed(container) => {
+                if let Some(container) = nth(&self.alive, container) {
+                    self.turn(|workload| workload.stream_closed(&container));
+                }
+            }
+            Step::Report(task, end) => {
+                let Some(task) = self.tasks.get(task).filter(|task| !self.acknowledged.contains(*task))
+                else {
+                    return;
+                };
+                // An executor reports only on its own tasks, after it has registered. Refused tasks have no
+                // executor.
+                let id = TaskId::from(task.as_str());
+                let framework = self.story.workload.framework(&fw());
+                let executor = framework.and_then(|framework| framework.executor_with(&id));
+                let Some(link) = executor.and_then(|executor| executor.link.clone()) else { return };
+                self.n_updates = self.n_updates.wrapping_add(1);
+                let state = if end { TaskState::TaskFinished } else { TaskState::TaskRunning };
+                let update = StatusUpdate {
+                    framework_id: fw(),
+                    status: TaskStatus { task_id: id, state: state as i32, ..Default::default() },
+                    uuid: Some(vec![self.n_updates; 16]),
+                    ..Default::default()
+                };
+                self.turn(|workload| workload.status_update(update, link)).unwrap();
+            }
+            Step::Acknowledge => {
+                if !self.to_acknowledge.is_empty() {
+                    let task = self.to_acknowledge.remove(0);
+                    self.acknowledge(task);
+                }
+            }
+            Step::Terminate(container) => {
+                if let Some(container) = nth(&self.alive, container) {
+                    self.terminate(&container);
+                }
+            }
+            Step::RegistrationTimeout(container) => {
+                if let Some(container) = nth(&self.alive, container) {
+                    self.turn(|workload| workload.registration_timeout(&container));
+                }
+            }
+            Step::ShutdownExecutor(executor) => {
+                let id = ExecutorId::from(format!("e{executor}"));
+                self.turn(|workload| workload.shutdown_executor(&fw(), &id));
+            }
+        }
+    }
+}
+
+proptest! {
+    #[test]
+    fn every_task_ends_once_and_nothing_stays(
+        checkpoint: bool,
+        steps in prop::collection::vec(step(), 0..80),
+    ) {
+        let mut story = Story::new();
+        story.checkpoint = checkpoint;
+        let mut history = History {
+            story,
+            tasks: vec![],
+            alive: BTreeSet::new(),
+            ends: BTreeMap::new(),
+            to_acknowledge: vec![],
+            acknowledged: BTreeSet::new(),
+            n_updates: 0,
+        };
+        for step in steps {
+            history.take(step);
+        }
+        for container in history.alive.clone() {
+            history.terminate(&container);
+        }
+        for task in std::mem::take(&mut history.to_acknowledge) {
+            history.acknowledge(task);
+        }
+        for task in &history.tasks {
+            prop_assert_eq!(history.ends.get(task), Some(&1), "the ends of {}", task);
+        }
+        prop_assert_eq!(history.story.workload.frameworks().len(), 0);
+    }
+}

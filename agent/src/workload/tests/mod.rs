@@ -1,0 +1,266 @@
+//! Tests of the workload. Each one runs a series of events, and compares their effects.
+
+mod histories;
+mod launches;
+mod refusals;
+
+use std::sync::Arc;
+
+use api::internal::{ReconcileTasksMessage, RunTaskGroupMessage, StatusUpdate};
+use api::v1::task_status::Reason;
+use api::v1::{
+    AgentId, AgentInfo, CommandInfo, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo, TaskId, TaskInfo,
+    TaskState, TaskStatus, framework_info, framework_info::capability, value::Scalar,
+};
+use expect_test::{Expect, expect};
+use libprocess::Upid;
+use uuid::Uuid;
+
+use super::*;
+use crate::containers::{ContainerConfig, Termination};
+use crate::recovery::{Past, PastContainer, PastExecutor, PastFramework};
+
+struct Story {
+    workload: Workload,
+    /// The effects of the last step.
+    effects: Vec<Effect>,
+    checkpoint: bool,
+    aware: bool,
+    log: String,
+}
+
+fn fw() -> FrameworkId {
+    "F".into()
+}
+
+fn pid() -> Upid {
+    "executor(1)@127.0.0.1:7000".parse().unwrap()
+}
+
+impl Story {
+    fn new() -> Story {
+        let mut flags = Flags::new("127.0.0.1:5050", "/w");
+        flags.launcher = "/bin/mesos".into();
+        flags.switch_user = false;
+        let settings = Settings {
+            flags: Arc::new(flags),
+            layout: Layout::new("/w"),
+            upid: "slave(1)@127.0.0.1:5051".into(),
+            endpoint: "127.0.0.1:5051".into(),
+            ip: "127.0.0.1".into(),
+            libprocess_ip: None,
+            java_library: None,
+            key: None,
+            resource_version: vec![7; 16],
+        };
+        let info = AgentInfo { id: Some(AgentId::from("S0")), ..Default::default() };
+        let mut workload = Workload::new(settings, info);
+        workload.now = 1.0;
+        // Containers and updates are numbered in the order in which they are made.
+        let mut count = 0;
+        workload.uuids = Box::new(move || {
+            count += 1;
+            Uuid::from_u128(count)
+        });
+        Story { workload, effects: Vec::new(), checkpoint: false, aware: false, log: String::new() }
+    }
+
+    fn step<R>(&mut self, name: &str, step: impl FnOnce(&mut Workload) -> R) -> R {
+        let answer = step(&mut self.workload);
+        self.log += &format!("{name}\n");
+        self.effects = self.workload.take_effects();
+        for effect in &self.effects {
+            self.log += &format!("    {}\n", shown(effect));
+        }
+        self.workload.check_invariants();
+        answer
+    }
+
+    fn framework(&self) -> FrameworkInfo {
+        let aware = framework_info::Capability { r#type: Some(capability::Type::PartitionAware as i32) };
+        FrameworkInfo {
+            id: Some(fw()),
+            user: "me".into(),
+            name: "story".into(),
+            checkpoint: Some(self.checkpoint),
+            capabilities: if self.aware { vec![aware] } else { vec![] },
+            ..Default::default()
+        }
+    }
+
+    fn run(&mut self, task: TaskInfo, launch_executor: Option<bool>) {
+        let name = format!("run {}", task.task_id);
+        let run = RunTask {
+            framework: self.framework(),
+            framework_pid: None,
+            task,
+            resource_versions: vec![],
+            launch_executor,
+        };
+        self.step(&name, |workload| workload.run_task(run));
+    }
+
+    fn register(&mut self, executor: &str) {
+        let id = ExecutorId::from(executor);
+        self.step("register", |workload| workload.register_executor(&fw(), &id, None, pid()));
+    }
+
+    fn update(&mut self, task: &str, n: u8, state: TaskState) {
+        let update = StatusUpdate {
+            framework_id: fw(),
+            status: TaskStatus { task_id: task.into(), state: state as i32, ..Default::default() },
+            uuid: Some(vec![n; 16]),
+            ..Default::default()
+        };
+        let answer = self.step("update", |workload| workload.status_update(update, Link::Process(pid())));
+        if let Err(error) = answer {
+            self.log += &format!("    ignored: {error}\n");
+        }
+    }
+
+    fn kill(&mut self, task: &str) {
+        let id = TaskId::from(task);
+        self.step("kill", |workload| workload.kill_task(&fw(), &id, None));
+    }
+
+    fn terminated(&mut self, container: &ContainerId, termination: Termination) {
+        self.step("terminated", |workload| workload.terminated(container, termination));
+    }
+
+    fn acknowledge_end(&mut self, task: &str) {
+        let id = TaskId::from(task);
+        self.step("end acknowledged", |workload| workload.end_acknowledged(&fw(), &id));
+    }
+
+    fn container(&self) -> ContainerId {
+        self.workload.executors().next().map(|(_, executor)| executor.container_id.clone()).unwrap()
+    }
+
+    fn check(&self, expected: Expect) {
+        expected.assert_eq(&self.log.replace("00000000-0000-0000-0000-00000000000", "c"));
+    }
+}
+
+fn written(write: &Write) -> String {
+    match write {
+        Write::Durable(write) => format!("{} and sync", written(write)),
+        Write::Replace { path, .. } => format!("write {}", path.display()),
+        Write::Append { path, .. } => format!("append {}", path.display()),
+        Write::Directory { path } => format!("make {}", path.display()),
+        Write::Empty { path, into } => format!("empty {} into {}", path.display(), into.display()),
+        Write::Rename { path, to } => format!("rename {} to {}", path.display(), to.display()),
+        Write::Remove { path } => format!("remove {}", path.display()),
+        Write::Link { path, target } => format!("link {} -> {}", path.display(), target.display()),
+    }
+}
+
+fn shown(effect: &Effect) -> String {
+    match effect {
+        Effect::Write(write) => written(write),
+        Effect::Record(record) => record.writes.iter().map(written).collect::<Vec<_>>().join("\n    "),
+        Effect::Launch(config) => format!("launch {} {}", config.id, config.environment["MESOS_EXECUTOR_ID"]),
+        Effect::Recover(config) => format!("recover {}", config.id),
+        Effect::Reconnect { to } => format!("reconnect {to}"),
+        Effect::Resize { container_id, .. } => format!("resize {container_id}"),
+        Effect::Destroy { container_id } => format!("destroy {container_id}"),
+        Effect::Tell(tell) => format!("tell {} {}", tell.executor_id, shown_event(&tell.event)),
+        Effect::Store { update, file, then } => {
+            let status = &update.status;
+            let reason = status.reason.and_then(|reason| Reason::try_from(reason).ok());
+            let reason = reason.map(|reason| format!(" {}", reason.as_str_name())).unwrap_or_default();
+            let latest = update.latest_state.and_then(|state| TaskState::try_from(state).ok());
+            format!(
+                "store {} {}{reason}{}{}{}",
+                status.task_id,
+                task_state::of(status).as_str_name(),
+                status.message.as_ref().map(|message| format!(" \"{message}\"")).unwrap_or_default(),
+                if latest.is_some_and(|latest| latest != task_state::of(status)) { " (late)" } else { "" },
+                match (file, then) {
+                    (Some(_), Some(_)) => ", to file, then confirm",
+                    (Some(_), None) => ", to file",
+                    (None, Some(_)) => ", then confirm",
+                    (None, None) => "",
+                }
+            )
+        }
+        Effect::ExitedExecutor { executor_id, status, .. } => format!("exited {executor_id} {status}"),
+        Effect::After { delay, timeout, .. } => format!("after {delay:?} {timeout:?}"),
+        Effect::Collect { paths } => {
+            let paths: Vec<_> = paths.iter().map(|path| path.display().to_string()).collect();
+            format!("collect {}", paths.join(" "))
+        }
+        Effect::Keep { paths } => format!("keep {} directories", paths.len()),
+        Effect::ForgetUpdates { framework_id } => format!("forget updates of {framework_id}"),
+    }
+}
+
+fn shown_event(event: &ExecutorEvent) -> String {
+    match event {
+        ExecutorEvent::Registered { .. } => "registered".into(),
+        ExecutorEvent::Launch { task, .. } => format!("launch {}", task.task_id),
+        ExecutorEvent::LaunchGroup { tasks, .. } => {
+            let tasks: Vec<_> = tasks.iter().map(|task| task.task_id.as_str()).collect();
+            format!("launch {} together", tasks.join(" "))
+        }
+        ExecutorEvent::Kill { task_id, .. } => format!("kill {task_id}"),
+        ExecutorEvent::Acknowledged { uuid, .. } => format!("confirmed {}", uuid[0]),
+        ExecutorEvent::Message { data } => format!("message of {} bytes", data.len()),
+        ExecutorEvent::Shutdown => "shutdown".into(),
+    }
+}
+
+fn command_task(id: &str) -> TaskInfo {
+    TaskInfo {
+        task_id: id.into(),
+        agent_id: "S0".into(),
+        command: Some(CommandInfo { value: Some("true".into()), ..Default::default() }),
+        ..Default::default()
+    }
+}
+
+fn executor_task(id: &str, executor: &str) -> TaskInfo {
+    let info = ExecutorInfo {
+        executor_id: executor.into(),
+        command: Some(CommandInfo { value: Some("./run".into()), ..Default::default() }),
+        ..Default::default()
+    };
+    TaskInfo { command: None, executor: Some(info), ..command_task(id) }
+}
+
+#[test]
+fn a_recovered_executor_keeps_its_user_and_so_do_the_containers_inside_it() {
+    let users = |of_command: Option<&str>| {
+        let mut story = Story::new();
+        let mut flags = Flags::clone(&story.workload.settings.flags);
+        flags.switch_user = true;
+        story.workload.settings.flags = Arc::new(flags);
+        let command = CommandInfo { user: of_command.map(str::to_owned), ..Default::default() };
+        let executor = PastExecutor {
+            info: ExecutorInfo { executor_id: "e".into(), command: Some(command), ..Default::default() },
+            for_command_task: false,
+            container_id: "c".into(),
+            address: None,
+            http: true,
+            nested: vec![PastContainer { id: ContainerId::from("c").child("inner"), info: None }],
+            tasks: vec![],
+        };
+        let framework = PastFramework {
+            info: story.framework(),
+            pid: None,
+            executors: vec![executor],
+            completed: vec![],
+        };
+        story.step("recover", |workload| {
+            workload.recover(Past { frameworks: vec![framework], ..Default::default() })
+        });
+        // Sessions run as this one.
+        let own = story.workload.executors().next().unwrap().1.user.clone();
+        let recovered = story.effects.iter().filter_map(|effect| match effect {
+            Effect::Recover(config) => Some(ContainerConfig::clone(config).user),
+            _ => None,
+        });
+        std::iter::once(own).chain(recovered).map(Option::unwrap).collect::<Vec<_>>()
+    };
+    assert_eq!(users(None), ["me"; 3]);
+    assert_eq!(users(Some("another")), ["another"; 3]);
+}
