@@ -10,6 +10,8 @@ mod escapes;
 mod framework;
 #[path = "containers/gpus.rs"]
 mod gpus;
+#[path = "containers/groups.rs"]
+mod groups;
 #[path = "containers/images.rs"]
 mod images;
 #[path = "containers/many.rs"]

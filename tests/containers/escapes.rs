@@ -10,7 +10,7 @@ use super::support::{SOON, eventually, mesos, processes_with};
 use super::{Framework, TestImage, cluster, container, until_end};
 
 /// Those that Docker gives.
-const CAPABILITIES: &str = r#"--bounding_capabilities={"capabilities":["CHOWN","DAC_OVERRIDE","FOWNER","FSETID","KILL",
+pub(super) const CAPABILITIES: &str = r#"--bounding_capabilities={"capabilities":["CHOWN","DAC_OVERRIDE","FOWNER","FSETID","KILL",
     "MKNOD","NET_BIND_SERVICE","NET_RAW","SETFCAP","SETGID","SETPCAP","SETUID","SYS_CHROOT"]}"#;
 
 /// A script that names each attempt which succeeds.

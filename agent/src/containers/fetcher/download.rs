@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use ureq::Agent;
 use ureq::http::{HeaderMap, StatusCode};
-use ureq::tls::{RootCerts, TlsConfig};
+use ureq::tls::{RootCerts, TlsConfig, TlsConfigBuilder};
 
 use super::{FetchError, run};
 
@@ -64,13 +64,8 @@ pub(crate) fn download(
 }
 
 pub(crate) fn agent(stall: Duration) -> Agent {
-    #[expect(deprecated, reason = "the provider with post-quantum algorithms takes minutes to compile")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let tls = TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(provider)
-        // The certificates of the machine, which may include those of an organization.
-        .root_certs(RootCerts::PlatformVerifier)
-        .build();
+    // The certificates of the machine, which may include those of an organization.
+    let tls = tls().root_certs(RootCerts::PlatformVerifier).build();
     let config = Agent::config_builder()
         .tls_config(tls)
         .http_status_as_error(false)
@@ -78,6 +73,12 @@ pub(crate) fn agent(stall: Duration) -> Agent {
         .timeout_recv_response(Some(stall))
         .timeout_per_read(Some(stall));
     Agent::new_with_config(config.build())
+}
+
+pub(crate) fn tls() -> TlsConfigBuilder {
+    #[expect(deprecated, reason = "the provider with post-quantum algorithms takes minutes to compile")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    TlsConfig::builder().unversioned_rustls_crypto_provider(provider)
 }
 
 struct Download<'a> {

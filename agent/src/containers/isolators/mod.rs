@@ -20,6 +20,7 @@ pub(crate) mod ports;
 mod posix_cpu;
 mod posix_mem;
 pub(crate) mod rights;
+mod sandbox_links;
 pub(crate) mod seccomp;
 pub(crate) mod secrets;
 
@@ -174,12 +175,13 @@ pub enum IsolationError {
 }
 
 /// Isolators of Apache Mesos that this agent will not have, with the reason.
-const UNSUPPORTED: [(&str, &str); 8] = [
+const UNSUPPORTED: [(&str, &str); 9] = [
     ("appc/runtime", "there are no images in this format any more"),
     ("cgroups/net_cls", "firewalls can match control groups by their path"),
     ("cgroups/net_prio", "version 2 of control groups does not have it"),
     ("docker/volume", "the tool that it calls is not maintained any more"),
     ("filesystem/shared", "`filesystem/linux` replaces it"),
+    ("linux/devices", "containers get only harmless devices, and GPUs by `gpu/nvidia`"),
     ("network/port_mapping", "networks by CNI replace it"),
     ("volume/csi", "there are no resource providers"),
     ("volume/docker", "the tool that it calls is not maintained any more"),
@@ -272,10 +274,10 @@ pub(crate) fn named(isolation: &str, settings: &Settings) -> Result<Isolators, I
                 let started = ports::Ports::start(settings.ports.clone());
                 Arc::new(started.map_err(|error| IsolationError::Missing(format!("network/ports: {error}")))?)
             }
-            // Links in the sandbox; what an agent without `filesystem/linux` does. The other one is always there.
-            "filesystem/posix" | "environment_secret" => continue,
+            // Links in the sandbox; what an agent without `filesystem/linux` does. The others are always there.
+            "filesystem/posix" | "environment_secret" | "volume/sandbox_path" => continue,
             // Parts of `filesystem/linux` and `docker/runtime`.
-            "volume/host_path" | "volume/sandbox_path" | "volume/image" => {
+            "volume/host_path" | "volume/image" => {
                 parts.push(name);
                 continue;
             }
@@ -310,6 +312,9 @@ pub(crate) fn named(isolation: &str, settings: &Settings) -> Result<Isolators, I
                 });
             }
         });
+    }
+    if isolators.iter().all(|isolator| isolator.name() != "filesystem/linux") {
+        isolators.push(Arc::new(sandbox_links::SandboxLinks(places.clone())));
     }
     if let Some(range) = &flags.volume_gid_range {
         isolators.push(Arc::new(gids::Gids::new(range.clone(), places).map_err(IsolationError::Missing)?));
@@ -352,8 +357,8 @@ mod tests {
 
     #[test]
     fn isolators_are_found_by_name_and_an_error_contains_the_unknown_one() {
-        // Secrets are always there.
-        assert_eq!(named("process").unwrap().len(), 3);
+        // Secrets and links are always there.
+        assert_eq!(named("process").unwrap().len(), 4);
         assert_eq!(named("posix/mem").unwrap()[0].name(), "posix/mem");
         assert_eq!(named("posix/cpu,posix/cpu").err(), Some(IsolationError::Twice("posix/cpu".into())));
         assert_eq!(named("gpu").err(), Some(IsolationError::Unknown("gpu".into())));

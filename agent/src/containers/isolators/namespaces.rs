@@ -64,7 +64,9 @@ impl Isolator for Pids {
         let linux = config.container.as_ref().and_then(|container| container.linux_info.as_ref());
         let grants = vec![Wish::Pids];
         let is_inner = config.id.parent.is_some();
-        if is_inner && linux.and_then(|linux| linux.share_pid_namespace) != Some(false) {
+        // By `/proc/PID/root` of its executor, a task would get out of its image.
+        let by_default = config.image.is_none() || config.stdio.is_some();
+        if is_inner && linux.and_then(|linux| linux.share_pid_namespace).unwrap_or(by_default) {
             return Ok(joins(grants));
         }
         if linux.is_some_and(|linux| linux.share_pid_namespace()) {

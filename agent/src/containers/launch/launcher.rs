@@ -18,30 +18,13 @@ use nix::unistd::{
     setuid,
 };
 
+use super::error::{LaunchError, step};
 use super::seccomp::{Filters, Profile};
 use super::{LaunchPlan, Program, Run, init, namespaces, rights};
 use crate::containers::environment::{DEFAULT_PATH, is_variable};
 use crate::containers::fetcher;
 use crate::containers::tracker::process_tree::adopt_orphans;
 use crate::error::with_causes;
-
-/// Why a container did not start. It is written to the container's stderr.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum LaunchError {
-    #[error("the launcher is started by an agent, which writes a plan to its standard input")]
-    Plan(#[source] serde_json::Error),
-    #[error("`{}`, which has to run before the container, ended with {status}", program.path)]
-    Command { program: Program, status: std::process::ExitStatus },
-    #[error("could not {what}")]
-    Step { what: String, source: io::Error },
-    #[error("there is no user `{0}` on this machine")]
-    UnknownUser(String),
-}
-
-pub(super) fn step<E: Into<io::Error>>(what: impl Into<String>) -> impl FnOnce(E) -> LaunchError {
-    let what = what.into();
-    move |source| LaunchError::Step { what, source: source.into() }
-}
 
 /// A program that is part of this binary.
 pub(crate) type BuiltIn = fn() -> ExitCode;
@@ -101,6 +84,8 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
         match unsafe { fork() }.map_err(step("start the first process"))? {
             ForkResult::Parent { child } => {
                 drop(to);
+                // The agent waits until nobody has its pipe any more.
+                dup2_stdin(&input).map_err(step("replace the standard input"))?;
                 return init::follow(child, from, status).map_err(step("wait for the container"));
             }
             ForkResult::Child => told = Some(Box::new(to)),

@@ -1,6 +1,7 @@
 //! Launches containers: the plan, the sandbox, and the launcher.
 
 mod early;
+mod error;
 pub(crate) mod fork_server;
 mod init;
 pub(crate) mod launcher;
@@ -13,6 +14,7 @@ mod seccomp;
 mod secret;
 mod users;
 mod volumes;
+mod wishes;
 
 pub(super) use self::early::errors_of;
 pub(crate) use self::fork_server::ForkServer;

@@ -11,7 +11,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, StatVfsMountFlags, openat2, statat};
 use rustix::io::Errno;
 
-use super::launcher::{LaunchError, step};
+use super::error::{LaunchError, step};
 use super::secret::{Secret, SecretFile};
 use super::{LaunchPlan, Mount, Namespace, Overlay, users};
 
@@ -40,8 +40,13 @@ pub(super) fn enter(plan: &LaunchPlan) -> Result<bool, LaunchError> {
         for (kind, flag) in KINDS {
             let (ours, theirs) = (place("self", kind), place(&outer, kind));
             let differ = std::fs::read_link(&ours).ok() != std::fs::read_link(&theirs).ok();
-            // An image of its own has to be visible.
-            if differ && (kind != "mnt" || plan.root.is_none()) {
+            // An image of its own has to be visible. A process that has entered a namespace for processes cannot make one.
+            let has_own = match kind {
+                "mnt" => plan.root.is_some(),
+                "pid" => plan.namespaces.contains(&Namespace::Pid),
+                _ => false,
+            };
+            if differ && !has_own {
                 let file = File::open(&theirs).map_err(step("find the namespaces of the outer container"))?;
                 entered.push((file, flag));
             }
@@ -94,6 +99,11 @@ pub(super) fn furnish(plan: &LaunchPlan) -> Result<(), LaunchError> {
     // What is mounted here must not appear on the host.
     mount(NONE, "/", NONE, MsFlags::MS_SLAVE | MsFlags::MS_REC, NONE)
         .map_err(step("separate the mounts from those of the host"))?;
+    if plan.root.is_none() && plan.enter.is_some() && plan.namespaces.contains(&Namespace::Pid) {
+        // The mounts below need `/proc/self`, and the `/proc` of the outer container does not have this process.
+        mount(Some("proc"), "/proc", Some("proc"), MsFlags::MS_NOSUID, NONE)
+            .map_err(step("mount `/proc`"))?;
+    }
     if let Some(root) = &plan.root {
         let mounted = match &plan.overlay {
             Some(overlay) => overlay.mount(root),
@@ -213,8 +223,25 @@ impl Mount {
             let flags =
                 MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | kept(&at)?;
             mount(NONE, &target, NONE, flags, NONE)?;
+            protect_mounts_below(&at)?;
         }
         Ok(())
+    }
+}
+
+/// Makes the mounts inside a mount read-only, which a remount does not.
+fn protect_mounts_below(at: &OwnedFd) -> io::Result<()> {
+    let change =
+        libc::mount_attr { attr_set: libc::MOUNT_ATTR_RDONLY, attr_clr: 0, propagation: 0, userns_fd: 0 };
+    let (flags, size) = (libc::AT_EMPTY_PATH | libc::AT_RECURSIVE, size_of_val(&change));
+    // SAFETY: the kernel only reads the text and the structure.
+    let done = unsafe {
+        libc::syscall(libc::SYS_mount_setattr, at.as_raw_fd(), c"".as_ptr(), flags, &raw const change, size)
+    };
+    match nix::Error::result(done) {
+        // Linux has this since 5.12.
+        Ok(_) | Err(nix::Error::ENOSYS) => Ok(()),
+        Err(error) => Err(error.into()),
     }
 }
 

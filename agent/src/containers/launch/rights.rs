@@ -5,7 +5,7 @@ use caps::{CapSet, Capability};
 use nix::sys::prctl::{set_keepcaps, set_no_new_privs};
 use nix::sys::resource::{RLIM_INFINITY, Resource, setrlimit};
 
-use super::launcher::{LaunchError, step};
+use super::error::{LaunchError, step};
 use super::{LaunchPlan, ProcessLimit};
 
 pub(super) fn limit(limits: &[ProcessLimit]) -> nix::Result<()> {

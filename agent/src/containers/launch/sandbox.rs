@@ -9,21 +9,22 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use api::v1::linux_info::IpcMode;
-use api::v1::{ContainerInfo, LinuxInfo, NetworkInfo, Volume, container_info, image, mount_propagation};
 use nix::fcntl::OFlag;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::{User, geteuid};
 
+use super::error::LaunchError;
 use super::fork_server::SANDBOX_VARIABLE;
-use super::launcher::{LaunchError, look_up};
+use super::launcher::look_up;
 use super::volumes::{Way, show_volumes};
-use super::{LaunchPlan, Namespace, Preparation, Program, Run, Wish};
+use super::wishes::refuse_unsupported;
+use super::{LaunchPlan, Namespace, Preparation, Program, Run};
 use crate::checkpoint::{CheckpointError, Layout, Write};
 use crate::containers::fetcher::{Item, Orders};
 use crate::containers::rotation::{self, LimitError, limits_of};
 use crate::containers::terminal::{self, Terminal};
 use crate::containers::tracker::leftovers::note_forked;
-use crate::containers::{ContainerConfig, ContainerizerSettings, environment, isolators};
+use crate::containers::{ContainerConfig, ContainerizerSettings, environment};
 
 /// Why a container could not be launched.
 #[derive(Debug, thiserror::Error)]
@@ -63,8 +64,14 @@ pub(crate) struct Launcher {
 
 impl Launcher {
     /// Lets the launcher start its program. If the `Launcher` is dropped instead, the launcher exits.
-    pub(crate) fn go(mut self) -> io::Result<()> {
+    pub(crate) fn go(&mut self) -> io::Result<()> {
         self.input.write_all(b"\n")
+    }
+
+    /// Blocks until the launcher has made its namespaces and mounts, or has ended. Then it closes its end of the pipe.
+    pub(crate) fn wait_until_inside(self) {
+        let mut pipe = [PollFd::new(self.input.as_fd(), PollFlags::empty())];
+        while poll(&mut pipe, PollTimeout::NONE) == Err(nix::Error::EINTR) {}
     }
 }
 
@@ -161,7 +168,7 @@ pub(crate) fn fetch(
     };
     let plan = plan(config, owner.as_ref(), Run::Fetch(orders));
     let outputs = outputs(config, BTreeMap::new(), owner.as_ref())?;
-    let fetcher = launch(settings, config, "fetch", &plan, outputs)?;
+    let mut fetcher = launch(settings, config, "fetch", &plan, outputs)?;
     let pid = fetcher.pid;
     fetcher.go().map_err(|source| SandboxError::Start { program: settings.launcher.clone(), source })?;
     Ok(pid)
@@ -205,78 +212,6 @@ fn plan(config: &ContainerConfig, owner: Option<&User>, run: Run) -> LaunchPlan 
         run,
         input: config.stdio.as_ref().map(|stdio| stdio.input.clone()),
         status: None,
-    }
-}
-
-fn shares_mounts(volume: &Volume) -> bool {
-    let source = volume.source.as_ref().and_then(|source| source.host_path.as_ref());
-    let propagation = source.and_then(|path| path.mount_propagation.as_ref());
-    propagation.is_some_and(|it| it.mode() == mount_propagation::Mode::Bidirectional)
-}
-
-/// Refuses a container that needs a feature which this agent does not have.
-fn refuse_unsupported(container: Option<&ContainerInfo>, grants: &[Wish]) -> Result<(), SandboxError> {
-    let Some(container) = container else { return Ok(()) };
-    let named = |network: &NetworkInfo| network.name.is_some();
-    let linux = container.linux_info.as_ref();
-    let asks = |what: fn(&LinuxInfo) -> bool| linux.is_some_and(what);
-    if container.r#type() == container_info::Type::Docker {
-        return Err(SandboxError::Containerizer("a Docker container"));
-    }
-    let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
-    let images = || image.into_iter().chain(container.volumes.iter().filter_map(|it| it.image.as_ref()));
-    if images().any(|image| image.r#type() != image::Type::Docker) {
-        let what = "an image that is not in the format of Docker or OCI";
-        return Err(SandboxError::Unsupported(what, "appc/runtime, which is not supported"));
-    }
-    if container.volumes.iter().any(shares_mounts) {
-        let what = "a volume whose mounts appear on the host (BIDIRECTIONAL)";
-        return Err(SandboxError::Unsupported(what, "a trust in tasks that it does not give"));
-    }
-    let wishes = [
-        (Wish::Image, images().next().is_some(), "an image", "docker/runtime"),
-        (Wish::Volumes, !container.volumes.is_empty(), "a volume", "filesystem/linux"),
-        (
-            Wish::Secrets,
-            container.volumes.iter().any(|it| isolators::secrets::secret_in(it).is_some()),
-            "a secret as a file",
-            "volume/secret",
-        ),
-        (Wish::Network, container.network_infos.iter().any(named), "a network of its own", "network/cni"),
-        (Wish::Limits, container.rlimit_info.is_some(), "`rlimit_info`", "posix/rlimits"),
-        (
-            Wish::Capabilities,
-            asks(|it| {
-                it.capability_info.is_some()
-                    || it.effective_capabilities.is_some()
-                    || it.bounding_capabilities.is_some()
-            }),
-            "capabilities",
-            "linux/capabilities",
-        ),
-        (
-            Wish::Pids,
-            asks(|it| it.share_pid_namespace == Some(false)),
-            "processes of its own",
-            "namespaces/pid",
-        ),
-        (
-            Wish::Ipc,
-            asks(|it| it.ipc_mode() == IpcMode::Private || it.shm_size.is_some()),
-            "shared memory of its own",
-            "namespaces/ipc",
-        ),
-        (
-            Wish::Cgroups,
-            asks(|it| it.share_cgroups == Some(false)),
-            "a control group of its own",
-            "`cgroups/cpu` or others",
-        ),
-        (Wish::Seccomp, asks(|it| it.seccomp.is_some()), "a filter for system calls", "linux/seccomp"),
-    ];
-    match wishes.into_iter().find(|(wish, asked, ..)| *asked && !grants.contains(wish)) {
-        Some((_, _, what, isolator)) => Err(SandboxError::Unsupported(what, isolator)),
-        None => Ok(()),
     }
 }
 

@@ -6,7 +6,6 @@ mod docker;
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use api::v1::{
@@ -15,6 +14,7 @@ use api::v1::{
 };
 use libprocess::Time;
 
+use crate::containers::fetcher::download;
 use crate::containers::wait_status;
 
 pub(super) use self::checked::{Checked, News};
@@ -229,21 +229,14 @@ pub(in crate::executors) fn status_of(check: &CheckInfo, finding: &Finding) -> C
 pub(in crate::executors) fn probe_network(probe: &Probe, timeout: Duration) -> Finding {
     match probe {
         Probe::Tcp { address } => Finding::Connected(TcpStream::connect_timeout(address, timeout).is_ok()),
-        Probe::Http { https: false, address, path } => {
-            let url = format!("http://{address}{path}");
-            match ask(*address, path, timeout) {
-                // Follows a redirection if `curl` is installed.
-                Ok(status) if (300..400).contains(&status) => {
-                    ask_with_curl(&url, timeout).unwrap_or(Finding::Answered(status))
-                }
+        Probe::Http { https, address, path } => {
+            let url = format!("http{}://{address}{path}", if *https { "s" } else { "" });
+            let plain = (!https).then(|| ask(*address, path, timeout));
+            let is_final = |answer: &std::io::Result<u16>| !matches!(answer, Ok(300..400));
+            match plain.filter(is_final).unwrap_or_else(|| follow(&url, timeout)) {
                 Ok(status) => Finding::Answered(status),
                 Err(error) => Finding::Nothing(format!("{url}: {error}")),
             }
-        }
-        Probe::Http { https: true, address, path } => {
-            let url = format!("https://{address}{path}");
-            let failed = |error| Finding::Nothing(format!("{url}: curl could not be run: {error}"));
-            ask_with_curl(&url, timeout).unwrap_or_else(failed)
         }
         Probe::Command(_) => Finding::Nothing("a command is not probed over the network".to_owned()),
     }
@@ -270,22 +263,15 @@ fn ask(address: SocketAddr, path: &str, timeout: Duration) -> std::io::Result<u1
     text.strip_prefix("HTTP/1.").and_then(|rest| rest.get(2..)?.parse().ok()).ok_or_else(invalid)
 }
 
-/// The same with `curl`, which supports TLS and redirections. Does not check certificates. Returns an error if `curl`
-/// is not installed.
-fn ask_with_curl(url: &str, timeout: Duration) -> std::io::Result<Finding> {
-    let output = Command::new("curl")
-        .args(["-s", "-S", "-L", "-k", "-w", "%{http_code}", "-o", "/dev/null", "-g", "--max-time"])
-        .arg(timeout.as_secs().max(1).to_string())
-        .arg(url)
-        .stdin(Stdio::null())
-        .output()?;
-    Ok(match String::from_utf8_lossy(&output.stdout).trim().parse() {
-        Ok(status) if status > 0 => Finding::Answered(status),
-        _ => {
-            let reason: String = String::from_utf8_lossy(&output.stderr).trim().chars().take(200).collect();
-            Finding::Nothing(format!("{url}: {reason}"))
-        }
-    })
+/// The same with TLS and redirections. As in Apache Mesos, certificates are not checked: none is made for a task's address.
+fn follow(url: &str, timeout: Duration) -> std::io::Result<u16> {
+    let config = ureq::Agent::config_builder()
+        .tls_config(download::tls().disable_verification(true).build())
+        .http_status_as_error(false)
+        .proxy(None)
+        .timeout_global(Some(timeout));
+    let answer = config.build().new_agent().get(url).call().map_err(ureq::Error::into_io)?;
+    Ok(answer.status().as_u16())
 }
 
 #[cfg(test)]
@@ -353,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redirection_is_followed_if_curl_is_installed() {
+    fn a_redirection_is_followed() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         std::thread::spawn(move || {
@@ -365,10 +351,8 @@ mod tests {
                 });
             }
         });
-        let there_is_curl = Command::new("curl").arg("--version").output().is_ok();
         let probe = Probe::Http { https: false, address, path: "/up".into() };
-        let expected = Finding::Answered(if there_is_curl { 503 } else { 302 });
-        assert_eq!(probe_network(&probe, Duration::from_secs(30)), expected);
+        assert_eq!(probe_network(&probe, Duration::from_secs(30)), Finding::Answered(503));
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! The actor of one container, from its launch until all its processes have ended.
 
+mod fetch;
+mod resize;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,11 +12,10 @@ use libprocess::{Abandoned, Context, Deferred, Future, Pid, Process, Promise};
 use nix::sys::signal::Signal;
 
 use super::containerizer::{Containers, Turn};
-use super::docker::is_for_docker;
 use super::fetcher::cache::{Cache, CachedFile};
-use super::images::{Images, Pulled, image_of};
+use super::images::Images;
 use super::isolators::{Isolation, IsolatorError, Limitation};
-use super::launch::{self, Launcher, SandboxError, Way};
+use super::launch::{self, Launcher, SandboxError};
 use super::measurement::Measurement;
 use super::tracker;
 use super::{
@@ -151,24 +153,6 @@ impl Container {
         })
     }
 
-    fn pulled(&mut self, images: Result<Vec<Pulled>, Abandoned>, ctx: &mut Context<Self>) {
-        if !matches!(self.state, State::Queued) {
-            return;
-        }
-        match images.map(|images| images.into_iter().collect::<Result<Vec<_>, _>>()) {
-            Ok(Ok(mut volume_images)) => {
-                let image = image_of(self.config.container.as_ref()).and_then(|_| volume_images.pop());
-                self.config = Arc::new(ContainerConfig { image, volume_images, ..(*self.config).clone() });
-                self.begin(ctx);
-            }
-            Ok(Err(why)) => {
-                self.failure = Some(launch_failed(why));
-                self.end(None, ctx);
-            }
-            Err(Abandoned) => ctx.terminate_self(),
-        }
-    }
-
     /// Starts the container when it is its turn.
     fn begin(&mut self, ctx: &mut Context<Self>) {
         // A person who waits for a command goes first.
@@ -205,7 +189,7 @@ impl Container {
             Ok(Err(error)) => return self.fail(&error, ctx),
             Err(Abandoned) => return ctx.terminate_self(),
         };
-        // Who launches a container inside his own waits until its files are there.
+        // An executor that launches a container inside its own waits until its files are there.
         let forked = ReportKind::Forked { pid: launcher.pid, networks };
         if self.config.id.parent.is_some() {
             self.forked = Some(forked);
@@ -213,19 +197,13 @@ impl Container {
             self.tell(forked);
         }
         self.watch(launcher.pid, ctx);
-        for limit in limits {
-            ctx.then(limit, |container, limit, ctx| {
-                if let Ok(limit) = limit {
-                    container.limited(limit, ctx);
-                }
-            });
-        }
+        Self::watch_limits(limits, ctx);
         self.state = State::Waiting(launcher);
         self.catch_up(ctx);
         if self.destroying {
             self.kill(ctx);
         } else if self.config.command.uris.is_empty() {
-            self.go();
+            self.go(ctx);
             if self.config.id.parent.is_some() {
                 // It is no executor, and does not register.
                 self.turn = None;
@@ -237,30 +215,6 @@ impl Container {
             self.turn = None;
             self.look_in_cache(ctx);
         }
-    }
-
-    /// Waits for the files that other containers want, too, then fetches.
-    fn look_in_cache(&mut self, ctx: &mut Context<Self>) {
-        let cached = self.config.command.uris.iter().map(|uri| match &self.helpers.cache {
-            Some(cache) if uri.cache.unwrap_or(false) => {
-                let (user, uri) = (self.config.user.clone(), uri.value.clone());
-                cache.dispatch(move |cache, ctx| cache.get(user, uri, ctx)).flatten()
-            }
-            _ => Future::ready(None),
-        });
-        let cached = Future::all(cached);
-        ctx.then(cached, |container, cached, ctx| {
-            if !matches!(container.state, State::Waiting(_)) || container.destroying {
-                return;
-            }
-            container.cached = cached.unwrap_or_default();
-            let paths: Vec<_> =
-                container.cached.iter().map(|file| file.as_ref().map(|it| it.path.clone())).collect();
-            container.starts_fetcher = true;
-            let started =
-                container.starting(ctx, move |settings, config, _| launch::fetch(settings, config, &paths));
-            ctx.then(started, Self::fetching);
-        });
     }
 
     /// Waits for the end of the first process.
@@ -279,13 +233,7 @@ impl Container {
         self.state = State::Running;
         self.tell(ReportKind::Forked { pid, networks: self.isolation.networks() });
         self.watch(pid, ctx);
-        for limit in self.isolation.watch() {
-            ctx.then(limit, |container, limit, ctx| {
-                if let Ok(limit) = limit {
-                    container.limited(limit, ctx);
-                }
-            });
-        }
+        Self::watch_limits(self.isolation.watch(), ctx);
         // What came while it was looked for.
         self.catch_up(ctx);
         if self.destroying {
@@ -293,53 +241,24 @@ impl Container {
         }
     }
 
-    fn go(&mut self) {
-        if let State::Waiting(launcher) = std::mem::replace(&mut self.state, State::Running)
-            && let Err(error) = launcher.go()
-        {
+    fn go(&mut self, ctx: &mut Context<Self>) {
+        let State::Waiting(mut launcher) = std::mem::replace(&mut self.state, State::Running) else { return };
+        if let Err(error) = launcher.go() {
             tracing::warn!(container = %self.config.id, %error, "the launcher has ended already");
         }
+        if self.forked.is_some() && self.config.stdio.is_none() && self.settings.has("filesystem/linux") {
+            // A check may enter the container at once. Before the mounts are made, it would find the files of the host.
+            let inside = ctx.blocking(|| launcher.wait_until_inside());
+            ctx.then(inside, |container, _, _| container.tell_forked());
+        } else {
+            self.tell_forked();
+        }
+    }
+
+    fn tell_forked(&mut self) {
         if let Some(forked) = self.forked.take() {
             self.tell(forked);
         }
-    }
-
-    fn fetching(&mut self, started: Result<Result<u32, SandboxError>, Abandoned>, ctx: &mut Context<Self>) {
-        self.starts_fetcher = false;
-        match started {
-            Ok(Ok(pid)) => {
-                let exit = ctx.reap(pid);
-                ctx.then(exit, move |container, status, ctx| {
-                    container.settings.tracker.collected(&container.config.id, pid);
-                    container.fetched(status.ok().flatten(), ctx);
-                });
-            }
-            Ok(Err(error)) => self.fail(&error.into(), ctx),
-            Err(Abandoned) => return ctx.terminate_self(),
-        }
-        if let Some(status) = self.exited.take() {
-            self.end(status, ctx);
-        } else if self.destroying {
-            self.kill(ctx);
-        }
-    }
-
-    fn fetched(&mut self, status: Option<i32>, ctx: &mut Context<Self>) {
-        self.cached.clear();
-        if !matches!(self.state, State::Waiting(_)) || self.destroying {
-            return;
-        }
-        let has_succeeded = status == Some(0);
-        if let Some(cache) = &self.helpers.cache {
-            cache.call(move |cache, _| cache.count(has_succeeded));
-        }
-        if has_succeeded {
-            return self.go();
-        }
-        let ended = status.map_or_else(|| "ended".to_owned(), wait_status::describe);
-        let why = format!("fetching its URIs failed: the fetcher {ended}; the sandbox's stderr says why");
-        self.failure = Some(launch_failed(why));
-        self.kill(ctx);
     }
 
     /// The launch failed: ends the container with this error.
@@ -354,6 +273,16 @@ impl Container {
         match self.state {
             State::Queued | State::Preparing => self.end(None, ctx),
             _ => self.kill(ctx),
+        }
+    }
+
+    fn watch_limits(limits: Vec<Future<Limitation>>, ctx: &mut Context<Self>) {
+        for limit in limits {
+            ctx.then(limit, |container, limit, ctx| {
+                if let Ok(limit) = limit {
+                    container.limited(limit, ctx);
+                }
+            });
         }
     }
 
@@ -424,6 +353,10 @@ impl Container {
     /// The first process has ended, or was never started. Kills the remaining processes, then reports the container's
     /// end.
     fn end(&mut self, status: Option<i32>, ctx: &mut Context<Self>) {
+        if matches!(self.state, State::Running) {
+            self.tell_forked();
+        }
+        self.forked = None;
         self.state = State::Ended;
         self.turn = None;
         let (settings, config, isolation) =
@@ -452,67 +385,6 @@ impl Container {
             container.tell(ReportKind::Ended(termination));
             ctx.terminate_self();
         });
-    }
-
-    pub(super) fn has_started(&mut self, ctx: &mut Context<Self>) {
-        self.turn = None;
-        self.has_started = true;
-        if is_for_docker(self.config.container.as_ref()) {
-            // The engine may have been pulling the image until now.
-            self.catch_up(ctx);
-        }
-    }
-
-    /// Applies changes from the time when the container was not there yet.
-    fn catch_up(&mut self, ctx: &mut Context<Self>) {
-        if self.resources != self.config.resources || self.limits != self.config.limits {
-            drop(self.update(self.resources.clone(), self.limits, ctx));
-        }
-    }
-
-    /// Changes the resources that the container may use. Settled when all isolators have applied the change.
-    pub(super) fn update(
-        &mut self,
-        resources: Vec<Resource>,
-        limits: Ceiling,
-        ctx: &mut Context<Self>,
-    ) -> Future<()> {
-        let before = std::mem::replace(&mut self.resources, resources.clone());
-        self.limits = limits;
-        if !matches!(self.state, State::Waiting(_) | State::Running) {
-            return Future::ready(());
-        }
-        let has_started = self.has_started;
-        let updated = self.starting(ctx, move |settings, config, isolation| {
-            let first = || settings.tracker.processes(&config.id).into_iter().take(2).next_back();
-            let way = match settings.has("filesystem/linux") {
-                // Its processes still see the mounts of the host. There is another update when the executor has registered.
-                true if !has_started => Way::Plan,
-                // With a namespace for processes, the first one is outside of it.
-                true => first().map_or(Way::Plan, Way::of_running),
-                false => Way::Links,
-            };
-            if !is_for_docker(config.container.as_ref()) {
-                launch::hide_volumes(settings, config, &before, &resources, &way);
-                launch::show_volumes(settings, config, &resources, &way, true)?;
-            }
-            Ok::<_, LaunchFailure>(isolation.update(&resources, limits)?)
-        });
-        let (promise, done) = Promise::new();
-        ctx.then(updated, |container, updated, ctx| {
-            if let Ok(Err(error)) = updated {
-                container.failure.get_or_insert_with(|| Termination {
-                    state: Some(TaskState::TaskGone),
-                    reason: Some(Reason::ContainerUpdateFailed),
-                    message: with_causes(&error),
-                    ..Default::default()
-                });
-                container.destroy(ctx);
-            }
-            promise.set(());
-        });
-        // The agent waits for this, and must not wait for an engine that does not answer.
-        if is_for_docker(self.config.container.as_ref()) { Future::ready(()) } else { done }
     }
 
     /// `None` if the container is not running.
@@ -573,18 +445,7 @@ impl Process for Container {
             });
             return ctx.then(found, Self::found);
         }
-        let container = self.config.container.as_ref().filter(|it| !is_for_docker(Some(it)));
-        let of_volumes = container.into_iter().flat_map(|it| &it.volumes).filter_map(|it| it.image.as_ref());
-        let wanted: Vec<_> = of_volumes.chain(image_of(self.config.container.as_ref())).cloned().collect();
-        let Some(images) = self.helpers.images.as_ref().filter(|_| !wanted.is_empty()) else {
-            return self.begin(ctx);
-        };
-        let pulled = wanted.into_iter().map(|image| {
-            let config = self.config.clone();
-            let errors = Box::new(move || launch::errors_of(&config).ok());
-            images.dispatch(move |images, ctx| images.get(image, errors, ctx)).flatten()
-        });
-        ctx.then(Future::all(pulled), Self::pulled);
+        self.pull(ctx);
     }
 
     /// The agent ends. A container goes on if the next agent can find it.

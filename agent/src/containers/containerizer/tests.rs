@@ -1,0 +1,256 @@
+//! The containerizer with a shell script as its launcher, and isolators that only record.
+
+use std::collections::VecDeque;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use api::v1::{CommandInfo, ContainerStatus, ResourceStatistics, TaskState, task_status::Reason};
+use libprocess::Node;
+
+use super::*;
+use crate::containers::fetcher::FetcherSettings;
+use crate::containers::images::ImageSettings;
+use crate::containers::isolators::{Isolator, IsolatorError, Limitation};
+use crate::containers::launch::{Preparation, Program};
+use crate::containers::tracker::{ProcessTrees, Stat};
+
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// Receives the reports instead of an agent.
+#[derive(Default)]
+struct Listener {
+    news: VecDeque<ReportKind>,
+}
+
+impl Process for Listener {}
+
+struct Stage {
+    node: Node,
+    listener: Pid<Listener>,
+    containerizer: Arc<MesosContainerizer>,
+    directory: tempfile::TempDir,
+}
+
+impl Stage {
+    /// Launches the container `c` with a shell script as the launcher.
+    fn launch(script: &str, isolators: Vec<Arc<dyn Isolator>>) -> Stage {
+        let directory = tempfile::tempdir().unwrap();
+        let launcher = directory.path().join("launcher");
+        fs::write(&launcher, format!("#!/bin/sh\n{script}\n")).unwrap();
+        fs::set_permissions(&launcher, fs::Permissions::from_mode(0o755)).unwrap();
+        let settings = ContainerizerSettings {
+            launcher,
+            own_program: None,
+            fork_server: None,
+            isolators: isolators.into(),
+            docker: None,
+            runs_processes: true,
+            default_container: None,
+            fetcher: FetcherSettings {
+                frameworks_home: None,
+                hadoop_home: None,
+                stall: Duration::from_secs(60),
+                cache: directory.path().join("fetch"),
+                cache_bytes: 1 << 20,
+            },
+            tracker: Arc::new(ProcessTrees::new()),
+            layout: crate::checkpoint::Layout::new(directory.path()),
+            sandbox_directory: "/sandbox".into(),
+            limits: [None; 2],
+            images: ImageSettings::in_directory(directory.path()),
+        };
+        let config = ContainerConfig {
+            id: "c".into(),
+            command: CommandInfo { value: Some("true".into()), ..Default::default() },
+            container: None,
+            environment: BTreeMap::new(),
+            sandbox: directory.path().join("sandbox"),
+            user: None,
+            resources: Vec::new(),
+            limits: Ceiling::default(),
+            stdio: None,
+            image: None,
+            volume_images: Vec::new(),
+            forked_pid: None,
+        };
+        let node = Node::local().unwrap();
+        let listener = node.spawn("listener", Listener::default()).unwrap();
+        let started = listener.dispatch(move |_, ctx| {
+            let containerizer = Arc::new(MesosContainerizer::start(settings, ctx).unwrap());
+            let news =
+                ctx.defer(|listener: &mut Listener, news: Report, _| listener.news.push_back(news.kind));
+            containerizer.launch(config, news);
+            containerizer
+        });
+        let containerizer = started.wait(LIMIT).unwrap();
+        Stage { node, listener, containerizer, directory }
+    }
+
+    fn next_news(&self) -> ReportKind {
+        let deadline = Instant::now() + LIMIT;
+        loop {
+            let news = self.listener.dispatch(|listener, _| listener.news.pop_front());
+            if let Some(news) = news.wait(LIMIT).unwrap() {
+                return news;
+            }
+            assert!(Instant::now() < deadline, "the container reported nothing");
+        }
+    }
+
+    fn is_forked(&self) {
+        assert!(matches!(self.next_news(), ReportKind::Forked { .. }), "the container did not start");
+    }
+
+    fn until_processes(&self, n: usize) -> Vec<u32> {
+        let deadline = Instant::now() + LIMIT;
+        loop {
+            let processes = self.containerizer.processes(&"c".into());
+            if processes.len() == n {
+                return processes;
+            }
+            assert!(Instant::now() < deadline, "{processes:?} are not {n} processes");
+        }
+    }
+
+    fn until_ended(self) -> Termination {
+        let ReportKind::Ended(ended) = self.next_news() else { panic!("the container started") };
+        let kept = self.containerizer.actor.dispatch(|it, _| it.containers.len());
+        assert_eq!(kept.wait(LIMIT).unwrap(), 0);
+        self.node.shutdown().wait(LIMIT).unwrap();
+        ended
+    }
+}
+
+#[test]
+fn if_the_actor_of_a_container_fails_its_processes_are_killed_and_its_end_is_reported() {
+    // Starts a grandchild in another session.
+    let stage =
+        Stage::launch("read plan; read go; exec setsid sh -c 'setsid sleep 1000 & exec sleep 1000'", vec![]);
+    stage.is_forked();
+    let processes = stage.until_processes(2);
+    stage.containerizer.with(&"c".into(), |_, _| panic!("on purpose"));
+    let ended = stage.until_ended();
+    // The workload turns this into TASK_FAILED and REASON_EXECUTOR_TERMINATED.
+    assert_eq!((ended.state, ended.reason), (None, None));
+    assert!(ended.message.contains("failed"), "{}", ended.message);
+    assert!(processes.into_iter().all(|pid| Stat::of(pid).is_none_or(|stat| stat.state == 'Z')));
+}
+
+/// An isolator that records its calls.
+struct Fake {
+    name: &'static str,
+    calls: Arc<Mutex<Vec<String>>>,
+    preparation: Mutex<Option<Preparation>>,
+    limit: Mutex<Option<Promise<Limitation>>>,
+}
+
+impl Fake {
+    fn new(name: &'static str, calls: &Arc<Mutex<Vec<String>>>, preparation: Preparation) -> Arc<Fake> {
+        let (calls, preparation) = (calls.clone(), Mutex::new(Some(preparation)));
+        Arc::new(Fake { name, calls, preparation, limit: Mutex::default() })
+    }
+
+    fn note(&self, what: &str) {
+        self.calls.lock().unwrap().push(format!("{} {what}", self.name));
+    }
+}
+
+impl Isolator for Fake {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn prepare(&self, _: &ContainerConfig) -> Result<Preparation, IsolatorError> {
+        self.note("prepare");
+        Ok(self.preparation.lock().unwrap().take().expect("it is called once"))
+    }
+
+    fn isolate(&self, _: &ContainerId, _: u32) -> Result<(), IsolatorError> {
+        self.note("isolate");
+        Ok(())
+    }
+
+    fn watch(&self, _: &ContainerId) -> Option<Future<Limitation>> {
+        let (promise, limit) = Promise::new();
+        *self.limit.lock().unwrap() = Some(promise);
+        Some(limit)
+    }
+
+    fn update(&self, _: &ContainerId, resources: &[Resource], _: Ceiling) -> Result<(), IsolatorError> {
+        self.note(&format!("update {}", resources[0].name));
+        Ok(())
+    }
+
+    fn counts_processes(&self) -> bool {
+        true
+    }
+
+    fn usage(&self, _: &ContainerId, processes: &[Stat], usage: &mut ResourceStatistics) {
+        usage.processes = Some(processes.len() as u32);
+    }
+
+    fn status(&self, _: &ContainerId, status: &mut ContainerStatus) {
+        status.executor_pid = Some(7);
+    }
+
+    fn cleanup(&self, _: &ContainerId) -> Result<(), IsolatorError> {
+        self.note("cleanup");
+        Ok(())
+    }
+}
+
+fn mem(megabytes: f64) -> Vec<Resource> {
+    let scalar = Some(api::v1::value::Scalar { value: megabytes });
+    vec![Resource { name: "mem".into(), scalar, ..Default::default() }]
+}
+
+#[test]
+fn isolators_prepare_measure_and_limit_a_container_and_clean_up_in_reverse() {
+    let calls = Arc::default();
+    let before = Program { path: "/bin/before".into(), arguments: vec![] };
+    let preparation = Preparation {
+        environment: [("COLOR".to_owned(), "green".to_owned())].into(),
+        commands: vec![before],
+        ..Default::default()
+    };
+    let one = Fake::new("one", &calls, preparation);
+    let two = Fake::new("two", &calls, Preparation::default());
+    let script =
+        "read -r plan; printf %s \"$plan\" >\"$MESOS_DIRECTORY/plan\"; read go; exec setsid sleep 1000";
+    let stage = Stage::launch(script, vec![one.clone(), two]);
+    stage.is_forked();
+    let container = ContainerId::from("c");
+    stage.containerizer.update(&container, mem(64.0), Ceiling::default()).wait(LIMIT).unwrap();
+    stage.until_processes(1);
+    let usage = stage.containerizer.usage(&container).wait(LIMIT).unwrap().unwrap();
+    assert_eq!((usage.statistics.processes, usage.status.executor_pid), (Some(1), Some(7)));
+    assert_eq!(usage.statistics.mem_limit_bytes, Some(64 << 20));
+    let deadline = Instant::now() + LIMIT;
+    let plan = loop {
+        match fs::read_to_string(stage.directory.path().join("sandbox/plan")) {
+            Ok(plan) if plan.ends_with('}') => break plan,
+            _ => assert!(Instant::now() < deadline, "the launcher never got its plan"),
+        }
+    };
+    assert!(plan.contains(r#""COLOR":"green""#) && plan.contains("/bin/before"), "{plan}");
+    let (reason, resources, message) = (Reason::ContainerLimitationMemory, mem(65.0), "too much".to_owned());
+    one.limit.lock().unwrap().take().unwrap().set(Limitation { reason, resources, message });
+    let ended = stage.until_ended();
+    assert_eq!((ended.state, ended.reason), (Some(TaskState::TaskFailed), Some(reason)));
+    assert_eq!((ended.limited_resources, ended.message.as_str()), (mem(65.0), "too much"));
+    let calls: &[String] = &calls.lock().unwrap();
+    let expected =
+        ["one prepare", "two prepare", "one isolate", "two isolate", "one update mem", "two update mem"];
+    assert_eq!(calls, [&expected[..], &["two cleanup", "one cleanup"]].concat());
+}
+
+#[test]
+fn if_the_actor_of_a_container_fails_before_the_first_process_the_launch_has_failed() {
+    // `prepare` panics, because there is no preparation to return.
+    let broken = Fake::new("broken", &Arc::default(), Preparation::default());
+    broken.preparation.lock().unwrap().take();
+    let stage = Stage::launch("exit 1", vec![broken]);
+    assert_eq!(stage.until_ended().reason, Some(Reason::ContainerLaunchFailed));
+}

@@ -1,0 +1,60 @@
+//! `volume/sandbox_path` without `filesystem/linux`: the tasks of a group share directories of their executor by symbolic links.
+
+use std::io;
+use std::path::Path;
+
+use api::v1::Volume;
+use api::v1::volume::Mode;
+use api::v1::volume::source::{SandboxPath, sandbox_path};
+
+use super::filesystem_linux::FilesystemLinux;
+use super::{Isolator, IsolatorError};
+use crate::containers::ContainerConfig;
+use crate::containers::launch::{Preparation, Wish, make_sandbox, open_path, owner_of};
+use crate::error::with_causes;
+
+pub(super) struct SandboxLinks(pub(super) FilesystemLinux);
+
+/// The directory of the outer container, if a link can stand for this volume.
+fn shared(volume: &Volume) -> Option<&SandboxPath> {
+    let source = volume.source.as_ref()?.sandbox_path.as_ref()?;
+    let is_name =
+        Path::new(&volume.container_path).file_name().is_some_and(|it| *it == *volume.container_path);
+    (source.r#type() == sandbox_path::Type::Parent && volume.mode() == Mode::Rw && is_name).then_some(source)
+}
+
+impl SandboxLinks {
+    fn link(&self, config: &ContainerConfig, name: &str, source: &SandboxPath) -> io::Result<()> {
+        let owner = owner_of(config).map_err(|error| io::Error::other(with_causes(&error)))?;
+        make_sandbox(config, owner.as_ref()).map_err(|error| io::Error::other(with_causes(&error)))?;
+        // The sandbox is at `containers/ID` in the outer one.
+        let target = Path::new("../..").join(source.path.trim_start_matches('/'));
+        // A persistent volume of the executor is there already, as a link.
+        if config.id.parent.is_none() || config.sandbox.join(&target).symlink_metadata().is_err() {
+            self.0.sandbox_path(config, source).map_err(io::Error::other)?;
+        }
+        let sandbox = open_path(&config.sandbox, config.outermost_sandbox())?;
+        Ok(rustix::fs::symlinkat(&target, sandbox, name)?)
+    }
+}
+
+impl Isolator for SandboxLinks {
+    fn name(&self) -> &'static str {
+        "volume/sandbox_path"
+    }
+
+    fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
+        let volumes = config.container.iter().flat_map(|container| &container.volumes);
+        let links: Option<Vec<_>> = volumes.map(|it| Some((&it.container_path, shared(it)?))).collect();
+        // Other volumes need mounts, and the launch is refused with that reason.
+        let Some(links) = links else { return Ok(Preparation::default()) };
+        for (name, source) in links {
+            self.link(config, name, source).map_err(|source| IsolatorError {
+                isolator: self.name(),
+                what: format!("link the volume `{name}`"),
+                source,
+            })?;
+        }
+        Ok(Preparation { grants: vec![Wish::Volumes], ..Preparation::default() })
+    }
+}

@@ -1,0 +1,23 @@
+//! The errors of the launcher.
+
+use std::io;
+
+use super::Program;
+
+/// Why a container did not start. It is written to the container's stderr.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LaunchError {
+    #[error("the launcher is started by an agent, which writes a plan to its standard input")]
+    Plan(#[source] serde_json::Error),
+    #[error("`{}`, which has to run before the container, ended with {status}", program.path)]
+    Command { program: Program, status: std::process::ExitStatus },
+    #[error("could not {what}")]
+    Step { what: String, source: io::Error },
+    #[error("there is no user `{0}` on this machine")]
+    UnknownUser(String),
+}
+
+pub(super) fn step<E: Into<io::Error>>(what: impl Into<String>) -> impl FnOnce(E) -> LaunchError {
+    let what = what.into();
+    move |source| LaunchError::Step { what, source: source.into() }
+}

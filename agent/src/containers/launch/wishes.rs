@@ -1,0 +1,82 @@
+//! Refuses containers that ask for more isolation than the isolators give.
+
+use api::v1::linux_info::IpcMode;
+use api::v1::{ContainerInfo, LinuxInfo, NetworkInfo, Volume, container_info, image, mount_propagation};
+
+use super::{SandboxError, Wish};
+use crate::containers::isolators;
+
+fn shares_mounts(volume: &Volume) -> bool {
+    let source = volume.source.as_ref().and_then(|source| source.host_path.as_ref());
+    let propagation = source.and_then(|path| path.mount_propagation.as_ref());
+    propagation.is_some_and(|it| it.mode() == mount_propagation::Mode::Bidirectional)
+}
+
+/// Refuses a container that needs a feature which this agent does not have.
+pub(super) fn refuse_unsupported(
+    container: Option<&ContainerInfo>,
+    grants: &[Wish],
+) -> Result<(), SandboxError> {
+    let Some(container) = container else { return Ok(()) };
+    let named = |network: &NetworkInfo| network.name.is_some();
+    let linux = container.linux_info.as_ref();
+    let asks = |what: fn(&LinuxInfo) -> bool| linux.is_some_and(what);
+    if container.r#type() == container_info::Type::Docker {
+        return Err(SandboxError::Containerizer("a Docker container"));
+    }
+    let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
+    let images = || image.into_iter().chain(container.volumes.iter().filter_map(|it| it.image.as_ref()));
+    if images().any(|image| image.r#type() != image::Type::Docker) {
+        let what = "an image that is not in the format of Docker or OCI";
+        return Err(SandboxError::Unsupported(what, "appc/runtime, which is not supported"));
+    }
+    if container.volumes.iter().any(shares_mounts) {
+        let what = "a volume whose mounts appear on the host (BIDIRECTIONAL)";
+        return Err(SandboxError::Unsupported(what, "a trust in tasks that it does not give"));
+    }
+    let wishes = [
+        (Wish::Image, images().next().is_some(), "an image", "docker/runtime"),
+        (Wish::Volumes, !container.volumes.is_empty(), "a volume", "filesystem/linux"),
+        (
+            Wish::Secrets,
+            container.volumes.iter().any(|it| isolators::secrets::secret_in(it).is_some()),
+            "a secret as a file",
+            "volume/secret",
+        ),
+        (Wish::Network, container.network_infos.iter().any(named), "a network of its own", "network/cni"),
+        (Wish::Limits, container.rlimit_info.is_some(), "`rlimit_info`", "posix/rlimits"),
+        (
+            Wish::Capabilities,
+            asks(|it| {
+                it.capability_info.is_some()
+                    || it.effective_capabilities.is_some()
+                    || it.bounding_capabilities.is_some()
+            }),
+            "capabilities",
+            "linux/capabilities",
+        ),
+        (
+            Wish::Pids,
+            asks(|it| it.share_pid_namespace == Some(false)),
+            "processes of its own",
+            "namespaces/pid",
+        ),
+        (
+            Wish::Ipc,
+            asks(|it| it.ipc_mode() == IpcMode::Private || it.shm_size.is_some()),
+            "shared memory of its own",
+            "namespaces/ipc",
+        ),
+        (
+            Wish::Cgroups,
+            asks(|it| it.share_cgroups == Some(false)),
+            "a control group of its own",
+            "`cgroups/cpu` or others",
+        ),
+        (Wish::Seccomp, asks(|it| it.seccomp.is_some()), "a filter for system calls", "linux/seccomp"),
+    ];
+    match wishes.into_iter().find(|(wish, asked, ..)| *asked && !grants.contains(wish)) {
+        Some((_, _, what, isolator)) => Err(SandboxError::Unsupported(what, isolator)),
+        None => Ok(()),
+    }
+}

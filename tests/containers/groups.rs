@@ -1,0 +1,71 @@
+//! The tasks of a group: what they share, and what they do not.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::escapes::CAPABILITIES;
+use super::framework::task;
+use super::{Framework, TestImage, cluster, container, described, until_end};
+
+#[test]
+fn neither_a_task_of_a_group_nor_its_first_check_gets_out_of_the_image() {
+    let test = "neither_a_task_of_a_group_nor_its_first_check_gets_out_of_the_image";
+    let host = tempfile::tempdir().expect("a directory");
+    TestImage::with(&["/bin/sh", "/bin/cat", "/bin/sleep"]).save(&host.path().join("test:1.tar"));
+    let secret = host.path().join("secret");
+    fs::write(&secret, "of the host\n").expect("written");
+    let registry = format!("--docker_registry={}", host.path().display());
+    let isolation = "--isolation=filesystem/linux,docker/runtime,namespaces/pid,linux/capabilities";
+    let Some((cluster, _)) = cluster(test, &[isolation, CAPABILITIES, &registry]) else { return };
+    let framework = Framework::start(cluster.port);
+    let secret = secret.display();
+    let check = json!({
+        "type": "COMMAND", "command": { "value": format!("test ! -e {secret}") },
+        "delay_seconds": 0, "grace_period_seconds": 0,
+    });
+    let ids = ["first", "second", "third", "fourth"];
+    let members = ids.map(|id| {
+        let mut member = task(id, &format!("cat /proc/[0-9]*/root{secret}; echo end; sleep 1000"));
+        member.container = container("test:1");
+        member.health_check = Some(api::json::from_value(&check).expect("a check"));
+        member
+    });
+    framework.launch_group(members.into());
+    for id in ids {
+        assert_eq!(until_end(&cluster, id), "end\n");
+        assert_eq!(
+            framework.until_it(id, "is checked", |it| it.healthy.is_some()).healthy,
+            Some(true),
+            "{id}"
+        );
+    }
+}
+
+#[test]
+fn a_task_of_a_group_can_hide_its_processes_and_cannot_write_below_a_read_only_volume() {
+    let test = "a_task_of_a_group_can_hide_its_processes";
+    let Some((cluster, _)) = cluster(test, &["--isolation=filesystem/linux,namespaces/pid"]) else { return };
+    let framework = Framework::start(cluster.port);
+    // `/dev/shm` is a mount of its own.
+    let mut member =
+        task("own", "echo $PPID; test -d devices/shm -a ! -w devices/shm && echo kept; echo end; sleep 1000");
+    let volume = json!({ "mode": "RO", "container_path": "devices", "host_path": "/dev" });
+    member.container =
+        described(json!({ "linux_info": { "share_pid_namespace": false }, "volumes": [volume] }));
+    framework.launch_group(vec![member]);
+    assert_eq!(until_end(&cluster, "own"), "1\nkept\nend\n");
+}
+
+#[test]
+fn without_mounts_the_tasks_of_a_group_share_a_directory_by_links() {
+    let Some((cluster, _)) = cluster("a_group_shares_by_links", &["--isolation=posix/cpu"]) else { return };
+    let framework = Framework::start(cluster.port);
+    let source = json!({ "type": "SANDBOX_PATH", "sandbox_path": { "type": "PARENT", "path": "common" } });
+    let volumes = json!({ "volumes": [{ "mode": "RW", "container_path": "data", "source": source }] });
+    let reads = "until [ -s data/word ]; do sleep 0.05; done; cat data/word; sleep 1000";
+    let mut members = [task("writes", "echo end > data/word; sleep 1000"), task("reads", reads)];
+    members.iter_mut().for_each(|member| member.container = described(volumes.clone()));
+    framework.launch_group(members.into());
+    assert_eq!(until_end(&cluster, "reads"), "end\n");
+}
