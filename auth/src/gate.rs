@@ -101,6 +101,12 @@ impl Gate {
         {
             return Err(forbidden());
         }
+        if shows_all(path) {
+            let rights = self.rights(principal.clone());
+            if !VIEWS.iter().all(|view| rights.allow_all(*view)) {
+                return Err(forbidden());
+            }
+        }
         Ok(principal)
     }
 
@@ -244,6 +250,14 @@ fn endpoint(path: &str) -> Option<&'static str> {
     }
     let below = path.trim_start_matches('/').split_once('/').map_or("", |(_, below)| below);
     ENDPOINTS.into_iter().find(|endpoint| *endpoint == path || endpoint.trim_start_matches('/') == below)
+}
+
+/// What a client has to see all of, for the endpoints that leave nothing out.
+const VIEWS: [Action; 3] = [Action::ViewRole, Action::ViewFramework, Action::GetQuota];
+
+/// Whether this is an endpoint of the allocator or the registrar. They know no rights.
+fn shows_all(path: &str) -> bool {
+    path.starts_with("/allocator/") || path.starts_with("/registrar") && path.ends_with("/registry")
 }
 
 #[cfg(test)]

@@ -76,6 +76,12 @@ impl Rights {
         self.executor().is_none() && self.acls.as_ref().is_none_or(lists_allow)
     }
 
+    /// Whether the client may do that to every object.
+    pub(crate) fn allow_all(&self, action: Action) -> bool {
+        let lists_allow = |acls: &Arc<Acls>| acls.allow_every(action, self.name());
+        self.executor().is_none() && self.acls.as_ref().is_none_or(lists_allow)
+    }
+
     /// Whether the client may do that to at least one object, for a request that names the object only later.
     pub fn allow_some(&self, action: Action) -> bool {
         let lists_allow = |acls: &Arc<Acls>| acls.allow_some(action, self.name());

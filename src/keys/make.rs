@@ -27,12 +27,12 @@ const PEOPLE: &str = "admin";
 const AGENTS: &str = "agent";
 
 /// What the account of agents may not do, because each machine has it: the lists, and what their objects are called.
-const NOT_FOR_AGENTS: [(&str, &str); 30] = [
+/// It may reserve: an agent with `--resources='cpus(eng):4'` needs that to register.
+const NOT_FOR_AGENTS: [(&str, &str); 29] = [
     ("register_frameworks", "roles"),
     ("run_tasks", "users"),
     ("deploy_services", "groups"),
     ("teardown_frameworks", "framework_principals"),
-    ("reserve_resources", "roles"),
     ("unreserve_resources", "reserver_principals"),
     ("create_volumes", "roles"),
     ("destroy_volumes", "creator_principals"),

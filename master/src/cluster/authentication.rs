@@ -66,7 +66,7 @@ impl Cluster {
             && reserved.keys().all(|role| rights.allow(Action::Reserve, Some(role)));
         if !allowed {
             let principal = quoted(principal.unwrap_or_default()).to_string();
-            tracing::warn!(agent = %quoted(pid), principal, "ignoring an agent that is not authorized to register");
+            tracing::warn!(agent = %quoted(pid), principal, "ignoring an agent that is not authorized to register: it needs `register_agents`, and `reserve_resources` for the roles in its --resources");
         }
         allowed
     }

@@ -33,24 +33,25 @@ impl Cluster {
         ))
     }
 
-    /// Whether a framework may run a task as the user that it names.
-    pub(crate) fn authorize_task(&self, framework: &Framework, task: &TaskInfo) -> Result<(), String> {
-        let user =
-            |executor: &ExecutorInfo| executor.command.as_ref().and_then(|command| command.user.clone());
-        let user = match (&task.command, &task.executor) {
-            (Some(command), _) => command.user.clone(),
-            (None, executor) => executor.as_ref().and_then(user),
-        };
-        let user = user.unwrap_or_else(|| framework.info.user.clone());
-        if self.rights_of(&framework.info).allow(Action::RunTask, Some(&user)) {
+    /// Whether a framework may run a task as the users that it and its executor name.
+    pub(crate) fn authorize_task(
+        &self,
+        framework: &Framework,
+        task: &TaskInfo,
+        executor: Option<&ExecutorInfo>,
+    ) -> Result<(), String> {
+        let rights = self.rights_of(&framework.info);
+        let Some(user) =
+            users(&framework.info, task, executor).find(|it| !rights.allow(Action::RunTask, Some(it)))
+        else {
             return Ok(());
-        }
+        };
         Err(format!(
             "Principal '{}' is not authorized to launch task {} of framework {} under user '{}'",
             quoted(framework.info.principal()),
             task.task_id,
             framework.id,
-            quoted(&user)
+            quoted(user)
         ))
     }
 
@@ -157,4 +158,40 @@ fn read(resource: &Resource) -> Option<Entry> {
     let mut resource = resource.clone();
     api::resources::upgrade(&mut resource).ok()?;
     Entry::try_from(&resource).ok()
+}
+
+/// The users that the programs of a task run as. In a group, a custom executor has a program beside that of the task.
+fn users<'a>(
+    framework: &'a FrameworkInfo,
+    task: &'a TaskInfo,
+    executor: Option<&'a ExecutorInfo>,
+) -> impl Iterator<Item = &'a str> {
+    let commands = task.command.iter().chain(executor.and_then(|it| it.command.as_ref()));
+    let mut users = commands.map(|it| it.user.as_deref().unwrap_or(&framework.user));
+    std::iter::once(users.next().unwrap_or(&framework.user)).chain(users)
+}
+
+#[cfg(test)]
+mod tests {
+    use api::v1::CommandInfo;
+
+    use super::*;
+
+    #[test]
+    fn the_user_of_a_custom_executor_counts_beside_that_of_its_task() {
+        let command =
+            |user: Option<&str>| Some(CommandInfo { user: user.map(Into::into), ..Default::default() });
+        let framework = FrameworkInfo { user: "ci".into(), ..Default::default() };
+        for (of_task, of_executor, expected) in [
+            (command(Some("nobody")), command(Some("root")), &["nobody", "root"][..]),
+            (command(Some("nobody")), command(None), &["nobody", "ci"]),
+            (command(Some("nobody")), None, &["nobody"]),
+            (None, command(Some("root")), &["root"]),
+            (None, None, &["ci"]),
+        ] {
+            let task = TaskInfo { command: of_task, ..Default::default() };
+            let executor = ExecutorInfo { command: of_executor, ..Default::default() };
+            assert_eq!(users(&framework, &task, Some(&executor)).collect::<Vec<_>>(), expected);
+        }
+    }
 }

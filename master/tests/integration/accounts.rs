@@ -1,5 +1,6 @@
 //! Who is let in, and what each may do: a master with accounts and access control lists.
 
+mod agents;
 mod old_paths;
 mod refusals;
 
@@ -219,6 +220,10 @@ fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
         ("POST", "/master/destroy-volumes", form("volumes", disk), 400),
         ("POST", "/master/teardown", "frameworkId=none".to_owned(), 400),
         ("GET", "/master/flags", String::new(), 200),
+        ("GET", "/allocator/explain", String::new(), 400),
+        ("GET", "/allocator/roles", String::new(), 200),
+        ("GET", "/allocator/offer_constraints_debug", String::new(), 200),
+        ("GET", "/registrar(1)/registry", String::new(), 200),
         ("GET", "/master/relay/files/none/browse?path=/x", String::new(), 404),
         ("GET", "/master/relay/exec/none", String::new(), 404),
         ("GET", "/master/relay/agents/none/flags", String::new(), 404),
@@ -229,8 +234,7 @@ fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
     // These leave out what the client may not see.
     let reads = "/master/state /master/state-summary /master/slaves /master/frameworks /master/tasks /master/roles \
                  /master/weights /master/quota /master/maintenance/schedule /master/maintenance/status /master/authorized \
-                 /master/masters /master/views/tasks /metrics /metrics/snapshot /logging/toggle /files/debug \
-                 /allocator/roles /allocator/offer_constraints_debug /registrar(1)/registry";
+                 /master/masters /master/views/tasks /metrics /metrics/snapshot /logging/toggle /files/debug";
     let reads = reads.split_whitespace().map(|path| ("GET", path, String::new(), 200, 200));
     // These are refused for other reasons.
     let others = [
@@ -238,7 +242,6 @@ fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
         ("GET", "/master/login", 200),
         ("GET", "/master/store", 200),
         ("GET", "/master/relay/masters/none:1/flags", 404),
-        ("GET", "/allocator/explain", 400),
         ("POST", "/master/masters/add", 400),
         ("POST", "/master/masters/remove", 400),
         ("POST", "/master/masters/transfer", 400),
@@ -334,67 +337,6 @@ fn who_asks_too_often_has_to_wait() {
     let wait: u64 = refused.header("Retry-After").unwrap().parse().unwrap();
     assert!(refused.status == 429 && (1..=100).contains(&wait), "{} {wait}", refused.status);
     assert_eq!(cluster.ask("admin", "a", "GET", "/slaves", "").0, 200);
-}
-
-#[test]
-fn files_and_shells_of_agents_need_an_account_and_a_right() {
-    let cluster = Cluster::start(|_| {});
-    for path in ["/relay/files/none/browse?path=/x", "/relay/exec/none", "/relay/agents/none/flags"] {
-        let status = |name: &str, secret: &str| cluster.ask(name, secret, "GET", path, "").0;
-        assert_eq!([status("", ""), status("guest", "g"), status("admin", "a")], [401, 403, 404], "{path}");
-    }
-    let (_, guest) = cluster.ask("guest", "g", "GET", "/authorized", "");
-    let guest: Value = serde_json::from_str(&guest).unwrap();
-    let may = |action: &str| guest["actions"].as_array().unwrap().contains(&action.into());
-    assert_eq!(guest["principal"], "guest");
-    assert!(may("update_weights") && !may("drain_agents") && !may("access_sandboxes"), "{guest}");
-}
-
-#[test]
-fn who_may_open_shells_as_one_user_may_do_so_beside_the_tasks_of_that_user() {
-    for (user, expected) in [("root", 404), ("nobody", 403)] {
-        let entries = format!(
-            r#"[{{"principals":{{"values":["guest"]}},"users":{{"values":["{user}"]}}}},
-                {{"principals":{{"values":["guest"]}},"users":{{"type":"NONE"}}}}]"#
-        );
-        let lists = ["sessions_as_user", "sessions_under_parent_with_user"];
-        let acls = lists.map(|list| format!(r#""launch_nested_container_{list}":{entries}"#)).join(",");
-        let cluster = Cluster::start(|security| security.http.acls = Some(format!("{{{acls}}}")));
-        let master = cluster.node.find("master").unwrap();
-        let (_agent, seen) = Agent::spawn(&cluster.node, "slave(1)", &master, None);
-        let agent = seen.expect("registered");
-        let (_driver, seen) = Driver::spawn(&cluster.node, "driver", &master, framework());
-        let framework = seen.expect("registered");
-        seen.expect("status t1 TASK_RUNNING");
-        let ask = |task: &str| {
-            let path = format!("/relay/exec/{agent}?framework_id={framework}&task_id={task}");
-            cluster.ask("guest", "g", "GET", &path, "").0
-        };
-        // This agent has no shells, but the master has asked it.
-        assert_eq!((ask("t1"), ask("t2")), (expected, 403), "{user}");
-        assert_eq!(cluster.ask("guest", "g", "GET", &format!("/relay/exec/{agent}"), "").0, 403);
-    }
-}
-
-#[test]
-fn an_agent_that_has_proved_who_it_is_is_asked_in_the_name_of_the_client() {
-    for proves in [true, false] {
-        let cluster = Cluster::start(|security| security.authenticate_agents = proves);
-        let master = cluster.node.find("master").unwrap();
-        let (agent, seen) = Agent::spawn(&cluster.node, "slave(1)", &master, None);
-        if proves {
-            let process = agent.upid().clone();
-            let proved = agent.dispatch(move |_, ctx| {
-                auth::cram_md5::authenticate(Account::new("guest", "g"), &master, &process, ctx)
-            });
-            assert_eq!(proved.flatten().wait(PATIENCE).unwrap(), Ok(()));
-        }
-        // It is on the master's node, so its files are those of the master.
-        let path = format!("/relay/files/{}/browse?path=/master/log", seen.expect("registered"));
-        let (status, text) = cluster.ask("admin", "a", "GET", &path, "");
-        assert_eq!(status, if proves { 200 } else { 403 }, "{text}");
-        assert!(proves || text.contains("--authenticate_agents"), "{text}");
-    }
 }
 
 #[test]

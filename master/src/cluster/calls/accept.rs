@@ -112,7 +112,7 @@ impl Cluster {
                     let result = if has_id {
                         Err((Reason::TaskInvalid, "A LAUNCH operation must not have an id".to_owned()))
                     } else {
-                        let allowed = self.authorize(framework_id, &task);
+                        let allowed = self.authorize(framework_id, &task, task.executor.as_ref());
                         allowed.map_err(|why| (Reason::TaskUnauthorized, why)).and_then(|()| {
                             let launched = self.launch(framework_id, agent_id, role, &mut task, remaining);
                             launched.map_err(|why| (Reason::TaskInvalid, why))
@@ -139,7 +139,10 @@ impl Cluster {
                     let why = "A LAUNCH_GROUP operation must not have an id".to_owned();
                     Err((Reason::TaskGroupInvalid, why))
                 } else {
-                    let allowed = group.tasks.iter().try_for_each(|task| self.authorize(framework_id, task));
+                    let allowed = group
+                        .tasks
+                        .iter()
+                        .try_for_each(|task| self.authorize(framework_id, task, Some(&executor)));
                     allowed.map_err(|why| (Reason::TaskGroupUnauthorized, why)).and_then(|()| {
                         let tasks = &mut group.tasks;
                         let launched =
@@ -205,8 +208,13 @@ impl Cluster {
         }
     }
 
-    fn authorize(&self, framework_id: &FrameworkId, task: &TaskInfo) -> Result<(), String> {
-        self.frameworks.get(framework_id).map_or(Ok(()), |framework| self.authorize_task(framework, task))
+    fn authorize(
+        &self,
+        framework_id: &FrameworkId,
+        task: &TaskInfo,
+        executor: Option<&ExecutorInfo>,
+    ) -> Result<(), String> {
+        self.frameworks.get(framework_id).map_or(Ok(()), |it| self.authorize_task(it, task, executor))
     }
 
     fn launch(

@@ -65,9 +65,10 @@ impl Snapshot {
     }
 }
 
-/// Whether the role that a resource is reserved to may be seen.
+/// Whether the roles that a resource is reserved and allocated to may be seen.
 fn sees_role(entry: &Entry, rights: &Rights) -> bool {
-    entry.reservation_role().is_none_or(|role| rights.allow(Action::ViewRole, Some(role)))
+    let mut roles = entry.reservation_role().into_iter().chain(entry.allocated_to());
+    roles.all(|role| rights.allow(Action::ViewRole, Some(role)))
 }
 
 /// An agent with the resources that may be seen.
