@@ -284,6 +284,9 @@ impl Cluster {
                     }
                 }
             }
+            if !agent.operations.is_empty() && !self.agents.operating.contains(id) {
+                return Err(format!("agent {id} has operations, but is not listed with them"));
+            }
             // A shared volume may be used and offered any number of times.
             if !agent.total.contains(&taken.unallocated().non_shared()) {
                 return Err(format!("agent {id} has {}, but more is used or offered", agent.total));

@@ -200,6 +200,8 @@ pub(crate) struct Agents {
     pub registered: OrdMap<AgentId, Arc<Agent>>,
     /// The registry had them when this master took over, and they have not reregistered.
     pub recovered: OrdMap<AgentId, Arc<AgentInfo>>,
+    /// All registered agents with operations, and some that have had any.
+    pub operating: BTreeSet<AgentId>,
     /// Never iterated: the order of a hash map is not defined.
     by_pid: HashMap<Upid, AgentId>,
     /// New agents, while the registry writes their admission.
@@ -269,8 +271,14 @@ impl Agents {
     pub(crate) fn remove(&mut self, id: &AgentId) -> Option<Arc<Agent>> {
         let agent = self.registered.remove(id)?;
         self.free_address(&agent.pid, id);
+        self.operating.remove(id);
         self.remember_removed(id);
         Some(agent)
+    }
+
+    /// The agents that have operations, without a look at all the others.
+    pub(crate) fn with_operations(&self) -> impl Iterator<Item = &Agent> {
+        self.operating.iter().filter_map(|id| self.get(id)).filter(|agent| !agent.operations.is_empty())
     }
 
     /// Frees an address, unless another agent uses it already.

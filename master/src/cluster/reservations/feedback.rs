@@ -91,6 +91,7 @@ impl Cluster {
             },
         };
         let pid = agent.pid.clone();
+        self.agents.operating.insert(agent_id.clone());
         self.send(&pid, AgentMessage::Apply(Box::new(message)));
         Some(uuid.value)
     }
@@ -192,7 +193,7 @@ impl Cluster {
     /// Acknowledges the finished operations of a framework that is being removed.
     pub(crate) fn acknowledge_operations_of(&mut self, framework_id: &FrameworkId) {
         let mut owed = Vec::new();
-        for agent in self.agents.registered.values().filter(|agent| !agent.operations.is_empty()) {
+        for agent in self.agents.with_operations() {
             for operation in agent.operations.values() {
                 let status = operation.statuses.last().unwrap_or(&operation.latest_status);
                 if operation.framework_id.as_ref() == Some(framework_id)
@@ -235,6 +236,9 @@ impl Cluster {
             agent.operations.entry(operation.uuid.value.clone()).or_insert_with(|| Arc::new(operation));
         }
         let pid = agent.pid.clone();
+        if !agent.operations.is_empty() {
+            self.agents.operating.insert(id.clone());
+        }
         if !operations.is_empty() {
             let message = ReconcileOperationsMessage { operations, framework_id: None };
             self.send(&pid, AgentMessage::ReconcileOperations(message));
@@ -304,7 +308,7 @@ impl Cluster {
     ) {
         self.count("master/messages_reconcile_operations");
         if reconcile.operations.is_empty() {
-            let all = self.agents.registered.values().flat_map(|agent| agent.operations.values());
+            let all = self.agents.with_operations().flat_map(|agent| agent.operations.values());
             let own = all.filter(|it| it.framework_id.as_ref() == Some(framework_id) && it.info.id.is_some());
             let statuses: Vec<_> = own.map(|it| now(it)).collect();
             for status in statuses {
@@ -320,7 +324,7 @@ impl Cluster {
             };
             let known = match agent_id {
                 Some(id) => self.agents.get(id).and_then(known),
-                None => self.agents.registered.values().find_map(|agent| known(agent)),
+                None => self.agents.with_operations().find_map(known),
             };
             if let Some(status) = known {
                 self.tell_operation(framework_id, status);

@@ -61,6 +61,9 @@ impl Master {
         }
         if let Some(read) = reads::reader(kind) {
             let snapshot = Snapshot::of(self);
+            if reads::is_of_registry(kind) {
+                return answer(Ok(Some(read(&Snapshot { rights, ..snapshot }))), media).into();
+            }
             return ctx.blocking(move || answer(Ok(Some(read(&snapshot.limited_to(rights)))), media)).into();
         }
         let status: fn(&OperatorError) -> StatusCode = match kind {

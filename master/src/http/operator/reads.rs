@@ -22,6 +22,12 @@ use crate::http::views::{Snapshot, roles};
 /// What frameworks answered to inverse offers.
 pub(crate) type Answers = BTreeMap<AgentId, BTreeMap<FrameworkId, InverseOfferStatus>>;
 
+/// Whether a call reads only a few entries that operators have set. It applies the rights itself, so that the tasks need not be
+/// filtered, and takes less time than to wake a thread.
+pub(super) fn is_of_registry(kind: call::Type) -> bool {
+    matches!(kind, call::Type::GetWeights | call::Type::GetQuota | call::Type::GetMaster)
+}
+
 /// How to answer a call, if it reads the cluster.
 pub(super) fn reader(kind: call::Type) -> Option<fn(&Snapshot) -> Response> {
     Some(match kind {

@@ -161,7 +161,7 @@ fn import(mut proto: RegistryProto, registry: &Path, own: &str) -> Result<Regist
     let new: Vec<_> = proto.quota_configs.iter().map(|config| config.role.clone()).collect();
     proto.quotas.retain(|quota| !new.iter().any(|role| role == quota.info.role()));
     let mut stored = Stored::default();
-    stored.snapshot.image.registry = proto.encode_to_vec();
+    stored.snapshot.image.registry = proto.encode_to_vec().into();
     Ok(found(&stored, "the imported registry".as_ref(), registry, own, uuid::Uuid::new_v4().as_u64_pair())?)
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::internal::Registry as RegistryProto;
+use bytes::Bytes;
 use prost::Message as _;
 
 use crate::registry::state::{Batch, Kind, Refused, Registry};
@@ -21,19 +22,19 @@ pub(crate) struct Members {
     pub(crate) by_id: BTreeMap<u64, String>,
 }
 
-/// A state machine as bytes.
+/// A state machine as bytes. Clones share them: they may be a hundred megabytes.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Image {
     /// The registry in the format of Mesos.
-    #[prost(bytes = "vec", tag = "1")]
-    pub(crate) registry: Vec<u8>,
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) registry: Bytes,
     #[prost(uint64, tag = "2")]
     pub(crate) master_term: u64,
     #[prost(message, required, tag = "3")]
     pub(crate) members: Members,
     /// The entries of frameworks.
-    #[prost(bytes = "vec", tag = "4")]
-    pub(crate) store: Vec<u8>,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(crate) store: Bytes,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -65,16 +66,16 @@ impl StateMachine {
 
     pub(super) fn to_image(&self) -> Image {
         Image {
-            registry: self.registry.to_proto().encode_to_vec(),
+            registry: self.registry.to_proto().encode_to_vec().into(),
             master_term: self.master_term,
             members: self.members.clone(),
-            store: self.registry.encoded_store(),
+            store: self.registry.encoded_store().into(),
         }
     }
 
     /// The error says what is wrong with the image.
     pub(super) fn from_image(image: &Image) -> Result<StateMachine, String> {
-        let registry = RegistryProto::decode(image.registry.as_slice())
+        let registry = RegistryProto::decode(&*image.registry)
             .map_err(|error| format!("the registry in the snapshot cannot be read ({error})"))?;
         let registry = Registry::from_proto(registry)
             .map_err(|error| format!("the registry in the snapshot is invalid: {error}"))?;

@@ -146,7 +146,10 @@ impl Registry {
 
     /// The entries of all accounts, for a snapshot.
     pub(crate) fn encoded_store(&self) -> Vec<u8> {
-        let mut encoded = Vec::new();
+        // An entry has four tags, its lengths and its version. A vector that grows would be copied again and again.
+        let around = |(owner, entries): (&String, &Entries)| entries.by_name.len() * (owner.len() + 24);
+        let mut encoded =
+            Vec::with_capacity(self.store_size() + self.store.iter().map(around).sum::<usize>());
         for (owner, entries) in &self.store {
             for (name, entry) in &entries.by_name {
                 let (owner, name, value) = (owner.clone(), name.clone(), entry.value.clone());

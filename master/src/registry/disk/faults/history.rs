@@ -76,7 +76,7 @@ fn writes_of_follower(from: &Stored) -> Vec<Write> {
         // The next leader replaces entries.
         writes.push(Write { entries: entries(term + 1, index + 4, index + 4), ..Default::default() });
         let at = index + [3, 4, 20][term as usize % 3];
-        let image = Image { registry: vec![9; 500], ..Image::default() };
+        let image = Image { registry: vec![9; 500].into(), ..Image::default() };
         let snapshot = StoredSnapshot {
             index: at,
             term,
