@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::Args;
 use frameworks::services::{apps_in, groups_in};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::GoFlags;
 use super::api::{Services, id, is_pod, path_of, path_of_pod};
@@ -126,12 +126,23 @@ pub(super) fn carry_out(plan: &Plan, services: &Services, go: &GoFlags) -> anyho
         print(&format!("{}\n", plan.text()));
     }
     go.change.go_on(&if go.change.dry_run { plan.text() } else { plan.in_short() }, plan.asks())?;
+    let (pods, apps): (Vec<_>, Vec<_>) = wanted.into_iter().partition(is_pod);
+    if !pods.is_empty() || plan.groups().next().is_some() {
+        // This takes several changes. A wrong definition in the last one must not leave the others done.
+        let with_id = |(id, settings): (&str, &Value)| {
+            let mut group = settings.clone();
+            group["id"] = id.into();
+            group
+        };
+        let groups: Vec<_> = plan.groups().filter(|(id, _)| *id != "/").map(with_id).collect();
+        let all = json!({ "apps": apps, "pods": pods, "groups": groups });
+        services.ask("PUT", &go.path("/groups?partialUpdate=true&dryRun=true"), Some(&all))?;
+    }
     // Groups come first: they decide the roles of their apps, and the order in which these start.
     for (id, settings) in plan.groups() {
         services.ask("PUT", &format!("/groups/{}", encoded(id.trim_matches('/'))), Some(settings))?;
     }
     let mut all = Vec::new();
-    let (pods, apps): (Vec<_>, Vec<_>) = wanted.into_iter().partition(is_pod);
     if !apps.is_empty() {
         let ids = apps.iter().map(|app| id(app).to_owned()).collect();
         let path = go.path("/apps?partialUpdate=false");

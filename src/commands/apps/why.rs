@@ -98,7 +98,7 @@ fn answer(services: &Services, app: &Value, item: Option<&Value>) -> anyhow::Res
             "{name} is suspended: it should have no instance. `mesos apps scale {name} 1` starts one."
         ));
     }
-    if running >= wanted {
+    if running >= wanted && app["deployments"].as_array().is_none_or(Vec::is_empty) {
         return Ok(format!("{name} has all it should have: {} running.", number(running)));
     }
     let deployments = services.get("/deployments")?;
@@ -109,6 +109,11 @@ fn answer(services: &Services, app: &Value, item: Option<&Value>) -> anyhow::Res
     });
     Ok(match ahead.filter(|ahead| !ahead.is_empty()) {
         Some(ahead) => format!("{name} waits until {ahead} is ready, on which it depends."),
+        None if running >= wanted => {
+            format!(
+                "{name} is being changed: it waits for new instances to be ready, or for old ones to end."
+            )
+        }
         None => {
             format!("{name}: {} of {} are running, the others are starting.", number(running), number(wanted))
         }

@@ -56,8 +56,11 @@ pub(super) fn read(definition: Map<String, Value>, now: Moment) -> Result<Job, S
     if !name.chars().all(is_allowed) || name.trim() != name {
         return Err(format!("`{name}` is no name: it may have letters, digits, spaces, and . _ # -"));
     }
-    let (schedules, parents) =
-        (schedule(&mut fields, now)?, fields.take::<Vec<String>>("parents")?.unwrap_or_default());
+    let may_overlap = fields.take("concurrent")?.unwrap_or(false);
+    let (schedules, parents) = (
+        schedule(&mut fields, may_overlap, now)?,
+        fields.take::<Vec<String>>("parents")?.unwrap_or_default(),
+    );
     if schedules.is_empty() == parents.is_empty() {
         return Err("a job needs either a schedule or parents".to_owned());
     }
@@ -76,6 +79,7 @@ pub(super) fn read(definition: Map<String, Value>, now: Moment) -> Result<Job, S
         app,
         schedules,
         parents,
+        may_overlap,
         retry: Retry { times: Some(retries), within_secs: None },
         max_launch_delay: MAX_LAUNCH_DELAY,
         max_completion_secs,
@@ -84,14 +88,13 @@ pub(super) fn read(definition: Map<String, Value>, now: Moment) -> Result<Job, S
     })
 }
 
-fn schedule(fields: &mut Fields, now: Moment) -> Result<Vec<Schedule>, String> {
+fn schedule(fields: &mut Fields, may_overlap: bool, now: Moment) -> Result<Vec<Schedule>, String> {
     let (text, zone) = (fields.text("schedule")?, fields.text("scheduleTimeZone")?);
     // It stays as the user wrote it.
     let epsilon =
         fields.0.get("epsilon").and_then(Value::as_str).filter(|it| !it.is_empty()).unwrap_or(EPSILON);
     let deadline_secs =
         seconds(epsilon).ok_or_else(|| format!("`epsilon` is `{epsilon}`; expected such as PT15M"))?;
-    let may_overlap = fields.take("concurrent")?.unwrap_or(false);
     let Some(text) = text else { return Ok(Vec::new()) };
     let when = When::repeat(&text, zone.as_deref(), now)?;
     Ok(vec![Schedule {
@@ -155,7 +158,10 @@ fn container(definition: Map<String, Value>) -> Result<(Network, Container), Str
     let mut fields = Fields(definition);
     let kind = fields.text("type")?.unwrap_or_else(|| "DOCKER".to_owned()).to_uppercase();
     let image = fields.text("image")?.ok_or("a container needs an image")?;
-    let network = match fields.text("network")?.unwrap_or_else(|| "HOST".to_owned()).to_uppercase().as_str() {
+    let default =
+        if fields.0.get("networkInfos").is_some_and(|it| it[0].is_object()) { "USER" } else { "HOST" };
+    let network = match fields.text("network")?.unwrap_or_else(|| default.to_owned()).to_uppercase().as_str()
+    {
         "HOST" => Network::host(),
         "BRIDGE" => Network { mode: "container/bridge".to_owned(), ..Network::host() },
         // A network of its own name, which older versions have here.
@@ -206,7 +212,7 @@ pub(super) fn write(kept: &Kept) -> Value {
         "executor": "", "executorFlags": "", "taskInfoData": "", "owner": "", "ownerName": "",
         "description": job.description.as_deref().unwrap_or_default(), "retries": job.retry.times.unwrap_or(u32::MAX),
         "cpus": app.cpus, "mem": app.mem, "disk": app.disk, "disabled": job.is_disabled,
-        "concurrent": job.schedules.first().is_some_and(|it| it.may_overlap), "async": false, "dataJob": false,
+        "concurrent": job.schedules.first().map_or(job.may_overlap, |it| it.may_overlap), "async": false, "dataJob": false,
         "softError": false, "highPriority": false, "epsilon": EPSILON,
         "runAsUser": app.user.as_deref().unwrap_or_default(), "uris": [],
         "environmentVariables": app.env.iter().filter_map(variable).collect::<Vec<_>>(),

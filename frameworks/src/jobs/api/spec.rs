@@ -151,6 +151,7 @@ impl JobSpec {
             app: App { labels: self.labels, ..self.run.into_app()? },
             schedules,
             parents: self.dependencies.into_iter().map(|it| it.id).collect(),
+            may_overlap: true,
             retry,
             is_disabled: false,
             notes: Map::new(),

@@ -200,14 +200,21 @@ impl Jobs {
                 kept.ready_parents.insert(parent.to_owned());
                 self.unstored_jobs.insert(id.clone());
                 if kept.ready_parents.len() == kept.job.parents.len() && !kept.job.is_disabled {
-                    ready.push(id.clone());
+                    ready.push((id.clone(), kept.job.may_overlap));
                 }
             }
         }
-        for id in ready {
-            if let Err(why) = self.start(&id, Overrides::default(), now) {
-                tracing::error!(job = id, %why, "a job did not start after its parents");
-            }
+        for (id, may_overlap) in ready {
+            self.start_in_turn(&id, may_overlap, now);
+        }
+    }
+
+    /// Starts a job because of its schedule or its parents.
+    pub(super) fn start_in_turn(&mut self, id: &str, may_overlap: bool, now: Moment) {
+        if !may_overlap && self.runs_of(id).next().is_some() {
+            tracing::info!(job = id, "a run is left out, because an earlier one has not ended");
+        } else if let Err(why) = self.start(id, Overrides::default(), now) {
+            tracing::error!(job = id, %why, "a run is left out");
         }
     }
 }

@@ -26,6 +26,9 @@ pub(crate) struct Job {
     /// Jobs after which it runs: when each of them has succeeded since its own last run.
     #[serde(default)]
     pub(crate) parents: Vec<String>,
+    /// Whether its parents start it although an earlier run has not ended.
+    #[serde(default)]
+    pub(crate) may_overlap: bool,
     pub(crate) retry: Retry,
     /// A run that does not run after so many seconds is given up.
     pub(crate) max_launch_delay: u64,

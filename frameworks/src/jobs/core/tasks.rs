@@ -2,7 +2,7 @@
 
 use api::v1::{TaskState, TaskStatus, task_status};
 
-use super::{Jobs, Kill, Overrides, Stage};
+use super::{Jobs, Kill, Stage};
 use crate::services::Moment;
 
 /// How often a kill is repeated, in seconds.
@@ -77,7 +77,7 @@ impl Jobs {
 
     /// To be called about once a second.
     pub(in crate::jobs) fn tick(&mut self, now: Moment) {
-        self.start_due(now);
+        self.start_scheduled(now);
         let (mut kill, mut give_up, mut lost) = (Vec::new(), Vec::new(), Vec::new());
         for run in self.runs.values() {
             let delay = self.jobs.get(&run.job).map_or(0, |kept| kept.job.max_launch_delay);
@@ -113,7 +113,7 @@ impl Jobs {
     }
 
     /// Starts what is due by its schedule.
-    fn start_due(&mut self, now: Moment) {
+    fn start_scheduled(&mut self, now: Moment) {
         let mut due = Vec::new();
         for (id, kept) in &mut self.jobs {
             let is_disabled = kept.job.is_disabled;
@@ -126,11 +126,7 @@ impl Jobs {
             }
         }
         for (id, may_overlap) in due {
-            if !may_overlap && self.runs_of(&id).next().is_some() {
-                tracing::info!(job = id, "a run is left out, because an earlier one has not ended");
-            } else if let Err(why) = self.start(&id, Overrides::default(), now) {
-                tracing::error!(job = id, %why, "a run is left out");
-            }
+            self.start_in_turn(&id, may_overlap, now);
         }
     }
 }

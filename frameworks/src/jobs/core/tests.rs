@@ -31,6 +31,7 @@ fn job(id: &str, parents: &[&str]) -> Job {
         },
         schedules: Vec::new(),
         parents: parents.iter().map(|it| (*it).to_owned()).collect(),
+        may_overlap: false,
         retry: Retry { times: Some(0), within_secs: None },
         max_launch_delay: 60,
         max_completion_secs: None,
@@ -174,6 +175,20 @@ fn a_job_runs_when_all_its_parents_have_succeeded_since_its_last_run() {
     assert!(matches!(world.jobs.put(job("d", &["x"]), world.now), Err(Refusal::NoParent(_))));
     world.jobs.remove("b", false, world.now).unwrap();
     assert_eq!(world.jobs.get("c").unwrap().job.parents, ["a"]);
+}
+
+#[test]
+fn parents_start_a_second_run_only_if_runs_may_overlap() {
+    for (may_overlap, n) in [(true, 2), (false, 1)] {
+        let mut world = World::new([job("a", &[]), Job { may_overlap, ..job("b", &["a"]) }]);
+        for _ in 0..2 {
+            world.jobs.start("a", Overrides::default(), world.now).unwrap();
+            let parent = world.launch().into_iter().find(|task| task.starts_with("a_")).unwrap();
+            world.tell(&parent, TaskState::TaskFinished);
+            world.wait(1);
+        }
+        assert_eq!(world.jobs.runs_of("b").count(), n);
+    }
 }
 
 #[test]

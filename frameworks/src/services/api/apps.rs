@@ -8,7 +8,7 @@ use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use super::shapes::{self, Embedded};
-use super::{Answered, Call, Failure, created, deployed, labels, ok};
+use super::{Answered, Call, Failure, created, created_by_change, deployed, labels, ok};
 use crate::host::{FULL, Hosted as _};
 use crate::services::core::{Managed, Moment, Request, Started};
 use crate::services::definition::{self, App, Invalid, PathId, Service};
@@ -177,7 +177,11 @@ impl Call<'_, '_> {
         let (managed, app) = self.app(&id)?;
         let embedded = Embedded::default().with(&["tasks"]);
         let body = shapes::app(&self.marathon.services, &id, managed, app, &embedded, self.now);
-        created(&started, &body)
+        if self.request.method == Method::PUT {
+            created_by_change(&started, body)
+        } else {
+            created(&started, &body)
+        }
     }
 
     /// Changes an app, or creates it. Fields that are not named stay as they are, unless `partialUpdate=false`.

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::apps::path_id;
 use super::shapes::{self, Embedded};
-use super::{Answered, Call, Failure, created, deployed, ok};
+use super::{Answered, Call, Failure, created_by_change, deployed, ok};
 use crate::services::core::{Group, Moment, Request, Started};
 use crate::services::definition::{self, Invalid, PathId, Service};
 
@@ -107,7 +107,7 @@ impl Call<'_, '_> {
         Ok(Response::new(StatusCode::OK))
     }
 
-    /// Replaces a group: what it does not list is stopped. Two bodies are special: one changes the number of all instances,
+    /// Replaces a group: what it does not list is stopped, unless `partialUpdate=true`. Two bodies are special: one changes the number of all instances,
     /// the other goes back to an earlier version.
     fn put_group(&mut self, group: &PathId, is_new: bool) -> Answered {
         let definition = self.object()?;
@@ -149,7 +149,10 @@ impl Call<'_, '_> {
         let mut request = Request::default();
         read_group(&definition, &group, &services.groups, "", 0, &mut request)?;
         // A body without a list says nothing about what should go.
-        if !is_new && ["apps", "pods", "groups"].iter().any(|name| definition.contains_key(*name)) {
+        if !is_new
+            && !self.has("partialUpdate")
+            && ["apps", "pods", "groups"].iter().any(|name| definition.contains_key(*name))
+        {
             let Request { services, groups, .. } = self.nothing_in(&group);
             services.into_iter().for_each(|(id, none)| _ = request.services.entry(id).or_insert(none));
             groups.into_iter().for_each(|(id, none)| _ = request.groups.entry(id).or_insert(none));
@@ -163,7 +166,7 @@ impl Call<'_, '_> {
             return ok(&json!({"steps": self.marathon.services.dry_run(&request)?}));
         }
         let started = self.update_group(group, request)?;
-        if is_new { created(&started, &self.group(group)) } else { deployed(&started) }
+        if is_new { created_by_change(&started, self.group(group)) } else { deployed(&started) }
     }
 }
 

@@ -140,6 +140,13 @@ fn deployed(started: &Started) -> Answered {
     Ok(response(StatusCode::OK, &body).header("Marathon-Deployment-Id", &started.id))
 }
 
+/// The answer to a creation by a call that may also change: clients expect the deployment from it, too.
+fn created_by_change(started: &Started, mut body: Value) -> Answered {
+    body["deploymentId"] = json!(started.id);
+    body["version"] = json!(started.version);
+    created(started, &body)
+}
+
 /// The answer to a creation: the new object.
 fn created(started: &Started, body: &Value) -> Answered {
     Ok(response(StatusCode::CREATED, body).header("Marathon-Deployment-Id", &started.id))

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::deployment::{Change, Step, steps};
+use super::deployment::{Change, Kind, Step, steps};
 use super::{Deployment, Group, Managed, Moment, Services};
 use crate::services::definition::{Invalid, PathId, Service, VersionInfo};
 
@@ -38,6 +38,12 @@ pub(in crate::services) struct Request {
     pub(in crate::services) force: bool,
 }
 
+impl Request {
+    fn restarts(&self, service: &PathId) -> bool {
+        self.restarts && self.services.contains_key(service)
+    }
+}
+
 /// A change that has begun.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::services) struct Started {
@@ -67,11 +73,13 @@ impl Services {
         for other in &plan.locked {
             self.give_up(other, now);
         }
-        for (group, settings) in request.groups {
+        for (group, settings) in &request.groups {
             self.unstored.groups = true;
             match settings {
-                Some(settings) => _ = self.groups.insert(group, Group { version, ..settings }),
-                None => _ = self.groups.remove(&group),
+                Some(settings) => {
+                    _ = self.groups.insert(group.clone(), Group { version, ..settings.clone() })
+                }
+                None => _ = self.groups.remove(group),
             }
         }
         let old =
@@ -80,7 +88,8 @@ impl Services {
         for (id, new) in plan.services {
             match (plan.changes.get(&id), new) {
                 (Some((change, _)), Some(service)) => {
-                    self.define(id, service, *change, request.restarts, version)
+                    let restarts = request.restarts(&id);
+                    self.define(id, service, *change, restarts, version);
                 }
                 (Some(_), None) => self.note_removed(&id, version),
                 (None, _) => {}
@@ -120,18 +129,35 @@ impl Services {
             }
         }
         self.assign_ports(&mut services)?;
+        for (id, service) in self.deployments.iter().filter(locks).flat_map(|it| self.left_of(it)) {
+            services.entry(id).or_insert(service);
+        }
         let kept = self.all.iter().filter(|(id, _)| !services.contains_key(*id));
         let kept = kept.map(|(id, managed)| (id, &**managed.service()));
         let changed = services.iter().filter_map(|(id, service)| Some((id, service.as_ref()?)));
-        let needs = kept.chain(changed).map(|(id, it)| (id.clone(), self.needs(id, it, request))).collect();
+        let staying = kept.chain(changed).map(|(id, it)| (id.clone(), self.needs(id, it, request)));
+        let deleted = services.iter().filter(|(_, service)| service.is_none()).filter_map(|(id, _)| {
+            Some((id.clone(), self.needs(id, self.all.get(id)?.service(), &Request::default())))
+        });
+        let needs = staying.chain(deleted).collect();
         let change = |(id, new): (&PathId, &Option<Service>)| {
-            let change = self.change(id, new.as_ref(), request.restarts)?;
+            let change = self.change(id, new.as_ref(), request.restarts(id))?;
             let service = new.as_ref().or_else(|| self.all.get(id).map(|it| &**it.service()))?;
             Some((id.clone(), (change, service.is_pod())))
         };
         let changes = services.iter().filter_map(change).collect();
         let steps = steps(&changes, &needs).map_err(Refusal::Circle)?;
         Ok(Plan { services, changes, steps, locked })
+    }
+
+    /// What a deployment has not done yet. The change that cancels it takes that over.
+    fn left_of(&self, deployment: &Deployment) -> Vec<(PathId, Option<Service>)> {
+        let actions = deployment.steps.iter().skip(deployment.current).flat_map(|step| &step.actions);
+        let left = actions.filter_map(|action| {
+            let service = self.all.get(&action.id)?.service();
+            Some((action.id.clone(), (action.kind != Kind::Stop).then(|| Service::clone(service))))
+        });
+        left.collect()
     }
 
     /// What a new definition means for a service. `None` if nothing has to happen.

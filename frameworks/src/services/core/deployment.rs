@@ -172,8 +172,8 @@ pub(crate) enum Change {
     Stop,
 }
 
-/// The steps of a change: what others need comes first, and ends last. `needs` has the services of the cluster after the
-/// change, and what each depends on.
+/// The steps of a change: what others need comes first, and ends last. `needs` has all services, also those that
+/// end, and what each depends on.
 ///
 /// # Errors
 /// The services that need each other in a circle.

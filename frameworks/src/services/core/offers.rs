@@ -179,6 +179,8 @@ fn fit(
     let mut left = pool.clone();
     let taken = take(&service, &mut instance, &mut left, settings.principal.as_deref(), now)?;
     *pool = left;
+    // A growing vector has room for four, and most instances have one.
+    instance.tasks.shrink_to_fit();
     instance.launches += 1;
     (instance.version, instance.config, instance.staged_at) = (managed.enforced, config, now);
     (instance.phase, instance.is_ready, instance.readiness) = (Phase::Active, false, None);

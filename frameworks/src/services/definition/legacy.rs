@@ -5,11 +5,28 @@ use serde_json::{Map, Value, json};
 /// Rewrites a definition to today's fields. What it says in both ways stays as the new field has it.
 pub(super) fn update(definition: &mut Map<String, Value>) {
     if let Some(Value::Array(uris)) = definition.remove("uris")
-        && !definition.contains_key("fetch")
+        && definition.get("fetch").is_none_or(|fetch| *fetch == json!([]))
     {
         definition.insert("fetch".into(), uris.into_iter().map(|uri| json!({"uri": uri})).collect());
     }
+    // Clients write both, and leave one empty.
+    for (one, empty, other) in [("args", json!([]), "cmd"), ("cmd", json!(""), "args")] {
+        if definition.get(one) == Some(&empty) && definition.get(other).is_some_and(|it| !it.is_null()) {
+            definition.remove(one);
+        }
+    }
+    for constraint in definition.get_mut("constraints").and_then(Value::as_array_mut).into_iter().flatten() {
+        if let Some(parts) = constraint.as_array_mut()
+            && matches!(&parts[..], [_, operator, value] if value == "" && (operator == "UNIQUE" || operator == "GROUP_BY"))
+        {
+            parts.pop();
+        }
+    }
     let network = container_network(definition);
+    if network.is_some_and(|mode| mode != "host") {
+        // Marathon wrote the service ports of the mappings there.
+        definition.remove("portDefinitions");
+    }
     if let Some(Value::Object(address)) = definition.remove("ipAddress")
         && !definition.contains_key("networks")
     {
@@ -61,7 +78,8 @@ mod tests {
     #[test]
     fn old_fields_become_new_ones() {
         let Value::Object(mut old) = json!({
-            "uris": ["http://a/b.tgz"], "ports": [80],
+            "uris": ["http://a/b.tgz"], "fetch": [], "ports": [80], "portDefinitions": [{"port": 10000}],
+            "cmd": "nginx", "args": [], "constraints": [["hostname", "UNIQUE", ""]],
             "container": {"docker": {"image": "nginx", "network": "BRIDGE", "portMappings": [{"containerPort": 80}]}}
         }) else {
             panic!("an object")
@@ -71,6 +89,7 @@ mod tests {
             Value::Object(old),
             json!({
                 "fetch": [{"uri": "http://a/b.tgz"}], "networks": [{"mode": "container/bridge"}],
+                "cmd": "nginx", "constraints": [["hostname", "UNIQUE"]],
                 "container": {"docker": {"image": "nginx"}, "portMappings": [{"containerPort": 80}]}
             })
         );

@@ -40,17 +40,20 @@ impl Variables {
         }
     }
 
-    /// `PORT0`, `PORT_<NAME>` and so on. A container on its own network listens on its own port.
+    /// `PORT0`, `PORT_<NAME>` and so on: the ports of the machine, or those of the container if they are not mapped.
     pub(super) fn ports(&mut self, ports: &[Numbered<'_>]) {
         let mut all = Vec::new();
         for port in ports {
-            let Some(number) = port.inside() else { continue };
+            let Some(number) = port.host.or(port.inside()) else { continue };
             if all.is_empty() {
                 self.set("PORT", number);
             }
             self.set(&format!("PORT{}", all.len()), number);
             if let Some(name) = port.port.name {
                 self.set(&format!("PORT_{}", variable_name(name)), number);
+            }
+            if let Some(inside) = port.port.container.filter(|inside| *inside > 0) {
+                self.set(&format!("PORT_{inside}"), number);
             }
             all.push(number.to_string());
         }

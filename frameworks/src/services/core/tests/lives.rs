@@ -37,6 +37,32 @@ fn a_second_change_waits_or_is_forced() {
 }
 
 #[test]
+fn a_forced_change_takes_over_what_the_cancelled_one_has_left() {
+    let mut world = World::new(&["a"]);
+    let web = json!({"id": "web", "cmd": "web", "dependencies": ["/db"]});
+    world.update(json!([{"id": "db", "cmd": "db", "cpus": 1000}, web]), false).unwrap();
+    world.settle();
+    assert!(world.tasks.is_empty(), "no agent has room for the database");
+    world.update(json!([{"id": "db", "cmd": "db"}]), true).unwrap();
+    world.settle();
+    assert_eq!(world.commands(), ["db", "web"]);
+    assert!(world.services.deployments.is_empty());
+}
+
+#[test]
+fn what_others_need_ends_after_them() {
+    let mut world = World::new(&["a"]);
+    let web = json!({"id": "web", "cmd": "web", "dependencies": ["/db"]});
+    world.update(json!([{"id": "db", "cmd": "db"}, web]), false).unwrap();
+    world.settle();
+    let services = [(id("db"), None), (id("web"), None)].into();
+    world.request(Request { services, ..Request::default() }).unwrap();
+    assert!(matches!(&world.killed()[..], [task] if task.starts_with("web")), "{:?}", world.killed());
+    world.settle();
+    assert!(world.tasks.is_empty());
+}
+
+#[test]
 fn going_back_keeps_the_instances_that_are_left() {
     let mut world = World::new(&["a"]);
     world.update(json!([{"id": "web", "cmd": "a", "instances": 3}]), false).unwrap();
