@@ -25,10 +25,10 @@ pub(super) fn line_2018(tasks: &mut Tasks, line: &str, sizes: Sizes) -> Result<(
         7 => {
             // A machine has several lines if its state changed.
             if fields.number(1, "time_stamp")? == 0.0 {
-                tasks.add_machine(resources(
-                    fields.number(4, "cpu_num")?,
-                    mem(fields.some_number(5, "mem_size")?),
-                ));
+                tasks.add_machine(
+                    fields.text(0),
+                    resources(fields.number(4, "cpu_num")?, mem(fields.some_number(5, "mem_size")?)),
+                );
             }
         }
         n => return Err(format!("expected 9 columns of batch_task or 7 of machine_meta, found {n}")),
@@ -71,7 +71,7 @@ pub(super) fn line_gpu_2023(tasks: &mut Tasks, line: &str, _: Sizes) -> Result<(
                 fields.number(2, "memory_mib")?,
                 fields.number(3, "gpu")?,
             );
-            tasks.add_machine(has);
+            tasks.add_machine(fields.text(0), has);
         }
         n => return Err(format!("expected 11 columns of pods or 5 of nodes, found {n}")),
     }

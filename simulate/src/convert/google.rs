@@ -33,7 +33,7 @@ pub(super) fn line_2011(tasks: &mut Tasks, line: &str, sizes: Sizes) -> Result<(
         6 => {
             if fields.number(2, "event type")? == 0.0 {
                 let has = (fields.some_number(4, "CPUs")?, fields.some_number(5, "memory")?);
-                tasks.add_machine(needs(has.0, has.1, sizes));
+                tasks.add_machine(fields.text(1), needs(has.0, has.1, sizes));
             }
         }
         8 => {}
@@ -54,7 +54,7 @@ pub(super) fn line_2019(tasks: &mut Tasks, line: &str, sizes: Sizes) -> Result<(
     };
     if value.get("machine_id").is_some() && value.get("instance_index").is_none() {
         if kind == 1 {
-            tasks.add_machine(amounts("capacity"));
+            tasks.add_machine(&value["machine_id"].to_string(), amounts("capacity"));
         }
         return Ok(());
     }

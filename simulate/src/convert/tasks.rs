@@ -1,6 +1,6 @@
 //! Collects the tasks of a trace into jobs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Converted;
 use crate::scenario::trace::Job;
@@ -27,6 +27,7 @@ struct Open {
 #[derive(Debug, Default)]
 pub(super) struct Tasks {
     machines: BTreeMap<String, u32>,
+    machine_ids: BTreeSet<String>,
     /// By job and index.
     open: BTreeMap<(String, u64), Open>,
     /// By job and what its tasks need.
@@ -34,8 +35,11 @@ pub(super) struct Tasks {
 }
 
 impl Tasks {
-    pub(super) fn add_machine(&mut self, resources: String) {
-        *self.machines.entry(resources).or_default() += 1;
+    /// A machine that comes back counts once.
+    pub(super) fn add_machine(&mut self, id: &str, resources: String) {
+        if self.machine_ids.insert(id.to_owned()) {
+            *self.machines.entry(resources).or_default() += 1;
+        }
     }
 
     /// Tasks that ran for this many seconds.
