@@ -72,6 +72,8 @@ pub(crate) fn normalize(
     let mut out = Vec::new();
     let mut seen = BTreeSet::new();
     let mut rest = given.iter();
+    // In `mesos exec web ls --all`, the flags after the second word belong to another program.
+    let (program_at, mut n_words) = (command.get_positionals().position(Arg::is_trailing_var_arg_set), 0);
     while let Some(arg) = rest.next() {
         if arg == "--" {
             out.push(arg.clone());
@@ -80,6 +82,11 @@ pub(crate) fn normalize(
         }
         let Some(body) = arg.strip_prefix("--").filter(|body| !body.is_empty()) else {
             out.push(arg.clone());
+            n_words += usize::from(!arg.starts_with('-'));
+            if program_at.is_some_and(|at| n_words > at) {
+                out.extend(rest.cloned());
+                break;
+            }
             continue;
         };
         let (name, value) = match body.split_once('=') {
@@ -172,8 +179,10 @@ pub(crate) fn context_last(mut given: Vec<String>) -> Vec<String> {
     };
     if given.len() > 1 + n_words {
         let context: Vec<_> = given.drain(1..=n_words).collect();
-        // What follows `--` belongs to another program.
-        let end = given.iter().position(|word| word == "--").unwrap_or(given.len());
+        // What follows `--` belongs to another program. `exec` needs no `--` for that.
+        let exec = given.iter().take(3).position(|word| word == "exec").map(|at| at + 1);
+        let exec = exec.filter(|end| *end == 2 || given[1] == "task");
+        let end = exec.or_else(|| given.iter().position(|word| word == "--")).unwrap_or(given.len());
         let rest = given.split_off(end);
         given.extend(context.into_iter().chain(rest));
     }
@@ -284,7 +293,8 @@ mod tests {
         for (given, moved) in [
             ("mesos --context a tasks x", "mesos tasks x --context a"),
             ("mesos --context=a agents drain a71", "mesos agents drain a71 --context=a"),
-            ("mesos --context a exec web -- ls -l", "mesos exec web --context a -- ls -l"),
+            ("mesos --context a exec web -- ls -l", "mesos exec --context a web -- ls -l"),
+            ("mesos --context a task exec web ls", "mesos task exec --context a web ls"),
         ] {
             assert_eq!(context_last(words(given)), words(moved));
         }

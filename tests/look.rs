@@ -47,6 +47,10 @@ fn lists_show_what_runs_and_what_failed() {
     let (_, json, _) = run(&cluster, &["tasks", "-o", "json", "name:web"]);
     let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
     assert_eq!((&json[0]["state"], &json[0]["cpus"]), (&"running".into(), &1.0.into()));
+    for (list, name, state) in [("tasks", "web", "running"), ("agents", "S0", "active")] {
+        let (_, json, _) = run(&cluster, &[list, "show", name, "-o", "json"]);
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&json).expect("JSON")["state"], state);
+    }
     let (_, shown, _) = run(&cluster, &["tasks", "show", "backup"]);
     assert!(shown.contains("exited with status 3") && shown.contains("failed"), "{shown}");
     assert!(
@@ -98,6 +102,7 @@ fn lists_show_what_runs_and_what_failed() {
     assert_eq!(code, Some(8), "{status}");
     assert!(status.contains("1 master · 1 agent · 1 task\ncpus 25 %"), "{status}");
     assert!(status.contains("! 1 task of backup failed  exited with status 3"), "{status}");
+    assert!(status.contains("    mesos why task:backup\n"), "{status}");
 }
 
 #[test]
@@ -125,7 +130,14 @@ fn errors_say_what_to_do_and_have_their_exit_codes() {
 #[test]
 fn a_task_that_cannot_start_is_explained_at_once() {
     let cluster = Cluster::start();
+    assert_eq!(run(&cluster, &["quota", "set", "eng", "--guarantee=cpus:4"]).0, Some(0));
+    assert_eq!(run(&cluster, &["reservations", "add", "S0", "disk:1000", "--role=db"]).0, Some(0));
     for (resources, why) in [
+        ("cpus:1;mem:10", "nothing in the next cycle (what is left is held back for role eng)."),
+        (
+            "disk:500",
+            "waiting: 1 agent has room for disk:500, with resources that are reserved for a role. But",
+        ),
         ("cpus:64;mem:10", "waiting: No agent has cpus:64. The largest has cpus:4"),
         ("cpu:1", "waiting: No agent has a resource `cpu`. Did you mean `cpus`?"),
     ] {
@@ -167,6 +179,42 @@ fn events_are_followed_until_nobody_reads_them() {
     states.sort_unstable();
     states.dedup();
     assert_eq!(states.len(), n, "{text}");
+}
+
+#[test]
+fn events_name_the_host_of_an_agent_that_is_unreachable_or_gone() {
+    let cluster = Cluster::start();
+    let host = run(&cluster, &["agents", "-o", "name"]).1;
+    // Asking for events also has the master record them.
+    let hosts = |state: &str| {
+        let events = support::get_json(cluster.port, &format!("/views/events?filter=state:{state}"));
+        events["rows"][0]["name"].as_str().map(|name| format!("{name}\n"))
+    };
+    assert_eq!(hosts("unreachable"), None);
+    cluster.agent.signal("-STOP");
+    eventually(SOON, "it is unreachable", || hosts("unreachable,gone").is_some());
+    cluster.agent.signal("-CONT");
+    assert_eq!((hosts("unreachable"), hosts("gone")), (Some(host.clone()), None));
+    cluster.wait_for_agents(1);
+    let (code, _, error) = run(&cluster, &["maintenance", "start", host.trim(), "--yes"]);
+    assert_eq!(code, Some(0), "{error}");
+    eventually(SOON, "it is gone", || hosts("gone").is_some());
+    assert_eq!(hosts("gone"), Some(host));
+}
+
+#[test]
+fn a_followed_list_shows_the_rows_that_leave_its_filter() {
+    let cluster = Cluster::start();
+    let log = cluster.dir.path().join("tasks.log");
+    let mut follows = mesos();
+    follows.args(["tasks", "state:running", "-w", &format!("--master={}", cluster.address())]);
+    let _follows = Daemon::start(follows.stdout(std::fs::File::create(&log).expect("a file")));
+    let seen = |state: &str| std::fs::read_to_string(&log).is_ok_and(|text| text.contains(state));
+    let end = cluster.dir.path().join("end");
+    let _web = cluster.execute("web", &format!("until [ -e {} ]; do sleep 0.1; done", end.display()));
+    eventually(SOON, "it runs", || seen("running"));
+    std::fs::write(end, "").expect("written");
+    eventually(SOON, "its end is shown", || seen("finished"));
 }
 
 #[test]
@@ -244,13 +292,24 @@ fn contexts_name_clusters() {
 
 #[test]
 fn packages_get_a_manual_page_for_each_command() {
-    let dir = tempfile::tempdir().expect("a directory");
-    assert!(mesos().arg("man").arg(dir.path()).status().expect("it runs").success());
+    let root = tempfile::tempdir().expect("a directory");
+    let (bin, dir) = (root.path().join("usr/bin"), root.path().join("usr/share/man/man1"));
+    std::fs::create_dir_all(&bin).expect("a directory");
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_mesos"), bin.join("mesos")).expect("a link");
+    let script = |name: &str, action: &str| {
+        let mut shell = std::process::Command::new("sh");
+        shell.arg(format!("{}/packaging/{name}", env!("CARGO_MANIFEST_DIR"))).arg(action);
+        assert!(shell.env("DPKG_ROOT", root.path()).status().expect("it runs").success());
+    };
+    // `configure` would add a user to this machine.
+    script("postinst", "abort-upgrade");
     for name in ["mesos", "mesos-agents", "mesos-agents-drain"] {
-        let page = std::fs::read_to_string(dir.path().join(format!("{name}.1"))).expect("a page");
+        let page = std::fs::read_to_string(dir.join(format!("{name}.1"))).expect("a page");
         assert!(page.contains(".TH") && page.contains(".SH SYNOPSIS"), "{page}");
     }
-    assert!(!dir.path().join("mesos-pi-executor.1").exists(), "hidden commands have none");
+    assert!(!dir.join("mesos-pi-executor.1").exists(), "hidden commands have none");
+    script("postrm", "remove");
+    assert_eq!(std::fs::read_dir(&dir).expect("a directory").count(), 0);
 }
 
 #[test]

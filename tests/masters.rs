@@ -152,6 +152,31 @@ fn a_task_survives_killed_and_stopped_leaders() {
 }
 
 #[test]
+fn followed_lists_go_on_with_the_next_leader() {
+    let masters = Masters::start();
+    let first = masters.leader_among(&[0, 1, 2], 0);
+    let follow = |list: &str| {
+        let log = masters.dir.path().join(list);
+        let mut command = mesos();
+        command.args([list, "-w", "-o", "jsonl", &format!("--master={}", masters.list())]);
+        (Daemon::start(command.stdout(std::fs::File::create(&log).expect("a file"))), log)
+    };
+    let followers = [follow("events"), follow("tasks")];
+    let _agent = masters.agent();
+    let is_seen = |name: &str| {
+        eventually(SOON, "both lists show the task", || {
+            let master = format!("--master={}", masters.list());
+            mesos().args(["execute", "--command=true", "--name", name, &master]).output().expect("it runs");
+            followers.iter().all(|(_, log)| std::fs::read_to_string(log).is_ok_and(|it| it.contains(name)))
+        });
+    };
+    is_seen("before");
+    let (code, _, error) = masters.change(&["transfer", &masters.at((first + 1) % 3)]);
+    assert_eq!(code, Some(0), "{error}");
+    is_seen("afterwards");
+}
+
+#[test]
 fn masters_are_added_removed_and_replaced() {
     let mut masters = Masters::start();
     let first = masters.leader_among(&[0, 1, 2], 0);

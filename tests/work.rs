@@ -72,6 +72,11 @@ fn a_command_runs_beside_a_task() {
     let done = run(&cluster, &["exec", "-i=false", "web", "--", "sh", "-c", script]);
     assert_eq!(done, (Some(7), "green\n".to_owned(), "bad\n".to_owned()));
     assert_eq!(run(&cluster, &["exec", "web", "--", "/no/such/program"]).0, Some(1));
+    // Mesos's own command needs no `--`.
+    let done = run(&cluster, &["task", "exec", "web", "echo", "y", "--tty", "-t", "--", "z"]);
+    assert_eq!(done, (Some(0), "y --tty -t -- z\n".to_owned(), String::new()));
+    let master = format!("--master={}", cluster.address());
+    assert_eq!(run(&cluster, &["exec", "web", &master, "--", "echo", "y"]).1, "y\n");
     assert_eq!(run(&cluster, &["exec", "nobody", "--", "true"]).0, Some(3));
     let (code, _, why) = run(&cluster, &["attach", "web"]);
     assert!(code == Some(3) && why.contains("no terminal") && why.contains("mesos exec web"), "{why}");
@@ -81,7 +86,6 @@ fn a_command_runs_beside_a_task() {
     let path = cluster.dir.path().join("data");
     std::fs::write(&path, &data).expect("written");
     let input = std::fs::File::open(&path).expect("opened");
-    let master = format!("--master={}", cluster.address());
     let copied = mesos().args(["exec", &master, "web", "--", "cat"]).stdin(input).output().expect("it runs");
     assert!(copied.status.success() && copied.stdout == data, "{} bytes", copied.stdout.len());
 

@@ -98,6 +98,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
         wait_for(&flags.after, cancel)?;
         started = Instant::now();
         let (waits, starts) = channel();
+        let _ = waits.send(options.name.clone());
         let (asked, needed) = (masters.clone(), options.resources.clone());
         std::thread::Builder::new()
             .name("explains".to_owned())
@@ -195,7 +196,7 @@ fn told(summary: &Summary, n_run: u64, took: Duration, directory: &Path) -> Stri
 /// Shows the progress. The explanation why nothing starts ends with the first executor.
 struct Shown {
     progress: StderrProgress,
-    waits: Option<Sender<()>>,
+    waits: Option<Sender<String>>,
 }
 
 impl Progress for Shown {

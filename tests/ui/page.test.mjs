@@ -157,6 +157,19 @@ test("the links of Mesos's own page go on working", async () => {
     await heading(page, title)
     assert.ok((await page.evaluate(() => location.hash)).startsWith(at), hash)
   }
+  const { agent_id } = (await cluster.get('/views/tasks?filter=name:spark')).rows[0]
+  const executors = `frameworks/${framework.id}/executors`
+  const files = `#/tasks/${framework.id}/spark/files`
+  for (const [hash, at, text] of [
+    [`#/agents/${agent_id}/${executors}/spark/browse`, files, 'stdout'],
+    [`#/slaves/${agent_id}/browse?path=${encodeURIComponent(`/var/lib/mesos/slaves/${agent_id}/${executors}/spark/runs/latest/logs`)}`, `${files}?path=logs`, 'logs'],
+    [`#/agents/${agent_id}/${executors}/spark/tasks/spark/browse`, files, 'stdout'],
+    [`#/agents/${agent_id}/${executors}/other/browse`, 'executor_id:%22%3Dother%22', 'Tasks'],
+  ]) {
+    await page.evaluate(hash => { location.hash = hash }, hash)
+    await page.waitForFunction(at => location.hash.endsWith(at), at)
+    await page.locator('main').getByText(text, { exact: true }).first().waitFor()
+  }
   await page.context().close()
 })
 

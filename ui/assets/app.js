@@ -17,15 +17,20 @@ const pages = [
 
 /** The pages of one thing. */
 const details = { agents: 'agent', tasks: 'task', frameworks: 'framework', apps: 'app', jobs: 'job' }
-const files = new Set([...pages.flat().map(([to]) => to), 'log', 'login'])
+const files = new Set([...pages.flat().map(([to]) => to), 'log', 'login', 'sandbox'])
 /** The file in `pages/`, which is loaded when it is first opened. */
 const fileOf = ([name = '', id]) => id && details[name] || (files.has(name) ? name : undefined)
 
 /** The links of Apache Mesos's own page go on working. */
-function moved([first, id, second, framework]) {
-  if (first === 'slaves') return address(['agents', ...[id, second, framework].filter(Boolean)].map(encodeURIComponent).join('/'))
-  if (first === 'agents' && second === 'frameworks' && framework) return address('tasks', { filter: `agent_id:${id} framework_id:${framework}` })
-  if (first === 'agents' && second === 'browse') return address(`agents/${id}`)
+function moved(path, parameters) {
+  const [first, id, second, framework, , executor, , task] = path
+  if (first === 'slaves') return address(['agents', ...path.slice(1)].map(encodeURIComponent).join('/'), Object.fromEntries(parameters))
+  if (first !== 'agents') return
+  const filter = (...ids) => ['agent_id', 'framework_id', 'executor_id', 'id'].flatMap((key, n) => ids[n] ? `${key}:${n < 2 ? ids[n] : `"=${ids[n]}"`}` : []).join(' ')
+  if (second === 'frameworks' && framework) return address(executor && path.at(-1) === 'browse' ? 'sandbox' : 'tasks', { filter: filter(id, framework, executor, task) })
+  if (second !== 'browse') return
+  const found = parameters.get('path')?.match(/\/frameworks\/([^/]+)\/executors\/([^/]+)(?:\/runs\/[^/]+(?:\/tasks\/([^/]+))?\/?(.*))?/)
+  return found ? address('sandbox', { filter: filter(id, ...found.slice(1, 4)), path: found[4] }) : address(`agents/${id}`)
 }
 
 function useTheme() {
@@ -155,7 +160,7 @@ function Said({ summary }) {
 const Nowhere = () => html`<${Page} title="There is no such page" command="mesos ui"><${Empty} title="The address is wrong."><a href="#/">Overview</a><//><//>`
 
 function App() {
-  const { path } = useAddress()
+  const { path, parameters } = useAddress()
   const { isStranger } = useConnection()
   const summary = useView({ view: 'summary' })?.document
   const [loaded, load] = useState({ '': Overview })
@@ -164,7 +169,7 @@ function App() {
     document.body.dataset.cluster = summary.cluster ?? summary.leader
     knowMasters(summary.masters)
   }, [summary])
-  const elsewhere = moved(path)
+  const elsewhere = moved(path, parameters)
   const file = isStranger ? 'login' : fileOf(path)
   // A page stays while its parts are looked at.
   const key = path.slice(0, file === 'task' ? 3 : 2).join('/')

@@ -109,6 +109,9 @@ pub(crate) fn run(flags: ExecuteFlags) -> anyhow::Result<ExitCode> {
     let (mut waiting, mut launched) = (tasks.len(), Some(launched));
     let tells = happens.clone();
     let follow = move |event: &Event| {
+        if let (Event::Registered(id), Some(launched)) = (event, &launched) {
+            let _ = launched.send(id.to_string());
+        }
         if matches!(event, Event::Launched { .. }) {
             waiting = waiting.saturating_sub(1);
             if waiting == 0 {
@@ -135,21 +138,36 @@ pub(crate) fn run(flags: ExecuteFlags) -> anyhow::Result<ExitCode> {
     Ok(if finished { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Tells why no agent takes a task, until all have started.
-pub(super) fn explain(masters: &Masters, resources: &str, starts: &Receiver<()>) {
-    let (mut wait, mut told) = (PATIENCE, String::new());
-    while starts.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
-        wait = ASK_INTERVAL;
-        let answer = Client::of(masters).and_then(|client| why(&client, resources));
-        let text = match answer {
-            // An offer is on its way.
-            Ok(answer) if answer.good => continue,
-            Ok(answer) => format!("waiting: {}", answer.answer),
-            Err(error) => format!("waiting: {error:#}"),
-        };
-        if text != told {
-            eprintln!("{text}");
+/// Tells why no agent takes a task. `starts` brings the id or name of the framework, and closes when all tasks have started.
+pub(super) fn explain(masters: &Masters, resources: &str, starts: &Receiver<String>) {
+    let (mut wait, mut told, mut framework) = (PATIENCE, String::new(), None);
+    loop {
+        match starts.recv_timeout(wait) {
+            Ok(name) => {
+                (framework, wait) = (Some(name), PATIENCE);
+                continue;
+            }
+            Err(RecvTimeoutError::Timeout) => wait = ASK_INTERVAL,
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+        let found = obstacle(masters, resources, framework.as_deref());
+        if let Some(text) = found.unwrap_or_else(|error| Some(format!("{error:#}")))
+            && text != told
+        {
+            eprintln!("waiting: {text}");
             told = text;
         }
     }
+}
+
+/// Why the framework does not get these resources. `None` if an offer is on its way.
+fn obstacle(masters: &Masters, resources: &str, framework: Option<&str>) -> anyhow::Result<Option<String>> {
+    let client = Client::of(masters)?;
+    let room = why(&client, resources)?;
+    if !room.good {
+        return Ok(Some(room.answer));
+    }
+    // Quota, limits and reservations can keep the room from this framework.
+    let own = framework.and_then(|framework| why(&client, framework).ok()).filter(|own| !own.good);
+    Ok(own.map(|own| format!("{} But {}", room.answer, own.line())))
 }

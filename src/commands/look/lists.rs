@@ -80,7 +80,9 @@ pub(crate) fn run(list: &'static List, flags: ListFlags) -> anyhow::Result<ExitC
     let words: Vec<&str> = flags.filter.iter().map(String::as_str).collect();
     let words = match &words[..] {
         // `inspect` is the word of Mesos's own command, and so is `list`.
-        ["show" | "inspect", name @ ..] if !name.is_empty() => return show(list, &client, &name.join(" ")),
+        ["show" | "inspect", name @ ..] if !name.is_empty() => {
+            return show(list, &client, &name.join(" "), &flags.form);
+        }
         ["list", rest @ ..] => rest,
         all => all,
     };

@@ -66,6 +66,7 @@ struct Problem {
     detail: String,
     since: Option<f64>,
     happened: Option<usize>,
+    link: String,
     command: String,
 }
 
@@ -116,8 +117,8 @@ impl Report {
 fn changes(before: &[Problem], now: &[Problem]) -> String {
     let is_new = |it: &&Problem| !before.iter().any(|old| old.what == it.what && old.detail == it.detail);
     let new = now.iter().filter(is_new).map(|it| format!("! {}\n", it.facts().join("  ")));
-    // The command stays the same while a number changes.
-    let is_over = |it: &&Problem| !now.iter().any(|other| other.command == it.command);
+    // The link stays the same while a number changes.
+    let is_over = |it: &&Problem| !now.iter().any(|other| other.link == it.link);
     let over = before.iter().filter(is_over).map(|it| format!("over: {}\n", it.what));
     over.chain(new).collect()
 }
@@ -212,6 +213,7 @@ mod tests {
             detail: "a17 and a18".to_owned(),
             since: Some(now() - 360.0),
             happened: None,
+            link: String::new(),
             command: "mesos agents state:unreachable".to_owned(),
         };
         let text =
@@ -222,12 +224,13 @@ mod tests {
 
     #[test]
     fn a_problem_is_told_when_it_begins_and_when_it_is_over() {
-        let problem = |what: &str, command: &str| Problem {
+        let problem = |what: &str, link: &str| Problem {
             what: what.to_owned(),
             detail: String::new(),
             since: None,
             happened: None,
-            command: command.to_owned(),
+            link: link.to_owned(),
+            command: what.to_owned(),
         };
         let (one, two) = (problem("1 task failed", "a"), problem("2 tasks failed", "a"));
         let both = [problem("2 tasks failed", "a"), problem("spark is away", "b")];

@@ -127,6 +127,13 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
 }
 
 impl Answer {
+    /// The first sentence and the reasons. It has no times, so it stays the same while the reasons do.
+    pub(crate) fn line(&self) -> String {
+        let first = self.answer.split(". ").next().unwrap_or_default().trim_end_matches('.');
+        let reasons: Vec<_> = self.reasons.iter().map(|it| it.because.as_str()).collect();
+        if reasons.is_empty() { format!("{first}.") } else { format!("{first} ({}).", reasons.join("; ")) }
+    }
+
     pub(crate) fn text(&self, on: Option<&str>) -> String {
         if let (Some(agent), [reason]) = (on, &self.reasons[..]) {
             let detail =

@@ -25,8 +25,8 @@ pub(crate) struct ExecFlags {
     /// A task that runs, by its name or id.
     #[arg(value_name = "TASK")]
     task: String,
-    /// The command and its arguments; a shell by default.
-    #[arg(value_name = "COMMAND", last = true)]
+    /// The command and its arguments; a shell by default. Flags of `mesos` come before it.
+    #[arg(value_name = "COMMAND", trailing_var_arg = true)]
     command: Vec<String>,
     /// Pass the input on.
     #[arg(short = 'i', long = "interactive", default_value_t = true, action = ArgAction::Set)]

@@ -64,7 +64,7 @@ impl Cluster {
 
     /// Removes an agent with its executors and offers. Its tasks have been removed already. `change` is what subscribers are
     /// told.
-    pub(crate) fn drop_agent(&mut self, id: &AgentId, pid: &Upid, change: fn(AgentId) -> Change) {
+    pub(crate) fn drop_agent(&mut self, id: &AgentId, pid: &Upid, change: fn(Arc<Agent>) -> Change) {
         for (framework_id, executor_id) in self.agents.executors_on(id) {
             self.remove_executor(&framework_id, id, &executor_id);
         }
@@ -72,8 +72,8 @@ impl Cluster {
         self.cancel_removal(id);
         self.allocator(AllocatorCall::RemoveAgent(id.clone()));
         self.push(Effect::StopObserving(id.clone()));
-        self.agents.remove(id);
-        self.changed(|_| Some(change(id.clone())));
+        let agent = self.agents.remove(id);
+        self.changed(|_| agent.map(change));
         tracing::info!(agent = %id, %pid, "agent removed");
     }
 

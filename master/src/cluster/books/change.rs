@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use api::v1::{AgentId, FrameworkId, TaskStatus};
+use api::v1::{FrameworkId, TaskStatus};
 
 use crate::cluster::Cluster;
 use crate::cluster::agents::Agent;
@@ -22,9 +22,9 @@ pub(crate) enum Change {
         status: Box<TaskStatus>,
     },
     AgentAdded(Arc<Agent>),
-    AgentRemoved(AgentId),
+    AgentRemoved(Arc<Agent>),
     /// It is unreachable or gone. Subscribers learn it from its tasks, as from Apache's masters.
-    AgentLost(AgentId),
+    AgentLost(Arc<Agent>),
     FrameworkAdded(Arc<Framework>),
     /// It subscribed again, or its info changed.
     FrameworkUpdated(Arc<Framework>),
@@ -44,8 +44,8 @@ impl fmt::Display for Change {
                 write!(f, "task {} of framework {} is {state}", task.task_id, task.framework_id)
             }
             Change::AgentAdded(agent) => write!(f, "agent {} added", agent.id),
-            Change::AgentRemoved(id) => write!(f, "agent {id} removed"),
-            Change::AgentLost(id) => write!(f, "agent {id} lost"),
+            Change::AgentRemoved(agent) => write!(f, "agent {} removed", agent.id),
+            Change::AgentLost(agent) => write!(f, "agent {} lost", agent.id),
             Change::FrameworkAdded(framework) => write!(f, "framework {} added", framework.id),
             Change::FrameworkUpdated(framework) => write!(f, "framework {} updated", framework.id),
             Change::FrameworkDisconnected(framework) => write!(f, "framework {} disconnected", framework.id),

@@ -18,7 +18,7 @@ impl Subscriber {
     pub(super) fn receive(&mut self, change: Change) {
         match change {
             Change::AgentAdded(agent) => assert!(self.agents.insert(agent.id.clone())),
-            Change::AgentRemoved(id) | Change::AgentLost(id) => assert!(self.agents.remove(&id)),
+            Change::AgentRemoved(it) | Change::AgentLost(it) => assert!(self.agents.remove(&it.id)),
             Change::FrameworkAdded(it) => {
                 assert_eq!(self.frameworks.insert(it.id.clone(), it.is_connected()), None);
             }

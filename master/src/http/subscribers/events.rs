@@ -56,8 +56,8 @@ pub(super) fn event_of(change: &Change, orders: Orders) -> Option<Event> {
             };
             Event { agent_added: Some(event::AgentAdded { agent }), ..of(Type::AgentAdded) }
         }
-        Change::AgentRemoved(id) => Event {
-            agent_removed: Some(event::AgentRemoved { agent_id: id.clone() }),
+        Change::AgentRemoved(agent) => Event {
+            agent_removed: Some(event::AgentRemoved { agent_id: agent.id.clone() }),
             ..of(Type::AgentRemoved)
         },
         Change::FrameworkAdded(it) => Event {

@@ -113,9 +113,10 @@ impl Event {
             // The agent may know of a later state already, which gets an event of its own.
             Change::TaskUpdated { task: it, status } => task(&it.framework_id, &it.task_id, status.state()),
             Change::AgentAdded(agent) => event("agent", agent.id.as_str(), &agent.info.hostname, "active"),
-            Change::AgentRemoved(id) | Change::AgentLost(id) => {
-                let host = cluster.agents.lost.get(id).map_or("", |lost| &lost.info.hostname);
-                event("agent", id.as_str(), host, "gone")
+            Change::AgentRemoved(agent) | Change::AgentLost(agent) => {
+                let state =
+                    if cluster.agents.unreachable.contains_key(&agent.id) { "unreachable" } else { "gone" };
+                event("agent", agent.id.as_str(), &agent.info.hostname, state)
             }
             Change::FrameworkAdded(it) => framework(it, "connected"),
             Change::FrameworkUpdated(it) | Change::FrameworkDisconnected(it) => {

@@ -1,5 +1,6 @@
 //! What an operator should look at, in one sentence each.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::v1::{FrameworkId, TaskState};
@@ -116,8 +117,9 @@ fn all(seen: &Seen) -> Vec<Problem> {
 fn lost_agents(seen: &Seen) -> Vec<Problem> {
     let snapshot = &seen.snapshot;
     // A restarted agent has a new id. The old one stays in the registry for days.
-    let returned: BTreeSet<_> =
-        snapshot.agents.values().map(|agent| (&agent.info.hostname, agent.info.port)).collect();
+    let returned: LazyCell<BTreeSet<_>, _> = LazyCell::new(|| {
+        snapshot.agents.values().map(|agent| (&agent.info.hostname, agent.info.port)).collect()
+    });
     let mut problems = Vec::new();
     for state in ["unreachable", "disconnected"] {
         let lost: Vec<_> = agents(snapshot)
@@ -156,7 +158,7 @@ fn lost_agents(seen: &Seen) -> Vec<Problem> {
 
 fn failed_tasks(seen: &Seen) -> Vec<Problem> {
     const FAILED: [TaskState; 3] = [TaskState::TaskFailed, TaskState::TaskError, TaskState::TaskLost];
-    let mut groups: BTreeMap<(&str, &str), (usize, f64)> = BTreeMap::new();
+    let mut groups: BTreeMap<(&str, &str), (usize, f64, &str)> = BTreeMap::new();
     let snapshot = &seen.snapshot;
     // Tasks whose end is not acknowledged yet are among those that run, of which there may be a million.
     let some_wait = FAILED.iter().any(|state| snapshot.tasks.get(state).is_some_and(|n| *n > 0));
@@ -170,14 +172,17 @@ fn failed_tasks(seen: &Seen) -> Vec<Problem> {
     for (framework, task) in tasks.filter(|(_, task)| FAILED.contains(&task.state())) {
         let brief = task.brief();
         let Some(since) = brief.since.filter(|since| *since > seen.now - FAILED_FOR) else { continue };
-        let (n, last) = groups.entry((&framework.info.name, &brief.reason)).or_default();
+        let (n, last, id) = groups.entry((&framework.info.name, &brief.reason)).or_default();
         *n += 1;
+        *id = task.task_id.as_str();
         *last = last.max(since);
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
-    groups.sort_by(|(_, (_, one)), (_, (_, other))| other.total_cmp(one));
+    groups.sort_by(|(_, (_, one, _)), (_, (_, other, _))| other.total_cmp(one));
     groups.truncate(EACH_MAX);
-    let problem = |((framework, reason), (n, last)): ((&str, &str), (usize, f64))| {
+    let problem = |((framework, reason), (n, last, id)): ((&str, &str), (usize, f64, &str))| {
+        // People copy the command into a shell, and frameworks choose the ids.
+        let is_plain = id.chars().all(|c| c.is_ascii_alphanumeric() || "._-:".contains(c));
         let filter = format!("state:failed,error,lost framework:{} since:1h", in_quotes(framework));
         Problem {
             key: format!("failed {framework} {reason}"),
@@ -188,7 +193,11 @@ fn failed_tasks(seen: &Seen) -> Vec<Problem> {
             happened: true,
             link: format!("#/tasks?filter={filter}"),
             see: "Tasks",
-            command: format!("mesos tasks {}", filter.replace('"', "'")),
+            command: if n == 1 && is_plain {
+                format!("mesos why task:{id}")
+            } else {
+                format!("mesos tasks {}", filter.replace('"', "'"))
+            },
             ..Problem::default()
         }
     };

@@ -5,14 +5,19 @@ use std::process::ExitCode;
 use serde_json::Value;
 
 use super::columns::{Object, named, text, texts};
-use super::{List, find};
+use super::{FormFlags, List, find};
 use crate::client::{Client, path};
 use crate::commands::work::Sandbox;
 use crate::output::{Rows, now, number, print, shell_word, span};
 
 /// `mesos tasks show web`: everything that is known of one row.
-pub(super) fn show(list: &List, client: &Client, name: &str) -> anyhow::Result<ExitCode> {
+pub(super) fn show(list: &List, client: &Client, name: &str, form: &FormFlags) -> anyhow::Result<ExitCode> {
     let row = &find(list, client, name, "")?;
+    if let Some(form @ ("json" | "jsonl" | "name")) = form.output.as_deref() {
+        let line = if form == "name" { text(row, list.name) } else { serde_json::to_string(row)? };
+        print(&(line + "\n"));
+        return Ok(ExitCode::SUCCESS);
+    }
     let mut rows = Rows::new(vec![("", false), ("", false)], false);
     let cells = |(name, value): (&String, &Value)| {
         let value = match (name.as_str(), value) {

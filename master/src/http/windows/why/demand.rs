@@ -18,11 +18,16 @@ pub(super) fn answer(demand: &Resources, seen: &Seen) -> Answer {
             agent.offers.iter().filter_map(|id| seen.snapshot.offers.get(id)).map(|offer| &offer.resources);
         agent.total_used() + &sum(offers)
     };
-    let has_room = |agent: &&&Agent| {
-        agent.active
-            && plain(&agent.total).checked_sub(&plain(&used(agent))).is_some_and(|free| free.contains(demand))
+    let has_room = |agent: &Agent, counts: fn(&Entry) -> bool| {
+        let free = plain(&agent.total.filter(counts)).checked_sub(&plain(&used(agent).filter(counts)));
+        free.is_some_and(|free| free.contains(demand))
     };
-    let n_free = large_enough.iter().filter(has_room).count();
+    let active: Vec<&Agent> = large_enough.iter().copied().filter(|agent| agent.active).collect();
+    let n_free = active.iter().filter(|agent| has_room(agent, |_| true)).count();
+    let has_unreserved = || active.iter().any(|agent| has_room(agent, |entry| entry.is_allocatable_to("*")));
+    let reserved =
+        if n_free == 0 || has_unreserved() { "" } else { ", with resources that are reserved for a role" };
+    let are = |n: usize| if n == 1 { "1 agent is".to_owned() } else { format!("{n} agents are") };
     let mut help = Vec::new();
     let answer = match (agents.len(), large_enough.len(), n_free) {
         (0, ..) => "No agent is registered.".to_owned(),
@@ -30,17 +35,22 @@ pub(super) fn answer(demand: &Resources, seen: &Seen) -> Answer {
             help.push(Help { what: "A smaller demand, or a larger agent".to_owned(), ..Help::default() });
             impossible(demand, &agents)
         }
-        (_, n, 0) => {
+        (_, n, _) if active.is_empty() => {
+            help.push(Help { what: "An agent that is active again".to_owned(), ..Help::default() });
+            format!("{} large enough for {demand}, but deactivated, draining or disconnected.", are(n))
+        }
+        (_, _, 0) => {
             help.push(Help { what: "Another agent, or tasks that end".to_owned(), ..Help::default() });
-            let large = if n == 1 { "1 agent is".to_owned() } else { format!("{n} agents are") };
+            let large = are(active.len());
             format!("{large} large enough for {demand}, but others hold too much of what they have.")
         }
-        (_, _, 1) => format!("1 agent has room for {demand}."),
-        (_, _, n) => format!("{n} agents have room for {demand}."),
+        (_, _, 1) => format!("1 agent has room for {demand}{reserved}."),
+        (_, _, n) => format!("{n} agents have room for {demand}{reserved}."),
     };
     let parts = [
         (n_free, "have room now"),
-        (large_enough.len() - n_free, "are large enough, but in use"),
+        (active.len() - n_free, "are large enough, but in use"),
+        (large_enough.len() - active.len(), "are large enough, but not active"),
         (agents.len() - large_enough.len(), "are too small"),
     ];
     let reasons = parts.into_iter().filter(|(n, _)| *n > 0);

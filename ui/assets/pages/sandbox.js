@@ -1,0 +1,15 @@
+// Takes a sandbox link of Apache Mesos to the files of its task. If several tasks or none match, it lists them.
+
+import { useEffect } from '../vendor/hooks.mjs'
+import { useView } from '../live.js'
+import { address, readAddress } from '../parts.js'
+
+export default function Sandbox() {
+  const { filter, path } = Object.fromEntries(readAddress().parameters)
+  const shown = useView({ view: 'tasks', filter, rows: 2 })
+  useEffect(() => {
+    if (!shown) return
+    const task = shown.rows.size === 1 && shown.rows.get(0)
+    location.replace(task ? address(`tasks/${task.framework_id}/${encodeURIComponent(task.id)}/files`, { path }) : address('tasks', { filter }))
+  }, [shown])
+}
