@@ -58,6 +58,7 @@ impl<P: Process> ProcessCell<P> {
         ProcessCell { process, ctx, handlers: Handlers::default() }
     }
 
+    #[inline]
     fn after_step(&mut self) -> Flow {
         if let Some(installed) = self.ctx.take_installed() {
             self.handlers.extend(installed);

@@ -150,6 +150,7 @@ impl Upid {
     }
 
     /// Appends an event to a local process's queue. False if it has ended or is not local.
+    #[inline]
     pub(crate) fn post(&self, event: Event) -> bool {
         match &self.0.local {
             Some(local) if !local.ended.load(Ordering::Relaxed) => {

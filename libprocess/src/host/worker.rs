@@ -284,6 +284,7 @@ impl Worker {
 }
 
 impl WorkerLocal {
+    #[inline(always)]
     fn post(&self, key: u64, event: Event) {
         let (index, generation) = index_and_generation(key);
         let mut slots = self.slots.borrow_mut();
@@ -354,6 +355,7 @@ impl WorkerLocal {
 }
 
 impl WorkerShared {
+    #[inline(always)]
     fn deliver(&self, key: u64, item: InboxItem) {
         self.inbox.push((key, item));
         fence(Ordering::SeqCst);
