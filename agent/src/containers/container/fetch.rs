@@ -49,8 +49,8 @@ impl Container {
     pub(super) fn look_in_cache(&mut self, ctx: &mut Context<Self>) {
         let cached = self.config.command.uris.iter().map(|uri| match &self.helpers.cache {
             Some(cache) if uri.cache.unwrap_or(false) => {
-                let (user, uri) = (self.config.user.clone(), uri.value.clone());
-                cache.dispatch(move |cache, ctx| cache.get(user, uri, ctx)).flatten()
+                let (config, uri) = (self.config.clone(), uri.value.clone());
+                cache.dispatch(move |cache, ctx| cache.get(config, uri, ctx)).flatten()
             }
             _ => Future::ready(None),
         });
@@ -63,8 +63,8 @@ impl Container {
             let paths: Vec<_> =
                 container.cached.iter().map(|file| file.as_ref().map(|it| it.path.clone())).collect();
             container.starts_fetcher = true;
-            let started =
-                container.starting(ctx, move |settings, config, _| launch::fetch(settings, config, &paths));
+            let started = container
+                .starting(ctx, move |settings, config, _| launch::fetch(settings, config, &paths, None));
             ctx.then(started, Self::fetching);
         });
     }

@@ -67,14 +67,15 @@ impl Cache {
         Cache { settings, entries: IndexMap::new(), n_files: 0, used_bytes: 0, metrics: None }
     }
 
-    /// The file of a URI, as this user gets it. Downloads it if nobody has wanted it before.
+    /// The file of a URI, as the container's user gets it. If nobody has wanted it before, downloads it, and writes the progress to
+    /// this container's `stderr`.
     pub(crate) fn get(
         &mut self,
-        user: Option<String>,
+        container: Arc<ContainerConfig>,
         uri: String,
         ctx: &mut Context<Self>,
     ) -> Future<Outcome> {
-        let key = Key { user, uri };
+        let key = Key { user: container.user.clone(), uri };
         if let Some(entry) = self.entries.shift_remove(&key) {
             // Used last, so it moves to the end.
             let (_, entry) = (self.entries.insert(key.clone(), entry), self.entries.get_mut(&key));
@@ -93,7 +94,8 @@ impl Cache {
         self.n_files += 1;
         let config = self.download_of(&key);
         let (settings, own) = (self.settings.clone(), config.clone());
-        let started = ctx.blocking(move || launch::fetch_to_cache(&settings, &own));
+        let started =
+            ctx.blocking(move || launch::fetch_to_cache(&settings, &own, launch::errors_of(&container).ok()));
         ctx.then(started, move |cache, started, ctx| match started {
             Ok(Ok(pid)) => {
                 let exit = ctx.reap(pid);

@@ -149,11 +149,12 @@ pub(crate) fn start(
 }
 
 /// Starts the fetcher for the command's URIs, and returns its pid. Blocks until it has started.
-/// `cached` has the file in the cache for each URI that is there.
+/// `cached` has the file in the cache for each URI that is there. Without `errors` it writes to the sandbox's `stderr`.
 pub(crate) fn fetch(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
     cached: &[Option<PathBuf>],
+    errors: Option<File>,
 ) -> Result<u32, SandboxError> {
     let owner = owner_of(config)?;
     let cached = cached.iter().cloned().chain(std::iter::repeat(None));
@@ -167,7 +168,7 @@ pub(crate) fn fetch(
         stall_seconds: settings.fetcher.stall.as_secs().max(1),
     };
     let plan = plan(config, owner.as_ref(), Run::Fetch(orders));
-    let outputs = outputs(config, BTreeMap::new(), owner.as_ref())?;
+    let outputs = outputs(config, errors.into_iter().map(|file| (2, file.into())).collect(), owner.as_ref())?;
     let mut fetcher = launch(settings, config, "fetch", &plan, outputs)?;
     let pid = fetcher.pid;
     fetcher.go().map_err(|source| SandboxError::Start { program: settings.launcher.clone(), source })?;
@@ -178,13 +179,14 @@ pub(crate) fn fetch(
 pub(crate) fn fetch_to_cache(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
+    errors: Option<File>,
 ) -> Result<u32, SandboxError> {
     let owner = owner_of(config)?;
     let making = || failed(format!("`{}`", config.sandbox.display()));
     fs::create_dir_all(&config.sandbox).map_err(making())?;
     fs::set_permissions(&config.sandbox, fs::Permissions::from_mode(0o700)).map_err(making())?;
     give_to(&config.sandbox, owner.as_ref())?;
-    fetch(settings, config, &[])
+    fetch(settings, config, &[], errors)
 }
 
 fn plan(config: &ContainerConfig, owner: Option<&User>, run: Run) -> LaunchPlan {

@@ -1,0 +1,61 @@
+//! The files that commands name.
+
+use super::*;
+
+#[test]
+fn uris_are_fetched_before_the_command_runs() {
+    let cluster = Cluster::start();
+    let source = tempfile::tempdir().unwrap();
+    let program = source.path().join("tool");
+    std::fs::write(&program, "#!/bin/sh\necho fetched\n").unwrap();
+    let mut task = shell("t", "./tool");
+    task.command.as_mut().unwrap().uris = vec![command_info::Uri {
+        value: program.display().to_string(),
+        executable: Some(true),
+        ..Default::default()
+    }];
+    cluster.run(&framework(), task);
+    cluster.until_state("t", TaskState::TaskFinished);
+    assert_eq!(std::fs::read_to_string(cluster.sandbox("t").join("stdout")).unwrap(), "fetched\n");
+    cluster.stop();
+}
+
+#[test]
+fn a_file_that_many_tasks_want_is_downloaded_once() {
+    use std::io::{BufRead, BufReader, Write};
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let uri = format!("http://{}/words", listener.local_addr().unwrap());
+    let n_asked = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
+    let asked = n_asked.clone();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            asked.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
+            let lines = BufReader::new(stream.try_clone().unwrap()).lines().map(Result::unwrap);
+            lines.take_while(|line| !line.is_empty()).for_each(drop);
+            stream
+                .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\nConnection: close\r\n\r\nwords\n")
+                .unwrap();
+        }
+    });
+    let cluster = Cluster::start();
+    for n in 0..6 {
+        let mut task = shell(&format!("t{n}"), "cat words; echo more >> words");
+        let uri = command_info::Uri { value: uri.clone(), cache: Some(true), ..Default::default() };
+        task.command.as_mut().unwrap().uris = vec![uri];
+        cluster.run(&framework(), task);
+    }
+    for n in 0..6 {
+        let id = format!("t{n}");
+        cluster.until_state(&id, TaskState::TaskFinished);
+        // What the others have added is not there.
+        assert_eq!(std::fs::read_to_string(cluster.sandbox(&id).join("stdout")).unwrap(), "words\n");
+    }
+    assert_eq!(n_asked.load(std::sync::atomic::Ordering::SeqCst), 1);
+    let errors = |n| std::fs::read_to_string(cluster.sandbox(&format!("t{n}")).join("stderr")).unwrap();
+    assert_eq!(
+        (0..6).map(errors).filter(|text| text.contains("fetched `http")).count(),
+        1,
+        "the first is told"
+    );
+    cluster.stop();
+}
