@@ -69,5 +69,6 @@ fn hyperqueue(work: &Path, n: u32) -> Result<f64, Box<dyn Error>> {
     run(Command::new("python3").args(["-m", "venv"]).arg(&environment))?;
     run(Command::new(environment.join("bin/pip")).args(["install", "-q", "hyperqueue"]))?;
     let said = run(Command::new(environment.join("bin/python")).args(["-c", HYPERQUEUE, &n.to_string()]))?;
-    Ok(said.trim().parse()?)
+    // HyperQueue logs there, too.
+    Ok(said.lines().rev().find_map(|line| line.trim().parse().ok()).ok_or("it has printed no time")?)
 }

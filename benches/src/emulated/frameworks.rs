@@ -63,9 +63,13 @@ impl Frameworks {
             let filler = Filler { load: load.clone(), offered: offered.clone(), has_new_master: false };
             SchedulerDriver::start(node, filler, info(&format!("load-{n}")), group.list())?;
         }
-        crate::daemons::eventually("the frameworks are registered", || {
-            group.count("frameworks", "load-") == Some(n)
-        })?;
+        let count = || group.count("frameworks", "load-");
+        crate::daemons::eventually("the frameworks are registered", || count() == Some(n)).map_err(
+            |error| {
+                let seen = count().map_or("no longer leads".to_owned(), |n| format!("has {n}"));
+                format!("{error}; the leader {seen}")
+            },
+        )?;
         Ok(Frameworks { load, nodes, masters: group.list(), first_offers })
     }
 
