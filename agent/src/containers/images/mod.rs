@@ -2,6 +2,7 @@
 
 mod address;
 mod copy;
+mod digest;
 mod layer;
 mod manifest;
 mod progress;

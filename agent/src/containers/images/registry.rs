@@ -11,10 +11,11 @@ use serde::Deserialize;
 use serde_json::Value;
 use ureq::http::{Response, StatusCode};
 
+use super::digest::{hash_of, name_of};
 use super::manifest::{Blob, Config, Manifest};
 use super::progress::Progress;
 use super::reference::Reference;
-use super::store::{Store, hash_of, name_of};
+use super::store::Store;
 use super::stream::Stream;
 use super::{ImageSettings, address, layer};
 use crate::containers::fetcher::download;
@@ -271,7 +272,7 @@ mod tests {
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
 
-    use super::super::store::hash;
+    use super::super::digest::hash;
     use super::*;
 
     /// Answers requests for these paths, if they have the token. The first request for each path fails. Returns the address.

@@ -7,7 +7,7 @@ use ring::digest::{Context as Hash, SHA256};
 use ureq::BodyReader;
 use ureq::http::StatusCode;
 
-use super::store::digits;
+use super::digest::digits;
 use crate::containers::fetcher::download;
 
 /// How often it is tried without any progress.

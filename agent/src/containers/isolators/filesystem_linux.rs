@@ -7,11 +7,10 @@ use std::path::{Component, Path, PathBuf};
 
 use api::resources::Resources;
 use api::v1::volume::{self, Mode, source};
-use api::v1::{ContainerInfo, Volume};
+use api::v1::{ContainerInfo, Secret, Volume};
 use rustix::fs::{AtFlags, Gid, Uid, chownat, mkdirat};
 use rustix::io::Errno;
 
-use super::secrets::secret_in;
 use super::{Isolator, IsolatorError};
 use crate::checkpoint::Layout;
 use crate::containers::ContainerConfig;
@@ -141,6 +140,12 @@ fn make_below(base: &Path, path: &Path, owner: Option<(Uid, Gid)>) -> Result<(),
         }
     }
     Ok(())
+}
+
+/// The secret that a volume consists of.
+pub(crate) fn secret_in(volume: &Volume) -> Option<&Secret> {
+    let source = volume.source.as_ref()?;
+    source.secret.as_ref().filter(|_| source.r#type() == volume::source::Type::Secret)
 }
 
 pub(super) fn has_image(container: Option<&ContainerInfo>) -> bool {

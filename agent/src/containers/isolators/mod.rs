@@ -8,7 +8,7 @@ mod disk;
 mod disk_du;
 pub(crate) mod disk_xfs;
 pub(crate) mod docker_runtime;
-mod filesystem_linux;
+pub(crate) mod filesystem_linux;
 pub(crate) mod gids;
 pub(crate) mod gpu;
 mod inherited;

@@ -4,10 +4,10 @@
 use std::io;
 use std::path::PathBuf;
 
+use api::v1::Secret;
 use api::v1::environment::variable;
-use api::v1::{Secret, Volume, volume};
 
-use super::filesystem_linux::{FilesystemLinux, Place};
+use super::filesystem_linux::{FilesystemLinux, Place, secret_in};
 use super::{Isolator, IsolatorError, operator_files};
 use crate::containers::ContainerConfig;
 use crate::containers::launch::{self, Mount, Namespace, Preparation, Wish};
@@ -33,12 +33,6 @@ impl Secrets {
             _ => Err("it has to have either a value or a reference".to_owned()),
         }
     }
-}
-
-/// The secret that a volume consists of.
-pub(crate) fn secret_in(volume: &Volume) -> Option<&Secret> {
-    let source = volume.source.as_ref()?;
-    source.secret.as_ref().filter(|_| source.r#type() == volume::source::Type::Secret)
 }
 
 fn refused(isolator: &'static str, what: String) -> impl FnOnce(String) -> IsolatorError {

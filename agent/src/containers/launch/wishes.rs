@@ -4,7 +4,7 @@ use api::v1::linux_info::IpcMode;
 use api::v1::{ContainerInfo, LinuxInfo, NetworkInfo, Volume, container_info, image, mount_propagation};
 
 use super::{SandboxError, Wish};
-use crate::containers::isolators;
+use crate::containers::isolators::filesystem_linux::secret_in;
 
 fn shares_mounts(volume: &Volume) -> bool {
     let source = volume.source.as_ref().and_then(|source| source.host_path.as_ref());
@@ -39,7 +39,7 @@ pub(super) fn refuse_unsupported(
         (Wish::Volumes, !container.volumes.is_empty(), "a volume", "filesystem/linux"),
         (
             Wish::Secrets,
-            container.volumes.iter().any(|it| isolators::secrets::secret_in(it).is_some()),
+            container.volumes.iter().any(|it| secret_in(it).is_some()),
             "a secret as a file",
             "volume/secret",
         ),

@@ -11,7 +11,7 @@ mod update;
 
 pub(crate) use register::total;
 pub(crate) use reregistration::Reregistration;
-pub(crate) use sums::Sums;
+pub(crate) use sums::{Sums, sum};
 pub(crate) use unreachable::Removals;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -97,7 +97,7 @@ impl Agent {
     }
 
     pub(crate) fn total_used(&self) -> Resources {
-        crate::cluster::frameworks::sum(self.used.values())
+        sum(self.used.values())
     }
 
     pub(crate) fn has_executor(&self, framework_id: &FrameworkId, executor_id: &ExecutorId) -> bool {

@@ -12,7 +12,8 @@ use api::v1::{AgentInfo, FrameworkId, TaskId};
 use api::wire::{self, WireValue};
 use imbl::{OrdMap, OrdSet};
 
-use crate::cluster::frameworks::{single_role, sum};
+use crate::cluster::agents::sum;
+use crate::cluster::frameworks::single_role;
 use crate::cluster::tasks::{ListedTasks, TaskRecord};
 use crate::cluster::validation::{self, Invalid};
 

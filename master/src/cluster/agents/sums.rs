@@ -33,3 +33,11 @@ impl Sums {
         sums
     }
 }
+
+pub(crate) fn sum<'a>(many: impl IntoIterator<Item = &'a Resources>) -> Resources {
+    let mut total = Resources::new();
+    for resources in many {
+        total += resources;
+    }
+    total
+}

@@ -11,9 +11,8 @@ use api::v1::{AgentId, FrameworkId, KillPolicy, TaskId, TaskState, TaskStatus};
 use super::Change;
 use super::resources::charge;
 use crate::cluster::Cluster;
-use crate::cluster::agents::Agent;
+use crate::cluster::agents::{Agent, sum};
 use crate::cluster::effect::{AgentMessage, Effect, FrameworkEvent};
-use crate::cluster::frameworks::sum;
 use crate::cluster::tasks::{MasterStatus, TaskRecord, Transition, complete_status};
 
 impl Cluster {

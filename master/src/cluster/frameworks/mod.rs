@@ -13,6 +13,7 @@ use imbl::{OrdMap, OrdSet, Vector};
 use libprocess::{Time, Upid};
 use uuid::Uuid;
 
+use crate::cluster::agents::sum;
 use crate::cluster::capabilities::FrameworkCapabilities;
 use crate::cluster::effect::{Connection, OfferOptions};
 use crate::cluster::tasks::TaskRecord;
@@ -195,14 +196,6 @@ pub(crate) fn roles_of(info: &FrameworkInfo, capabilities: FrameworkCapabilities
 pub(crate) fn single_role(info: &FrameworkInfo) -> Option<String> {
     let capabilities = FrameworkCapabilities::of(&info.capabilities);
     if capabilities.multi_role { None } else { roles_of(info, capabilities).pop() }
-}
-
-pub(crate) fn sum<'a>(many: impl IntoIterator<Item = &'a Resources>) -> Resources {
-    let mut total = Resources::new();
-    for resources in many {
-        total += resources;
-    }
-    total
 }
 
 /// All frameworks, and their connections.

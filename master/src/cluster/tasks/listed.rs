@@ -11,22 +11,9 @@ use api::v1::{AgentId, ExecutorId, FrameworkId, Resource, TaskId, TaskState};
 use api::wire::{self, WireValue};
 use prost::Message;
 
+use super::field;
 use super::record::TaskRecord;
 use crate::cluster::validation::Invalid;
-
-/// Field numbers of `Task`, and of `TaskStatus` for `TIMESTAMP`.
-pub(super) mod field {
-    pub(in super::super) const TASK_ID: u32 = 2;
-    pub(in super::super) const FRAMEWORK_ID: u32 = 3;
-    pub(in super::super) const EXECUTOR_ID: u32 = 4;
-    pub(in super::super) const AGENT_ID: u32 = 5;
-    pub(super) const STATE: u32 = 6;
-    pub(super) const RESOURCES: u32 = 7;
-    pub(super) const STATUSES: u32 = 8;
-    pub(super) const STATUS_UPDATE_STATE: u32 = 9;
-
-    pub(super) const TIMESTAMP: u32 = 6;
-}
 
 /// Reads the tasks of one agent. Equal agent ids, framework ids and resources are shared by the records.
 pub(crate) struct ListedTasks<'a> {

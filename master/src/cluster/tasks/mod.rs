@@ -2,6 +2,7 @@
 
 mod brief;
 mod executors;
+mod field;
 mod listed;
 mod record;
 mod update;

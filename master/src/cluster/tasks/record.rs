@@ -9,7 +9,7 @@ use api::v1::{AgentId, ExecutorId, FrameworkId, Task, TaskId, TaskInfo, TaskStat
 use prost::Message as _;
 
 use super::brief::Brief;
-use super::listed::field;
+use super::field;
 
 /// A task. Readers share it with the master, so an update replaces the whole record.
 ///

@@ -13,8 +13,8 @@ use api::v1::quota::{QuotaConfig, QuotaInfo, QuotaStatus};
 use api::v1::{AgentId, FrameworkId, InverseOffer, Resource, Role, WeightInfo, machine_info::Mode, value};
 use auth::Action;
 
-use crate::cluster::agents::{Agent, machine_of};
-use crate::cluster::frameworks::{Framework, sum};
+use crate::cluster::agents::{Agent, machine_of, sum};
+use crate::cluster::frameworks::Framework;
 use crate::cluster::tasks::TaskRecord;
 use crate::cluster::time_info;
 use crate::http::views::{Snapshot, roles};

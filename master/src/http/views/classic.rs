@@ -12,9 +12,9 @@ use web::write_version;
 
 use super::snapshot::Snapshot;
 use super::{Document, Write};
-use crate::cluster::agents::Agent;
+use crate::cluster::agents::{Agent, sum};
 use crate::cluster::effect::Connection;
-use crate::cluster::frameworks::{Framework, sum};
+use crate::cluster::frameworks::Framework;
 use crate::cluster::offers::OfferRecord;
 use crate::cluster::tasks::TaskRecord;
 use crate::http::redirect::write_leader;

@@ -9,8 +9,7 @@ use auth::{Action, Rights};
 use libprocess::Time;
 
 use super::rows::state_name;
-use super::value::Value;
-use super::window::Row;
+use super::value::{Row, Value};
 use crate::cluster::frameworks::Framework;
 use crate::cluster::{Change, Cluster};
 

@@ -17,8 +17,7 @@ use std::time::Duration;
 
 use libprocess::quoted;
 
-use super::value::Value;
-use super::window::Row;
+use super::value::{Row, Value};
 
 /// The longest filter, in bytes. The page names agents that somebody picked on the map.
 const LENGTH_MAX: usize = 4000;

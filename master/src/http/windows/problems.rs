@@ -7,8 +7,7 @@ use api::v1::{FrameworkId, TaskState};
 
 use super::Seen;
 use super::rows::{agents, frameworks, machines, masters};
-use super::value::Value;
-use super::window::Row;
+use super::value::{Row, Value};
 use crate::cluster::frameworks::Framework;
 
 /// How long a failed task is a problem, in seconds.

@@ -5,8 +5,7 @@ use web::json::Object;
 
 use super::Seen;
 use super::rows::{agents, amount, machines, state_name};
-use super::value::Value;
-use super::window::Row;
+use super::value::{Row, Value};
 use crate::http::views::Snapshot;
 
 pub(crate) const RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];

@@ -1,4 +1,4 @@
-//! The values of rows: how they are ordered, and how they are written as JSON.
+//! Rows and their values: how values are ordered, and how they are written as JSON.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -100,6 +100,31 @@ fn number<'a>(text: &mut &'a [u8]) -> &'a [u8] {
     *text = rest;
     let zeros = digits.iter().take_while(|digit| **digit == b'0').count();
     &digits[zeros..]
+}
+
+/// A row of a list. It borrows from a snapshot, so that a list of any length costs no copies.
+pub(crate) trait Row<'a>: Sized {
+    const COLUMNS: &'static [&'static str];
+    /// The column that tells the rows apart.
+    const ID: &'static str = "id";
+    /// The order, if the reader asks for none. `-` in front is descending.
+    const ORDER: &'static str;
+    /// Columns in which words are searched.
+    const WORDS: &'static [&'static str] = &["id", "name", "host"];
+    /// Columns whose whole value may be a word.
+    const STATES: &'static [&'static str] = &["state", "health"];
+    /// Columns with few values, from which terms are proposed. The first one counts that is not in the filter.
+    const FACETS: &'static [&'static str] = &[];
+    const HAS_ATTRIBUTES: bool = false;
+    /// All values of the column `state`. A filter with another one is a mistake. Without them, any is possible.
+    const STATE_NAMES: &'static [&'static str] = &[];
+
+    fn value(&self, column: &str) -> Value<'a>;
+
+    /// An attribute of the row's agent.
+    fn attribute(&self, _name: &str) -> Value<'a> {
+        Value::Absent
+    }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use libprocess::quoted;
 use web::json::Object;
 
 use super::filter::{self, Filter};
-use super::value::Value;
+use super::value::{Row, Value};
 
 /// The most rows of one window.
 pub(crate) const ROWS_MAX: usize = 1000;
@@ -19,31 +19,6 @@ const FACETS_MAX: usize = 6;
 const SPARE_ROWS: usize = 1000;
 /// How many values are searched one by one.
 const FEW: usize = 16;
-
-/// A row of a list. It borrows from a snapshot, so that a list of any length costs no copies.
-pub(crate) trait Row<'a>: Sized {
-    const COLUMNS: &'static [&'static str];
-    /// The column that tells the rows apart.
-    const ID: &'static str = "id";
-    /// The order, if the reader asks for none. `-` in front is descending.
-    const ORDER: &'static str;
-    /// Columns in which words are searched.
-    const WORDS: &'static [&'static str] = &["id", "name", "host"];
-    /// Columns whose whole value may be a word.
-    const STATES: &'static [&'static str] = &["state", "health"];
-    /// Columns with few values, from which terms are proposed. The first one counts that is not in the filter.
-    const FACETS: &'static [&'static str] = &[];
-    const HAS_ATTRIBUTES: bool = false;
-    /// All values of the column `state`. A filter with another one is a mistake. Without them, any is possible.
-    const STATE_NAMES: &'static [&'static str] = &[];
-
-    fn value(&self, column: &str) -> Value<'a>;
-
-    /// An attribute of the row's agent.
-    fn attribute(&self, _name: &str) -> Value<'a> {
-        Value::Absent
-    }
-}
 
 /// Which window of a list.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

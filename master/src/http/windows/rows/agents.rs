@@ -7,8 +7,7 @@ use libprocess::Time;
 use super::{amount, attribute, text};
 use crate::cluster::agents::{Agent, LostAgent};
 use crate::http::views::Snapshot;
-use crate::http::windows::value::Value;
-use crate::http::windows::window::Row;
+use crate::http::windows::value::{Row, Value};
 
 #[derive(Clone, Copy)]
 pub(crate) struct AgentRow<'a> {

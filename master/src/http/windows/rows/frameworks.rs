@@ -6,8 +6,7 @@ use super::amount;
 use crate::cluster::frameworks::{Framework, roles_of};
 use crate::http::windows::Seen;
 use crate::http::windows::summary::Totals;
-use crate::http::windows::value::Value;
-use crate::http::windows::window::Row;
+use crate::http::windows::value::{Row, Value};
 
 #[derive(Clone, Copy)]
 pub(crate) struct FrameworkRow<'a> {

@@ -5,8 +5,7 @@ use api::v1::machine_info::Mode;
 use auth::Action;
 
 use crate::http::views::Snapshot;
-use crate::http::windows::value::Value;
-use crate::http::windows::window::Row;
+use crate::http::windows::value::{Row, Value};
 
 #[derive(Clone, Copy)]
 pub(crate) struct MachineRow<'a>(&'a MachineInfo);

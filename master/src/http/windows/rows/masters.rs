@@ -1,7 +1,6 @@
 //! The masters of the group.
 
-use crate::http::windows::value::Value;
-use crate::http::windows::window::Row;
+use crate::http::windows::value::{Row, Value};
 use crate::registry::MemberStatus;
 
 #[derive(Clone, Copy)]

@@ -3,8 +3,7 @@
 use super::{amount, attribute};
 use crate::cluster::offers::OfferRecord;
 use crate::http::views::Snapshot;
-use crate::http::windows::value::Value;
-use crate::http::windows::window::Row;
+use crate::http::windows::value::{Row, Value};
 
 #[derive(Clone, Copy)]
 pub(crate) struct OfferRow<'a> {

@@ -2,8 +2,7 @@
 
 use allocator::explain::{RoleTree, RoleView};
 
-use crate::http::windows::value::Value;
-use crate::http::windows::window::Row;
+use crate::http::windows::value::{Row, Value};
 
 #[derive(Clone, Copy)]
 pub(crate) struct RoleRow<'a>(&'a RoleView);

@@ -6,8 +6,7 @@ use super::{amount, attribute};
 use crate::cluster::frameworks::Framework;
 use crate::cluster::tasks::TaskRecord;
 use crate::http::views::Snapshot;
-use crate::http::windows::value::Value;
-use crate::http::windows::window::Row;
+use crate::http::windows::value::{Row, Value};
 
 #[derive(Clone, Copy)]
 pub(crate) struct TaskRow<'a> {

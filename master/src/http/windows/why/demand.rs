@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use api::resources::{Entry, Resources};
 
 use super::{Answer, Help, Reason};
-use crate::cluster::agents::Agent;
-use crate::cluster::frameworks::sum;
+use crate::cluster::agents::{Agent, sum};
 use crate::http::windows::Seen;
 
 pub(super) fn answer(demand: &Resources, seen: &Seen) -> Answer {

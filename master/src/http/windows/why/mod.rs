@@ -19,8 +19,7 @@ use serde::Serialize;
 
 use super::Seen;
 use super::rows::agents;
-use super::value::Value;
-use super::window::Row as _;
+use super::value::{Row as _, Value};
 
 /// Frameworks that are asked about one agent.
 const FRAMEWORKS_MAX: usize = 50;
