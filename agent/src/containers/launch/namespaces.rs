@@ -36,6 +36,12 @@ pub(super) fn enter(plan: &LaunchPlan) -> Result<bool, LaunchError> {
     if let Some(pid) = plan.enter {
         let place = |pid: &str, kind: &str| PathBuf::from(format!("/proc/{pid}/ns/{kind}"));
         let outer = pid.to_string();
+        let [own, of_children] =
+            ["pid", "pid_for_children"].map(|kind| std::fs::read_link(place(&outer, kind)).ok());
+        if own != of_children {
+            // That process waits outside of the container, which is starting or ending. It has the files of the host.
+            return Err(step("enter the outer container")(io::Error::other("it does not run")));
+        }
         let mut entered = Vec::new();
         for (kind, flag) in KINDS {
             let (ours, theirs) = (place("self", kind), place(&outer, kind));

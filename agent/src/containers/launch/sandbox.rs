@@ -35,6 +35,8 @@ pub(crate) enum SandboxError {
     Unsupported(&'static str, &'static str),
     #[error("{0} needs an agent with --containerizers=docker,mesos")]
     Containerizer(&'static str),
+    #[error("the container around this one does not run")]
+    NoOuter,
     #[error("the launcher cannot make {0} yet")]
     Isolation(String),
     #[error("could not make the sandbox: {what}")]
@@ -106,7 +108,7 @@ pub(crate) fn start(
     if let Some(parent) = config.id.parent.as_ref().filter(|_| preparation.joins) {
         // With a namespace for processes, the first one is outside of it.
         let processes = settings.tracker.processes(parent);
-        plan.enter = processes.get(1).or(processes.first()).copied();
+        plan.enter = Some(*processes.get(1).or(processes.first()).ok_or(SandboxError::NoOuter)?);
     }
     plan.directory = preparation.directory.unwrap_or(plan.directory);
     plan.cgroups = preparation.cgroups;
