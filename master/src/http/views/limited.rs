@@ -65,10 +65,18 @@ impl Snapshot {
     }
 }
 
-/// Whether the roles that a resource is reserved and allocated to may be seen.
+/// Whether the role that a resource is reserved to may be seen.
 fn sees_role(entry: &Entry, rights: &Rights) -> bool {
-    let mut roles = entry.reservation_role().into_iter().chain(entry.allocated_to());
-    roles.all(|role| rights.allow(Action::ViewRole, Some(role)))
+    entry.reservation_role().is_none_or(|role| rights.allow(Action::ViewRole, Some(role)))
+}
+
+/// The same amounts, without the names of the roles that may not be seen.
+fn without_hidden_roles(used: &Resources, rights: &Rights) -> Resources {
+    let is_hidden =
+        |entry: &Entry| entry.allocated_to().is_some_and(|role| !rights.allow(Action::ViewRole, Some(role)));
+    let mut shown = used.filter(|entry| !is_hidden(entry));
+    shown += &used.filter(is_hidden).unallocated();
+    shown
 }
 
 /// An agent with the resources that may be seen.
@@ -79,7 +87,11 @@ pub(crate) fn limited_agent(agent: &Agent, rights: &Rights) -> Agent {
     Agent {
         info: Arc::new(info),
         total: seen(&agent.total),
-        used: agent.used.iter().map(|(id, used)| (id.clone(), seen(used))).collect(),
+        used: agent
+            .used
+            .iter()
+            .map(|(id, used)| (id.clone(), without_hidden_roles(&seen(used), rights)))
+            .collect(),
         ..agent.clone()
     }
 }
