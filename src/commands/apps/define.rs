@@ -14,7 +14,8 @@ pub(super) struct DefinitionFlags {
     #[arg(long = "containerizer", value_parser = ["mesos", "docker"], requires = "image")]
     containerizer: Option<String>,
     /// A port that it listens on, perhaps with a name: 80, or http:80. Repeat it for each. An app without an image listens on the ports
-    /// $PORT0, $PORT1 and so on of the machine, and load balancers know it by this one.
+    /// $PORT0, $PORT1 and so on of the machine, and load balancers know it by this one. An app with a network of its own listens
+    /// on this one; $PORT0 is where others reach it.
     #[arg(long = "port", value_name = "[NAME:]PORT", action = ArgAction::Append, value_parser = port)]
     ports: Vec<Port>,
     /// Its network: host, bridge, or the name of one. By default bridge if it has an image and a port, and else host.

@@ -71,7 +71,8 @@ fn app(job: &Job, run: &Run) -> App {
     if let Some(args) = &mut app.args {
         args.extend(overrides.arguments.iter().cloned());
     } else if let Some(cmd) = &mut app.cmd {
-        // Quoted, so that the shell runs nothing but the command of the job.
+        // Each stays one word, on the last line of the command.
+        cmd.truncate(cmd.trim_end().len());
         cmd.extend(overrides.arguments.iter().map(|it| format!(" '{}'", it.replace('\'', r"'\''"))));
     }
     app

@@ -92,9 +92,8 @@ impl Call<'_, '_> {
         self.update(Request { services, ..Request::default() })
     }
 
-    /// Replaces definitions, as a deployment.
-    pub(super) fn update(&mut self, request: Request) -> Result<Started, Failure> {
-        let request = Request { force: request.force || self.has("force"), ..request };
+    /// Whether the client may make a change, and the store has room for it.
+    pub(super) fn check(&mut self, request: &Request) -> Result<(), Failure> {
         // Force cancels whole deployments, also for their other services.
         let deployments = self.marathon.services.deployments.iter();
         let cancelled =
@@ -120,6 +119,13 @@ impl Call<'_, '_> {
         if needed.entries > 0 && !self.marathon.unstored().has_room_for(needed) {
             return Err(Failure::new(507, FULL));
         }
+        Ok(())
+    }
+
+    /// Replaces definitions, as a deployment.
+    pub(super) fn update(&mut self, request: Request) -> Result<Started, Failure> {
+        let request = Request { force: request.force || self.has("force"), ..request };
+        self.check(&request)?;
         let id = self.calls.uuid().to_string();
         let event = match &request.services.values().collect::<Vec<_>>()[..] {
             [Some(Service::App(app))] => {

@@ -148,6 +148,10 @@ impl Call<'_, '_> {
         }
         let mut request = Request::default();
         read_group(&definition, &group, &services.groups, "", 0, &mut request)?;
+        if self.has("partialUpdate") && !definition.contains_key("dependencies") {
+            // The root group stays as it is, so this needs no right to change it.
+            request.groups.remove(&PathId::root());
+        }
         // A body without a list says nothing about what should go.
         if !is_new
             && !self.has("partialUpdate")
@@ -163,6 +167,7 @@ impl Call<'_, '_> {
     fn put(&mut self, group: &PathId, request: Request, is_new: bool) -> Answered {
         if self.has("dryRun") {
             let request = Request { force: self.has("force"), ..request };
+            self.check(&request)?;
             return ok(&json!({"steps": self.marathon.services.dry_run(&request)?}));
         }
         let started = self.update_group(group, request)?;

@@ -141,7 +141,9 @@ impl Services {
         });
         let needs = staying.chain(deleted).collect();
         let change = |(id, new): (&PathId, &Option<Service>)| {
-            let change = self.change(id, new.as_ref(), request.restarts(id))?;
+            // What was taken over may have begun already, and others still have to wait for it.
+            let waiting = (!request.services.contains_key(id)).then_some(Change::Scale);
+            let change = self.change(id, new.as_ref(), request.restarts(id)).or(waiting)?;
             let service = new.as_ref().or_else(|| self.all.get(id).map(|it| &**it.service()))?;
             Some((id.clone(), (change, service.is_pod())))
         };

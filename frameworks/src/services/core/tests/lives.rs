@@ -40,7 +40,10 @@ fn a_second_change_waits_or_is_forced() {
 fn a_forced_change_takes_over_what_the_cancelled_one_has_left() {
     let mut world = World::new(&["a"]);
     let web = json!({"id": "web", "cmd": "web", "dependencies": ["/db"]});
-    world.update(json!([{"id": "db", "cmd": "db", "cpus": 1000}, web]), false).unwrap();
+    let other = |cmd: &str| json!({"id": "other", "cmd": cmd, "instances": 0, "dependencies": ["/db"]});
+    world.update(json!([{"id": "db", "cmd": "db", "cpus": 1000}, web, other("a")]), false).unwrap();
+    world.settle();
+    world.update(json!([other("b")]), true).unwrap();
     world.settle();
     assert!(world.tasks.is_empty(), "no agent has room for the database");
     world.update(json!([{"id": "db", "cmd": "db"}]), true).unwrap();
