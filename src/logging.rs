@@ -8,10 +8,12 @@ use std::io::{IsTerminal, Write};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use tracing::Level;
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::time::SystemTime;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{EnvFilter, fmt, reload};
+use tracing_subscriber::{fmt, reload};
 
 pub(crate) use file::LogFile;
 use file::Tee;
@@ -47,8 +49,13 @@ pub(crate) fn start_with_file(level: &str, quiet: bool, file: Option<LogFile>) {
         "ERROR" => "error",
         _ => "info,raft_engine=error",
     };
-    let initial = move || EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(level));
-    let (filter, handle) = reload::Layer::new(initial());
+    let parse = |text: &str| text.parse::<Targets>().ok().filter(|_| !text.is_empty());
+    let initial = std::env::var("RUST_LOG")
+        .ok()
+        .and_then(|text| parse(&text))
+        .or_else(|| parse(level))
+        .unwrap_or_default();
+    let (filter, handle) = reload::Layer::new(initial.clone());
     let (queue, rate_limit) = (Arc::new(Queue::default()), RateLimit::default());
     let lines = fmt::layer()
         .with_writer(queue.clone())
@@ -61,9 +68,9 @@ pub(crate) fn start_with_file(level: &str, quiet: bool, file: Option<LogFile>) {
         start_writer(queue, rate_limit, Tee { file, to_stderr: !quiet });
         libprocess::set_log_toggler(move |verbosity| {
             let filter = match verbosity {
-                0 => initial(),
-                1 => EnvFilter::new("debug"),
-                _ => EnvFilter::new("trace"),
+                0 => initial.clone(),
+                1 => Targets::new().with_default(Level::DEBUG),
+                _ => Targets::new().with_default(Level::TRACE),
             };
             // Fails only without a subscriber, and this one is never dropped.
             let _ = handle.reload(filter);

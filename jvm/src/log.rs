@@ -2,7 +2,9 @@
 
 use std::io::IsTerminal;
 
-use tracing_subscriber::EnvFilter;
+use tracing::Level;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
 
 /// Starts the log, unless `MESOS_QUIET` is set. `MESOS_LOGGING_LEVEL` is `INFO`, `WARNING` or `ERROR`; `RUST_LOG` overrides it.
 pub(crate) fn start() {
@@ -11,16 +13,17 @@ pub(crate) fn start() {
         return;
     }
     let level = match variable("MESOS_LOGGING_LEVEL").as_str() {
-        "WARNING" => "warn",
-        "ERROR" => "error",
-        _ => "info",
+        "WARNING" => Level::WARN,
+        "ERROR" => Level::ERROR,
+        _ => Level::INFO,
     };
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(level));
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+    let wanted =
+        std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty()).and_then(|text| text.parse().ok());
+    let filter = wanted.unwrap_or_else(|| Targets::new().with_default(level));
+    let lines = tracing_subscriber::fmt::layer()
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())
         .with_target(false);
     // Fails from the second driver on.
-    let _ = log.try_init();
+    let _ = tracing_subscriber::registry().with(filter).with(lines).try_init();
 }
