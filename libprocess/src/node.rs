@@ -235,8 +235,10 @@ impl NodeInner {
             if to.address() == NOWHERE {
                 return;
             }
-            self.send_away(from, to, M::name(), &mut |out| message.encode(out));
-            return;
+            return match self.transport.get().filter(|transport| transport.takes_values()) {
+                Some(transport) => transport.send_value(from, to, Box::new(message)),
+                None => self.send_away(from, to, M::name(), &mut |out| message.encode(out)),
+            };
         }
         tracing::debug!(%to, message = M::name(), "no such process; dropped");
     }

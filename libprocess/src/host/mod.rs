@@ -13,6 +13,7 @@ use crate::clock::{Owner, Timer};
 use crate::event::Event;
 use crate::future::Promise;
 use crate::http::{Outgoing, Response, StatusCode};
+use crate::message::AnyMessage;
 use crate::process::AnyCell;
 use crate::time::Time;
 use crate::transport::TcpTransport;
@@ -54,6 +55,16 @@ pub(crate) trait Transport: Send + Sync {
         let mut body = Vec::new();
         encode(&mut body);
         self.send(from, to, name, body);
+    }
+
+    /// Whether messages are to be given to [`send_value`](Self::send_value).
+    fn takes_values(&self) -> bool {
+        false
+    }
+
+    /// Like [`send`](Self::send), for a message that is not encoded yet.
+    fn send_value(&self, from: &Upid, to: &Upid, message: Box<dyn AnyMessage>) {
+        self.send_with(from, to, message.wire_name(), &mut |out| message.encode_into(out));
     }
 
     /// Ensures that there is a connection to `to`'s node, a new one if `reconnect`. Later calls

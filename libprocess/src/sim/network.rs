@@ -10,7 +10,8 @@ use rand::Rng as _;
 use super::SimNode;
 use super::flapping::Flapping;
 use super::world::{State, World};
-use crate::message::Message;
+use crate::event::Event;
+use crate::message::{AnyMessage, Message};
 use crate::node::NodeInner;
 use crate::time::Time;
 use crate::upid::{Address, Upid};
@@ -24,6 +25,7 @@ pub(super) struct NetworkState {
     latency_between: BTreeMap<(usize, usize), Range<Duration>>,
     loss: f64,
     duplication: f64,
+    pub(super) moves_values: bool,
     /// Pairs of nodes on one machine, in both orders.
     local: BTreeSet<(usize, usize)>,
     /// Pairs of nodes: the first one's packets do not reach the second.
@@ -42,6 +44,7 @@ impl Default for NetworkState {
             latency_between: BTreeMap::new(),
             loss: 0.0,
             duplication: 0.0,
+            moves_values: false,
             local: BTreeSet::new(),
             cut: BTreeSet::new(),
             flapping: Flapping::default(),
@@ -63,9 +66,34 @@ impl NetworkState {
 
 /// What a node sends to another one.
 pub(super) enum Packet {
-    Message { from: Upid, to: Upid, name: String, body: Vec<u8> },
+    Message { from: Upid, to: Upid, body: Body },
     Link { linkee: Upid },
     Exited { linkee: Upid },
+}
+
+/// A message on its way.
+pub(super) enum Body {
+    Encoded { name: String, bytes: Vec<u8> },
+    Value(Box<dyn AnyMessage>),
+}
+
+impl Body {
+    fn name(&self) -> &str {
+        match self {
+            Body::Encoded { name, .. } => name,
+            Body::Value(message) => message.wire_name(),
+        }
+    }
+
+    /// Encoded, because a message need not be `Clone`.
+    fn duplicate(&self) -> Body {
+        let mut copy = Vec::new();
+        match self {
+            Body::Encoded { bytes, .. } => copy.clone_from(bytes),
+            Body::Value(message) => message.encode_into(&mut copy),
+        }
+        Body::Encoded { name: self.name().to_owned(), bytes: copy }
+    }
 }
 
 /// Changes the network between the nodes.
@@ -101,6 +129,13 @@ impl<'a> Network<'a> {
     /// Sets the probability that a message arrives twice.
     pub fn duplication(&mut self, probability: f64) -> &mut Self {
         self.world.state.lock().network.duplication = probability;
+        self
+    }
+
+    /// Moves messages between nodes as they are, without encoding and decoding them. The run is the same, and faster,
+    /// but it does not find a message that its codec changes or refuses.
+    pub fn move_values(&mut self) -> &mut Self {
+        self.world.state.lock().network.moves_values = true;
         self
     }
 
@@ -170,8 +205,9 @@ impl World {
             self.try_again(from, to, life, packet);
             return;
         }
-        let mut packets = vec![packet];
-        if let Packet::Message { from: sender, to: receiver, name, body } = &packets[0] {
+        let mut again = None;
+        if let Packet::Message { from: sender, to: receiver, body } = &packet {
+            let name = body.name();
             let is_local = state.network.local.contains(&(from, to));
             let mut lost = state.network.loss > 0.0 && !is_local && {
                 let loss = state.network.loss;
@@ -188,16 +224,14 @@ impl World {
             }
             let duplication = if is_local { 0.0 } else { state.network.duplication };
             if duplication > 0.0 && state.rng.random_bool(duplication.clamp(0.0, 1.0)) {
-                let again = Packet::Message {
+                again = Some(Packet::Message {
                     from: sender.clone(),
                     to: receiver.clone(),
-                    name: name.clone(),
-                    body: body.clone(),
-                };
-                packets.push(again);
+                    body: body.duplicate(),
+                });
             }
         }
-        for packet in packets {
+        for packet in [packet].into_iter().chain(again) {
             let latency = state.network.latency(from, to);
             let takes =
                 state.rng.random_range(latency.start.as_nanos() as u64..latency.end.as_nanos() as u64);
@@ -246,14 +280,19 @@ impl World {
 
     fn take(self: &Arc<Self>, inner: &NodeInner, from: usize, sender: Address, to: usize, packet: Packet) {
         match packet {
-            Packet::Message { from, to, name, body } => {
+            Packet::Message { from, to, body } => {
                 // As over TCP, a node can only send in the name of its own processes.
                 let from = match from.is_anonymous() {
                     true => Upid::anonymous_at(sender.ip()),
                     false if from.address() == sender => from,
                     false => return,
                 };
-                inner.deliver(to.id(), from, &name, body.into(), None);
+                match body {
+                    Body::Encoded { name, bytes } => inner.deliver(to.id(), from, &name, bytes.into(), None),
+                    Body::Value(message) => {
+                        inner.find(to.id()).is_some_and(|to| to.post(Event::Message { from, message }))
+                    }
+                };
             }
             Packet::Link { linkee } => {
                 if inner.find(linkee.id()).is_some() {

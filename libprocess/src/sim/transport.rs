@@ -2,10 +2,11 @@
 
 use std::sync::Weak;
 
-use super::network::Packet;
+use super::network::{Body, Packet};
 use super::world::World;
 use crate::future::Promise;
 use crate::host::Transport;
+use crate::message::AnyMessage;
 use crate::upid::Upid;
 
 pub(super) struct SimTransport {
@@ -14,12 +15,29 @@ pub(super) struct SimTransport {
     pub(super) life: u64,
 }
 
+impl SimTransport {
+    fn transmit(&self, from: &Upid, to: &Upid, body: Body) {
+        if let Some(world) = self.world.upgrade() {
+            world.transmit(
+                self.node,
+                to.address(),
+                Packet::Message { from: from.clone(), to: to.clone(), body },
+            );
+        }
+    }
+}
+
 impl Transport for SimTransport {
     fn send(&self, from: &Upid, to: &Upid, name: &str, body: Vec<u8>) {
-        if let Some(world) = self.world.upgrade() {
-            let packet = Packet::Message { from: from.clone(), to: to.clone(), name: name.to_owned(), body };
-            world.transmit(self.node, to.address(), packet);
-        }
+        self.transmit(from, to, Body::Encoded { name: name.to_owned(), bytes: body });
+    }
+
+    fn takes_values(&self) -> bool {
+        self.world.upgrade().is_some_and(|world| world.state.lock().network.moves_values)
+    }
+
+    fn send_value(&self, from: &Upid, to: &Upid, message: Box<dyn AnyMessage>) {
+        self.transmit(from, to, Body::Value(message));
     }
 
     fn link(&self, to: &Upid, reconnect: bool) {

@@ -68,7 +68,7 @@ impl Cluster {
     pub(super) fn start(scenario: &Scenario) -> Result<Cluster, RunError> {
         let mut sim = Simulation::new(Seed(scenario.seed));
         sim.log_nothing();
-        sim.network().latency(LATENCY);
+        sim.network().latency(LATENCY).move_values();
         let master = start_master(&mut sim, scenario)?;
         let hosts = Arc::new(Hosts::new(scenario));
         let info = |class: &crate::scenario::Agents| AgentInfo {
