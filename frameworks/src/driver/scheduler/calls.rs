@@ -125,11 +125,13 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
     /// Acknowledges an update, so that the agent sends the next one of the task. Does nothing for updates that the
     /// master made itself.
     pub fn acknowledge(&mut self, status: &TaskStatus) {
-        if let (Some(uuid), Some(agent_id)) = (status.uuid.clone(), status.agent_id.clone()) {
-            let task_id = status.task_id.clone();
-            let acknowledge = v1_call::Acknowledge { agent_id, task_id, uuid };
-            self.call(call::Type::Acknowledge, |call| call.acknowledge = Some(acknowledge));
+        if let Some(acknowledgement) = acknowledgement(status) {
+            self.send_acknowledgement(acknowledgement);
         }
+    }
+
+    pub(super) fn send_acknowledgement(&mut self, acknowledgement: v1_call::Acknowledge) {
+        self.call(call::Type::Acknowledge, |call| call.acknowledge = Some(acknowledgement));
     }
 
     /// Asks for the states of these tasks, or of all tasks if there are none. They arrive as status updates.
@@ -147,7 +149,7 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         else {
             return;
         };
-        match self.session.agent(&agent_id).cloned() {
+        match self.session.agent(&agent_id) {
             Some(agent) => {
                 let message =
                     FrameworkToExecutorMessage { slave_id: agent_id, framework_id, executor_id, data };
@@ -292,4 +294,10 @@ pub fn refuse_for(wait: Duration) -> Filters {
 /// The ids of offers.
 pub fn ids_of(offers: &[Offer]) -> Vec<OfferId> {
     offers.iter().map(|offer| offer.id.clone()).collect()
+}
+
+/// `None` for a status that needs none.
+pub(super) fn acknowledgement(status: &TaskStatus) -> Option<v1_call::Acknowledge> {
+    let (uuid, agent_id) = (status.uuid.clone()?, status.agent_id.clone()?);
+    Some(v1_call::Acknowledge { agent_id, task_id: status.task_id.clone(), uuid })
 }

@@ -316,7 +316,7 @@ impl<S: Scheduler> SchedulerProcess<S> {
     fn resource_offers(&mut self, from: &Upid, message: ResourceOffersMessage, ctx: &mut Context<Self>) {
         if self.session.is_registered_with(from) {
             tracing::debug!(offers = message.offers.len(), "offers received");
-            self.session.offered(&message.offers, &message.pids);
+            self.session.offered(&message.offers, message.pids);
             self.with(ctx, |scheduler, calls| scheduler.resource_offers(calls, message.offers));
         }
     }
@@ -332,7 +332,7 @@ impl<S: Scheduler> SchedulerProcess<S> {
             return;
         }
         let update = message.update;
-        if let (Some(agent), Some(pid)) = (&update.slave_id, &message.pid) {
+        if let (Some(agent), Some(pid)) = (&update.slave_id, message.pid) {
             self.session.agent_is_at(agent, pid);
         }
         let mut status = update.status;
@@ -341,10 +341,11 @@ impl<S: Scheduler> SchedulerProcess<S> {
         status.timestamp = status.timestamp.or(Some(update.timestamp));
         status.agent_id = status.agent_id.or(update.slave_id);
         status.executor_id = status.executor_id.or(update.executor_id);
-        let acknowledged = status.clone();
+        let acknowledgement =
+            super::calls::acknowledgement(&status).filter(|_| self.options.implicit_acknowledgements);
         self.with(ctx, |scheduler, calls| scheduler.status_update(calls, status));
-        if self.options.implicit_acknowledgements {
-            self.with(ctx, |_, calls| calls.acknowledge(&acknowledged));
+        if let Some(acknowledgement) = acknowledgement {
+            self.with(ctx, |_, calls| calls.send_acknowledgement(acknowledgement));
         }
     }
 
@@ -372,7 +373,7 @@ impl<S: Scheduler> SchedulerProcess<S> {
     ) {
         let agent = self.session.agent(&message.slave_id);
         let is_known = self.session.is_registered_with(from)
-            || agent.is_some_and(|agent| ctx.is_same_process(from, agent));
+            || agent.is_some_and(|agent| ctx.is_same_process(from, &agent));
         if !is_known {
             return tracing::debug!(%from, "ignoring a message of an unknown agent");
         }

@@ -1,6 +1,6 @@
 //! The state of a driver's registration with the master.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 
 use api::v0::scheduler::{Call, call};
 use api::v1::scheduler::{OfferConstraints, call as v1_call};
@@ -24,8 +24,9 @@ pub(super) struct Session {
     constraints: Option<OfferConstraints>,
     /// The framework, its suppressed roles or its constraints have changed while no master was connected.
     has_changed: bool,
-    /// The addresses of agents: messages to executors go directly to them.
-    agents: BTreeMap<AgentId, Upid>,
+    /// The addresses of agents: messages to executors go directly to them. Each offer and update has one, and few are
+    /// used, so they stay text until then.
+    agents: HashMap<AgentId, String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +58,7 @@ impl Session {
             suppressed: suppressed_roles.into_iter().collect(),
             constraints: None,
             has_changed: false,
-            agents: BTreeMap::new(),
+            agents: HashMap::new(),
         }
     }
 
@@ -200,22 +201,20 @@ impl Session {
     }
 
     /// Offers have arrived, with the addresses of their agents.
-    pub(super) fn offered(&mut self, offers: &[Offer], pids: &[String]) {
+    pub(super) fn offered(&mut self, offers: &[Offer], pids: Vec<String>) {
         for (offer, pid) in offers.iter().zip(pids) {
             self.agent_is_at(&offer.agent_id, pid);
         }
     }
 
     /// The master has sent the address of an agent.
-    pub(super) fn agent_is_at(&mut self, agent: &AgentId, pid: &str) {
-        // Agents send IP addresses. A host name would need a blocking lookup.
-        if let Some(pid) = Upid::parse_ip(pid) {
-            self.agents.insert(agent.clone(), pid);
-        }
+    pub(super) fn agent_is_at(&mut self, agent: &AgentId, pid: String) {
+        self.agents.insert(agent.clone(), pid);
     }
 
-    pub(super) fn agent(&self, agent: &AgentId) -> Option<&Upid> {
-        self.agents.get(agent)
+    pub(super) fn agent(&self, agent: &AgentId) -> Option<Upid> {
+        // Agents send IP addresses. A host name would need a blocking lookup.
+        Upid::parse_ip(self.agents.get(agent)?)
     }
 
     pub(super) fn agent_lost(&mut self, agent: &AgentId) {
