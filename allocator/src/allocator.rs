@@ -59,6 +59,8 @@ pub struct Allocator {
     pub(crate) candidates: Candidates,
     /// Agents where a visit may lead to an offer. A cycle visits no others.
     pub(crate) unsettled: Bits,
+    /// Includes all agents that have something available, or remember an answer.
+    pub(crate) open: Bits,
     /// Clients that take turns.
     pub(crate) active: Bits,
     /// Clients that became active, or accept more than before, since the last cycle of all agents. What agents
@@ -110,6 +112,7 @@ impl Allocator {
             paused: false,
             candidates: Candidates::default(),
             unsettled: Bits::default(),
+            open: Bits::default(),
             active: Bits::default(),
             fresh: Bits::default(),
             stranger_agents: BTreeMap::new(),

@@ -55,6 +55,9 @@ impl Allocator {
 
     /// A settled agent has nothing to offer to any client.
     fn check_settled(&self, agent: AgentKey) -> Result<(), String> {
+        if self.agents[agent.0].is_open() && !self.open.contains(agent.0) {
+            return Err(format!("agent {} is not listed as open", self.agents[agent.0].id));
+        }
         if self.unsettled.contains(agent.0) || self.is_held_back_due(agent) {
             return Ok(());
         }

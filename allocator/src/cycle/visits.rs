@@ -8,6 +8,7 @@
 //! | --- | --- | --- | --- |
 //! | an agent | *candidate* | an event concerns it; for all agents at each interval, and when a framework joins or revives | the next cycle |
 //! | | *unsettled*: a visit may lead to an offer | it joins, changes or gets resources back; a refusal of it ends; limits or headroom allow more; a client is fresh or woken | a visit that left nothing out, or an answer of "no" from all active clients |
+//! | | *open*: a fresh client may concern it | what is available changes | a cycle for a fresh client finds that it is full, and remembers no answer |
 //! | a client on an agent | *declined*: it gets nothing of what is available there, nor of less | it was asked and got nothing, or refused all of it | more is available; its refusal ends; it is fresh; the agent changes |
 //! | | *held back*: limits or headroom leave too little for an offer | it was asked | something else is available; limits or headroom allow more; it is fresh; the agent changes |
 //! | a client | *active*: takes turns | its framework is active, and it is subscribed, not suppressed and not parked | one of these changes |
@@ -64,13 +65,17 @@ impl Allocator {
             return (some(&self.unsettled).into_iter().map(AgentKey).collect(), maintained);
         }
         if !self.fresh.is_empty() || !self.woken.is_empty() {
-            for (agent, state) in &mut self.agents {
+            for agent in std::mem::take(&mut self.open).iter() {
+                let Some(state) = self.agents.get_mut(agent) else { continue };
                 state.declined.subtract(&self.fresh);
                 state.held_back.subtract(&self.fresh);
                 let asked =
                     self.fresh.is_empty() && self.woken.is_covered_by(&state.declined, &state.held_back);
                 if !state.available.is_empty() && !asked {
                     self.unsettled.insert(agent);
+                }
+                if state.is_open() {
+                    self.open.insert(agent);
                 }
             }
             self.fresh.clear();

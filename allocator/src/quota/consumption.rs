@@ -41,8 +41,9 @@ impl Allocator {
         }
     }
 
-    /// Recomputes what quota counts as free on an agent.
+    /// Notes that something else is available on an agent. Recomputes what quota counts as free there.
     pub(crate) fn refresh_free(&mut self, agent: AgentKey) {
+        self.open.insert(agent.0);
         if self.ledger.is_empty() {
             return;
         }

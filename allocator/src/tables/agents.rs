@@ -162,6 +162,11 @@ impl Agent {
         turns_seed(seed, self.join_number)
     }
 
+    /// Whether a fresh client has to be asked here, or its earlier answer forgotten.
+    pub(crate) fn is_open(&self) -> bool {
+        !(self.available.is_empty() && self.declined.is_empty() && self.held_back.is_empty())
+    }
+
     /// The properties that offer constraints can test.
     pub(crate) fn view(&self) -> AgentView<'_> {
         AgentView { hostname: &self.hostname, attributes: &self.attributes, domain: self.domain.as_ref() }
