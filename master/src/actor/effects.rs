@@ -15,8 +15,8 @@ impl Master {
         match effect {
             Effect::Tell { to, framework_id, event } => {
                 if let Some(id) = &framework_id {
-                    self.per_framework.count(&self.cluster, id, "events", ctx);
-                    self.per_framework.count(&self.cluster, id, event_name(&event), ctx);
+                    self.per_framework.count(&self.cluster, id, "events".into(), 1, ctx);
+                    self.per_framework.count(&self.cluster, id, event_name(&event).into(), 1, ctx);
                 }
                 match to {
                     Connection::Driver(pid) => tell_driver(&pid, event, ctx),
@@ -44,7 +44,7 @@ impl Master {
                     observer.call(move |observer, _| observer.forget(&agent_id));
                 }
             }
-            Effect::Allocator(call) => self.tell_allocator(call),
+            Effect::Allocator(call) => self.for_allocator.push(call),
             Effect::Convert(change) => self.convert(*change, ctx),
             Effect::Registry { operation, then, asked } => self.persist(operation, then, asked, ctx),
             Effect::Answer(request, outcome) => {
@@ -62,8 +62,10 @@ impl Master {
                 self.start_timer(after, then, ctx);
             }
             Effect::Count(name) => self.count(name, ctx),
-            Effect::CountOf(id, name) => self.per_framework.count(&self.cluster, &id, &name, ctx),
-            Effect::AddTo(id, name, change) => self.per_framework.add(&self.cluster, &id, &name, change, ctx),
+            Effect::CountOf(id, metric, n) => self.per_framework.count(&self.cluster, &id, metric, n, ctx),
+            Effect::AddTo(id, metric, change) => {
+                self.per_framework.add(&self.cluster, &id, metric, change, ctx)
+            }
             Effect::ShowRoles(id) => self.per_framework.show_roles(&self.cluster, &id, ctx),
             Effect::StopCounting(id) => self.per_framework.forget(&self.cluster, &id, ctx),
         }

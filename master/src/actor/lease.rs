@@ -211,6 +211,7 @@ impl Master {
                 self.perform(effect, ctx);
             }
         }
+        self.tell_allocator();
         if effects.capacity() <= EFFECTS_KEPT {
             self.effects = effects;
         }

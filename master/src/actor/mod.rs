@@ -29,7 +29,7 @@ use uuid::Uuid;
 use web::files::Places;
 
 use crate::admission::{Admission, Bounds};
-use crate::cluster::effect::{Effect, RequestId};
+use crate::cluster::effect::{AllocatorCall, Effect, RequestId};
 use crate::cluster::{Cluster, OperatorError};
 use crate::flags::StoreLimits;
 use crate::health::Observer;
@@ -117,6 +117,8 @@ pub struct Master {
     pub(crate) registrar: Pid<Registrar>,
     /// Runs while this master leads.
     pub(crate) allocator: Option<Pid<AllocatorProcess>>,
+    /// What the current event has for the allocator.
+    for_allocator: Vec<AllocatorCall>,
     /// Runs while this master leads.
     pub(crate) observer: Option<Pid<Observer>>,
     /// Serves lists and web pages. Runs while this master leads.
@@ -333,6 +335,7 @@ impl Master {
             ended,
             registrar,
             allocator: None,
+            for_allocator: Vec::new(),
             observer: None,
             viewer: None,
             subscribed: Subscribed::default(),

@@ -10,19 +10,25 @@ use crate::cluster::effect::{AgentMessage, AllocatorCall, FrameworkEvent, FreeCo
 use crate::cluster::frameworks::framework_options;
 
 impl Master {
-    pub(crate) fn tell_allocator(&self, call: AllocatorCall) {
-        let Some(allocator) = &self.allocator else { return };
-        let regex = self.cluster.rules.regex;
-        allocator.call(move |allocator, ctx| match call {
-            AllocatorCall::RecoverQuotas { n_agents, quotas } => allocator.recover(n_agents, quotas, ctx),
-            call => allocator.apply(ctx, |state, now| apply(call, state, now, regex)),
+    /// Sends the allocator the calls that were collected, as one event: a DECLINE may have thousands.
+    pub(crate) fn tell_allocator(&mut self) {
+        let (calls, regex) = (std::mem::take(&mut self.for_allocator), self.cluster.rules.regex);
+        let Some(allocator) = self.allocator.as_ref().filter(|_| !calls.is_empty()) else { return };
+        allocator.call(move |allocator, ctx| {
+            for call in calls {
+                match call {
+                    AllocatorCall::RecoverQuotas { n_agents, quotas } => {
+                        allocator.recover(n_agents, quotas, ctx)
+                    }
+                    call => allocator.apply(ctx, |state, now| apply(call, state, now, regex)),
+                }
+            }
         });
     }
-}
 
-impl Master {
     /// Has the allocator change what is free on an agent.
-    pub(crate) fn convert(&self, change: FreeConversion, ctx: &mut Context<Self>) {
+    pub(crate) fn convert(&mut self, change: FreeConversion, ctx: &mut Context<Self>) {
+        self.tell_allocator();
         let Some(allocator) = &self.allocator else { return };
         let (id, conversion) = (change.agent_id.clone(), change.conversion.clone());
         let outcome = ctx.dispatch(allocator, move |allocator, ctx| {

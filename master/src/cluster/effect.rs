@@ -233,6 +233,32 @@ pub(crate) struct FreeConversion {
     pub tries: u32,
 }
 
+/// The name of a metric below its framework's prefix. It is put together only when the metric is made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Metric {
+    start: &'static str,
+    /// The name of an enum's value, which is written in lower case.
+    kind: &'static str,
+}
+
+impl Metric {
+    pub(crate) fn of_kind(start: &'static str, kind: &'static str) -> Metric {
+        Metric { start, kind }
+    }
+}
+
+impl From<&'static str> for Metric {
+    fn from(start: &'static str) -> Metric {
+        Metric { start, kind: "" }
+    }
+}
+
+impl std::fmt::Display for Metric {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}{}", self.start, self.kind.to_ascii_lowercase())
+    }
+}
+
 /// One thing for the actor to do.
 #[derive(Debug, Clone)]
 pub(crate) enum Effect {
@@ -270,10 +296,10 @@ pub(crate) enum Effect {
     Delay { after: Duration, then: Timeout },
     /// Increment a counter, by its full name.
     Count(Cow<'static, str>),
-    /// Increment a counter of a framework, by its name below the framework's prefix.
-    CountOf(FrameworkId, String),
-    /// Add to a gauge of a framework, by its name below the framework's prefix.
-    AddTo(FrameworkId, String, f64),
+    /// Add to a counter of a framework.
+    CountOf(FrameworkId, Metric, usize),
+    /// Add to a gauge of a framework.
+    AddTo(FrameworkId, Metric, f64),
     /// Update the metrics of a framework's roles.
     ShowRoles(FrameworkId),
     /// Remove the metrics of a framework.

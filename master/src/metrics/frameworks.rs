@@ -1,7 +1,7 @@
 //! Metrics of each framework, `master/frameworks/<name>/<id>/…`, and of each principal. Clients choose the names and numbers of
 //! these, so both are bounded.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::v1::FrameworkId;
 use libprocess::metrics::{Counter, Gauge};
@@ -9,7 +9,7 @@ use libprocess::{Context, QUOTED_MAX};
 
 use crate::actor::Master;
 use crate::cluster::Cluster;
-use crate::cluster::effect::FrameworkEvent;
+use crate::cluster::effect::{FrameworkEvent, Metric};
 
 /// How many frameworks, and how many principals, have metrics. A framework beyond that never gets any.
 const FRAMEWORKS_MAX: usize = 1_000;
@@ -20,8 +20,20 @@ const ROLES_MAX: usize = 100;
 #[derive(Default)]
 struct Counted {
     prefix: String,
-    counters: HashMap<String, Counter>,
-    gauges: HashMap<String, Gauge>,
+    /// A framework has a few dozen of these, so a search is faster than a hash.
+    counters: Vec<(Metric, Counter)>,
+    gauges: Vec<(Metric, Gauge)>,
+    /// Whether each role is suppressed, by the name of its gauge.
+    roles: BTreeMap<String, Gauge>,
+}
+
+/// Finds a metric in a list, or makes it.
+fn find<T>(list: &mut Vec<(Metric, T)>, metric: Metric, make: impl FnOnce() -> T) -> &T {
+    let at = list.iter().position(|(known, _)| *known == metric).unwrap_or_else(|| {
+        list.push((metric, make()));
+        list.len() - 1
+    });
+    &list[at].1
 }
 
 /// The metrics of all frameworks that are registered or remembered, and of the principals of their drivers.
@@ -57,16 +69,12 @@ impl PerFramework {
         &mut self,
         cluster: &Cluster,
         id: &FrameworkId,
-        name: &str,
+        metric: Metric,
+        n: usize,
         ctx: &mut Context<Master>,
     ) {
-        let Some(counted) = self.of(cluster, id) else { return };
-        if let Some(counter) = counted.counters.get(name) {
-            return counter.inc();
-        }
-        let counter = ctx.metrics().counter(&format!("{}{name}", counted.prefix));
-        counter.inc();
-        counted.counters.insert(name.to_owned(), counter);
+        let Some(Counted { prefix, counters, .. }) = self.of(cluster, id) else { return };
+        find(counters, metric, || ctx.metrics().counter(&format!("{prefix}{metric}"))).add(n as i64);
     }
 
     /// Counts a message of a principal's driver: when it arrives, and when it is processed.
@@ -89,14 +97,12 @@ impl PerFramework {
         &mut self,
         cluster: &Cluster,
         id: &FrameworkId,
-        name: &str,
+        metric: Metric,
         change: f64,
         ctx: &mut Context<Master>,
     ) {
-        let Some(counted) = self.of(cluster, id) else { return };
-        let prefix = &counted.prefix;
-        let make = |name: &String| ctx.metrics().gauge(&format!("{prefix}{name}"));
-        counted.gauges.entry(name.to_owned()).or_insert_with_key(make).add(change);
+        let Some(Counted { prefix, gauges, .. }) = self.of(cluster, id) else { return };
+        find(gauges, metric, || ctx.metrics().gauge(&format!("{prefix}{metric}"))).add(change);
     }
 
     /// Updates the gauges of a framework's roles, and removes those of roles that it has left.
@@ -109,8 +115,8 @@ impl PerFramework {
         let roles: BTreeMap<_, _> = roles.map(|role| (suppressed(role), quiet.contains(role))).collect();
         let Some(counted) = self.of(cluster, id) else { return };
         let prefix = &counted.prefix;
-        counted.gauges.retain(|name, _| {
-            let kept = !name.starts_with(ROLES) || roles.contains_key(name);
+        counted.roles.retain(|name, _| {
+            let kept = roles.contains_key(name);
             if !kept {
                 ctx.metrics().remove(&format!("{prefix}{name}"));
             }
@@ -118,7 +124,7 @@ impl PerFramework {
         });
         for (name, suppressed) in roles {
             let make = |name: &String| ctx.metrics().gauge(&format!("{prefix}{name}"));
-            counted.gauges.entry(name).or_insert_with_key(make).set(f64::from(suppressed));
+            counted.roles.entry(name).or_insert_with_key(make).set(f64::from(suppressed));
         }
     }
 
@@ -137,17 +143,16 @@ impl PerFramework {
         });
         let Some(counted) = self.frameworks.remove(id).flatten() else { return };
         self.n_counted -= 1;
-        for name in counted.counters.keys().chain(counted.gauges.keys()) {
+        let metrics = counted.counters.iter().map(|it| it.0).chain(counted.gauges.iter().map(|it| it.0));
+        for name in metrics.map(|metric| metric.to_string()).chain(counted.roles.into_keys()) {
             ctx.metrics().remove(&format!("{}{name}", counted.prefix));
         }
     }
 }
 
-const ROLES: &str = "roles/";
-
 /// The name of a role's gauge below the framework's. The slashes of a nested role make components there too.
 fn suppressed(role: &str) -> String {
-    format!("{ROLES}{role}/suppressed")
+    format!("roles/{role}/suppressed")
 }
 
 /// The beginning of a name as one component of a metric's name, percent-encoded but for letters, digits and `-_.`.

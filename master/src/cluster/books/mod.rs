@@ -20,7 +20,9 @@ use libprocess::{Upid, quoted};
 pub(crate) use change::Change;
 
 use crate::cluster::Cluster;
-use crate::cluster::effect::{AgentMessage, AllocatorCall, Connection, Continuation, Effect, FrameworkEvent};
+use crate::cluster::effect::{
+    AgentMessage, AllocatorCall, Connection, Continuation, Effect, FrameworkEvent, Metric,
+};
 use crate::registry::Kind;
 
 impl Cluster {
@@ -39,13 +41,15 @@ impl Cluster {
         self.push(Effect::Registry { operation: operation.into(), then, asked });
     }
 
-    pub(crate) fn count_of(&mut self, id: &FrameworkId, name: impl Into<String>) {
-        self.push(Effect::CountOf(id.clone(), name.into()));
+    pub(crate) fn count_of(&mut self, id: &FrameworkId, metric: impl Into<Metric>, n: usize) {
+        if n > 0 {
+            self.push(Effect::CountOf(id.clone(), metric.into(), n));
+        }
     }
 
     pub(crate) fn count_call(&mut self, framework_id: &FrameworkId, kind: call::Type) {
-        self.count_of(framework_id, "calls");
-        self.count_of(framework_id, format!("calls/{}", kind.as_str_name().to_ascii_lowercase()));
+        self.count_of(framework_id, "calls", 1);
+        self.count_of(framework_id, Metric::of_kind("calls/", kind.as_str_name()), 1);
     }
 
     pub(crate) fn allocator(&mut self, call: AllocatorCall) {

@@ -26,7 +26,8 @@ impl Cluster {
     /// Removes an offer and recovers its resources. The framework is not told.
     pub(crate) fn discard_offer(&mut self, id: &OfferId, filters: Option<Filters>) {
         if let Some(offer) = self.take_offer(id) {
-            self.recover_offered(offer.framework_id(), offer.agent_id(), offer.resources.clone(), filters);
+            let (framework_id, agent_id) = (offer.framework_id().clone(), offer.agent_id().clone());
+            self.recover_offered(&framework_id, &agent_id, Arc::unwrap_or_clone(offer).resources, filters);
         }
     }
 
@@ -42,7 +43,7 @@ impl Cluster {
             offer.framework_id(),
             FrameworkEvent::Rescind(RescindResourceOfferMessage { offer_id: id.clone() }),
         );
-        self.count_of(offer.framework_id(), "offers/rescinded");
+        self.count_of(offer.framework_id(), "offers/rescinded", 1);
         self.discard_offer(id, filters);
     }
 

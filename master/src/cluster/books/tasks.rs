@@ -12,7 +12,7 @@ use super::Change;
 use super::resources::charge;
 use crate::cluster::Cluster;
 use crate::cluster::agents::{Agent, sum};
-use crate::cluster::effect::{AgentMessage, Effect, FrameworkEvent};
+use crate::cluster::effect::{AgentMessage, Effect, FrameworkEvent, Metric};
 use crate::cluster::tasks::{MasterStatus, TaskRecord, Transition, complete_status};
 
 impl Cluster {
@@ -256,11 +256,9 @@ impl Cluster {
     /// Counts `n` new tasks in a state.
     pub(crate) fn count_new_tasks(&mut self, id: &FrameworkId, state: TaskState, n: usize) {
         if state.is_terminal() {
-            let name = format!("tasks/terminal/{}", state.as_str_name().to_ascii_lowercase());
-            (0..n).for_each(|_| self.count_of(id, name.clone()));
+            self.count_of(id, Metric::of_kind("tasks/terminal/", state.as_str_name()), n);
         } else {
-            let name = format!("tasks/active/{}", state.as_str_name().to_ascii_lowercase());
-            self.push(Effect::AddTo(id.clone(), name, n as f64));
+            self.push(Effect::AddTo(id.clone(), active(state), n as f64));
         }
         *self.n_tasks.entry(state).or_default() += n;
     }
@@ -275,20 +273,14 @@ impl Cluster {
         if left == entered {
             return;
         }
-        for (state, change) in [(left, -1.0), (entered, 1.0)] {
-            if let Some(state) = state.filter(|state| !state.is_terminal()) {
-                let name = format!("tasks/active/{}", state.as_str_name().to_ascii_lowercase());
-                self.push(Effect::AddTo(id.clone(), name, change));
+        if let Some(state) = left {
+            if !state.is_terminal() {
+                self.push(Effect::AddTo(id.clone(), active(state), -1.0));
             }
-        }
-        if let Some(state) = entered.filter(|state| state.is_terminal()) {
-            self.count_of(id, format!("tasks/terminal/{}", state.as_str_name().to_ascii_lowercase()));
-        }
-        if let Some(n) = left.and_then(|state| self.n_tasks.get_mut(&state)) {
-            *n = n.saturating_sub(1);
+            self.n_tasks.entry(state).and_modify(|n| *n = n.saturating_sub(1));
         }
         if let Some(state) = entered {
-            *self.n_tasks.entry(state).or_default() += 1;
+            self.count_new_tasks(id, state, 1);
         }
     }
 
@@ -325,6 +317,11 @@ impl Cluster {
             self.push(Effect::Count(Cow::Owned(name)));
         }
     }
+}
+
+/// The gauge of a framework's tasks in a state that is not terminal.
+fn active(state: TaskState) -> Metric {
+    Metric::of_kind("tasks/active/", state.as_str_name())
 }
 
 /// Takes tasks of a framework off an agent. The remaining ones use `used`.

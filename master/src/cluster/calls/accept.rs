@@ -15,7 +15,7 @@ use api::v1::{
 use super::not_launched::NotLaunched;
 use crate::cluster::Cluster;
 use crate::cluster::agents::Agent;
-use crate::cluster::effect::{AgentMessage, AllocatorCall, Connection};
+use crate::cluster::effect::{AgentMessage, AllocatorCall, Connection, Metric};
 use crate::cluster::reservations::Hand;
 use crate::cluster::tasks::TaskRecord;
 use crate::cluster::validation;
@@ -56,9 +56,9 @@ impl Cluster {
         let mut remaining = Resources::new();
         for offer in &offers {
             self.take_offer(offer.id());
-            self.count_of(framework_id, "offers/accepted");
             remaining += &offer.resources;
         }
+        self.count_of(framework_id, "offers/accepted", offers.len());
         let role = offers[0].role.clone();
         let offered = remaining.clone();
         let mut hand = Hand { all: remaining.clone(), remaining, resized: Resources::new() };
@@ -185,7 +185,7 @@ impl Cluster {
         hand: &mut Hand,
     ) {
         let mut needed = Resources::new();
-        for task in tasks {
+        for task in tasks.filter(|task| task.resources.iter().any(|it| it.shared.is_some())) {
             needed += &Resources::try_from(&task.resources).unwrap_or_default().shared().allocated(role);
         }
         let copies = |of: &Resources, wanted: &Resource| {
@@ -331,8 +331,8 @@ impl Cluster {
     }
 
     fn count_operation(&mut self, framework_id: &FrameworkId, kind: operation::Type) {
-        self.count_of(framework_id, "operations");
-        self.count_of(framework_id, format!("operations/{}", kind.as_str_name().to_ascii_lowercase()));
+        self.count_of(framework_id, "operations", 1);
+        self.count_of(framework_id, Metric::of_kind("operations/", kind.as_str_name()), 1);
     }
 
     /// Rejects all operations of an ACCEPT.

@@ -18,7 +18,7 @@ use libprocess::Time;
 use crate::cluster::agents::Agent;
 
 /// An outstanding offer.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct OfferRecord {
     id: OfferId,
     framework_id: FrameworkId,

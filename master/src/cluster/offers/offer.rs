@@ -55,9 +55,10 @@ impl Cluster {
         };
         let n_offers = framework.offers.len();
         let is_busy = (OFFERS_MAX..n_unanswered).contains(&n_offers.saturating_sub(unsent.len()));
-        let mut shown = ResourceOffersMessage::default();
-        while !is_busy
-            && shown.offers.len() < OFFERS_MAX
+        let n_sent = if is_busy { 0 } else { unsent.len().min(OFFERS_MAX) };
+        let mut shown =
+            ResourceOffersMessage { offers: Vec::with_capacity(n_sent), pids: Vec::with_capacity(n_sent) };
+        while shown.offers.len() < n_sent
             && let Some(offer) = unsent.pop_front()
         {
             // It may have been rescinded meanwhile.
@@ -68,9 +69,9 @@ impl Cluster {
                 shown.offers.push(for_framework(offer.to_offer(agent), framework.capabilities));
             }
         }
-        for offer in &shown.offers {
-            self.count_of(id, "offers/sent");
-            if let Some(after) = self.rules.offer_timeout {
+        self.count_of(id, "offers/sent", shown.offers.len());
+        if let Some(after) = self.rules.offer_timeout {
+            for offer in &shown.offers {
                 self.push(Effect::Delay { after, then: Timeout::Offer(offer.id.clone()) });
             }
         }

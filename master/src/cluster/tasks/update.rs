@@ -7,6 +7,7 @@ use libprocess::{Upid, quoted};
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::{AgentMessage, FrameworkEvent};
+use crate::cluster::frameworks::Framework;
 use crate::cluster::tasks::MasterStatus;
 
 impl Cluster {
@@ -29,11 +30,9 @@ impl Cluster {
         if self.agents.is_removed(&agent_id) {
             return Err("its agent was removed");
         }
-        if self.agents.get(&agent_id).is_none() {
-            return Err("its agent is unknown");
-        }
         if self.agent_of(&agent_id, from).is_none() {
-            return Err("the sender is not its agent");
+            let is_known = self.agents.get(&agent_id).is_some();
+            return Err(if is_known { "the sender is not its agent" } else { "its agent is unknown" });
         }
         if update.uuid.as_ref().is_some_and(|uuid| uuid.len() != 16) {
             return Err("its uuid is not 16 bytes long");
@@ -46,52 +45,33 @@ impl Cluster {
         let Some(framework) = self.frameworks.get(&framework_id) else {
             return Err("its framework is unknown");
         };
-        let known = framework.tasks.get(&task_id).or(framework.unreachable_tasks.get(&task_id));
-        if known.is_some_and(|task| task.agent_id != agent_id) {
-            // The framework used the task's id again on another agent. It never acknowledges this update, so the
-            // master does.
-            if let Some(uuid) = update.uuid.clone() {
+        let live = framework.tasks.get(&task_id);
+        let (is_live, known) = (live.is_some(), live.or_else(|| framework.unreachable_tasks.get(&task_id)));
+        let unheard = if known.is_some_and(|task| task.agent_id != agent_id) {
+            // The framework used the task's id again.
+            Some("its task is on another agent")
+        } else {
+            (!is_live && was_lost(framework, &task_id, &agent_id)).then_some("its task was reported lost")
+        };
+        if let Some(why) = unheard {
+            // The framework never acknowledges this update, so the master does.
+            if let Some(uuid) = message.update.uuid {
                 let slave_id = agent_id;
                 let message = StatusUpdateAcknowledgementMessage { slave_id, framework_id, task_id, uuid };
                 self.send(from, AgentMessage::Acknowledge(message));
             }
-            return Err("its task is on another agent");
+            return Err(why);
         }
-        let update = update.clone();
-        if self.was_lost(&framework_id, &task_id, &agent_id) {
-            // The framework was told that the task is lost. It will not acknowledge this update, so the master does.
-            if let Some(uuid) = update.uuid {
-                let slave_id = agent_id;
-                let message = StatusUpdateAcknowledgementMessage { slave_id, framework_id, task_id, uuid };
-                self.send(from, AgentMessage::Acknowledge(message));
-            }
-            return Err("its task was reported lost");
-        }
-        self.tell(&framework_id, FrameworkEvent::Status(Box::new(message)));
-        if self.task(&framework_id, &task_id).is_none() {
-            return Err("its task is unknown");
-        }
-        self.update_task(&framework_id, &task_id, &update);
+        self.update_task(&framework_id, &task_id, update);
         // Frameworks do not acknowledge updates without a uuid.
-        if update.uuid.is_none()
-            && self.task(&framework_id, &task_id).is_some_and(|task| task.state().is_terminal())
-        {
+        let is_over = update.uuid.is_none()
+            && self.task(&framework_id, &task_id).is_some_and(|task| task.state().is_terminal());
+        self.tell(&framework_id, FrameworkEvent::Status(Box::new(message)));
+        if is_over {
             self.remove_task(&framework_id, &task_id);
             self.check_drained(&agent_id);
         }
-        Ok(())
-    }
-
-    /// Whether the master reported this task lost and removed it.
-    fn was_lost(&self, framework_id: &FrameworkId, task_id: &TaskId, agent_id: &AgentId) -> bool {
-        let Some(framework) = self.frameworks.get(framework_id) else { return false };
-        self.task(framework_id, task_id).is_none()
-            && framework.completed_tasks.iter().rev().find(|task| task.task_id == *task_id).is_some_and(
-                |task| {
-                    task.agent_id == *agent_id
-                        && matches!(task.state(), TaskState::TaskLost | TaskState::TaskGone)
-                },
-            )
+        if is_live { Ok(()) } else { Err("its task is unknown") }
     }
 
     /// Tells a framework that a task is not launched. The caller logs it, once for all tasks of an operation.
@@ -118,4 +98,11 @@ impl Cluster {
         self.count_reason(state, Some(api::v1::task_status::Source::Master), Some(reason));
         self.forward(update);
     }
+}
+
+/// Whether the master reported this task lost and removed it.
+fn was_lost(framework: &Framework, task_id: &TaskId, agent_id: &AgentId) -> bool {
+    framework.completed_tasks.iter().rev().find(|task| task.task_id == *task_id).is_some_and(|task| {
+        task.agent_id == *agent_id && matches!(task.state(), TaskState::TaskLost | TaskState::TaskGone)
+    })
 }

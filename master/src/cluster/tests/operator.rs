@@ -45,8 +45,8 @@ fn operator_requests_survive_a_failover() {
         -> agent framework 0000 is f
         -> agent framework 0000 is f
         agent reports t1 TASK_KILLED
-        -> framework t1 TASK_KILLED (ack)
           recovered used cpus:1; mem:64
+        -> framework t1 TASK_KILLED (ack)
         ACKNOWLEDGE
         -> agent acknowledge t1
           activated S0

@@ -41,8 +41,8 @@ fn after_the_grace_offers_are_rescinded_and_just_enough_is_killed_once() {
         -> agent kill t2
         at 260 s: ["web"]
         agent reports t2 TASK_KILLED
-        -> framework t2 TASK_KILLED REASON_CONTAINER_PREEMPTED (ack): Preempted for the guarantee of role web
           recovered used cpus:1; mem:64
+        -> framework t2 TASK_KILLED REASON_CONTAINER_PREEMPTED (ack): Preempted for the guarantee of role web
         ACKNOWLEDGE
         -> agent acknowledge t2
     "#]]);

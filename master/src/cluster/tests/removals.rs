@@ -254,8 +254,8 @@ fn an_agent_is_drained_when_the_end_of_its_last_task_is_acknowledged() {
                   recovered offered cpus:1
                 -> agent drain mark_gone=true
                 agent reports t1 TASK_KILLED
-                -> framework t1 TASK_KILLED (ack)
                   recovered used cpus:1; mem:64
+                -> framework t1 TASK_KILLED (ack)
                 ACKNOWLEDGE
                 -> agent acknowledge t1
                 -> agent shut down: Agent has been marked gone
@@ -270,8 +270,8 @@ fn an_agent_is_drained_when_the_end_of_its_last_task_is_acknowledged() {
                   recovered offered cpus:1
                 -> agent drain mark_gone=false
                 agent reports t1 TASK_KILLED
-                -> framework t1 TASK_KILLED (ack)
                   recovered used cpus:1; mem:64
+                -> framework t1 TASK_KILLED (ack)
                 ACKNOWLEDGE
                 -> agent acknowledge t1
             "#]]);

@@ -376,7 +376,7 @@ fn several_tasks_use_a_shared_volume_that_was_offered_once() {
           recovered offered cpus:1; disk:70 filter=5
           recovered offered disk(reservations: [(DYNAMIC,db,dba)]):20
         agent reports one TASK_FINISHED
-        -> framework one TASK_FINISHED (ack)
           recovered used cpus:1; disk(reservations: [(DYNAMIC,db,dba)])[v:data]<SHARED>:10
+        -> framework one TASK_FINISHED (ack)
     "#]]);
 }

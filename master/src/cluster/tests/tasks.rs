@@ -24,8 +24,8 @@ fn a_task_from_offer_to_its_end() {
         ACKNOWLEDGE
         -> agent acknowledge t1
         agent reports t1 TASK_FINISHED
-        -> framework t1 TASK_FINISHED (ack)
           recovered used cpus:1; mem:64
+        -> framework t1 TASK_FINISHED (ack)
         ACKNOWLEDGE
         -> agent acknowledge t1
         RECONCILE
