@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, ReentrantMutex};
 use tokio::sync::Notify;
 
-use crate::process::{catch_panic, discard};
+use crate::panic::{catch_panic, discard};
 use crate::time::Time;
 
 type Thunk = Box<dyn FnOnce() + Send>;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::process::catch_panic;
+use crate::panic::catch_panic;
 
 /// The promise was dropped without a value: its process ended or did not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

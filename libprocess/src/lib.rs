@@ -17,6 +17,7 @@ mod message;
 pub mod metrics;
 mod node;
 pub mod open_files;
+mod panic;
 mod process;
 mod quoted;
 mod recent;

@@ -22,8 +22,9 @@ use crate::host::{Arena, Environment, Transport};
 use crate::http;
 use crate::links::Links;
 use crate::message::{AnyMessage, Message};
-use crate::metrics::Registry;
-use crate::process::{Process, ProcessCell, discard};
+use crate::metrics::MetricTable;
+use crate::panic::discard;
+use crate::process::{Process, ProcessCell};
 use crate::unhandled::Held;
 use crate::upid::{Address, ById, Id, Local, NOWHERE, Pid, Upid, UpidMap};
 
@@ -60,7 +61,7 @@ pub(crate) struct NodeInner {
     links: Mutex<Links>,
     waiting: Mutex<UpidMap<Vec<Promise<()>>>>,
     routes: RwLock<BTreeMap<Box<str>, BTreeMap<String, http::Route>>>,
-    metrics: Arc<Registry>,
+    metrics: Arc<MetricTable>,
     transport: OnceLock<Arc<dyn Transport>>,
     serving: Mutex<Option<http::Serving>>,
     guard: OnceLock<http::Guard>,
@@ -77,7 +78,7 @@ impl NodeInner {
         Arc::new(NodeInner {
             address,
             delegate,
-            metrics: Registry::new(environment.clone()),
+            metrics: MetricTable::new(environment.clone()),
             environment,
             arenas,
             next_arena: AtomicUsize::new(0),
@@ -131,7 +132,7 @@ impl NodeInner {
         &*self.environment
     }
 
-    pub(crate) fn metrics(&self) -> &Arc<Registry> {
+    pub(crate) fn metrics(&self) -> &Arc<MetricTable> {
         &self.metrics
     }
 

@@ -1,7 +1,6 @@
 //! The `Process` trait that every actor implements, and the cell that a host keeps it in.
 
 use std::any::Any;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::context::Context;
 use crate::event::{Event, WireMessage};
@@ -111,23 +110,5 @@ impl<P: Process> AnyCell for ProcessCell<P> {
 
     fn process(&mut self) -> &mut dyn Any {
         &mut self.process
-    }
-}
-
-/// Runs `step`. If it panics, returns the panic's text; its process must not run again.
-pub(crate) fn catch_panic<R>(step: impl FnOnce() -> R) -> Result<R, String> {
-    catch_unwind(AssertUnwindSafe(step)).map_err(|payload| {
-        payload
-            .downcast_ref::<&str>()
-            .map(|text| (*text).to_owned())
-            .or_else(|| payload.downcast_ref::<String>().cloned())
-            .unwrap_or_else(|| "a panic without text".to_owned())
-    })
-}
-
-/// Drops a value whose destructor may be user code and panic.
-pub(crate) fn discard<T>(what: T) {
-    if let Err(panic) = catch_panic(|| drop(what)) {
-        tracing::error!(%panic, kind = std::any::type_name::<T>(), "a destructor panicked");
     }
 }

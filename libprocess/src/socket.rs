@@ -1,6 +1,7 @@
 //! A TCP connection, with or without TLS.
 
 use std::io;
+use std::net::{IpAddr, Ipv4Addr};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -77,3 +78,18 @@ impl AsyncWrite for Socket {
         }
     }
 }
+
+/// The IP address of the other end of a connection, or a loopback address if it is on this machine.
+pub(crate) fn client_ip(stream: &TcpStream) -> Option<IpAddr> {
+    let (peer, own) =
+        (stream.peer_addr().ok()?.ip().to_canonical(), stream.local_addr().ok()?.ip().to_canonical());
+    let here = peer == own || peer.is_loopback();
+    Some(if here { LOCALHOST } else { peer })
+}
+
+/// Whether both ends of a connection are on this machine.
+pub(crate) fn is_within_machine(stream: &TcpStream) -> bool {
+    client_ip(stream) == Some(LOCALHOST)
+}
+
+pub(crate) const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);

@@ -16,9 +16,6 @@ use crate::http::{Method, Request, Response, RouteOptions};
 use crate::node::{NodeInner, SpawnError};
 use crate::process::Process;
 
-/// Built-in processes that give way to a route of the delegate with the same name.
-pub(crate) const REPLACEABLE: [&str; 4] = ["health", "version", "metrics", "logging"];
-
 /// Starts the built-in processes. If the program already uses one of their ids, its process stays.
 pub(crate) fn start(node: &Arc<NodeInner>) {
     let started = [

@@ -22,7 +22,8 @@ use futures_util::task::AtomicWaker;
 use super::Arena;
 use crate::event::Event;
 use crate::future::Promise;
-use crate::process::{AnyCell, Flow, catch_panic, discard};
+use crate::panic::{catch_panic, discard};
+use crate::process::{AnyCell, Flow};
 use crate::upid::Upid;
 
 /// Events in one turn. Then the arbiter's connections and timers run.

@@ -13,8 +13,8 @@ use super::framing::Framing;
 use super::request_body::BodyMemory;
 use super::response_stream::Watch;
 use crate::socket::Socket;
+use crate::socket::client_ip;
 use crate::tls::Owner;
-use crate::transport::client_ip;
 use crate::unhandled::Unhandled;
 pub(super) use socket::Connection;
 

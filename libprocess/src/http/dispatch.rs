@@ -14,9 +14,12 @@ use super::{Answer, Body, HeaderMap, Method, Request, Response, Route, StatusCod
 use crate::event::Event;
 use crate::future::{Future, Promise};
 use crate::node::NodeInner;
-use crate::process::catch_panic;
+use crate::panic::catch_panic;
 use crate::transport;
 use crate::upid::Upid;
+
+/// Built-in processes that give way to a route of the delegate with the same name.
+const REPLACEABLE: [&str; 4] = ["health", "version", "metrics", "logging"];
 
 /// The largest body of a message in Apache's wire format.
 const MAX_MESSAGE: usize = 64 << 20;
@@ -46,7 +49,7 @@ fn target(node: &NodeInner, raw: &str) -> Option<Target> {
     let delegate = || node.delegate().and_then(|id| node.find(id));
     if let Some(upid) = node.find(&id) {
         // Some built-in processes give way to a route of the delegate. They keep their paths below it, such as `/metrics/snapshot`.
-        let yields = crate::builtin::REPLACEABLE.contains(&&*id)
+        let yields = REPLACEABLE.contains(&&*id)
             && node.find_route(&upid, below).is_none_or(|(name, _)| name.is_empty());
         if yields && let Some(target) = delegate().and_then(|upid| below_process(node, upid, raw, true)) {
             return Some(target);

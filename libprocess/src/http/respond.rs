@@ -11,14 +11,13 @@ use bytes::Bytes;
 
 use super::connection::State;
 use super::encoding::{accepts_gzip, gzip};
+use super::response_stream::PIECE;
 use super::{Body, BodyReader, HeaderValue, Method, Response, SocketBody, StatusCode, header};
 
 /// Bodies from this size on are compressed if the client accepts it.
 const WORTH_COMPRESSING: usize = 1024;
 /// Bodies up to this size are compressed on this thread.
 const SMALL: usize = 32 << 10;
-/// Larger bodies are sent in pieces of this size.
-pub(super) const PIECE: usize = 64 << 10;
 /// Bytes of one body that are sent before other tasks of the arbiter run.
 const TURN: usize = 4 * PIECE;
 

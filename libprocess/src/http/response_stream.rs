@@ -8,9 +8,11 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::respond::PIECE;
 use crate::budget::{BODIES, Holder, Share};
 use crate::future::{Future, Promise};
+
+/// Larger bodies are sent in pieces of this size.
+pub(super) const PIECE: usize = 64 << 10;
 
 /// The most bytes that may wait for one client. A client that reads more slowly is cut off. Otherwise the memory
 /// would have no limit, or the process would have to wait for its slowest client. While too much waits for all

@@ -64,14 +64,14 @@ struct Entry {
 }
 
 /// All metrics of a node.
-pub(crate) struct Registry {
+pub(crate) struct MetricTable {
     environment: Arc<dyn Environment>,
     entries: RwLock<BTreeMap<Arc<str>, Entry>>,
 }
 
-impl Registry {
-    pub(crate) fn new(environment: Arc<dyn Environment>) -> Arc<Registry> {
-        Arc::new(Registry { environment, entries: RwLock::default() })
+impl MetricTable {
+    pub(crate) fn new(environment: Arc<dyn Environment>) -> Arc<MetricTable> {
+        Arc::new(MetricTable { environment, entries: RwLock::default() })
     }
 
     /// A process has ended. Removes its metrics.
@@ -124,13 +124,13 @@ impl Registry {
 /// Access to a node's metrics, for one process or for the whole program. Cloning is cheap.
 #[derive(Clone)]
 pub struct Metrics {
-    registry: Arc<Registry>,
+    table: Arc<MetricTable>,
     owner: Option<Upid>,
 }
 
 impl Metrics {
-    pub(crate) fn new(registry: Arc<Registry>, owner: Option<Upid>) -> Metrics {
-        Metrics { registry, owner }
+    pub(crate) fn new(table: Arc<MetricTable>, owner: Option<Upid>) -> Metrics {
+        Metrics { table, owner }
     }
 
     /// The counter with this name.
@@ -145,12 +145,12 @@ impl Metrics {
     }
 
     fn counter_with(&self, name: &str, window: Option<Duration>) -> Counter {
-        self.registry.obtain(
+        self.table.obtain(
             name,
             self.owner.as_ref(),
             |metric| if let Metric::Counter(counter) = metric { Some(counter) } else { None },
             || {
-                let history = window.map(|window| Recorder::new(&self.registry, window));
+                let history = window.map(|window| Recorder::new(&self.table, window));
                 let counter = Counter(Arc::new(CounterInner { value: AtomicI64::new(0), history }));
                 (counter.clone(), Metric::Counter(counter))
             },
@@ -159,7 +159,7 @@ impl Metrics {
 
     /// The gauge with this name.
     pub fn gauge(&self, name: &str) -> Gauge {
-        self.registry.obtain(
+        self.table.obtain(
             name,
             self.owner.as_ref(),
             |metric| if let Metric::Gauge(gauge) = metric { Some(gauge) } else { None },
@@ -174,12 +174,12 @@ impl Metrics {
     /// count, extremes and percentiles of the values in it.
     pub fn timer(&self, name: &str, window: impl Into<Option<Duration>>) -> TimerMetric {
         let window = window.into();
-        self.registry.obtain(
+        self.table.obtain(
             &format!("{name}_ms"),
             self.owner.as_ref(),
             |metric| if let Metric::Timer(timer) = metric { Some(timer) } else { None },
             || {
-                let recorder = Recorder::new(&self.registry, window.unwrap_or(Duration::ZERO));
+                let recorder = Recorder::new(&self.table, window.unwrap_or(Duration::ZERO));
                 let timer = TimerMetric(Arc::new(TimerInner { recorder, windowed: window.is_some() }));
                 (timer.clone(), Metric::Timer(timer))
             },
@@ -189,13 +189,13 @@ impl Metrics {
     /// Removes a metric. False if there is none. Its handles still work, but snapshots omit it. A timer's name
     /// includes `_ms` here.
     pub fn remove(&self, name: &str) -> bool {
-        self.registry.entries.write().remove(name).is_some()
+        self.table.entries.write().remove(name).is_some()
     }
 
     /// All values, sorted by name. Omits the values of processes that do not answer within `timeout`. Without a
     /// timeout, waits for every process.
     pub fn snapshot(&self, timeout: Option<Duration>) -> Future<Snapshot> {
-        snapshot::take(&self.registry, timeout)
+        snapshot::take(&self.table, timeout)
     }
 }
 
@@ -212,8 +212,8 @@ struct Recorder {
 }
 
 impl Recorder {
-    fn new(registry: &Registry, window: Duration) -> Recorder {
-        Recorder { environment: registry.environment.clone(), history: Mutex::new(History::new(window)) }
+    fn new(table: &MetricTable, window: Duration) -> Recorder {
+        Recorder { environment: table.environment.clone(), history: Mutex::new(History::new(window)) }
     }
 
     fn record(&self, value: f64) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
-use super::{Metric, Pull, Queued, Registry};
+use super::{Metric, MetricTable, Pull, Queued};
 use crate::event::Event;
 use crate::future::{Future, Promise};
 use crate::upid::Upid;
@@ -173,13 +173,13 @@ fn pull_all(upid: &Upid, pulls: Vec<(Arc<str>, Pull)>, part: Part) {
     })));
 }
 
-pub(super) fn take(registry: &Registry, timeout: Option<Duration>) -> Future<Snapshot> {
-    let now = registry.environment.now();
+pub(super) fn take(table: &MetricTable, timeout: Option<Duration>) -> Future<Snapshot> {
+    let now = table.environment.now();
     let mut samples = Vec::new();
     // One call per process, for all its gauges.
     let mut asked: BTreeMap<Upid, Asked> = BTreeMap::new();
     {
-        let entries = registry.entries.read();
+        let entries = table.entries.read();
         samples.reserve(entries.len());
         for (name, entry) in entries.iter() {
             let sample = |kind, value| Sample { name: name.clone(), kind, value };
@@ -248,7 +248,7 @@ pub(super) fn take(registry: &Registry, timeout: Option<Duration>) -> Future<Sna
     if let Some(timeout) = timeout
         && pending.lock().promise.is_some()
     {
-        registry.environment.schedule(timeout, None, Box::new(move || finish(&pending, true)));
+        table.environment.schedule(timeout, None, Box::new(move || finish(&pending, true)));
     }
     future
 }

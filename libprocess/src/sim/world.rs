@@ -18,7 +18,8 @@ use crate::clock::{self, Owner, Timer, TimerTable};
 use crate::context::Rng;
 use crate::event::Event;
 use crate::node::NodeInner;
-use crate::process::{AnyCell, Flow, Process, catch_panic, discard};
+use crate::panic::{catch_panic, discard};
+use crate::process::{AnyCell, Flow, Process};
 use crate::time::Time;
 use crate::upid::{Address, Upid};
 

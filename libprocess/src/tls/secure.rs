@@ -21,7 +21,7 @@ use super::{Owner, Tls, TlsError, explain};
 use crate::host::runtime::Runtime;
 use crate::recent::RecentAddresses;
 use crate::socket::Socket;
-use crate::transport::is_within_machine;
+use crate::socket::is_within_machine;
 use crate::upid::Address;
 
 /// How often the files are looked at.

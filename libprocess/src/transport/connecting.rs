@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::TcpTransport;
 use super::connection::{Connection, Ended};
 use super::dial::dial;
 use super::handshake::{self, ConnectError, Refusal};
 use super::peer::Peer;
-use super::{TcpTransport, client_ip};
 use crate::quoted::quoted;
 use crate::socket::Socket;
+use crate::socket::client_ip;
 use crate::upid::Address;
 
 /// How long a peer that answered in HTTP is treated as one of Apache's.

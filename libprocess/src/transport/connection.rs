@@ -15,11 +15,12 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::frame::{self, Frame, FrameError, Name, ReceivedNames, SentNames};
 use super::handshake::Greeting;
 use super::outbox::{Outbox, Refused};
-use super::{TcpTransport, client_ip, write_all, yield_to_worker};
+use super::{TcpTransport, write_all, yield_to_worker};
 use crate::budget::{BODIES, Holder, STEP, Share};
 use crate::event::{Event, WireMessage};
 use crate::node::NodeInner;
 use crate::socket::Socket;
+use crate::socket::client_ip;
 use crate::unhandled::Unhandled;
 use crate::upid::{Address, NOWHERE, Upid};
 

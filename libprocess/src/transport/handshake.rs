@@ -12,10 +12,11 @@ use tokio::time::timeout;
 
 use super::dial::dial;
 use super::proof;
-use super::{TcpTransport, client_ip, write_all};
+use super::{TcpTransport, write_all};
 use crate::http::{Response, StatusCode};
 use crate::quoted::quoted;
 use crate::socket::Socket;
+use crate::socket::client_ip;
 use crate::tls::{Secure, explain, is_error_of_tls};
 use crate::upid::Address;
 

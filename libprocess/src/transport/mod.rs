@@ -19,14 +19,13 @@ mod wire;
 
 use std::cell::Cell;
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::BytesMut;
 use parking_lot::{Mutex, RwLock};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
 use crate::future::Promise;
@@ -338,7 +337,8 @@ impl Transport for TcpTransport {
         // peer may advertise an address other than loopback.
         let there = peer.as_ref().and_then(|peer| peer.apache_ip());
         let is_here = at.ip().is_loopback() || at.ip() == self.own.ip();
-        let expected = there.unwrap_or(if is_here { LOCALHOST } else { at.ip().to_canonical() });
+        let expected =
+            there.unwrap_or(if is_here { crate::socket::LOCALHOST } else { at.ip().to_canonical() });
         let has_name = name == at || ip.is_loopback() && at.ip().is_loopback() && name.port() == at.port();
         has_name
             && ip == expected
@@ -380,21 +380,6 @@ impl Transport for TcpTransport {
         Some(self)
     }
 }
-
-/// The IP address of the other end of a connection, or a loopback address if it is on this machine.
-pub(crate) fn client_ip(stream: &TcpStream) -> Option<IpAddr> {
-    let (peer, own) =
-        (stream.peer_addr().ok()?.ip().to_canonical(), stream.local_addr().ok()?.ip().to_canonical());
-    let here = peer == own || peer.is_loopback();
-    Some(if here { LOCALHOST } else { peer })
-}
-
-/// Whether both ends of a connection are on this machine.
-pub(crate) fn is_within_machine(stream: &TcpStream) -> bool {
-    client_ip(stream) == Some(LOCALHOST)
-}
-
-const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// Writes all of `bytes`. With TLS a part could otherwise wait for the next write.
 async fn write_all(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> std::io::Result<()> {

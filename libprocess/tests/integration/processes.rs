@@ -90,15 +90,6 @@ fn a_handler_with_a_sender_can_answer_it() {
 }
 
 #[test]
-fn a_reference_parsed_from_text_reaches_the_process() {
-    let node = Node::local().unwrap();
-    let to = node.spawn("recorder", recorder().0).unwrap();
-    let parsed: Upid = to.to_string().parse().unwrap();
-    node.send(&parsed, Note(1));
-    assert_eq!(notes(&to), [1]);
-}
-
-#[test]
 fn an_id_is_given_once_and_generated_ones_count_from_one() {
     let node = Node::local().unwrap();
     let first = node.spawn(Id::prefix("slave"), recorder().0).unwrap();

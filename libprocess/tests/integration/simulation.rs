@@ -151,7 +151,10 @@ fn an_ended_process_keeps_no_timers_in_a_simulation() {
 }
 
 fn troubled_run(seed: u64) -> (String, Vec<String>) {
-    let mut sim = Simulation::new(Seed(seed));
+    troubled(Simulation::new(Seed(seed)))
+}
+
+fn troubled(mut sim: Simulation) -> (String, Vec<String>) {
     let (a, b, pinger) = pair(&mut sim, 50);
     sim.network().loss(0.2).duplication(0.1);
     sim.run_for(secs(5));
@@ -175,6 +178,15 @@ fn the_same_seed_gives_the_same_log_byte_for_byte() {
         assert_eq!(first.1, second.1, "seed {seed}: random numbers");
     }
     assert_ne!(troubled_run(1).0, troubled_run(2).0);
+}
+
+#[test]
+fn a_run_that_moves_values_is_the_same_as_one_that_encodes_them() {
+    for seed in 0..20 {
+        let mut sim = Simulation::new(Seed(seed));
+        sim.network().move_values();
+        assert_eq!(troubled(sim), troubled_run(seed), "seed {seed}");
+    }
 }
 
 #[test]
