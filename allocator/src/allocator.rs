@@ -9,17 +9,16 @@ use api::resources::Name;
 use api::v1::{AgentId, FrameworkId};
 use slab::Slab;
 
-use crate::events::{Result, check_role};
+use crate::Options;
+use crate::amounts::{Amounts, Pool};
 use crate::quota::{Ledger, Minimums};
 use crate::sorter::Sorter;
 use crate::tables::agents::Agent;
-use crate::tables::amounts::{Amounts, Pool};
 use crate::tables::bits::Bits;
 use crate::tables::filters::Filters;
 use crate::tables::frameworks::{Client, Framework, Role};
 use crate::tables::keys::{AgentKey, FrameworkKey, RoleKey};
 use crate::tables::maintenance::InverseFilters;
-use crate::{AllocatorError, Options};
 
 /// Hierarchical dominant resource fairness (DRF) over agents, frameworks and roles.
 ///
@@ -123,22 +122,6 @@ impl Allocator {
     /// The options given to [`Allocator::new`].
     pub fn options(&self) -> &Options {
         &self.options
-    }
-
-    /// Sets weights of roles, also of roles without frameworks. If one weight is invalid, none is set.
-    pub fn update_weights<'a>(&mut self, weights: impl IntoIterator<Item = (&'a str, f64)>) -> Result<()> {
-        let weights: Vec<(&str, f64)> = weights.into_iter().collect();
-        for &(role, weight) in &weights {
-            check_role(role)?;
-            if !(weight.is_finite() && weight > 0.0) {
-                return Err(AllocatorError::InvalidWeight { role: role.to_owned(), weight });
-            }
-        }
-        self.roles_version += u64::from(!weights.is_empty());
-        for (role, weight) in weights {
-            self.role_sorter.set_weight(role, weight);
-        }
-        Ok(())
     }
 
     /// Cycles do nothing until [`Allocator::resume`]. Pauses do not nest.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use api::resources::Resources;
 
+use crate::amounts::Amounts;
 use crate::quota::plain_amounts;
-use crate::tables::amounts::Amounts;
 use crate::tables::keys::{AgentKey, ClientKey};
 use crate::{Allocator, Time};
 

@@ -12,6 +12,7 @@
 mod actor;
 mod allocation;
 mod allocator;
+mod amounts;
 pub mod constraints;
 mod cycle;
 mod error;

@@ -5,11 +5,11 @@ use rand::SeedableRng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use crate::Allocator;
+use crate::amounts::Amounts;
 use crate::cycle::answer::Answer;
 use crate::cycle::{Run, Stage};
 use crate::sorter::SorterKind;
 use crate::tables::agents::order_key;
-use crate::tables::amounts::Amounts;
 use crate::tables::bits::Bits;
 use crate::tables::keys::{AgentKey, ClientKey, QuotaKey};
 

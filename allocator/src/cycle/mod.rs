@@ -21,6 +21,7 @@
 
 pub(crate) mod answer;
 mod choose;
+mod inverse;
 pub(crate) mod pair;
 mod visits;
 

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 
 use api::resources::{Entry, Name, Resources, Scalar};
 
+use crate::amounts::{Amounts, NameId, Pool};
 use crate::quota::{Account, Ledger, is_plain, plain_amounts};
 use crate::tables::agents::Agent;
-use crate::tables::amounts::{Amounts, NameId, Pool};
 use crate::tables::frameworks::{Client, Framework, Role};
 use crate::{Options, Time};
 

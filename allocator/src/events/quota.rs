@@ -1,4 +1,4 @@
-//! Events of quota, and the wait for agents after a failover.
+//! Events of quota and weights, and the wait for agents after a failover.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,22 @@ use crate::quota::Quota;
 use crate::{Allocator, AllocatorError};
 
 impl Allocator {
+    /// Sets weights of roles, also of roles without frameworks. If one weight is invalid, none is set.
+    pub fn update_weights<'a>(&mut self, weights: impl IntoIterator<Item = (&'a str, f64)>) -> Result<()> {
+        let weights: Vec<(&str, f64)> = weights.into_iter().collect();
+        for &(role, weight) in &weights {
+            check_role(role)?;
+            if !(weight.is_finite() && weight > 0.0) {
+                return Err(AllocatorError::InvalidWeight { role: role.to_owned(), weight });
+            }
+        }
+        self.roles_version += u64::from(!weights.is_empty());
+        for (role, weight) in weights {
+            self.role_sorter.set_weight(role, weight);
+        }
+        Ok(())
+    }
+
     /// Sets the guarantees and limits of a top-level role. They count for all roles below it too. The default quota
     /// removes them.
     pub fn update_quota(&mut self, role: &str, quota: Quota) -> Result<()> {

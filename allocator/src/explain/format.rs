@@ -5,7 +5,7 @@ use std::fmt::{self, Display, Write};
 
 use api::resources::{Limits, Quantities};
 
-use crate::tables::amounts::{Amounts, Pool};
+use crate::amounts::{Amounts, Pool};
 
 /// Bytes of one list of resources: it may have many port ranges and labels.
 const SHOWN_MAX: usize = 512;

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::Page;
 use super::format::{Numbers, limits, numbers, quantities};
 use crate::Allocator;
-use crate::tables::amounts::Amounts;
+use crate::amounts::Amounts;
 
 /// A page of all roles, sorted by path: a role follows its parent.
 #[derive(Clone, Debug, PartialEq, Serialize)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use api::resources::Name;
 use api::roles::ancestors;
 
-use crate::tables::amounts::Amounts;
+use crate::amounts::Amounts;
 use crate::{Allocator, Quota};
 
 impl Allocator {

@@ -8,9 +8,9 @@ use api::resources::Resources;
 use api::roles::top_level;
 
 use crate::Allocator;
+use crate::amounts::Amounts;
 use crate::quota::plain_amounts;
 use crate::quota::{Ledger, Quota};
-use crate::tables::amounts::Amounts;
 use crate::tables::bits::Bits;
 use crate::tables::keys::{AgentKey, ClientKey, QuotaKey, RoleKey};
 

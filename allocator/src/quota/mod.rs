@@ -16,7 +16,7 @@ use std::sync::Arc;
 use api::resources::{Entry, Limits, Name, Quantities, Resources};
 use slab::Slab;
 
-use crate::tables::amounts::{Amounts, NameId, Pool};
+use crate::amounts::{Amounts, NameId, Pool};
 use crate::tables::bits::Bits;
 use crate::tables::keys::{AgentKey, QuotaKey};
 

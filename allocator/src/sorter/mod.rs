@@ -28,7 +28,7 @@ use std::hash::Hash;
 
 use slab::Slab;
 
-pub use crate::tables::amounts::{Amounts, Pool};
+pub use crate::amounts::{Amounts, Pool};
 pub use random::Draws;
 use random::Lottery;
 pub(crate) use ranks::Rank;

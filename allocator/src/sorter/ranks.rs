@@ -7,7 +7,7 @@ use std::hash::Hash;
 
 use super::tree::Node;
 use super::{Ranking, Sorter};
-use crate::tables::amounts::{NameId, Pool};
+use crate::amounts::{NameId, Pool};
 
 /// The position of a node among its siblings, and the numbers behind it.
 #[derive(Clone, Debug, PartialEq)]

@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use std::hash::Hash;
 
 use super::{Ranking, Sorter};
-use crate::tables::amounts::{Amounts, Pool};
+use crate::amounts::{Amounts, Pool};
 
 /// The name of the leaf for a client that has clients below it.
 pub(super) const VIRTUAL: &str = ".";

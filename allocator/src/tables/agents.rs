@@ -7,8 +7,8 @@ use api::resources::{Entry, Resources};
 use api::v1::agent_info::{Capability, capability};
 use api::v1::{AgentId, AgentInfo, Attribute, DomainInfo, FrameworkId};
 
+use crate::amounts::Amounts;
 use crate::constraints::AgentView;
-use crate::tables::amounts::Amounts;
 use crate::tables::bits::Bits;
 use crate::tables::keys::ClientKey;
 use crate::tables::maintenance::Maintenance;

@@ -8,9 +8,9 @@ use api::roles::top_level;
 use api::v1::FrameworkInfo;
 
 use crate::Allocator;
+use crate::amounts::{Amounts, Pool};
 use crate::quota::plain_amounts;
 use crate::sorter::Sorter;
-use crate::tables::amounts::{Amounts, Pool};
 use crate::tables::frameworks::{Client, Role, min_allocatable};
 use crate::tables::keys::{AgentKey, ClientKey, FrameworkKey, RoleKey};
 

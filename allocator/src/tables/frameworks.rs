@@ -8,9 +8,9 @@ use api::roles::top_level;
 use api::v1::framework_info::{Capability, capability};
 use api::v1::{FrameworkId, FrameworkInfo, OfferFilters};
 
+use crate::amounts::Amounts;
 use crate::constraints::Constraints;
 use crate::sorter::Sorter;
-use crate::tables::amounts::Amounts;
 use crate::tables::keys::{AgentKey, ClientKey, FrameworkKey, QuotaKey, RoleKey};
 
 #[derive(Clone, Debug)]

@@ -1,14 +1,11 @@
-//! Planned maintenance of agents, and inverse offers to the frameworks on them.
+//! Planned maintenance of agents, and what frameworks have answered to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::v1::allocator::InverseOfferStatus;
 use api::v1::{FrameworkId, Unavailability};
 
-use crate::Allocator;
 use crate::Time;
-use crate::allocation::InverseAllocation;
-use crate::tables::bits::Bits;
 use crate::tables::keys::{AgentKey, FrameworkKey};
 
 /// The planned maintenance of an agent.
@@ -47,12 +44,12 @@ impl InverseFilters {
         self.ends.insert((until, framework, agent));
     }
 
-    fn hide(&self, framework: FrameworkKey, agent: AgentKey) -> bool {
+    pub(crate) fn hide(&self, framework: FrameworkKey, agent: AgentKey) -> bool {
         self.until.contains_key(&(framework, agent))
     }
 
     /// A filter that ends at `now` still holds, like a refusal of an offer.
-    fn expire(&mut self, now: Time) {
+    pub(crate) fn expire(&mut self, now: Time) {
         while let Some(&(until, framework, agent)) = self.ends.first()
             && until < now
         {
@@ -88,34 +85,5 @@ impl InverseFilters {
         } else {
             Err("the indices of inverse filters disagree".to_owned())
         }
-    }
-}
-
-impl Allocator {
-    /// Makes an inverse offer to each active framework that holds something on one of `agents`. Leaves out frameworks
-    /// that have not answered the last one, and those with a filter.
-    pub(crate) fn make_inverse_offers(&mut self, agents: &Bits, now: Time) -> Vec<InverseAllocation> {
-        self.inverse_filters.expire(now);
-        let mut inverse_offers = Vec::new();
-        for agent in agents.iter().map(AgentKey) {
-            let state = &mut self.agents[agent.0];
-            let Some(maintenance) = &mut state.maintenance else { continue };
-            let holders: BTreeSet<FrameworkKey> =
-                state.held.keys().map(|client| self.clients[client.0].framework).collect();
-            for framework in holders {
-                let known = &self.frameworks[framework.0];
-                if known.active
-                    && !self.inverse_filters.hide(framework, agent)
-                    && maintenance.asked.insert(framework)
-                {
-                    inverse_offers.push(InverseAllocation {
-                        framework_id: known.id.clone(),
-                        agent_id: state.id.clone(),
-                        unavailability: maintenance.unavailability,
-                    });
-                }
-            }
-        }
-        inverse_offers
     }
 }

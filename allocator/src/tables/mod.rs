@@ -1,7 +1,6 @@
 //! The tables of the allocator: agents, frameworks, refusals and maintenance.
 
 pub(crate) mod agents;
-pub(crate) mod amounts;
 pub(crate) mod bits;
 mod bookkeeping;
 pub(crate) mod filters;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::Allocator;
-use crate::tables::amounts::{Amounts, NameId};
+use crate::amounts::{Amounts, NameId};
 
 impl Allocator {
     /// Forgets unused names if there are many. Call it only at the start of an event: amounts in local variables would

@@ -2,8 +2,8 @@ use rand::SeedableRng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::*;
+use crate::amounts::Pool;
 use crate::sorter::SorterKind;
-use crate::tables::amounts::Pool;
 
 fn rng(seed: u64) -> Xoshiro256PlusPlus {
     Xoshiro256PlusPlus::seed_from_u64(seed)
