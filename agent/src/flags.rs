@@ -31,7 +31,7 @@ use crate::resources::{self, Machine};
 
 pub use containerizers::ContainerizerFlags;
 pub use disk::DiskFlags;
-pub use isolation::{Backend, IsolationFlags, Launcher};
+pub use isolation::{Backend, IsolationFlags, LauncherKind};
 pub use oversubscription::OversubscriptionFlags;
 pub(crate) use security::Security;
 pub use security::SecurityFlags;

@@ -46,7 +46,7 @@ pub use self::containers::launch::Preparation;
 pub use self::containers::tracker::Stat;
 pub use self::containers::{Ceiling, ContainerConfig, Containerizer, Report, ReportKind, Termination, Usage};
 pub use self::flags::{
-    Backend, ContainerizerFlags, DiskFlags, Flags, IsolationFlags, Launcher, OversubscriptionFlags,
+    Backend, ContainerizerFlags, DiskFlags, Flags, IsolationFlags, LauncherKind, OversubscriptionFlags,
     ReconfigurationPolicy, Recover, SecurityFlags,
 };
 pub use self::resources::Machine;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use api::internal::{ExitedExecutorMessage, ReconnectExecutorMessage, StatusUpdate, StatusUpdateMessage};
+use api::internal::{ExitedExecutorMessage, ReconnectExecutorMessage};
 use api::v1::ContainerId;
 use libprocess::{Context, Future};
 
@@ -12,8 +12,7 @@ use super::full_disk::WriteFailed;
 use super::{Agent, metrics, to_executor};
 use crate::checkpoint::journal;
 use crate::containers::{Containerizer, Report, ReportKind};
-use crate::status_updates::TaskKey;
-use crate::workload::{Effect, ExecutorEvent, Link, Tell, Timeout};
+use crate::workload::{Effect, ExecutorAddress, ExecutorEvent, Tell, Timeout};
 
 impl Agent {
     pub(super) fn perform(&mut self, effects: Vec<Effect>, ctx: &mut Context<Self>) {
@@ -91,7 +90,7 @@ impl Agent {
             Effect::After { delay, container_id, timeout } => {
                 let id = container_id.clone();
                 let timer = ctx.delay(delay, move |agent, ctx| {
-                    agent.turn(ctx, |workload| match timeout {
+                    agent.act(ctx, |workload| match timeout {
                         Timeout::Registration => workload.registration_timeout(&container_id),
                         Timeout::Shutdown => workload.shutdown_timeout(&container_id),
                     });
@@ -119,12 +118,12 @@ impl Agent {
         {
             helpers.containerizer.has_started(container_id);
         }
-        match tell.link {
-            Link::Process(to) => {
+        match tell.address {
+            ExecutorAddress::Process(to) => {
                 let agent_id = self.workload.agent_id();
                 to_executor::send(&to, agent_id, tell.framework_id, tell.executor_id, tell.event, ctx);
             }
-            Link::Stream { container_id } => {
+            ExecutorAddress::Stream { container_id } => {
                 self.stream_event(&container_id, &to_executor::event_of(tell.event));
             }
         }
@@ -156,62 +155,9 @@ impl Agent {
                     // No process ran, perhaps because the disk is full.
                     self.check_disk(ctx);
                 }
-                self.turn(ctx, |workload| workload.terminated(&container_id, termination));
+                self.act(ctx, |workload| workload.terminated(&container_id, termination));
                 self.end_if_shut_down(ctx);
             }
-        }
-    }
-
-    /// Sends a stored update to the master. The status update manager repeats the call until the update is
-    /// acknowledged.
-    pub(super) fn forward(&mut self, mut update: StatusUpdate, ctx: &mut Context<Self>) {
-        let latest = self.workload.latest_state(&update);
-        if let Some(latest) = latest {
-            update.latest_state = Some(latest as i32);
-        }
-        if let Some(master) = self.registration.registered_with() {
-            let pid = Some(ctx.upid().to_string());
-            ctx.send(master, StatusUpdateMessage { update, pid });
-        }
-    }
-
-    pub(super) fn acknowledged(&mut self, key: TaskKey, uuid: Vec<u8>, ctx: &mut Context<Self>) {
-        let Some(helpers) = &self.helpers else { return };
-        let at = key.clone();
-        let settled = ctx
-            .dispatch(&helpers.updates, move |manager, ctx| manager.acknowledge(&at, &uuid, ctx))
-            .flatten();
-        ctx.then(settled, move |agent, settled, ctx| match settled {
-            Ok(Ok(true)) => {
-                agent.turn(ctx, |workload| workload.end_acknowledged(&key.framework_id, &key.task_id));
-                agent.end_if_shut_down(ctx);
-            }
-            Ok(Err(error)) => tracing::info!(%error, "ignoring an acknowledgement"),
-            Ok(Ok(false)) | Err(_) => {}
-        });
-    }
-
-    /// Calls `f` when all status updates so far are on disk.
-    pub(crate) fn after_updates(&mut self, f: impl FnOnce() + Send + 'static, ctx: &mut Context<Self>) {
-        journal::then(self, |agent, _| {
-            let Some(helpers) = &agent.helpers else { return };
-            helpers.updates.call(|manager, ctx| {
-                journal::then(manager, |_, _| f());
-                journal::run(manager, ctx);
-            });
-        });
-        journal::run(self, ctx);
-    }
-
-    pub(super) fn pause_updates(&mut self) {
-        if let Some(helpers) = &self.helpers {
-            helpers.updates.call(|manager, _| manager.pause());
-        }
-    }
-
-    pub(super) fn resume_updates(&mut self) {
-        if let Some(helpers) = &self.helpers {
-            helpers.updates.call(|manager, ctx| manager.resume(ctx));
         }
     }
 

@@ -7,7 +7,7 @@ use api::internal::{
 use libprocess::{Context, Upid};
 
 use super::{Agent, AgentState};
-use crate::workload::Link;
+use crate::workload::ExecutorAddress;
 
 impl Agent {
     pub(super) fn register_executor(
@@ -17,7 +17,7 @@ impl Agent {
         ctx: &mut Context<Self>,
     ) {
         let from = from.clone();
-        self.turn(ctx, |workload| {
+        self.act(ctx, |workload| {
             let token = message.token.as_deref();
             workload.register_executor(&message.framework_id, &message.executor_id, token, from);
         });
@@ -34,7 +34,7 @@ impl Agent {
         if known.is_some_and(|known| ctx.is_same_process(from, known)) {
             self.workload.executor_is(&message.framework_id, &message.executor_id, at.clone());
         }
-        let known = self.turn(ctx, |workload| {
+        let known = self.act(ctx, |workload| {
             let (framework_id, executor_id) = (&message.framework_id, &message.executor_id);
             workload.reregister_executor(framework_id, executor_id, &message.tasks, message.updates, at)
         });
@@ -50,12 +50,17 @@ impl Agent {
         message: StatusUpdateMessage,
         ctx: &mut Context<Self>,
     ) {
-        self.take_update(message.update, Link::Process(from.clone()), ctx);
+        self.take_update(message.update, ExecutorAddress::Process(from.clone()), ctx);
     }
 
     /// Handles an update from an executor, over libprocess or HTTP.
-    pub(crate) fn take_update(&mut self, update: StatusUpdate, link: Link, ctx: &mut Context<Self>) {
-        let taken = self.turn(ctx, |workload| workload.status_update(update, link));
+    pub(crate) fn take_update(
+        &mut self,
+        update: StatusUpdate,
+        address: ExecutorAddress,
+        ctx: &mut Context<Self>,
+    ) {
+        let taken = self.act(ctx, |workload| workload.status_update(update, address));
         match taken {
             Ok(()) => self.count("valid_status_updates", ctx),
             Err(error) => {

@@ -37,7 +37,7 @@ impl Agent {
     /// launched.
     fn take_task(&mut self, ctx: &mut Context<Self>) {
         if let Some(run) = self.incoming.pop_front() {
-            self.turn(ctx, |workload| workload.run_task(run));
+            self.act(ctx, |workload| workload.run_task(run));
         }
         if !self.incoming.is_empty() {
             // Once the checkpoints of this one are written. Otherwise a status update would wait for those of all tasks.
@@ -49,7 +49,7 @@ impl Agent {
     /// Launches all tasks that the master has sent, before something that may depend on them.
     pub(super) fn take_tasks(&mut self, ctx: &mut Context<Self>) {
         while let Some(run) = self.incoming.pop_front() {
-            self.turn(ctx, |workload| workload.run_task(run));
+            self.act(ctx, |workload| workload.run_task(run));
         }
     }
 
@@ -69,13 +69,13 @@ impl Agent {
         ctx: &mut Context<Self>,
     ) {
         if self.obeys(from, "run task group", ctx) && self.state != AgentState::Terminating {
-            self.turn(ctx, |workload| workload.run_task_group(message));
+            self.act(ctx, |workload| workload.run_task_group(message));
         }
     }
 
     pub(super) fn kill_task(&mut self, from: &Upid, message: KillTaskMessage, ctx: &mut Context<Self>) {
         if self.obeys(from, "kill task", ctx) && self.state != AgentState::Terminating {
-            self.turn(ctx, |workload| {
+            self.act(ctx, |workload| {
                 workload.kill_task(&message.framework_id, &message.task_id, message.kill_policy);
             });
         }
@@ -91,7 +91,7 @@ impl Agent {
             return;
         }
         if let (Some(framework_id), Some(executor_id)) = (message.framework_id, message.executor_id) {
-            self.turn(ctx, |workload| workload.shutdown_executor(&framework_id, &executor_id));
+            self.act(ctx, |workload| workload.shutdown_executor(&framework_id, &executor_id));
         }
     }
 
@@ -102,7 +102,7 @@ impl Agent {
         ctx: &mut Context<Self>,
     ) {
         if self.obeys(from, "shut down framework", ctx) && self.state == AgentState::Running {
-            self.turn(ctx, |workload| workload.shutdown_framework(&message.framework_id));
+            self.act(ctx, |workload| workload.shutdown_framework(&message.framework_id));
         }
     }
 
@@ -115,7 +115,7 @@ impl Agent {
         if !self.obeys(from, "update framework", ctx) || self.state != AgentState::Running {
             return;
         }
-        self.turn(ctx, |workload| {
+        self.act(ctx, |workload| {
             workload.update_framework(&message.framework_id, message.pid, message.framework_info);
         });
         // The scheduler may have been replaced, so send all unacknowledged updates again.
@@ -142,7 +142,7 @@ impl Agent {
 
     pub(super) fn drain(&mut self, from: &Upid, message: DrainSlaveMessage, ctx: &mut Context<Self>) {
         if self.obeys(from, "drain", ctx) && self.state == AgentState::Running {
-            self.turn(ctx, |workload| workload.drain(message.config));
+            self.act(ctx, |workload| workload.drain(message.config));
         }
     }
 
@@ -172,7 +172,7 @@ impl Agent {
         let reached = self.state == AgentState::Running
             && (self.is_driver(&message.framework_id, from, ctx)
                 || self.obeys(from, "message for an executor", ctx))
-            && self.turn(ctx, |workload| {
+            && self.act(ctx, |workload| {
                 workload.message_to_executor(&message.framework_id, &message.executor_id, message.data)
             });
         self.count(if reached { "valid_framework_messages" } else { "invalid_framework_messages" }, ctx);

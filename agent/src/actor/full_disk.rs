@@ -107,7 +107,7 @@ impl Agent {
         if self.checkpoints.refusal.take().is_some() {
             tracing::info!("checkpoints can be written again");
             // If an update could not be written, its task's description was deleted. So write all descriptions again.
-            self.turn(ctx, Workload::checkpoint_tasks);
+            self.act(ctx, Workload::checkpoint_tasks);
         }
     }
 
@@ -122,7 +122,7 @@ impl Agent {
                 if let Ok(Err(error)) = done {
                     write_failed.store(true, Ordering::Relaxed);
                     let reason = with_causes(&error);
-                    agent.turn(ctx, |workload| {
+                    agent.act(ctx, |workload| {
                         workload.not_recorded(&container_id, &tasks, starts, &reason);
                     });
                     agent.disk_failed(reason, ctx);

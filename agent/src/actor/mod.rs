@@ -12,6 +12,7 @@ pub(crate) mod oversubscription;
 mod recovery;
 mod registration;
 mod to_executor;
+mod updates;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
@@ -205,7 +206,7 @@ impl Agent {
     }
 
     /// Applies an event to the workload, and carries out its effects.
-    pub(crate) fn turn<R>(&mut self, ctx: &mut Context<Self>, event: impl FnOnce(&mut Workload) -> R) -> R {
+    pub(crate) fn act<R>(&mut self, ctx: &mut Context<Self>, event: impl FnOnce(&mut Workload) -> R) -> R {
         self.workload.now = ctx.now().as_secs_f64();
         let answer = event(&mut self.workload);
         let effects = self.workload.take_effects();
@@ -221,7 +222,7 @@ impl Agent {
         tracing::info!(reason, "the agent shuts down");
         self.take_tasks(ctx);
         self.state = AgentState::Terminating;
-        self.turn(ctx, Workload::shutdown_all);
+        self.act(ctx, Workload::shutdown_all);
         self.end_if_shut_down(ctx);
     }
 

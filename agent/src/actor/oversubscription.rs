@@ -101,7 +101,7 @@ impl Agent {
         let Some(controller) = &mut self.oversubscription.controller else { return };
         if let Some(correction) = controller.correct(seen) {
             for container in &correction.containers {
-                if self.turn(ctx, |workload| workload.preempt(container, &correction.why)) {
+                if self.act(ctx, |workload| workload.preempt(container, &correction.why)) {
                     ctx.metrics().counter("slave/executors_preempted").inc();
                 }
             }

@@ -38,12 +38,12 @@ impl Agent {
         }
         ctx.delay(*self.flags.executor_reregistration_timeout + LAST_ATTEMPT, |agent, ctx| {
             if agent.state == AgentState::Recovering {
-                agent.turn(ctx, Workload::recovery_timeout);
+                agent.act(ctx, Workload::recovery_timeout);
             }
         });
         self.reconnect_later(ctx);
         // Carries out the effects.
-        self.turn(ctx, |_| ());
+        self.act(ctx, |_| ());
     }
 
     /// Repeats the request to reconnect. A driver may have answered the first one over its connection to the dead agent.
@@ -51,7 +51,7 @@ impl Agent {
         let Some(interval) = self.flags.executor_reregistration_retry_interval.as_deref() else { return };
         ctx.delay(*interval, |agent, ctx| {
             if agent.state == AgentState::Recovering {
-                agent.turn(ctx, Workload::reconnect_again);
+                agent.act(ctx, Workload::reconnect_again);
                 agent.reconnect_later(ctx);
             }
         });
@@ -140,7 +140,7 @@ impl Agent {
         }
         self.oversubscribe(ctx);
         if let Some(drain) = self.workload.draining {
-            self.turn(ctx, |workload| workload.drain(drain));
+            self.act(ctx, |workload| workload.drain(drain));
         }
     }
 
@@ -150,7 +150,7 @@ impl Agent {
         self.take_tasks(ctx);
         self.state = AgentState::Terminating;
         self.leaving = true;
-        self.turn(ctx, Workload::leave);
+        self.act(ctx, Workload::leave);
         self.end_if_shut_down(ctx);
     }
 

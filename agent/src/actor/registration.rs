@@ -253,7 +253,7 @@ impl Agent {
         let timeout = message.connection.and_then(|connection| connection.total_ping_timeout_seconds);
         self.connected(from, timeout, ctx);
         for reconciliation in message.reconciliations {
-            self.turn(ctx, |workload| workload.reconcile(&reconciliation));
+            self.act(ctx, |workload| workload.reconcile(&reconciliation));
         }
         self.workload.rebooted = false;
     }

@@ -16,7 +16,7 @@ pub struct IsolationFlags {
     /// How containers start. By default `linux` if the agent has the rights of root, or an isolator needs it.
     #[arg(long)]
     #[serde(serialize_with = "launcher")]
-    pub launcher: Option<Launcher>,
+    pub launcher: Option<LauncherKind>,
     /// With cgroups/pids: how many processes and threads a container may have. 0 is no limit.
     #[arg(long, value_name = "N", default_value_t = 8192, value_parser = clap::value_parser!(u32).range(..=1 << 22))]
     pub cgroups_pids_max: u32,
@@ -56,7 +56,7 @@ pub struct IsolationFlags {
 /// The values of `--launcher`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Launcher {
+pub enum LauncherKind {
     /// Makes the namespaces that isolators need.
     Linux,
     /// Makes none, so the agent refuses such isolators.
@@ -81,8 +81,8 @@ fn container(json: &str) -> Result<ContainerInfo, String> {
 }
 
 /// An agent on a real machine chooses one when it starts.
-fn launcher<S: Serializer>(chosen: &Option<Launcher>, serializer: S) -> Result<S::Ok, S::Error> {
-    chosen.unwrap_or(Launcher::Posix).serialize(serializer)
+fn launcher<S: Serializer>(chosen: &Option<LauncherKind>, serializer: S) -> Result<S::Ok, S::Error> {
+    chosen.unwrap_or(LauncherKind::Posix).serialize(serializer)
 }
 
 fn without_secrets<S: Serializer>(

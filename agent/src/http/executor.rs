@@ -14,7 +14,7 @@ use web::{EventStream, Media};
 
 use super::peer::{self, Holder};
 use crate::actor::Agent;
-use crate::workload::{Executor, ExecutorState, Link, Refusal, Subscription, task_state};
+use crate::workload::{Executor, ExecutorAddress, ExecutorState, Refusal, Subscription, task_state};
 
 /// The interval between heartbeats on a stream.
 const HEARTBEAT: Duration = Duration::from_secs(30 * 60);
@@ -211,10 +211,10 @@ fn answer(
         call::Type::Subscribe => return Ok(subscribe(agent, call, media, ctx)),
         call::Type::Update => {
             let executor = caller(agent.workload.subscribed_caller(&call.framework_id, &call.executor_id))?;
-            let link = Link::Stream { container_id: executor.container_id.clone() };
+            let address = ExecutorAddress::Stream { container_id: executor.container_id.clone() };
             if let Some(call::Update { status }) = call.update.clone() {
                 let update = update_of(&call, status, ctx.now().as_secs_f64());
-                agent.take_update(update, link, ctx);
+                agent.take_update(update, address, ctx);
             }
         }
         call::Type::Message => {
@@ -327,7 +327,7 @@ fn subscribe(agent: &mut Agent, call: Call, media: Media, ctx: &mut Context<Agen
     };
     // Open the stream first, because the workload writes to it.
     let number = agent.streams.open(&container_id, events);
-    let subscribed = agent.turn(ctx, |workload| {
+    let subscribed = agent.act(ctx, |workload| {
         let (framework_id, executor_id) = (&call.framework_id, &call.executor_id);
         workload.subscribe(framework_id, executor_id, &subscribe.unacknowledged_tasks, updates)
     });

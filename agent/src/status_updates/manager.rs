@@ -69,7 +69,7 @@ impl StatusUpdateManager {
         let (promise, stored) = Promise::new();
         let on_disk = self.streams.is_on_disk(&key);
         self.perform(ctx);
-        self.in_turn(on_disk, |_, _| promise.set(Ok(())), ctx);
+        self.after_writes(on_disk, |_, _| promise.set(Ok(())), ctx);
         stored
     }
 
@@ -90,7 +90,7 @@ impl StatusUpdateManager {
         }
         let (promise, settled) = Promise::new();
         self.perform(ctx);
-        self.in_turn(on_disk, move |_, _| promise.set(Ok(was_last)), ctx);
+        self.after_writes(on_disk, move |_, _| promise.set(Ok(was_last)), ctx);
         settled
     }
 
@@ -131,7 +131,7 @@ impl StatusUpdateManager {
                     };
                     let on_disk = self.streams.is_on_disk(&key);
                     let forward = self.forward.clone();
-                    self.in_turn(
+                    self.after_writes(
                         on_disk,
                         move |_, _| {
                             forward.call(*update);
@@ -141,7 +141,7 @@ impl StatusUpdateManager {
                 }
                 Effect::Retry { key, uuid, after } => {
                     let on_disk = self.streams.is_on_disk(&key);
-                    self.in_turn(
+                    self.after_writes(
                         on_disk,
                         move |manager, ctx| manager.retry_after(after, key, uuid, ctx),
                         ctx,
@@ -154,7 +154,7 @@ impl StatusUpdateManager {
 
     /// Calls `f` after all earlier writes. If the task has no checkpoints, calls it at once instead of waiting for the
     /// disk.
-    fn in_turn(
+    fn after_writes(
         &mut self,
         on_disk: bool,
         f: impl FnOnce(&mut Self, &mut Context<Self>) + Send + 'static,

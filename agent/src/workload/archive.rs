@@ -97,7 +97,7 @@ mod tests {
             container_id: "c".into(),
             sandbox: "/w".into(),
             state: ExecutorState::Terminated,
-            link: None,
+            address: None,
             pid: None,
             for_command_task: false,
             checkpoint: false,

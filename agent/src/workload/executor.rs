@@ -10,7 +10,7 @@ use api::v1::{
 };
 use indexmap::IndexMap;
 
-use super::{COMPLETED_TASKS_MAX, Effect, ExecutorEvent, Link, Tell, task_state};
+use super::{COMPLETED_TASKS_MAX, Effect, ExecutorAddress, ExecutorEvent, Tell, task_state};
 use crate::containers::{Ceiling, Termination};
 use crate::resources::scalar_amount;
 
@@ -38,7 +38,7 @@ pub(crate) struct Executor {
     pub sandbox: PathBuf,
     pub state: ExecutorState,
     /// Where to send its events; `None` while it is not connected.
-    pub link: Option<Link>,
+    pub address: Option<ExecutorAddress>,
     /// Its first process.
     pub pid: Option<u32>,
     /// Whether the agent created it for a command task. The master does not track such executors.
@@ -135,7 +135,7 @@ impl Executor {
     /// Addresses an event to this executor; `None` while it is not connected.
     pub(crate) fn tell(&self, event: ExecutorEvent) -> Option<Tell> {
         Some(Tell {
-            link: self.link.clone()?,
+            address: self.address.clone()?,
             framework_id: self.framework_id.clone(),
             executor_id: self.info.executor_id.clone(),
             event,

@@ -254,7 +254,7 @@ impl Workload {
                 container_id: container_id.clone(),
                 sandbox: sandbox.clone(),
                 state: ExecutorState::Registering,
-                link: None,
+                address: None,
                 pid: None,
                 for_command_task,
                 checkpoint,
@@ -334,7 +334,7 @@ impl Workload {
             self.effects.push(executor.resize(self.settings.flags.cgroups_enable_cfs));
         }
         // An executor whose stream is closed gets the task when it subscribes again.
-        if executor.state == ExecutorState::Running && executor.link.is_some() {
+        if executor.state == ExecutorState::Running && executor.address.is_some() {
             self.send_queued(framework_id, info);
         }
     }

@@ -9,13 +9,13 @@ mod command_task;
 mod drain;
 mod environment;
 mod executor;
+mod executor_registration;
 mod framework;
 mod kill;
 mod launch;
 mod master;
 mod record;
 mod recovery;
-mod registration;
 pub(crate) mod task_state;
 mod termination;
 #[cfg(test)]
@@ -38,11 +38,11 @@ use uuid::Uuid;
 pub(crate) use self::command_task::EXECUTOR_ARGUMENTS;
 pub(crate) use self::environment::java_library;
 pub(crate) use self::executor::{Executor, ExecutorState};
+pub(crate) use self::executor_registration::{Refusal, Subscription};
 pub(crate) use self::framework::{Framework, FrameworkState};
 pub(crate) use self::launch::{DEFAULT_EXECUTOR_ARGUMENTS, RunTask, staging};
 pub(crate) use self::record::Record;
 pub(crate) use self::recovery::PastUpdates;
-pub(crate) use self::registration::{Refusal, Subscription};
 pub(crate) use self::updates::describe;
 use crate::checkpoint::{ExecutorPath, Layout, Write};
 use crate::containers::{Ceiling, ContainerConfig};
@@ -55,7 +55,7 @@ const COMPLETED_TASKS_MAX: usize = 200;
 
 /// Where to send the events of an executor.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Link {
+pub(crate) enum ExecutorAddress {
     /// To its libprocess address.
     Process(Upid),
     /// To its open stream of `/api/v1/executor`, which the agent finds by the container.
@@ -101,7 +101,7 @@ pub(crate) enum ExecutorEvent {
 /// An event, and the executor that gets it.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Tell {
-    pub link: Link,
+    pub address: ExecutorAddress,
     pub framework_id: FrameworkId,
     pub executor_id: ExecutorId,
     pub event: ExecutorEvent,
@@ -293,7 +293,7 @@ impl Workload {
 
     /// The container of the executor with this libprocess address.
     pub(crate) fn container_of(&self, address: &Upid) -> Option<&ContainerId> {
-        let is_it = |executor: &&Executor| matches!(&executor.link, Some(Link::Process(at)) if at == address);
+        let is_it = |executor: &&Executor| matches!(&executor.address, Some(ExecutorAddress::Process(at)) if at == address);
         self.executors().map(|(_, executor)| executor).find(is_it).map(|executor| &executor.container_id)
     }
 

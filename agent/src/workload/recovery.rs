@@ -13,7 +13,9 @@ use libprocess::{Time, Upid};
 use tracing::info;
 
 use super::framework::{aware, dropped};
-use super::{Effect, Executor, ExecutorState, Framework, FrameworkState, Link, Workload, task_state};
+use super::{
+    Effect, Executor, ExecutorAddress, ExecutorState, Framework, FrameworkState, Workload, task_state,
+};
 use crate::checkpoint::ExecutorPath;
 use crate::containers::{ContainerConfig, Termination};
 use crate::recovery::{Past, PastExecutor, PastFramework, PastTask};
@@ -78,7 +80,7 @@ impl Workload {
     fn completed_executor(&self, framework_id: &FrameworkId, past: PastExecutor) -> Executor {
         let mut executor = self.as_it_was(framework_id, &past);
         executor.state = ExecutorState::Terminated;
-        executor.link = None;
+        executor.address = None;
         for PastTask { mut task, .. } in past.tasks {
             // No update tells of the end of a task whose framework was shut down.
             if !task_state::of_task(&task).is_terminal() {
@@ -100,7 +102,7 @@ impl Workload {
             container_id: past.container_id.clone(),
             sandbox: self.settings.layout.sandbox(path, &past.container_id),
             state: ExecutorState::Recovering,
-            link: past.address.as_deref().and_then(Upid::parse_ip).map(Link::Process),
+            address: past.address.as_deref().and_then(Upid::parse_ip).map(ExecutorAddress::Process),
             pid: None,
             for_command_task: past.for_command_task,
             checkpoint: true,
@@ -171,7 +173,7 @@ impl Workload {
                 acknowledged: past.acknowledged,
             });
         }
-        let reconnect = executor.link.clone().filter(|_| !rebooted);
+        let reconnect = executor.address.clone().filter(|_| !rebooted);
         let container = |id: &ContainerId, info: Option<ContainerInfo>| ContainerConfig {
             id: id.clone(),
             container: info,
@@ -195,7 +197,7 @@ impl Workload {
         self.effects.extend(containers.map(|container| Effect::Recover(Box::new(container))));
         if !had_registered {
             self.end_recovering(&container_id);
-        } else if let Some(Link::Process(to)) = reconnect {
+        } else if let Some(ExecutorAddress::Process(to)) = reconnect {
             self.effects.push(Effect::Reconnect { to });
         }
     }
@@ -208,7 +210,9 @@ impl Workload {
     /// Asks the drivers that have not come back yet once more.
     pub(crate) fn reconnect_again(&mut self) {
         for executor in self.frameworks.values().flat_map(|framework| framework.executors.values()) {
-            if let (ExecutorState::Recovering, Some(Link::Process(to))) = (executor.state, &executor.link) {
+            if let (ExecutorState::Recovering, Some(ExecutorAddress::Process(to))) =
+                (executor.state, &executor.address)
+            {
                 self.effects.push(Effect::Reconnect { to: to.clone() });
             }
         }

@@ -33,7 +33,7 @@ impl Workload {
             "an executor has ended"
         );
         executor.state = ExecutorState::Terminated;
-        executor.link = None;
+        executor.address = None;
         let pending = executor.pending_termination.take().unwrap_or_default();
         let for_command_task = executor.for_command_task;
         let tasks: Vec<_> = executor.launched.keys().chain(executor.queued.keys()).cloned().collect();

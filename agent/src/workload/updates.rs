@@ -9,7 +9,9 @@ use api::v1::{
 use libprocess::Upid;
 use tracing::warn;
 
-use super::{Effect, ExecutorEvent, ExecutorState, FrameworkState, Link, Tell, Workload, launch, task_state};
+use super::{
+    Effect, ExecutorAddress, ExecutorEvent, ExecutorState, FrameworkState, Tell, Workload, launch, task_state,
+};
 use crate::checkpoint::ExecutorPath;
 
 /// Why an executor's update is ignored.
@@ -36,8 +38,12 @@ pub(crate) enum Ignored {
 }
 
 impl Workload {
-    /// Handles an update from an executor. The confirmation is sent to `link`.
-    pub(crate) fn status_update(&mut self, mut update: StatusUpdate, link: Link) -> Result<(), Ignored> {
+    /// Handles an update from an executor. The confirmation is sent to `address`.
+    pub(crate) fn status_update(
+        &mut self,
+        mut update: StatusUpdate,
+        address: ExecutorAddress,
+    ) -> Result<(), Ignored> {
         let task_id = update.status.task_id.clone();
         task_id.validate()?;
         match &update.uuid {
@@ -53,7 +59,7 @@ impl Workload {
             Some(framework) if framework.state == FrameworkState::Running => framework,
             _ => return Err(Ignored::Framework(framework_id.to_string())),
         };
-        if let Link::Process(from) = &link
+        if let ExecutorAddress::Process(from) = &address
             && !self.is_executor_of(&framework_id, from)
         {
             return Err(Ignored::Sender(task_id.to_string(), from.clone()));
@@ -79,7 +85,7 @@ impl Workload {
         self.explain_drain(&framework_id, status);
         let timestamp = if update.timestamp > 0.0 { update.timestamp } else { self.now };
         status.timestamp.get_or_insert(timestamp);
-        self.store(update, Some(link));
+        self.store(update, Some(address));
         Ok(())
     }
 
@@ -118,15 +124,17 @@ impl Workload {
 
     /// Applies an update to its task, and records the effects that store it and send it to the master. `from` is the
     /// executor that sent it, if any.
-    pub(super) fn store(&mut self, mut update: StatusUpdate, from: Option<Link>) {
+    pub(super) fn store(&mut self, mut update: StatusUpdate, from: Option<ExecutorAddress>) {
         let agent_id = self.agent_id();
         let (framework_id, task_id) = (update.framework_id.clone(), update.status.task_id.clone());
         let uuid = update.uuid.clone().unwrap_or_default();
         let (layout, ip) = (&self.settings.layout, &self.settings.ip);
-        let confirm = |executor_id: Option<ExecutorId>, link: Option<Link>| {
+        let confirm = |executor_id: Option<ExecutorId>, address: Option<ExecutorAddress>| {
             let event = ExecutorEvent::Acknowledged { task_id: task_id.clone(), uuid: uuid.clone() };
             let executor_id = executor_id.unwrap_or_default();
-            link.map(|link| Box::new(Tell { link, framework_id: framework_id.clone(), executor_id, event }))
+            address.map(|address| {
+                Box::new(Tell { address, framework_id: framework_id.clone(), executor_id, event })
+            })
         };
         let by_task = self
             .frameworks

@@ -43,7 +43,7 @@ const MAX_HELD: usize = 1_000;
 type Held = Box<dyn FnOnce(&mut Cluster) + Send>;
 
 /// The lease, the events that are held, and the time in which the master could not act.
-pub(crate) struct Gate {
+pub(crate) struct LeaseGate {
     lease: Lease,
     /// In the order in which they happened.
     held: VecDeque<Held>,
@@ -56,14 +56,14 @@ pub(crate) struct Gate {
     lost: Duration,
 }
 
-impl Gate {
+impl LeaseGate {
     pub(crate) fn new(lease: Lease) -> Self {
         let (held, looked) = (VecDeque::new(), Time::EPOCH);
-        Gate { lease, held, n_calls: 0, retrying: false, looked, lost: Duration::ZERO }
+        LeaseGate { lease, held, n_calls: 0, retrying: false, looked, lost: Duration::ZERO }
     }
 }
 
-impl Gate {
+impl LeaseGate {
     /// Accepts only the lease of that term from now on.
     pub(crate) fn set_term(&mut self, term: u64) {
         self.lease = self.lease.clone().in_term(term);

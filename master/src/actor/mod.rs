@@ -4,10 +4,10 @@ mod authentication;
 mod effects;
 mod leading;
 mod lease;
+mod rate_limits;
 mod requests;
 mod send;
 mod streams;
-mod turns;
 mod whitelist;
 
 use std::borrow::Cow;
@@ -33,14 +33,14 @@ use crate::cluster::effect::{AllocatorCall, Effect, RequestId};
 use crate::cluster::{Cluster, OperatorError};
 use crate::flags::StoreLimits;
 use crate::health::Observer;
+use crate::http::lists::Viewer;
 use crate::http::subscribers::Subscribed;
-use crate::http::windows::Viewer;
 use crate::http::{ChangesFrom, Reads};
 use crate::metrics::{Gauges, PerFramework, counters};
 use crate::registry::{AGENT_DRAINING, Leadership, Lease, QUOTA_V2, Registrar, STORE};
-use lease::Gate;
+use lease::LeaseGate;
+use rate_limits::RateLimits;
 use streams::Streams;
-use turns::Turns;
 use whitelist::Whitelist;
 
 /// How often an event stream gets a heartbeat.
@@ -109,7 +109,7 @@ pub struct Master {
     pub(crate) leads: bool,
     /// Which master leads, as the contender told it last.
     pub(crate) leadership: Option<Leadership>,
-    pub(crate) gate: Gate,
+    pub(crate) gate: LeaseGate,
     pub(crate) setup: Setup,
     pub(crate) gauges: RefCell<Gauges>,
     /// Tells the contender.
@@ -136,7 +136,7 @@ pub struct Master {
     /// Requests of operators that wait for the registry.
     requests: BTreeMap<RequestId, Promise<Result<(), OperatorError>>>,
     authenticating: cram_md5::Sessions,
-    turns: Turns,
+    rate_limits: RateLimits,
     n_requests: RequestId,
 }
 
@@ -268,7 +268,7 @@ impl Process for Master {
         }
         // After all messages that it has sent.
         let gone = pid.clone();
-        self.in_turn(pid, None, ctx, move |master, ctx| {
+        self.within_rate_limit(pid, None, ctx, move |master, ctx| {
             master.act_when_allowed(ctx, move |cluster| {
                 cluster.driver_exited(&gone);
                 cluster.agent_exited(&gone);
@@ -301,7 +301,7 @@ fn on<M: Message>(
             master.per_framework.count_message(principal, false, ctx);
         }
         let (sender, size) = (from.clone(), master.size_of(from, &message));
-        master.in_turn(from, Some(size), ctx, move |master, ctx| {
+        master.within_rate_limit(from, Some(size), ctx, move |master, ctx| {
             if !master.act_on_message(ctx, move |cluster| event(cluster, &sender, message)) {
                 // The sender repeats it, here or at the next leader.
                 return master.count(Cow::Borrowed("master/dropped_messages"), ctx);
@@ -330,7 +330,7 @@ impl Master {
             elected: None,
             leads: false,
             leadership: None,
-            gate: Gate::new(lease),
+            gate: LeaseGate::new(lease),
             gauges: RefCell::default(),
             ended,
             registrar,
@@ -347,7 +347,7 @@ impl Master {
             whitelist: Whitelist::new(setup.whitelist.clone()),
             requests: BTreeMap::new(),
             authenticating: cram_md5::Sessions::new(MAX_AUTHENTICATING),
-            turns: Turns::default(),
+            rate_limits: RateLimits::default(),
             n_requests: 0,
             setup,
         }

@@ -25,6 +25,7 @@ pub(crate) mod tasks;
 #[cfg(test)]
 mod tests;
 pub(crate) mod validation;
+mod written;
 
 pub(crate) use books::Change;
 pub(crate) use ids::Ids;

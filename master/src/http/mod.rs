@@ -1,5 +1,6 @@
 //! The master's HTTP endpoints.
 
+pub(crate) mod lists;
 mod operator;
 pub(crate) mod page;
 mod reader;
@@ -8,7 +9,6 @@ mod scheduler;
 mod store;
 pub(crate) mod subscribers;
 pub(crate) mod views;
-pub(crate) mod windows;
 
 pub(crate) use operator::ChangesFrom;
 pub use reader::{Reader, View};

@@ -33,7 +33,7 @@ const AT_ONCE: usize = 3;
 const PAUSES: [Duration; 3] =
     [Duration::from_millis(100), Duration::from_millis(400), Duration::from_millis(1600)];
 
-pub(super) struct Registry<'a> {
+pub(super) struct ImageRegistry<'a> {
     reference: &'a Reference,
     progress: &'a Progress,
     client: ureq::Agent,
@@ -50,18 +50,18 @@ struct Token {
     access_token: Option<String>,
 }
 
-impl<'a> Registry<'a> {
+impl<'a> ImageRegistry<'a> {
     pub(super) fn new(
         settings: &'a ImageSettings,
         address: &str,
         reference: &'a Reference,
         accounts: Option<&str>,
         progress: &'a Progress,
-    ) -> Registry<'a> {
+    ) -> ImageRegistry<'a> {
         // A mirror has the same names as its registry.
         let is_hub = address::of(settings, reference).ends_with(".docker.io");
         let library = if is_hub && !reference.repository.contains('/') { "library/" } else { "" };
-        Registry {
+        ImageRegistry {
             account: [accounts, settings.accounts.as_deref()]
                 .into_iter()
                 .flatten()

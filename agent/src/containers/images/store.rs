@@ -13,7 +13,7 @@ use super::digest::{NAME_LENGTH, hash};
 use super::manifest::{Config, Manifest, Saved};
 use super::progress::Progress;
 use super::reference::Reference;
-use super::registry::Registry;
+use super::registry::ImageRegistry;
 use super::{Image, ImageSettings, address, layer};
 use crate::error::with_causes;
 
@@ -80,7 +80,8 @@ impl Store {
             let pull = |address: &str| {
                 // A failed attempt leaves files that were never checked.
                 let own = tempfile::tempdir_in(staging.path()).map_err(|error| failed("store", error))?;
-                Registry::new(&self.settings, address, reference, accounts, progress).pull(self, own.path())
+                ImageRegistry::new(&self.settings, address, reference, accounts, progress)
+                    .pull(self, own.path())
             };
             let mirrors = address::mirrors(&self.settings, reference);
             let mirrored = mirrors.iter().find_map(|it| pull(it).inspect_err(|why| progress.say(why)).ok());

@@ -44,7 +44,7 @@ use super::launch::Preparation;
 use super::tracker::Stat;
 use super::{Ceiling, ContainerConfig};
 use crate::checkpoint::Layout;
-use crate::flags::{IsolationFlags, Launcher};
+use crate::flags::{IsolationFlags, LauncherKind};
 
 pub(super) use self::isolation::Isolation;
 
@@ -254,7 +254,7 @@ pub(crate) fn named(isolation: &str, settings: &Settings) -> Result<Isolators, I
     let mut has_gpus = false;
     let (groups, others): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| cgroups::is_one(name));
     for name in others {
-        if flags.launcher == Some(Launcher::Posix) && needs::namespaces(&name) {
+        if flags.launcher == Some(LauncherKind::Posix) && needs::namespaces(&name) {
             return Err(IsolationError::Missing(format!("`{name}` needs --launcher=linux")));
         }
         if let Some(lack) = needs::Host::this().lacks(&name) {
@@ -369,7 +369,7 @@ mod tests {
     #[test]
     fn the_posix_launcher_makes_no_namespaces() {
         let mut settings = crate::Flags::new("m", "/w").isolators();
-        settings.flags.launcher = Some(Launcher::Posix);
+        settings.flags.launcher = Some(LauncherKind::Posix);
         assert!(super::named("posix/cpu,linux/nnp", &settings).is_ok());
         let refusal = super::named("filesystem/linux", &settings).err().unwrap().to_string();
         assert!(refusal.ends_with("needs --launcher=linux"), "{refusal}");

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::containers::launch::{is_administrator, may_separate};
-use crate::flags::Launcher;
+use crate::flags::LauncherKind;
 
 enum Need {
     /// The agent runs as root.
@@ -80,17 +80,17 @@ pub(super) fn namespaces(isolator: &str) -> bool {
 }
 
 /// The launcher for these isolators. The error says why the `chosen` one does not work here.
-pub(crate) fn launcher(chosen: Option<Launcher>, isolation: &str) -> Result<Launcher, String> {
+pub(crate) fn launcher(chosen: Option<LauncherKind>, isolation: &str) -> Result<LauncherKind, String> {
     match chosen {
-        Some(Launcher::Linux) if !is_administrator() && !may_separate() => {
+        Some(LauncherKind::Linux) if !is_administrator() && !may_separate() => {
             Err("`linux` needs root with SYS_ADMIN, or namespaces for users; `posix` needs neither"
                 .to_owned())
         }
         Some(chosen) => Ok(chosen),
         None if is_administrator() || isolation.split(',').any(|name| namespaces(name.trim())) => {
-            Ok(Launcher::Linux)
+            Ok(LauncherKind::Linux)
         }
-        None => Ok(Launcher::Posix),
+        None => Ok(LauncherKind::Posix),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Launches containers: the plan, the sandbox, and the launcher.
+//! Launches containers: `start.rs` is the agent's side, `launcher.rs` the child's, and the plan goes from one to the other.
 
 mod early;
 mod error;
@@ -12,6 +12,7 @@ mod rights;
 mod sandbox;
 mod seccomp;
 mod secret;
+mod start;
 mod users;
 mod volumes;
 mod wishes;
@@ -24,11 +25,10 @@ pub use self::plan::Preparation;
 pub(crate) use self::plan::{
     Capabilities, LaunchPlan, Mount, Namespace, Overlay, ProcessLimit, Program, Run, Wish,
 };
-pub(super) use self::sandbox::{
-    Launcher, SandboxError, fetch, fetch_to_cache, make_sandbox, owner_of, start,
-};
+pub(super) use self::sandbox::{SandboxError, make_sandbox, owner_of};
 pub(super) use self::seccomp::Profile;
 pub(super) use self::secret::Secret;
+pub(super) use self::start::{Launcher, fetch, fetch_to_cache, start};
 pub(super) use self::users::{is_administrator, may_separate};
 pub(crate) use self::volumes::volume_at;
 pub(super) use self::volumes::{Way, hide_volumes, show_volumes};

@@ -1,30 +1,20 @@
-//! Creates a container's sandbox, and starts its launcher there.
+//! Creates a container's sandbox and its output files, for the user who owns them.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, PipeWriter, Write as _};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, chown, fchown};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use nix::fcntl::OFlag;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::{User, geteuid};
 
 use super::error::LaunchError;
-use super::fork_server::SANDBOX_VARIABLE;
 use super::launcher::look_up;
-use super::volumes::{Way, show_volumes};
-use super::wishes::refuse_unsupported;
-use super::{LaunchPlan, Namespace, Preparation, Program, Run};
-use crate::checkpoint::{CheckpointError, Layout, Write};
-use crate::containers::fetcher::{Item, Orders};
+use crate::checkpoint::{CheckpointError, Write};
 use crate::containers::rotation::{self, LimitError, limits_of};
-use crate::containers::terminal::{self, Terminal};
-use crate::containers::tracker::leftovers::note_forked;
-use crate::containers::{ContainerConfig, ContainerizerSettings, environment};
+use crate::containers::{ContainerConfig, ContainerizerSettings};
 
 /// Why a container could not be launched.
 #[derive(Debug, thiserror::Error)]
@@ -55,168 +45,6 @@ pub(crate) enum SandboxError {
     NotRoot { user: String },
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
-}
-
-/// A launcher that waits for [`Launcher::go`].
-#[derive(Debug)]
-pub(crate) struct Launcher {
-    pub(crate) pid: u32,
-    input: PipeWriter,
-}
-
-impl Launcher {
-    /// Lets the launcher start its program. If the `Launcher` is dropped instead, the launcher exits.
-    pub(crate) fn go(&mut self) -> io::Result<()> {
-        self.input.write_all(b"\n")
-    }
-
-    /// Blocks until the launcher has made its namespaces and mounts, or has ended. Then it closes its end of the pipe.
-    pub(crate) fn wait_until_inside(self) {
-        let mut pipe = [PollFd::new(self.input.as_fd(), PollFlags::empty())];
-        while poll(&mut pipe, PollTimeout::NONE) == Err(nix::Error::EINTR) {}
-    }
-}
-
-/// Creates the sandbox, and starts the container's first process, which waits. Blocks.
-pub(crate) fn start(
-    settings: &ContainerizerSettings,
-    config: &ContainerConfig,
-    preparation: Preparation,
-) -> Result<Launcher, SandboxError> {
-    let program = preparation.program.or_else(|| Program::of(&config.command));
-    let program = program.ok_or(SandboxError::NoProgram)?;
-    if !preparation.is_of_agent {
-        if !settings.runs_processes {
-            return Err(SandboxError::Containerizer("a container of the type MESOS"));
-        }
-        refuse_unsupported(config.container.as_ref(), &preparation.grants)?;
-    }
-    let own = config.command.environment.as_ref();
-    let owner = owner_of(config)?;
-    let mut plan = plan(config, owner.as_ref(), Run::Program(program));
-    let mut own: BTreeMap<_, _> = own.into_iter().flat_map(environment::variables).collect();
-    if preparation.is_of_agent {
-        (plan.user, plan.oom_score) = (None, None);
-        // With a variable such as LD_PRELOAD, the container could take over the program.
-        std::mem::take(&mut own).into_keys().for_each(|name| drop(plan.environment.remove(name)));
-        plan.environment.insert("PATH".to_owned(), environment::DEFAULT_PATH.to_owned());
-    }
-    let of_isolators =
-        preparation.environment.into_iter().filter(|(name, _)| !own.contains_key(name.as_str()));
-    plan.environment.extend(of_isolators);
-    let has_mounts = preparation.namespaces.contains(&Namespace::Mount);
-    if let Some(parent) = config.id.parent.as_ref().filter(|_| preparation.joins) {
-        // With a namespace for processes, the first one is outside of it.
-        let processes = settings.tracker.processes(parent);
-        plan.enter = Some(*processes.get(1).or(processes.first()).ok_or(SandboxError::NoOuter)?);
-    }
-    plan.directory = preparation.directory.unwrap_or(plan.directory);
-    plan.cgroups = preparation.cgroups;
-    plan.gids = preparation.gids;
-    plan.limits = preparation.limits;
-    plan.capabilities = preparation.capabilities;
-    plan.no_new_privileges = preparation.no_new_privileges;
-    plan.seccomp = preparation.seccomp;
-    plan.namespaces = preparation.namespaces;
-    plan.network = preparation.network;
-    plan.hostname = preparation.hostname;
-    plan.mounts = preparation.mounts;
-    plan.root = preparation.root;
-    plan.overlay = preparation.overlay;
-    plan.commands = preparation.commands;
-    plan.status = config.forked_pid.as_deref().map(Layout::status);
-    make_sandbox(config, owner.as_ref())?;
-    if !preparation.is_of_agent {
-        let way = if has_mounts { Way::Plan } else { Way::Links };
-        show_volumes(settings, config, &config.resources, &way, false)?;
-    }
-    let mut outputs = outputs(config, preparation.descriptors, owner.as_ref())?;
-    if config.stdio.is_none() {
-        outputs = limited(settings, config, outputs)?;
-    }
-    let tty = config.container.as_ref().and_then(|container| container.tty_info.as_ref());
-    if let Some(tty) = tty.filter(|_| !preparation.is_of_agent) {
-        let (directory, size) = (settings.layout.terminal(&config.id), terminal::size_of(tty));
-        let [log, _] = outputs;
-        let opened = terminal::start(&settings.launcher, &directory, size, owner.as_ref(), log);
-        let Terminal { file, path } = opened.map_err(failed("a terminal"))?;
-        plan.input = Some(path);
-        outputs = [file.try_clone().map_err(failed("a terminal"))?, file];
-    }
-    let launcher = launch(settings, config, "launch", &plan, outputs)?;
-    if let Some(path) = &config.forked_pid {
-        note_forked(path, launcher.pid)?;
-    }
-    Ok(launcher)
-}
-
-/// Starts the fetcher for the command's URIs, and returns its pid. Blocks until it has started.
-/// `cached` has the file in the cache for each URI that is there. Without `errors` it writes to the sandbox's `stderr`.
-pub(crate) fn fetch(
-    settings: &ContainerizerSettings,
-    config: &ContainerConfig,
-    cached: &[Option<PathBuf>],
-    errors: Option<File>,
-) -> Result<u32, SandboxError> {
-    let owner = owner_of(config)?;
-    let cached = cached.iter().cloned().chain(std::iter::repeat(None));
-    let items = config.command.uris.iter().zip(cached);
-    let orders = Orders {
-        items: items.map(|(uri, cached)| Item { cached, ..Item::from(uri) }).collect(),
-        // The fetcher already runs there. Its user may be unable to use the absolute path.
-        sandbox: ".".into(),
-        frameworks_home: settings.fetcher.frameworks_home.clone(),
-        hadoop_home: settings.fetcher.hadoop_home.clone(),
-        stall_seconds: settings.fetcher.stall.as_secs().max(1),
-    };
-    let plan = plan(config, owner.as_ref(), Run::Fetch(orders));
-    let outputs = outputs(config, errors.into_iter().map(|file| (2, file.into())).collect(), owner.as_ref())?;
-    let mut fetcher = launch(settings, config, "fetch", &plan, outputs)?;
-    let pid = fetcher.pid;
-    fetcher.go().map_err(|source| SandboxError::Start { program: settings.launcher.clone(), source })?;
-    Ok(pid)
-}
-
-/// Starts the fetcher for a download to the cache.
-pub(crate) fn fetch_to_cache(
-    settings: &ContainerizerSettings,
-    config: &ContainerConfig,
-    errors: Option<File>,
-) -> Result<u32, SandboxError> {
-    let owner = owner_of(config)?;
-    let making = || failed(format!("`{}`", config.sandbox.display()));
-    fs::create_dir_all(&config.sandbox).map_err(making())?;
-    fs::set_permissions(&config.sandbox, fs::Permissions::from_mode(0o700)).map_err(making())?;
-    give_to(&config.sandbox, owner.as_ref())?;
-    fetch(settings, config, &[], errors)
-}
-
-fn plan(config: &ContainerConfig, owner: Option<&User>, run: Run) -> LaunchPlan {
-    LaunchPlan {
-        // `None` if the launcher already runs as that user.
-        user: owner.map(|owner| owner.name.clone()),
-        directory: config.sandbox.clone(),
-        environment: config.environment.clone(),
-        enter: None,
-        untrusted: config.outermost_sandbox().to_owned(),
-        cgroups: Vec::new(),
-        gids: Vec::new(),
-        namespaces: Vec::new(),
-        network: None,
-        hostname: None,
-        mounts: Vec::new(),
-        root: None,
-        overlay: None,
-        limits: Vec::new(),
-        oom_score: config.limits.oom_score(&config.resources),
-        capabilities: None,
-        no_new_privileges: false,
-        seccomp: Vec::new(),
-        commands: Vec::new(),
-        run,
-        input: config.stdio.as_ref().map(|stdio| stdio.input.clone()),
-        status: None,
-    }
 }
 
 /// The user who will own the sandbox; `None` for the agent's own user.
@@ -303,7 +131,7 @@ pub(super) fn open_output(path: &Path) -> io::Result<File> {
 }
 
 /// What a container's processes write to: their standard output and error.
-fn outputs(
+pub(super) fn outputs(
     config: &ContainerConfig,
     mut descriptors: BTreeMap<i32, OwnedFd>,
     owner: Option<&User>,
@@ -335,7 +163,7 @@ fn outputs(
 }
 
 /// Puts a logger before the output files that may not grow.
-fn limited(
+pub(super) fn limited(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
     [stdout, stderr]: [OwnedFd; 2],
@@ -350,57 +178,10 @@ fn limited(
     Ok([out.unwrap_or(stdout), err.unwrap_or(stderr)])
 }
 
-/// Executes the launcher. It may run as root, so it must not start with the container's variables, such as LD_PRELOAD; they
-/// are in the plan.
-fn program(settings: &ContainerizerSettings) -> Command {
-    let own = settings.own_program.as_ref().map(|it| format!("/proc/self/fd/{}", it.as_raw_fd()).into());
-    let mut command = Command::new(own.as_ref().unwrap_or(&settings.launcher));
-    command.arg0(&settings.launcher).arg("containerizer").env_clear();
-    command
-}
-
-/// Forks or executes a launcher, and returns its pid.
-fn spawn(
-    settings: &ContainerizerSettings,
-    config: &ContainerConfig,
-    word: &str,
-    files: [OwnedFd; 3],
-) -> io::Result<u32> {
-    // The launcher ignores the id. It only makes lists of processes readable.
-    let (id, sandbox) = (config.id.to_string(), &config.sandbox);
-    if let Some(server) = &settings.fork_server {
-        match server.fork(|| program(settings), [word, &id], sandbox, files.each_ref().map(OwnedFd::as_fd)) {
-            Ok(pid) => return Ok(pid),
-            Err(error) => tracing::warn!(%error, "cannot fork a launcher; executing one"),
-        }
-    }
-    let [input, output, errors] = files;
-    let mut command = program(settings);
-    command.args([word, &id]).env(SANDBOX_VARIABLE, sandbox).stdin(input).stdout(output).stderr(errors);
-    Ok(command.spawn()?.id())
-}
-
-/// Starts a launcher and sends it the plan.
-fn launch(
-    settings: &ContainerizerSettings,
-    config: &ContainerConfig,
-    word: &str,
-    plan: &LaunchPlan,
-    [stdout, stderr]: [OwnedFd; 2],
-) -> Result<Launcher, SandboxError> {
-    let starting = |source| SandboxError::Start { program: settings.launcher.clone(), source };
-    let (waits, mut input) = io::pipe().map_err(starting)?;
-    // This closes the read end here, so that writing the plan fails if the launcher is dead.
-    let pid = spawn(settings, config, word, [waits.into(), stdout, stderr]).map_err(starting)?;
-    settings.tracker.add(&config.id, pid);
-    let mut line = serde_json::to_vec(plan).map_err(|error| starting(error.into()))?;
-    line.push(b'\n');
-    input.write_all(&line).map_err(starting)?;
-    Ok(Launcher { pid, input })
-}
-
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
+
     use api::v1::ContainerId;
 
     use super::*;

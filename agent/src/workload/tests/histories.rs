@@ -49,7 +49,7 @@ struct History {
 }
 
 impl History {
-    fn turn<R>(&mut self, step: impl FnOnce(&mut Workload) -> R) -> R {
+    fn step<R>(&mut self, step: impl FnOnce(&mut Workload) -> R) -> R {
         let answer = step(&mut self.story.workload);
         for effect in self.story.workload.take_effects() {
             match effect {
@@ -78,19 +78,19 @@ impl History {
             launch_executor: None,
         };
         self.tasks.push(id);
-        self.turn(|workload| workload.run_task(run));
+        self.step(|workload| workload.run_task(run));
     }
 
     fn terminate(&mut self, container: &ContainerId) {
         self.alive.remove(container);
         let termination = Termination { status: Some(9), ..Default::default() };
-        self.turn(|workload| workload.terminated(container, termination));
+        self.step(|workload| workload.terminated(container, termination));
     }
 
     fn acknowledge(&mut self, task: String) {
         let id = TaskId::from(task.as_str());
         self.acknowledged.insert(task);
-        self.turn(|workload| workload.end_acknowledged(&fw(), &id));
+        self.step(|workload| workload.end_acknowledged(&fw(), &id));
     }
 
     fn take(&mut self, step: Step) {
@@ -103,20 +103,20 @@ impl History {
                 let known = |task: &&String| !self.ends.contains_key(*task);
                 if let Some(task) = self.tasks.get(task).filter(known) {
                     let id = TaskId::from(task.as_str());
-                    self.turn(|workload| workload.kill_task(&fw(), &id, None));
+                    self.step(|workload| workload.kill_task(&fw(), &id, None));
                 }
             }
             Step::Register(executor) => {
                 let id = ExecutorId::from(format!("e{executor}"));
-                self.turn(|workload| workload.register_executor(&fw(), &id, None, pid()));
+                self.step(|workload| workload.register_executor(&fw(), &id, None, pid()));
             }
             Step::Subscribe(executor) => {
                 let id = ExecutorId::from(format!("e{executor}"));
-                let _ = self.turn(|workload| workload.subscribe(&fw(), &id, &[], vec![]));
+                let _ = self.step(|workload| workload.subscribe(&fw(), &id, &[], vec![]));
             }
             Step::Closed(container) => {
                 if let Some(container) = nth(&self.alive, container) {
-                    self.turn(|workload| workload.stream_closed(&container));
+                    self.step(|workload| workload.stream_closed(&container));
                 }
             }
             Step::Report(task, end) => {
@@ -129,7 +129,7 @@ impl History {
                 let id = TaskId::from(task.as_str());
                 let framework = self.story.workload.framework(&fw());
                 let executor = framework.and_then(|framework| framework.executor_with(&id));
-                let Some(link) = executor.and_then(|executor| executor.link.clone()) else { return };
+                let Some(address) = executor.and_then(|executor| executor.address.clone()) else { return };
                 self.n_updates = self.n_updates.wrapping_add(1);
                 let state = if end { TaskState::TaskFinished } else { TaskState::TaskRunning };
                 let update = StatusUpdate {
@@ -138,7 +138,7 @@ impl History {
                     uuid: Some(vec![self.n_updates; 16]),
                     ..Default::default()
                 };
-                self.turn(|workload| workload.status_update(update, link)).unwrap();
+                self.step(|workload| workload.status_update(update, address)).unwrap();
             }
             Step::Acknowledge => {
                 if !self.to_acknowledge.is_empty() {
@@ -153,12 +153,12 @@ impl History {
             }
             Step::RegistrationTimeout(container) => {
                 if let Some(container) = nth(&self.alive, container) {
-                    self.turn(|workload| workload.registration_timeout(&container));
+                    self.step(|workload| workload.registration_timeout(&container));
                 }
             }
             Step::ShutdownExecutor(executor) => {
                 let id = ExecutorId::from(format!("e{executor}"));
-                self.turn(|workload| workload.shutdown_executor(&fw(), &id));
+                self.step(|workload| workload.shutdown_executor(&fw(), &id));
             }
         }
     }

@@ -112,7 +112,8 @@ impl Story {
             uuid: Some(vec![n; 16]),
             ..Default::default()
         };
-        let answer = self.step("update", |workload| workload.status_update(update, Link::Process(pid())));
+        let answer =
+            self.step("update", |workload| workload.status_update(update, ExecutorAddress::Process(pid())));
         if let Err(error) = answer {
             self.log += &format!("    ignored: {error}\n");
         }

@@ -71,7 +71,7 @@ impl Master {
             call::Type::SetQuota => super::status_of_set_quota,
             _ => super::status_of,
         };
-        match changes::change(call) {
+        match changes::request_of(call) {
             Ok(change) => self.change(&request, change, status, ctx),
             Err((status, why)) => Response::text(status, why).into(),
         }

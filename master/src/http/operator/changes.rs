@@ -8,7 +8,7 @@ use libprocess::http::StatusCode;
 
 use crate::cluster::OperatorRequest;
 
-pub(super) fn change(call: Call) -> Result<OperatorRequest, (StatusCode, String)> {
+pub(super) fn request_of(call: Call) -> Result<OperatorRequest, (StatusCode, String)> {
     let kind = call.r#type();
     let missing = || {
         let name = kind.as_str_name().to_lowercase();

@@ -166,7 +166,7 @@ fn of(kind: Type) -> Call {
 }
 
 fn operation(call: Call) -> Read {
-    changes::change(call).map_err(|(_, why)| why)
+    changes::request_of(call).map_err(|(_, why)| why)
 }
 
 /// Reads the JSON list in a body as the field `name` of a message.

@@ -2,7 +2,7 @@
 
 use allocator::explain::{RoleTree, RoleView};
 
-use crate::http::windows::value::{Row, Value};
+use crate::http::lists::value::{Row, Value};
 
 #[derive(Clone, Copy)]
 pub(crate) struct RoleRow<'a>(&'a RoleView);

@@ -5,8 +5,8 @@ use api::v1::{AgentInfo, TaskState};
 use super::{amount, attribute};
 use crate::cluster::frameworks::Framework;
 use crate::cluster::tasks::TaskRecord;
+use crate::http::lists::value::{Row, Value};
 use crate::http::views::Snapshot;
-use crate::http::windows::value::{Row, Value};
 
 #[derive(Clone, Copy)]
 pub(crate) struct TaskRow<'a> {

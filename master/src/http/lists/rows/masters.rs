@@ -1,6 +1,6 @@
 //! The masters of the group.
 
-use crate::http::windows::value::{Row, Value};
+use crate::http::lists::value::{Row, Value};
 use crate::registry::MemberStatus;
 
 #[derive(Clone, Copy)]

@@ -20,7 +20,7 @@ pub(super) struct Size {
 
 /// Who waits, by the principal that the limit names.
 #[derive(Default)]
-pub(super) struct Turns(BTreeMap<Option<String>, Queue>);
+pub(super) struct RateLimits(BTreeMap<Option<String>, Queue>);
 
 #[derive(Default)]
 struct Queue {
@@ -49,7 +49,7 @@ impl Master {
     }
 
     /// Handles a message when it has its turn. One without a size is never dropped. Messages of others than drivers have no limit.
-    pub(super) fn in_turn(
+    pub(super) fn within_rate_limit(
         &mut self,
         from: &Upid,
         size: Option<Size>,
@@ -57,7 +57,7 @@ impl Master {
         handle: impl FnOnce(&mut Master, &mut Context<Master>) + Send + 'static,
     ) {
         let Some(pace) = self.pace_of(from) else { return handle(self, ctx) };
-        let (now, queue) = (ctx.now(), self.turns.0.entry(pace.principal.clone()).or_default());
+        let (now, queue) = (ctx.now(), self.rate_limits.0.entry(pace.principal.clone()).or_default());
         let bytes = size.map_or(0, |size| size.bytes);
         let exceeded = match queue.waiting {
             waiting if waiting >= pace.capacity => Some(format!("capacity({})", pace.capacity)),
@@ -76,7 +76,7 @@ impl Master {
         queue.waiting += 1;
         queue.bytes += bytes;
         ctx.delay(wait, move |master, ctx| {
-            if let Some(queue) = master.turns.0.get_mut(&pace.principal) {
+            if let Some(queue) = master.rate_limits.0.get_mut(&pace.principal) {
                 queue.waiting -= 1;
                 queue.bytes -= bytes;
             }

@@ -2,8 +2,8 @@
 
 use super::{amount, attribute};
 use crate::cluster::offers::OfferRecord;
+use crate::http::lists::value::{Row, Value};
 use crate::http::views::Snapshot;
-use crate::http::windows::value::{Row, Value};
 
 #[derive(Clone, Copy)]
 pub(crate) struct OfferRow<'a> {

@@ -7,7 +7,9 @@ use libprocess::Upid;
 use tracing::{info, warn};
 
 use super::framework::dropped;
-use super::{Effect, Executor, ExecutorEvent, ExecutorState, FrameworkState, Link, Tell, Workload};
+use super::{
+    Effect, Executor, ExecutorAddress, ExecutorEvent, ExecutorState, FrameworkState, Tell, Workload,
+};
 use crate::checkpoint::{ExecutorPath, Layout, Write};
 
 /// Why a call of `/api/v1/executor` is refused. `http/executor.rs` has the status codes.
@@ -45,7 +47,7 @@ impl Workload {
         token: Option<&str>,
         from: Upid,
     ) {
-        let link = Link::Process(from.clone());
+        let address = ExecutorAddress::Process(from.clone());
         let wanted = !self.terminating
             && self.frameworks.get(framework_id).is_some_and(|framework| {
                 framework.state == FrameworkState::Running
@@ -59,7 +61,7 @@ impl Workload {
             let (framework_id, executor_id) = (framework_id.clone(), executor_id.clone());
             let event = ExecutorEvent::Shutdown;
             return self.effects.push(Effect::Tell(Box::new(Tell {
-                link,
+                address,
                 framework_id,
                 executor_id,
                 event,
@@ -67,7 +69,7 @@ impl Workload {
         }
         let agent_id = self.agent_id();
         let path = ExecutorPath { agent: &agent_id, framework: framework_id, executor: executor_id };
-        self.accept(path, link, |layout, container_id| {
+        self.accept(path, address, |layout, container_id| {
             Write::text(layout.libprocess_pid(path, container_id), from.to_string())
         });
     }
@@ -92,13 +94,15 @@ impl Workload {
     pub(crate) fn is_executor_of(&self, framework_id: &FrameworkId, from: &Upid) -> bool {
         let mut executors =
             self.frameworks.get(framework_id).into_iter().flat_map(|it| it.executors.values());
-        executors.any(|executor| matches!(&executor.link, Some(Link::Process(known)) if known == from))
+        executors.any(
+            |executor| matches!(&executor.address, Some(ExecutorAddress::Process(known)) if known == from),
+        )
     }
 
     /// The process of an executor's driver, as far as the agent knows it.
     pub(crate) fn process_of(&self, framework_id: &FrameworkId, executor_id: &ExecutorId) -> Option<&Upid> {
-        match &self.frameworks.get(framework_id)?.executors.get(executor_id)?.link {
-            Some(Link::Process(upid)) => Some(upid),
+        match &self.frameworks.get(framework_id)?.executors.get(executor_id)?.address {
+            Some(ExecutorAddress::Process(upid)) => Some(upid),
             _ => None,
         }
     }
@@ -108,7 +112,7 @@ impl Workload {
     pub(crate) fn executor_is(&mut self, framework_id: &FrameworkId, executor_id: &ExecutorId, upid: Upid) {
         let framework = self.frameworks.get_mut(framework_id);
         if let Some(executor) = framework.and_then(|it| it.executors.get_mut(executor_id)) {
-            executor.link = Some(Link::Process(upid));
+            executor.address = Some(ExecutorAddress::Process(upid));
         }
     }
 
@@ -129,12 +133,12 @@ impl Workload {
         match executor {
             Some(executor)
                 if matches!(executor.state, ExecutorState::Running | ExecutorState::Recovering)
-                    && executor.link == Some(Link::Process(from.clone())) =>
+                    && executor.address == Some(ExecutorAddress::Process(from.clone())) =>
             {
                 let was_recovering = executor.state == ExecutorState::Recovering;
                 executor.state = ExecutorState::Running;
                 for update in updates {
-                    if let Err(error) = self.status_update(update, Link::Process(from.clone())) {
+                    if let Err(error) = self.status_update(update, ExecutorAddress::Process(from.clone())) {
                         warn!(%error, "ignoring an update of an executor that registers again");
                     }
                 }
@@ -145,8 +149,8 @@ impl Workload {
             }
             _ => {
                 let (framework_id, executor_id) = (framework_id.clone(), executor_id.clone());
-                let (link, event) = (Link::Process(from), ExecutorEvent::Shutdown);
-                self.effects.push(Effect::Tell(Box::new(Tell { link, framework_id, executor_id, event })));
+                let (address, event) = (ExecutorAddress::Process(from), ExecutorEvent::Shutdown);
+                self.effects.push(Effect::Tell(Box::new(Tell { address, framework_id, executor_id, event })));
                 false
             }
         }
@@ -197,16 +201,16 @@ impl Workload {
             return Ok(Subscription::Shutdown);
         }
         let container_id = executor.container_id.clone();
-        let link = Link::Stream { container_id: container_id.clone() };
+        let address = ExecutorAddress::Stream { container_id: container_id.clone() };
         for update in updates {
-            if let Err(error) = self.status_update(update, link.clone()) {
+            if let Err(error) = self.status_update(update, address.clone()) {
                 warn!(%error, "ignoring an update of an executor that subscribes");
             }
         }
         self.drop_tasks_never_received(framework_id, executor_id, tasks);
         let agent_id = self.agent_id();
         let path = ExecutorPath { agent: &agent_id, framework: framework_id, executor: executor_id };
-        self.accept(path, link, |layout, id| Write::marker(layout.http_marker(path, id)));
+        self.accept(path, address, |layout, id| Write::marker(layout.http_marker(path, id)));
         Ok(Subscription::Accepted { container_id })
     }
 
@@ -240,7 +244,7 @@ impl Workload {
     fn accept(
         &mut self,
         path: ExecutorPath<'_>,
-        link: Link,
+        address: ExecutorAddress,
         noted: impl FnOnce(&Layout, &ContainerId) -> Write,
     ) {
         let agent = Box::new(self.info.clone());
@@ -251,10 +255,10 @@ impl Workload {
         info!(
             framework = path.framework.as_str(),
             executor = path.executor.as_str(),
-            ?link,
+            ?address,
             "an executor registers"
         );
-        executor.link = Some(link);
+        executor.address = Some(address);
         executor.state = ExecutorState::Running;
         let container_id = executor.container_id.clone();
         if executor.checkpoint {
@@ -282,9 +286,9 @@ impl Workload {
     /// An executor's stream was closed. The executor may subscribe again.
     pub(crate) fn stream_closed(&mut self, container_id: &ContainerId) {
         if let Some(executor) = self.executor_mut(container_id)
-            && matches!(executor.link, Some(Link::Stream { .. }))
+            && matches!(executor.address, Some(ExecutorAddress::Stream { .. }))
         {
-            executor.link = None;
+            executor.address = None;
         }
     }
 }

@@ -4,9 +4,9 @@ use allocator::explain::{Explanation, Kind, Standing};
 use api::v1::{AgentId, FrameworkId};
 
 use super::{Answer, Help, Reason};
-use crate::http::windows::Seen;
-use crate::http::windows::rows::agents;
-use crate::http::windows::summary::RESOURCES;
+use crate::http::lists::Seen;
+use crate::http::lists::rows::agents;
+use crate::http::lists::summary::RESOURCES;
 
 pub(super) fn answer(id: &AgentId, explanations: &[Explanation], seen: &Seen) -> Answer {
     let agent = agents(&seen.snapshot).find(|agent| agent.has_id(id.as_str()));

@@ -6,7 +6,7 @@ use api::resources::{Entry, Resources};
 
 use super::{Answer, Help, Reason};
 use crate::cluster::agents::{Agent, sum};
-use crate::http::windows::Seen;
+use crate::http::lists::Seen;
 
 pub(super) fn answer(demand: &Resources, seen: &Seen) -> Answer {
     let agents: Vec<&Agent> = seen.snapshot.agents.values().map(|agent| &**agent).collect();

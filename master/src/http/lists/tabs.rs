@@ -273,7 +273,7 @@ fn change(id: u32, shown: &Result<Shown, String>, from: usize, sent: &Sent) -> O
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::windows::window::Window;
+    use crate::http::lists::window::Window;
 
     #[test]
     fn only_changed_rows_are_sent() {

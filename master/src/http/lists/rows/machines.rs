@@ -4,8 +4,8 @@ use api::v1::MachineInfo;
 use api::v1::machine_info::Mode;
 use auth::Action;
 
+use crate::http::lists::value::{Row, Value};
 use crate::http::views::Snapshot;
-use crate::http::windows::value::{Row, Value};
 
 #[derive(Clone, Copy)]
 pub(crate) struct MachineRow<'a>(&'a MachineInfo);

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 
 use super::amount;
 use crate::cluster::frameworks::{Framework, roles_of};
-use crate::http::windows::Seen;
-use crate::http::windows::summary::Totals;
-use crate::http::windows::value::{Row, Value};
+use crate::http::lists::Seen;
+use crate::http::lists::summary::Totals;
+use crate::http::lists::value::{Row, Value};
 
 #[derive(Clone, Copy)]
 pub(crate) struct FrameworkRow<'a> {
@@ -16,7 +16,7 @@ pub(crate) struct FrameworkRow<'a> {
     away: Option<f64>,
 }
 
-pub(in crate::http::windows) fn frameworks(seen: &Seen) -> impl Iterator<Item = FrameworkRow<'_>> {
+pub(in crate::http::lists) fn frameworks(seen: &Seen) -> impl Iterator<Item = FrameworkRow<'_>> {
     let totals = Totals::of(&seen.snapshot);
     let all = seen.snapshot.frameworks.values().chain(&seen.snapshot.completed);
     all.map(move |framework| FrameworkRow { framework, totals, away: seen.since.disconnected(framework) })

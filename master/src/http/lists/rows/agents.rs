@@ -6,8 +6,8 @@ use libprocess::Time;
 
 use super::{amount, attribute, text};
 use crate::cluster::agents::{Agent, LostAgent};
+use crate::http::lists::value::{Row, Value};
 use crate::http::views::Snapshot;
-use crate::http::windows::value::{Row, Value};
 
 #[derive(Clone, Copy)]
 pub(crate) struct AgentRow<'a> {

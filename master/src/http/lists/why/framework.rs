@@ -8,8 +8,8 @@ use auth::Action;
 
 use super::{Answer, Help, Reason, Turn, amounts, span};
 use crate::cluster::frameworks::Framework;
-use crate::http::windows::Seen;
-use crate::http::windows::rows::agents;
+use crate::http::lists::Seen;
+use crate::http::lists::rows::agents;
 
 /// The longest list of names in a sentence.
 const NAMES_MAX: usize = 3;

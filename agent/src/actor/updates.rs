@@ -1,0 +1,63 @@
+//! Between the status update manager and the master: sends stored updates, and passes on their acknowledgements.
+
+use api::internal::{StatusUpdate, StatusUpdateMessage};
+use libprocess::Context;
+
+use super::Agent;
+use crate::checkpoint::journal;
+use crate::status_updates::TaskKey;
+
+impl Agent {
+    /// Sends a stored update to the master. The status update manager repeats the call until the update is
+    /// acknowledged.
+    pub(super) fn forward(&mut self, mut update: StatusUpdate, ctx: &mut Context<Self>) {
+        let latest = self.workload.latest_state(&update);
+        if let Some(latest) = latest {
+            update.latest_state = Some(latest as i32);
+        }
+        if let Some(master) = self.registration.registered_with() {
+            let pid = Some(ctx.upid().to_string());
+            ctx.send(master, StatusUpdateMessage { update, pid });
+        }
+    }
+
+    pub(super) fn acknowledged(&mut self, key: TaskKey, uuid: Vec<u8>, ctx: &mut Context<Self>) {
+        let Some(helpers) = &self.helpers else { return };
+        let at = key.clone();
+        let settled = ctx
+            .dispatch(&helpers.updates, move |manager, ctx| manager.acknowledge(&at, &uuid, ctx))
+            .flatten();
+        ctx.then(settled, move |agent, settled, ctx| match settled {
+            Ok(Ok(true)) => {
+                agent.act(ctx, |workload| workload.end_acknowledged(&key.framework_id, &key.task_id));
+                agent.end_if_shut_down(ctx);
+            }
+            Ok(Err(error)) => tracing::info!(%error, "ignoring an acknowledgement"),
+            Ok(Ok(false)) | Err(_) => {}
+        });
+    }
+
+    /// Calls `f` when all status updates so far are on disk.
+    pub(crate) fn after_updates(&mut self, f: impl FnOnce() + Send + 'static, ctx: &mut Context<Self>) {
+        journal::then(self, |agent, _| {
+            let Some(helpers) = &agent.helpers else { return };
+            helpers.updates.call(|manager, ctx| {
+                journal::then(manager, |_, _| f());
+                journal::run(manager, ctx);
+            });
+        });
+        journal::run(self, ctx);
+    }
+
+    pub(super) fn pause_updates(&mut self) {
+        if let Some(helpers) = &self.helpers {
+            helpers.updates.call(|manager, _| manager.pause());
+        }
+    }
+
+    pub(super) fn resume_updates(&mut self) {
+        if let Some(helpers) = &self.helpers {
+            helpers.updates.call(|manager, ctx| manager.resume(ctx));
+        }
+    }
+}
