@@ -257,6 +257,10 @@ impl Cluster {
         if charged != used.len() {
             return Err(format!("frameworks use {} agents, but are charged for {charged}", used.len()));
         }
+        let sums = agents::Sums::of(self.agents.registered.values().map(AsRef::as_ref));
+        if sums != self.agents.sums {
+            return Err(format!("the agents add up to {sums:?}, not to {:?}", self.agents.sums));
+        }
         for (id, agent) in &self.agents.registered {
             // While an agent is being removed, a new agent may use its address already.
             if self.agents.at(&agent.pid) != Some(id) && !self.agents.is_changing(id) {

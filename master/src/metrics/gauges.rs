@@ -8,30 +8,18 @@ use libprocess::metrics::Queued;
 
 use crate::actor::Master;
 use crate::cluster::Cluster;
-use crate::cluster::agents::Sums;
 use crate::cluster::frameworks::Framework;
 use crate::metrics::counters::{OPERATIONS, name};
 
-/// The sums over all agents, cached until the next event.
+/// The gauges of agents and their operations, cached until the next event.
 #[derive(Debug, Default)]
 pub(crate) struct Gauges {
     version: Option<u64>,
     values: BTreeMap<String, f64>,
-    /// From the last point of the history, which another thread makes every few seconds.
-    sampled: Sums,
 }
-
-impl Gauges {
-    pub(crate) fn set_sampled(&mut self, sums: Sums) {
-        (self.sampled, self.version) = (sums, None);
-    }
-}
-
-/// With more agents, the gauges of resources are sampled: to add them up would delay offers.
-const SUMMED_AGENTS_MAX: usize = 10_000;
 
 const AGENTS: [&str; 4] = ["slaves_disconnected", "slaves_connected", "slaves_inactive", "slaves_active"];
-/// In the order of [`Sums`].
+/// In the order of the agents' sums.
 const RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
 
 pub(crate) fn install(ctx: &mut Context<Master>) {
@@ -91,24 +79,18 @@ fn frameworks(cluster: &Cluster, which: impl Fn(&Framework) -> bool) -> f64 {
 fn total(master: &Master, key: &str) -> f64 {
     let mut gauges = master.gauges.borrow_mut();
     if gauges.version != Some(master.version) {
-        gauges.values = totals(&master.cluster, gauges.sampled);
+        gauges.values = totals(&master.cluster);
         gauges.version = Some(master.version);
     }
     gauges.values.get(key).copied().unwrap_or(0.0)
 }
 
-fn totals(cluster: &Cluster, sampled: Sums) -> BTreeMap<String, f64> {
-    let agents = &cluster.agents.registered;
-    let (mut n_agents, mut operations) = ([0.0; 4], Vec::new());
-    for agent in agents.values() {
-        n_agents[usize::from(agent.connected)] += 1.0;
-        n_agents[2 + usize::from(agent.active)] += 1.0;
-        if !agent.operations.is_empty() {
-            operations.extend(agent.operations.values());
-        }
-    }
+fn totals(cluster: &Cluster) -> BTreeMap<String, f64> {
+    let (n, sums) = (cluster.agents.registered.len() as i128, &cluster.agents.sums);
+    let n_agents = [sums.n_disconnected, n - sums.n_disconnected, sums.n_inactive, n - sums.n_inactive]
+        .map(|n| n as f64);
     let mut values: BTreeMap<_, _> = AGENTS.map(str::to_owned).into_iter().zip(n_agents).collect();
-    for operation in operations {
+    for operation in cluster.agents.with_operations().flat_map(|agent| agent.operations.values()) {
         let kind = name(operation.info.r#type());
         let state = operation.latest_status.state();
         for (shown, _) in OPEN.iter().filter(|(_, of)| of.is_none_or(|of| of == state)) {
@@ -116,11 +98,9 @@ fn totals(cluster: &Cluster, sampled: Sums) -> BTreeMap<String, f64> {
             *values.entry(format!("operations/{kind}/{shown}")).or_insert(0.0) += 1.0;
         }
     }
-    let sums =
-        if agents.len() > SUMMED_AGENTS_MAX { sampled } else { Sums::of(agents.values().map(AsRef::as_ref)) };
     for (n, name) in RESOURCES.into_iter().enumerate() {
         for (kind, revocable) in ["", "_revocable"].into_iter().enumerate() {
-            let (total, used) = (sums.total[n][kind], sums.used[n][kind]);
+            let (total, used) = (sums.total[n][kind] as f64, sums.used[n][kind] as f64);
             let percent = if total > 0.0 { used / total } else { 0.0 };
             for (what, value) in [("total", total / 1e3), ("used", used / 1e3), ("percent", percent)] {
                 values.insert(format!("{name}{revocable}_{what}"), value);

@@ -104,7 +104,8 @@ impl Cluster {
             agent.drain_sent = None;
         }
         let active = agent.connected && !orders.deactivated;
-        if std::mem::replace(&mut agent.active, active) != active {
+        if agent.active != active {
+            self.agents.change(id, |agent| agent.active = active);
             if active {
                 self.allocator(AllocatorCall::ActivateAgent(id.clone()));
             } else {

@@ -198,6 +198,7 @@ pub(crate) struct LostAgent {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Agents {
     pub registered: OrdMap<AgentId, Arc<Agent>>,
+    pub sums: Sums,
     /// The registry had them when this master took over, and they have not reregistered.
     pub recovered: OrdMap<AgentId, Arc<AgentInfo>>,
     /// All registered agents with operations, and some that have had any.
@@ -230,9 +231,23 @@ impl Agents {
         self.registered.get(id).map(Arc::as_ref)
     }
 
-    /// Readers that hold the agent keep the old version.
+    /// Readers that hold the agent keep the old version. Not for changes that concern [`Sums`].
     pub(crate) fn get_mut(&mut self, id: &AgentId) -> Option<&mut Agent> {
         self.registered.get_mut(id).map(Arc::make_mut)
+    }
+
+    /// For a change of what an agent's frameworks use.
+    pub(crate) fn with_sums(&mut self, id: &AgentId) -> Option<(&mut Agent, &mut Sums)> {
+        Some((self.registered.get_mut(id).map(Arc::make_mut)?, &mut self.sums))
+    }
+
+    /// Changes an agent's resources, or whether it is connected or active.
+    pub(crate) fn change<R>(&mut self, id: &AgentId, change: impl FnOnce(&mut Agent) -> R) -> Option<R> {
+        let (agent, sums) = self.with_sums(id)?;
+        sums.count(agent, -1);
+        let result = change(agent);
+        sums.count(agent, 1);
+        Some(result)
     }
 
     /// The agent registered at an address.
@@ -255,7 +270,10 @@ impl Agents {
         self.forget_unreachable(&agent.id);
         self.removed.shift_remove(&agent.id);
         self.by_pid.insert(agent.pid.clone(), agent.id.clone());
-        self.registered.insert(agent.id.clone(), Arc::new(agent));
+        self.sums.count(&agent, 1);
+        if let Some(before) = self.registered.insert(agent.id.clone(), Arc::new(agent)) {
+            self.sums.count(&before, -1);
+        }
     }
 
     /// Changes the address of an agent.
@@ -270,6 +288,7 @@ impl Agents {
     /// Removes an agent, and remembers that.
     pub(crate) fn remove(&mut self, id: &AgentId) -> Option<Arc<Agent>> {
         let agent = self.registered.remove(id)?;
+        self.sums.count(&agent, -1);
         self.free_address(&agent.pid, id);
         self.operating.remove(id);
         self.remember_removed(id);

@@ -14,13 +14,10 @@ impl Cluster {
     pub(crate) fn agent_exited(&mut self, pid: &Upid) {
         self.forget_proof(pid);
         let Some(id) = self.agents.at(pid).cloned() else { return };
-        let Some(agent) = self.agents.get_mut(&id) else { return };
-        if !std::mem::replace(&mut agent.connected, false) {
-            return;
-        }
+        let Some(agent) = self.agents.get(&id).filter(|agent| agent.connected) else { return };
         tracing::info!(agent = %id, %pid, "agent disconnected");
-        let connection = agent.connection;
-        let was_active = std::mem::replace(&mut agent.active, false);
+        let (connection, was_active) = (agent.connection, agent.active);
+        self.agents.change(&id, |agent| (agent.connected, agent.active) = (false, false));
         if was_active {
             self.allocator(AllocatorCall::DeactivateAgent(id.clone()));
         }

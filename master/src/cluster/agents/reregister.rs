@@ -269,19 +269,21 @@ impl Cluster {
             // The offers name the old resources.
             self.rescind_offers_of_agent(&id);
         }
-        let Some(agent) = self.agents.get_mut(&id) else { return };
-        let was_connected = std::mem::replace(&mut agent.connected, true);
-        agent.reregistered = Some(now);
-        agent.version = message.version.unwrap_or_default();
-        agent.capabilities = AgentCapabilities::of(&capabilities);
-        agent.capability_list.clone_from(&capabilities);
-        agent.info = info.clone();
-        agent.total = total.clone();
-        agent.resource_version = message.resource_version_uuid;
-        if !was_connected {
-            agent.connection += 1;
-            agent.active = !deactivated;
-        }
+        let Some(was_connected) = self.agents.get(&id).map(|agent| agent.connected) else { return };
+        self.agents.change(&id, |agent| {
+            agent.connected = true;
+            agent.reregistered = Some(now);
+            agent.version = message.version.clone().unwrap_or_default();
+            agent.capabilities = AgentCapabilities::of(&capabilities);
+            agent.capability_list.clone_from(&capabilities);
+            agent.info = info.clone();
+            agent.total = total.clone();
+            agent.resource_version.clone_from(&message.resource_version_uuid);
+            if !was_connected {
+                agent.connection += 1;
+                agent.active = !deactivated;
+            }
+        });
         self.allocator(AllocatorCall::UpdateAgent { id: id.clone(), info, total, capabilities });
 
         let reconciliations = self.missing_tasks(&id, &task_ids);

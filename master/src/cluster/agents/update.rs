@@ -33,10 +33,10 @@ impl Cluster {
         let changed = total != agent.total;
         let (info, capabilities, offers) =
             (agent.info.clone(), agent.capability_list.clone(), agent.offers.clone());
-        if let Some(agent) = self.agents.get_mut(id) {
+        self.agents.change(id, |agent| {
             agent.total = total.clone();
             agent.resource_version = message.resource_version_uuid.or(agent.resource_version.take());
-        }
+        });
         if let Some(reported) = message.operations {
             self.compare_operations(id, reported.operations);
         }

@@ -44,7 +44,8 @@ impl Cluster {
         for executor in executors {
             let framework = executor.framework_id.as_ref().and_then(|id| self.frameworks.get_mut(id));
             if let Some(framework) = framework {
-                attach_executor(framework, &mut agent, executor);
+                // The agent is counted as a whole below.
+                attach_executor(framework, &mut agent, &mut Default::default(), executor);
             }
         }
         let used = agent.used.iter().map(|(id, used)| (id.clone(), used.clone())).collect();

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use api::resources::Resources;
 use api::v1::{AgentId, ExecutorInfo, Filters, FrameworkId};
-use imbl::OrdMap;
 
 use crate::cluster::Cluster;
-use crate::cluster::agents::Agent;
+use crate::cluster::agents::{Agent, Sums};
 use crate::cluster::effect::AllocatorCall;
 use crate::cluster::frameworks::Framework;
 
@@ -18,10 +17,10 @@ impl Cluster {
         agent_id: &AgentId,
         executor: ExecutorInfo,
     ) {
-        if let (Some(framework), Some(agent)) =
-            (self.frameworks.get_mut(framework_id), self.agents.get_mut(agent_id))
+        if let (Some(framework), Some((agent, sums))) =
+            (self.frameworks.get_mut(framework_id), self.agents.with_sums(agent_id))
         {
-            attach_executor(framework, agent, executor);
+            attach_executor(framework, agent, sums, executor);
         }
     }
 
@@ -73,11 +72,16 @@ impl Cluster {
         if resources.is_empty() {
             return;
         }
-        if let Some(framework) = self.frameworks.get_mut(framework_id) {
-            subtract(&mut framework.used, agent_id, resources);
+        if let Some(framework) = self.frameworks.get_mut(framework_id)
+            && let Some(used) = framework.used.get_mut(agent_id)
+        {
+            *used -= resources;
+            if used.is_empty() {
+                framework.used.remove(agent_id);
+            }
         }
-        if let Some(agent) = self.agents.get_mut(agent_id) {
-            subtract(&mut agent.used, framework_id, resources);
+        if let Some((agent, sums)) = self.agents.with_sums(agent_id) {
+            sums.change_used(agent, framework_id, |used| *used -= resources);
         }
         self.allocator(AllocatorCall::Recover {
             framework_id: framework_id.clone(),
@@ -89,30 +93,25 @@ impl Cluster {
     }
 }
 
-pub(crate) fn attach_executor(framework: &mut Framework, agent: &mut Agent, executor: ExecutorInfo) {
+pub(crate) fn attach_executor(
+    framework: &mut Framework,
+    agent: &mut Agent,
+    sums: &mut Sums,
+    executor: ExecutorInfo,
+) {
     let resources = Resources::from_checked(&executor.resources);
     let executor_id = executor.executor_id.clone();
     let executor = Arc::new(executor);
     framework.executors.insert((agent.id.clone(), executor_id.clone()), executor.clone());
     agent.executors.entry(framework.id.clone()).or_default().insert(executor_id, executor);
-    charge(framework, agent, &resources);
+    charge(framework, agent, sums, &resources);
 }
 
 /// Counts resources of an agent as used by a framework, until [`Cluster::release`].
-pub(crate) fn charge(framework: &mut Framework, agent: &mut Agent, resources: &Resources) {
+pub(crate) fn charge(framework: &mut Framework, agent: &mut Agent, sums: &mut Sums, resources: &Resources) {
     if resources.is_empty() {
         return;
     }
     *framework.used.entry(agent.id.clone()).or_default() += resources;
-    *agent.used.entry(framework.id.clone()).or_default() += resources;
-}
-
-/// Subtracts from the entry of `key`, and removes the entry when it is empty.
-fn subtract<K: Ord + Clone>(map: &mut OrdMap<K, Resources>, key: &K, resources: &Resources) {
-    if let Some(held) = map.get_mut(key) {
-        *held -= resources;
-        if held.is_empty() {
-            map.remove(key);
-        }
-    }
+    sums.change_used(agent, &framework.id, |used| *used += resources);
 }

@@ -18,11 +18,11 @@ use crate::cluster::tasks::{MasterStatus, TaskRecord, Transition, complete_statu
 impl Cluster {
     pub(crate) fn add_task(&mut self, mut task: TaskRecord) {
         let (framework_id, state) = (task.framework_id.clone(), task.state());
-        if let (Some(framework), Some(agent)) =
-            (self.frameworks.get_mut(&framework_id), self.agents.get_mut(&task.agent_id))
+        if let (Some(framework), Some((agent, sums))) =
+            (self.frameworks.get_mut(&framework_id), self.agents.with_sums(&task.agent_id))
         {
             if task.holds_resources() {
-                charge(framework, agent, task.resources());
+                charge(framework, agent, sums, task.resources());
             }
             // Copies of an id share their memory.
             (task.framework_id, task.agent_id) = (framework.id.clone(), agent.id.clone());

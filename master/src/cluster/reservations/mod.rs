@@ -164,10 +164,12 @@ impl Cluster {
         operation: Operation,
         conversion: Conversion,
     ) -> Option<Vec<u8>> {
-        let agent = self.agents.get_mut(agent_id)?;
-        agent.total -= &conversion.consumed.unallocated();
-        agent.total += &conversion.converted.unallocated();
-        if agent.capabilities.tracks_operations {
+        let tracks_operations = self.agents.change(agent_id, |agent| {
+            agent.total -= &conversion.consumed.unallocated();
+            agent.total += &conversion.converted.unallocated();
+            agent.capabilities.tracks_operations
+        })?;
+        if tracks_operations {
             return self.send_operation(agent_id, framework_id, operation);
         }
         self.send_checkpointed(agent_id);

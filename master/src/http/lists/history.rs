@@ -8,7 +8,6 @@ use web::json::Object;
 
 use super::Seen;
 use super::summary::{RESOURCES, n_unreachable_tasks};
-use crate::cluster::agents::Sums;
 
 /// The time between two points.
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
@@ -31,9 +30,10 @@ pub(super) struct Point {
 }
 
 impl Point {
-    pub(super) fn of(seen: &Seen, sums: &Sums) -> Point {
+    pub(super) fn of(seen: &Seen) -> Point {
         let tasks = |state: TaskState| seen.snapshot.tasks.get(&state).copied().unwrap_or_default();
-        let part = |n: usize| sums.used[n].iter().sum::<f64>() / sums.total[n].iter().sum::<f64>().max(1.0);
+        let (sums, both) = (&seen.snapshot.sums, |[plain, revocable]: [i128; 2]| (plain + revocable) as f64);
+        let part = |n: usize| both(sums.used[n]) / both(sums.total[n]).max(1.0);
         Point {
             at: seen.now,
             used: std::array::from_fn(|n| (part(n) * 1e4).round() / 1e4),

@@ -120,7 +120,12 @@ fn lost_agents(seen: &Seen) -> Vec<Problem> {
         snapshot.agents.values().map(|agent| (&agent.info.hostname, agent.info.port)).collect()
     });
     let mut problems = Vec::new();
-    for state in ["unreachable", "disconnected"] {
+    // This runs every few seconds, so it looks at all agents only if it will find one.
+    let kinds = [
+        ("unreachable", !snapshot.unreachable.is_empty()),
+        ("disconnected", snapshot.sums.n_disconnected > 0),
+    ];
+    for (state, _) in kinds.into_iter().filter(|(_, occurs)| *occurs) {
         let lost: Vec<_> = agents(snapshot)
             .filter(|agent| agent.state() == state)
             .filter(|agent| {
@@ -268,7 +273,8 @@ fn roles_without_their_guarantee(seen: &Seen) -> impl Iterator<Item = Problem> {
 }
 
 fn drains(seen: &Seen) -> impl Iterator<Item = Problem> {
-    let draining = agents(&seen.snapshot).filter(|agent| agent.state() == "draining" && agent.n_tasks() > 0);
+    let all = agents(&seen.snapshot).take_while(|_| !seen.snapshot.orders.is_empty());
+    let draining = all.filter(|agent| agent.state() == "draining" && agent.n_tasks() > 0);
     draining.map(|agent| Problem {
         // The number is a part of the key, so that each task that ends begins a new problem.
         key: format!("drain {} {}", agent.host(), agent.n_tasks()),

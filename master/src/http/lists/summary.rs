@@ -4,7 +4,7 @@ use api::v1::TaskState;
 use web::json::Object;
 
 use super::Seen;
-use super::rows::{agents, amount, machines, state_name};
+use super::rows::{agents, machines, state_name};
 use super::value::{Row, Value};
 use crate::http::views::Snapshot;
 
@@ -16,7 +16,7 @@ pub(crate) struct Totals([f64; 4]);
 
 impl Totals {
     pub(crate) fn of(snapshot: &Snapshot) -> Totals {
-        Totals(RESOURCES.map(|name| snapshot.agents.values().map(|agent| amount(&agent.total, name)).sum()))
+        Totals(snapshot.sums.total.map(|[plain, revocable]| (plain + revocable) as f64 / 1e3))
     }
 
     pub(crate) fn amounts(&self) -> [(&'static str, f64); 4] {

@@ -18,7 +18,6 @@ use super::why::Subject;
 use super::{Seen, Wanted, document};
 use crate::actor::Master;
 use crate::cluster::Change;
-use crate::cluster::agents::Sums;
 use crate::http::operator::is_own_page;
 use crate::http::views::Snapshot;
 use crate::registry::Registrar;
@@ -240,13 +239,9 @@ impl Viewer {
             ctx.then(seen, |_, seen, ctx| {
                 let Ok(seen) = seen else { return };
                 let now = seen.now;
-                let sampled = ctx.blocking(move || {
-                    let sums = Sums::of(seen.snapshot.agents.values().map(AsRef::as_ref));
-                    (Point::of(&seen, &sums), problems::keys(&seen), sums)
-                });
+                let sampled = ctx.blocking(move || (Point::of(&seen), problems::keys(&seen)));
                 ctx.then(sampled, move |viewer, sampled, _| {
-                    let Ok((point, keys, sums)) = sampled else { return };
-                    viewer.master.call(move |master, _| master.gauges.get_mut().set_sampled(sums));
+                    let Ok((point, keys)) = sampled else { return };
                     Arc::make_mut(&mut viewer.history).push(point);
                     Arc::make_mut(&mut viewer.since).update(keys, now);
                 });

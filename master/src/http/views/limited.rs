@@ -8,7 +8,7 @@ use api::v1::{AgentInfo, ExecutorInfo, FrameworkId, Operation, TaskId};
 use auth::{Action, Rights};
 
 use super::snapshot::Snapshot;
-use crate::cluster::agents::{Agent, LostAgent};
+use crate::cluster::agents::{Agent, LostAgent, Sums};
 use crate::cluster::frameworks::{BoundedTasks, Framework};
 use crate::cluster::tasks::TaskRecord;
 
@@ -55,6 +55,7 @@ impl Snapshot {
             })
         };
         self.agents = self.agents.iter().map(|(id, agent)| (id.clone(), limited_agent(agent))).collect();
+        self.sums = Sums::of(self.agents.values().map(AsRef::as_ref));
         let lost = self.lost.iter().map(|(id, lost)| {
             let last = lost.last.as_ref().map(&limited_agent);
             (id.clone(), LostAgent { last, ..lost.clone() })

@@ -9,7 +9,7 @@ use imbl::{OrdMap, Vector};
 use libprocess::Time;
 
 use crate::actor::Master;
-use crate::cluster::agents::{Agent, LostAgent};
+use crate::cluster::agents::{Agent, LostAgent, Sums};
 use crate::cluster::frameworks::Framework;
 use crate::cluster::offers::{InverseOffers, Offers};
 use crate::registry::{ByAge, Orders, Registry};
@@ -32,6 +32,7 @@ pub(crate) struct Snapshot {
     pub(crate) frameworks: OrdMap<FrameworkId, Arc<Framework>>,
     pub(crate) completed: Vector<Arc<Framework>>,
     pub(crate) agents: OrdMap<AgentId, Arc<Agent>>,
+    pub(crate) sums: Sums,
     pub(crate) recovered: OrdMap<AgentId, Arc<AgentInfo>>,
     pub(crate) orders: OrdMap<AgentId, Orders>,
     pub(crate) offers: Offers,
@@ -62,6 +63,7 @@ impl Snapshot {
             frameworks: cluster.frameworks.registered.clone(),
             completed: cluster.frameworks.completed.clone(),
             agents: cluster.agents.registered.clone(),
+            sums: cluster.agents.sums,
             recovered: cluster.agents.recovered.clone(),
             orders: cluster.agents.orders.clone(),
             offers: cluster.offers.clone(),

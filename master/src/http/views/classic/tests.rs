@@ -75,6 +75,7 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
         frameworks: OrdMap::unit(framework.id.clone(), Arc::new(framework)),
         completed: Vector::new(),
         agents: (0..n_agents).map(agent).map(|it| (it.id.clone(), it)).collect(),
+        sums: Default::default(),
         recovered: OrdMap::new(),
         orders: OrdMap::new(),
         offers: OrdMap::new(),
