@@ -13,8 +13,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use api::store::{CHANGE_MAX, Change, List, Version};
 
-use super::Entry;
 use super::usage::Usage;
+
+/// A key with its value in JSON. `None` deletes it.
+pub(crate) type Entry = (String, Option<String>);
 
 /// A commit of this length takes no further changes.
 const COMMIT_BYTES: usize = 1 << 20;

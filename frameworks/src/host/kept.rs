@@ -9,13 +9,12 @@ use api::v1::FrameworkId;
 use libprocess::Future;
 use serde_json::Value;
 
+use super::Entry;
 use super::Hosted;
 use super::commits::Commits;
 use super::usage::Usage;
 use crate::driver::SchedulerCalls;
 
-/// A key with its value in JSON. `None` deletes it.
-pub(crate) type Entry = (String, Option<String>);
 /// To do when everything before it is stored.
 type Then<S> = Box<dyn FnOnce(&mut S, &mut SchedulerCalls<'_, S>) + Send>;
 

@@ -30,9 +30,10 @@ use libprocess::http::{Request, Response};
 use libprocess::{Abandoned, Context, Future, Pid, Process, Upid};
 
 pub use self::access::by_account_or_address;
+pub(crate) use self::commits::Entry;
 pub use self::journal::{Journal, JournalError};
 use self::kept::Kept;
-pub(crate) use self::kept::{Entry, Unstored};
+pub(crate) use self::kept::Unstored;
 use self::proxy::Elsewhere;
 pub use self::requests::Port;
 pub(crate) use self::requests::response;

@@ -41,16 +41,6 @@ pub fn read_lines(file: impl Read + Seek, range: Range<u64>) -> io::Result<(u64,
     Ok((first, data))
 }
 
-/// The number of lines that start before byte `offset`.
-pub fn lines_before(file: impl Read, offset: u64) -> io::Result<u64> {
-    let mut reader = BufReader::with_capacity(BUFFER_BYTES, file.take(offset));
-    let mut n_lines = 0;
-    while reader.skip_until(b'\n')? > 0 {
-        n_lines += 1;
-    }
-    Ok(n_lines)
-}
-
 /// A reader at the first line that starts at byte `start` or later, and the offset of that line.
 fn lines_from<R: Read + Seek>(mut file: R, start: u64) -> io::Result<(BufReader<R>, u64)> {
     // Starts one byte earlier: if that byte ends a line, a line starts exactly at `start`.
@@ -151,13 +141,6 @@ mod tests {
     #[test]
     fn a_range_past_the_end_has_no_lines() {
         assert_eq!(tally(Cursor::new(FILE), 1000..2000).unwrap(), Tally::default());
-    }
-
-    #[test]
-    fn lines_are_counted_up_to_an_offset() {
-        for (offset, n_lines) in [(0, 0), (1, 1), (7, 1), (8, 2), (14, 2), (15, 3), (16, 4), (1000, 8)] {
-            assert_eq!(lines_before(Cursor::new(FILE), offset).unwrap(), n_lines, "{offset}");
-        }
     }
 
     proptest! {

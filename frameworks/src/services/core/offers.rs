@@ -8,20 +8,13 @@ use api::v1::{Offer, Resource};
 use uuid::Uuid;
 
 use super::instance::{LocalVolume, Task, new_id};
+use super::launch::Taken;
 use super::pool::{Access, Mismatch, Pool};
 use super::{Instance, Managed, Moment, Phase, Services, Settings, constraints, launch, volumes};
 use crate::services::definition::{PathId, Service};
 
 /// How many rejected offers are remembered for each service.
 const REJECTED_MAX: usize = 50;
-
-/// The resources of one instance.
-pub(super) struct Taken {
-    /// Those of each task, in the order of the definition.
-    pub(super) tasks: Vec<Vec<Resource>>,
-    pub(super) executor: Vec<Resource>,
-    pub(super) volumes: Vec<Resource>,
-}
 
 impl Services {
     /// The roles for which offers are needed now.

@@ -6,8 +6,8 @@ use api::v1::{
 };
 
 use super::super::Instance;
-use super::super::offers::Taken;
 use super::super::ports::{Numbered, check_port, numbered};
+use super::Taken;
 use super::environment::Variables;
 use super::{check, discovery, image, kill_policy, labels, linux, name, networks, secret_volume, uris};
 use crate::services::definition::{App, Container, Docker, External, HealthCheck as Health, PathId};

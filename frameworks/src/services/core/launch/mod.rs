@@ -9,7 +9,7 @@ pub(super) use pod::group;
 
 use api::v1::{
     CheckInfo, CommandInfo, DiscoveryInfo, DurationInfo, HealthCheck, Image, KillPolicy, Label, Labels,
-    LinuxInfo, NetworkInfo, Port, Ports, SeccompInfo, Secret, Volume, check_info, command_info,
+    LinuxInfo, NetworkInfo, Port, Ports, Resource, SeccompInfo, Secret, Volume, check_info, command_info,
     discovery_info, health_check, image, linux_info, network_info, secret, volume,
 };
 
@@ -17,6 +17,14 @@ use super::ports::Numbered;
 use crate::services::definition::{
     Check, Command, Exec, Fetch, LinuxInfo as Linux, Network, PathId, PullConfig, Secrets, Target,
 };
+
+/// The resources of one instance.
+pub(super) struct Taken {
+    /// Those of each task, in the order of the definition.
+    pub(super) tasks: Vec<Vec<Resource>>,
+    pub(super) executor: Vec<Resource>,
+    pub(super) volumes: Vec<Resource>,
+}
 
 /// `/50/cluster` is found as `cluster-50.marathon.mesos`.
 fn name(id: &PathId) -> String {

@@ -6,9 +6,9 @@ use api::v1::{
     executor_info, value, volume,
 };
 
-use super::super::offers::Taken;
 use super::super::ports::{Numbered, numbered};
 use super::super::{Instance, Task};
+use super::Taken;
 use super::environment::{Variables, variable_name};
 use super::{
     check, command, discovery, image, kill_policy, labels, linux, name, networks, pod_health_check,
