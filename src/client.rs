@@ -15,6 +15,7 @@ use crate::contexts;
 use crate::flags;
 use crate::http::{self, Response};
 use crate::keys;
+use crate::refusal::Refusal;
 
 /// The leader may change during a request, so that it redirects again.
 const MAX_REDIRECTS: usize = 4;
@@ -81,43 +82,6 @@ pub(crate) fn named(master: Option<&Masters>, context: Option<&str>) -> anyhow::
         (Some(masters), None) => Ok(Some(masters.clone())),
         (None, Some(name)) => contexts::masters(Some(name)).map(Some),
         (None, None) => Ok(None),
-    }
-}
-
-/// Why a request had no result. The exit code of the program says which.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
-    #[error("{0}")]
-    Usage(String),
-    #[error("{0}")]
-    NotFound(String),
-    #[error("{0}")]
-    NotAllowed(String),
-    #[error("no master answered: {}; name running masters with --master", .0.join("; "))]
-    NoAnswer(Vec<String>),
-    #[error("the scheduler of services does not answer: {0}")]
-    Silent(String),
-    #[error("{0}")]
-    Starting(String),
-    #[error("{0}")]
-    Conflict(String),
-    #[error("{0}")]
-    TimedOut(String),
-    #[error("nothing was changed, because of --dry_run")]
-    DryRun,
-}
-
-impl Refusal {
-    pub(crate) fn exit_code(&self) -> u8 {
-        match self {
-            Refusal::Usage(_) => 2,
-            Refusal::NotFound(_) => 3,
-            Refusal::NotAllowed(_) => 4,
-            Refusal::NoAnswer(_) | Refusal::Silent(_) | Refusal::Starting(_) => 5,
-            Refusal::Conflict(_) => 6,
-            Refusal::TimedOut(_) => 7,
-            Refusal::DryRun => 8,
-        }
     }
 }
 

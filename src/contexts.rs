@@ -12,8 +12,8 @@ use crossterm::style::{Color, Stylize};
 use detector::Masters;
 use serde::{Deserialize, Serialize};
 
-use crate::client::Refusal;
 use crate::keys;
+use crate::refusal::Refusal;
 use crate::{flags, http};
 
 /// Where a package of this program has the masters of the cluster to which the machine belongs.

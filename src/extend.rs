@@ -1,6 +1,5 @@
 //! The `mesos` command with more parts: hooks, processes beside masters and agents, and others that decide in place of those of Mesos.
 
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use agent::{Estimator, Isolator, MakeEstimator};
@@ -11,8 +10,6 @@ use api::parts::Parts;
 use auth::extend::{Authenticator, Authorizer};
 use auth::flags::HttpFlags;
 use libprocess::{Node, Process};
-
-use crate::run;
 
 /// The `mesos` command, to which a program adds parts of its own. See the [guide](crate).
 #[derive(Clone, Default)]
@@ -103,11 +100,6 @@ impl Mesos {
     ) -> Mesos {
         self.beside_agents.push(beside(id.into(), process));
         self
-    }
-
-    /// Does what the command line says. Call it first in `main`: agents start this program for their containers, too.
-    pub fn run(self) -> ExitCode {
-        run::run(&self)
     }
 
     fn add_security(&self, flags: &mut HttpFlags) {

@@ -14,6 +14,7 @@ mod notify;
 mod output;
 mod profiler;
 mod progress;
+mod refusal;
 mod run;
 mod tls;
 

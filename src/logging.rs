@@ -49,12 +49,8 @@ pub(crate) fn start_with_file(level: &str, quiet: bool, file: Option<LogFile>) {
         "ERROR" => "error",
         _ => "info,raft_engine=error",
     };
-    let parse = |text: &str| text.parse::<Targets>().ok().filter(|_| !text.is_empty());
-    let initial = std::env::var("RUST_LOG")
-        .ok()
-        .and_then(|text| parse(&text))
-        .or_else(|| parse(level))
-        .unwrap_or_default();
+    let wanted = std::env::var("RUST_LOG").ok().and_then(|text| targets(&text));
+    let initial = wanted.or_else(|| targets(level)).unwrap_or_default();
     let (filter, handle) = reload::Layer::new(initial.clone());
     let (queue, rate_limit) = (Arc::new(Queue::default()), RateLimit::default());
     let lines = fmt::layer()
@@ -76,6 +72,12 @@ pub(crate) fn start_with_file(level: &str, quiet: bool, file: Option<LogFile>) {
             let _ = handle.reload(filter);
         });
     }
+}
+
+/// Reads `info,master=debug`. Blanks and empty parts do not count: to `Targets` these would be names, and the level ERROR.
+fn targets(text: &str) -> Option<Targets> {
+    let parts: Vec<_> = text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
+    parts.join(",").parse().ok().filter(|_| !parts.is_empty())
 }
 
 fn start_writer(queue: Arc<Queue>, rate_limit: RateLimit, out: Tee) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use comfy_table::{Attribute, Cell, CellAlignment, Color, ColumnConstraint, Row, Table, TableStyle, Width};
 
-use crate::client::Refusal;
+use crate::refusal::Refusal;
 
 /// The title of a column, and whether it has numbers.
 pub(crate) type Head = (&'static str, bool);

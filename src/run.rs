@@ -7,9 +7,16 @@ use anyhow::Context;
 use clap::FromArgMatches;
 use frameworks::work::NoMaster;
 
-use crate::{Mesos, args, cli, client, commands, logging, output};
+use crate::{Mesos, args, cli, commands, logging, output};
 
-pub(crate) fn run(mesos: &Mesos) -> ExitCode {
+impl Mesos {
+    /// Does what the command line says. Call it first in `main`: agents start this program for their containers, too.
+    pub fn run(self) -> ExitCode {
+        run(&self)
+    }
+}
+
+fn run(mesos: &Mesos) -> ExitCode {
     // Agents start these for every task, so they skip the parsing of flags.
     let mut given = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     match (given.next().as_deref(), given.next().as_deref()) {
@@ -157,6 +164,6 @@ fn report(error: &anyhow::Error) -> ExitCode {
         return ExitCode::from(NO_MASTER);
     }
     error
-        .downcast_ref::<client::Refusal>()
+        .downcast_ref::<crate::refusal::Refusal>()
         .map_or(ExitCode::FAILURE, |refusal| ExitCode::from(refusal.exit_code()))
 }

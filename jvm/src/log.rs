@@ -17,8 +17,9 @@ pub(crate) fn start() {
         "ERROR" => Level::ERROR,
         _ => Level::INFO,
     };
+    let wanted = std::env::var("RUST_LOG").unwrap_or_default().replace(' ', "");
     let wanted =
-        std::env::var("RUST_LOG").ok().filter(|text| !text.is_empty()).and_then(|text| text.parse().ok());
+        Some(wanted.trim_matches(',')).filter(|text| !text.is_empty()).and_then(|text| text.parse().ok());
     let filter = wanted.unwrap_or_else(|| Targets::new().with_default(level));
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(std::io::stderr)

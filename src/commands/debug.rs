@@ -15,7 +15,6 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde::Deserialize;
 use serde_json::Value;
-use time::OffsetDateTime;
 
 use super::work::{Sandbox, end_of};
 use crate::client::{Client, ClusterFlags, encoded, path};
@@ -104,11 +103,8 @@ struct Daemon {
 pub(crate) fn run(flags: DebugFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
     let leader = client.leader()?;
-    let today = OffsetDateTime::now_utc().date();
-    let out = flags.out.unwrap_or_else(|| {
-        let (year, month, day) = today.to_calendar_date();
-        format!("mesos-debug-{year}-{:02}-{day:02}.tar.gz", u8::from(month)).into()
-    });
+    let today = jiff::Timestamp::now().strftime("%F");
+    let out = flags.out.unwrap_or_else(|| format!("mesos-debug-{today}.tar.gz").into());
     let mut archive = Archive::create(&out)?;
     let agents = agents(&client, &flags.filter.join(" "), flags.agents)?;
     let of_master = |address: &HostPort| Daemon {

@@ -14,10 +14,11 @@ use libprocess::Node;
 use super::cluster::{Cluster, Plan, Security};
 use super::{SHUTDOWN_TIMEOUT, interrupted};
 use crate::Mesos;
-use crate::client::{self, Client, NO_ACCOUNT, Refusal};
+use crate::client::{self, Client, NO_ACCOUNT};
 use crate::flags;
 use crate::http::{self, scheme};
 use crate::keys;
+use crate::refusal::Refusal;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct FrameworkFlags {

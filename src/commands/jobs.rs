@@ -11,9 +11,10 @@ use serde_json::{Value, json};
 
 use super::change::{ChangeFlags, counted, resources};
 use super::look::lists::{FRAMEWORKS, FormFlags, List, Object, amount, column, find, float, print_all, text};
-use crate::client::{Client, ClusterFlags, Refusal, encoded};
+use crate::client::{Client, ClusterFlags, encoded};
 use crate::http::{self, Response};
 use crate::output::{Rows, now, number, print, span};
+use crate::refusal::Refusal;
 
 /// How long a scheduler may take until it works, and how often it is asked.
 const START: Duration = Duration::from_secs(10);

@@ -10,10 +10,11 @@ use detector::HostPort;
 use serde::Deserialize;
 
 use super::look::lists::{self, ListFlags};
-use crate::client::{ClusterFlags, Refusal, follow_redirects, known};
+use crate::client::{ClusterFlags, follow_redirects, known};
 use crate::flags;
 use crate::http::{self, Response};
 use crate::keys;
+use crate::refusal::Refusal;
 
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]

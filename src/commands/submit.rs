@@ -12,9 +12,10 @@ use frameworks::work::{Cancel, ExecutorCommand, Progress, RunState};
 
 use super::execute::explain;
 use super::framework::run_framework;
-use crate::client::{ClusterFlags, Refusal};
+use crate::client::ClusterFlags;
 use crate::output::{counted, number, span};
 use crate::progress::StderrProgress;
+use crate::refusal::Refusal;
 use crate::{flags, http, logging};
 
 /// How often --after looks at the other array.

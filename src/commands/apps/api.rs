@@ -6,8 +6,9 @@ use clap::Args;
 use detector::HostPort;
 use serde_json::Value;
 
-use crate::client::{Client, Refusal, encoded, known};
+use crate::client::{Client, encoded, known};
 use crate::http;
+use crate::refusal::Refusal;
 
 /// How often, and after which time, a scheduler that is starting is asked again.
 const STARTS: usize = 40;

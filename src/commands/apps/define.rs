@@ -3,7 +3,7 @@
 use clap::{ArgAction, Args};
 use serde_json::{Map, Value, json};
 
-use crate::client::Refusal;
+use crate::refusal::Refusal;
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct DefinitionFlags {

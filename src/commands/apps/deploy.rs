@@ -14,8 +14,9 @@ use super::GoFlags;
 use super::api::{Services, id, is_pod, path_of, path_of_pod};
 use super::follow::Started;
 use super::plan::Plan;
-use crate::client::{Refusal, encoded};
+use crate::client::encoded;
 use crate::output::{counted, print};
+use crate::refusal::Refusal;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:

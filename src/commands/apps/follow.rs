@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::api::{Services, id, path_of_pod};
 use super::why;
-use crate::client::Refusal;
 use crate::output::{print, span};
+use crate::refusal::Refusal;
 
 /// How often the scheduler is asked.
 const INTERVAL: Duration = Duration::from_millis(500);

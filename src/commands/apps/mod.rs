@@ -31,9 +31,9 @@ use self::define::DefinitionFlags;
 use self::follow::Started;
 use self::plan::Plan;
 use super::change::ChangeFlags;
-use crate::client::Refusal;
 use crate::flags;
 use crate::output::counted;
+use crate::refusal::Refusal;
 
 pub(crate) use self::api::SchedulerFlags;
 

@@ -10,7 +10,7 @@ use super::define::DefinitionFlags;
 use super::follow::Started;
 use super::plan::Plan;
 use super::{GoFlags, id};
-use crate::client::Refusal;
+use crate::refusal::Refusal;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:

@@ -8,8 +8,9 @@ use api::v1::master::call;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::client::{ClusterFlags, Refusal};
+use crate::client::ClusterFlags;
 use crate::output::print;
+use crate::refusal::Refusal;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:

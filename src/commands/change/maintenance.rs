@@ -11,11 +11,12 @@ use clap::{Args, Subcommand};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::window::{Window, start};
+use super::downtime::{Downtime, start};
 use super::{Agent, ChangeFlags, counted, hosts};
-use crate::client::{Client, ClusterFlags, Refusal, path};
+use crate::client::{Client, ClusterFlags, path};
 use crate::commands::look::lists::{FormFlags, List, Object, column, print_all, text};
 use crate::flags;
+use crate::refusal::Refusal;
 
 static WINDOWS: List = List {
     view: "maintenance",
@@ -87,7 +88,7 @@ pub(crate) fn run(flags: MaintenanceFlags) -> anyhow::Result<ExitCode> {
             let (client, agents, machines) = named.find()?;
             let long =
                 long.map(|long| i64::try_from(long.as_nanos()).context("--for is too long")).transpose()?;
-            let window = Window { from, long };
+            let window = Downtime { from, long };
             let tasks = counted(agents.iter().map(|agent| agent.tasks).sum(), "task");
             let plan = format!("{}: {} ({tasks} there now)", window.shown(), hosts(&agents));
             named.flags.go_on(&plan, agents.len() > 1)?;
@@ -130,7 +131,7 @@ fn take_down(client: &Client, machines: &[Value]) -> anyhow::Result<()> {
     let scheduled = || windows.iter().flat_map(|window| window["machine_ids"].as_array()).flatten();
     let new: Vec<_> = machines.iter().filter(|it| !scheduled().any(|id| is_same(id, it))).cloned().collect();
     if !new.is_empty() {
-        let window = Window { from: start("now").map_err(anyhow::Error::msg)?, long: None };
+        let window = Downtime { from: start("now").map_err(anyhow::Error::msg)?, long: None };
         windows.push(json!({ "machine_ids": new, "unavailability": window.message() }));
         update(client, windows)?;
     }
@@ -249,7 +250,7 @@ fn rows(client: &Client) -> anyhow::Result<Vec<Object>> {
     let mut rows: Vec<Row<'_>> = Vec::new();
     let windows = windows(client)?;
     for window in &windows {
-        let shown = Window::of(&window["unavailability"]).shown();
+        let shown = Downtime::of(&window["unavailability"]).shown();
         for id in window["machine_ids"].as_array().into_iter().flatten() {
             let host = id["hostname"].as_str().or(id["ip"].as_str()).unwrap_or_default();
             let key = (shown.clone(), if is_down(id) { "down" } else { "planned" }, answers(id));

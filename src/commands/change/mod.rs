@@ -4,13 +4,13 @@
 
 pub(crate) mod agents;
 pub(crate) mod call;
+mod downtime;
 pub(crate) mod frameworks;
 pub(crate) mod maintenance;
 pub(crate) mod quota;
 pub(crate) mod reservations;
 pub(crate) mod roles;
 pub(crate) mod volumes;
-mod window;
 
 use std::io::{BufRead, IsTerminal, Write};
 
@@ -19,9 +19,10 @@ use clap::{ArgAction, Args};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::client::{Client, ClusterFlags, Refusal};
+use crate::client::{Client, ClusterFlags};
 use crate::commands::look::lists::{AGENTS, find_all};
 pub(super) use crate::output::counted;
+use crate::refusal::Refusal;
 
 /// An agent as its list shows it.
 #[derive(Deserialize, Debug, Clone)]

@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{ChangeFlags, resources, reworded};
-use crate::client::{Client, ClusterFlags, Refusal, path};
+use crate::client::{Client, ClusterFlags, path};
 use crate::commands::look::lists::{FormFlags, List, Object, column, print_all, text};
 use crate::output::{number, shell_word};
+use crate::refusal::Refusal;
 
 static QUOTAS: List = List {
     view: "quotas",

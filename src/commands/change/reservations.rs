@@ -9,9 +9,10 @@ use serde_json::{Value, json};
 use super::{
     Agent, ChangeFlags, WaitFlags, convert, hosts, reservation, reserved, resources, resources_of, role_of,
 };
-use crate::client::{Client, ClusterFlags, Refusal};
+use crate::client::{Client, ClusterFlags};
 use crate::commands::look::lists::{FormFlags, List, Object, amount, column, float, print_all, text};
 use crate::output::number;
+use crate::refusal::Refusal;
 
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]

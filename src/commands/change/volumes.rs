@@ -6,11 +6,12 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::{Agent, ChangeFlags, WaitFlags, convert, reservation, reserved, resources_of, role_of};
-use crate::client::{Client, ClusterFlags, Refusal};
+use crate::client::{Client, ClusterFlags};
 use crate::commands::look::lists::{
     AGENTS, FormFlags, List, Object, amount, column, find, float, print_all, text,
 };
 use crate::output::{megabytes, number};
+use crate::refusal::Refusal;
 
 static VOLUMES: List = List {
     view: "volumes",

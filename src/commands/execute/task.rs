@@ -12,7 +12,7 @@ use api::v1::{
 use serde_json::{Value, json};
 
 use super::ExecuteFlags;
-use crate::client::Refusal;
+use crate::refusal::Refusal;
 
 fn wrong(why: String) -> Refusal {
     Refusal::Usage(why)

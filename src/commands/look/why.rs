@@ -7,10 +7,11 @@ use std::process::ExitCode;
 use clap::{ArgAction, Args};
 use serde::Deserialize;
 
-use crate::client::{Client, ClusterFlags, Refusal, path};
+use crate::client::{Client, ClusterFlags, path};
 use crate::commands::apps::SchedulerFlags;
 use crate::commands::apps::why::explain;
 use crate::output::{Look, Rows, number, print, watch, wrapped};
+use crate::refusal::Refusal;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:

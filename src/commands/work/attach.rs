@@ -6,7 +6,8 @@ use clap::{ArgAction, Args};
 
 use super::exec::running;
 use super::talk::{Wishes, talk};
-use crate::client::{ClusterFlags, Refusal};
+use crate::client::ClusterFlags;
+use crate::refusal::Refusal;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:

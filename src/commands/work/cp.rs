@@ -9,7 +9,8 @@ use anyhow::{Context, ensure};
 use clap::Args;
 
 use super::sandbox::{Sandbox, one};
-use crate::client::{ClusterFlags, Refusal};
+use crate::client::ClusterFlags;
+use crate::refusal::Refusal;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:

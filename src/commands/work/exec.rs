@@ -8,7 +8,8 @@ use serde_json::json;
 
 use super::sandbox::{Task, only, tasks};
 use super::talk::{Wishes, size, talk};
-use crate::client::{Client, ClusterFlags, Refusal};
+use crate::client::{Client, ClusterFlags};
+use crate::refusal::Refusal;
 
 /// The exit code if the command was never started.
 const NOT_STARTED: u8 = 125;

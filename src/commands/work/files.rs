@@ -7,8 +7,9 @@ use anyhow::Context;
 use clap::Args;
 
 use super::sandbox::one;
-use crate::client::{ClusterFlags, Refusal};
+use crate::client::ClusterFlags;
 use crate::output::{Rows, now, number, print, span};
+use crate::refusal::Refusal;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:

@@ -8,8 +8,9 @@ use clap::{ArgAction, Args};
 
 use super::output::{Begin, OF_TASK, Output};
 use super::sandbox::{Sandbox, Task, tasks};
-use crate::client::{Client, ClusterFlags, Refusal};
+use crate::client::{Client, ClusterFlags};
 use crate::commands::apps::task_filter;
+use crate::refusal::Refusal;
 
 /// How often a task that writes nothing is asked again.
 const PAUSE: Duration = Duration::from_millis(250);

@@ -10,9 +10,10 @@ use serde_json::{Value, json};
 use socket2::Socket;
 
 use super::talk::Way;
-use crate::client::{Client, Refusal, ask_agent, encoded, open, path};
+use crate::client::{Client, ask_agent, encoded, open, path};
 use crate::commands::look::lists::{AGENTS, Object, find, text};
 use crate::http;
+use crate::refusal::Refusal;
 
 /// How many tasks one command works with.
 const ROWS: usize = 100;

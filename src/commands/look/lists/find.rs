@@ -5,7 +5,8 @@ use serde_json::Value;
 
 use super::columns::{Object, text};
 use super::{List, PART, Window, joined};
-use crate::client::{Client, Refusal, path};
+use crate::client::{Client, path};
+use crate::refusal::Refusal;
 
 /// The most candidates that an error names.
 const CANDIDATES_MAX: usize = 10;

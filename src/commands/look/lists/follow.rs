@@ -11,8 +11,9 @@ use serde_json::Value;
 
 use super::columns::{Object, text};
 use super::{List, ListFlags, PART, Printer, Window};
-use crate::client::{Client, Refusal, path};
+use crate::client::{Client, path};
 use crate::output::{Screen, span};
+use crate::refusal::Refusal;
 
 /// How often `--until` looks.
 const UNTIL_INTERVAL: Duration = Duration::from_millis(300);

@@ -1,7 +1,9 @@
 //! When machines are away: times as people write and read them.
 
+use jiff::Timestamp;
+use jiff::civil::{Date, DateTime, Time};
+use jiff::tz::Offset;
 use serde_json::{Value, json};
-use time::{Date, Duration, Month, OffsetDateTime, PrimitiveDateTime, Time, Weekday};
 
 use crate::flags;
 use crate::output::now;
@@ -16,62 +18,40 @@ pub(super) fn start(text: &str) -> Result<i64, String> {
         // Whole seconds are enough, and easier to read.
         return Ok((now + wait.as_secs_f64()) as i64 * SECOND);
     }
-    let now = OffsetDateTime::from_unix_timestamp(now as i64).map_err(|error| error.to_string())?;
-    date(text, now).ok_or_else(|| HELP.to_owned())
+    date(text, utc(now as i64)).ok_or_else(|| HELP.to_owned())
+}
+
+fn utc(seconds: i64) -> DateTime {
+    Offset::UTC.to_datetime(Timestamp::from_second(seconds).unwrap_or_default())
 }
 
 /// A date and a time, or a day of the week and the next such time.
-fn date(text: &str, now: OffsetDateTime) -> Option<i64> {
+fn date(text: &str, now: DateTime) -> Option<i64> {
     let (day, time) = text.split_once(' ').or_else(|| text.split_once('T'))?;
-    let (hour, minute) = time.trim_end_matches('Z').split_once(':')?;
-    let time = Time::from_hms(hour.parse().ok()?, minute.parse().ok()?, 0).ok()?;
-    let at = match weekday(day) {
-        Some(weekday) => {
-            let days = (7 + weekday.number_days_from_monday() - now.weekday().number_days_from_monday()) % 7;
-            let at = now.replace_time(time) + Duration::days(i64::from(days));
-            if at > now { at } else { at + Duration::days(7) }
-        }
-        None => {
-            let mut parts = day.split('-').map(str::parse::<u16>);
-            let (year, month, day) = (parts.next()?.ok()?, parts.next()?.ok()?, parts.next()?.ok()?);
-            let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
-            let date = Date::from_calendar_date(i32::from(year), month, u8::try_from(day).ok()?).ok()?;
-            PrimitiveDateTime::new(date, time).assume_utc()
-        }
+    let time = Time::strptime("%H:%M", time.trim_end_matches('Z')).ok()?;
+    let is_named = |at: &DateTime| {
+        ["%a", "%A"].iter().any(|name| at.strftime(name).to_string().eq_ignore_ascii_case(day))
     };
-    at.unix_timestamp().checked_mul(SECOND)
-}
-
-const DAYS: [(Weekday, &str); 7] = [
-    (Weekday::Monday, "mon"),
-    (Weekday::Tuesday, "tue"),
-    (Weekday::Wednesday, "wed"),
-    (Weekday::Thursday, "thu"),
-    (Weekday::Friday, "fri"),
-    (Weekday::Saturday, "sat"),
-    (Weekday::Sunday, "sun"),
-];
-
-fn weekday(text: &str) -> Option<Weekday> {
-    let text = text.to_ascii_lowercase();
-    let is_it = |day: &Weekday, short: &str| text == short || text == day.to_string().to_ascii_lowercase();
-    DAYS.iter().find(|(day, short)| is_it(day, short)).map(|(day, _)| *day)
+    let week = now.date().to_datetime(time).series(jiff::Span::new().days(1)).take(8);
+    let next = week.filter(|at| *at > now).find(is_named);
+    let at = next.or_else(|| Some(Date::strptime("%F", day).ok()?.to_datetime(time)))?;
+    Offset::UTC.to_timestamp(at).ok()?.as_second().checked_mul(SECOND)
 }
 
 /// A time for maintenance, in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Window {
+pub(super) struct Downtime {
     /// Since 1970.
     pub(super) from: i64,
     /// `None` if the end is open.
     pub(super) long: Option<i64>,
 }
 
-impl Window {
+impl Downtime {
     /// Reads an `Unavailability`.
-    pub(super) fn of(message: &Value) -> Window {
+    pub(super) fn of(message: &Value) -> Downtime {
         let from = message["start"]["nanoseconds"].as_i64().unwrap_or_default();
-        Window { from, long: message["duration"]["nanoseconds"].as_i64() }
+        Downtime { from, long: message["duration"]["nanoseconds"].as_i64() }
     }
 
     pub(super) fn message(&self) -> Value {
@@ -96,11 +76,9 @@ impl Window {
 
 /// `sat 19 Dec` and `02:00`
 fn day_and_time(nanoseconds: i64) -> (String, String) {
-    let Ok(at) = OffsetDateTime::from_unix_timestamp(nanoseconds / SECOND) else { return Default::default() };
-    let weekday = DAYS.iter().find(|(day, _)| *day == at.weekday()).map_or("", |(_, short)| *short);
-    let month = at.month().to_string();
-    let day = format!("{weekday} {} {}", at.day(), month.get(..3).unwrap_or_default());
-    (day, format!("{:02}:{:02}", at.hour(), at.minute()))
+    let at = utc(nanoseconds / SECOND);
+    let weekday = at.strftime("%a").to_string().to_ascii_lowercase();
+    (format!("{weekday} {}", at.strftime("%-d %b")), at.strftime("%H:%M").to_string())
 }
 
 #[cfg(test)]
@@ -114,9 +92,9 @@ mod tests {
         assert_eq!(start("2026-12-24T02:00Z"), Ok(at));
         assert!(start("2h").unwrap() > start("1hrs").unwrap());
         // A Monday.
-        let now = OffsetDateTime::from_unix_timestamp(1_797_840_000).unwrap();
+        let midnight = 1_797_811_200;
+        let now = utc(midnight + 8 * 3600);
         for (text, days, hours) in [("Thu 02:00", 3, 2), ("Monday 09:00", 0, 9), ("mon 07:00", 7, 7)] {
-            let midnight = now.replace_time(Time::MIDNIGHT).unix_timestamp();
             let expected = (midnight + days * 86_400 + hours * 3600) * SECOND;
             assert_eq!(date(text, now), Some(expected), "{text}");
         }
@@ -127,7 +105,7 @@ mod tests {
 
     #[test]
     fn windows_are_short_to_read() {
-        let shown = |long: Option<i64>| Window { from: 1_798_077_600 * SECOND, long }.shown();
+        let shown = |long: Option<i64>| Downtime { from: 1_798_077_600 * SECOND, long }.shown();
         assert_eq!(shown(Some(4 * 3600 * SECOND)), "thu 24 Dec 02:00–06:00 UTC");
         assert_eq!(shown(Some(24 * 3600 * SECOND)), "thu 24 Dec 02:00 – fri 25 Dec 02:00 UTC");
         assert_eq!(shown(None), "thu 24 Dec 02:00 UTC, open end");
