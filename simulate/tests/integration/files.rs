@@ -1,5 +1,4 @@
 //! What is wrong with a file is said with its line and what was expected.
-#![allow(clippy::unwrap_used, missing_docs)] // A test.
 
 use expect_test::{Expect, expect};
 use simulate::scenario::{Draw, Scenario, Sweep};

@@ -1,6 +1,5 @@
 //! Table 2 of the Mesos paper: how long a framework waits for its k slots, how long its job takes, and how well it uses
 //! what it holds. The scenarios are those of `docs/paper`.
-#![allow(clippy::unwrap_used, missing_docs)] // A test.
 
 use std::path::Path;
 

@@ -1,5 +1,4 @@
 //! Published traces, in small files of the same form.
-#![allow(clippy::unwrap_used, missing_docs)] // A test.
 
 use std::path::PathBuf;
 

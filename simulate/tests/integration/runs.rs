@@ -1,5 +1,4 @@
 //! Small clusters, run as `mesos simulate` runs them.
-#![allow(clippy::unwrap_used, missing_docs)] // A test.
 
 use simulate::scenario::Scenario;
 use simulate::{Outcome, mean, plot};
@@ -108,24 +107,6 @@ fn a_cluster_in_which_nothing_can_happen_any_more_ends() {
     let outcome = run(&text, &[]);
     assert!(outcome.note.is_some_and(|note| note.contains("nothing runs")));
     assert_eq!(outcome.frameworks[1].n_finished, 0);
-}
-
-#[test]
-fn preemption_gives_a_role_its_guarantee_back() {
-    let text = include_str!("../../docs/paper/preemption.toml");
-    let [without, with] = ["false", "true"].map(|on| run(text, &[("master.preemption", on)]));
-    let n_lost = |outcome: &Outcome| [0, 1].map(|n| outcome.frameworks[n].n_lost);
-    let [web, batch] = n_lost(&without);
-    assert!(web > 0, "the rack had tasks of `web`");
-    assert_eq!(n_lost(&with), [web, batch + web]);
-    assert_eq!(with.frameworks[0].waits.len() as u64, 40 + web, "all of them run again");
-}
-
-#[test]
-fn a_framework_has_its_mandatory_slots_after_the_time_of_one_task() {
-    let outcome = run(include_str!("../../docs/paper/mandatory.toml"), &[]);
-    let waits = &outcome.frameworks[1].waits;
-    assert!(waits.len() == 20 && waits.iter().all(|wait| *wait < 101.0) && mean(waits) > 20.0, "{waits:?}");
 }
 
 #[test]
