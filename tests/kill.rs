@@ -38,23 +38,6 @@ fn no_process_left(marker: &str) {
 }
 
 #[test]
-fn execute_succeeds_when_its_command_succeeds() {
-    let cluster = Cluster::start();
-    let mut execute = cluster.execute("well", "echo from the task");
-    assert!(execute.wait(SOON).success());
-    assert!(execute.output().contains("TASK_FINISHED"));
-}
-
-#[test]
-fn execute_fails_with_the_exit_status_of_its_command() {
-    let cluster = Cluster::start();
-    let mut execute = cluster.execute("ill", "exit 7");
-    assert_eq!(execute.wait(SOON).code(), Some(1));
-    let output = execute.output();
-    assert!(output.contains("TASK_FAILED") && output.contains("exited with status 7"), "{output}");
-}
-
-#[test]
 fn a_killed_task_fails() {
     let cluster = Cluster::start();
     let command = unique_sleep(1);

@@ -274,7 +274,9 @@ fn execute_shows_what_its_tasks_write() {
     let cluster = Cluster::start();
     let (code, out, error) = run(&cluster, &["execute", "--command=echo one; echo bad >&2; exit 3"]);
     assert!(
-        (code, out.as_str()) == (Some(1), "one\n") && error.contains("\nbad\nTASK_FAILED"),
+        (code, out.as_str()) == (Some(1), "one\n")
+            && error.contains("\nbad\nTASK_FAILED")
+            && error.contains("exited with status 3"),
         "{out}{error}"
     );
     let small = "--resources=cpus:0.1;mem:32";
