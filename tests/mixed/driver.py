@@ -65,7 +65,8 @@ class Driver:
             for offer, agent in zip(message["offers"], message["pids"], strict=True):
                 self.upids[offer["slave_id"]] = agent
                 self.offered(offer)
-        elif name == "StatusUpdate":
+        # Apache's driver ignores updates while it is not registered. Their acknowledgements would reach the next master.
+        elif name == "StatusUpdate" and self.registered:
             status, update = message["update"]["status"], message["update"]
             self.states.setdefault(status["task_id"], []).append(status["state"])
             # What is to be acknowledged has a uuid and comes from an agent.
