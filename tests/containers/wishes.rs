@@ -153,8 +153,9 @@ fn a_task_of_a_group_has_limits_of_its_own() {
         .into_iter()
         .flatten()
         .filter(|it| it["status"]["container_id"]["parent"].is_object());
+    // The kernel adds up resident pages in batches, so a small group may have none yet.
     let limits: Vec<_> =
-        own.map(|it| (&it["statistics"]["mem_limit_bytes"], &it["statistics"]["mem_rss_bytes"])).collect();
+        own.map(|it| (&it["statistics"]["mem_limit_bytes"], &it["statistics"]["mem_total_bytes"])).collect();
     assert!(limits.len() == 2 && limits.iter().all(|(_, used)| used.as_u64() > Some(0)), "{nested}");
     assert!(limits.iter().any(|(limit, _)| **limit == 48 << 20), "{nested}");
     let mut sandboxes = Vec::new();
