@@ -1,4 +1,4 @@
-//! What all agents have and use together. It is kept up to date, because a walk over 100,000 agents takes 50 ms.
+//! What all agents have and use together. It is kept up to date, because a walk over 100,000 agents would delay offers.
 
 use api::resources::{Name, Resources};
 use api::v1::FrameworkId;
