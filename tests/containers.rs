@@ -225,9 +225,9 @@ fn a_task_gets_what_it_was_given_and_no_more() {
     let mut usage = Default::default();
     eventually(SOON, "it is held back", || {
         usage = get_json(port, "/containers")[0]["statistics"].clone();
-        usage["cpus_nr_throttled"].as_u64() > Some(5)
+        usage["cpus_nr_throttled"].as_u64() > Some(5) && usage["mem_rss_bytes"].as_u64() > Some(0)
     });
-    assert!(usage["mem_rss_bytes"].as_u64() > Some(0) && usage["threads"].as_u64() >= Some(4), "{usage}");
+    assert!(usage["threads"].as_u64() >= Some(4), "{usage}");
     framework.launch("disk", "head -c 1 /dev/vda /dev/sda /dev/loop0 /dev/mem && exit 9; echo > /dev/null");
     framework.until("disk", "TASK_FINISHED");
     framework.launch_with("fills", "head -c 30m /dev/zero > file; sleep 1000", |task| {

@@ -255,8 +255,10 @@ fn tasks_run_in_docker_containers() {
     assert_eq!(&lines[..3], ["of the host", "read-only", "green inside"], "{seen}");
     assert!(lines.contains(&"stdout") && lines.last() == Some(&"0"), "{seen}");
     assert!(read(&["files", "serves:stderr"]).contains("error\n"));
-    let usage = get_json(port, "/containers")[0]["statistics"].clone();
-    assert!(usage["mem_rss_bytes"].as_u64() > Some(0) && usage["threads"].as_u64() > Some(0), "{usage}");
+    eventually(SOON, "its memory and threads are counted", || {
+        let usage = get_json(port, "/containers")[0]["statistics"].clone();
+        usage["mem_rss_bytes"].as_u64() > Some(0) && usage["threads"].as_u64() > Some(0)
+    });
 
     let plain = || Some(in_docker(IMAGE, Network::Host, |_, _| ()));
     framework.launch_in(plain(), "eats", "exec dd if=/dev/zero of=/dev/null bs=300M count=1");

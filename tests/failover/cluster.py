@@ -205,7 +205,9 @@ class Framework:
         """Waits for π and checks it."""
         eventually("%s ends" % self.kind, lambda: not self.is_running(), within)
         with open(self.log) as log:
-            last = (log.read().rstrip("\n").split("\n") or [""])[-1]
+            lines = log.read().rstrip("\n").split("\n")
+        # A line of the log on stderr may follow the result.
+        last = next((line for line in reversed(lines) if line.startswith("pi = ")), lines[-1])
         found = re.match(r"pi = ([\d.]+) (?:±|\+-) ([\d.]+)", last)
         if self.process.returncode != 0 or not found:
             raise Failed("%s exited with %d: %s" % (self.kind, self.process.returncode, last))
