@@ -34,8 +34,6 @@ const TURN_TIME: Duration = Duration::from_millis(5);
 const EVENTS_PER_CLOCK_READ: usize = 16;
 /// After events that take longer than this, the clock is read every time.
 const LONG_EVENT: Duration = Duration::from_micros(20);
-/// Events that one process handles before the next process runs.
-const BATCH: usize = 128;
 /// The largest capacity of a queue that is kept for reuse. Larger queues are freed after a burst.
 const MAX_SPARE_CAPACITY: usize = 4096;
 
@@ -212,7 +210,8 @@ impl Worker {
         }
     }
 
-    /// Lets the process in a slot handle a batch of events. Returns how many it handled.
+    /// Lets the process in a slot handle the events that wait for it now, or as many as fit into the turn. Returns how many it
+    /// handled. With a smaller batch, a sender on this thread would outrun it.
     fn run(&mut self, index: usize, turn: &mut Turn) -> usize {
         let (mut cell, mut batch, initialized) = {
             let mut slots = self.local.slots.borrow_mut();
@@ -224,7 +223,7 @@ impl Worker {
             (cell, batch, std::mem::replace(&mut slot.initialized, true))
         };
         let upid = cell.upid().clone();
-        let mut served = 0;
+        let (mut served, began_turn) = (0, turn.n_served == 0);
         // One guard for the whole batch, because a process ends when it panics.
         let outcome = catch_panic(|| {
             // Initialized even if it must end at once, because it will be finalized too.
@@ -235,7 +234,7 @@ impl Worker {
                     return Flow::Terminate;
                 }
             }
-            while served < BATCH && !turn.is_over() {
+            while !turn.is_over() {
                 if upid.is_terminating() {
                     return Flow::Terminate;
                 }
@@ -249,7 +248,7 @@ impl Worker {
             Flow::Continue
         });
         match outcome {
-            Ok(Flow::Continue) => self.local.put_back(index, cell, batch),
+            Ok(Flow::Continue) => self.local.put_back(index, cell, batch, began_turn),
             Ok(Flow::Terminate) => {
                 let reason = catch_panic(|| cell.finalize()).err();
                 self.end(index, cell, batch, &upid, reason);
@@ -324,7 +323,7 @@ impl WorkerLocal {
     }
 
     /// Returns a process to its slot. The rest of its batch goes before newer events.
-    fn put_back(&self, index: usize, cell: Box<dyn AnyCell>, mut batch: VecDeque<Event>) {
+    fn put_back(&self, index: usize, cell: Box<dyn AnyCell>, mut batch: VecDeque<Event>, began_turn: bool) {
         let mut slots = self.slots.borrow_mut();
         let slot = &mut slots[index];
         slot.running = false;
@@ -334,6 +333,11 @@ impl WorkerLocal {
         } else {
             batch.append(&mut slot.queue);
             slot.queue = batch;
+            // It begins the next turn. Otherwise it could get only the ends of turns, again and again.
+            if !began_turn {
+                slot.scheduled = true;
+                self.runnable.borrow_mut().push_front(index);
+            }
         }
         if !slot.queue.is_empty() {
             self.schedule(slot, index);

@@ -396,3 +396,41 @@ fn processes_start_and_end_while_many_threads_use_them() {
     node.shutdown().wait(SOON).unwrap();
     assert!((0..4).all(|n| node.find(&format!("x{n}")).is_none()));
 }
+
+#[test]
+fn a_sender_does_not_outrun_a_receiver_on_its_thread() {
+    const N_EVENTS: u64 = 200_000;
+    struct Sender {
+        to: Pid<Idle>,
+        n_sent: u64,
+        n_handled: Arc<AtomicU64>,
+        longest_queue: u64,
+    }
+    impl Process for Sender {}
+    impl Sender {
+        fn send(&mut self, burst: u64, ctx: &mut Context<Self>) {
+            for _ in 0..burst {
+                let n_handled = self.n_handled.clone();
+                self.to.call(move |_, _| _ = n_handled.fetch_add(1, Ordering::Relaxed));
+            }
+            self.n_sent += burst;
+            self.longest_queue = self.longest_queue.max(self.n_sent - self.n_handled.load(Ordering::Relaxed));
+            if self.n_sent < N_EVENTS {
+                ctx.pid().call(move |sender, ctx| sender.send(burst, ctx));
+            }
+        }
+    }
+    let node = Node::builder().runtime(Runtime::new(1).unwrap()).start().unwrap();
+    for (n_under_way, burst) in [(1, 500), (800, 1)] {
+        let to = node.spawn(Id::prefix("receiver"), Idle).unwrap();
+        let sender = Sender { to, n_sent: 0, n_handled: Arc::default(), longest_queue: 0 };
+        let sender = node.spawn(Id::prefix("sender"), sender).unwrap();
+        sender.call(move |sender, ctx| (0..n_under_way).for_each(|_| sender.send(burst, ctx)));
+        let start = Instant::now();
+        while sender.dispatch(|sender, _| sender.n_sent < N_EVENTS).wait(SOON).unwrap() {
+            assert!(start.elapsed() < SOON, "the sender does not end");
+        }
+        let longest = sender.dispatch(|sender, _| sender.longest_queue).wait(SOON).unwrap();
+        assert!(longest < N_EVENTS / 4, "{longest} events waited, with bursts of {burst}");
+    }
+}
