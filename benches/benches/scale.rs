@@ -1,4 +1,4 @@
-//! `cargo bench -p mesos-benches --bench scale [-- AGENTS…]`: masters with 100,000 agents and a million tasks, or with other numbers
+//! `cargo bench -p mesos-benches --bench scale [-- AGENTS… | connections]`: masters with 100,000 agents and a million tasks, or with other numbers
 //! of agents. Needs the release binary: `cargo build --release` first.
 //!
 //! Three masters are processes of their own. This process emulates the agents, each with ten cpus, and runs ten frameworks that use
@@ -9,6 +9,7 @@
 //! - Failover: the leader is killed.
 //! - Placements: the short tasks take 4 s, so that more end than the master can replace. Each has two updates, which are acknowledged.
 //!   Left out for other numbers of agents.
+//! - Connections: the agents above share 1,000. Here 8,000 have one each, to a single master. The limit of open files allows no more.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -24,13 +25,15 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() {
     daemons::run(|| {
         print_load();
-        let sizes = chosen_parts();
-        if sizes.is_empty() {
-            return bench(if is_full() { 100_000 } else { 50 });
+        let parts = chosen_parts();
+        if parts.is_empty() {
+            bench(if is_full() { 100_000 } else { 50 })?;
+            return connections();
         }
-        sizes
-            .iter()
-            .try_for_each(|n| bench(n.parse().map_err(|_| format!("`{n}` is not a number of agents"))?))
+        parts.iter().try_for_each(|part| match part.as_str() {
+            "connections" => connections(),
+            n => bench(n.parse().map_err(|_| format!("`{n}` is not a number of agents, nor `connections`"))?),
+        })
     })
 }
 
@@ -120,5 +123,35 @@ fn placements(masters: &Group, load: &Load) -> Result<()> {
     let per_second = rate(load.n_started.load(Relaxed) - before, start.elapsed());
     row("placements, for a minute", per_second, "tasks/s", Reach::AtLeast(10_000.0));
     note("  memory of the leader", gigabytes(masters)?, "GB");
+    Ok(())
+}
+
+/// What an agent costs a master if it has a connection of its own.
+fn connections() -> Result<()> {
+    let n_agents = if is_full() { 8_000 } else { 5 };
+    println!("{n_agents} agents with a connection each");
+    let masters = Group::of(1, &["--allocation_interval=10ms"])?;
+    let (master, before) = (masters.leader(), masters.leader().own_bytes()?);
+    let kilobytes_each =
+        || master.own_bytes().map(|now| (now as f64 - before as f64) / 1e3 / n_agents as f64);
+    let agents = Racks::of(n_agents, &masters, n_agents, "cpus:10;mem:10240")?;
+    let (start, used) = (Instant::now(), master.processor_time()?);
+    // Two rounds of pings.
+    std::thread::sleep(Duration::from_millis(sized(30_000)));
+    note(
+        "the idle master uses",
+        (master.processor_time()? - used).div_duration_f64(start.elapsed()),
+        "cores",
+    );
+    note("  memory for each agent", kilobytes_each()?, "KB");
+    let frameworks =
+        Frameworks::start(&masters, 10, Load { mean_ms: sized(4_000).into(), ..Load::default() })?;
+    for n_each in (5..=if is_full() { 50 } else { 5 }).step_by(5) {
+        eventually("tasks start", || frameworks.load.n_started.load(Relaxed) >= n_each * n_agents as u64)?;
+    }
+    note("  with ten tasks, after it has run fifty", kilobytes_each()?, "KB");
+    masters.end();
+    frameworks.end();
+    agents.end();
     Ok(())
 }

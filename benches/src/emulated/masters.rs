@@ -1,4 +1,4 @@
-//! Three masters, each a process of its own.
+//! Masters, each a process of its own.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,12 +21,18 @@ pub struct Group {
 }
 
 impl Group {
-    /// Starts the masters with these flags, and waits for a leader.
+    /// Starts three masters with these flags, and waits for a leader.
     pub fn start(flags: &[&str]) -> io::Result<Group> {
+        Group::of(3, flags)
+    }
+
+    /// The same with another number of masters.
+    pub fn of(n_masters: usize, flags: &[&str]) -> io::Result<Group> {
         let address = |_| Ok(SocketAddr::from(([127, 0, 0, 1], free_port()?)));
-        let addresses: Vec<_> = (0..3).map(address).collect::<io::Result<_>>()?;
+        let addresses: Vec<_> = (0..n_masters).map(address).collect::<io::Result<_>>()?;
         let mut flags: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        flags.push(format!("--masters={},{},{}", addresses[0], addresses[1], addresses[2]));
+        let list: Vec<_> = addresses.iter().map(SocketAddr::to_string).collect();
+        flags.push(format!("--masters={}", list.join(",")));
         let mut group =
             Group { leader: addresses[0], addresses, flags, work: scratch()?, running: Vec::new() };
         group.heal()?;
@@ -53,7 +59,8 @@ impl Group {
             let runs = it["leader"] == true || it["heard_ms_ago"].as_u64().is_some_and(|ms| ms < 500);
             runs && it["matched"].as_u64() >= last
         };
-        eventually("the standbys have caught up", || members().iter().filter(has_caught_up).count() == 3)
+        let n_caught_up = || members().iter().filter(has_caught_up).count();
+        eventually("the standbys have caught up", || n_caught_up() == self.addresses.len())
     }
 
     /// Waits until a master serves. It is [`Group::leader`] from then on.
@@ -100,7 +107,7 @@ impl Group {
     /// Makes the leader hand over to the next master, and returns when that began.
     pub fn transfer(&mut self) -> io::Result<Instant> {
         let position = self.addresses.iter().position(|it| *it == self.leader).unwrap_or_default();
-        let (to, start) = (self.addresses[(position + 1) % 3], Instant::now());
+        let (to, start) = (self.addresses[(position + 1) % self.addresses.len()], Instant::now());
         request(self.leader, "POST", &format!("/masters/transfer?master={to}"), &Value::Null)?;
         self.leader = to;
         eventually("the next master leads", || get_json(to, "/weights").is_ok())?;

@@ -24,7 +24,12 @@ pub struct Racks {
 impl Racks {
     /// Starts agents that each have these resources, and waits until they are registered.
     pub fn start(group: &Group, n_agents: usize, each: &str) -> Result<Racks> {
-        let (runtime, n_racks) = (Runtime::new(1)?, n_agents.min(RACKS_MAX));
+        Racks::of(n_agents.min(RACKS_MAX), group, n_agents, each)
+    }
+
+    /// The same with a chosen number of racks.
+    pub fn of(n_racks: usize, group: &Group, n_agents: usize, each: &str) -> Result<Racks> {
+        let runtime = Runtime::new(1)?;
         let mut racks = Racks { racks: Vec::new(), n_agents };
         for n in 0..n_racks {
             let info =

@@ -14,8 +14,9 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// One in this many files that the program may open is reserved for other uses than accepted connections.
 const RESERVED: u64 = 4;
-/// The highest limit, even if more files may be open, because each connection takes some memory.
-const AT_MOST: u64 = 100_000;
+/// The highest limit, even if more files may be open, because each connection takes some memory. It leaves room for
+/// clients beside the links of 200,000 agents.
+const AT_MOST: u64 = 250_000;
 /// How many connections are closed at once when the system has no file descriptor left.
 const AT_ONCE: usize = 64;
 

@@ -212,7 +212,11 @@ async fn serve_here(
                     };
                     permit.keep();
                     if let Some(link) = link.filter(|_| permit.is_kept()) {
-                        link.await;
+                        // In a new task, because this one takes four times the memory that a link needs.
+                        actix_rt::spawn(async move {
+                            link.await;
+                            drop(permit);
+                        });
                     }
                 }
                 Ok((stream, first)) => {

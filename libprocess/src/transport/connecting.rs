@@ -65,12 +65,12 @@ impl TcpTransport {
             None
         } else {
             match handshake::connect(address, &self).await {
-                Ok((stream, greeting, arrived)) => {
+                Ok((stream, opened)) => {
                     drop(permit);
-                    let connection = Connection::new(address, greeting, false);
+                    let connection = Connection::new(address, &opened, false);
                     if self.register(&connection) && peer.connected(attempt, &connection, self.own) {
                         tracing::debug!(peer = %address, "linked");
-                        self.serve(peer, &connection, stream, arrived).await;
+                        self.serve(peer, &connection, stream, opened.arrived).await;
                     } else {
                         self.unregister(&connection);
                     }

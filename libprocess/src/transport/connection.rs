@@ -1,20 +1,24 @@
 //! A link between two nodes: sends and receives frames over one socket.
 
 use std::collections::BTreeSet;
+use std::future::poll_fn;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::sync::Notify;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{sleep, timeout};
 
 use super::frame::{self, Frame, FrameError, Name, ReceivedNames, SentNames};
-use super::handshake::Greeting;
+use super::handshake::Opened;
 use super::outbox::{Outbox, Refused};
+use super::pace::{Due, Pace, Pulse, SILENT_TICKS, TICK, Traffic};
+use super::reading::{Found, read_more};
 use super::{TcpTransport, write_all, yield_to_worker};
 use crate::budget::{BODIES, Holder, STEP, Share};
 use crate::event::{Event, WireMessage};
@@ -24,17 +28,12 @@ use crate::socket::client_ip;
 use crate::unhandled::Unhandled;
 use crate::upid::{Address, NOWHERE, Upid};
 
-const TICK: Duration = Duration::from_millis(500);
-/// Ticks without a sent frame before a keepalive is sent.
-const IDLE_TICKS: u32 = 2;
-/// Ticks without a received byte before the peer counts as lost.
-const SILENT_TICKS: u32 = 8;
 /// Ticks before a replaced connection is closed.
 const RETIRED_TICKS: u32 = 4;
-/// Buffer space for each read.
-const READ: usize = 64 << 10;
 /// Bodies up to this size are copied, so that a process that keeps one does not keep the whole read buffer.
 const COPIED: usize = 256;
+/// So are all bodies from a read up to this size, because other links fill the rest of that buffer.
+const SHORT_READ: usize = 16 << 10;
 
 /// One end of a link.
 pub(crate) struct Connection {
@@ -45,6 +44,7 @@ pub(crate) struct Connection {
     pub(crate) incarnation: u64,
     /// Whether the peer opened the connection.
     pub(crate) accepted: bool,
+    pace: Pace,
     outbox: Outbox<SentNames>,
     ended: Notify,
     /// Replaced by another connection, and closed after a while.
@@ -69,8 +69,8 @@ pub(crate) enum Ended {
     ByPeer,
     #[error("this side closed the connection")]
     ByUs,
-    #[error("nothing came from the peer for {} s", (TICK * SILENT_TICKS).as_secs())]
-    Silent,
+    #[error("nothing came from the peer for {} s", .0.as_secs())]
+    Silent(Duration),
     #[error("the connection broke: {0}")]
     Broken(#[from] std::io::Error),
     #[error("the peer sent {0}")]
@@ -80,12 +80,13 @@ pub(crate) enum Ended {
 }
 
 impl Connection {
-    pub(crate) fn new(address: Address, greeting: Greeting, accepted: bool) -> Arc<Connection> {
+    pub(crate) fn new(address: Address, opened: &Opened, accepted: bool) -> Arc<Connection> {
         Arc::new(Connection {
             address,
-            advertised: greeting.address,
-            incarnation: greeting.incarnation,
+            advertised: opened.greeting.address,
+            incarnation: opened.greeting.incarnation,
             accepted,
+            pace: opened.pace,
             outbox: Outbox::new(SentNames::default()),
             ended: Notify::new(),
             retired: AtomicBool::new(false),
@@ -168,9 +169,7 @@ impl Connection {
         arrived: BytesMut,
     ) -> Ended {
         let peer_ip = client_ip(stream.tcp()).unwrap_or(self.address.ip());
-        let received = AtomicBool::new(true);
-        // Set while the connection is not read. Then silence is no sign of a lost peer.
-        let paused = AtomicBool::new(false);
+        let heard = Heard::default();
         let (mut read, mut write) = tokio::io::split(stream);
         let mut receiver = Receiver {
             connection: self.clone(),
@@ -183,8 +182,10 @@ impl Connection {
             let mut bytes = arrived;
             let mut counted = false;
             loop {
-                if let Err(error) = receiver.receive(&mut bytes) {
-                    return Ended::from(error);
+                match receiver.receive(&mut bytes) {
+                    Ok(false) if bytes.is_empty() => {}
+                    Ok(_) => heard.message.store(true, Ordering::Relaxed),
+                    Err(error) => return Ended::from(error),
                 }
                 if counted || bytes.len() >= STEP {
                     counted = bytes.len() >= STEP;
@@ -192,20 +193,18 @@ impl Connection {
                 }
                 if receiver.unhandled.is_full() {
                     tracing::debug!(peer = %self.address, "too many unhandled messages; reading is paused");
-                    paused.store(true, Ordering::Relaxed);
+                    heard.paused.store(true, Ordering::Relaxed);
                     receiver.unhandled.wait_for_room().await;
-                    received.store(true, Ordering::Relaxed);
-                    paused.store(false, Ordering::Relaxed);
+                    heard.bytes.store(true, Ordering::Relaxed);
+                    heard.paused.store(false, Ordering::Relaxed);
                 }
-                if bytes.capacity() - bytes.len() < READ / 4 {
-                    bytes.reserve(READ);
-                }
-                match read.read_buf(&mut bytes).await {
-                    Ok(0) => return Ended::ByPeer,
-                    Ok(_) => received.store(true, Ordering::Relaxed),
+                let found = match read_more(&mut read, &mut bytes).await {
+                    Ok(Found::End) => return Ended::ByPeer,
+                    Ok(found) => found,
                     Err(error) => return Ended::Broken(error),
-                }
-                if bytes.len() == bytes.capacity() {
+                };
+                heard.bytes.store(true, Ordering::Relaxed);
+                if found == Found::Much {
                     yield_to_worker().await;
                 }
             }
@@ -220,42 +219,8 @@ impl Connection {
             }
             // The peer reads to the end and closes its side, which the reader notices.
             let _ = write.shutdown().await;
-            tokio::time::sleep(TICK * 2).await;
+            sleep(TICK * 2).await;
             Ended::ByUs
-        };
-        let ticker = async {
-            let mut ticks = interval(TICK);
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            let (mut idle, mut silent, mut retired, mut ending) = (0, 0, 0, 0);
-            loop {
-                ticks.tick().await;
-                idle = if self.outbox.was_used() { 0 } else { idle + 1 };
-                if idle >= IDLE_TICKS {
-                    idle = 0;
-                    let _ = self.outbox.append(8, |out, _| frame::append(&Frame::Keepalive, out));
-                    self.outbox.was_used();
-                }
-                let received = received.swap(false, Ordering::Relaxed) || paused.load(Ordering::Relaxed);
-                silent = if received { 0 } else { silent + 1 };
-                if silent >= SILENT_TICKS {
-                    return Ended::Silent;
-                }
-                // A peer that does not read must not keep an ending connection open.
-                ending += u32::from(self.outbox.is_ending());
-                if ending > SILENT_TICKS {
-                    return Ended::ByUs;
-                }
-                if self.retired.load(Ordering::Relaxed) {
-                    retired += 1;
-                    if retired == RETIRED_TICKS {
-                        self.outbox.finish();
-                    }
-                }
-                let n_dropped = self.outbox.take_dropped();
-                if n_dropped > 0 {
-                    tracing::warn!(peer = %self.address, n_dropped, "the peer does not read; messages dropped");
-                }
-            }
         };
         let ended = async {
             self.ended.notified().await;
@@ -267,11 +232,77 @@ impl Connection {
             why = reader => why,
             why = writer => why,
             why = ended => why,
-            why = ticker => why,
+            why = self.keep_alive(&heard) => why,
         };
         self.outbox.close();
         self.half_read.lock().keep(0);
         why
+    }
+
+    /// Sends keepalives, and returns when the link has to end. Must be polled after the reader and the writer, in their task:
+    /// nothing else wakes it when a message is sent or received.
+    async fn keep_alive(&self, heard: &Heard) -> Ended {
+        let (mut pulse, mut retired, mut ending) = (Pulse::new(self.pace), 0, 0);
+        loop {
+            let mut n_ticks = if retired > 0 { 1 } else { pulse.ticks_to_wait() };
+            let is_in_use = || heard.is_asked() || self.outbox.is_in_use();
+            let in_use = poll_fn(|_| if is_in_use() { Poll::Ready(()) } else { Poll::Pending });
+            if n_ticks > 1 && timeout(TICK * n_ticks, in_use).await.is_ok() {
+                n_ticks = 1;
+                // What came before is no answer to a message that is sent now.
+                if heard.bytes.swap(false, Ordering::Relaxed) {
+                    pulse.reset_silence();
+                }
+            }
+            if n_ticks == 1 {
+                sleep(TICK).await;
+            }
+            match pulse.check(n_ticks, heard.take(self.outbox.was_used())) {
+                Due::Nothing => {}
+                Due::Keepalive => {
+                    let _ = self.outbox.append(8, |out, _| frame::append(&Frame::Keepalive, out));
+                    self.outbox.was_used();
+                }
+                Due::End(silent) => return Ended::Silent(silent),
+            }
+            // A peer that does not read must not keep an ending connection open.
+            ending += u32::from(self.outbox.is_ending());
+            if ending > SILENT_TICKS {
+                return Ended::ByUs;
+            }
+            if self.retired.load(Ordering::Relaxed) {
+                retired += 1;
+                if retired == RETIRED_TICKS {
+                    self.outbox.finish();
+                }
+            }
+            let n_dropped = self.outbox.take_dropped();
+            if n_dropped > 0 {
+                tracing::warn!(peer = %self.address, n_dropped, "the peer does not read; messages dropped");
+            }
+        }
+    }
+}
+
+/// What the reader of a link has noticed since the last check.
+#[derive(Default)]
+struct Heard {
+    bytes: AtomicBool,
+    /// More than keepalives.
+    message: AtomicBool,
+    /// Set while the connection is not read. Then silence is no sign of a lost peer, and messages may be waiting.
+    paused: AtomicBool,
+}
+
+impl Heard {
+    fn is_asked(&self) -> bool {
+        self.message.load(Ordering::Relaxed) || self.paused.load(Ordering::Relaxed)
+    }
+
+    fn take(&self, sent: bool) -> Traffic {
+        let take =
+            |flag: &AtomicBool| flag.swap(false, Ordering::Relaxed) || self.paused.load(Ordering::Relaxed);
+        Traffic { sent, received: take(&self.bytes), asked: take(&self.message) }
     }
 }
 
@@ -294,18 +325,20 @@ struct ResolvedName {
 }
 
 impl Receiver {
-    /// Handles all whole frames in `bytes` and leaves the rest.
-    fn receive(&mut self, bytes: &mut BytesMut) -> Result<(), FrameError> {
+    /// Handles all whole frames in `bytes` and leaves the rest. True if they were more than keepalives.
+    fn receive(&mut self, bytes: &mut BytesMut) -> Result<bool, FrameError> {
+        let mut asked = false;
         loop {
             let end = frame::whole(bytes)?;
             if end == 0 {
-                return Ok(());
+                return Ok(asked);
             }
             let chunk = bytes.split_to(end).freeze();
             // If the node has ended, its messages are dropped.
-            let Some(node) = self.transport.node() else { return Ok(()) };
+            let Some(node) = self.transport.node() else { return Ok(asked) };
             let mut rest = &chunk[..];
             while let Some(frame) = frame::next(&mut rest)? {
+                asked |= !matches!(frame, Frame::Keepalive);
                 match frame {
                     Frame::Message(envelope) => self.message(&node, &chunk, &envelope)?,
                     Frame::Keepalive => {}
@@ -348,7 +381,7 @@ impl Receiver {
         };
         let body = match envelope.body.len() {
             0 => Bytes::new(),
-            1..=COPIED => Bytes::copy_from_slice(envelope.body),
+            length if length <= COPIED || chunk.len() <= SHORT_READ => Bytes::copy_from_slice(envelope.body),
             _ => chunk.slice_ref(envelope.body),
         };
         let held = Some(self.unhandled.hold(body.len()));

@@ -11,6 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::dial::dial;
+use super::pace::Pace;
 use super::proof;
 use super::{TcpTransport, write_all};
 use crate::http::{Response, StatusCode};
@@ -22,6 +23,7 @@ use crate::upid::Address;
 
 /// The version of the link protocol: its frames and its greeting.
 pub(super) const VERSION: u16 = 2;
+const PACE: &str = "libprocess-pace";
 const MAGIC: [u8; 8] = *b"lp\x00link\n";
 /// The largest HTTP head in a handshake.
 const MAX_HEAD: usize = 8 << 10;
@@ -36,6 +38,15 @@ pub(crate) struct Greeting {
     pub(crate) address: Address,
     /// A random number from the start of the node. It shows whether a node has restarted.
     pub(crate) incarnation: u64,
+}
+
+/// The result of a handshake.
+pub(crate) struct Opened {
+    /// The peer's.
+    pub(crate) greeting: Greeting,
+    pub(crate) pace: Pace,
+    /// The bytes that arrived after the greeting.
+    pub(crate) arrived: BytesMut,
 }
 
 /// Why an attempt to connect did not lead to a link.
@@ -114,21 +125,19 @@ impl Greeting {
     }
 }
 
-/// Connects to `to` and upgrades to a link. The returned bytes arrived after the peer's greeting.
-pub(crate) async fn connect(
-    to: Address,
-    transport: &TcpTransport,
-) -> Result<(Socket, Greeting, BytesMut), ConnectError> {
+/// Connects to `to` and upgrades to a link.
+pub(crate) async fn connect(to: Address, transport: &TcpTransport) -> Result<(Socket, Opened), ConnectError> {
     let own = transport.greeting();
     let mut stream = dial(to, transport.secure.as_deref()).await?;
     let mut out = Vec::new();
     // The address that the connection really leads to, because `to` may be 0.0.0.0.
     let attempt = transport.proofs.begin(stream.tcp().peer_addr().map_err(ConnectError::broken)?);
+    let pace = transport.wanted_pace();
     let request = format!(
         "GET /__link__ HTTP/1.1\r\nHost: {to}\r\nConnection: Upgrade\r\nUpgrade: libprocess-link/{VERSION}\r\n\
-         Libprocess-Address: {}\r\nLibprocess-Token: {}\r\n\r\n",
+         Libprocess-Address: {}\r\nLibprocess-Token: {}\r\nLibprocess-Pace: {pace}\r\n\r\n",
         own.address,
-        attempt.token()
+        attempt.token(),
     );
     write_all(&mut stream, request.as_bytes()).await.map_err(ConnectError::broken)?;
     let mut bytes = BytesMut::new();
@@ -159,7 +168,7 @@ pub(crate) async fn connect(
     own.append(&mut out);
     write_all(&mut stream, &out).await.map_err(ConnectError::broken)?;
     let greeting = read_greeting(&mut stream, &mut bytes).await?;
-    Ok((stream, greeting, bytes))
+    Ok((stream, Opened { greeting, pace: pace.agreed(header(&head, PACE)), arrived: bytes }))
 }
 
 /// Why an incoming link was refused.
@@ -180,7 +189,7 @@ pub(crate) async fn accept(
     mut bytes: BytesMut,
     require_ip: Option<IpAddr>,
     transport: &TcpTransport,
-) -> Result<Option<(Greeting, BytesMut)>, AcceptError> {
+) -> Result<Option<Opened>, AcceptError> {
     stream.tcp().set_nodelay(true)?;
     let own = transport.greeting();
     let head = read_head(stream, &mut bytes, STEP_WITHIN).await?;
@@ -200,8 +209,10 @@ pub(crate) async fn accept(
             return Err(AcceptError::Refused(refusal.text));
         }
     };
+    let pace = transport.wanted_pace();
     let mut out = format!(
-        "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: libprocess-link/{VERSION}\r\n\r\n"
+        "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: libprocess-link/{VERSION}\r\n\
+         Libprocess-Pace: {pace}\r\n\r\n"
     )
     .into_bytes();
     own.append(&mut out);
@@ -213,7 +224,7 @@ pub(crate) async fn accept(
             greeting.address
         )));
     }
-    Ok(Some((greeting, bytes)))
+    Ok(Some(Opened { greeting, pace: pace.agreed(header(&head, PACE)), arrived: bytes }))
 }
 
 async fn answer(stream: &mut Socket, status: &str, text: &str) -> std::io::Result<()> {

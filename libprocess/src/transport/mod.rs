@@ -13,8 +13,10 @@ mod forward;
 mod frame;
 mod handshake;
 mod outbox;
+mod pace;
 mod peer;
 mod proof;
+mod reading;
 mod wire;
 
 use std::cell::Cell;
@@ -38,7 +40,8 @@ use crate::socket::Socket;
 use crate::tls::Secure;
 use crate::upid::{Address, Upid};
 use connection::{Connection, Ended};
-use handshake::Greeting;
+use handshake::{Greeting, Opened};
+use pace::Pace;
 use peer::Peer;
 use proof::Proofs;
 pub(crate) use wire::{deliver_wire_message, is_wire_message, wire_sender};
@@ -64,9 +67,7 @@ pub(crate) async fn accept_native(
     let from = stream.tcp().peer_addr().ok();
     let require_ip = from.and_then(|from| transport.require_ip(from.ip()));
     match handshake::accept(&mut stream, arrived, require_ip, &transport).await {
-        Ok(Some((greeting, arrived))) => {
-            return Some(async move { transport.accepted(greeting, stream, arrived).await });
-        }
+        Ok(Some(opened)) => return Some(async move { transport.accepted(opened, stream).await }),
         Ok(None) => {}
         Err(error) => tracing::warn!(?from, %error, "a link was refused"),
     }
@@ -99,6 +100,28 @@ impl Peers {
     }
 }
 
+/// A set of connections. It may have one for each agent of a cluster.
+#[derive(Default)]
+struct Connections(HashMap<usize, Arc<Connection>>);
+
+impl Connections {
+    fn insert(&mut self, connection: &Arc<Connection>) {
+        self.0.insert(Arc::as_ptr(connection).addr(), connection.clone());
+    }
+
+    fn remove(&mut self, connection: &Arc<Connection>) {
+        self.0.remove(&Arc::as_ptr(connection).addr());
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &Arc<Connection>> {
+        self.0.values()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
 /// Sends and receives messages between nodes over TCP.
 pub(crate) struct TcpTransport {
     me: Weak<TcpTransport>,
@@ -110,9 +133,9 @@ pub(crate) struct TcpTransport {
     require_ip_match: bool,
     peers: RwLock<Peers>,
     /// All links, including those that only receive messages.
-    links: Mutex<Vec<Arc<Connection>>>,
+    links: Mutex<Connections>,
     /// The peers that asked for the end of a process of this node, by the process's id.
-    watchers: Mutex<HashMap<Box<str>, Vec<Arc<Connection>>>>,
+    watchers: Mutex<HashMap<Box<str>, Connections>>,
     /// The peers that are treated as Apache's.
     apache: RecentAddresses,
     attempts: Semaphore,
@@ -172,6 +195,10 @@ impl TcpTransport {
         Greeting { address: self.own, incarnation: self.incarnation }
     }
 
+    fn wanted_pace(&self) -> Pace {
+        Pace::wanted(self.links.lock().0.len())
+    }
+
     /// The only IP address that a peer at `ip` may claim. `None` if it may claim any.
     fn require_ip(&self, ip: IpAddr) -> Option<IpAddr> {
         self.require_ip_match.then(|| ip.to_canonical())
@@ -185,9 +212,10 @@ impl TcpTransport {
     }
 
     /// A peer has connected and sent its greeting.
-    async fn accepted(self: &Arc<Self>, greeting: Greeting, stream: Socket, arrived: BytesMut) {
+    async fn accepted(self: &Arc<Self>, opened: Opened, stream: Socket) {
+        let greeting = opened.greeting;
         let peer = self.peer(greeting.address);
-        let connection = Connection::new(greeting.address, greeting, true);
+        let connection = Connection::new(greeting.address, &opened, true);
         if !self.register(&connection) {
             return;
         }
@@ -197,7 +225,7 @@ impl TcpTransport {
             self.lost(greeting.address);
             peer.relink();
         }
-        self.serve(&peer, &connection, stream, arrived).await;
+        self.serve(&peer, &connection, stream, opened.arrived).await;
     }
 
     async fn serve(
@@ -231,17 +259,17 @@ impl TcpTransport {
         if self.closed.load(Ordering::SeqCst) {
             return false;
         }
-        links.push(connection.clone());
+        links.insert(connection);
         true
     }
 
     fn unregister(&self, connection: &Arc<Connection>) {
-        self.links.lock().retain(|other| !Arc::ptr_eq(other, connection));
+        self.links.lock().remove(connection);
         self.settle_if_closed();
         let mut watchers = self.watchers.lock();
         for id in connection.watched() {
             if let Some(connections) = watchers.get_mut(&id) {
-                connections.retain(|other| !Arc::ptr_eq(other, connection));
+                connections.remove(connection);
                 if connections.is_empty() {
                     watchers.remove(&id);
                 }
@@ -260,16 +288,12 @@ impl TcpTransport {
 
     /// `connection` asked to report the end of the process `id`.
     fn watch(&self, id: &str, connection: &Arc<Connection>) {
-        let mut watchers = self.watchers.lock();
-        let connections = watchers.entry(id.into()).or_default();
-        if !connections.iter().any(|other| Arc::ptr_eq(other, connection)) {
-            connections.push(connection.clone());
-        }
+        self.watchers.lock().entry(id.into()).or_default().insert(connection);
     }
 
     fn report_exited(&self, id: &str) {
         let connections = self.watchers.lock().remove(id).unwrap_or_default();
-        for connection in connections {
+        for connection in connections.iter() {
             connection.exited(id);
         }
     }

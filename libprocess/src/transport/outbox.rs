@@ -1,6 +1,7 @@
 //! The buffer of bytes that wait to be written to a socket.
 
 use std::future::poll_fn;
+use std::ops::RangeInclusive;
 use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
@@ -11,8 +12,9 @@ use crate::budget::MESSAGES;
 pub(crate) const MAX_QUEUED: usize = 64 << 20;
 /// The limit while all connections together have too much.
 const MAX_QUEUED_WHEN_SHORT: usize = 1 << 20;
-/// A buffer that grew beyond this is not kept.
-const MAX_KEPT: usize = 1 << 20;
+/// The sizes of buffers that are kept for the next write. Smaller ones are cheap to make, and would add up over many quiet
+/// connections.
+const KEPT: RangeInclusive<usize> = (16 << 10)..=(1 << 20);
 
 /// Bytes that wait to be written. Senders append to the buffer, and the connection's task writes all of it at once.
 /// `T` is the state that encoding needs.
@@ -98,6 +100,7 @@ impl<T> Outbox<T> {
             inner.dropped += 1;
             return Err(Refused::Full);
         }
+        inner.buffer.reserve(size);
         let result = encode(&mut inner.buffer, &mut inner.encoder);
         inner.count();
         inner.used = true;
@@ -110,7 +113,7 @@ impl<T> Outbox<T> {
     /// Waits for bytes and takes them all. Reuses `written` as the next buffer. `None` if there will be no more.
     pub(crate) async fn take(&self, mut written: Vec<u8>) -> Option<Vec<u8>> {
         written.clear();
-        if written.capacity() > MAX_KEPT {
+        if !KEPT.contains(&written.capacity()) {
             written = Vec::new();
         }
         poll_fn(|cx| {
@@ -163,6 +166,12 @@ impl<T> Outbox<T> {
     /// Whether it accepts nothing more.
     pub(crate) fn is_ending(&self) -> bool {
         self.0.lock().end != End::Open
+    }
+
+    /// Whether it is ending, or anything was appended since the last `was_used`.
+    pub(crate) fn is_in_use(&self) -> bool {
+        let inner = self.0.lock();
+        inner.used || inner.end != End::Open
     }
 
     pub(crate) fn is_closed(&self) -> bool {

@@ -30,6 +30,33 @@ fn a_peer_that_never_reads_takes_limited_memory_and_delays_no_other() {
     until("an answer", || numbers(&from) == [1]);
 }
 
+#[test]
+fn a_peer_with_a_slow_pace_may_be_silent_until_it_is_sent_a_message() {
+    let a = undisturbed_node();
+    let (linker, exits) = peer(&a, "linker");
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent = Upid::new("silent", listener.local_addr().unwrap());
+    link(&linker, &silent);
+    let (mut stream, _) = listener.accept().unwrap();
+    let request = String::from_utf8(read_until(&mut stream, b"\r\n\r\n")).unwrap();
+    assert!(request.contains("\r\nLibprocess-Pace: 1\r\n"), "{request}");
+    stream.write_all(b"HTTP/1.1 101 Switching Protocols\r\nLibprocess-Pace: 15\r\n\r\n").unwrap();
+    stream.write_all(&greeting(VERSION, silent.address())).unwrap();
+    // The node answers a frame long before the 15 s of its pace are over.
+    let keepalive = b"\x01\x00\x00\x00\x00";
+    read_until(&mut stream, b"silent");
+    stream.write_all(b"\x03\x00\x00\x00\x03\x01a").unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    read_until(&mut stream, keepalive);
+    assert!(
+        exits.recv_timeout(Duration::from_secs(5)).is_err(),
+        "4 s is the limit of the quickest pace only"
+    );
+    send(&linker, &silent, Echo(1, vec![]));
+    // An idle link would wait for a minute.
+    assert_eq!(exits.recv_timeout(SOON).unwrap(), silent);
+}
+
 /// A large message that is made quickly.
 struct Blob;
 
