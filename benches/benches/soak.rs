@@ -22,12 +22,13 @@ use serde_json::json;
 const ROUND: Duration = Duration::from_millis(250);
 const ROUNDS_PER_LEADER: usize = 60;
 /// What is measured in each round.
-const CAPTIONS: [&str; 5] = [
+const CAPTIONS: [&str; 6] = [
     "memory of all masters, MB",
     "memory of the agent, MB",
     "descriptors of all masters",
     "descriptors of the agent",
     "overhead of a launch, ms",
+    "threads of the agent",
 ];
 
 fn main() {
@@ -86,7 +87,7 @@ fn upgrade(leader: SocketAddr, round: usize) -> Result<()> {
     })?)
 }
 
-fn sample(masters: &Group, agent: &Daemon, frameworks: &Frameworks) -> Result<[f64; 5]> {
+fn sample(masters: &Group, agent: &Daemon, frameworks: &Frameworks) -> Result<[f64; 6]> {
     let (mut bytes, mut n_descriptors) = (0, 0);
     for master in masters.running() {
         bytes += master.resident_bytes()?;
@@ -98,11 +99,12 @@ fn sample(masters: &Group, agent: &Daemon, frameworks: &Frameworks) -> Result<[f
         n_descriptors as f64,
         agent.n_descriptors()? as f64,
         frameworks.overhead()?.as_secs_f64() * 1e3,
+        agent.n_threads()? as f64,
     ])
 }
 
 /// In each half, compares the last third with the one before. In the first third, histories and caches fill.
-fn report(curves: &[Curve; 5], end: f64) -> Result<()> {
+fn report(curves: &[Curve; 6], end: f64) -> Result<()> {
     for (caption, curve) in CAPTIONS.iter().zip(curves) {
         let median = |sixth: f64| {
             let within = curve.iter().filter(|(at, _)| (at / end * 6.0).ceil() == sixth);

@@ -217,6 +217,11 @@ impl Daemon {
         Ok(kib.ok_or_else(|| io::Error::other(format!("/proc does not show {field}")))? * 1024)
     }
 
+    /// The number of its threads.
+    pub fn n_threads(&self) -> io::Result<usize> {
+        Ok(std::fs::read_dir(format!("/proc/{}/task", self.pid))?.count())
+    }
+
     /// The number of its open files and sockets.
     pub fn n_descriptors(&self) -> io::Result<usize> {
         Ok(std::fs::read_dir(format!("/proc/{}/fd", self.pid))?.count())

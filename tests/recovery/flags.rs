@@ -2,13 +2,15 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
 use api::internal::ReconnectExecutorMessage;
 use api::v1::task_status::Reason;
 use libprocess::{Context, Node, Process};
+use serde_json::{Value, json};
 
 use crate::framework::{Framework, task};
-use crate::support::{SOON, eventually, processes_with};
+use crate::support::{SOON, eventually, post, processes_with};
 use crate::{Restarting, unique_sleep};
 
 impl Restarting {
@@ -73,6 +75,36 @@ fn after_a_reboot_a_task_with_torn_checkpoints_is_gone() {
         assert_eq!(framework.until("t", "TASK_GONE").reason(), Reason::AgentRestarted);
         assert_eq!(it.agents().0, before);
     }
+}
+
+#[test]
+fn a_container_keeps_the_directories_of_an_earlier_one_with_its_id() {
+    let mut it = Restarting::start();
+    let (port, id, command) = (it.agent_port, json!({ "value": "again" }), unique_sleep(90));
+    let call = |call: Value| {
+        let headers = [("Content-Type", "application/json")];
+        assert_eq!(post(port, "/api/v1", &headers, call.to_string().as_bytes()).expect("an answer").0, 200);
+    };
+    let container = json!({ "container_id": id, "command": { "value": format!("exec {command}") } });
+    let launch = json!({ "type": "LAUNCH_CONTAINER", "launch_container": container });
+    call(launch.clone());
+    eventually(SOON, "it runs", || !processes_with(&command).is_empty());
+    it.end_agent("-KILL");
+    eventually(SOON, "it ends", || {
+        let pids = processes_with(&command);
+        pids.iter().for_each(|pid| _ = Command::new("kill").arg(pid.to_string()).status());
+        pids.is_empty()
+    });
+    fs::write(it.cluster.dir.path().join("agent/meta/boot_id"), "earlier").expect("written");
+    it.start_agent();
+    it.until_registered();
+    eventually(SOON, "its directories are to be removed", || {
+        it.metric("gc/path_removals_pending") == Some(2.0)
+    });
+    call(launch);
+    assert_eq!(it.metric("gc/path_removals_pending"), Some(0.0));
+    call(json!({ "type": "KILL_CONTAINER", "kill_container": { "container_id": id } }));
+    call(json!({ "type": "WAIT_CONTAINER", "wait_container": { "container_id": id } }));
 }
 
 #[test]

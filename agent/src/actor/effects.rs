@@ -1,6 +1,7 @@
 //! Carries out the effects of the workload in order. Checkpoints are written before messages that depend on them are
 //! sent.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -24,12 +25,7 @@ impl Agent {
                     let write_failed = write_failed.get_or_insert_default().clone();
                     self.record(*record, write_failed);
                 }
-                Effect::Keep { paths } => journal::wait(self, move |agent, ctx| match &agent.helpers {
-                    Some(helpers) => {
-                        ctx.dispatch(&helpers.collector, move |gc, _| gc.unschedule(&paths)).flatten()
-                    }
-                    None => Future::ready(()),
-                }),
+                Effect::Keep { paths } => self.keep(paths),
                 Effect::Resize { container_id, resources, limits } => {
                     journal::wait(self, move |agent, _| match &agent.helpers {
                         Some(helpers) => helpers.containerizer.update(&container_id, resources, limits),
@@ -47,6 +43,14 @@ impl Agent {
             }
         }
         journal::run(self, ctx);
+    }
+
+    /// Cancels the removal of directories, before anything else is written.
+    pub(super) fn keep(&mut self, paths: Vec<PathBuf>) {
+        journal::wait(self, move |agent, ctx| match &agent.helpers {
+            Some(helpers) => ctx.dispatch(&helpers.collector, move |gc, _| gc.unschedule(&paths)).flatten(),
+            None => Future::ready(()),
+        });
     }
 
     fn carry_out(&mut self, effect: Effect, ctx: &mut Context<Self>) {

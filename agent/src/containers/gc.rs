@@ -9,6 +9,10 @@ use libprocess::{Context, Deferred, Future, Process, Promise, Time, Timer};
 
 use crate::checkpoint::Disk;
 
+/// No further removal is begun while so many run. Thousands may be due at once, and would take all threads that may block,
+/// which launches need too. With only one, a mount that hangs would stop all others.
+const AT_ONCE: usize = 4;
+
 /// How long to keep a directory at this `usage` of the disk: for the whole delay on an empty disk, and not at all if
 /// only the headroom is free.
 fn max_age(delay: Duration, headroom: f64, usage: f64) -> Duration {
@@ -38,9 +42,9 @@ impl Schedule {
         }
     }
 
-    /// The time of the next removal.
-    fn next(&self) -> Option<Time> {
-        self.order.first().map(|(due, _)| *due)
+    /// The time of the next removal that is not due yet.
+    fn next_after(&self, now: Time) -> Option<Time> {
+        self.order.iter().map(|(due, _)| *due).find(|due| *due > now)
     }
 
     /// Cancels the removal of paths. Returns those that are being removed already.
@@ -51,17 +55,22 @@ impl Schedule {
         paths.iter().filter(|path| self.removing.contains(*path)).cloned().collect()
     }
 
-    /// Takes the paths that are due by `until`.
-    fn take_due(&mut self, until: Time) -> Vec<PathBuf> {
-        let mut taken = Vec::new();
-        while self.next().is_some_and(|due| due <= until)
-            && let Some((_, path)) = self.order.pop_first()
-        {
-            self.due.remove(&path);
-            self.removing.insert(path.clone());
-            taken.push(path);
+    /// Takes the first path that is due by `until`, and is neither above nor below one that is being removed.
+    fn take_due(&mut self, until: Time) -> Option<PathBuf> {
+        if self.removing.len() >= AT_ONCE {
+            return None;
         }
-        taken
+        let is_apart =
+            |path: &Path| self.removing.iter().all(|it| !it.starts_with(path) && !path.starts_with(it));
+        let mut due = self.order.iter().take_while(|(due, _)| *due <= until);
+        let path = due.find(|(_, path)| is_apart(path))?.1.clone();
+        self.take(&path);
+        Some(path)
+    }
+
+    fn take(&mut self, path: &Path) {
+        self.forget(path);
+        self.removing.insert(path.to_owned());
     }
 }
 
@@ -77,6 +86,8 @@ pub(crate) struct GarbageCollector {
     /// Called with each removed path.
     removed: Deferred<PathBuf>,
     schedule: Schedule,
+    /// What is due by this time is removed early, because the disk fills up.
+    early_until: Time,
     /// The timer for the next removal, and its time.
     timer: Option<(Time, Timer)>,
     /// Directories that are needed again but are still being removed, each with a promise to settle after that.
@@ -98,6 +109,7 @@ impl GarbageCollector {
             watch_interval,
             removed,
             schedule: Schedule::default(),
+            early_until: Time::default(),
             timer: None,
             waiting: Vec::new(),
         }
@@ -114,28 +126,37 @@ impl GarbageCollector {
         for (path, since) in paths {
             self.schedule.add(path, since.unwrap_or(now).min(now) + self.delay);
         }
-        self.set_timer(ctx);
+        self.remove_due(ctx);
     }
 
-    /// Removes directories at once.
+    /// Removes directories at once, however many other removals run.
     pub(crate) fn remove_now(&mut self, paths: Vec<PathBuf>, ctx: &mut Context<Self>) {
-        let now = ctx.now();
         for path in paths {
-            self.schedule.add(path, now);
+            self.schedule.take(&path);
+            self.remove(path, ctx);
         }
-        self.remove_due(now, ctx);
     }
 
-    fn set_timer(&mut self, ctx: &mut Context<Self>) {
-        let Some(next) = self.schedule.next() else { return };
+    /// Begins removals that are due. The others follow at the end of a removal, or at their time.
+    fn remove_due(&mut self, ctx: &mut Context<Self>) {
+        let until = ctx.now().max(self.early_until);
+        while let Some(path) = self.schedule.take_due(until) {
+            self.remove(path, ctx);
+        }
+        if self.schedule.removing.len() < AT_ONCE
+            && let Some(next) = self.schedule.next_after(until)
+        {
+            self.set_timer(next, ctx);
+        }
+    }
+
+    fn set_timer(&mut self, next: Time, ctx: &mut Context<Self>) {
         if self.timer.as_ref().is_some_and(|(set_for, _)| *set_for <= next) {
             return;
         }
         let timer = ctx.delay(next.saturating_since(ctx.now()), |collector, ctx| {
             collector.timer = None;
-            let now = ctx.now();
-            collector.remove_due(now, ctx);
-            collector.set_timer(ctx);
+            collector.remove_due(ctx);
         });
         if let Some((_, earlier)) = self.timer.replace((next, timer)) {
             earlier.cancel();
@@ -153,19 +174,18 @@ impl GarbageCollector {
         over
     }
 
-    fn remove_due(&mut self, until: Time, ctx: &mut Context<Self>) {
-        for path in self.schedule.take_due(until) {
-            let (disk, target) = (self.disk.clone(), path.clone());
-            let removed = ctx.blocking(move || disk.remove(&target));
-            ctx.then(removed, move |collector, removed, ctx| {
-                if let Ok(Err(error)) = &removed {
-                    tracing::warn!(path = %path.display(), %error, "could not remove a directory");
-                }
-                let kind = if matches!(removed, Ok(Ok(()))) { "succeeded" } else { "failed" };
-                ctx.metrics().counter(&format!("gc/path_removals_{kind}")).inc();
-                collector.was_removed(&path);
-            });
-        }
+    fn remove(&mut self, path: PathBuf, ctx: &mut Context<Self>) {
+        let (disk, target) = (self.disk.clone(), path.clone());
+        let removed = ctx.blocking(move || disk.remove(&target));
+        ctx.then(removed, move |collector, removed, ctx| {
+            if let Ok(Err(error)) = &removed {
+                tracing::warn!(path = %path.display(), %error, "could not remove a directory");
+            }
+            let kind = if matches!(removed, Ok(Ok(()))) { "succeeded" } else { "failed" };
+            ctx.metrics().counter(&format!("gc/path_removals_{kind}")).inc();
+            collector.was_removed(&path);
+            collector.remove_due(ctx);
+        });
     }
 
     fn was_removed(&mut self, path: &Path) {
@@ -190,8 +210,8 @@ impl GarbageCollector {
                 if let Ok(Some(usage)) = usage {
                     let age = max_age(collector.delay, collector.headroom, usage);
                     ctx.metrics().gauge(MAX_AGE).set(age.as_secs_f64());
-                    let until = ctx.now() + collector.delay.saturating_sub(age);
-                    collector.remove_due(until, ctx);
+                    collector.early_until = ctx.now() + collector.delay.saturating_sub(age);
+                    collector.remove_due(ctx);
                 }
                 collector.watch(ctx);
             });
@@ -232,13 +252,26 @@ mod tests {
             schedule.add(path.into(), at(due));
         }
         assert!(schedule.cancel(&["/a".into()]).is_empty());
-        assert_eq!(schedule.take_due(at(1.0)), [PathBuf::from("/b")]);
+        assert_eq!(schedule.take_due(at(1.0)), Some("/b".into()));
         assert_eq!(
             schedule.cancel(&["/b".into(), "/c".into()]),
             [PathBuf::from("/b")],
             "it is being removed already"
         );
-        assert!(schedule.take_due(at(9.0)).is_empty());
+        assert_eq!(schedule.next_after(at(0.0)), None);
+    }
+
+    #[test]
+    fn few_removals_run_at_once_and_none_within_another() {
+        let mut schedule = Schedule::default();
+        let at = Time::from_secs_f64;
+        for path in ["/a", "/a/b", "/c", "/d", "/e", "/f"] {
+            schedule.add(path.into(), at(1.0));
+        }
+        let taken: Vec<_> = std::iter::from_fn(|| schedule.take_due(at(1.0))).collect();
+        assert_eq!(taken, ["/a", "/c", "/d", "/e"].map(PathBuf::from));
+        schedule.removing.clear();
+        assert_eq!(schedule.take_due(at(1.0)), Some("/a/b".into()));
     }
 
     #[test]
@@ -247,9 +280,9 @@ mod tests {
         let at = Time::from_secs_f64;
         schedule.add("/a".into(), at(1.0));
         schedule.add("/a".into(), at(5.0));
-        assert_eq!(schedule.next(), Some(at(5.0)));
-        assert!(schedule.take_due(at(4.0)).is_empty());
-        assert_eq!(schedule.take_due(at(5.0)), [PathBuf::from("/a")]);
+        assert_eq!(schedule.next_after(at(0.0)), Some(at(5.0)));
+        assert_eq!(schedule.take_due(at(4.0)), None);
+        assert_eq!(schedule.take_due(at(5.0)), Some("/a".into()));
     }
 
     #[test]

@@ -31,6 +31,8 @@ pub(super) fn check(resources: &[Resource]) -> Result<(), Refused> {
 impl Agent {
     /// So that the next agent finds it.
     pub(super) fn note_standalone(&mut self, config: &ContainerConfig) {
+        // An earlier container may have had this id.
+        self.keep(self.workload.settings.layout.standalone(&config.id).into());
         let user = config.user.clone().unwrap_or_default();
         self.write(Write::text(self.workload.settings.layout.user_of_standalone(&config.id), user));
     }
