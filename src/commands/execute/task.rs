@@ -129,7 +129,8 @@ fn container(flags: &ExecuteFlags) -> Result<Option<ContainerInfo>, Refusal> {
         docker: Some(image::Docker { name: name.clone(), ..Default::default() }),
         ..Default::default()
     });
-    let size = crossterm::terminal::size().ok();
+    // Without a terminal, this starts two programs.
+    let size = flags.tty.then(crossterm::terminal::size).and_then(Result::ok);
     let window_size = size.map(|(columns, rows)| WindowSize { rows: rows.into(), columns: columns.into() });
     Ok((flags.tty || image.is_some() || !volumes.is_empty()).then(|| ContainerInfo {
         r#type: container_info::Type::Mesos as i32,
