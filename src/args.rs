@@ -240,7 +240,7 @@ impl Flag {
             (None, _) | (_, FileUrl::Keep) => value,
             (Some(path), FileUrl::ToPath) => path.to_owned(),
             (Some(path), FileUrl::Read) => match std::fs::read_to_string(path) {
-                Ok(content) if self.is_list => crate::flags::entries(&content).join(","),
+                Ok(content) if self.is_list => entries(&content).join(","),
                 Ok(content) => content.trim_end().to_owned(),
                 Err(error) => {
                     let (flag, path) = (name.clone(), path.to_owned());
@@ -259,9 +259,19 @@ impl Flag {
     }
 }
 
+/// The entries of a list in a file, which may be on lines of their own, with comments between them.
+fn entries(file: &str) -> Vec<&str> {
+    file.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_list_in_a_file_may_have_lines_and_comments() {
+        assert_eq!(entries("# The cluster\nm1\n\n m2,m3 \n"), ["m1", "m2,m3"]);
+    }
 
     fn command() -> Command {
         let boolean = Arg::new("quiet").long("quiet").value_parser(clap::value_parser!(bool));

@@ -89,19 +89,9 @@ pub(crate) fn masters(text: &str) -> Result<Masters, String> {
     }
 }
 
-/// The entries of a list in a file, which may be on lines of their own, with comments between them.
-pub(crate) fn entries(file: &str) -> Vec<&str> {
-    file.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_list_in_a_file_may_have_lines_and_comments() {
-        assert_eq!(entries("# The cluster\nm1\n\n m2,m3 \n"), ["m1", "m2,m3"]);
-    }
 
     #[test]
     fn masters_are_a_list_or_a_file_with_a_list() {

@@ -28,6 +28,7 @@ pub mod tls;
 mod transport;
 mod unhandled;
 mod upid;
+mod variable;
 
 pub use builtin::Version;
 pub use builtin::logging::{
@@ -42,9 +43,10 @@ pub use libprocess_macros::Message;
 pub use limiter::{Limiter, Sequence};
 pub use message::{DecodeError, Message, codec};
 pub use metrics::Metrics;
-pub use node::{ClockHandle, EnvironmentError, Node, NodeBuilder, SpawnError, StartError};
+pub use node::{ClockHandle, Node, NodeBuilder, SpawnError, StartError};
 pub use process::Process;
 pub use quoted::{QUOTED_MAX, Quoted, quoted};
 pub use time::Time;
 pub use tls::Tls;
 pub use upid::{Address, Id, ParseUpidError, Pid, Upid};
+pub use variable::EnvironmentError;

@@ -5,7 +5,6 @@ mod env;
 mod handle;
 
 pub use builder::{NodeBuilder, StartError};
-pub use env::EnvironmentError;
 pub use handle::{ClockHandle, Node};
 
 use std::collections::{BTreeMap, HashMap, HashSet};

@@ -38,7 +38,7 @@ use crate::containers::Containerizer;
 use crate::containers::gc::GarbageCollector;
 use crate::flags::{Flags, Security};
 use crate::http;
-use crate::http::executor::Streams;
+use crate::http::executor::EventStreams;
 use crate::recovery::Past;
 use crate::resources::Machine;
 use crate::status_updates::StatusUpdateManager;
@@ -105,7 +105,7 @@ pub struct Agent {
     pub(crate) workload: Workload,
     pub(crate) registration: Registration,
     /// The open streams of executors.
-    pub(crate) streams: Streams,
+    pub(crate) streams: EventStreams,
     pub(crate) started: Time,
     /// Limits requests for statistics to two per second.
     pub(crate) statistics: Limiter,
@@ -151,7 +151,7 @@ impl Agent {
             flags: setup.flags,
             security: setup.security,
             state: AgentState::Disconnected,
-            streams: Streams::default(),
+            streams: EventStreams::default(),
             started: Time::from_secs_f64(0.0),
             statistics: Limiter::new(2, Duration::from_secs(1)),
             journal: Journal::new(setup.host.disk),

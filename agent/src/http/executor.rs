@@ -28,14 +28,14 @@ struct Stream {
 
 /// The streams of all executors, by container.
 #[derive(Default)]
-pub(crate) struct Streams {
+pub(crate) struct EventStreams {
     open: BTreeMap<ContainerId, Stream>,
     opened: u64,
     /// The connection of each container's last call, and the process that holds its other end.
     callers: BTreeMap<ContainerId, (SocketAddr, Holder)>,
 }
 
-impl Streams {
+impl EventStreams {
     /// Replaces a container's stream. The old stream ends when it is dropped.
     fn open(&mut self, container_id: &ContainerId, events: EventStream) -> u64 {
         self.opened += 1;

@@ -5,10 +5,11 @@
 //! | `lease` | which of several schedulers works |
 //! | `kept` | what a scheduler has in its store: with the masters, or in the `journal` on a disk |
 //! | `commits` | how a change of any size is stored as a whole |
-//! | `requests`, `proxy` | from a client to the scheduler: here, or on another node |
+//! | `requests`, `proxy`, `answers` | from a client to the scheduler: here, or on another node |
 //! | `access` | who may use an API, if no master decides that |
 
 mod access;
+mod answers;
 mod commits;
 mod journal;
 mod kept;
@@ -30,14 +31,15 @@ use libprocess::http::{Request, Response};
 use libprocess::{Abandoned, Context, Future, Pid, Process, Upid};
 
 pub use self::access::by_account_or_address;
+use self::answers::message;
+pub(crate) use self::answers::response;
 pub(crate) use self::commits::Entry;
 pub use self::journal::{Journal, JournalError};
 use self::kept::Kept;
 pub(crate) use self::kept::Unstored;
 use self::proxy::Elsewhere;
 pub use self::requests::Port;
-pub(crate) use self::requests::response;
-use self::requests::{add_routes, message};
+use self::requests::add_routes;
 use crate::driver::{Outcome, Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess};
 
 /// For how long tasks go on without their scheduler: a week.

@@ -4,7 +4,7 @@ use detector::Leader;
 use libprocess::http::{HeaderValue, Method, Outgoing, Request, Response, StatusCode, header};
 use libprocess::{Address, Context, Future, Process};
 
-use super::requests::unavailable;
+use super::answers::unavailable;
 use crate::store::encoded;
 
 /// The value of the header `Via` in a request that was passed on.

@@ -5,9 +5,8 @@ use std::time::Duration;
 use auth::Rights;
 use libprocess::http::{Method, Realm, Request, Response, RouteOptions, StatusCode};
 use libprocess::{Context, Future, Pid, Process, Promise, Time};
-use serde::Serialize;
-use serde_json::json;
 
+use super::answers::{message, unavailable};
 use super::proxy::{self, Elsewhere, Proxied};
 use super::{Host, Hosted};
 use crate::driver::{SchedulerCalls, SchedulerProcess};
@@ -99,21 +98,6 @@ fn ask<S: Hosted>(
     };
     scheduler.call(move |process, ctx| process.with(ctx, call));
     answer
-}
-
-/// An answer in JSON.
-pub(crate) fn response(status: StatusCode, body: &impl Serialize) -> Response {
-    let body = serde_json::to_vec(body).unwrap_or_default();
-    Response::new(status).header("Content-Type", "application/json").body(body)
-}
-
-pub(super) fn message(status: StatusCode, text: &str) -> Response {
-    response(status, &json!({"message": text}))
-}
-
-/// The answer while no scheduler works.
-pub(super) fn unavailable(text: &str) -> Response {
-    message(StatusCode::SERVICE_UNAVAILABLE, text).header("Retry-After", "1")
 }
 
 /// Serves the same API on another node, for example at the port of Marathon. With the id of the [`Host`] all of it, with another one

@@ -5,23 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use super::NodeBuilder;
 use crate::builtin::is_rate_limit;
 use crate::tls::Variables;
+use crate::variable::EnvironmentError;
 
 const PREFIX: &str = "LIBPROCESS_";
-
-/// An environment variable with an invalid value.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{variable} is `{value}`; it must be {expected}")]
-pub struct EnvironmentError {
-    variable: String,
-    value: String,
-    expected: &'static str,
-}
-
-impl EnvironmentError {
-    pub(crate) fn new(variable: &str, value: &str, expected: &'static str) -> EnvironmentError {
-        EnvironmentError { variable: variable.to_owned(), value: value.to_owned(), expected }
-    }
-}
 
 impl NodeBuilder {
     /// Configures a node from these environment variables:
@@ -96,7 +82,7 @@ impl NodeBuilder {
                 _ => None,
             };
             if let Some(expected) = expected {
-                return Err(EnvironmentError { variable, value, expected });
+                return Err(EnvironmentError::new(&variable, &value, expected));
             }
         }
         builder.tls = of_tls.tls()?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::Tls;
-use crate::node::EnvironmentError;
+use crate::variable::EnvironmentError;
 
 const PREFIX: &str = "LIBPROCESS_SSL_";
 /// The prefix of old versions.

@@ -40,7 +40,7 @@ use crate::metrics::{Gauges, PerFramework, counters};
 use crate::registry::{AGENT_DRAINING, Leadership, Lease, QUOTA_V2, Registrar, STORE};
 use lease::LeaseGate;
 use rate_limits::RateLimits;
-use streams::Streams;
+use streams::EventStreams;
 use whitelist::Whitelist;
 
 /// How often an event stream gets a heartbeat.
@@ -98,7 +98,7 @@ pub(crate) struct Setup {
 /// ends, and a new master without its state is the next standby.
 pub struct Master {
     pub(crate) cluster: Cluster,
-    pub(crate) streams: Streams,
+    pub(crate) streams: EventStreams,
     pub(crate) reads: Reads,
     /// Counts events. A document made at the same version is current.
     pub(crate) version: u64,
@@ -323,7 +323,7 @@ impl Master {
     ) -> Self {
         Master {
             cluster,
-            streams: Streams::default(),
+            streams: EventStreams::default(),
             reads: Reads::default(),
             version: 0,
             started: Time::EPOCH,

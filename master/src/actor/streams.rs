@@ -12,9 +12,9 @@ use crate::cluster::tasks::complete_status;
 
 /// The open streams.
 #[derive(Default)]
-pub(crate) struct Streams(BTreeMap<Uuid, EventStream>);
+pub(crate) struct EventStreams(BTreeMap<Uuid, EventStream>);
 
-impl Streams {
+impl EventStreams {
     pub(crate) fn open(&mut self, id: Uuid, stream: EventStream) {
         self.0.insert(id, stream);
     }

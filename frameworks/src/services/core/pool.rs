@@ -3,7 +3,14 @@
 use api::resources::Scalar;
 use api::v1::{Offer, Resource, value};
 
-use super::volumes;
+/// The label of a reservation that names its instance.
+pub(super) const OWNER: &str = "marathon_instance";
+
+/// The instance that a resource is reserved for.
+pub(super) fn owner_of(resource: &Resource) -> Option<&str> {
+    let labels = resource.reservations.iter().flat_map(|it| &it.labels).flat_map(|it| &it.labels);
+    labels.filter(|label| label.key == OWNER).find_map(|label| label.value.as_deref())
+}
 
 /// Why an instance does not fit an offer. In the order in which it is tried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,7 +60,7 @@ pub(super) struct Access<'a> {
 impl Access<'_> {
     pub(super) fn allows(self, resource: &Resource) -> bool {
         let is_reserved = !resource.reservations.is_empty();
-        match volumes::owner_of(resource) {
+        match owner_of(resource) {
             Some(owner) => self.instance == Some(owner),
             None if self.is_unreserved_only => !is_reserved,
             None => self.roles.is_none_or(|roles| roles.iter().any(|role| (role != "*") == is_reserved)),
@@ -70,7 +77,7 @@ impl Pool {
         let may = |resource: &&Resource| resource.revocable.is_none() && resource.shared.is_none();
         let mut resources: Vec<_> = offer.resources.iter().filter(may).cloned().collect();
         // What others cannot use goes first.
-        resources.sort_by_key(|it| (volumes::owner_of(it).is_none(), it.reservations.is_empty()));
+        resources.sort_by_key(|it| (owner_of(it).is_none(), it.reservations.is_empty()));
         Pool(resources)
     }
 

@@ -7,12 +7,10 @@ use api::v1::{Label, Labels, Offer, Resource, Volume, volume};
 use serde::{Deserialize, Serialize};
 
 use super::instance::LocalVolume;
-use super::pool::{Access, Pool};
+use super::pool::{Access, OWNER, Pool, owner_of};
 use super::{Instance, Moment, Services};
 use crate::services::definition::Persistent;
 
-/// The label of a reservation that names its instance.
-const OWNER: &str = "marathon_instance";
 /// An agent that does not offer the volumes for so long has them no more.
 const FREED_AFTER: u64 = 60;
 /// An agent that is away for so long does not come back.
@@ -26,12 +24,6 @@ pub(super) struct Unneeded {
     since: Moment,
     /// When its agent has last offered something else only.
     missing_since: Option<Moment>,
-}
-
-/// The instance that a resource is reserved for.
-pub(super) fn owner_of(resource: &Resource) -> Option<&str> {
-    let labels = resource.reservations.iter().flat_map(|it| &it.labels).flat_map(|it| &it.labels);
-    labels.filter(|label| label.key == OWNER).find_map(|label| label.value.as_deref())
 }
 
 /// Takes the disk for a new volume.

@@ -1,0 +1,16 @@
+//! The error for an environment variable, of a node or of its TLS.
+
+/// An environment variable with an invalid value.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{variable} is `{value}`; it must be {expected}")]
+pub struct EnvironmentError {
+    variable: String,
+    value: String,
+    expected: &'static str,
+}
+
+impl EnvironmentError {
+    pub(crate) fn new(variable: &str, value: &str, expected: &'static str) -> EnvironmentError {
+        EnvironmentError { variable: variable.to_owned(), value: value.to_owned(), expected }
+    }
+}
