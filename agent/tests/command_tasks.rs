@@ -76,8 +76,9 @@ fn the_launcher_runs_commands_before_the_program() {
         "untrusted":"/","cgroups":[],"gids":[],
         "limits":[],"no_new_privileges":false,"seccomp":[],"commands":[{"path":"/bin/echo","arguments":["echo","first"]}],
         "run":{"Program":{"path":"/bin/sh","arguments":["sh","-c","echo $COLOR"]}}}"#;
-    let mut launcher = Command::new(env!("CARGO_BIN_EXE_agent-test-helper"))
-        .args(["containerizer", "launch"])
+    // Below a shell. It begins a session, and the agents of other tests take such a child of this process for an orphan.
+    let mut launcher = Command::new("/bin/sh")
+        .args(["-c", "\"$0\" containerizer launch; exit", env!("CARGO_BIN_EXE_agent-test-helper")])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
