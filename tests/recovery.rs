@@ -233,4 +233,11 @@ fn a_container_without_an_executor_outlives_the_agent() {
     let (_, ended) = call(json!({ "type": "WAIT_CONTAINER", "wait_container": { "container_id": id } }));
     assert_eq!(ended["wait_container"]["exit_status"], 9, "{ended}");
     assert_eq!(call(show).1["get_containers"], json!({}));
+    // The next agent removes its sandbox, although no checkpoint tells of it any more.
+    let checkpoints = machine.cluster.dir.path().join("agent/meta/containers/alone");
+    eventually(SOON, "its checkpoints are removed", || !checkpoints.exists());
+    machine.end_agent("-KILL");
+    assert!(sandbox.exists());
+    machine.start_agent_with(&["--gc_delay=10ms"]);
+    eventually(SOON, "its sandbox is removed", || !sandbox.exists());
 }

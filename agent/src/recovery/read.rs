@@ -119,7 +119,12 @@ impl Reader<'_> {
     }
 
     fn standalone(&mut self) -> Result<(), CheckpointError> {
-        for name in self.names(&self.layout.meta().join("containers"))? {
+        let known = self.names(&self.layout.meta().join("containers"))?;
+        // The checkpoints of such a container are removed at its end, its sandbox only after a delay.
+        let sandboxes = self.layout.work_dir().join("containers");
+        let ended = self.names(&sandboxes)?.into_iter().filter(|name| !known.contains(name));
+        self.over(ended.map(|name| sandboxes.join(name)), None);
+        for name in known {
             let id = ContainerId::from(name);
             let [sandbox, meta] = self.layout.standalone(&id);
             let sentinel = meta.join(SENTINEL);
