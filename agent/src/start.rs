@@ -1,7 +1,7 @@
 //! Creates and starts an agent from its flags.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -12,6 +12,8 @@ use std::time::Duration;
 use api::v1::{AgentInfo, DomainInfo};
 use detector::{InvalidMasters, Masters};
 use libprocess::{Future, Id, Node, Pid, Upid};
+use nix::errno::Errno;
+use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::geteuid;
 use web::files::Files;
 
@@ -177,14 +179,14 @@ fn unusable(path: &Path, source: io::Error) -> StartError {
     StartError::WorkDir { path: path.to_owned(), source }
 }
 
-/// Locks the directory against other agents while the file is open. The kernel closes the file when the agent dies.
-fn lock(work_dir: &Path) -> Result<File, StartError> {
+/// Locks the directory against other agents until the lock is dropped, or the agent dies. Closing the file would not be
+/// enough: a child that another agent of this program has just forked may have it open, too.
+fn lock(work_dir: &Path) -> Result<Flock<File>, StartError> {
     let directory = File::open(work_dir).map_err(|source| unusable(work_dir, source))?;
-    match directory.try_lock() {
-        Ok(()) => Ok(directory),
-        Err(TryLockError::WouldBlock) => Err(StartError::WorkDirInUse(work_dir.to_owned())),
-        Err(TryLockError::Error(source)) => Err(unusable(work_dir, source)),
-    }
+    Flock::lock(directory, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| match errno {
+        Errno::EWOULDBLOCK => StartError::WorkDirInUse(work_dir.to_owned()),
+        _ => unusable(work_dir, errno.into()),
+    })
 }
 
 /// Starts an agent on `node`. Its HTTP endpoints are below its id, `slave(1)`; make that the node's delegate.

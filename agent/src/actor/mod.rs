@@ -24,6 +24,7 @@ use api::internal::StatusUpdate;
 use api::v1::{AgentId, AgentInfo, ContainerId, Task};
 use detector::Masters;
 use libprocess::{Context, Id, Limiter, Pid, Process, Rng, SpawnError, Time, Timer, Upid};
+use nix::fcntl::Flock;
 use rand::{RngCore as _, SeedableRng as _};
 
 use self::full_disk::Checkpoints;
@@ -71,8 +72,8 @@ pub struct Host {
     pub disk: Arc<dyn Disk>,
     /// Starts the containerizer.
     pub containerizer: StartContainerizer,
-    /// Locks the work directory against other agents while it is open.
-    pub lock: Option<File>,
+    /// Locks the work directory against other agents.
+    pub lock: Option<Flock<File>>,
 }
 
 /// The parts to create an agent from.
@@ -114,7 +115,7 @@ pub struct Agent {
     boot_id: String,
     failure: Arc<OnceLock<String>>,
     #[expect(dead_code, reason = "held open to keep the lock")]
-    lock: Option<File>,
+    lock: Option<Flock<File>>,
     /// `None` once the agent has started.
     containerizer: Option<StartContainerizer>,
     helpers: Option<Helpers>,
