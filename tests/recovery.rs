@@ -104,6 +104,8 @@ fn tasks_go_on_when_their_agent_is_killed_or_stopped() {
     framework.until("ends", "TASK_RUNNING");
     plain.until("lost", "TASK_RUNNING");
     let (before, _) = it.agents();
+    let sleeps = |pid: &u32| fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|it| it == "sleep\n");
+    eventually(SOON, "the shell has forked", || processes_with(&stays).iter().any(sleeps));
     let running = processes_with(&stays);
     for signal in ["-KILL", "-TERM"] {
         it.end_agent(signal);

@@ -36,6 +36,7 @@ fn the_output_and_files_of_tasks_are_read() {
         read == (Some(0), "one\ntwo\n".to_owned(), "bad\n".to_owned())
     });
     assert_eq!(run(&cluster, &["logs", "--tail=1", "--stdout", "writes"]).1, "two\n");
+    eventually(SOON, "the other output", || run(&cluster, &["logs", "other"]).1 == "three\n");
     let (_, both, _) = run(&cluster, &["logs", "state:running"]);
     let mut lines: Vec<_> = both.lines().collect();
     lines.sort_unstable();

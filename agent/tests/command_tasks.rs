@@ -284,7 +284,7 @@ fn unacknowledged_updates_are_sent_again_after_a_reregistration() {
     });
     assert_eq!(cluster.history()["t"], ["TASK_STARTING"], "only one update is sent at a time");
     cluster.send(PingSlaveMessage { connected: false });
-    cluster.until("it registers again", |master| master.reregistrations.len() == 1);
+    cluster.until("it registers again", |master| !master.reregistrations.is_empty());
     let reported = cluster.with(|master| master.reregistrations[0].clone());
     assert_eq!(reported.tasks[0].state(), TaskState::TaskFinished);
     assert_eq!(reported.frameworks.len(), 1);
@@ -343,7 +343,8 @@ fn an_unhealthy_task_is_reported_and_killed() {
         command: Some(CommandInfo { value: Some("test -e up".into()), ..Default::default() }),
         delay_seconds: Some(0.0),
         interval_seconds: Some(0.05),
-        grace_period_seconds: Some(0.0),
+        // It ends with the first success. Without it, two checks could come before `touch`.
+        grace_period_seconds: Some(60.0),
         consecutive_failures: Some(2),
         ..Default::default()
     };

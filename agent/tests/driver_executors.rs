@@ -200,7 +200,7 @@ fn a_restarted_master_gets_the_running_tasks() {
     cluster.master_node.wait(&cluster.master).wait(DEADLINE).unwrap();
     let master = cluster.master_node.spawn("master", FakeMaster::default()).unwrap();
     cluster.master = master;
-    cluster.until("it registers again", |master| master.reregistrations.len() == 1);
+    cluster.until("it registers again", |master| !master.reregistrations.is_empty());
     let reported = cluster.with(|master| master.reregistrations[0].clone());
     assert_eq!(reported.slave.id, Some("S0".into()));
     assert_eq!(reported.tasks[0].state(), TaskState::TaskRunning);

@@ -89,7 +89,7 @@ impl Stage {
     }
 }
 
-/// A backoff that is longer than any test, so that only immediate attempts happen.
+/// Attempts are repeated after a random part of this, so hardly ever before the answer.
 const LONG: Duration = Duration::from_secs(60);
 
 #[test]

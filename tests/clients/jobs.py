@@ -99,7 +99,8 @@ def main():
     print("ok: a run outlives its scheduler")
 
     other = chronos.connect(f"127.0.0.1:{CHRONOS}")
-    common = {"owner": "bob@example.org", "disabled": False, "cpus": 0.1, "mem": 32, "disk": 0}
+    # Without `concurrent`, a second run is left out if the first one is slow.
+    common = {"owner": "bob@example.org", "disabled": False, "concurrent": True, "cpus": 0.1, "mem": 32, "disk": 0}
     other.add({"name": "Report_1", "command": f"echo report >> {FOLDER}/order", "schedule": "R2//PT2S", **common})
     other.add({"name": "After_it", "command": f"echo after >> {FOLDER}/order", "parents": ["Report_1"], **common})
     until("both have run twice", lambda: sorted(lines("order")) == ["after", "after", "report", "report"])

@@ -87,7 +87,8 @@ pub(crate) fn eventually(timeout: Duration, what: &str, mut is_true: impl FnMut(
 pub(crate) fn free_port() -> u16 {
     static N_GIVEN: AtomicU32 = AtomicU32::new(0);
     const FIRST: u32 = 17_000;
-    const N: u32 = 15_000;
+    // Tasks get the ports from 29,000 on.
+    const N: u32 = 12_000;
     // Each test process starts at another port.
     let first = std::process::id().wrapping_mul(97);
     loop {

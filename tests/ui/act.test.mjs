@@ -122,10 +122,11 @@ test('a shell runs beside a task, and ends with its page', async () => {
   await page.keyboard.type('yes | head -c 30000000 | tail -n 1; echo through\n')
   await screen.getByText('through', { exact: true }).waitFor()
   await page.keyboard.type('sleep 4002\n')
+  await until('it sleeps', () => processes('^sleep 4002'))
   await page.keyboard.press('Control+c')
   await page.setViewportSize({ width: 1000, height: 700 })
-  await page.keyboard.type('stty size | tr " " x\n')
-  await until('the shell has the new size', async () => Number((await screen.innerText()).match(/\d+x(\d+)/)?.[1]) < 130)
+  await page.keyboard.type('until [ $(stty size | cut -d" " -f2) -lt 130 ]; do sleep 0.1; done; echo narrow\n')
+  await screen.getByText('narrow', { exact: true }).waitFor()
   const sleep = `sleep 4001.${process.pid}`
   await page.keyboard.type(`${sleep}\n`)
   await until('it runs', () => processes(`^${sleep}`))

@@ -21,10 +21,15 @@ export async function until(what, look) {
   throw new Error(`not within ${SOON / 1000} s: ${what} (${last})`)
 }
 
+/** A daemon may not have taken its port yet. */
+const given = new Set()
+
 /** Below the ports that the system gives to outgoing connections: one of these could take it before the daemon does. */
 async function freePort() {
   for (;;) {
     const port = 10_000 + Math.floor(20_000 * Math.random())
+    if (given.has(port)) continue
+    given.add(port)
     const server = createServer().listen(port, '127.0.0.1')
     const isFree = await once(server, 'listening').then(() => true, () => false)
     if (!isFree) continue

@@ -110,6 +110,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
     use std::os::fd::OwnedFd;
     use std::process::{Command, Stdio};
+    use std::time::{Duration, Instant};
 
     use super::*;
 
@@ -133,7 +134,11 @@ mod tests {
             child.kill().unwrap();
             child.wait().unwrap();
             assert_eq!(find(std::process::id(), peer), None, "{listen}");
-            assert!(!is_open(peer, dial.1));
+            // A child of another test has the socket, too, between its `fork` and its `exec`.
+            let deadline = Instant::now() + Duration::from_secs(20);
+            while is_open(peer, dial.1) {
+                assert!(Instant::now() < deadline, "{listen} stays open");
+            }
         }
     }
 }

@@ -153,7 +153,8 @@ fn the_driver_reregisters_after_framework_disconnected() {
     setup.waits_for("reregistered with m");
     let events = setup.events();
     assert!(!events.iter().any(|it| it.starts_with("error")), "{events:?}");
-    assert_eq!(ask(&setup.master, |it, _| it.calls_of(Type::Subscribe).len()), 2);
+    // It asks again if an answer is late.
+    assert!(ask(&setup.master, |it, _| it.calls_of(Type::Subscribe).len()) >= 2);
 }
 
 #[test]
@@ -282,7 +283,7 @@ fn the_driver_follows_a_detected_master() {
     let other = setup.node.spawn("master(2)", FakeMaster::registering()).unwrap();
     setup.driver.detected(other.upid().clone());
     setup.waits_for("reregistered with m");
-    assert_eq!(ask(&other, |it, _| it.calls.len()), 1);
+    assert!(!ask(&other, |it, _| it.calls_of(Type::Subscribe).is_empty()));
 }
 
 #[test]

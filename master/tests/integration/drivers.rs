@@ -84,10 +84,11 @@ fn a_silent_agent_is_given_up_and_may_return() {
         ..in_memory()
     };
     let master = master::start(&node, flags).unwrap();
-    let (agent, sees) = Agent::spawn_with(&node, "slave(1)", master.pid.upid(), None, false);
+    let (agent, sees) = Agent::spawn(&node, "slave(1)", master.pid.upid(), None);
     let (_, scheduler) = Driver::spawn(&node, "scheduler", master.pid.upid(), framework());
     let agent_id = sees.expect("registered");
     scheduler.expect("status t1 TASK_RUNNING");
+    agent.call(|agent, _| agent.answers_pings = false);
     scheduler.expect("status t1 TASK_LOST");
     scheduler.expect(&format!("lost {agent_id}"));
 

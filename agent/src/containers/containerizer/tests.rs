@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -38,8 +38,11 @@ impl Stage {
     fn launch(script: &str, isolators: Vec<Arc<dyn Isolator>>) -> Stage {
         let directory = tempfile::tempdir().unwrap();
         let launcher = directory.path().join("launcher");
-        fs::write(&launcher, format!("#!/bin/sh\n{script}\n")).unwrap();
-        fs::set_permissions(&launcher, fs::Permissions::from_mode(0o755)).unwrap();
+        // By another process: if a test forks while this one has the file open, it cannot be executed (ETXTBSY).
+        let write = r#"printf '#!/bin/sh\n%s\n' "$1" >"$0" && chmod 755 "$0""#;
+        assert!(
+            Command::new("sh").args(["-c", write]).arg(&launcher).arg(script).status().unwrap().success()
+        );
         let settings = ContainerizerSettings {
             launcher,
             own_program: None,

@@ -163,8 +163,10 @@ mod tests {
         process_tree::mark(child.id()).unwrap();
         writeln!(&go).unwrap();
         let deadline = Instant::now() + TIMEOUT;
-        while Stat::of(child.id()).is_some_and(|stat| stat.session != child.id()) {
-            assert!(Instant::now() < deadline, "it did not begin a session");
+        // Its environment reads as empty during each `exec`, so wait until the last one is over.
+        let name = || fs::read_to_string(format!("/proc/{}/comm", child.id())).unwrap();
+        while name() != "sleep\n" || sandbox_of(child.id()).is_none() {
+            assert!(Instant::now() < deadline, "it did not begin to sleep");
         }
         child
     }

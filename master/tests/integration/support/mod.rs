@@ -70,19 +70,10 @@ pub(crate) struct Agent {
 
 impl Agent {
     pub(crate) fn spawn(node: &Node, name: &str, master: &Upid, id: Option<&str>) -> (Pid<Agent>, Seen) {
-        Agent::spawn_with(node, name, master, id, true)
-    }
-
-    pub(crate) fn spawn_with(
-        node: &Node,
-        name: &str,
-        master: &Upid,
-        id: Option<&str>,
-        answers_pings: bool,
-    ) -> (Pid<Agent>, Seen) {
         let (seen, lines) = channel();
         let resources = "cpus:4;mem:1024".to_owned();
-        let agent = Agent { master: master.clone(), id: id.map(Into::into), resources, answers_pings, seen };
+        let agent =
+            Agent { master: master.clone(), id: id.map(Into::into), resources, answers_pings: true, seen };
         (node.spawn(name, agent).unwrap(), Seen(lines))
     }
 
