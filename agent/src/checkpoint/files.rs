@@ -27,7 +27,13 @@ pub(super) fn replace(path: &Path, bytes: &[u8], syncs: bool) -> io::Result<()> 
         match with_directories(path, || {
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
         }) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            // ext4 begins to write a file out when it replaces another, which takes half a millisecond. Each framework
+            // that comes back to the agent would pay that twice. An empty file is a marker, whose time counts.
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                if !bytes.is_empty() && fs::read(path).is_ok_and(|old| old == bytes) {
+                    return Ok(());
+                }
+            }
             created => return created?.write_all(bytes).inspect_err(|_| drop(fs::remove_file(path))),
         }
     }

@@ -308,6 +308,19 @@ mod tests {
     }
 
     #[test]
+    fn a_file_is_replaced_only_if_it_changes_or_has_to_be_synced() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("framework.pid");
+        let text = |text: &str| Write::text(path.clone(), text);
+        text("a").perform().unwrap();
+        for (write, replaces) in [(text("a"), false), (text("b"), true), (text("b").durable(), true)] {
+            let old = fs::File::open(&path).unwrap();
+            write.perform().unwrap();
+            assert_eq!(old.metadata().unwrap().nlink() == 0, replaces, "{write:?}");
+        }
+    }
+
+    #[test]
     fn records_are_read_up_to_the_one_that_was_cut_off() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("task.updates");
