@@ -220,3 +220,6 @@ finally:
             os.killpg(process.pid, signal.SIGKILL)
         except ProcessLookupError:
             pass
+# Debian's Python 3.11 crashes if a thread starts while it shuts down (gh-108987), and each connection to a node starts one.
+sys.stdout.flush()
+os._exit(0)
