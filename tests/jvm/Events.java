@@ -15,12 +15,14 @@ import org.apache.mesos.SchedulerDriver;
 /** A scheduler that keeps what it hears, for a test that waits for it. */
 public class Events implements Scheduler {
     private final BlockingQueue<Object[]> events = new LinkedBlockingQueue<>();
+    /** An offer may come before the event that the test waits for. If it were dropped, its resources would never be offered again. */
+    private final BlockingQueue<Object[]> offers = new LinkedBlockingQueue<>();
 
-    /** Waits for a callback, and returns its arguments. Drops those before it. */
+    /** Waits for a callback, and returns its arguments. Drops those before it, but no offers. */
     public Object[] await(String callback) throws InterruptedException {
         StringBuilder others = new StringBuilder();
         while (true) {
-            Object[] event = events.poll(30, TimeUnit.SECONDS);
+            Object[] event = queueOf(callback).poll(30, TimeUnit.SECONDS);
             if (event == null) {
                 throw new AssertionError("no callback `" + callback + "` within 30 s, but:" + others);
             }
@@ -41,11 +43,15 @@ public class Events implements Scheduler {
         }
     }
 
+    private BlockingQueue<Object[]> queueOf(Object callback) {
+        return callback.equals("resourceOffers") ? offers : events;
+    }
+
     private void add(Object... event) {
         if (Thread.currentThread().getContextClassLoader() == null) {
             throw new AssertionError("the thread of the callbacks has no class loader");
         }
-        events.add(event);
+        queueOf(event[0]).add(event);
     }
 
     @Override
@@ -60,6 +66,7 @@ public class Events implements Scheduler {
 
     @Override
     public void disconnected(SchedulerDriver driver) {
+        offers.clear();
         add("disconnected");
     }
 
@@ -70,6 +77,8 @@ public class Events implements Scheduler {
 
     @Override
     public void offerRescinded(SchedulerDriver driver, OfferID offer) {
+        // They are all of one agent.
+        offers.clear();
         add("offerRescinded", offer);
     }
 
