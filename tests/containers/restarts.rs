@@ -1,11 +1,12 @@
 //! An agent with all isolators is killed while containers start, run and end. `tests/vm` adds XFS and GPUs.
 
-use std::fs;
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use serde_json::json;
 
-use super::support::{Daemon, SOON, agent_command_at, eventually, mesos};
+use super::support::{Daemon, SOON, agent_command_at, eventually, eventually_is, mesos};
 use super::{
     Address, Framework, TestImage, cluster, described, groups, has, ip, remove_roots, root_of, until_end,
 };
@@ -87,7 +88,12 @@ fn the_next_agent_finds_or_removes_all_that_isolators_have_made() {
             Some(_) => status.state().is_terminal(),
             None => status.state().as_str_name() == "TASK_FINISHED",
         });
-        eventually(SOON, "only the things of the first task are left", || things() == [1; 5]);
+        eventually_is(
+            SOON,
+            &format!("after {id}, only the things of the first task are left"),
+            [1; 5],
+            things,
+        );
     }
     let exec = ["exec", "-i=false", "stays", "--", "cat", "/etc/name"];
     let done = mesos().args(exec).env("MESOS_MASTER", cluster.address()).output().expect("it runs");
@@ -95,9 +101,53 @@ fn the_next_agent_finds_or_removes_all_that_isolators_have_made() {
     framework.kill("stays");
     let status = framework.until("stays", "TASK_KILLED").container_status.expect("a status");
     assert_eq!(status.network_infos[0].ip_addresses[0].ip_address(), "10.211.0.2");
-    eventually(SOON, "nothing is left", || things() == [0; 5]);
+    eventually_is(SOON, "nothing is left", [0; 5], things);
     let mounts = fs::read_to_string("/proc/self/mountinfo").expect("mounts");
     assert!(!mounts.contains(&work_dir.display().to_string()), "{mounts}");
     remove_roots(test);
     ip(&["link", "del", BRIDGE]);
+}
+
+#[test]
+fn a_network_is_left_only_after_the_plugin_of_a_killed_agent_has_ended() {
+    let test = "a_network_is_left_only_after_the_plugin_of_a_killed_agent_has_ended";
+    if !has(test, "/usr/lib/cni/loopback") {
+        return;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    let (here, path) = (directory.path().display(), |name: &str| directory.path().join(name));
+    let read = |name: &str| fs::read_to_string(path(name)).unwrap_or_default();
+    // It also ends when its directory is gone, so that a failed test leaves nothing behind.
+    let plugin = format!(
+        "#!/bin/sh
+        echo $CNI_COMMAND begins >> {here}/calls
+        while [ $CNI_COMMAND = ADD -a -e {here}/slow -a ! -e {here}/go ]; do sleep 0.05; done
+        echo $CNI_COMMAND ends >> {here}/calls"
+    );
+    fs::write(path("slow"), plugin).expect("written");
+    fs::set_permissions(path("slow"), Permissions::from_mode(0o755)).expect("executable");
+    fs::create_dir(path("networks")).expect("made");
+    fs::write(path("networks/slow.conf"), r#"{"name":"slow","type":"slow"}"#).expect("written");
+    let _address = nix::unistd::geteuid().is_root().then(|| Address::new("mesostest6", "10.214.0.4"));
+    let flags = [
+        "--isolation=filesystem/linux,network/cni",
+        "--ip=10.214.0.4",
+        &format!("--network_cni_config_dir={here}/networks"),
+        &format!("--network_cni_plugins_dir={here}:/usr/lib/cni"),
+    ];
+    let Some((mut cluster, port)) = cluster(test, &flags) else { return };
+    let framework = Framework::start(cluster.port);
+    framework.launch_in(described(json!({ "network_infos": [{ "name": "slow" }] })), "waits", "true");
+    eventually(SOON, "the plugin runs", || read("calls") == "ADD begins\n");
+    cluster.agent.signal("-KILL");
+    cluster.agent.wait(SOON);
+
+    let mut next = agent_command_at(port, cluster.port, cluster.dir.path());
+    cluster.agent = Daemon::start(next.args(flags).stderr(File::create(path("log")).expect("a file")));
+    eventually(SOON, "the next agent has found the network", || {
+        read("log").contains("waiting for a network plugin") || read("calls").contains("DEL")
+    });
+    fs::write(path("go"), "").expect("written");
+    framework.until_it("waits", "has ended", |status| status.state().is_terminal());
+    assert_eq!(read("calls"), "ADD begins\nADD ends\nDEL begins\nDEL ends\n");
 }

@@ -2,6 +2,7 @@
 #![allow(dead_code)] // Each test binary uses a part of this module.
 #![allow(clippy::disallowed_methods, reason = "a test waits with a deadline")]
 
+use std::fmt::Debug;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
@@ -79,6 +80,25 @@ pub(crate) fn eventually(timeout: Duration, what: &str, mut is_true: impl FnMut(
     let deadline = Instant::now() + timeout;
     while !is_true() {
         assert!(Instant::now() < deadline, "not within {timeout:?}: {what}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// Waits until `look` gives `wanted`. Fails with `what` and the last value after `timeout`.
+#[track_caller]
+pub(crate) fn eventually_is<T: PartialEq + Debug>(
+    timeout: Duration,
+    what: &str,
+    wanted: T,
+    mut look: impl FnMut() -> T,
+) {
+    let deadline = Instant::now() + timeout;
+    loop {
+        let seen = look();
+        if seen == wanted {
+            return;
+        }
+        assert!(Instant::now() < deadline, "not within {timeout:?}: {what}: {seen:?} is not {wanted:?}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -178,6 +198,11 @@ impl Cluster {
         let agent = agent(port, dir.path());
         let cluster = Cluster { port, master, agent, dir };
         cluster.wait_for_agents(1);
+        // An agent that has not heard the answer yet could not unregister.
+        let agent = get_json(port, "/slaves")["slaves"][0]["port"].as_u64().expect("a port") as u16;
+        eventually(SOON, "the agent knows it", || {
+            get_json(agent, "/metrics/snapshot")["slave/registered"] == 1.0
+        });
         cluster
     }
 
@@ -250,6 +275,17 @@ pub(crate) fn master(port: u16, dir: &Path) -> Daemon {
 }
 
 pub(crate) fn master_command(port: u16, dir: &Path) -> Command {
+    let mut command = pinging_master(port, dir);
+    command.arg("--max_agent_ping_timeouts=4");
+    command
+}
+
+/// A master that waits a minute for a silent agent.
+pub(crate) fn patient_master(port: u16, dir: &Path) -> Daemon {
+    Daemon::start(pinging_master(port, dir).arg("--max_agent_ping_timeouts=60"))
+}
+
+fn pinging_master(port: u16, dir: &Path) -> Command {
     let mut command = mesos();
     command.args([
         "master",
@@ -257,7 +293,6 @@ pub(crate) fn master_command(port: u16, dir: &Path) -> Command {
         &format!("--port={port}"),
         &format!("--work_dir={}", dir.join("master").display()),
         "--agent_ping_timeout=1secs",
-        "--max_agent_ping_timeouts=4",
         "--logging_level=WARNING",
     ]);
     command

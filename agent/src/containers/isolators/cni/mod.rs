@@ -6,6 +6,7 @@
 //! ```text
 //! WORK_DIR/networks/CONTAINER/ns          the namespace, mounted
 //!                             joined      the networks, with the configuration that each was joined by
+//!                             request     the input of the last plugin
 //!                             hosts …     mounted in the container
 //! ```
 
@@ -29,6 +30,7 @@ use serde_json::{Value, json};
 
 use self::plugins::{Network, Plugins, Verb};
 use super::{Isolator, IsolatorError};
+use crate::checkpoint::Write;
 use crate::containers::ContainerConfig;
 use crate::containers::dns::{self, DefaultDns};
 use crate::containers::launch::{Mount, Namespace, Preparation, Wish};
@@ -89,9 +91,10 @@ impl Cni {
         self.settings.state.join(container.to_string())
     }
 
-    /// Writes what has to be undone before it is done.
+    /// Writes what has to be undone before it is done. A crash leaves the old list or the new one.
     fn keep(&self, container: &ContainerId, joined: &[Joined]) -> io::Result<()> {
-        fs::write(self.directory(container).join("joined"), serde_json::to_vec(joined)?)
+        let path = self.directory(container).join("joined");
+        Write::Replace { path, bytes: serde_json::to_vec(joined)? }.perform().map_err(io::Error::other)
     }
 
     fn join(&self, id: &ContainerId, wanted: &[&NetworkInfo]) -> io::Result<Vec<Joined>> {
@@ -134,6 +137,7 @@ impl Cni {
             return Ok(());
         }
         let ns = directory.join("ns");
+        plugins::wait_for_earlier(id, &ns);
         let joined = fs::read(directory.join("joined")).unwrap_or_default();
         let joined: Vec<Joined> = serde_json::from_slice(&joined).unwrap_or_default();
         for it in joined.into_iter().rev() {

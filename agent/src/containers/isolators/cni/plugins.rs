@@ -1,18 +1,22 @@
 //! Runs the plugins of a network.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io::{self, Read, Write};
+use std::fs::{self, File};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use api::v1::{ContainerId, NetworkInfo};
+use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// How long one plugin may take.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// The file beside the namespace that a plugin has as its standard input. It is locked as long as the plugin runs, also if
+/// the agent dies meanwhile.
+const REQUEST: &str = "request";
 
 /// A network as an operator configured it: a chain of plugins.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -124,7 +128,6 @@ impl Plugins {
         Ok(result)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "isolators do not run on an actor's thread")]
     fn call(
         &self,
         verb: Verb,
@@ -137,6 +140,7 @@ impl Plugins {
         let path = self.find(kind).ok_or("it is not in --network_cni_plugins_dir")?;
         let places: Vec<_> = self.directories.iter().map(|it| it.display().to_string()).collect();
         let failed = |error: io::Error| error.to_string();
+        let request = request(ns, config).map_err(failed)?;
         let mut child = Command::new(path)
             .env_clear()
             .env("CNI_COMMAND", if verb == Verb::Add { "ADD" } else { "DEL" })
@@ -145,28 +149,17 @@ impl Plugins {
             .env("CNI_IFNAME", interface)
             .env("CNI_PATH", places.join(":"))
             .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
-            .stdin(Stdio::piped())
+            .stdin(request.try_clone().map_err(failed)?)
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
             .map_err(failed)?;
-        if let Some(mut input) = child.stdin.take() {
-            input.write_all(config.to_string().as_bytes()).map_err(failed)?;
-        }
-        let (mut waited, mut pause) = (Duration::ZERO, Duration::from_millis(1));
-        let status = loop {
-            if let Some(status) = child.try_wait().map_err(failed)? {
-                break status;
-            }
-            if waited > PATIENCE {
-                let _ = child.kill();
-                let _ = child.wait();
-                return Err(format!("it did not end within {} s", PATIENCE.as_secs()));
-            }
-            std::thread::sleep(pause);
-            waited += pause;
-            pause = (pause * 2).min(Duration::from_millis(50));
+        let Some(status) = patiently(|| child.try_wait().transpose()) else {
+            let _ = child.kill();
+            let _ = child.wait();
+            return Err(format!("it did not end within {} s", PATIENCE.as_secs()));
         };
+        let status = status.map_err(failed)?;
         let mut output = String::new();
         child.stdout.take().map(|mut it| it.read_to_string(&mut output)).transpose().map_err(failed)?;
         let said: Value = serde_json::from_str(&output).unwrap_or_default();
@@ -176,6 +169,42 @@ impl Plugins {
         let why = [said["msg"].as_str(), said["details"].as_str()].into_iter().flatten().collect::<Vec<_>>();
         Err(if why.is_empty() { status.to_string() } else { why.join(": ") })
     }
+}
+
+fn request(ns: &Path, config: &Value) -> io::Result<Flock<File>> {
+    // A new file, because a plugin that hangs may have the last one.
+    let path = ns.with_file_name(REQUEST);
+    let _ = fs::remove_file(&path);
+    fs::write(&path, config.to_string())?;
+    Flock::lock(File::open(path)?, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| errno.into())
+}
+
+/// Waits for the end of a plugin that an earlier agent has started for this container. It could take an address after that was
+/// given back.
+pub(super) fn wait_for_earlier(container: &ContainerId, ns: &Path) {
+    let is_running = || {
+        let file = File::open(ns.with_file_name(REQUEST));
+        file.is_ok_and(|file| Flock::lock(file, FlockArg::LockExclusiveNonblock).is_err())
+    };
+    if is_running() {
+        tracing::warn!(%container, "waiting for a network plugin that an earlier agent has started");
+        patiently(|| (!is_running()).then_some(()));
+    }
+}
+
+/// The first answer of `look`; `None` if it has none in the time that a plugin may take.
+#[expect(clippy::disallowed_methods, reason = "isolators do not run on an actor's thread")]
+fn patiently<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {
+    let (mut waited, mut pause) = (Duration::ZERO, Duration::from_millis(1));
+    while waited <= PATIENCE {
+        if let Some(answer) = look() {
+            return Some(answer);
+        }
+        std::thread::sleep(pause);
+        waited += pause;
+        pause = (pause * 2).min(Duration::from_millis(50));
+    }
+    None
 }
 
 #[cfg(test)]
