@@ -156,16 +156,18 @@ fn ports_of(first: u32, listening: &HashMap<u64, u16>) -> BTreeSet<u16> {
         is_first && words.split(|byte| *byte == 0).skip(1).take(2).eq([&b"containerizer"[..], b"launch"])
     };
     let processes = std::iter::once(first).chain(process_tree::descendants(first));
-    let mut found = BTreeSet::new();
-    for pid in processes.filter(|pid| !is_ours(*pid)) {
-        let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-        let links = files.filter_map(|file| fs::read_link(file.path()).ok());
-        found.extend(links.filter_map(|link| {
-            let inode = link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()?;
-            listening.get(&inode).copied()
-        }));
-    }
-    found
+    let (ours, others): (Vec<_>, Vec<_>) = processes.partition(|pid| is_ours(*pid));
+    let open: BTreeSet<u64> = others.into_iter().flat_map(sockets_of).collect();
+    // A child of an executor has its sockets until it executes the task's program.
+    let of_executor: BTreeSet<u64> = ours.into_iter().flat_map(sockets_of).collect();
+    open.difference(&of_executor).filter_map(|inode| listening.get(inode).copied()).collect()
+}
+
+/// The inodes of the sockets that a process has open.
+fn sockets_of(pid: u32) -> impl Iterator<Item = u64> {
+    let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    let links = files.filter_map(|file| fs::read_link(file.path()).ok());
+    links.filter_map(|link| link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok())
 }
 
 impl Isolator for Ports {
@@ -218,8 +220,31 @@ impl Isolator for Ports {
 #[cfg(test)]
 mod tests {
     use std::net::TcpListener;
+    use std::os::fd::OwnedFd;
+    use std::process::{Command, Stdio};
+    use std::time::Instant;
 
     use super::*;
+
+    #[test]
+    fn a_socket_that_a_child_shares_with_its_executor_does_not_count() {
+        let directory = tempfile::tempdir().unwrap();
+        // The shell forks for `cat`, which ends with its input.
+        fs::write(directory.path().join("containerizer"), "cat; :").unwrap();
+        for (word, is_blamed) in [("launch", false), ("other", true)] {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let port = listener.local_addr().unwrap().port();
+            let mut shell = Command::new("sh");
+            shell.args(["containerizer", word]).current_dir(directory.path());
+            let mut shell = shell.stdin(Stdio::piped()).stdout(OwnedFd::from(listener)).spawn().unwrap();
+            let deadline = Instant::now() + Duration::from_secs(60);
+            while process_tree::descendants(shell.id()).is_empty() {
+                assert!(Instant::now() < deadline, "the shell has not forked");
+            }
+            assert_eq!(ports_of(shell.id(), &listening()).contains(&port), is_blamed);
+            shell.wait().unwrap();
+        }
+    }
 
     #[test]
     fn the_ports_on_which_a_process_listens_are_found() {
