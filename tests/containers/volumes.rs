@@ -43,9 +43,13 @@ fn the_link_in_a_volume_does_not_lead_to_the_host() {
     let (mut client, _) = client.expect("it has asked");
     BufReader::new(&client).lines().map_while(Result::ok).find(String::is_empty).expect("a request");
     client.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").expect("answered");
-    framework.until("races", "TASK_FAILED");
+    let failed = framework.until("races", "TASK_FAILED");
     let errors = fs::read_to_string(found[0].with_file_name("stderr")).expect("written");
     assert!(errors.contains("could not mount") && errors.contains("symbolic links"), "{errors}");
+    assert_eq!(
+        failed.message(),
+        format!("the container did not start: {}", errors.lines().last().unwrap_or_default())
+    );
 }
 
 #[test]

@@ -82,6 +82,8 @@ pub(super) struct Container {
     helpers: Helpers,
     /// Held until the program has started, so that a few containers start fast instead of all slowly.
     turn: Option<Turn>,
+    /// Kept until the executor has registered: it may tell why that never happens.
+    launcher: Option<Arc<Launcher>>,
     /// What the fetcher uses of the cache.
     cached: Vec<Option<Arc<CachedFile>>>,
     /// The fetcher is being started.
@@ -122,6 +124,7 @@ impl Container {
             state: State::Queued,
             helpers,
             turn: None,
+            launcher: None,
             cached: Vec::new(),
             starts_fetcher: false,
             exited: None,
@@ -246,9 +249,10 @@ impl Container {
         if let Err(error) = launcher.go() {
             tracing::warn!(container = %self.config.id, %error, "the launcher has ended already");
         }
+        let launcher = self.launcher.insert(Arc::new(launcher)).clone();
         if self.forked.is_some() && self.config.stdio.is_none() && self.settings.has("filesystem/linux") {
             // A check may enter the container at once. Before the mounts are made, it would find the files of the host.
-            let inside = ctx.blocking(|| launcher.wait_until_inside());
+            let inside = ctx.blocking(move || launcher.wait_until_inside());
             ctx.then(inside, |container, _, _| container.tell_forked());
         } else {
             self.tell_forked();
@@ -379,7 +383,11 @@ impl Container {
             let failure = container.failure.take().or_else(|| Some(cause?.into()));
             let mut termination = failure.unwrap_or_else(|| {
                 let ended = status.map_or_else(|| "ended".to_owned(), wait_status::describe);
-                Termination { message: format!("the executor {ended}"), ..Default::default() }
+                let message = match container.launcher.take().and_then(|launcher| launcher.failure()) {
+                    Some(why) => format!("the container did not start: {why}"),
+                    None => format!("the executor {ended}"),
+                };
+                Termination { message, ..Default::default() }
             });
             termination.status = status;
             container.tell(ReportKind::Ended(termination));

@@ -12,7 +12,7 @@ use crate::error::with_causes;
 
 impl Container {
     pub(in crate::containers) fn has_started(&mut self, ctx: &mut Context<Self>) {
-        self.turn = None;
+        (self.turn, self.launcher) = (None, None);
         self.has_started = true;
         if is_for_docker(self.config.container.as_ref()) {
             // The engine may have been pulling the image until now.

@@ -4,7 +4,7 @@ use std::io;
 
 use super::Program;
 
-/// Why a container did not start. It is written to the container's stderr.
+/// Why a container did not start. It is written to the container's stderr, and told to the agent.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LaunchError {
     #[error("the launcher is started by an agent, which writes a plan to its standard input")]

@@ -17,6 +17,7 @@ use nix::unistd::{
     ForkResult, Gid, Uid, User, chdir, dup2_stdin, fork, geteuid, getgrouplist, setgid, setgroups, setsid,
     setuid,
 };
+use rustix::net::{SendFlags, send};
 
 use super::error::{LaunchError, step};
 use super::seccomp::{Filters, Profile};
@@ -33,7 +34,10 @@ pub(crate) type BuiltIn = fn() -> ExitCode;
 /// program.
 pub(crate) fn main(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> ExitCode {
     launch(built_in).unwrap_or_else(|error| {
-        eprintln!("{}", with_causes(&error));
+        let why = with_causes(&error);
+        eprintln!("{why}");
+        // For the task's status. This fails once the standard input is that of the program.
+        let _ = send(io::stdin(), why.as_bytes(), SendFlags::NOSIGNAL | SendFlags::DONTWAIT);
         ExitCode::FAILURE
     })
 }
@@ -84,7 +88,7 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
         match unsafe { fork() }.map_err(step("start the first process"))? {
             ForkResult::Parent { child } => {
                 drop(to);
-                // The agent waits until nobody has its pipe any more.
+                // The agent waits until nobody has its socket any more.
                 dup2_stdin(&input).map_err(step("replace the standard input"))?;
                 return init::follow(child, from, status).map_err(step("wait for the container"));
             }

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, PipeWriter, Write as _};
+use std::io::{self, Write as _};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::User;
+use rustix::net::{RecvFlags, recv};
 
 use super::fork_server::SANDBOX_VARIABLE;
 use super::sandbox::{SandboxError, failed, give_to, limited, make_sandbox, outputs, owner_of};
@@ -27,7 +29,7 @@ use crate::containers::{ContainerConfig, ContainerizerSettings, environment};
 #[derive(Debug)]
 pub(crate) struct Launcher {
     pub(crate) pid: u32,
-    input: PipeWriter,
+    input: UnixStream,
 }
 
 impl Launcher {
@@ -36,10 +38,17 @@ impl Launcher {
         self.input.write_all(b"\n")
     }
 
-    /// Blocks until the launcher has made its namespaces and mounts, or has ended. Then it closes its end of the pipe.
-    pub(crate) fn wait_until_inside(self) {
-        let mut pipe = [PollFd::new(self.input.as_fd(), PollFlags::empty())];
-        while poll(&mut pipe, PollTimeout::NONE) == Err(nix::Error::EINTR) {}
+    /// Blocks until the launcher has made its namespaces and mounts, or has ended. Then it closes its end of the socket.
+    pub(crate) fn wait_until_inside(&self) {
+        let mut socket = [PollFd::new(self.input.as_fd(), PollFlags::empty())];
+        while poll(&mut socket, PollTimeout::NONE) == Err(nix::Error::EINTR) {}
+    }
+
+    /// Why the launcher has ended before it got to its program, if it has.
+    pub(crate) fn failure(&self) -> Option<String> {
+        let mut text = [0; 1024];
+        let (length, _) = recv(&self.input, &mut text, RecvFlags::DONTWAIT).ok()?;
+        (length > 0).then(|| String::from_utf8_lossy(&text[..length]).into_owned())
     }
 }
 
@@ -224,8 +233,8 @@ fn launch(
     [stdout, stderr]: [OwnedFd; 2],
 ) -> Result<Launcher, SandboxError> {
     let starting = |source| SandboxError::Start { program: settings.launcher.clone(), source };
-    let (waits, mut input) = io::pipe().map_err(starting)?;
-    // This closes the read end here, so that writing the plan fails if the launcher is dead.
+    let (waits, mut input) = UnixStream::pair().map_err(starting)?;
+    // This closes the other end here, so that writing the plan fails if the launcher is dead.
     let pid = spawn(settings, config, word, [waits.into(), stdout, stderr]).map_err(starting)?;
     settings.tracker.add(&config.id, pid);
     let mut line = serde_json::to_vec(plan).map_err(|error| starting(error.into()))?;
