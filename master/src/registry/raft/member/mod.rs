@@ -91,6 +91,8 @@ struct PendingWrite {
     messages: Vec<Message>,
     /// The index of the leader's snapshot in this write.
     installed: Option<u64>,
+    /// The term in this write, once it has begun.
+    term: Option<u64>,
 }
 
 pub(crate) struct Member {
@@ -108,6 +110,7 @@ pub(crate) struct Member {
     /// What the next write contains.
     next_write: Option<PendingWrite>,
     writing: Option<PendingWrite>,
+    durable_term: u64,
     outbox: Vec<Message>,
     /// Bytes of log entries since the last snapshot.
     log_size: usize,
@@ -149,7 +152,8 @@ impl Member {
             ..Config::default()
         };
         // Before the restart this member may have promised a leader not to vote. In term 0 it has promised nothing.
-        let ticks_since_leader = if stored.hard_state.term == 0 { ELECTION_TICKS } else { 0 };
+        let durable_term = stored.hard_state.term;
+        let ticks_since_leader = if durable_term == 0 { ELECTION_TICKS } else { 0 };
         let log_size = stored.entries.iter().map(|entry| entry.data.len()).sum();
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let mut member = Member {
@@ -163,6 +167,7 @@ impl Member {
             heartbeats: Heartbeats::default(),
             next_write: None,
             writing: None,
+            durable_term,
             outbox: Vec::new(),
             log_size,
             snapshot_after,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use raft::StateRole;
-use raft::eraftpb::{Entry, EntryType, MessageType};
+use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::{Applied, Member, MemberError, Output, PendingWrite, SnapshotJob, SnapshotMade};
 use crate::registry::raft::heartbeats::Heartbeats;
@@ -33,6 +33,7 @@ impl Member {
             }
             // Every write includes the commit index, which alone is not worth a write.
             next.write.hard_state = Some(self.node.store().hard_state.clone());
+            next.term = Some(self.node.store().hard_state.term);
             output.write = Some(std::mem::take(&mut next.write));
             self.writing = Some(next);
             break;
@@ -51,7 +52,15 @@ impl Member {
         output.messages.extend(messages);
         let next = self.next_write.get_or_insert_default();
         next.ready = ready.number();
-        next.messages.extend(ready.take_persisted_messages());
+        for message in ready.take_persisted_messages() {
+            let is_alive = message.get_msg_type() == MessageType::MsgHeartbeatResponse;
+            if is_alive && self.writing.is_some() && message.term == self.durable_term {
+                // A slow disk must not cost the leader its lease. The commit index may not be durable, so it is left out.
+                output.messages.push(Message { commit: 0, ..message });
+            } else {
+                next.messages.push(message);
+            }
+        }
 
         if !ready.snapshot().is_empty() {
             let metadata = ready.snapshot().get_metadata();
@@ -93,6 +102,7 @@ impl Member {
 
     pub(super) fn after_write(&mut self, written: PendingWrite) {
         self.node.on_persist_ready(written.ready);
+        self.durable_term = written.term.unwrap_or(self.durable_term);
         if let Some(index) = written.installed {
             self.node.advance_apply_to(index);
         }

@@ -109,6 +109,24 @@ fn an_answer_waits_until_the_write_is_durable() {
     assert_eq!(member.applied(), 4);
 }
 
+#[test]
+fn heartbeats_of_a_durable_term_are_answered_during_a_write() {
+    let answers_at_once = |member: &mut Member, message| {
+        member.receive(message, Time::default());
+        let messages = member.output().unwrap().messages;
+        messages.iter().map(|it| (it.get_msg_type(), it.commit)).collect::<Vec<_>>()
+    };
+    let mut member = member();
+    assert_eq!(answers_at_once(&mut member, append(1, (3, 1), Some(4))), []);
+    assert_eq!(answers_at_once(&mut member, heartbeat(1, 3)), [(MessageType::MsgHeartbeatResponse, 0)]);
+    assert_eq!(answers_at_once(&mut member, heartbeat(2, 3)), [], "a restart would forget this term");
+    member.persisted();
+    assert_eq!(answers(&mut member).len(), 2);
+    assert_eq!(answers_at_once(&mut member, heartbeat(2, 3)), [(MessageType::MsgHeartbeatResponse, 3)]);
+    assert_eq!(answers_at_once(&mut member, append(2, (4, 1), Some(5))), []);
+    assert_eq!(answers_at_once(&mut member, heartbeat(2, 3)), [(MessageType::MsgHeartbeatResponse, 0)]);
+}
+
 /// Whether the member votes for a candidate with the same log.
 fn votes(member: &mut Member, term: u64) -> bool {
     (0..ELECTION_TICKS).for_each(|_| member.tick(Time::default()));
