@@ -114,6 +114,22 @@ fn a_master_that_was_away_finds_the_group_as_it_is_now() {
 }
 
 #[test]
+fn a_master_that_was_away_needs_the_new_list_if_all_that_it_knew_are_gone() {
+    let (mut group, first) = Group::with_leader(3, 1);
+    let (away, gone) = ((first + 1) % 3, (first + 2) % 3);
+    group.isolate(away);
+    assert_eq!(group.ask_for(first, |it, ctx| it.add(at(3), ctx)), Ok(()));
+    assert_eq!(group.ask_for(first, move |it, ctx| it.remove(at(gone), ctx)), Ok(()));
+    [gone, first].into_iter().for_each(|n| group.crash(n));
+    group.sim.network().heal();
+    group.run_for(Duration::from_secs(20));
+    assert_eq!(group.leader(), None, "nobody is obeyed for a name that he claims");
+    assert!(group.give_new_list());
+    group.run_for(Duration::from_secs(5));
+    assert_eq!(group.leader(), Some(3));
+}
+
+#[test]
 fn a_member_that_moved_takes_part_once_the_group_knows_its_address() {
     let (mut group, leader) = Group::with_leader(3, 1);
     let n = (leader + 1) % 3;

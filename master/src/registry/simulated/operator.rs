@@ -11,7 +11,7 @@ use rand::Rng as _;
 use super::{Group, at};
 use crate::registry::ChangeError;
 use crate::registry::disk::MemoryDisk;
-use crate::registry::raft::Role;
+use crate::registry::raft::{Member, Role};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Goal {
@@ -76,6 +76,22 @@ impl Group {
         if let Some(n) = (0..self.nodes.len()).find(|n| !self.is_member(*n)) {
             self.begin(Goal::Add(n));
         }
+    }
+
+    /// Restarts the masters whose group lacks the last master, which has joined, with a list that has it. Until then they
+    /// take it for a stranger, unless another member tells them of it. Returns whether there were any.
+    pub(super) fn give_new_list(&mut self) -> bool {
+        let last = self.nodes.len() - 1;
+        let lacks_it =
+            |member: &Member| !member.members().by_id.values().any(|it| *it == at(last).to_string());
+        if self.look(last, lacks_it) != Some(false) {
+            return false;
+        }
+        self.founders = (0..=last).map(at).collect();
+        let is_behind = |member: &Member| !member.waits_for_group() && lacks_it(member);
+        let behind: Vec<_> = (0..last).filter(|n| self.look(*n, is_behind) == Some(true)).collect();
+        behind.iter().for_each(|n| self.restart(*n));
+        !behind.is_empty()
     }
 
     fn begin(&mut self, goal: Goal) {

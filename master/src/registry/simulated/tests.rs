@@ -36,8 +36,11 @@ fn live(seed: u64, size: usize) -> (usize, usize, [usize; 3], u64) {
     }
     group.heal();
     group.request();
-    let deadline = group.sim.now() + SETTLE;
+    let (mut deadline, mut has_new_list) = (group.sim.now() + SETTLE, false);
     while !group.settled() {
+        if group.sim.now() >= deadline && !has_new_list && group.leader().is_none() && group.give_new_list() {
+            (deadline, has_new_list) = (deadline + SETTLE, true);
+        }
         assert!(group.sim.now() < deadline, "the group of {size} has not settled: {}", group.describe());
         group.run_for(Duration::from_millis(100));
         group.replace_failed();
