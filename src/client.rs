@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::Args;
@@ -19,6 +20,16 @@ use crate::refusal::Refusal;
 
 /// The leader may change during a request, so that it redirects again.
 const MAX_REDIRECTS: usize = 4;
+/// How long a command waits for a leader. That is enough for three elections.
+const ELECTIONS: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(50);
+/// A short page that only the leader answers.
+const OF_LEADER: &str = "/maintenance/status";
+
+/// Masters answer, but none of them has taken the request, so it is safe to repeat.
+#[derive(Debug, thiserror::Error)]
+#[error("no leading master answers: {0}; `mesos masters` shows the group")]
+struct NoLeader(String);
 
 /// Which cluster to ask.
 #[derive(Args, Debug, Clone)]
@@ -128,16 +139,27 @@ impl Client {
 
     /// The address of the master that leads.
     pub(crate) fn leader(&self) -> anyhow::Result<HostPort> {
-        self.get_from("/maintenance/status").map(|(leader, _)| leader)
+        self.get_from(OF_LEADER).map(|(leader, _)| leader)
     }
 
     /// The leader, and its answer.
     fn get_from(&self, path: &str) -> anyhow::Result<(HostPort, Response)> {
-        let mut failures = Vec::new();
+        through_election(|| self.get_once(path))
+    }
+
+    fn get_once(&self, path: &str) -> anyhow::Result<(HostPort, Response)> {
+        let (mut failures, mut no_leader) = (Vec::new(), None);
         for master in &self.masters {
-            match http::request(master, "GET", path) {
-                Ok(response) => {
-                    let (leader, response) = follow_redirects(master, response, "GET")?;
+            let response = match http::request(master, "GET", path) {
+                Ok(response) => response,
+                Err(error) => {
+                    failures.push(format!("{error:#}"));
+                    continue;
+                }
+            };
+            let followed = follow_redirects(master, response, "GET");
+            match followed.and_then(|(at, response)| Ok((from_leader(&at, response)?, at))) {
+                Ok((response, leader)) => {
                     // Ours says what it does not know.
                     let says_nothing = response.body.is_empty() || response.body.starts_with("404");
                     if response.status == 404 && says_nothing && path.starts_with("/views/") {
@@ -146,10 +168,11 @@ impl Client {
                     }
                     return checked(response).map(|response| (leader, response));
                 }
-                Err(error) => failures.push(format!("{error:#}")),
+                // This master may be cut off from the others.
+                Err(error) => no_leader = no_leader.or(Some(error)),
             }
         }
-        Err(Refusal::NoAnswer(failures).into())
+        Err(no_leader.unwrap_or_else(|| Refusal::NoAnswer(failures).into()))
     }
 
     /// Has the leader change the cluster.
@@ -165,7 +188,10 @@ impl Client {
 
     /// Asks the leader by the operator API. The answer is null if it has no content.
     pub(crate) fn ask(&self, call: &Value) -> anyhow::Result<Value> {
-        let response = http::post(&self.leader()?, "/api/v1", &call.to_string())?;
+        let response = through_election(|| {
+            let (leader, _) = self.get_once(OF_LEADER)?;
+            from_leader(&leader, http::post(&leader, "/api/v1", &call.to_string())?)
+        })?;
         if response.status == 202 {
             // Asked for, and not confirmed yet.
             if !response.body.is_empty() {
@@ -207,6 +233,29 @@ impl Client {
     }
 }
 
+/// Repeats a request while masters elect a leader.
+#[expect(clippy::disallowed_methods, reason = "not an actor")]
+fn through_election<T>(mut request: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let end = Instant::now() + ELECTIONS;
+    loop {
+        match request() {
+            Err(error) if error.is::<NoLeader>() && Instant::now() < end => std::thread::sleep(PAUSE),
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Refuses the answer of a master that does not lead. Other answers with 503 may come after a change has begun.
+fn from_leader(master: &HostPort, response: Response) -> anyhow::Result<Response> {
+    let why = match (response.status, response.body.trim()) {
+        (307, _) => "has just lost the lead",
+        (503, "No leader elected") => "knows of none",
+        (503, "Master has not finished recovery") => "still reads the registry",
+        _ => return Ok(response),
+    };
+    Err(NoLeader(format!("{master} {why}")).into())
+}
+
 pub(crate) const NO_ACCOUNT: &str = "this cluster wants to know who you are, or does not know this account: give a --credential, or an account \
                           to the context (`mesos contexts add --help`)";
 
@@ -224,7 +273,6 @@ pub(crate) fn known(response: Response) -> anyhow::Result<Response> {
     Err(Refusal::NotAllowed(why.to_owned()).into())
 }
 
-/// An answer that is no error.
 /// The body of an answer, which may have any length. `account` is a header.
 pub(crate) fn open(from: &HostPort, path: &str, account: &str) -> anyhow::Result<BufReader<Socket>> {
     let (response, body) = http::open(from, path, account)?;
@@ -236,6 +284,7 @@ pub(crate) fn ask_agent(agent: &HostPort, method: &str, path: &str, body: &str) 
     checked(http::ask_agent(agent, method, path, body)?).map(|response| response.body)
 }
 
+/// An answer that is no error.
 fn checked(response: Response) -> anyhow::Result<Response> {
     let response = known(response)?;
     let why = || response.body.trim().to_owned();
@@ -266,9 +315,11 @@ pub(crate) fn follow_redirects(
             .and_then(|rest| rest.split_once('/'))
             .with_context(|| format!("{at} redirects to `{location}`, which is not the URL of a master"))?;
         at = authority.parse()?;
-        response = http::request(&at, method, &format!("/{path}"))?;
+        // A standby names a dead leader until its election timeout.
+        response = http::request(&at, method, &format!("/{path}"))
+            .map_err(|error| NoLeader(format!("{master} names {at}: {error:#}")))?;
     }
-    bail!("{master} and other masters redirect to each other; no master leads yet")
+    Err(NoLeader(format!("{master} and others redirect to each other")).into())
 }
 
 /// A path with parameters. Those without a value are left out.
@@ -298,7 +349,42 @@ pub(crate) fn encoded(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+
     use super::*;
+
+    /// A master that gives these answers, one to each request: what follows `HTTP/1.1`.
+    fn master(answers: &'static [&str]) -> HostPort {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        std::thread::spawn(move || {
+            for (answer, client) in answers.iter().zip(listener.incoming()) {
+                let mut client = client.unwrap();
+                assert!(client.read(&mut [0; 4096]).unwrap() > 0);
+                write!(client, "HTTP/1.1 {answer}").unwrap();
+            }
+        });
+        address.into()
+    }
+
+    const OK: &str = "200 OK\r\n\r\n7";
+    const NONE: &str = "503 Service Unavailable\r\n\r\nNo leader elected";
+
+    #[test]
+    fn a_call_is_repeated_only_while_no_leader_has_taken_it() {
+        const DEAD: &str = "307 Temporary Redirect\r\nLocation: //127.0.0.1:1/master/state\r\n\r\n";
+        let client = Client { masters: vec![master(&[DEAD, NONE, OK, NONE, OK, DEAD, OK, OK])] };
+        assert_eq!(client.ask(&Value::Null).unwrap(), 7);
+        let client = Client { masters: vec![master(&[OK, "503 Service Unavailable\r\n\r\nlost", OK, OK])] };
+        assert_eq!(client.ask(&Value::Null).unwrap_err().to_string(), "lost");
+    }
+
+    #[test]
+    fn a_master_without_a_leader_does_not_hide_the_others() {
+        let client = Client { masters: vec![master(&[NONE]), master(&[OK])] };
+        assert_eq!(client.get_once("/").unwrap().0, client.masters[1]);
+    }
 
     #[test]
     fn parameters_are_encoded_and_empty_ones_left_out() {
