@@ -34,7 +34,8 @@ fn bench() -> Result<(), Box<dyn Error>> {
     let work = scratch()?;
     let master = Daemon::master(&[&format!("--work_dir={}", work.join("master").display())])?;
     let work_dir = format!("--work_dir={}", work.join("agent").display());
-    let flags = [&*work_dir, "--resources=cpus:1000;mem:262144;disk:65536"];
+    let patience = "--executor_reregistration_timeout=15secs";
+    let flags = [&*work_dir, "--resources=cpus:1000;mem:262144;disk:65536", patience];
     let agent = Daemon::agent(&master, &flags)?;
     let mut scheduler = Scheduler::subscribe(master.address)?;
     let mut took = Vec::new();

@@ -258,8 +258,9 @@ fn statistics(cluster: &mut Cluster) -> Result<(), Box<dyn Error>> {
         let start = Instant::now();
         let all = get_json(cluster.agent.address, "/containers")?;
         took.push(ms(start));
-        let measured =
-            all.as_array().into_iter().flatten().filter(|it| it["statistics"]["mem_rss_bytes"].is_u64());
+        let all = all.as_array().into_iter().flatten();
+        let staying = all.filter(|it| it["executor_id"].as_str().is_some_and(|id| id.starts_with("stays-")));
+        let measured = staying.filter(|it| it["statistics"]["mem_rss_bytes"].is_u64());
         if measured.count() != n_tasks {
             return Err(format!("not all of {n_tasks} containers are measured").into());
         }

@@ -4,6 +4,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -252,9 +253,15 @@ impl Daemon {
     }
 }
 
-/// A port that is not in use.
+/// A port that is not in use, and was not given before. It is below those that the kernel gives to sockets without a port.
 pub fn free_port() -> io::Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+    static N_GIVEN: AtomicU32 = AtomicU32::new(0);
+    const FIRST: u32 = 18_000;
+    const N: u32 = 10_000;
+    // Each bench starts at another port.
+    let next = || (FIRST + (std::process::id() * 97 + N_GIVEN.fetch_add(1, Ordering::Relaxed)) % N) as u16;
+    let mut ports = std::iter::repeat_with(next).take(N as usize);
+    ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).ok_or(io::ErrorKind::AddrInUse.into())
 }
 
 /// Waits until `is_true`, for [`TIMEOUT`] at most.

@@ -80,8 +80,12 @@ impl Scheduler {
         Ok(scheduler)
     }
 
-    /// The next event.
+    /// The next event. Offers that came while another event was awaited are first.
     pub fn next_event(&mut self) -> io::Result<Event> {
+        self.offers.pop_front().map_or_else(|| self.read_event(), Ok)
+    }
+
+    fn read_event(&mut self) -> io::Result<Event> {
         loop {
             let record = self.decoder.next_record().map_err(|error| broken(error.to_string()))?;
             if let Some(record) = record {
@@ -100,7 +104,7 @@ impl Scheduler {
             return Ok(earlier);
         }
         loop {
-            let event = self.next_event()?;
+            let event = self.read_event()?;
             if event.r#type() == kind {
                 return Ok(event);
             }

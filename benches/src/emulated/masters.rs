@@ -49,10 +49,10 @@ impl Group {
             }
         }
         self.find_leader()?;
-        let leader = self.leader;
         let members = || {
-            let group = get_json(leader, "/masters").unwrap_or_default();
-            group["masters"].as_array().cloned().unwrap_or_default()
+            let mut groups = self.answers("/masters").filter_map(|it| it["masters"].as_array().cloned());
+            // Only the leader knows how far all are.
+            groups.find(|members| members.iter().all(|it| it["matched"].is_u64())).unwrap_or_default()
         };
         let last = members().iter().filter_map(|it| it["matched"].as_u64()).max();
         let has_caught_up = |it: &&Value| {
@@ -60,7 +60,14 @@ impl Group {
             runs && it["matched"].as_u64() >= last
         };
         let n_caught_up = || members().iter().filter(has_caught_up).count();
-        eventually("the standbys have caught up", || n_caught_up() == self.addresses.len())
+        eventually("the standbys have caught up", || n_caught_up() == self.addresses.len())?;
+        self.find_leader()
+    }
+
+    /// What the masters answer, the last known leader first. On a busy machine the lead may change at any time.
+    fn answers<'a>(&'a self, path: &'a str) -> impl Iterator<Item = Value> + 'a {
+        let others = self.running.iter().map(|it| it.address).filter(|it| *it != self.leader);
+        std::iter::once(self.leader).chain(others).filter_map(move |master| get_json(master, path).ok())
     }
 
     /// Waits until a master serves. It is [`Group::leader`] from then on.
@@ -88,12 +95,12 @@ impl Group {
 
     /// A metric of the leader.
     pub fn metric(&self, name: &str) -> Option<f64> {
-        get_json(self.leader, "/metrics/snapshot").ok()?[name].as_f64()
+        self.answers("/metrics/snapshot").find(|it| it["master/elected"] == 1.0)?[name].as_f64()
     }
 
     /// The number of entries in a list of the leader, such as `agents`, that match a filter.
     pub fn count(&self, list: &str, filter: &str) -> Option<usize> {
-        let window = get_json(self.leader, &format!("/views/{list}?rows=1&filter={filter}")).ok()?;
+        let window = self.answers(&format!("/views/{list}?rows=1&filter={filter}")).next()?;
         window["matching"].as_u64().map(|n| n as usize)
     }
 
