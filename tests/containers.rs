@@ -42,7 +42,13 @@ use api::v1::{
 use framework::Framework;
 use images::TestImage;
 use serde_json::json;
-use support::{Cluster, Daemon, SOON, agent_command, eventually, get_json, mesos, post};
+use support::{
+    Cluster, Daemon, SOON, agent_command, eventually, eventually_is, free_port, get_json, mesos,
+    patient_master, post,
+};
+
+/// Held by the tests that raise the load of the machine, or read it.
+static LOAD: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
 /// A cluster whose agent has these flags. `None` if the machine cannot have them. In CI that fails the test.
 fn cluster(test: &str, flags: &[&str]) -> Option<(Cluster, u16)> {
@@ -53,9 +59,6 @@ fn cluster(test: &str, flags: &[&str]) -> Option<(Cluster, u16)> {
 
 /// The same with any change of the agent's command.
 fn cluster_with(test: &str, change: &dyn Fn(&mut Command)) -> Option<(Cluster, u16)> {
-    let mut cluster = Cluster::start();
-    cluster.agent.signal("-USR1");
-    cluster.agent.wait(SOON);
     let is_root = nix::unistd::geteuid().is_root();
     if !is_root {
         assert!(std::env::var("CI").as_deref() != Ok("true"), "{test}: needs root");
@@ -63,9 +66,11 @@ fn cluster_with(test: &str, change: &dyn Fn(&mut Command)) -> Option<(Cluster, u
         return None;
     }
     let root = format!("--cgroups_root={}", root_of(test));
-    let mut command = agent_command(cluster.port, cluster.dir.path());
+    let (port, dir) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let master = patient_master(port, dir.path());
+    let mut command = agent_command(port, dir.path());
     change(&mut command);
-    cluster.agent = Daemon::start(command.arg(root));
+    let cluster = Cluster { port, master, agent: Daemon::start(command.arg(root)), dir };
     let mut port = 0;
     eventually(SOON, "the agent is there", || {
         let slaves = get_json(cluster.port, "/slaves");
@@ -222,12 +227,12 @@ fn a_task_gets_what_it_was_given_and_no_more() {
     framework.until("bursts", "TASK_FINISHED");
     framework.launch("spins", "while :; do :; done & while :; do :; done & while :; do :; done");
     framework.until("spins", "TASK_RUNNING");
-    let mut usage = Default::default();
-    eventually(SOON, "it is held back", || {
-        usage = get_json(port, "/containers")[0]["statistics"].clone();
-        usage["cpus_nr_throttled"].as_u64() > Some(5) && usage["mem_rss_bytes"].as_u64() > Some(0)
+    eventually_is(SOON, "it is held back, and its memory and threads are counted", [true; 3], || {
+        let all = get_json(port, "/containers");
+        let spins = all.as_array().into_iter().flatten().find(|it| it["executor_id"] == "spins");
+        let usage = |name: &str| spins.and_then(|it| it["statistics"][name].as_u64());
+        [usage("cpus_nr_throttled") > Some(5), usage("mem_rss_bytes") > Some(0), usage("threads") >= Some(4)]
     });
-    assert!(usage["threads"].as_u64() >= Some(4), "{usage}");
     framework.launch("disk", "head -c 1 /dev/vda /dev/sda /dev/loop0 /dev/mem && exit 9; echo > /dev/null");
     framework.until("disk", "TASK_FINISHED");
     framework.launch_with("fills", "head -c 30m /dev/zero > file; sleep 1000", |task| {
@@ -382,7 +387,11 @@ fn tasks_have_networks_of_their_own() {
     eventually(SOON, "it answers at the port of its host", || {
         read(&format!("{}:31099", Address::IP)) == "serves"
     });
-    let containers = read(&format!("{}:{port}/containers", Address::IP));
+    let mut containers = String::new();
+    eventually(SOON, "the agent answers", || {
+        containers = read(&format!("{}:{port}/containers", Address::IP));
+        containers.ends_with(']')
+    });
     let containers: serde_json::Value = serde_json::from_str(&containers).expect("JSON");
     let counted = ["net_rx_bytes", "net_tx_bytes"].map(|name| containers[0]["statistics"][name].as_u64());
     assert!(counted.iter().all(|bytes| *bytes > Some(0)), "{containers}");

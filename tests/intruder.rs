@@ -133,9 +133,13 @@ fn heartbeats_of_other_processes_do_not_change_the_term() {
             ]))
         })
         .collect();
-    let serves = |port: &&u16| get(**port, "/state").is_some_and(|(status, _)| status == 200);
-    eventually(SOON, "a master leads", || ports.iter().any(|port| serves(&port)));
-    let standby = *ports.iter().find(|port| !serves(port)).unwrap();
+    // A master that names the leader has the group, and its term.
+    let mut standby = None;
+    eventually(SOON, "a master stands by", || {
+        standby = ports.iter().copied().find(|port| get(*port, "/state").is_some_and(|it| it.0 == 307));
+        standby.is_some()
+    });
+    let standby = standby.unwrap();
     let before = term(standby);
     let connection = Connection::with(standby, &[]);
     let known = connection.ask(Purpose::Knowing, 0);

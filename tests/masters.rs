@@ -5,7 +5,8 @@ mod support;
 use std::process::Stdio;
 
 use support::{
-    Cluster, Daemon, SOON, eventually, free_port, get, get_json, master_command, mesos, post, processes_with,
+    Cluster, Daemon, SOON, eventually, eventually_is, free_port, get, get_json, master_command, mesos, post,
+    processes_with,
 };
 
 struct Masters {
@@ -72,6 +73,17 @@ impl Masters {
         (done.status.code(), text(&done.stdout), text(&done.stderr))
     }
 
+    /// Hands the lead over, and returns what the command lists. A master that is still catching up refuses at first.
+    fn transfer(&self, to: usize) -> String {
+        let mut listed = String::new();
+        eventually_is(SOON, "the lead is handed over", Ok(()), || {
+            let (code, out, error) = self.change(&["transfer", &self.at(to)]);
+            listed = out;
+            if code == Some(0) { Ok(()) } else { Err(error) }
+        });
+        listed
+    }
+
     /// The address and the role of each master that the command lists.
     fn roles(&self, listed: &str) -> Vec<(String, String)> {
         let rows = listed.lines().filter(|line| line.starts_with("127.0.0.1:"));
@@ -100,9 +112,8 @@ impl Masters {
 #[test]
 fn a_task_survives_killed_and_stopped_leaders() {
     let mut masters = Masters::start();
-    let first = masters.leader_among(&[0, 1, 2], 0);
     let mut agent = masters.agent();
-    masters.leader_among(&[first], 1);
+    masters.leader_among(&[0, 1, 2], 1);
     let command = format!("sleep 600{}", std::process::id());
     let list = masters.list();
     let mut execute = Daemon::start(
@@ -111,38 +122,50 @@ fn a_task_survives_killed_and_stopped_leaders() {
             .stdout(Stdio::null())
             .stderr(Stdio::inherit()),
     );
-    let running = |port: u16| {
-        let state = get_json(port, "/state");
-        state["frameworks"][0]["active"] == true
-            && state["frameworks"][0]["tasks"][0]["state"] == "TASK_RUNNING"
+    // On a busy machine the lead may change at any time, so each step looks for the leader anew.
+    let ports = masters.ports.clone();
+    let leader_with_task = |but: Option<usize>| {
+        let has_task = |n: &usize| {
+            let state = get_json(ports[*n], "/state");
+            let framework = &state["frameworks"][0];
+            state["activated_slaves"].as_u64() == Some(1)
+                && framework["active"] == true
+                && framework["tasks"][0]["state"] == "TASK_RUNNING"
+        };
+        let mut leader = None;
+        eventually(SOON, "a master serves, with the agent, the framework and its task", || {
+            leader = (0..3).filter(|n| Some(*n) != but).find(has_task);
+            leader.is_some()
+        });
+        leader.expect("found")
     };
-    eventually(SOON, "the task runs", || running(masters.ports[first]));
+    let all_are_there = |masters: &Masters| {
+        eventually_is(SOON, "one serves, and two stand by", [200, 307, 307], || {
+            let mut answers = [0, 1, 2].map(|n| masters.status(n, "/state").unwrap_or_default());
+            answers.sort_unstable();
+            answers
+        });
+    };
 
-    // Kills the leader: the next one has the agent, the framework and its task.
-    masters.running[first].signal("-KILL");
-    masters.running[first].wait(SOON);
-    let others: Vec<usize> = (0..3).filter(|n| *n != first).collect();
-    let second = masters.leader_among(&others, 1);
-    eventually(SOON, "the task is known again", || running(masters.ports[second]));
-    masters.running[first] = masters.master(first);
-    eventually(SOON, "it stands by", || masters.status(first, "/state") == Some(307));
+    let killed = leader_with_task(None);
+    masters.running[killed].signal("-KILL");
+    masters.running[killed].wait(SOON);
+    leader_with_task(Some(killed));
+    masters.running[killed] = masters.master(killed);
+    all_are_there(&masters);
 
-    // Stops the leader: the same. When it continues, it does not serve.
-    masters.running[second].signal("-STOP");
-    let others: Vec<usize> = (0..3).filter(|n| *n != second).collect();
-    let third = masters.leader_among(&others, 1);
-    eventually(SOON, "the task is known again", || running(masters.ports[third]));
-    masters.running[second].signal("-CONT");
-    assert_ne!(masters.status(second, "/state"), Some(200), "a master does not serve with an expired lease");
-    eventually(SOON, "it stands by", || masters.status(second, "/state") == Some(307));
-    assert_eq!(masters.status(third, "/state"), Some(200));
+    let stopped = leader_with_task(None);
+    masters.running[stopped].signal("-STOP");
+    leader_with_task(Some(stopped));
+    masters.running[stopped].signal("-CONT");
+    assert_ne!(masters.status(stopped, "/state"), Some(200), "a master does not serve with an expired lease");
+    all_are_there(&masters);
 
-    let listed = mesos().args(["masters", "list", &format!("--master={list}")]).output().expect("it runs");
-    let text = String::from_utf8_lossy(&listed.stdout).into_owned();
-    assert!(listed.status.success(), "{text}");
-    let leads = format!("127.0.0.1:{}", masters.ports[third]);
-    let line = text.lines().find(|line| line.starts_with(&leads)).expect("the leader is listed");
-    assert!(line.contains("leader") && text.matches("standby").count() == 2, "{text}");
+    eventually(SOON, "the command lists the leader and two standbys", || {
+        let (leader, (code, listed, _)) = (leader_with_task(None), masters.change(&["list"]));
+        let is_listed = masters.roles(&listed).contains(&(masters.at(leader), "leader".into()));
+        code == Some(0) && is_listed && listed.matches("standby").count() == 2
+    });
 
     assert!(execute.is_running(), "the task still runs");
     assert!(!processes_with(&command).is_empty());
@@ -171,8 +194,7 @@ fn followed_lists_go_on_with_the_next_leader() {
         });
     };
     is_seen("before");
-    let (code, _, error) = masters.change(&["transfer", &masters.at((first + 1) % 3)]);
-    assert_eq!(code, Some(0), "{error}");
+    masters.transfer((first + 1) % 3);
     is_seen("afterwards");
 }
 
@@ -181,8 +203,7 @@ fn masters_are_added_removed_and_replaced() {
     let mut masters = Masters::start();
     let first = masters.leader_among(&[0, 1, 2], 0);
     let second = (first + 1) % 3;
-    let (code, listed, error) = masters.change(&["transfer", &masters.at(second)]);
-    assert_eq!(code, Some(0), "{error}");
+    let listed = masters.transfer(second);
     assert!(masters.roles(&listed).contains(&(masters.at(second), "leader".into())), "{listed}");
 
     // A fourth master can be added only when it runs.
@@ -236,9 +257,12 @@ fn a_new_group_starts_from_the_copy_of_one_registry() {
     let mut masters = Masters::start();
     let agent = masters.agent();
     let leader = masters.leader_among(&[0, 1, 2], 1);
-    let id = |port| get_json(port, "/slaves")["slaves"][0]["id"].clone();
-    let agent_id = id(masters.ports[leader]);
-    assert!(agent_id.is_string());
+    let id = |port| get_json(port, "/slaves")["slaves"][0]["id"].as_str().map(str::to_owned);
+    let mut agent_id = None;
+    eventually(SOON, "the id of the agent", || {
+        agent_id = masters.ports.iter().find_map(|port| id(*port));
+        agent_id.is_some()
+    });
     for master in &mut masters.running {
         master.signal("-KILL");
         master.wait(SOON);
@@ -278,7 +302,9 @@ fn a_new_group_starts_from_the_copy_of_one_registry() {
 #[test]
 fn the_registry_of_a_running_master_is_imported_and_its_tasks_go_on() {
     let mut cluster = Cluster::start();
-    let mut task = cluster.execute("stays", "sleep 3; exit 5");
+    let end = cluster.dir.path().join("end");
+    let script = format!("until [ -e {} ]; do sleep 0.05; done; exit 5", end.display());
+    let mut task = cluster.execute("stays", &script);
     eventually(SOON, "it runs", || {
         get_json(cluster.port, "/state-summary")["slaves"][0]["TASK_RUNNING"] == 1
     });
@@ -302,7 +328,10 @@ fn the_registry_of_a_running_master_is_imported_and_its_tasks_go_on() {
     cluster.wait_for_agents(1);
     assert_eq!(id(cluster.port), before, "the agent keeps its id");
     assert_eq!(get_json(cluster.port, "/weights")[0]["weight"], 3.5);
-    assert!(!task.wait(SOON).success(), "the task has gone on to its own end");
+    std::fs::write(end, "").expect("written");
+    assert!(!task.wait(SOON).success());
+    let said = task.output();
+    assert!(said.contains("exited with status 5"), "the task has gone on to its own end: {said}");
 }
 
 #[test]

@@ -148,6 +148,8 @@ fn the_data_of_a_volume_outlives_its_tasks_and_the_agent() {
     eventually(SOON, "the volume is offered again", || framework.is_offered("v"));
     framework.accept(&[launch("second", "grep kept data/file", &[volume("v"), reserved("mem", 32.0)])]);
     framework.until("second", "TASK_FINISHED");
+    framework.shared.lock().offered.clear();
+    eventually(SOON, "the volume is free", || framework.is_offered("v"));
     framework.accept(&[
         json!({"type": "DESTROY", "destroy": {"volumes": [volume("v")]}}),
         json!({"type": "UNRESERVE", "unreserve": {"resources": [reserved("disk", 64.0), reserved("mem", 32.0)]}}),

@@ -5,7 +5,6 @@ Usage: jobs.py PATH-OF-MESOS MASTER FOLDER
 
 import os
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -16,14 +15,11 @@ import metronome
 from metronome.exceptions import MetronomeHttpError, NotFoundError
 from metronome.models import JobRun, JobSpec, ScheduleSpec
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "mixed"))
+from ports import free_port
+
 MESOS, MASTER, FOLDER = sys.argv[1:]
 SOON = 30
-
-
-def free_port():
-    with socket.socket() as it:
-        it.bind(("127.0.0.1", 0))
-        return it.getsockname()[1]
 
 
 PORT, METRONOME, CHRONOS = free_port(), free_port(), free_port()

@@ -5,8 +5,8 @@ Usage: services.py PATH-OF-MESOS MASTER FOLDER
 
 import collections.abc
 import json
+import os
 import signal
-import socket
 import subprocess
 import sys
 import threading
@@ -24,14 +24,11 @@ from marathon.models import MarathonApp, MarathonHealthCheck
 from marathon.models.app import MarathonUpgradeStrategy
 from marathon.models.group import MarathonGroup
 
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "mixed"))
+from ports import free_port
+
 MESOS, MASTER, FOLDER = sys.argv[1:]
 SOON = 30
-
-
-def free_port():
-    with socket.socket() as it:
-        it.bind(("127.0.0.1", 0))
-        return it.getsockname()[1]
 
 
 PORT, DNS_PORT = free_port(), free_port()

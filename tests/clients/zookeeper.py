@@ -6,7 +6,6 @@ Usage: zookeeper.py PATH-OF-MESOS FOLDER. Needs Debian's package `zookeeper`.
 import json
 import os
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -18,16 +17,11 @@ from kazoo.exceptions import ConnectionLoss, NoAuthError, NoNodeError, SessionEx
 sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "mixed"))
 import master as apache
+from ports import free_port
 
 MESOS, FOLDER = sys.argv[1:]
 SOON = 20
 running = []
-
-
-def free_port():
-    with socket.socket() as it:
-        it.bind(("127.0.0.1", 0))
-        return it.getsockname()[1]
 
 
 def start(name, *command):

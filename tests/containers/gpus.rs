@@ -76,7 +76,7 @@ fn a_task_can_open_only_its_own_gpus() {
     cluster.agent.signal("-KILL");
     cluster.agent.wait(SOON);
     let mut command = support::agent_command_at(port, cluster.port, cluster.dir.path());
-    change(&mut command);
+    change(command.arg("--executor_reregistration_timeout=15secs"));
     cluster.agent = Daemon::start(command.arg(format!("--cgroups_root={}", root_of(test))));
     framework.kill("second");
     framework.until("second", "TASK_KILLED");

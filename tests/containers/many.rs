@@ -44,7 +44,10 @@ fn five_hundred_containers_leave_nothing_behind() {
         "--isolation=filesystem/linux,docker/runtime,namespaces/pid,namespaces/ipc,cgroups/all,network/cni";
     let configured = format!("--network_cni_config_dir={}", path("networks").display());
     let registry = format!("--docker_registry={}", path("images").display());
-    let flags = [isolation, &configured, &registry, "--ip=10.214.0.2"];
+    // The time in which a container waits for its turn counts, too.
+    let patience = "--executor_registration_timeout=10mins";
+    let flags = [isolation, &configured, &registry, "--ip=10.214.0.2", patience];
+    let _alone = super::LOAD.lock();
     let Some((cluster, _)) = cluster(test, &flags) else { return };
 
     let framework = Framework::start(cluster.port);

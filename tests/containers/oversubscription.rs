@@ -17,13 +17,14 @@ fn cpus(amount: f64, revocable: Option<RevocableInfo>) -> impl FnOnce(&mut TaskI
 #[test]
 fn tasks_on_revocable_resources_end_first_when_the_load_rises() {
     let test = "tasks_on_revocable_resources_end_first_when_the_load_rises";
+    let _alone = LOAD.lock();
     let averages = fs::read_to_string("/proc/loadavg").expect("the load");
     let load: f64 = averages.split(' ').nth(1).and_then(|word| word.parse().ok()).expect("a number");
     let flags = [
         "--isolation=cgroups/cpu",
         "--resource_estimator=fixed:resources=cpus:2",
         "--oversubscribed_resources_interval=100ms",
-        &format!("--qos_controller=load:load_threshold_5min={}", load + 0.5),
+        &format!("--qos_controller=load:load_threshold_5min={}", load + 1.0),
     ];
     let Some((cluster, port)) = cluster(test, &flags) else { return };
     let framework = Framework::with(cluster.port, &[capability::Type::RevocableResources]);

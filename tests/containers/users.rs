@@ -17,7 +17,8 @@ const USER: u32 = 65534;
 /// The same agent as this user, with a program and a work directory that he may use.
 fn as_nobody(command: &Command, directory: &Path) -> Command {
     let program = directory.join("mesos");
-    fs::copy(command.get_program(), &program).expect("copied");
+    // A child of another test could inherit a file that this process writes, and keep it from being executed.
+    assert!(Command::new("cp").arg(command.get_program()).arg(&program).status().expect("it runs").success());
     fs::set_permissions(directory, Permissions::from_mode(0o755)).expect("opened");
     let work_dir = directory.join("work");
     fs::create_dir(&work_dir).expect("made");

@@ -13,7 +13,7 @@ use api::v1::{
 use serde_json::json;
 
 use super::framework::task;
-use super::support::{SOON, eventually, get, get_json, mesos, post};
+use super::support::{SOON, eventually, eventually_is, get, get_json, mesos, post};
 use super::{Framework, cluster, until_end};
 
 fn with_linux(linux: LinuxInfo) -> Option<ContainerInfo> {
@@ -147,17 +147,16 @@ fn a_task_of_a_group_has_limits_of_its_own() {
     framework.launch_group(vec![member("eats", eats, 48.0), member("well", "sleep 1000", 512.0)]);
     framework.until("eats", "TASK_RUNNING");
     framework.until("well", "TASK_RUNNING");
-    let nested = get_json(port, "/containers?show_nested=true");
-    let own = nested
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter(|it| it["status"]["container_id"]["parent"].is_object());
-    // The kernel adds up resident pages in batches, so a small group may have none yet.
-    let limits: Vec<_> =
-        own.map(|it| (&it["statistics"]["mem_limit_bytes"], &it["statistics"]["mem_total_bytes"])).collect();
-    assert!(limits.len() == 2 && limits.iter().all(|(_, used)| used.as_u64() > Some(0)), "{nested}");
-    assert!(limits.iter().any(|(limit, _)| **limit == 48 << 20), "{nested}");
+    // A task is reported as running a moment before it has entered its group.
+    eventually_is(SOON, "both use memory, and one has its limit", (2, 2, 1), || {
+        let all = get_json(port, "/containers?show_nested=true");
+        let is_inner = |it: &&serde_json::Value| it["status"]["container_id"]["parent"].is_object();
+        let inner: Vec<_> = all.as_array().into_iter().flatten().filter(is_inner).collect();
+        let each = |name: &'static str| inner.iter().filter_map(move |it| it["statistics"][name].as_u64());
+        // The kernel adds up resident pages in batches, so a small group may have none yet.
+        let n_using = each("mem_total_bytes").filter(|used| *used > 0).count();
+        (inner.len(), n_using, each("mem_limit_bytes").filter(|limit| *limit == 48 << 20).count())
+    });
     let mut sandboxes = Vec::new();
     let executors = cluster.dir.path().join("agent/slaves");
     find(&executors, "containers", &mut sandboxes);

@@ -4,7 +4,6 @@ import json
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import time
@@ -14,6 +13,7 @@ import urllib.request
 from agent import Agent, Disk
 from driver import Driver
 from master import Master
+from ports import free_port
 
 SOON = 30
 ACCOUNTS = {"node": "the secret of nodes", "framework": "the secret of frameworks"}
@@ -133,12 +133,6 @@ class World:
             it.node.kill()
         shutil.rmtree(self.folder, ignore_errors=True)
         return wrong
-
-
-def free_port():
-    with socket.socket() as it:
-        it.bind(("127.0.0.1", 0))
-        return it.getsockname()[1]
 
 
 def get(port, path):

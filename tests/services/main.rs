@@ -109,22 +109,29 @@ fn the_next_leader_goes_on_with_a_deployment() {
     let standby = masters.ports[(first + 1) % 3];
     assert_eq!(get(standby, "/services/v2/apps").expect("an answer").0, 307);
 
-    let running = |port: u16| get_json(port, "/services/v2/apps/web")["app"]["tasksRunning"].as_u64();
-    eventually(SOON, "some instances run", || running(masters.ports[first]) > Some(2));
-    masters.running[first].signal("-KILL");
-    masters.running[first].wait(SOON);
-    let second = masters.ports[masters.leader()];
+    // While so many executors start, the lead may change by itself. Only the leader answers.
+    let ports = masters.ports.clone();
+    let ask = |path: &str| ports.iter().map(|port| get_json(*port, path)).find(|it| !it.is_null());
+    let running = || ask("/services/v2/apps/web")?["app"]["tasksRunning"].as_u64();
+    eventually(SOON, "some instances run", || running() > Some(2));
+    let killed = masters.leader();
+    masters.running[killed].signal("-KILL");
+    masters.running[killed].wait(SOON);
     eventually(SOON, "the deployment is complete", || {
-        get_json(second, "/services/v2/deployments") == json!([]) && running(second) == Some(N)
+        ask("/services/v2/deployments") == Some(json!([])) && running() == Some(N)
     });
     // None was started twice, and none is forgotten.
     let state = get_json(agent_port, "/state");
     let executors = |kind: &str| state["frameworks"][0][kind].as_array().map_or(0, Vec::len);
     assert_eq!((executors("executors"), executors("completed_executors")), (30, 0));
 
-    let change = send(second, "PUT", "/services/v2/apps/web", &json!({"instances": 0}));
+    let mut change = (0, String::new());
+    eventually(SOON, "a leader takes the change", || {
+        change = send(ports[masters.leader()], "PUT", "/services/v2/apps/web", &json!({"instances": 0}));
+        !matches!(change.0, 307 | 503)
+    });
     assert_eq!(change.0, 200, "{}", change.1);
-    eventually(SOON, "all have ended", || running(second) == Some(0));
+    eventually(SOON, "all have ended", || running() == Some(0));
     agent.signal("-USR1");
     agent.wait(SOON);
 }

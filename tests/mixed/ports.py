@@ -1,0 +1,19 @@
+"""Ports for the daemons of a check."""
+
+import itertools
+import os
+import socket
+
+# Below those that the kernel gives to sockets without a port, so none of them takes one before its daemon does.
+CANDIDATES = (19_000 + n % 9_000 for n in itertools.count(os.getpid() * 97))
+
+
+def free_port():
+    """A port that is not in use, and was not given before."""
+    for port in CANDIDATES:
+        with socket.socket() as it:
+            try:
+                it.bind(("127.0.0.1", port))
+                return port
+            except OSError:
+                pass
