@@ -99,6 +99,8 @@ pub(crate) fn named(master: Option<&Masters>, context: Option<&str>) -> anyhow::
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     masters: Vec<HostPort>,
+    /// How long a request waits for a leader.
+    patience: Duration,
 }
 
 impl Client {
@@ -114,7 +116,12 @@ impl Client {
             // `read` never returns a file.
             Masters::File(path) => bail!("`{}` names no masters", path.display()),
         };
-        Ok(Client { masters })
+        Ok(Client { masters, patience: ELECTIONS })
+    }
+
+    /// The same client for commands that ask again by themselves: it does not wait for an election.
+    pub(crate) fn impatient(self) -> Client {
+        Client { patience: Duration::ZERO, ..self }
     }
 
     pub(crate) fn masters(&self) -> &[HostPort] {
@@ -144,7 +151,7 @@ impl Client {
 
     /// The leader, and its answer.
     fn get_from(&self, path: &str) -> anyhow::Result<(HostPort, Response)> {
-        through_election(|| self.get_once(path))
+        through_election(self.patience, || self.get_once(path))
     }
 
     fn get_once(&self, path: &str) -> anyhow::Result<(HostPort, Response)> {
@@ -188,7 +195,7 @@ impl Client {
 
     /// Asks the leader by the operator API. The answer is null if it has no content.
     pub(crate) fn ask(&self, call: &Value) -> anyhow::Result<Value> {
-        let response = through_election(|| {
+        let response = through_election(self.patience, || {
             let (leader, _) = self.get_once(OF_LEADER)?;
             from_leader(&leader, http::post(&leader, "/api/v1", &call.to_string())?)
         })?;
@@ -235,8 +242,11 @@ impl Client {
 
 /// Repeats a request while masters elect a leader.
 #[expect(clippy::disallowed_methods, reason = "not an actor")]
-fn through_election<T>(mut request: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let end = Instant::now() + ELECTIONS;
+fn through_election<T>(
+    patience: Duration,
+    mut request: impl FnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let end = Instant::now() + patience;
     loop {
         match request() {
             Err(error) if error.is::<NoLeader>() && Instant::now() < end => std::thread::sleep(PAUSE),
@@ -374,15 +384,21 @@ mod tests {
     #[test]
     fn a_call_is_repeated_only_while_no_leader_has_taken_it() {
         const DEAD: &str = "307 Temporary Redirect\r\nLocation: //127.0.0.1:1/master/state\r\n\r\n";
-        let client = Client { masters: vec![master(&[DEAD, NONE, OK, NONE, OK, DEAD, OK, OK])] };
+        let client = Client {
+            patience: 12 * ELECTIONS,
+            masters: vec![master(&[DEAD, NONE, OK, NONE, OK, DEAD, OK, OK])],
+        };
         assert_eq!(client.ask(&Value::Null).unwrap(), 7);
-        let client = Client { masters: vec![master(&[OK, "503 Service Unavailable\r\n\r\nlost", OK, OK])] };
+        let client = Client {
+            patience: 12 * ELECTIONS,
+            masters: vec![master(&[OK, "503 Service Unavailable\r\n\r\nlost", OK, OK])],
+        };
         assert_eq!(client.ask(&Value::Null).unwrap_err().to_string(), "lost");
     }
 
     #[test]
     fn a_master_without_a_leader_does_not_hide_the_others() {
-        let client = Client { masters: vec![master(&[NONE]), master(&[OK])] };
+        let client = Client { patience: 12 * ELECTIONS, masters: vec![master(&[NONE]), master(&[OK])] };
         assert_eq!(client.get_once("/").unwrap().0, client.masters[1]);
     }
 

@@ -103,7 +103,7 @@ pub(crate) fn run(flags: ExecuteFlags) -> anyhow::Result<ExitCode> {
         .name("explains".to_owned())
         .spawn(move || explain(&asked, &needed, &starts))?;
     let has_terminal = flags.tty && tasks.len() == 1 && show::is_in_foreground();
-    let show = Show::new(Client::of(&masters)?, tasks.len(), has_terminal);
+    let show = Show::new(Client::of(&masters)?.impatient(), tasks.len(), has_terminal);
     let (happens, events) = channel();
     let shows = std::thread::Builder::new().name("shows".to_owned()).spawn(move || show.run(&events))?;
     let (mut waiting, mut launched) = (tasks.len(), Some(launched));

@@ -66,6 +66,7 @@ pub(crate) fn run(flags: TopFlags) -> anyhow::Result<ExitCode> {
     let mut view = View::of(&flags.filter);
     // So that a wrong address or filter is an error, not an empty screen.
     look(&client, &view.wanted())?;
+    let client = client.impatient();
     // Ctrl-C ends a command that was started from here, not this program.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let _caught = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
