@@ -218,8 +218,9 @@ impl Registrar {
         })
     }
 
+    /// A member whose disk hangs still answers heartbeats, but is about to end.
     fn is_up(&self, member: &Member, id: u64, now: Time) -> bool {
-        let heard = self.peers.get(id).and_then(|peer| peer.heard);
+        let heard = self.peers.get(id).and_then(|peer| peer.writes_since.or(peer.heard));
         id == member.id() || heard.is_some_and(|heard| now - heard <= HEARD_WITHIN)
     }
 

@@ -28,6 +28,8 @@ pub(super) struct Peer {
     pub(super) upid: Option<Upid>,
     /// The time of its last message.
     pub(super) heard: Option<Time>,
+    /// Since when it has only answered heartbeats, because it waits for its disk.
+    pub(super) writes_since: Option<Time>,
     asked_at: Option<Time>,
     n_asked: usize,
     linked: Option<Upid>,
@@ -75,6 +77,13 @@ impl Peers {
         peer.heard = Some(now);
         if peer.upid.as_ref() != Some(from) {
             peer.upid = Some(from.clone());
+        }
+    }
+
+    /// Notes whether the last Raft message of a member came in the middle of a write.
+    pub(super) fn note_writing(&mut self, id: u64, is_writing: bool, now: Time) {
+        if let Some(peer) = self.by_id.get_mut(&id) {
+            peer.writes_since = is_writing.then(|| peer.writes_since.unwrap_or(now));
         }
     }
 

@@ -25,6 +25,8 @@ impl Registrar {
             return;
         }
         self.peers.heard(from, at, ctx.now());
+        let is_writing = message.get_msg_type() == MessageType::MsgHeartbeatResponse && message.commit == 0;
+        self.peers.note_writing(from, is_writing, ctx.now());
         if open.member.waits_for_group() {
             // A restart forgets the promise, but the group still counts on this master.
             self.discovery.promised = Some(group);

@@ -184,6 +184,24 @@ fn impossible_changes_are_refused_with_the_reason() {
 }
 
 #[test]
+fn slow_disks_do_not_end_the_lead_but_keep_a_master_from_being_removed() {
+    let (mut group, leader) = Group::with_leader(3, 0);
+    let others = [1, 2].map(|n| (leader + n) % 3);
+    for n in others {
+        group.sim.blocking_takes(group.nodes[n], Duration::from_secs(10)..Duration::from_secs(11));
+    }
+    group.request();
+    for _ in 0..50 {
+        group.poll_client();
+        group.run_for(Duration::from_millis(100));
+        assert_eq!(group.leader(), Some(leader));
+    }
+    let refused = group.ask_for(leader, move |it, ctx| it.remove(at(others[0]), ctx));
+    let master = at(others[0]).to_string();
+    assert_eq!(refused, Err(ChangeError::NoMajority { master, answering: 1, left: 2 }));
+}
+
+#[test]
 fn a_group_of_one_grows_and_shrinks() {
     let (mut group, leader) = Group::with_leader(1, 2);
     for n in 1..3 {

@@ -78,20 +78,18 @@ impl Group {
         }
     }
 
-    /// Restarts the masters whose group lacks the last master, which has joined, with a list that has it. Until then they
-    /// take it for a stranger, unless another member tells them of it. Returns whether there were any.
+    /// The last master has joined the group, but only it knows that. Gives the others a list that has it, and restarts them: until
+    /// then they take it for a stranger. Returns false, and does nothing, in any other situation.
     pub(super) fn give_new_list(&mut self) -> bool {
         let last = self.nodes.len() - 1;
-        let lacks_it =
-            |member: &Member| !member.members().by_id.values().any(|it| *it == at(last).to_string());
-        if self.look(last, lacks_it) != Some(false) {
+        let has_it = |member: &Member| member.members().by_id.values().any(|it| *it == at(last).to_string());
+        let knowing: Vec<_> = (0..=last).filter(|n| self.look(*n, has_it) == Some(true)).collect();
+        if knowing != [last] {
             return false;
         }
         self.founders = (0..=last).map(at).collect();
-        let is_behind = |member: &Member| !member.waits_for_group() && lacks_it(member);
-        let behind: Vec<_> = (0..last).filter(|n| self.look(*n, is_behind) == Some(true)).collect();
-        behind.iter().for_each(|n| self.restart(*n));
-        !behind.is_empty()
+        (0..last).for_each(|n| self.restart(n));
+        true
     }
 
     fn begin(&mut self, goal: Goal) {
