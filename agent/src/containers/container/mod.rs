@@ -82,7 +82,7 @@ pub(super) struct Container {
     helpers: Helpers,
     /// Held until the program has started, so that a few containers start fast instead of all slowly.
     turn: Option<Turn>,
-    /// Kept until the executor has registered: it may tell why that never happens.
+    /// It may tell why the container has not started. Kept until an executor has registered, or else until the end.
     launcher: Option<Arc<Launcher>>,
     /// What the fetcher uses of the cache.
     cached: Vec<Option<Arc<CachedFile>>>,
@@ -361,7 +361,9 @@ impl Container {
             self.tell_forked();
         }
         self.forked = None;
-        self.state = State::Ended;
+        if let State::Waiting(launcher) = std::mem::replace(&mut self.state, State::Ended) {
+            self.launcher = Some(Arc::new(launcher));
+        }
         self.turn = None;
         let (settings, config, isolation) =
             (self.settings.clone(), self.config.clone(), self.isolation.clone());
