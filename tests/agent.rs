@@ -152,6 +152,17 @@ fn a_second_agent_on_a_work_dir_is_refused() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "not an actor")]
+fn an_agent_waits_a_moment_for_its_port() {
+    let (dir, port) = (tempfile::tempdir().expect("a directory"), support::free_port());
+    let _held = std::net::TcpListener::bind(("127.0.0.1", port)).expect("a port");
+    let began = std::time::Instant::now();
+    let ended = support::agent_command_at(port, 1, dir.path()).output().expect("it runs");
+    assert!(String::from_utf8_lossy(&ended.stderr).contains("in use"), "{ended:?}");
+    assert!(began.elapsed() >= agent::RELEASE_TIMEOUT);
+}
+
+#[test]
 fn a_stopped_executor_ends_with_its_task_or_its_framework() {
     let cluster = Cluster::start();
     let framework = Framework::start(cluster.port);

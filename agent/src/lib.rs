@@ -53,4 +53,4 @@ pub use self::resources::Machine;
 pub use self::resources::oversubscription::{
     Estimate, Estimator, MakeEstimator, Observation, Observed, Strain,
 };
-pub use self::start::{Handle, Prepared, StartError, clean_up, prepare, start};
+pub use self::start::{Handle, Prepared, RELEASE_TIMEOUT, StartError, clean_up, prepare, start};

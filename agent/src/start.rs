@@ -7,7 +7,8 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use api::v1::{AgentInfo, DomainInfo};
 use detector::{InvalidMasters, Masters};
@@ -33,6 +34,9 @@ use crate::resources::{self, Machine, boot_id};
 
 /// The largest allowed `--registration_backoff_factor`.
 const BACKOFF_FACTOR_MAX: Duration = Duration::from_secs(60);
+
+/// How long an agent waits for its port and its `work_dir`. A child of a killed agent has both until it executes its program.
+pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why an agent did not start.
 #[derive(Debug, thiserror::Error)]
@@ -167,7 +171,8 @@ pub fn clean_up(mut flags: Flags) -> Result<usize, StartError> {
     let _lock = lock(&flags.work_dir)?;
     flags.work_dir = fs::canonicalize(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
     let layout = Layout::new(&flags.work_dir);
-    let mut n_ended = leftovers::end(&layout, &boot_id(), &BTreeSet::new(), &BTreeSet::new());
+    let mut n_ended =
+        leftovers::end(&layout, &flags.sandbox_directory, &boot_id(), &BTreeSet::new(), &BTreeSet::new());
     if let Some(settings) = flags.docker() {
         n_ended += Docker::start(settings).and_then(|docker| docker.stop_others(&[])).map_err(no_docker)?;
     }
@@ -181,12 +186,18 @@ fn unusable(path: &Path, source: io::Error) -> StartError {
 
 /// Locks the directory against other agents until the lock is dropped, or the agent dies. Closing the file would not be
 /// enough: a child that another agent of this program has just forked may have it open, too.
+#[expect(clippy::disallowed_methods, reason = "it runs before there is an actor")]
 fn lock(work_dir: &Path) -> Result<Flock<File>, StartError> {
-    let directory = File::open(work_dir).map_err(|source| unusable(work_dir, source))?;
-    Flock::lock(directory, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| match errno {
-        Errno::EWOULDBLOCK => StartError::WorkDirInUse(work_dir.to_owned()),
-        _ => unusable(work_dir, errno.into()),
-    })
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    loop {
+        let directory = File::open(work_dir).map_err(|source| unusable(work_dir, source))?;
+        match Flock::lock(directory, FlockArg::LockExclusiveNonblock) {
+            Ok(lock) => return Ok(lock),
+            Err((_, Errno::EWOULDBLOCK)) if Instant::now() < deadline => sleep(Duration::from_millis(20)),
+            Err((_, Errno::EWOULDBLOCK)) => return Err(StartError::WorkDirInUse(work_dir.to_owned())),
+            Err((_, errno)) => return Err(unusable(work_dir, errno.into())),
+        }
+    }
 }
 
 /// Starts an agent on `node`. Its HTTP endpoints are below its id, `slave(1)`; make that the node's delegate.
@@ -269,10 +280,12 @@ fn prepare_here(address: SocketAddr, mut flags: Flags) -> Result<Prepared, Start
     if leftovers::are_of_apache(&layout, &boot_id) {
         return Err(StartError::OfApache(flags.work_dir));
     }
+    let in_image = flags.sandbox_directory.clone();
     let prepared = prepare(address, flags, host)?;
     cache::clear(&fetcher.cache);
+    FileSystem { directory: layout.work_dir().to_owned() }.finish_removals();
     let (running, sandboxes) = prepared.agent.running();
-    let n_ended = leftovers::end(&layout, &boot_id, &sandboxes, &prepared.agent.recovered_runs());
+    let n_ended = leftovers::end(&layout, &in_image, &boot_id, &sandboxes, &prepared.agent.recovered_runs());
     if n_ended > 0 {
         tracing::warn!(processes = n_ended, "killed processes that an earlier agent had left running");
     }

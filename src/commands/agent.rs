@@ -8,7 +8,7 @@ use clap::Args;
 use libprocess::Tls;
 use tokio::signal::unix::SignalKind;
 
-use super::{SHUTDOWN_TIMEOUT, first, interrupted, node, signalled, wait_for};
+use super::{SHUTDOWN_TIMEOUT, first, interrupted, node, signalled, wait_for, when_port_is_free};
 use crate::Mesos;
 use crate::flags::{ListenFlags, LogFlags};
 use crate::keys::Keys;
@@ -57,7 +57,7 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
         }
         None => Tls::from_env()?.map(|tls| Tls { plain_on_this_machine: true, ..tls }),
     };
-    let node = node(&listen, port, "slave(1)", tls)?;
+    let node = when_port_is_free(agent::RELEASE_TIMEOUT, || node(&listen, port, "slave(1)", tls.clone()))?;
     agent.ip = listen.ip;
     agent.external_log_file = agent.external_log_file.or(log_file);
     agent.others = flag::shown(&log);

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 use detector::{HostPort, Masters};
@@ -335,16 +335,8 @@ fn listen(address: SocketAddr, delegate: &str, tls: Option<Tls>) -> anyhow::Resu
 }
 
 /// Tries again while the system still holds the port of the old node.
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the system")]
 fn listen_again(address: SocketAddr, delegate: &str, tls: &Option<Tls>) -> anyhow::Result<Node> {
-    let deadline = Instant::now() + PORT_TIMEOUT;
-    loop {
-        match listen(address, delegate, tls.clone()) {
-            Ok(node) => return Ok(node),
-            Err(error) if Instant::now() > deadline => return Err(error),
-            Err(_) => std::thread::sleep(Duration::from_millis(50)),
-        }
-    }
+    super::when_port_is_free(PORT_TIMEOUT, || listen(address, delegate, tls.clone()))
 }
 
 /// The addresses of agents. On loopback each has its own, as if it were a machine of its own: 127.0.0.1, 127.0.0.2 and so on.

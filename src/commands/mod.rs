@@ -25,10 +25,11 @@ pub(crate) mod simulate;
 pub(crate) mod submit;
 pub(crate) mod work;
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, mpsc};
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use libprocess::{Future, Node, NodeBuilder, Promise, Tls, Version};
 use tokio::signal::unix::{SignalKind, signal};
@@ -59,6 +60,23 @@ fn start_node(builder: NodeBuilder) -> anyhow::Result<Node> {
     node.spawn("version", Version::new(web::version_document()))?;
     profiler::start(&node)?;
     Ok(node)
+}
+
+/// Starts a node, and tries again for some time while its port is in use.
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the system")]
+fn when_port_is_free(patience: Duration, start: impl Fn() -> anyhow::Result<Node>) -> anyhow::Result<Node> {
+    let deadline = Instant::now() + patience;
+    let is_in_use = |error: &anyhow::Error| {
+        error.root_cause().downcast_ref::<io::Error>().is_some_and(|it| it.kind() == io::ErrorKind::AddrInUse)
+    };
+    loop {
+        match start() {
+            Err(error) if is_in_use(&error) && Instant::now() < deadline => {
+                std::thread::sleep(Duration::from_millis(20));
+            }
+            started => return started,
+        }
+    }
 }
 
 /// Settled by the first Ctrl-C or SIGTERM. The second one ends the program at once.

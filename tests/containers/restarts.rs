@@ -6,9 +6,10 @@ use std::process::Command;
 
 use serde_json::json;
 
-use super::support::{Daemon, SOON, agent_command_at, eventually, eventually_is, mesos};
+use super::support::{Daemon, SOON, agent_command_at, eventually, eventually_is, mesos, processes_with};
 use super::{
-    Address, Framework, TestImage, cluster, described, groups, has, ip, remove_roots, root_of, until_end,
+    Address, Framework, TestImage, cluster, container, described, groups, has, ip, remove_roots, root_of,
+    until_end,
 };
 
 const BRIDGE: &str = "mesostest4";
@@ -150,4 +151,65 @@ fn a_network_is_left_only_after_the_plugin_of_a_killed_agent_has_ended() {
     fs::write(path("go"), "").expect("written");
     framework.until_it("waits", "has ended", |status| status.state().is_terminal());
     assert_eq!(read("calls"), "ADD begins\nADD ends\nDEL begins\nDEL ends\n");
+}
+
+#[test]
+fn addresses_are_given_back_after_a_reboot() {
+    let test = "addresses_are_given_back_after_a_reboot";
+    if !has(test, "/usr/lib/cni/ptp") {
+        return;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    let addresses = json!({ "type": "host-local", "dataDir": directory.path(), "subnet": "10.215.0.0/24",
+        "routes": [{ "dst": "0.0.0.0/0" }] });
+    let network = json!({ "cniVersion": "1.0.0", "name": "own", "type": "ptp", "ipam": addresses });
+    fs::write(directory.path().join("own.conf"), network.to_string()).expect("written");
+    let _address = nix::unistd::geteuid().is_root().then(|| Address::new("mesostest7", "10.214.0.5"));
+    let configured = format!("--network_cni_config_dir={}", directory.path().display());
+    let flags = ["--isolation=filesystem/linux,network/cni", "--ip=10.214.0.5", &configured];
+    let Some((mut cluster, port)) = cluster(test, &flags) else { return };
+    let framework = Framework::start(cluster.port);
+    framework.launch_in(described(json!({ "network_infos": [{ "name": "own" }] })), "runs", "sleep 1000");
+    framework.until("runs", "TASK_RUNNING");
+    let taken = directory.path().join("own/10.215.0.2");
+    assert!(taken.exists());
+    cluster.agent.signal("-KILL");
+    cluster.agent.wait(SOON);
+
+    // What a reboot leaves: another id of the boot, and no mounts.
+    let work_dir = cluster.dir.path().join("agent");
+    fs::write(work_dir.join("meta/boot_id"), "earlier").expect("written");
+    let networks = || fs::read_dir(work_dir.join("networks")).expect("a directory").flatten();
+    for container in networks() {
+        assert!(
+            Command::new("umount")
+                .arg("-l")
+                .arg(container.path().join("ns"))
+                .status()
+                .expect("it runs")
+                .success()
+        );
+    }
+    cluster.agent = Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).args(flags));
+    eventually(SOON, "the address is free, and forgotten", || !taken.exists() && networks().count() == 0);
+}
+
+#[test]
+fn the_next_agent_ends_a_container_with_an_image_and_without_checkpoints() {
+    let test = "the_next_agent_ends_a_container_with_an_image_and_without_checkpoints";
+    let images = tempfile::tempdir().expect("a directory");
+    TestImage::new().save(&images.path().join("test:1.tar"));
+    let registry = format!("--docker_registry={}", images.path().display());
+    let flags =
+        ["--isolation=filesystem/linux,docker/runtime", &registry, "--executor_shutdown_grace_period=2mins"];
+    let Some((mut cluster, port)) = cluster(test, &flags) else { return };
+    let framework = Framework::plain(cluster.port);
+    let marker = format!("sleep 900{}", std::process::id());
+    framework.launch_in(container("test:1"), "deaf", &format!("trap '' TERM; echo end; {marker}; :"));
+    until_end(&cluster, "deaf");
+    assert!(!processes_with(&marker).is_empty());
+    cluster.agent.signal("-KILL");
+    cluster.agent.wait(SOON);
+    cluster.agent = Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).args(flags));
+    eventually(SOON, "the task has ended", || processes_with(&marker).is_empty());
 }

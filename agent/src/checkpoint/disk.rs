@@ -3,16 +3,19 @@
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use libprocess::Time;
 use rustix::fs::{Mode, OFlags};
 
-use super::{CheckpointError, Write};
+use super::{CheckpointError, Layout, Write};
 
 /// The size of a test write: about as much as launching a task writes.
 const PROBE_BYTES: usize = 64 << 10;
+/// How the names of checkpoints begin that are being removed.
+const ASIDE: &str = "removed.";
 
 /// The disk with an agent's files. Every method may block.
 pub trait Disk: Send + Sync + 'static {
@@ -46,6 +49,25 @@ pub trait Disk: Send + Sync + 'static {
 /// The real disk: the file system that contains `directory`.
 pub(crate) struct FileSystem {
     pub(crate) directory: PathBuf,
+}
+
+impl FileSystem {
+    /// Moves a directory of checkpoints to where no agent reads it. Half of one could describe a finished task as a new one.
+    /// `None` for other directories, and if the disk is too full for that.
+    fn put_aside(&self, directory: &Path, place: &Path) -> Option<PathBuf> {
+        let meta = Some(Layout::new(&self.directory).meta()).filter(|meta| directory.starts_with(meta))?;
+        let aside = meta.join(format!("{ASIDE}{}", fs::symlink_metadata(place).ok()?.ino()));
+        fs::rename(place, &aside).is_ok().then_some(aside)
+    }
+
+    /// Removes what an earlier agent had begun to remove.
+    pub(crate) fn finish_removals(&self) {
+        let meta = Layout::new(&self.directory).meta();
+        for name in self.list(&meta).unwrap_or_default().iter().filter(|name| name.starts_with(ASIDE)) {
+            // The next agent tries again.
+            let _ = fs::remove_dir_all(meta.join(name));
+        }
+    }
 }
 
 impl Disk for FileSystem {
@@ -104,7 +126,8 @@ impl Disk for FileSystem {
             if !fs::read_link(&place)?.ends_with(below.iter().skip(1).collect::<PathBuf>()) {
                 return Err(io::Error::other("a link on the way leads to another directory"));
             }
-            fs::remove_dir_all(place.join(name))
+            let place = place.join(name);
+            fs::remove_dir_all(self.put_aside(directory, &place).unwrap_or(place))
         };
         match remove() {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -122,6 +145,21 @@ impl Disk for FileSystem {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn checkpoints_vanish_at_once_and_the_next_agent_finishes_their_removal() {
+        let work = tempfile::tempdir().unwrap();
+        let (disk, meta) = (FileSystem { directory: work.path().to_owned() }, work.path().join("meta"));
+        let [whole, interrupted] = ["slaves/whole", "slaves/interrupted"].map(|name| meta.join(name));
+        for run in [&whole, &interrupted] {
+            Write::marker(run.join("file")).perform().unwrap();
+        }
+        disk.remove(&whole).unwrap();
+        assert!(disk.put_aside(&interrupted, &interrupted).unwrap().join("file").exists());
+        assert_eq!((disk.list(&meta.join("slaves")).unwrap().len(), disk.list(&meta).unwrap().len()), (0, 2));
+        disk.finish_removals();
+        assert_eq!(disk.list(&meta).unwrap(), ["slaves"]);
+    }
 
     #[test]
     fn nothing_is_removed_behind_a_link() {

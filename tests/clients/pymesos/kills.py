@@ -11,7 +11,6 @@ import getpass
 import pathlib
 import random
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -98,11 +97,6 @@ def is_registered():
     return "INFO registered" in (WORK / "kills-agent.log").read_text()
 
 
-def is_listening():
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", AGENT)) == 0
-
-
 def daemon(kind, port, *flags):
     with open(WORK / f"kills-{kind}.log", "w") as log:
         words = [MESOS, kind, "--ip=127.0.0.1", f"--port={port}", f"--work_dir={WORK}/kills-{kind}", *flags]
@@ -159,8 +153,6 @@ def main():
         assert agent.poll() is None, "the agent has ended by itself"
         agent.kill()
         agent.wait()
-        # A child of the agent has its port until it executes its program.
-        until("a free port", lambda: not is_listening())
         agent = start_agent()
         return time.monotonic()
 

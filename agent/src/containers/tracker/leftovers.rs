@@ -22,10 +22,12 @@ const STARTED: &str = "forked.started";
 /// Kills them and returns their number. Containers with their sandbox in `kept` go on. Blocks until the others are gone.
 /// No agent may use the `work_dir` meanwhile.
 ///
-/// The checkpoints in `recovered` get no sentinel: their last updates may not be acknowledged yet.
+/// The checkpoints in `recovered` get no sentinel: their last updates may not be acknowledged yet. A container with an image
+/// has its sandbox at `in_image`.
 #[expect(clippy::disallowed_methods, reason = "it runs before there is an actor")]
 pub(crate) fn end(
     layout: &Layout,
+    in_image: &Path,
     boot_id: &str,
     kept: &BTreeSet<PathBuf>,
     recovered: &BTreeSet<PathBuf>,
@@ -40,7 +42,11 @@ pub(crate) fn end(
     let deadline = Instant::now() + TIMEOUT;
     let mut killed = BTreeSet::new();
     loop {
-        let left = named.iter().copied().chain(in_sandboxes_of(layout, kept)).chain(killed.iter().copied());
+        let left = named
+            .iter()
+            .copied()
+            .chain(in_sandboxes_of(layout, in_image, kept))
+            .chain(killed.iter().copied());
         let left: BTreeSet<u32> = left.filter(|pid| is_alive(*pid)).collect();
         if left.is_empty() || Instant::now() > deadline {
             if !left.is_empty() {
@@ -128,23 +134,25 @@ pub(crate) fn kill_below(directory: &Path) {
 }
 
 /// The processes whose `MESOS_DIRECTORY` is a sandbox in this `work_dir`, but not one of those `kept`.
-fn in_sandboxes_of(layout: &Layout, kept: &BTreeSet<PathBuf>) -> Vec<u32> {
+fn in_sandboxes_of(layout: &Layout, in_image: &Path, kept: &BTreeSet<PathBuf>) -> Vec<u32> {
     let sandboxes = ["slaves", "containers"].map(|part| layout.work_dir().join(part));
-    let is_in_one = |pid: &u32| {
-        let left = |sandbox: PathBuf| {
-            sandboxes.iter().any(|all| sandbox.starts_with(all)) && !kept.contains(&sandbox)
-        };
-        sandbox_of(*pid).is_some_and(left)
-    };
     // In another container, the same path may be another directory.
-    let place = |path: PathBuf| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
-    let here = place(layout.work_dir().to_owned());
-    let path = layout.work_dir().strip_prefix("/").unwrap_or(layout.work_dir());
-    let sees_it = |pid: &u32| place(Path::new(&format!("/proc/{pid}/root")).join(path)) == here;
+    let sees = |pid: u32, ours: &Path, theirs: &Path| {
+        let place = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+        let theirs = Path::new(&format!("/proc/{pid}/root")).join(theirs.strip_prefix("/").unwrap_or(theirs));
+        place(ours).is_some_and(|ours| place(&theirs) == Some(ours))
+    };
+    let is_left = |pid: u32, sandbox: PathBuf| {
+        sandboxes.iter().any(|all| sandbox.starts_with(all))
+            && !kept.contains(&sandbox)
+            && (sees(pid, layout.work_dir(), layout.work_dir()) || sees(pid, &sandbox, in_image))
+    };
     let own = std::process::id();
     let mut found = process_tree::all();
-    found.retain(|pid| {
-        is_in_one(pid) && sees_it(pid) && *pid != own && !process_tree::descendants(*pid).contains(&own)
+    found.retain(|&pid| {
+        sandbox_of(pid).is_some_and(|sandbox| is_left(pid, sandbox))
+            && pid != own
+            && !process_tree::descendants(pid).contains(&own)
     });
     found
 }
@@ -210,7 +218,7 @@ mod tests {
         let mut taken_over = sleeper(&format!("{}/slaves/S0/kept", directory.path().display()));
         let kept = BTreeSet::from([directory.path().join("slaves/S0/kept")]);
 
-        assert_eq!(end(&layout, "boot", &kept, &BTreeSet::new()), 2);
+        assert_eq!(end(&layout, Path::new("/mnt"), "boot", &kept, &BTreeSet::new()), 2);
         for ended in [&mut named, &mut inside] {
             assert!(!ended.wait().unwrap().success());
         }
@@ -220,6 +228,6 @@ mod tests {
             others.wait().unwrap();
         }
         assert!(unfinished_runs(&layout).is_empty(), "every container has a sentinel");
-        assert_eq!(end(&layout, "boot", &kept, &BTreeSet::new()), 0);
+        assert_eq!(end(&layout, Path::new("/mnt"), "boot", &kept, &BTreeSet::new()), 0);
     }
 }

@@ -25,6 +25,7 @@ use api::v1::network_info::{IpAddress, Protocol};
 use api::v1::{ContainerId, ContainerStatus, NetworkInfo, ResourceStatistics};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
+use nix::sys::statfs::{NSFS_MAGIC, statfs};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -138,6 +139,10 @@ impl Cni {
         }
         let ns = directory.join("ns");
         plugins::wait_for_earlier(id, &ns);
+        // After a reboot it is a plain file. Plugins refuse that, but give back the address if there is none.
+        if statfs(&ns).is_ok_and(|it| it.filesystem_type() != NSFS_MAGIC) {
+            fs::remove_file(&ns)?;
+        }
         let joined = fs::read(directory.join("joined")).unwrap_or_default();
         let joined: Vec<Joined> = serde_json::from_slice(&joined).unwrap_or_default();
         for it in joined.into_iter().rev() {

@@ -188,7 +188,9 @@ pub(super) fn wait_for_earlier(container: &ContainerId, ns: &Path) {
     };
     if is_running() {
         tracing::warn!(%container, "waiting for a network plugin that an earlier agent has started");
-        patiently(|| (!is_running()).then_some(()));
+        if patiently(|| (!is_running()).then_some(())).is_none() {
+            tracing::warn!(%container, "the plugin hangs; an address that it takes later is not given back");
+        }
     }
 }
 
