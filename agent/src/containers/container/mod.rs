@@ -361,9 +361,10 @@ impl Container {
             self.tell_forked();
         }
         self.forked = None;
-        if let State::Waiting(launcher) = std::mem::replace(&mut self.state, State::Ended) {
-            self.launcher = Some(Arc::new(launcher));
-        }
+        let launcher = match std::mem::replace(&mut self.state, State::Ended) {
+            State::Waiting(launcher) => Some(Arc::new(launcher)),
+            _ => self.launcher.take(),
+        };
         self.turn = None;
         let (settings, config, isolation) =
             (self.settings.clone(), self.config.clone(), self.isolation.clone());
@@ -375,17 +376,18 @@ impl Container {
             let failed = isolation.cleanup();
             // The launcher has noted the status of its program. This program learns it only of its own children.
             let noted = || launch::noted_status(config.forked_pid.as_deref()?);
-            (status.or_else(noted).or(was_killed.then_some(Signal::SIGKILL as i32)), cause, failed)
+            let status = status.or_else(noted).or(was_killed.then_some(Signal::SIGKILL as i32));
+            (status, cause, failed, launcher.and_then(|launcher| launcher.failure()))
         });
         ctx.then(cleaned, move |container, cleaned, ctx| {
-            let (status, cause, failed) = cleaned.unwrap_or_default();
+            let (status, cause, failed, not_started) = cleaned.unwrap_or_default();
             if !failed.is_empty() {
                 container.helpers.containers.call(move |_, ctx| metrics::count(&failed, ctx));
             }
             let failure = container.failure.take().or_else(|| Some(cause?.into()));
             let mut termination = failure.unwrap_or_else(|| {
                 let ended = status.map_or_else(|| "ended".to_owned(), wait_status::describe);
-                let message = match container.launcher.take().and_then(|launcher| launcher.failure()) {
+                let message = match not_started {
                     Some(why) => format!("the container did not start: {why}"),
                     None => format!("the executor {ended}"),
                 };

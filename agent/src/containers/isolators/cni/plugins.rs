@@ -12,6 +12,8 @@ use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::checkpoint::Write;
+
 /// How long one plugin may take.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The file beside the namespace that a plugin has as its standard input. It is locked as long as the plugin runs, also if
@@ -175,7 +177,7 @@ fn request(ns: &Path, config: &Value) -> io::Result<Flock<File>> {
     // A new file, because a plugin that hangs may have the last one.
     let path = ns.with_file_name(REQUEST);
     let _ = fs::remove_file(&path);
-    fs::write(&path, config.to_string())?;
+    Write::text(path.clone(), config.to_string()).perform().map_err(io::Error::other)?;
     Flock::lock(File::open(path)?, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| errno.into())
 }
 
