@@ -215,11 +215,14 @@ impl Client {
         open(&self.leader()?, path, http::authorization())
     }
 
-    /// Refuses a cluster that speaks TLS to a program without its keys. Masters that do not answer may start later.
-    pub(crate) fn check_keys(&self) -> anyhow::Result<()> {
+    /// Fails if the cluster does not serve this program: it needs keys, or does not trust this machine or user. Masters that do
+    /// not answer may start later.
+    pub(crate) fn check_access(&self) -> anyhow::Result<()> {
         // `/health` needs no account.
-        let answer = self.masters.iter().find_map(|master| http::request(master, "GET", "/health").ok());
-        answer.map_or(Ok(()), |answer| known(answer).map(drop))
+        match self.masters.iter().find_map(|master| http::request(master, "GET", "/health").ok()) {
+            Some(answer) if answer.status == 403 => checked(answer).map(drop),
+            answer => answer.map_or(Ok(()), |answer| known(answer).map(drop)),
+        }
     }
 
     /// Calls `take` with each line of an answer that goes on. Ends with the connection, or when `take` breaks.

@@ -335,30 +335,25 @@ fn the_registry_of_a_running_master_is_imported_and_its_tasks_go_on() {
 }
 
 #[test]
-fn changes_of_masters_are_refused_from_web_pages_and_other_machines() {
+fn changes_of_masters_are_refused_from_web_pages() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (open, closed) = (free_port(), free_port());
+    let open = free_port();
     let _open = Daemon::start(&mut master_command(open, &dir.path().join("open")));
-    let elsewhere = "--allow_master_changes_from=10.0.0.0/8,192.0.2.7";
-    let _closed = Daemon::start(master_command(closed, &dir.path().join("closed")).arg(elsewhere));
-    for port in [open, closed] {
-        eventually(SOON, "it serves", || get_json(port, "/state")["id"].is_string());
-    }
+    eventually(SOON, "it serves", || get_json(open, "/state")["id"].is_string());
     let json = ("Content-Type", "application/json");
     let page = format!("http://127.0.0.1:{open}");
     for change in ["add", "remove", "transfer"] {
         let path = format!("/masters/{change}?master=127.0.0.1:1");
-        for (port, headers, status, why) in [
-            (open, vec![], 415, "application/json"),
-            (open, vec![("Content-Type", "text/plain")], 415, "application/json"),
-            (open, vec![json, ("Origin", "http://evil.example")], 403, "http://evil.example"),
-            (open, vec![json, ("Origin", "null")], 403, "open that of a master"),
-            (closed, vec![json], 403, elsewhere.split_once('=').expect("a flag").0),
+        for (headers, status, why) in [
+            (vec![], 415, "application/json"),
+            (vec![("Content-Type", "text/plain")], 415, "application/json"),
+            (vec![json, ("Origin", "http://evil.example")], 403, "http://evil.example"),
+            (vec![json, ("Origin", "null")], 403, "other sites"),
             // These are allowed, but the master does not exist.
-            (open, vec![json], 409, "127.0.0.1:1"),
-            (open, vec![json, ("Host", &page[7..]), ("Origin", &page)], 409, "127.0.0.1:1"),
+            (vec![json], 409, "127.0.0.1:1"),
+            (vec![json, ("Host", &page[7..]), ("Origin", &page)], 409, "127.0.0.1:1"),
         ] {
-            let (answered, text) = post(port, &path, &headers, b"").expect("an answer");
+            let (answered, text) = post(open, &path, &headers, b"").expect("an answer");
             assert!(answered == status && text.contains(why), "{change} {headers:?}: {answered} {text}");
         }
     }

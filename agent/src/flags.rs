@@ -16,6 +16,7 @@ use api::parts::Parts;
 use api::v1::CapabilityInfo;
 use clap::{ArgAction, Parser, ValueEnum};
 use detector::{InvalidMasters, Masters};
+use libprocess::access::{AccessPolicy, Senders};
 use serde::{Serialize, Serializer};
 
 use crate::checkpoint::Layout;
@@ -287,6 +288,16 @@ pub enum ReconfigurationPolicy {
 }
 
 impl Flags {
+    /// The access policy for this agent's node. The agent obeys only its master and authenticates its executors, so it accepts
+    /// messages from every address if it has an account, or if its executors may run in networks of their own.
+    pub fn access_policy(&self) -> AccessPolicy {
+        let has_networks =
+            self.docker().is_some() || self.isolation.split(',').any(|it| it.trim() == "network/cni");
+        let is_open = has_networks || self.security.credential.is_some();
+        let senders = if is_open { Senders::Anyone } else { Senders::Related };
+        self.security.http.access.policy(senders, self.hostname.clone())
+    }
+
     /// What isolators need to know.
     pub(crate) fn isolators(&self) -> isolators::Settings {
         isolators::Settings {

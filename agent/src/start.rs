@@ -200,7 +200,8 @@ fn lock(work_dir: &Path) -> Result<Flock<File>, StartError> {
     }
 }
 
-/// Starts an agent on `node`. Its HTTP endpoints are below its id, `slave(1)`; make that the node's delegate.
+/// Starts an agent on `node`. Its HTTP endpoints are below its id, `slave(1)`; make that the node's delegate. Build the
+/// node with [`Flags::access_policy`]; by default a node serves every peer.
 ///
 /// Goes on with the executors that an earlier agent has left running in `work_dir`. Blocks while it reads the checkpoints
 /// and detects the machine's resources.

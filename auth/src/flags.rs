@@ -10,6 +10,7 @@ use libprocess::http::Realm;
 use libprocess::quoted;
 use serde::Serialize;
 
+use crate::access::AccessFlags;
 use crate::extend;
 use crate::limits::Limits;
 use crate::token::Key;
@@ -57,6 +58,10 @@ pub struct HttpFlags {
     /// The key of tokens: a file with at least 16 random bytes. `mesos accounts token` makes tokens for people.
     #[arg(long, alias = "executor_secret_key", value_name = "FILE")]
     pub jwt_secret_key: Option<PathBuf>,
+    /// Who is served without authentication.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub access: AccessFlags,
     /// More ways to know clients, of the program around the daemon.
     #[arg(skip)]
     #[serde(skip)]
@@ -96,6 +101,11 @@ pub struct Daemon<'a> {
 }
 
 impl HttpFlags {
+    /// Whether both reads and changes need an account.
+    pub fn authenticates_operators(&self) -> bool {
+        self.authenticate_http_readonly && self.authenticate_http_readwrite
+    }
+
     /// Reads the files.
     ///
     /// # Errors

@@ -64,7 +64,21 @@ impl Gate {
         client.is_some() || !self.closed.contains_key(&realm)
     }
 
+    /// Whether routes of this realm serve peers outside the trusted networks. Only a realm that demands an account does, and the
+    /// public routes that lead to one, such as the web UI and `/login`.
+    fn serves_untrusted(&self, realm: Option<Realm>) -> bool {
+        match realm {
+            None => !self.closed.is_empty(),
+            // `/live` shows the cluster to anonymous clients unless reading needs an account.
+            Some(LOGIN) => self.closed.contains_key(&Realm::ReadOnly),
+            Some(realm) => self.closed.contains_key(&realm),
+        }
+    }
+
     fn check(&self, visitor: &Visitor<'_>) -> Result<Option<Principal>, Response> {
+        if let Some(why) = visitor.untrusted.filter(|_| !self.serves_untrusted(visitor.realm)) {
+            return Err(libprocess::access::refusal(why));
+        }
         let path = visitor.path.trim_end_matches('/');
         if self.disabled.contains(path) {
             let why = format!("Endpoint '{}' is disabled", quoted(path));
@@ -290,6 +304,7 @@ mod tests {
             peer: None,
             now: Time::from_secs_f64(1e9),
             certificate,
+            untrusted: None,
         };
         gate.check(&visitor).map(|it| it.and_then(|it| it.name)).map_err(|refused| refused.status.as_u16())
     }
@@ -315,6 +330,40 @@ mod tests {
         assert_eq!(with_certificate("a", ""), Ok(Some("a".into())));
         assert_eq!(with_certificate("without an account", ""), Err(401));
         assert_eq!(with_certificate("a", &basic("a:wrong")), Err(401));
+    }
+
+    #[test]
+    fn an_untrusted_peer_is_served_only_where_it_must_authenticate() {
+        let mut headers = HeaderMap::new();
+        headers
+            .insert(header::AUTHORIZATION, HeaderValue::from_str(&Account::new("a", "s").basic()).unwrap());
+        let realms =
+            [None, Some(LOGIN), Some(Realm::ReadOnly), Some(Realm::ReadWrite), Some(Realm::Of("scheduler"))];
+        for (closed, expected) in [
+            (&[][..], [false, false, false, false, false]),
+            (&[Realm::ReadWrite], [true, false, false, true, false]),
+            (&[Realm::ReadOnly, Realm::ReadWrite], [true, true, true, true, false]),
+        ] {
+            let gate = Gate {
+                closed: closed.iter().map(|realm| (*realm, vec![Authenticator::Basic])).collect(),
+                accounts: [Account::new("a", "s")].into_iter().collect(),
+                ..Gate::default()
+            };
+            let served = realms.map(|realm| {
+                let visitor = Visitor {
+                    realm,
+                    method: &Method::GET,
+                    path: "/master/x",
+                    headers: &headers,
+                    peer: None,
+                    now: Time::from_secs_f64(1e9),
+                    certificate: None,
+                    untrusted: Some("another machine"),
+                };
+                gate.check(&visitor).is_ok()
+            });
+            assert_eq!(served, expected, "{closed:?}");
+        }
     }
 
     #[test]
@@ -371,6 +420,7 @@ mod tests {
                 peer: Some(([10, 0, 0, 1], 9).into()),
                 now: Time::from_secs_f64(secs),
                 certificate: None,
+                untrusted: None,
             };
             gate.check(&visitor).map(drop).map_err(|refused| refused.status.as_u16())
         };

@@ -14,6 +14,7 @@
 //!
 //! Everything here decides at once, without asking other processes: handlers can use it in the middle of an event.
 
+pub mod access;
 mod accounts;
 mod acls;
 pub mod cram_md5;

@@ -182,6 +182,7 @@ mod tests {
             peer: None,
             now,
             certificate: None,
+            untrusted: None,
         };
         let guard = gate.clone().guard().unwrap();
         guard(&visitor).map(|client| client.and_then(|client| client.name))

@@ -94,6 +94,12 @@ impl<P: Process> Context<P> {
         self.node.address()
     }
 
+    /// Allows requests from the web pages of the other nodes in this node's group, each given as `host:port`. Replaces the
+    /// earlier list. See [`AccessPolicy::origins`](crate::access::AccessPolicy::origins).
+    pub fn set_group_origins(&mut self, origins: Vec<String>) {
+        self.node.change_access(|access| access.group_origins = origins);
+    }
+
     /// From now on, drops messages from other nodes unless `sender` sent them.
     pub fn accept_only_from(&mut self, sender: &Upid) {
         self.only_sender = Some(sender.clone());

@@ -14,6 +14,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
+use crate::access::AccessPolicy;
 use crate::context::Context;
 use crate::event::{Event, WireMessage};
 use crate::future::{Future, Promise};
@@ -64,6 +65,7 @@ pub(crate) struct NodeInner {
     transport: OnceLock<Arc<dyn Transport>>,
     serving: Mutex<Option<http::Serving>>,
     guard: OnceLock<http::Guard>,
+    access: RwLock<Arc<AccessPolicy>>,
     closing: AtomicBool,
 }
 
@@ -89,6 +91,7 @@ impl NodeInner {
             transport: OnceLock::new(),
             serving: Mutex::default(),
             guard: OnceLock::new(),
+            access: RwLock::default(),
             closing: AtomicBool::new(false),
         })
     }
@@ -111,12 +114,28 @@ impl NodeInner {
         }
     }
 
+    pub(crate) fn has_guard(&self) -> bool {
+        self.guard.get().is_some()
+    }
+
+    pub(crate) fn access(&self) -> Arc<AccessPolicy> {
+        self.access.read().clone()
+    }
+
+    pub(crate) fn change_access(&self, change: impl FnOnce(&mut AccessPolicy)) {
+        change(Arc::make_mut(&mut self.access.write()));
+    }
+
     /// Asks the guard of this node, if it has one, who sends a request.
     pub(crate) fn identify(
         &self,
         visitor: &http::Visitor<'_>,
     ) -> Result<Option<http::Principal>, http::Response> {
-        self.guard.get().map_or(Ok(None), |guard| guard(visitor))
+        match (self.guard.get(), visitor.untrusted) {
+            (Some(guard), _) => guard(visitor),
+            (None, Some(why)) => Err(crate::access::refusal(why)),
+            (None, None) => Ok(None),
+        }
     }
 
     pub(crate) fn address(&self) -> Address {

@@ -2,7 +2,6 @@
 //!
 //! A new flag is a field of [`Flags`]. The command line, `--help`, the environment and `/flags` follow from it.
 
-mod network;
 mod security;
 mod store;
 #[cfg(test)]
@@ -20,9 +19,9 @@ use api::hooks::Hooks;
 use api::v1::{DomainInfo, WeightInfo};
 use clap::{ArgAction, Parser, ValueEnum};
 use detector::{HostPort, zookeeper};
+use libprocess::access::{AccessPolicy, Senders};
 use serde::{Serialize, Serializer};
 
-pub use network::Network;
 pub use security::SecurityFlags;
 pub(crate) use security::may_read;
 pub use store::StoreLimits;
@@ -64,12 +63,6 @@ pub struct Flags {
     /// Only checked: the masters find their majority by themselves, once --masters names them all.
     #[arg(long, value_name = "N")]
     pub quorum: Option<usize>,
-    /// From where `mesos masters` may change the masters: 10.1.0.0/16,10.2.3.4. By default from the machines of the masters.
-    ///
-    /// With this flag the machines of the masters count only if they are in the list.
-    #[arg(long, value_name = "CIDR,…", value_delimiter = ',', action = ArgAction::Set)]
-    #[serde(serialize_with = "texts")]
-    pub allow_master_changes_from: Vec<Network>,
     /// `replicated_log` keeps the registry on disk, `in_memory` loses it with the master.
     #[arg(long, value_enum, default_value_t = RegistryKind::ReplicatedLog)]
     pub registry: RegistryKind,
@@ -253,6 +246,15 @@ pub struct InvalidFlag {
 }
 
 impl Flags {
+    /// The access policy for this master's nodes. Messages from untrusted machines are accepted only if both agents and drivers
+    /// must authenticate, because either can have commands run.
+    pub fn access_policy(&self) -> AccessPolicy {
+        let security = &self.security;
+        let authenticates = security.authenticate_agents && security.authenticate_frameworks;
+        let names = self.masters.iter().map(|master| master.host().to_owned()).chain(self.hostname.clone());
+        security.http.access.policy(if authenticates { Senders::Anyone } else { Senders::Trusted }, names)
+    }
+
     /// Checks the values, and puts them in the form the state works with.
     pub(crate) fn rules(&self) -> Result<crate::cluster::Rules, InvalidFlag> {
         let invalid =

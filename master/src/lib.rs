@@ -16,7 +16,7 @@ mod start;
 pub use actor::{Master, PROCESS_ID};
 pub use admission::Bounds;
 pub use cluster::{OperatorError, OperatorRequest};
-pub use flags::{Flags, InvalidFlag, Network, RegistryKind, SecurityFlags, StoreLimits};
+pub use flags::{Flags, InvalidFlag, RegistryKind, SecurityFlags, StoreLimits};
 pub use http::{Reader, View};
 pub use leadership::Contender;
 pub use registry::{

@@ -14,7 +14,7 @@ use crate::actor::{Master, Setup};
 use crate::admission::Bounds;
 use crate::cluster::Rules;
 use crate::flags::{self, Flags, InvalidFlag, RegistryKind};
-use crate::http::{ChangesFrom, Reader};
+use crate::http::Reader;
 use crate::leadership::{Contender, Template};
 use crate::registry::{Registrar, Storage};
 
@@ -77,6 +77,8 @@ pub struct Prepared {
 
 /// Starts a master on `node`, whose delegate should be [`PROCESS_ID`](crate::PROCESS_ID). It serves once it leads its group and has
 /// read the registry. A master without others leads at once.
+///
+/// Build the node with [`Flags::access_policy`]; by default a node serves every peer.
 ///
 /// May resolve the names in `--masters`, and so block for seconds.
 pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
@@ -153,7 +155,7 @@ pub fn prepare_with(
             bounds: Bounds::default(),
             security,
             trusts_apache_wire: flags.security.trust_apache_wire,
-            changes_from: ChangesFrom(flags.allow_master_changes_from.clone()),
+            trusted_networks: flags.security.http.access.trusted_networks.as_slice().into(),
             max_subscribers: flags.max_operator_event_stream_subscribers,
             store_limits: flags.store_limits,
             places: files::one(LOG, flags.external_log_file.clone()),

@@ -16,11 +16,13 @@ use crate::notify;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
-  mesos agent --master=m1:5050,m2:5050,m3:5050 --work_dir=/var/lib/mesos
+  mesos agent --master=m1:5050,m2:5050,m3:5050 --work_dir=/var/lib/mesos --trusted_networks=10.0.0.0/24
   mesos agent --master=file:///etc/mesos/masters --work_dir=/var/lib/mesos
   mesos agent --master=m1:5050 --work_dir=/tmp/a1 --port=5052 --resources='cpus:4;mem:8192;ports:[31000-32000]'
   mesos agent --master=m1:5050 --work_dir=/var/lib/mesos --keys=/etc/mesos/keys
   mesos agent --master=m1:5050 --work_dir=/tmp/a1 --attributes='rack:a1;os:linux'
+
+Without --keys or --trusted_networks, the API of an agent serves only its own machine, so the masters cannot relay logs and shells.
 
 Tasks of checkpointing frameworks go on when the agent ends or is killed. The next agent with the same --work_dir takes
 them over. SIGUSR1 ends the tasks, too, and tells the master that the agent will not come back.")]
@@ -57,7 +59,10 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
         }
         None => Tls::from_env()?.map(|tls| Tls { plain_on_this_machine: true, ..tls }),
     };
-    let node = when_port_is_free(agent::RELEASE_TIMEOUT, || node(&listen, port, "slave(1)", tls.clone()))?;
+    let access = agent.access_policy();
+    agent.security.http.access.log(agent.security.http.authenticates_operators());
+    let node =
+        when_port_is_free(agent::RELEASE_TIMEOUT, || node(&listen, port, "slave(1)", tls.clone(), &access))?;
     agent.ip = listen.ip;
     agent.external_log_file = agent.external_log_file.or(log_file);
     agent.others = flag::shown(&log);

@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
+use auth::access::AccessFlags;
 use detector::{HostPort, Masters};
+use libprocess::access::AccessPolicy;
 use libprocess::{Future, Node, Promise, Tls};
 use tempfile::TempDir;
 
@@ -44,6 +46,7 @@ pub(super) struct Plan {
     /// With the parts that the program adds.
     pub(super) mesos: Mesos,
     pub(super) security: Security,
+    pub(super) access: AccessFlags,
 }
 
 /// How long the system may take to free the port of a node that has ended.
@@ -108,6 +111,13 @@ impl Cluster {
             agent_ips.fill(plan.ip);
         }
         let tls = keys.as_ref().map(Keys::of_master).transpose()?;
+        let mut template =
+            master::Flags { hostname: Some("localhost".to_owned()), ..master::Flags::default() };
+        template.security.http.access = plan.access.clone();
+        if let Some(keys) = &keys {
+            keys.protect_master(&mut template);
+        }
+        let access = template.access_policy();
         // Masters need the addresses of all masters, so all nodes start first.
         let mut nodes = Vec::new();
         for n in 0..plan.masters {
@@ -115,7 +125,7 @@ impl Cluster {
                 0 => 0,
                 first => first.checked_add(n).context("--port is too high for this number of masters")?,
             };
-            nodes.push(listen(SocketAddr::new(plan.ip, port), master::PROCESS_ID, tls.clone())?);
+            nodes.push(listen(SocketAddr::new(plan.ip, port), master::PROCESS_ID, tls.clone(), &access)?);
         }
         let single = nodes.len() == 1;
         let all: Vec<HostPort> = nodes.iter().map(|node| node.address().into()).collect();
@@ -126,7 +136,7 @@ impl Cluster {
         let mut cluster = Cluster { masters, agents, failed, fatal, temp_dir, keys, mesos, services: None };
         for (n, node) in nodes.into_iter().enumerate() {
             let dir = if single { "master".to_owned() } else { format!("master-{}", n + 1) };
-            let mut flags = master::Flags {
+            let flags = master::Flags {
                 work_dir: Some(work_dir.join(dir)),
                 masters: if single { Vec::new() } else { all.clone() },
                 // Nobody can read the registry later if its only master and its directory end with the cluster.
@@ -134,12 +144,8 @@ impl Cluster {
                     true => master::RegistryKind::InMemory,
                     false => master::RegistryKind::ReplicatedLog,
                 },
-                hostname: Some("localhost".to_owned()),
-                ..master::Flags::default()
+                ..template.clone()
             };
-            if let Some(keys) = &cluster.keys {
-                keys.protect_master(&mut flags);
-            }
             let master = cluster.start_master_on(&node, flags.clone())?;
             if let Some(first) = plan.services {
                 let port = if first == 0 { Some(0) } else { first.checked_add(u16::try_from(n)?) };
@@ -147,7 +153,7 @@ impl Cluster {
                 let names_at = plan.dns_port.and_then(|port| port.checked_add(u16::try_from(n).ok()?));
                 let names_at = names_at.map(|port| SocketAddr::new(plan.ip, port));
                 let at = SocketAddr::new(plan.ip, port);
-                let url = serve_services(&node, &master, at, names_at, tls.clone())?;
+                let url = serve_services(&node, &master, at, names_at, tls.clone(), &access)?;
                 cluster.services.get_or_insert(url);
             }
             let address = node.address();
@@ -163,12 +169,13 @@ impl Cluster {
             // A name that clients can look up, and that tells agents apart.
             let has_name = plan.agents > 1 && is_own(ip);
             flags.hostname = Some(if has_name { ip.to_string() } else { "localhost".to_owned() });
+            flags.security.http.access = plan.access.clone();
             // A few agents need not spread their registrations.
             flags.registration_backoff_factor = Duration::from_millis(10).into();
             if let Some(keys) = &cluster.keys {
                 keys.protect_agent(&mut flags);
             }
-            let node = listen(SocketAddr::new(*ip, 0), "slave(1)", tls.clone())?;
+            let node = listen(SocketAddr::new(*ip, 0), "slave(1)", tls.clone(), &flags.access_policy())?;
             let agent = cluster.mesos.start_agent(&node, flags.clone())?;
             let address = node.address();
             cluster.agents.push(Daemon { address, flags, tls: tls.clone(), running: Some((node, agent)) });
@@ -264,13 +271,13 @@ impl Cluster {
         match daemon {
             DaemonId::Master(n) => {
                 let Daemon { address, flags, tls, .. } = &self.masters[n];
-                let node = listen_again(*address, master::PROCESS_ID, tls)?;
+                let node = listen_again(*address, master::PROCESS_ID, tls, &flags.access_policy())?;
                 let master = self.start_master_on(&node, flags.clone())?;
                 self.masters[n].running = Some((node, master));
             }
             DaemonId::Agent(n) => {
                 let agent = &mut self.agents[n];
-                let node = listen_again(agent.address, "slave(1)", &agent.tls)?;
+                let node = listen_again(agent.address, "slave(1)", &agent.tls, &agent.flags.access_policy())?;
                 let handle = self.mesos.start_agent(&node, agent.flags.clone())?;
                 agent.running = Some((node, handle));
             }
@@ -315,8 +322,9 @@ fn serve_services(
     at: SocketAddr,
     names_at: Option<SocketAddr>,
     tls: Option<Tls>,
+    access: &AccessPolicy,
 ) -> anyhow::Result<anyhow::Result<String>> {
-    let url = match listen(at, frameworks::services::ID, tls.clone()) {
+    let url = match listen(at, frameworks::services::ID, tls.clone(), access) {
         Ok(port) => {
             let url = services::url(&port, &tls);
             services::start(node, master, Some((port, url.clone())), names_at, None)?;
@@ -330,13 +338,25 @@ fn serve_services(
     Ok(url)
 }
 
-fn listen(address: SocketAddr, delegate: &str, tls: Option<Tls>) -> anyhow::Result<Node> {
-    start_node(Node::builder().listen(address.to_string()).delegate(delegate).tls(tls))
+/// Starts a node. Tasks run with the privileges of this process, so of this machine's users it trusts only its own and root.
+fn listen(
+    address: SocketAddr,
+    delegate: &str,
+    tls: Option<Tls>,
+    access: &AccessPolicy,
+) -> anyhow::Result<Node> {
+    let access = AccessPolicy { only_uid: Some(nix::unistd::geteuid().as_raw()), ..access.clone() };
+    start_node(Node::builder().listen(address.to_string()).delegate(delegate).tls(tls), &access)
 }
 
 /// Tries again while the system still holds the port of the old node.
-fn listen_again(address: SocketAddr, delegate: &str, tls: &Option<Tls>) -> anyhow::Result<Node> {
-    super::when_port_is_free(PORT_TIMEOUT, || listen(address, delegate, tls.clone()))
+fn listen_again(
+    address: SocketAddr,
+    delegate: &str,
+    tls: &Option<Tls>,
+    access: &AccessPolicy,
+) -> anyhow::Result<Node> {
+    super::when_port_is_free(PORT_TIMEOUT, || listen(address, delegate, tls.clone(), access))
 }
 
 /// The addresses of agents. On loopback each has its own, as if it were a machine of its own: 127.0.0.1, 127.0.0.2 and so on.

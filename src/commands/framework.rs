@@ -66,10 +66,10 @@ pub(super) fn run_framework<T, E: Into<anyhow::Error>>(
     let (refuse, refused) = channel();
     let masters = match masters {
         Some(masters) => {
-            // A driver would try for ever to reach masters that speak TLS only.
+            // A driver would try for ever to reach masters that refuse it.
             let (client, cancel) = (Client::of(&masters)?, cancel.clone());
             std::thread::Builder::new().name("keys".to_owned()).spawn(move || {
-                if let Err(error) = client.check_keys() {
+                if let Err(error) = client.check_access() {
                     let _ = refuse.send(error);
                     cancel.cancel();
                 }
@@ -90,6 +90,7 @@ pub(super) fn run_framework<T, E: Into<anyhow::Error>>(
                 dns_port: None,
                 mesos: Mesos::new(),
                 security: Security::None,
+                access: Default::default(),
             };
             cluster.insert(Cluster::start(plan)?).masters()?
         }

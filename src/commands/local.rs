@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
+use auth::access::AccessFlags;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -31,7 +32,9 @@ const LIVE_INTERVAL: Duration = Duration::from_secs(1);
   mesos local --secure                        with TLS and accounts
   mesos local --port 0                        a master on a free port, which is printed
   mesos local --masters 3 --agents 5 --chaos 7 --logging_level=ERROR
-                                              kills masters and agents while it computes π")]
+                                              kills masters and agents while it computes π
+
+Without --secure or --trusted_networks, the cluster serves only you and root, on this machine.")]
 pub(crate) struct LocalFlags {
     /// The number of agents.
     #[arg(long = "agents", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
@@ -75,6 +78,8 @@ pub(crate) struct LocalFlags {
     /// The same, with the keys in this directory: that of `mesos keys init`.
     #[arg(long = "keys", value_name = "DIR", conflicts_with = "chaos")]
     keys: Option<PathBuf>,
+    #[command(flatten)]
+    access: AccessFlags,
     /// Kill and restart random masters and agents while computing π again and again. This is the seed of the faults.
     /// Exits with 1 if a result differs from the first.
     #[arg(long = "chaos", value_name = "SEED")]
@@ -95,6 +100,9 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     let level = flags.logging_level.as_deref().unwrap_or(if is_watched { "WARNING" } else { "INFO" });
     logging::start(level, flags.quiet);
     let interrupted = interrupted()?;
+    if !flags.access.trusted_networks.is_empty() {
+        flags.access.log(flags.secure || flags.keys.is_some());
+    }
     let mut cluster = Cluster::start(Plan {
         ip: flags.ip,
         port: flags.port,
@@ -107,6 +115,7 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
         services: (flags.services && flags.chaos.is_none()).then_some(flags.services_port),
         dns_port: flags.dns_port,
         mesos: mesos.clone(),
+        access: flags.access,
         security: match (flags.keys, flags.secure) {
             (Some(dir), _) => Security::Keys(dir),
             (None, true) => Security::NewKeys,

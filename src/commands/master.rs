@@ -18,14 +18,16 @@ use crate::notify;
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
   mesos master --work_dir=/var/lib/mesos
-  mesos master --work_dir=/var/lib/mesos --masters=m1:5050,m2:5050,m3:5050
+  mesos master --work_dir=/var/lib/mesos --masters=m1:5050,m2:5050,m3:5050 --trusted_networks=10.0.0.0/24
                                              one of three masters, of which any one may fail
   mesos master --registry=in_memory --port=5050 --cluster=test
   mesos master --work_dir=/var/lib/mesos --keys=/etc/mesos/keys
                                              with TLS and accounts
   mesos master --work_dir=/var/lib/mesos --services
                                              keeps services running, with the API of Marathon on port 8080
-  MESOS_WORK_DIR=/var/lib/mesos mesos master")]
+  MESOS_WORK_DIR=/var/lib/mesos mesos master
+
+Without --keys or --trusted_networks, a master serves only its own machine.")]
 pub(crate) struct MasterFlags {
     /// The port to listen on.
     #[arg(long = "port", default_value_t = 5050)]
@@ -57,23 +59,25 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
         }
         None => Tls::from_env()?,
     };
-    let own_node = node(&listen, port, master::PROCESS_ID, tls.clone())?;
+    let access = master.access_policy();
+    master.security.http.access.log(master.security.authenticates_all());
+    let own_node = node(&listen, port, master::PROCESS_ID, tls.clone(), &access)?;
     let master = mesos.start_master(&own_node, master)?;
     if services.services {
         // Another port than that of the master may be advertised.
         let listen = ListenFlags { advertise_port: None, ..listen };
-        let api = node(&listen, services.services_port, frameworks::services::ID, tls.clone())
+        let api = node(&listen, services.services_port, frameworks::services::ID, tls.clone(), &access)
             .context("--services_port chooses another port for the API of services")?;
         let url = services::url(&api, &tls);
         let ip = listen.ip.unwrap_or(IpAddr::from([0, 0, 0, 0]));
         let names_at = services.dns_port.map(|port| SocketAddr::new(ip, port));
         let jobs = services::start(&own_node, &master, Some((api, url)), names_at, services.services_role)?;
-        for node in
-            services.jobs.serve(&jobs, |port| self::node(&listen, port, frameworks::jobs::ID, tls.clone()))?
-        {
-            if let Some(guard) = master.guard.clone() {
-                node.set_guard(guard);
-            }
+        let guarded = |port| {
+            let node = node(&listen, port, frameworks::jobs::ID, tls.clone(), &access)?;
+            master.guard.iter().for_each(|guard| node.set_guard(guard.clone()));
+            Ok(node)
+        };
+        for node in services.jobs.serve(&jobs, guarded)? {
             own_node.wait(&jobs).settled(move |_| drop(node.shutdown()));
         }
     }

@@ -32,8 +32,8 @@ use crate::refusal::Refusal;
 
 The list shows for each master how many log entries it is BEHIND, and when the leader last HEARD from it.
 
-Give any of the masters in --master: they redirect to the leader. They accept changes only from their own machines, or
-from those in their --allow_master_changes_from.
+Give any of the masters in --master: they redirect to the leader. They accept changes only from their --trusted_networks,
+or, with --keys, from accounts on the machines of the masters.
 
 Exits with 1 if nothing was changed or no master leads, and with 5 if no master answers.")]
 pub(crate) struct MastersFlags {

@@ -31,6 +31,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use libprocess::access::AccessPolicy;
 use libprocess::{Future, Node, NodeBuilder, Promise, Tls, Version};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -41,7 +42,13 @@ use crate::{logging, profiler};
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts the node of a daemon.
-fn node(listen: &ListenFlags, port: u16, delegate: &str, tls: Option<Tls>) -> anyhow::Result<Node> {
+fn node(
+    listen: &ListenFlags,
+    port: u16,
+    delegate: &str,
+    tls: Option<Tls>,
+    access: &AccessPolicy,
+) -> anyhow::Result<Node> {
     let ip = listen.ip.unwrap_or(IpAddr::from([0, 0, 0, 0]));
     let listen_on = SocketAddr::new(ip, port).to_string();
     let mut builder = Node::builder().listen(listen_on).delegate(delegate).tls(tls);
@@ -51,12 +58,15 @@ fn node(listen: &ListenFlags, port: u16, delegate: &str, tls: Option<Tls>) -> an
         };
         builder = builder.advertise(SocketAddr::new(ip, listen.advertise_port.unwrap_or(port)));
     }
-    start_node(builder)
+    start_node(builder, access)
 }
 
 /// Starts a node that answers `/version` and the paths of the profilers.
-fn start_node(builder: NodeBuilder) -> anyhow::Result<Node> {
-    let node = builder.start()?;
+fn start_node(builder: NodeBuilder, access: &AccessPolicy) -> anyhow::Result<Node> {
+    let mut access = access.clone();
+    let machine = nix::unistd::gethostname()?.to_string_lossy().into_owned();
+    access.hosts.get_or_insert_default().push(machine);
+    let node = builder.access(access).start()?;
     node.spawn("version", Version::new(web::version_document()))?;
     profiler::start(&node)?;
     Ok(node)

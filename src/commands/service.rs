@@ -10,12 +10,14 @@ use std::time::Duration;
 use api::store::Store;
 use auth::Gate;
 use auth::flags::{Daemon, HttpFlags};
-use clap::{ArgAction, Args};
+use clap::Args;
 use frameworks::driver::address_for;
-use frameworks::host::{Journal, Options, Seat, Told, by_account_or_address};
+use frameworks::host::{Journal, Options, Seat, Told};
 use frameworks::store::MastersStore;
 use frameworks::{jobs, services};
-use master::Network;
+use libprocess::Future;
+use libprocess::access::Senders;
+use libprocess::http::Request;
 
 use super::services::{JobPorts, name_server, role, serve_versions};
 use super::{SHUTDOWN_TIMEOUT, interrupted, start_node};
@@ -50,9 +52,6 @@ pub(crate) struct ServiceFlags {
     /// Keep the apps in this directory, for masters of Apache Mesos. By default, the masters keep them.
     #[arg(long = "work_dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
-    /// From where apps may be changed without an account: 10.1.0.0/16,10.2.3.4. By default, only from this machine.
-    #[arg(long = "allow_changes_from", value_name = "CIDR,…", value_delimiter = ',', action = ArgAction::Set)]
-    allow_changes_from: Vec<Network>,
     /// The accounts of clients, as in --credentials of a master. Every request to the API needs one then.
     #[arg(long = "http_credentials", alias = "credentials", value_name = "FILE")]
     http_credentials: Option<PathBuf>,
@@ -100,9 +99,13 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
     let gate = flags.gate(keys.as_ref())?;
     // The certificate of people names no machine, so clients could not verify it.
     let tls = keys.as_ref().map(Keys::of_master).transpose()?.or_else(|| http::tls().cloned());
+    // The schedulers obey only the leading master, which they contact first.
+    let access = flags.http.access.policy(Senders::Related, []);
+    flags.http.access.log(!gate.closed.is_empty());
     let listen = |port: u16, delegate: &str| {
         let at = SocketAddr::new(ip, port).to_string();
-        let node = start_node(libprocess::Node::builder().listen(at).delegate(delegate).tls(tls.clone()))?;
+        let node =
+            start_node(libprocess::Node::builder().listen(at).delegate(delegate).tls(tls.clone()), &access)?;
         if let Some(guard) = gate.clone().guard() {
             node.set_guard(guard);
         }
@@ -110,10 +113,6 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
     };
     let node = listen(flags.port, services::ID)?;
     let url = format!("{}://{}", http::scheme(), node.address());
-    let networks = flags.allow_changes_from;
-    let may_change = Arc::new(move |from: IpAddr| {
-        from.is_loopback() || from == ip || networks.iter().any(|it| it.contains(from))
-    });
     let (tell, told) = channel();
     let interrupt = tell.clone();
     interrupted.settled(move |_| _ = interrupt.send(None));
@@ -123,7 +122,7 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
         None => MastersStore::connect(&node, masters.clone(), account.clone())?,
     };
     let options = |told: Box<dyn Fn(Told) + Send>| {
-        let may_change = may_change.clone();
+        let gate = gate.clone();
         Options {
             seat: match flags.work_dir {
                 Some(_) => Seat::Alone(masters.clone(), account.clone()),
@@ -131,7 +130,10 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
             },
             store: store.clone(),
             url: url.clone(),
-            admit: by_account_or_address(gate.clone(), move |from| may_change(from)),
+            admit: Box::new(move |request: Request| {
+                let rights = gate.rights(request.principal.clone());
+                Future::ready(Ok((request, rights)))
+            }),
             told,
         }
     };

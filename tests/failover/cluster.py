@@ -61,8 +61,7 @@ class Master(Daemon):
         super().__init__(cluster, name, [
             "master", "--ip=" + cluster.network[name].ip, "--port=%d" % MASTER_PORT, "--masters=" + cluster.masters_flag,
             "--agent_ping_timeout=1secs", "--max_agent_ping_timeouts=5",
-            # The test runs `mesos masters` on the machine of the frameworks.
-            "--allow_master_changes_from=" + cluster.network[FRAMEWORKS].ip,
+            "--trusted_networks=10.77.0.0/24",
         ])
         self.address = "%s:%d" % (self.machine.ip, MASTER_PORT)
 

@@ -21,6 +21,8 @@ pub(crate) fn install(gate: Gate, ctx: &mut Context<Agent>) {
     let help = RouteOptions::help;
     let shown = |summary| help(summary).only(Method::GET).realm(Realm::ReadOnly);
     let executor = help("Executors subscribe and report here.").realm(Realm::Of("executor"));
+    // Executors may run as other users, or in networks of their own.
+    let executor = RouteOptions { self_authenticating: true, ..executor };
     ctx.route_with("/api/v1/executor", executor, executor::call);
     let operator =
         help("Calls of operators, and of executors about their containers.").realm(Realm::ReadWrite);

@@ -101,7 +101,9 @@ impl Cluster {
 
     pub fn start_with(change: impl FnOnce(&mut Flags)) -> Cluster {
         let (master_node, master) = master();
-        let agent_node = Node::builder().listen("127.0.0.1:0").delegate("slave(1)").start().unwrap();
+        let policy = libprocess::access::AccessPolicy { jsonp: true, ..Default::default() };
+        let agent_node =
+            Node::builder().listen("127.0.0.1:0").delegate("slave(1)").access(policy).start().unwrap();
         let work_dir = work_dir();
         let agent = start_agent(&agent_node, master_node.address(), work_dir.path(), change);
         let cluster = Cluster { master_node, master, agent_node, agent, work_dir };

@@ -14,7 +14,8 @@ const SOON: Duration = Duration::from_secs(20);
 
 /// A node with an allocator. `f` is offered `a1`; `a2` is offered to no framework.
 fn node() -> Node {
-    let node = Node::builder().listen("127.0.0.1:0").start().unwrap();
+    let policy = libprocess::access::AccessPolicy { jsonp: true, ..Default::default() };
+    let node = Node::builder().listen("127.0.0.1:0").access(policy).start().unwrap();
     let (tell, told) = mpsc::channel();
     let process = AllocatorProcess::new(Options::default(), move |allocation| drop(tell.send(allocation)));
     let allocator = node.spawn("allocator", process).unwrap();

@@ -8,7 +8,6 @@
 //! | `requests`, `proxy`, `answers` | from a client to the scheduler: here, or on another node |
 //! | `access` | who may use an API, if no master decides that |
 
-mod access;
 mod answers;
 mod commits;
 mod journal;
@@ -30,8 +29,6 @@ use detector::{CONTENDER, LeaderIs, Masters, WatchLeader};
 use libprocess::http::{Request, Response};
 use libprocess::{Abandoned, Context, Future, Pid, Process, Upid};
 
-pub use self::access::by_account_or_address;
-use self::answers::message;
 pub(crate) use self::answers::response;
 pub(crate) use self::commits::Entry;
 pub use self::journal::{Journal, JournalError};

@@ -12,6 +12,7 @@ use super::connection_limit::ConnectionPermit;
 use super::framing::Framing;
 use super::request_body::BodyMemory;
 use super::response_stream::Watch;
+use crate::access::Denied;
 use crate::socket::Socket;
 use crate::socket::client_ip;
 use crate::tls::Owner;
@@ -74,6 +75,8 @@ const NEVER: u32 = u32::MAX;
 pub(crate) struct State {
     /// The client's IP address, or a loopback address if the client is on this machine.
     pub(crate) client_ip: IpAddr,
+    /// Whether the node trusts the peer of this connection.
+    pub(crate) trust: Result<(), Denied>,
     /// Whether the connection is without TLS.
     pub(crate) is_plain: bool,
     /// The name in the client's certificate.
@@ -107,11 +110,17 @@ pub(crate) struct State {
 }
 
 impl State {
-    fn new(socket: &Socket, ticker: Rc<Ticker>, permit: ConnectionPermit) -> Rc<State> {
+    fn new(
+        socket: &Socket,
+        trust: Result<(), Denied>,
+        ticker: Rc<Ticker>,
+        permit: ConnectionPermit,
+    ) -> Rc<State> {
         let owner = socket.certificate().and_then(|certificate| Owner::of(certificate));
         let state = Rc::new(State {
             // If the connection is already closed, it has no address and no request.
             client_ip: client_ip(socket.tcp()).unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
+            trust,
             is_plain: socket.is_plain(),
             certificate: owner.and_then(|owner| owner.name),
             framing: Cell::new(Framing::START),

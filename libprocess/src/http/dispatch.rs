@@ -11,6 +11,7 @@ use super::encoding::{percent_decoded, query};
 use super::framing::Framing;
 use super::request_body::{drain, too_large, whole_body};
 use super::{Answer, Body, HeaderMap, Method, Request, Response, Route, StatusCode, Visitor, header};
+use crate::access::Denied;
 use crate::event::Event;
 use crate::future::{Future, Promise};
 use crate::node::NodeInner;
@@ -147,8 +148,11 @@ async fn answer_with_body(
     length: Option<u64>,
 ) -> Result<Response, Response> {
     let raw = head.uri.path();
+    let access = node.access();
+    access.check_origin(&head.headers).map_err(|denied| access.refuse(&denied))?;
     check_path(raw)?;
     if transport::is_wire_message(&head.method, &head.headers) {
+        transport::admit_wire_sender(&node, &head.headers, state.client_ip, &state.trust)?;
         let (ip, is_plain) = (state.client_ip, state.is_plain);
         let sender = transport::wire_sender(&node, &head.headers, head.peer_addr, ip, is_plain).await?;
         let body = whole_body(state, head, payload, length, MAX_MESSAGE).await?;
@@ -161,8 +165,18 @@ async fn answer_with_body(
         state.unhandled.wait_for_room().await;
         return Ok(response);
     }
-    let target = find(&node, raw).await?;
-    check_method(&target.route, &head.method)?;
+    let target = find(&node, raw).await;
+    let peer = match &target {
+        Ok(target) if target.route.options.self_authenticating => access.check_sender(&state.trust, || false),
+        _ => state.trust.clone(),
+    };
+    // With TLS, a browser has already checked the name against the certificate.
+    let trust = peer.and_then(|()| if state.is_plain { access.check_host(&head.headers) } else { Ok(()) });
+    let untrusted = trust.err().map(|denied| access.explain(&denied));
+    let target = match (target, &untrusted) {
+        (Err(_), Some(why)) if !node.has_guard() => return Err(crate::access::refusal(why)),
+        (target, _) => target?,
+    };
     let principal = node.identify(&Visitor {
         realm: target.route.options.realm,
         method: &head.method,
@@ -171,7 +185,12 @@ async fn answer_with_body(
         peer: head.peer_addr,
         now: node.environment().now(),
         certificate: state.certificate.as_deref(),
+        untrusted: untrusted.as_deref(),
     })?;
+    check_method(&target.route, &head.method)?;
+    if !access.jsonp && head.uri.query().is_some_and(|it| query(it).contains_key("jsonp")) {
+        return Err(access.refuse(&Denied::Jsonp));
+    }
     let content_type = head.headers.get(header::CONTENT_TYPE).map(|it| it.as_bytes());
     let is_streamed = target.route.options.streamed.is_some_and(|it| content_type == Some(it.as_bytes()));
     if is_streamed && !head.headers.contains_key(header::CONTENT_ENCODING) {
@@ -209,7 +228,6 @@ pub(crate) async fn answer_simulated(
     let answered = async {
         check_path(raw)?;
         let target = find(node, raw).await?;
-        check_method(&target.route, &method)?;
         let principal = node.identify(&Visitor {
             realm: target.route.options.realm,
             method: &method,
@@ -218,7 +236,9 @@ pub(crate) async fn answer_simulated(
             peer: None,
             now: node.environment().now(),
             certificate: None,
+            untrusted: None,
         })?;
+        check_method(&target.route, &method)?;
         let Target { upid, name, route, path, rest } = target;
         check_size(body.len(), route.options.max_body)?;
         let method = if method == Method::HEAD { Method::GET } else { method };

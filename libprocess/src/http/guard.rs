@@ -23,6 +23,9 @@ pub struct Visitor<'a> {
     pub now: Time,
     /// The name in the client's certificate, if it has shown a valid one.
     pub certificate: Option<&'a str>,
+    /// Why the node's [`AccessPolicy`](crate::access::AccessPolicy) does not trust this request, if it does not. The guard must
+    /// then authenticate the client, or answer with a [`refusal`](crate::access::refusal) that has this text.
+    pub untrusted: Option<&'a str>,
 }
 
 /// Says who a client is, or refuses its request. `None`: it may do what strangers may.

@@ -167,7 +167,11 @@ async fn serve_here(
             };
             let payload = actix_web::HttpMessage::take_payload(&mut request);
             let form = ResponseForm::of(request.head());
-            let response = answer(node, &state, request.head_mut(), payload).await;
+            let forbids_embedding = node.access().forbids_embedding(request.headers());
+            let mut response = answer(node, &state, request.head_mut(), payload).await;
+            if forbids_embedding {
+                response = response.header("Cross-Origin-Resource-Policy", "same-origin");
+            }
             let response = respond(&state, response, form).await;
             Ok(request.into_response(response))
         }
@@ -198,6 +202,8 @@ async fn serve_here(
         let (node, http, ticker, mut stopping) =
             (node.clone(), http.clone(), ticker.clone(), stopping.clone());
         let secure = secure.clone();
+        // Checked at once, because the uid of a client is unknown after it has closed its socket.
+        let trust = node.access().check_socket(&stream);
         actix_rt::spawn(async move {
             let opened = tokio::select! {
                 opened = open(stream, secure.as_deref()) => opened,
@@ -222,7 +228,8 @@ async fn serve_here(
                 Ok((stream, first)) => {
                     drop(node);
                     let evicted = permit.evicted();
-                    let served = http.call((Connection::new(stream, first, ticker, permit), Some(peer)));
+                    let served =
+                        http.call((Connection::new(stream, first, trust, ticker, permit), Some(peer)));
                     let served = tokio::select! {
                         served = served => served,
                         () = evicted => return,

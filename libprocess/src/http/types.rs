@@ -57,8 +57,9 @@ impl Request {
         super::encoding::query(&String::from_utf8_lossy(&self.body))
     }
 
-    /// A JSON response. If the request has `?jsonp=function`, a JSONP response, but not for a client with an account: the page of
-    /// any other site can load a script, and the browser signs in for it.
+    /// A JSON response, or JSONP if the request has `?jsonp=function`. Such a request gets here only if the node
+    /// [allows JSONP](crate::access::AccessPolicy::jsonp). An authenticated client gets a 403: any page can load a script, and
+    /// the browser adds its user's credentials.
     pub fn json(&self, document: impl Into<Bytes>) -> Response {
         let Some(function) = self.query.get("jsonp") else { return Response::json(document) };
         if self.principal.is_some() {
@@ -216,6 +217,9 @@ pub struct RouteOptions {
     pub catch_all: bool,
     /// The realm that authenticates clients. A route without a realm is open to all.
     pub realm: Option<Realm>,
+    /// Whether the handler authenticates its client. The route then serves every peer that may send messages to the node: see
+    /// [`Senders`](crate::access::Senders).
+    pub self_authenticating: bool,
     /// One line for the index of `/help`.
     pub summary: String,
     /// The rest of the help text, in Markdown.
@@ -230,6 +234,7 @@ impl Default for RouteOptions {
             methods: Vec::new(),
             catch_all: false,
             realm: None,
+            self_authenticating: false,
             summary: String::new(),
             description: String::new(),
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Node, NodeInner};
+use crate::access::AccessPolicy;
 use crate::clock::{ClockInner, Owner, Timer};
 use crate::future::Promise;
 use crate::host::runtime::{Runtime, RuntimeError};
@@ -46,6 +47,7 @@ pub struct NodeBuilder {
     runtime: Option<RuntimeChoice>,
     pub(super) require_ip_match: bool,
     pub(super) tls: Option<Tls>,
+    access: AccessPolicy,
 }
 
 #[derive(Clone)]
@@ -91,6 +93,12 @@ impl NodeBuilder {
         self
     }
 
+    /// Limits whom the node serves, from its first connection on. By default it serves every peer.
+    pub fn access(mut self, policy: AccessPolicy) -> NodeBuilder {
+        self.access = policy;
+        self
+    }
+
     /// Runs on these arbiters instead of the [global](Runtime::global) ones.
     pub fn runtime(mut self, runtime: Runtime) -> NodeBuilder {
         self.runtime = Some(RuntimeChoice(runtime));
@@ -125,6 +133,7 @@ impl NodeBuilder {
         let environment = Arc::new(RealEnvironment { clock: clock.clone(), runtime: runtime.clone() });
         let arenas = runtime.workers().iter().map(|worker| worker.clone() as Arc<dyn Arena>).collect();
         let inner = NodeInner::new(address, self.delegate, environment, arenas);
+        inner.change_access(|access| *access = self.access);
         if listener.is_some() {
             inner.set_transport(TcpTransport::new(&inner, runtime.clone(), self.require_ip_match, secure));
         }

@@ -88,7 +88,7 @@ impl TcpTransport {
             Some(ConnectError::Foreign(_)) if peer.is_native() => {}
             Some(ConnectError::Foreign(_)) => self.apache.add(address, FOREIGN_FOR),
             Some(ConnectError::Refused(why)) => {
-                tracing::warn!(peer = %address, own = %self.own, why = %quoted(why), "the peer refuses the link");
+                tracing::error!(peer = %address, own = %self.own, why = %quoted(why), "the peer refuses the link");
             }
             Some(ConnectError::Insecure(why)) => {
                 tracing::warn!(peer = %address, why, "no secure connection");

@@ -237,7 +237,7 @@ async fn answer(stream: &mut Socket, status: &str, text: &str) -> std::io::Resul
     stream.shutdown().await
 }
 
-/// Asks the node at `announced` whether it opened this connection.
+/// Applies the access policy, then asks the node at `announced` whether it opened this connection.
 async fn proved(
     stream: &Socket,
     head: &str,
@@ -251,6 +251,12 @@ async fn proved(
     if announced == own {
         return Err(refuse(format!("{announced} is the address of this node\n")));
     }
+    let node = transport.node().ok_or_else(|| refuse("this node is shutting down\n".to_owned()))?;
+    let access = node.access();
+    // Dropped, because a connection must not keep its node alive.
+    drop(node);
+    let admitted = access.check_sender(&access.check_socket(stream.tcp()), || transport.knows(announced));
+    admitted.map_err(|denied| refuse(access.explain(&denied)))?;
     let client_ip = client_ip(stream.tcp()).unwrap_or(announced.ip());
     let _question = transport.proofs.question(client_ip)?;
     let secure = transport.secure.as_deref();

@@ -44,7 +44,7 @@ use handshake::{Greeting, Opened};
 use pace::Pace;
 use peer::Peer;
 use proof::Proofs;
-pub(crate) use wire::{deliver_wire_message, is_wire_message, wire_sender};
+pub(crate) use wire::{admit_wire_sender, deliver_wire_message, is_wire_message, wire_sender};
 
 /// The most attempts to connect at the same time; further ones wait. Any client can make this node connect to
 /// addresses that never answer, and each attempt takes a file descriptor.
@@ -202,6 +202,11 @@ impl TcpTransport {
     /// The only IP address that a peer at `ip` may claim. `None` if it may claim any.
     fn require_ip(&self, ip: IpAddr) -> Option<IpAddr> {
         self.require_ip_match.then(|| ip.to_canonical())
+    }
+
+    /// Whether this node already exchanges messages with the node at `address`, or tries to.
+    fn knows(&self, address: Address) -> bool {
+        self.peers.read().known.contains_key(&address)
     }
 
     fn peer(&self, address: Address) -> Arc<Peer> {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::TcpTransport;
 use super::handshake::Refusal;
+use crate::access::Denied;
 use crate::http::{HeaderMap, Method, Response, StatusCode, header};
 use crate::node::NodeInner;
 use crate::unhandled::Unhandled;
@@ -22,6 +23,29 @@ pub(crate) fn is_wire_message(method: &Method, headers: &HeaderMap) -> bool {
 /// The sender that the `User-Agent` of a message names.
 fn agent(headers: &HeaderMap) -> Option<&str> {
     headers.get(header::USER_AGENT)?.to_str().ok()?.strip_prefix("libprocess/")
+}
+
+/// Applies the node's access policy to a message. `trust` is its verdict on the connection.
+pub(crate) fn admit_wire_sender(
+    node: &NodeInner,
+    headers: &HeaderMap,
+    client_ip: IpAddr,
+    trust: &Result<(), Denied>,
+) -> Result<(), Response> {
+    let access = node.access();
+    // A page whose name was rebound to this node can set `Libprocess-From`. Browsers add `Origin` to every POST.
+    if headers.contains_key(header::ORIGIN) {
+        return Err(access.refuse(&Denied::Origin("a message".to_owned())));
+    }
+    let is_contacted = || {
+        let claimed = claimed_sender(headers, client_ip).address();
+        claimed.ip() == client_ip && TcpTransport::of(node).is_some_and(|it| it.knows(claimed))
+    };
+    access.check_sender(trust, is_contacted).map_err(|denied| {
+        // Apache's daemons and drivers do not read the answer, so only this log shows the cause.
+        tracing::warn!(why = access.explain(&denied), "a message was refused");
+        access.refuse(&denied)
+    })
 }
 
 /// The sender that a message claims, or the refusal of the message. Called before the body is read, because it may

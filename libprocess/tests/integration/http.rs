@@ -407,8 +407,12 @@ fn invalid_http_gets_an_error_and_closes_the_connection() {
 }
 
 #[test]
-fn jsonp_is_json_in_a_call() {
+fn jsonp_is_json_in_a_call_if_the_node_allows_it() {
     let (node, _) = node();
+    assert_eq!(Client::new(&node).get("/jsonp?json%70=a").status, 403);
+    let policy = libprocess::access::AccessPolicy { jsonp: true, ..Default::default() };
+    let node = Node::builder().listen("127.0.0.1:0").delegate("desk").access(policy).start().unwrap();
+    node.spawn("desk", Desk::default()).unwrap();
     let mut client = Client::new(&node);
     let got = client.get("/jsonp");
     assert_eq!((got.text(), got.headers["content-type"].as_str()), ("{}", "application/json"));

@@ -22,6 +22,7 @@ use api::internal::*;
 use api::v1::TaskState;
 use auth::cram_md5;
 use auth::session::LOGIN;
+use libprocess::access::Network;
 use libprocess::http::{Method, Realm, RouteOptions};
 use libprocess::metrics::Counter;
 use libprocess::{Context, Deferred, Message, Pid, Process, Promise, Time, Upid};
@@ -33,9 +34,9 @@ use crate::cluster::effect::{AllocatorCall, Effect, RequestId};
 use crate::cluster::{Cluster, OperatorError};
 use crate::flags::StoreLimits;
 use crate::health::Observer;
+use crate::http::Reads;
 use crate::http::lists::Viewer;
 use crate::http::subscribers::Subscribed;
-use crate::http::{ChangesFrom, Reads};
 use crate::metrics::{Gauges, PerFramework, counters};
 use crate::registry::{AGENT_DRAINING, Leadership, Lease, QUOTA_V2, Registrar, STORE};
 use lease::LeaseGate;
@@ -82,7 +83,7 @@ pub(crate) struct Setup {
     pub(crate) has_lists: bool,
     pub(crate) webui_dir: Option<PathBuf>,
     pub(crate) bounds: Bounds,
-    pub(crate) changes_from: ChangesFrom,
+    pub(crate) trusted_networks: Arc<[Network]>,
     /// Who has to prove who it is, and who may do what.
     pub(crate) security: auth::Gate,
     /// Whether a sender that is only claimed may authenticate.
@@ -373,7 +374,9 @@ impl Master {
     }
 
     /// Another master leads, or the group of masters has changed.
-    pub(crate) fn set_leadership(&mut self, leadership: Leadership) {
+    pub(crate) fn set_leadership(&mut self, leadership: Leadership, ctx: &mut Context<Self>) {
+        // After a failover, the web UI of one master connects to the others.
+        ctx.set_group_origins(leadership.masters.clone());
         self.leadership = Some(leadership);
     }
 

@@ -60,6 +60,14 @@ pub(crate) fn may_read(gate: &Gate) -> MayRead {
 }
 
 impl SecurityFlags {
+    /// Whether every kind of client must authenticate.
+    pub fn authenticates_all(&self) -> bool {
+        self.http.authenticates_operators()
+            && self.authenticate_http_frameworks
+            && self.authenticate_frameworks
+            && self.authenticate_agents
+    }
+
     /// Reads the files.
     pub(crate) fn read(&self) -> Result<Gate, InvalidFlag> {
         let schedulers = (Realm::Of("scheduler"), self.http_framework_authenticators.clone());

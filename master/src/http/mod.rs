@@ -10,7 +10,6 @@ mod store;
 pub(crate) mod subscribers;
 pub(crate) mod views;
 
-pub(crate) use operator::ChangesFrom;
 pub use reader::{Reader, View};
 pub(crate) use store::BODY_MAX as STORE_BODY_MAX;
 pub(crate) use views::Reads;

@@ -53,14 +53,14 @@ impl Reader {
         Arc::new(OwnStore { contender: self.0.clone(), owner: owner.into() })
     }
 
-    /// Checks a request to a process beside the master as the master does for its own: whether it leads, and from where a change
-    /// comes. Returns the request with what the client may do. The error is the answer: a refusal, or a redirect to the leader.
+    /// Returns a request to a process beside the master together with the client's permissions.
+    ///
+    /// # Errors
+    /// A redirect to the leader, or a 503, if this master does not lead.
     pub fn admit(&self, request: Request) -> Future<Result<(Request, Rights), Response>> {
         let (promise, admitted) = Promise::new();
         self.0.call(move |contender, _| match contender.master() {
-            Some(master) => {
-                master.call(move |master, ctx| promise.follow(master.admit_request(request, ctx)))
-            }
+            Some(master) => master.call(move |master, ctx| promise.set(master.admit_request(request, ctx))),
             None => promise.set(Err(no_leader())),
         });
         admitted

@@ -12,7 +12,6 @@ use libprocess::{Context, Future, Pid, Promise, Time, quoted};
 use serde::Serialize;
 
 use crate::actor::Master;
-use crate::http::operator::from_elsewhere;
 use crate::leadership::Contender;
 use crate::registry::{Kind, Refused, RegistrarError, StoreChange};
 
@@ -50,9 +49,6 @@ impl Master {
                 Ok(query) => self.list_entries(owner, query, ctx).map(answer).into(),
                 Err(why) => Response::text(StatusCode::BAD_REQUEST, why).into(),
             };
-        }
-        if self.is_foreign(&request, ctx) {
-            return from_elsewhere(&request).into();
         }
         match change(&request) {
             Ok(change) => {

@@ -225,7 +225,7 @@ impl Contender {
     fn tell_master(&self) {
         let Some(master) = &self.master else { return };
         let leadership = self.leadership.clone();
-        master.call(move |master, _| master.set_leadership(leadership));
+        master.call(move |master, ctx| master.set_leadership(leadership, ctx));
     }
 
     /// Counts the agents of the registry, then tells the watchers which master leads, if that has changed.

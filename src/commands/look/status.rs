@@ -41,6 +41,8 @@ struct Summary {
     leader: Option<String>,
     elected: Option<f64>,
     masters: Vec<String>,
+    #[serde(default)]
+    trusted_networks: Vec<String>,
     agents: usize,
     tasks: usize,
     resources: BTreeMap<String, Resource>,
@@ -178,7 +180,11 @@ fn describe(it: &Summary) -> String {
         used.push(format!("largest free pieces {}", free.join(", ")));
     }
     let used = if used.is_empty() { String::new() } else { used.join(" · ") + "\n" };
-    format!("{}\n{used}", parts.join(" · "))
+    let trusted = match &it.trusted_networks[..] {
+        [] => String::new(),
+        networks => format!("trusts {} (--trusted_networks)\n", networks.join(", ")),
+    };
+    format!("{}\n{used}{trusted}", parts.join(" · "))
 }
 
 impl Problem {

@@ -13,6 +13,7 @@ use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{HEAD_SECS, NEVER, State, Ticker, WRITE_SECS};
+use crate::access::Denied;
 use crate::http::connection_limit::ConnectionPermit;
 use crate::http::framing::Framing;
 use crate::http::response_stream::Watch;
@@ -35,10 +36,11 @@ impl Connection {
     pub(crate) fn new(
         stream: Socket,
         ahead: BytesMut,
+        trust: Result<(), Denied>,
         ticker: Rc<Ticker>,
         permit: ConnectionPermit,
     ) -> Connection {
-        let state = State::new(&stream, ticker, permit);
+        let state = State::new(&stream, trust, ticker, permit);
         Connection { stream, state, ahead, at_end: false }
     }
 
@@ -219,7 +221,7 @@ mod tests {
         let ticker = Rc::new(Ticker::default());
         let permit = ConnectionLimit::of(1).admit().unwrap();
         let stream = Socket::Plain(listener.accept().await.unwrap().0);
-        let connection = Connection::new(stream, BytesMut::new(), ticker.clone(), permit);
+        let connection = Connection::new(stream, BytesMut::new(), Ok(()), ticker.clone(), permit);
         (client, connection, ticker)
     }
 

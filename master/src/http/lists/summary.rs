@@ -74,6 +74,7 @@ pub(super) fn summary(seen: &Seen, n_problems: usize) -> Vec<u8> {
     object.optional("leader", leader);
     object.optional("elected", snapshot.elected.map(|at| at.as_secs_f64()).as_ref());
     object.serialize("masters", &seen.masters.iter().map(|master| &master.host_port).collect::<Vec<_>>());
+    object.serialize("trusted_networks", &snapshot.trusted_networks.to_vec());
     object.serialize("problems", &n_problems);
     object.serialize("agents", &(snapshot.agents.len() + snapshot.recovered.len()));
     object.serialize("unreachable_agents", &snapshot.unreachable.len());

@@ -18,7 +18,6 @@ use super::why::Subject;
 use super::{Seen, Wanted, document};
 use crate::actor::Master;
 use crate::cluster::Change;
-use crate::http::operator::is_own_page;
 use crate::http::views::Snapshot;
 use crate::registry::Registrar;
 
@@ -95,17 +94,6 @@ impl Master {
 
     /// `/live`: a WebSocket for a web page. A master on standby only names the leader. Who needs an account and has none is told so.
     pub(crate) fn live(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
-        let origin = request.header("Origin").unwrap_or_default();
-        let authority = origin.split_once("://").map_or("", |(_, authority)| authority);
-        let masters =
-            self.leadership.iter().flat_map(|it| &it.masters).filter_map(|master| master.parse().ok());
-        let masters: Vec<_> = masters.collect();
-        let host = request.header("Host").unwrap_or_default();
-        let own = authority.eq_ignore_ascii_case(host) || is_own_page(origin, host, &masters);
-        if !origin.is_empty() && !own {
-            let why = "This WebSocket is for the web pages of the masters.";
-            return Response::text(StatusCode::FORBIDDEN, why).into();
-        }
         let is_stranger = !self.setup.security.lets_in(Realm::ReadOnly, request.principal.as_ref());
         let (rights, may_act) = (self.rights(&request), self.may_act(ctx));
         let told = match &self.viewer {

@@ -30,9 +30,6 @@ impl Master {
         match common::asked(&call) {
             None => {}
             Some(Err(missing)) => return Response::text(StatusCode::BAD_REQUEST, expected(missing)).into(),
-            Some(Ok(calls::Asked::SetLoggingLevel { .. })) if self.is_foreign(&request, ctx) => {
-                return super::from_elsewhere(&request).into();
-            }
             Some(Ok(asked)) if !may_ask(&rights, &asked) => return forbidden().into(),
             Some(Ok(asked)) => {
                 let files = Readable {

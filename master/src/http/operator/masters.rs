@@ -5,7 +5,6 @@ use libprocess::http::{Answer, Request, Response, StatusCode};
 use libprocess::{Context, Future, Promise, Upid, quoted};
 use web::json::Object;
 
-use super::origin::check_page;
 use crate::actor::Master;
 use crate::http::redirect::{authority_and, no_leader, redirect};
 use crate::registry::{ChangeError, MemberStatus, Registrar};
@@ -32,7 +31,7 @@ impl Master {
                 .map(move |(members, waits)| request.json(document(term, &members, waits, None)))
                 .into();
         }
-        let (allowed, (promise, answered)) = (self.allowed(&request, ctx), Promise::new());
+        let (allowed, (promise, answered)) = (self.check_admin_address(&request, ctx), Promise::new());
         ctx.then(members, move |_, members, _| {
             // Without an answer of the registrar the promise is dropped, and the client gets an error.
             let Ok((members, waits)) = members else { return };
@@ -67,8 +66,10 @@ impl Master {
         ctx: &mut Context<Self>,
         change: fn(&mut Registrar, HostPort, &mut Context<Registrar>) -> Changed,
     ) -> Answer {
-        if let Err(refused) = check_page(&request, &self.addresses(ctx)) {
-            return refused.into();
+        let media = request.header("Content-Type").unwrap_or_default();
+        if !media.split(';').next().is_some_and(|it| it.trim().eq_ignore_ascii_case("application/json")) {
+            let why = "Expecting 'Content-Type' of application/json";
+            return Response::text(StatusCode::UNSUPPORTED_MEDIA_TYPE, why).into();
         }
         if let Some(elsewhere) = self.turn_away(&request, ctx) {
             return elsewhere.into();
@@ -82,11 +83,11 @@ impl Master {
             }
         };
         tracing::info!(path = request.path, %master, peer = ?request.peer, "a change of the masters is asked for");
-        let allowed = self.allowed(&request, ctx);
+        let allowed = self.check_admin_address(&request, ctx);
         let (promise, answered) = Promise::new();
         ctx.then(allowed, move |this, allowed, ctx| {
             if let Ok(Err(why)) = allowed {
-                return promise.set(Response::text(StatusCode::FORBIDDEN, why));
+                return promise.set(Response::text(StatusCode::FORBIDDEN, why.to_string()));
             }
             let changed =
                 ctx.dispatch(&this.registrar, move |registrar, ctx| change(registrar, master, ctx)).flatten();

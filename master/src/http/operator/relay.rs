@@ -138,9 +138,6 @@ impl Master {
         if let Some(elsewhere) = self.turn_away(&request, ctx) {
             return elsewhere.into();
         }
-        if self.is_foreign(&request, ctx) {
-            return super::from_elsewhere(&request).into();
-        }
         let (rights, id) = (self.rights(&request), AgentId::from(request.rest.join("/")));
         // Without a task, the client needs the right to all. The agent allows it nothing beside other tasks than the named one.
         let user = request.query.get("framework_id").zip(request.query.get("task_id"));
@@ -160,10 +157,10 @@ impl Master {
             }
         }
         self.add_account(&request, &mut outgoing.headers, ctx);
-        let (allowed, (promise, answered)) = (self.allowed(&request, ctx), Promise::new());
+        let (allowed, (promise, answered)) = (self.check_admin_address(&request, ctx), Promise::new());
         ctx.then(allowed, move |_, allowed, ctx| {
             if let Ok(Err(why)) = allowed {
-                return promise.set(told(&request, Response::text(StatusCode::FORBIDDEN, why)));
+                return promise.set(told(&request, Response::text(StatusCode::FORBIDDEN, why.to_string())));
             }
             promise.follow(ctx.forward(to, outgoing).map(move |answer| match answer.status {
                 StatusCode::SWITCHING_PROTOCOLS => answer,

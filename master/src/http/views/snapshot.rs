@@ -7,6 +7,7 @@ use api::v1::{AgentId, AgentInfo, FrameworkId, MasterInfo, TaskState};
 use auth::Rights;
 use imbl::{OrdMap, Vector};
 use libprocess::Time;
+use libprocess::access::Network;
 
 use crate::actor::Master;
 use crate::cluster::agents::{Agent, LostAgent, Sums};
@@ -26,6 +27,7 @@ pub(crate) struct Snapshot {
     pub(crate) started: Time,
     pub(crate) elected: Option<Time>,
     pub(crate) cluster_name: Option<String>,
+    pub(crate) trusted_networks: Arc<[Network]>,
     pub(crate) flags: Arc<BTreeMap<String, String>>,
     /// Those of `--roles`. `None` allows all.
     pub(crate) allowed_roles: Option<Vec<String>>,
@@ -57,6 +59,7 @@ impl Snapshot {
             info: cluster.info.clone(),
             started: master.started,
             elected: master.elected,
+            trusted_networks: master.setup.trusted_networks.clone(),
             cluster_name: master.setup.cluster_name.clone(),
             flags: master.setup.flags.clone(),
             allowed_roles: cluster.rules.roles.clone(),

@@ -36,7 +36,8 @@ impl Seen {
 }
 
 pub(crate) fn node() -> Node {
-    Node::builder().listen("127.0.0.1:0").delegate("master").start().unwrap()
+    let policy = libprocess::access::AccessPolicy { jsonp: true, ..Default::default() };
+    Node::builder().listen("127.0.0.1:0").delegate("master").access(policy).start().unwrap()
 }
 
 pub(crate) fn in_memory() -> master::Flags {

@@ -70,6 +70,7 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
         started: Time::EPOCH,
         elected: None,
         cluster_name: None,
+        trusted_networks: Default::default(),
         flags: Arc::default(),
         allowed_roles: None,
         frameworks: OrdMap::unit(framework.id.clone(), Arc::new(framework)),

@@ -1,7 +1,7 @@
 //! Networks in CIDR notation: `10.0.0.0/8`.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
 /// A network. An address without a length is a network of one.
@@ -11,9 +11,9 @@ pub struct Network {
     n_bits: u32,
 }
 
-/// A text that is no [`Network`].
+/// A text that is not a [`Network`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no network; write for example 10.1.0.0/16 or 10.1.2.3")]
+#[error("`{0}` is not a network; write for example 10.1.0.0/16 or 10.1.2.3")]
 pub struct InvalidNetwork(String);
 
 /// The bits of an address, and their number.
@@ -25,6 +25,12 @@ fn bits(ip: IpAddr) -> (u128, u32) {
 }
 
 impl Network {
+    /// Every IPv4 address, and every IPv6 address.
+    pub const ALL: [Network; 2] = [
+        Network { ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED), n_bits: 0 },
+        Network { ip: IpAddr::V6(Ipv6Addr::UNSPECIFIED), n_bits: 0 },
+    ];
+
     /// Whether the address is in this network.
     pub fn contains(&self, ip: IpAddr) -> bool {
         let ((own, n), (other, n_other)) = (bits(self.ip), bits(ip.to_canonical()));
@@ -54,6 +60,12 @@ impl FromStr for Network {
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.ip, self.n_bits)
+    }
+}
+
+impl serde::Serialize for Network {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
     }
 }
 

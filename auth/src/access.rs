@@ -1,0 +1,95 @@
+//! Flags that say whom a daemon serves without authentication. libprocess enforces them: see [`AccessPolicy`].
+
+use clap::{ArgAction, Args};
+use libprocess::access::{AccessPolicy, Denied, Network, Senders};
+use serde::Serialize;
+
+/// The peers and web pages that a daemon trusts.
+#[derive(Clone, Debug, Default, Args, Serialize)]
+#[command(rename_all = "snake_case")]
+pub struct AccessFlags {
+    /// Serve these networks without authentication: 10.1.0.0/16,10.2.3.4. Anybody there can run commands on the cluster. By default
+    /// other machines must authenticate: see --keys.
+    #[arg(long, value_name = "CIDR,…", value_delimiter = ',', action = ArgAction::Set)]
+    pub trusted_networks: Vec<Network>,
+    /// More DNS names under which clients without authentication reach this daemon, such as an alias or a reverse proxy:
+    /// mesos.example.org,proxy.example.org:8443. Web pages from these sites may send requests.
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', action = ArgAction::Set, value_parser = site)]
+    pub allowed_hosts: Vec<String>,
+    /// Answer ?jsonp=, as Apache Mesos does. Any web page can then read the state and the sandboxes through its visitor's browser.
+    #[arg(long, default_value_t = false, action = ArgAction::Set)]
+    pub jsonp: bool,
+    /// Replaced by --trusted_networks.
+    #[arg(long, alias = "allow_changes_from", hide = true, value_parser = replaced)]
+    #[serde(skip)]
+    allow_master_changes_from: Option<String>,
+}
+
+/// An invalid value of one of the [`AccessFlags`].
+#[derive(Debug, thiserror::Error)]
+enum InvalidValue {
+    #[error(
+        "expected a host name with an optional port, such as mesos.example.org or proxy.example.org:8443"
+    )]
+    Site,
+    #[error("--trusted_networks has replaced this flag")]
+    Replaced,
+}
+
+fn site(text: &str) -> Result<String, InvalidValue> {
+    let is_valid = |c: char| c.is_ascii_alphanumeric() || ".-_:[]".contains(c);
+    if text.is_empty() || !text.chars().all(is_valid) { Err(InvalidValue::Site) } else { Ok(text.to_owned()) }
+}
+
+fn replaced(_: &str) -> Result<String, InvalidValue> {
+    Err(InvalidValue::Replaced)
+}
+
+impl AccessFlags {
+    /// The policy for the daemon's nodes. `names` are the daemon's own DNS names from its other flags.
+    pub fn policy(&self, senders: Senders, names: impl IntoIterator<Item = String>) -> AccessPolicy {
+        AccessPolicy {
+            networks: self.trusted_networks.clone(),
+            senders,
+            hosts: Some(names.into_iter().collect()),
+            origins: self.allowed_hosts.clone(),
+            jsonp: self.jsonp,
+            advice,
+            ..AccessPolicy::this_machine()
+        }
+    }
+
+    /// Logs who is served without authentication. `is_protected` says that every client must authenticate.
+    pub fn log(&self, is_protected: bool) {
+        let networks: Vec<_> = self.trusted_networks.iter().map(Network::to_string).collect();
+        match (networks.join(", "), is_protected) {
+            (networks, true) if networks.is_empty() => {}
+            (networks, true) => tracing::info!("trusting {networks}; clients there still need an account"),
+            (networks, false) if networks.is_empty() => tracing::warn!(
+                "serving every user of this machine without authentication; other machines need --keys or --trusted_networks"
+            ),
+            (networks, false) => tracing::warn!(
+                "trusting {networks} and this machine without authentication: anybody there can run commands; --keys prevents that"
+            ),
+        }
+        if self.jsonp {
+            tracing::warn!("--jsonp lets any web page read what needs no authentication");
+        }
+    }
+}
+
+fn advice(denied: &Denied) -> String {
+    match denied {
+        Denied::Address { peer, .. } => format!(
+            "Start it with --keys (see `mesos keys init`), or with --trusted_networks={peer} or its whole network."
+        ),
+        Denied::User => {
+            "Other users need keys (`mesos local --secure`), or --trusted_networks=127.0.0.0/8.".to_owned()
+        }
+        Denied::Host(name) => format!("Use its IP address, or start it with --allowed_hosts={name}."),
+        Denied::Origin(_) => {
+            "If that is a reverse proxy of this daemon, name it in --allowed_hosts.".to_owned()
+        }
+        Denied::Jsonp => "--jsonp enables it.".to_owned(),
+    }
+}

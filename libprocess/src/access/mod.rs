@@ -1,0 +1,211 @@
+//! Which peers a node serves without authentication, and which web pages may use it.
+//!
+//! The [`AccessPolicy`] is checked in one place for each way into a node: HTTP requests, links, and messages in Apache's wire
+//! protocol. Routes and handlers do not repeat these checks.
+//!
+//! ```
+//! use libprocess::Node;
+//! use libprocess::access::AccessPolicy;
+//!
+//! let policy = AccessPolicy { networks: vec!["10.1.0.0/16".parse()?], ..AccessPolicy::this_machine() };
+//! let node = Node::builder().listen("127.0.0.1:0").access(policy).start()?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+mod browser;
+mod network;
+mod peer_uid;
+
+use std::net::{IpAddr, SocketAddr};
+
+use crate::http::{Response, StatusCode};
+pub use network::{InvalidNetwork, Network};
+
+/// The peers and web pages that a node trusts. The default trusts every peer under every host name, but no page of another site.
+///
+/// An HTTP request from an untrusted peer gets a 403, unless the node has a [`Guard`](crate::http::Guard). Then the guard
+/// decides: see [`Visitor::untrusted`](crate::http::Visitor::untrusted).
+#[derive(Clone, Debug)]
+pub struct AccessPolicy {
+    /// Trusted networks. The node's own machine is trusted without an entry.
+    pub networks: Vec<Network>,
+    /// If set, only this uid and root are trusted on the node's own machine, unless `networks` has the peer's address.
+    pub only_uid: Option<u32>,
+    /// Which untrusted peers may still send messages.
+    pub senders: Senders,
+    /// The DNS names that a client may put into the `Host` header, against DNS rebinding. `None` allows every name. IP addresses
+    /// and names that cannot exist in the public DNS are always allowed.
+    pub hosts: Option<Vec<String>>,
+    /// Other sites whose pages may send requests, as `host` or `host:port`. They are allowed in `Host`, too.
+    pub origins: Vec<String>,
+    /// The same for the other nodes of a group: see [`Context::set_group_origins`](crate::Context::set_group_origins).
+    pub group_origins: Vec<String>,
+    /// Whether `?jsonp=` is answered. It lets every web page read what its visitor's machine may read.
+    pub jsonp: bool,
+    /// Returns the sentence that follows a refusal: how the operator of this program allows such a request.
+    pub advice: fn(&Denied) -> String,
+}
+
+/// Which untrusted peers may send messages, and use [self-authenticating](crate::http::RouteOptions::self_authenticating) routes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Senders {
+    /// None.
+    Trusted,
+    /// Every user of this machine, and the nodes that this node has contacted first.
+    Related,
+    /// All. The processes of the node must authenticate their senders.
+    Anyone,
+}
+
+/// Why a node does not trust a request.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Denied {
+    /// The peer is on another machine, outside the trusted networks.
+    #[error("{server} does not serve {peer} without authentication.")]
+    Address {
+        /// The peer's address.
+        peer: IpAddr,
+        /// The address that the peer connected to.
+        server: SocketAddr,
+    },
+    /// The peer is another user of this machine, or its uid is unknown.
+    #[error("This server serves only root and the user who started it.")]
+    User,
+    /// The `Host` header has an unknown name.
+    #[error(
+        "'{0}' is not a known name of this server, so the request may come from a web page (DNS rebinding)."
+    )]
+    Host(String),
+    /// A page of another site has made a browser send the request.
+    #[error("Requests from web pages of other sites are refused ({0}).")]
+    Origin(String),
+    /// The request asks for JSONP.
+    #[error("JSONP is disabled, because it lets any web page read the answer.")]
+    Jsonp,
+}
+
+impl Default for AccessPolicy {
+    fn default() -> Self {
+        AccessPolicy { networks: Network::ALL.to_vec(), hosts: None, ..AccessPolicy::this_machine() }
+    }
+}
+
+impl AccessPolicy {
+    /// Trusts only the node's own machine.
+    pub fn this_machine() -> AccessPolicy {
+        AccessPolicy {
+            networks: Vec::new(),
+            only_uid: None,
+            senders: Senders::Trusted,
+            hosts: Some(Vec::new()),
+            origins: Vec::new(),
+            group_origins: Vec::new(),
+            jsonp: false,
+            advice: |_| String::new(),
+        }
+    }
+
+    /// Checks the peer of an accepted connection. `local` is the node's end.
+    pub(crate) fn check_peer(&self, peer: SocketAddr, local: SocketAddr) -> Result<(), Denied> {
+        let ip = peer.ip().to_canonical();
+        if self.networks.iter().any(|network| network.contains(ip)) {
+            return Ok(());
+        }
+        if !ip.is_loopback() && ip != local.ip().to_canonical() {
+            return Err(Denied::Address { peer: ip, server: local });
+        }
+        match self.only_uid {
+            Some(own) if !peer_uid::of(peer, local).is_some_and(|uid| uid == own || uid == 0) => {
+                Err(Denied::User)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// [`check_peer`](Self::check_peer) for a socket. A socket that has lost its addresses is not trusted.
+    pub(crate) fn check_socket(&self, socket: &tokio::net::TcpStream) -> Result<(), Denied> {
+        match (socket.peer_addr(), socket.local_addr()) {
+            (Ok(peer), Ok(local)) => self.check_peer(peer, local),
+            _ => Err(Denied::User),
+        }
+    }
+
+    /// Checks a sender of messages. `peer` is the result of [`check_peer`](Self::check_peer). `is_contacted` says whether this node
+    /// has contacted the sender's node first.
+    pub(crate) fn check_sender(
+        &self,
+        peer: &Result<(), Denied>,
+        is_contacted: impl FnOnce() -> bool,
+    ) -> Result<(), Denied> {
+        match (self.senders, peer) {
+            (Senders::Anyone, _) | (Senders::Related, Err(Denied::User)) => Ok(()),
+            (Senders::Related, Err(_)) if is_contacted() => Ok(()),
+            _ => peer.clone(),
+        }
+    }
+
+    /// The reason and the advice, in one line.
+    pub(crate) fn explain(&self, denied: &Denied) -> String {
+        format!("{denied} {}", (self.advice)(denied)).trim_end().to_owned()
+    }
+
+    pub(crate) fn refuse(&self, denied: &Denied) -> Response {
+        refusal(&self.explain(denied))
+    }
+}
+
+/// The answer to an untrusted client: a 403 with this text. It closes the connection, so that untrusted clients hold none.
+pub fn refusal(text: &str) -> Response {
+    Response::text(StatusCode::FORBIDDEN, format!("{text}\n")).header("Connection", "close")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(policy: &AccessPolicy, peer: &str) -> Result<(), Denied> {
+        policy.check_peer(SocketAddr::new(peer.parse().unwrap(), 40_000), "10.0.0.1:5050".parse().unwrap())
+    }
+
+    #[test]
+    fn the_own_machine_and_the_listed_networks_are_trusted() {
+        let policy =
+            AccessPolicy { networks: vec!["10.1.0.0/16".parse().unwrap()], ..AccessPolicy::this_machine() };
+        for peer in ["127.0.0.1", "127.9.9.9", "::1", "10.0.0.1", "::ffff:10.0.0.1", "10.1.2.3"] {
+            assert_eq!(check(&policy, peer), Ok(()), "{peer}");
+        }
+        for peer in ["10.0.0.2", "2001:db8::1"] {
+            assert_eq!(
+                check(&policy, peer).unwrap_err().to_string(),
+                format!("10.0.0.1:5050 does not serve {peer} without authentication.")
+            );
+            assert_eq!(check(&AccessPolicy::default(), peer), Ok(()));
+        }
+    }
+
+    #[test]
+    fn a_local_peer_of_unknown_uid_is_trusted_only_by_its_network() {
+        let policy = AccessPolicy { only_uid: Some(1000), ..AccessPolicy::this_machine() };
+        assert_eq!(check(&policy, "127.0.0.1"), Err(Denied::User));
+        let policy = AccessPolicy { networks: vec!["127.0.0.0/8".parse().unwrap()], ..policy };
+        assert_eq!(check(&policy, "127.0.0.1"), Ok(()));
+    }
+
+    #[test]
+    fn untrusted_senders_are_admitted_as_the_policy_says() {
+        let remote = check(&AccessPolicy::this_machine(), "10.0.0.2");
+        for (senders, peer, is_contacted, admitted) in [
+            (Senders::Trusted, &Ok(()), false, true),
+            (Senders::Trusted, &remote, true, false),
+            (Senders::Trusted, &Err(Denied::User), true, false),
+            (Senders::Related, &remote, false, false),
+            (Senders::Related, &remote, true, true),
+            (Senders::Related, &Err(Denied::User), false, true),
+            (Senders::Anyone, &remote, false, true),
+        ] {
+            let policy = AccessPolicy { senders, ..AccessPolicy::this_machine() };
+            let checked = policy.check_sender(peer, || is_contacted);
+            assert_eq!(checked.is_ok(), admitted, "{senders:?} {peer:?} {is_contacted}");
+        }
+    }
+}

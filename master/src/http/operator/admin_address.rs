@@ -1,0 +1,60 @@
+//! Restricts two things by the client's address, even for accounts: changing the group of masters, and shells through the master.
+
+use std::net::IpAddr;
+
+use detector::HostPort;
+use libprocess::access::Network;
+use libprocess::http::Request;
+use libprocess::{Context, Future};
+
+use crate::actor::Master;
+
+/// The client is neither on a master's machine nor in a trusted network.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error(
+    "This is allowed only from the machines of the masters, not from {0}. Run it there, or start the masters with \
+     --trusted_networks={0}"
+)]
+pub(super) struct UntrustedAddress(IpAddr);
+
+impl Master {
+    /// Checks that the client is on a master's machine or in `--trusted_networks`.
+    pub(super) fn check_admin_address(
+        &self,
+        request: &Request,
+        ctx: &mut Context<Self>,
+    ) -> Future<Result<(), UntrustedAddress>> {
+        let named = format!("[{}]:{}", self.cluster.info.hostname(), ctx.address().port());
+        let names = self.leadership.iter().flat_map(|it| &it.masters).chain([&named]);
+        let masters: Vec<_> = names.filter_map(|it| it.parse().ok()).chain([ctx.address().into()]).collect();
+        let (networks, peer) = (self.setup.trusted_networks.clone(), request.peer);
+        // A request without a peer comes from this program.
+        ctx.blocking(move || peer.map_or(Ok(()), |peer| check(peer.ip(), &networks, &masters)))
+    }
+}
+
+/// May block while it resolves the names of `masters`.
+fn check(peer: IpAddr, networks: &[Network], masters: &[HostPort]) -> Result<(), UntrustedAddress> {
+    let peer = peer.to_canonical();
+    let is_at = |master: &HostPort| {
+        master.resolve().is_ok_and(|all| all.iter().any(|address| address.ip().to_canonical() == peer))
+    };
+    let is_allowed =
+        peer.is_loopback() || networks.iter().any(|it| it.contains(peer)) || masters.iter().any(is_at);
+    if is_allowed { Ok(()) } else { Err(UntrustedAddress(peer)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_machines_of_masters_and_the_trusted_networks_are_allowed() {
+        let (networks, masters) = (["10.1.0.0/16".parse().unwrap()], ["10.0.0.2:5050".parse().unwrap()]);
+        for peer in ["127.0.0.1", "::1", "10.0.0.2", "::ffff:10.0.0.2", "10.1.2.3"] {
+            assert_eq!(check(peer.parse().unwrap(), &networks, &masters), Ok(()), "{peer}");
+        }
+        let other = IpAddr::from([10, 0, 0, 9]);
+        assert_eq!(check(other, &networks, &masters), Err(UntrustedAddress(other)));
+    }
+}
