@@ -18,6 +18,7 @@ use crate::metrics::{Metrics, Queued};
 use crate::node::{NodeInner, SpawnError};
 use crate::process::Process;
 use crate::time::Time;
+use crate::unhandled::{Delivery, Held};
 use crate::upid::{Address, Id, Pid, Upid};
 
 /// The random number generator of a process. A real host seeds it randomly, a simulation from its own seed.
@@ -28,6 +29,8 @@ pub struct Context<P: Process> {
     upid: Upid,
     node: Arc<NodeInner>,
     sender: Option<Upid>,
+    /// Of the message that is being handled, if it came over TCP.
+    pub(crate) held: Option<Held>,
     /// The only remote process whose messages are accepted. `None` accepts all.
     only_sender: Option<Upid>,
     installed: Vec<Addition<P>>,
@@ -43,6 +46,7 @@ impl<P: Process> Context<P> {
             upid,
             node,
             sender: None,
+            held: None,
             only_sender: None,
             installed: Vec::new(),
             rng: None,
@@ -103,6 +107,19 @@ impl<P: Process> Context<P> {
     /// From now on, drops messages from other nodes unless `sender` sent them.
     pub fn accept_only_from(&mut self, sender: &Upid) {
         self.only_sender = Some(sender.clone());
+    }
+
+    /// Takes the [`Delivery`] of the message that a typed handler is handling. `None` if the message came from this
+    /// node or over a simulated network, or if it was taken already.
+    pub fn take_delivery(&mut self) -> Option<Delivery> {
+        self.held.take().map(Delivery)
+    }
+
+    /// Declares that this process looks up who owns the sockets of its senders. Over Apache's wire protocol, the
+    /// response to a connection's first message then waits (3 s at most) until its [`Delivery`] is dropped. So a client
+    /// that closes the connection after each response still has its socket during the lookup.
+    pub fn inspect_connections(&mut self) {
+        self.upid.mark_inspecting();
     }
 
     /// Calls `handler` with each message of the type in its signature, from this node or another. A later handler for

@@ -244,7 +244,9 @@ impl<P: Process> Handlers<P> {
         ctx: &mut Context<P>,
     ) {
         if let Some(&index) = self.named.get(name) {
+            ctx.held = held;
             self.decoded(index, process, from, name, &body, ctx);
+            ctx.held = None;
         } else if let Some(raw) = self.raw(name) {
             ctx.set_sender(Some(from.clone()));
             raw(process, &from, name, body, ctx);

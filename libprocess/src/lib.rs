@@ -49,5 +49,6 @@ pub use process::Process;
 pub use quoted::{QUOTED_MAX, Quoted, quoted};
 pub use time::Time;
 pub use tls::Tls;
+pub use unhandled::{Delivery, Origin};
 pub use upid::{Address, Id, ParseUpidError, Pid, Upid};
 pub use variable::EnvironmentError;

@@ -5,11 +5,14 @@
 //! for each is lower. Messages within a node are not counted.
 
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::Poll;
+use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
+use tokio::net::TcpStream;
 
 use crate::budget::{MESSAGES, STEP};
 
@@ -23,15 +26,76 @@ const RESUME: usize = MAX / 2;
 const RESUME_WHEN_SHORT: usize = MAX_WHEN_SHORT / 2;
 /// Memory that a message takes besides its body.
 const OVERHEAD: usize = 256;
+/// The longest time that the response to a connection's first message waits for its [`Delivery`] to be dropped.
+const INSPECTION_MAX: Duration = Duration::from_secs(3);
+
+/// The TCP connection on which a message arrived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Origin {
+    /// Distinguishes the connection from earlier ones between the same ports.
+    serial: u64,
+    /// The address of the sender's socket.
+    pub peer: SocketAddr,
+    /// The port of this node's socket.
+    pub local_port: u16,
+}
+
+/// A message that still counts as unhandled, so that backpressure applies while a process keeps it in a queue of its
+/// own. See [`Context::take_delivery`](crate::Context::take_delivery).
+pub struct Delivery(pub(crate) Held);
+
+impl Delivery {
+    /// The message's connection. `None` if it was reset before its addresses could be read.
+    pub fn origin(&self) -> Option<Origin> {
+        self.0.of.origin
+    }
+}
 
 /// The unhandled bytes of one connection.
 #[derive(Default)]
 pub(crate) struct Unhandled {
     bytes: AtomicUsize,
     reader: AtomicWaker,
+    origin: Option<Origin>,
+    /// Whether a message went to a process that inspects connections.
+    was_inspected: AtomicBool,
+    /// Whether the response to that message is waiting.
+    is_inspected: AtomicBool,
 }
 
 impl Unhandled {
+    pub(crate) fn of(stream: &TcpStream) -> Arc<Unhandled> {
+        static SERIAL: AtomicU64 = AtomicU64::new(0);
+        let origin = stream.peer_addr().ok().zip(stream.local_addr().ok()).map(|(peer, local)| Origin {
+            serial: SERIAL.fetch_add(1, Ordering::Relaxed),
+            peer,
+            local_port: local.port(),
+        });
+        Arc::new(Unhandled { origin, ..Unhandled::default() })
+    }
+
+    /// Call before delivering a message to a process that inspects connections.
+    pub(crate) fn begin_inspection(&self) {
+        if !self.was_inspected.swap(true, Ordering::SeqCst) {
+            self.is_inspected.store(true, Ordering::SeqCst);
+        }
+    }
+
+    /// After the first [`begin_inspection`](Self::begin_inspection), waits until the message is handled. Only the
+    /// connection's reader may wait.
+    pub(crate) async fn wait_for_inspection(&self) {
+        if !self.is_inspected.load(Ordering::SeqCst) {
+            return;
+        }
+        let handled = poll_fn(|cx| {
+            self.reader.register(cx.waker());
+            if self.bytes.load(Ordering::SeqCst) == 0 { Poll::Ready(()) } else { Poll::Pending }
+        });
+        // After the timeout the client may close its socket, and the process finds no owner.
+        let _ = tokio::time::timeout(INSPECTION_MAX, handled).await;
+        self.is_inspected.store(false, Ordering::SeqCst);
+    }
+
     /// Counts a message with a body of `body` bytes until the returned value is dropped.
     pub(crate) fn hold(self: &Arc<Self>, body: usize) -> Held {
         let size = body + OVERHEAD;
@@ -73,7 +137,8 @@ impl Drop for Held {
         let before = self.of.bytes.fetch_sub(self.size, Ordering::Relaxed);
         let after = before - self.size;
         MESSAGES.change(before, after);
-        if [RESUME, RESUME_WHEN_SHORT].iter().any(|resume| before > *resume && after <= *resume) {
+        let has_room = [RESUME, RESUME_WHEN_SHORT].iter().any(|resume| before > *resume && after <= *resume);
+        if has_room || after == 0 && self.of.is_inspected.load(Ordering::SeqCst) {
             self.of.reader.wake();
         }
     }

@@ -58,12 +58,14 @@ pub(crate) struct Local {
     pub(crate) gone: AtomicBool,
     /// Whether this process has routes or metrics in the node's tables.
     pub(crate) listed: AtomicBool,
+    /// See [`Context::inspect_connections`].
+    inspects: AtomicBool,
 }
 
 impl Local {
     pub(crate) fn new(node: Weak<NodeInner>, arena: Arc<dyn Arena>, key: u64) -> Local {
         let no = || AtomicBool::new(false);
-        Local { node, arena, key, terminating: no(), ended: no(), gone: no(), listed: no() }
+        Local { node, arena, key, terminating: no(), ended: no(), gone: no(), listed: no(), inspects: no() }
     }
 }
 
@@ -177,6 +179,16 @@ impl Upid {
         if let Some(local) = &self.0.local {
             local.listed.store(true, Ordering::Release);
         }
+    }
+
+    pub(crate) fn mark_inspecting(&self) {
+        if let Some(local) = &self.0.local {
+            local.inspects.store(true, Ordering::Release);
+        }
+    }
+
+    pub(crate) fn inspects_connections(&self) -> bool {
+        self.0.local.as_ref().is_some_and(|local| local.inspects.load(Ordering::Acquire))
     }
 
     pub(crate) fn is_listed(&self) -> bool {

@@ -136,7 +136,7 @@ impl State {
             stream: RefCell::new(None),
             aborted: Cell::new(false),
             closing: Cell::new(false),
-            unhandled: Arc::default(),
+            unhandled: Unhandled::of(socket.tcp()),
             waker: RefCell::new(None),
             permit,
             ticker: ticker.clone(),

@@ -163,6 +163,7 @@ async fn answer_with_body(
         drop((node, body));
         // The answer waits, because the client's next request is read after it.
         state.unhandled.wait_for_room().await;
+        state.unhandled.wait_for_inspection().await;
         return Ok(response);
     }
     let target = find(&node, raw).await;

@@ -168,6 +168,7 @@ impl Connection {
         stream: Socket,
         arrived: BytesMut,
     ) -> Ended {
+        let unhandled = Unhandled::of(stream.tcp());
         let peer_ip = client_ip(stream.tcp()).unwrap_or(self.address.ip());
         let heard = Heard::default();
         let (mut read, mut write) = tokio::io::split(stream);
@@ -176,7 +177,7 @@ impl Connection {
             transport: transport.clone(),
             peer_ip,
             names: ReceivedNames::default(),
-            unhandled: Arc::default(),
+            unhandled,
         };
         let reader = async {
             let mut bytes = arrived;

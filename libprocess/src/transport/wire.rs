@@ -86,6 +86,9 @@ pub(crate) fn deliver_wire_message(
     };
     // In encoded ids, `+` means a space.
     let deliver = |id: &str| {
+        if node.find(id).is_some_and(|to| to.inspects_connections()) {
+            unhandled.begin_inspection();
+        }
         let held = Some(unhandled.hold(body.len()));
         node.deliver(id, sender.clone(), name, body.clone(), held)
     };
