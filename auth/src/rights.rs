@@ -72,6 +72,8 @@ impl Rights {
 
     /// Whether the client may do that. `object` is what it wants to do it to: a role, a user, a principal.
     pub fn allow(&self, action: Action, object: Option<&str>) -> bool {
+        // An agent runs a task with an empty user name as its own user, which is usually root.
+        let object = if action == Action::RunTask && object == Some("") { Some("root") } else { object };
         let lists_allow = |acls: &Arc<Acls>| acls.allow(action, self.name(), object);
         self.executor().is_none() && self.acls.as_ref().is_none_or(lists_allow)
     }

@@ -2,13 +2,15 @@
 
 use api::resources::Entry;
 use api::v1::offer::{Operation, operation};
-use api::v1::{ExecutorInfo, FrameworkInfo, Resource, TaskInfo};
+use api::v1::{ExecutorInfo, FrameworkInfo, Resource, TaskInfo, container_info};
 use auth::{Action, Rights};
 use libprocess::quoted;
 
 use crate::cluster::capabilities::FrameworkCapabilities;
 use crate::cluster::frameworks::{Framework, roles_of};
 use crate::cluster::{Cluster, OperatorRequest};
+
+const ROOT: &str = "root";
 
 impl Cluster {
     fn rights_of(&self, info: &FrameworkInfo) -> Rights {
@@ -40,10 +42,18 @@ impl Cluster {
         task: &TaskInfo,
         executor: Option<&ExecutorInfo>,
     ) -> Result<(), String> {
+        let users = || users(&framework.info, task, executor);
+        if !self.rules.root_submissions && users().any(|user| user == ROOT) {
+            return Err(format!(
+                "Task {} may not run as user 'root' without --root_submissions",
+                task.task_id
+            ));
+        }
+        // The engine runs as root whatever user is named, and mounts any path of the host.
+        let mut containers = task.container.iter().chain(executor.and_then(|it| it.container.as_ref()));
+        let engine = containers.any(|it| it.r#type() == container_info::Type::Docker).then_some(ROOT);
         let rights = self.rights_of(&framework.info);
-        let Some(user) =
-            users(&framework.info, task, executor).find(|it| !rights.allow(Action::RunTask, Some(it)))
-        else {
+        let Some(user) = users().chain(engine).find(|it| !rights.allow(Action::RunTask, Some(it))) else {
             return Ok(());
         };
         Err(format!(
@@ -160,15 +170,17 @@ fn read(resource: &Resource) -> Option<Entry> {
     Entry::try_from(&resource).ok()
 }
 
-/// The users that the programs of a task run as. In a group, a custom executor has a program beside that of the task.
+/// The users that a task and its executor run as. The default executor has no command, and runs as the framework's user.
+/// An agent takes an empty name for its own user, so that counts as root.
 fn users<'a>(
     framework: &'a FrameworkInfo,
     task: &'a TaskInfo,
     executor: Option<&'a ExecutorInfo>,
 ) -> impl Iterator<Item = &'a str> {
-    let commands = task.command.iter().chain(executor.and_then(|it| it.command.as_ref()));
-    let mut users = commands.map(|it| it.user.as_deref().unwrap_or(&framework.user));
-    std::iter::once(users.next().unwrap_or(&framework.user)).chain(users)
+    let of_task = (task.command.is_some() || executor.is_none()).then_some(task.command.as_ref());
+    let commands = of_task.into_iter().chain(executor.map(|it| it.command.as_ref()));
+    let users = commands.map(|it| it.and_then(|it| it.user.as_deref()).unwrap_or(&framework.user));
+    users.map(|user| if user.is_empty() { ROOT } else { user })
 }
 
 #[cfg(test)]
@@ -178,14 +190,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_user_of_a_custom_executor_counts_beside_that_of_its_task() {
+    fn the_user_of_an_executor_counts_beside_that_of_its_task() {
         let command =
             |user: Option<&str>| Some(CommandInfo { user: user.map(Into::into), ..Default::default() });
         let framework = FrameworkInfo { user: "ci".into(), ..Default::default() };
         for (of_task, of_executor, expected) in [
             (command(Some("nobody")), command(Some("root")), &["nobody", "root"][..]),
             (command(Some("nobody")), command(None), &["nobody", "ci"]),
-            (command(Some("nobody")), None, &["nobody"]),
+            (command(Some("nobody")), None, &["nobody", "ci"]),
+            (command(Some("")), command(None), &["root", "ci"]),
             (None, command(Some("root")), &["root"]),
             (None, None, &["ci"]),
         ] {

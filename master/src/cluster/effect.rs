@@ -217,6 +217,10 @@ pub(crate) enum Continuation {
     OrderWritten { id: AgentId, kind: Box<Kind> },
     /// Quotas, weights or maintenance changed.
     PolicyWritten(Box<Kind>),
+    /// A framework subscribes. `ticket` identifies the waiting subscription.
+    OwnerStored { ticket: u64, owner: crate::registry::FrameworkOwner },
+    /// A framework was removed. Nothing waits for this.
+    OwnerRemoved,
     /// The registry forgot old agents.
     Pruned { unreachable: Vec<AgentId>, gone: Vec<AgentId> },
 }

@@ -44,7 +44,7 @@ use libprocess::{Time, Upid};
 use crate::cluster::agents::{Agent, Agents, Removals};
 use crate::cluster::authentication::Proven;
 use crate::cluster::effect::{Connection, Effect, RequestId};
-use crate::cluster::frameworks::{Framework, Frameworks};
+use crate::cluster::frameworks::{Framework, Frameworks, Owners};
 use crate::cluster::offers::{InverseOffers, Offers};
 use crate::registry::Registry;
 
@@ -97,6 +97,7 @@ pub(crate) struct Cluster {
     pub info: MasterInfo,
     pub(crate) ids: Ids,
     pub frameworks: Frameworks,
+    owners: Owners,
     pub agents: Agents,
     pub offers: Offers,
     /// Offers that did not fit into the last message to their framework.
@@ -141,6 +142,7 @@ impl Cluster {
             info,
             ids,
             frameworks: Frameworks::default(),
+            owners: Owners::default(),
             agents: Agents::default(),
             offers: OrdMap::new(),
             inverse_offers: OrdMap::new(),

@@ -6,10 +6,11 @@ use api::v1::AgentId;
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::{AllocatorCall, Continuation, Effect, Timeout};
+use crate::cluster::frameworks::Owners;
 use crate::registry::{ByAge, InvalidRegistry, Kind, Weights};
 
 impl Cluster {
-    /// Recovers agents, quotas, weights and maintenance.
+    /// Recovers agents, the owners of frameworks, quotas, weights and maintenance.
     ///
     /// # Errors
     /// If the registry holds an invalid quota or weight. Then nothing is changed.
@@ -23,6 +24,7 @@ impl Cluster {
         self.agents.unreachable = registry.unreachable().map(|(id, at)| (id.clone(), time(at))).collect();
         self.agents.gone = registry.gone().map(|(id, at)| (id.clone(), time(at))).collect();
         self.agents.orders = registry.orders().map(|(id, orders)| (id.clone(), orders)).collect();
+        self.owners = Owners::recover(registry);
         self.policy = registry.without_agents();
         self.admitted_at_recovery = self.agents.recovered.len();
         tracing::info!(

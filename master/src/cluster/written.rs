@@ -72,6 +72,8 @@ impl Cluster {
                     self.apply_policy(*kind);
                 }
             }
+            Continuation::OwnerStored { ticket, owner } => self.owner_stored(ticket, owner, result),
+            Continuation::OwnerRemoved => {}
             Continuation::Pruned { unreachable, gone } => {
                 for id in unreachable {
                     self.agents.forget_unreachable(&id);

@@ -20,7 +20,7 @@ pub(crate) use raft::Lease;
 pub(crate) use registrar::{ChangeError, Leadership, MemberStatus, RegistrarError};
 pub use registrar::{InitialGroup, Registrar, Storage};
 pub(crate) use state::{
-    AGENT_DRAINING, ByAge, Drain, InvalidRegistry, MachineKey, Machines, Marked, Operation, Orders, Prune,
-    QUOTA_V2, Quotas, Refused, STORE, StoreChange, Weights,
+    AGENT_DRAINING, ByAge, Drain, FrameworkOwner, InvalidRegistry, MachineKey, Machines, Marked, Operation,
+    Orders, Prune, QUOTA_V2, Quotas, Refused, STORE, StoreChange, Weights,
 };
 pub use state::{Kind, Registry};

@@ -122,11 +122,13 @@ impl Call<'_> {
 
     /// Whether the client may run tasks as the user of this app. Only then may it change a job, or end its runs.
     fn check_user(&self, app: &App) -> Result<(), Failure> {
-        let user = app.user.clone().unwrap_or_else(crate::user);
-        if self.rights.allow(Action::RunTask, Some(&user)) {
-            return Ok(());
+        let mut users = app.users().into_iter().map(|user| user.map_or_else(crate::user, str::to_owned));
+        match users.find(|user| !self.rights.allow(Action::RunTask, Some(user))) {
+            Some(user) => {
+                Err(Failure::new(403, format!("you may not run tasks as the user '{}'", quoted(&user))))
+            }
+            None => Ok(()),
         }
-        Err(Failure::new(403, format!("you may not run tasks as the user '{}'", quoted(&user))))
     }
 
     /// The same for a job that exists.

@@ -40,6 +40,15 @@ pub(crate) struct Delays {
     pub(crate) most_ms: u64,
 }
 
+impl App {
+    /// The users that a client needs permission for. `None` is the user of the scheduler. A Docker container also needs
+    /// root, because the engine runs as root and mounts any path of the host.
+    pub(crate) fn users(&self) -> Vec<Option<&str>> {
+        let is_docker = self.container.as_ref().is_some_and(|it| it.kind != "MESOS" && it.docker.is_some());
+        std::iter::once(self.user.as_deref()).chain(is_docker.then_some(Some("root"))).collect()
+    }
+}
+
 impl Service {
     pub(crate) fn as_app(&self) -> Option<&App> {
         match self {
@@ -88,7 +97,7 @@ impl Service {
     /// The users of its tasks. `None` is the user of the scheduler.
     pub(crate) fn users(&self) -> Vec<Option<&str>> {
         match self {
-            Service::App(app) => vec![app.user.as_deref()],
+            Service::App(app) => app.users(),
             Service::Pod(pod) => {
                 pod.containers.iter().map(|it| it.user.as_deref().or(pod.user.as_deref())).collect()
             }

@@ -1,7 +1,9 @@
 //! Frameworks: the table of all frameworks, and the events that change it.
 
+mod owners;
 mod subscribe;
 
+pub(crate) use owners::Owners;
 pub(crate) use subscribe::Subscription;
 
 use std::collections::BTreeMap;

@@ -15,6 +15,7 @@ use crate::cluster::frameworks::Framework;
 use crate::cluster::tasks::TaskRecord;
 use crate::cluster::validation;
 use crate::cluster::{Change, Cluster};
+use crate::registry::Refused;
 
 /// A request to subscribe.
 #[derive(Debug, Clone)]
@@ -40,37 +41,78 @@ impl Cluster {
         } else {
             "master/messages_register_framework"
         });
-        let Subscription { connection, info, .. } = &mut subscription;
-        let checked = self
-            .identify_driver(connection, info)
-            .and_then(|()| validation::framework::info(&subscription.info, &self.rules))
-            .and_then(|()| match &subscription.info.id {
-                Some(id) if self.frameworks.is_completed(id) => Err("Framework has been removed".to_owned()),
-                _ => Ok(()),
-            })
-            .and_then(|()| {
-                validation::framework::options(&subscription.info, &subscription.options, &self.rules)
-            })
-            .and_then(|()| self.authorize_roles(&subscription.info));
-        if let Err(why) = checked {
+        if let Err(why) = self.check_subscription(&mut subscription) {
             return self.refuse(subscription.connection, why);
         }
-        match subscription.info.id.clone() {
-            None => self.subscribe_new(subscription),
-            Some(id) => self.subscribe_again(id, subscription),
-        }
-    }
-
-    fn subscribe_new(&mut self, subscription: Subscription) {
-        let Subscription { connection, info, options, .. } = subscription;
         // Drivers repeat the request until they get an answer.
-        if let Connection::Driver(pid) = &connection
+        if self.owners.is_waiting(&subscription.connection) {
+            return;
+        }
+        if let Connection::Driver(pid) = &subscription.connection
+            && !again
             && let Some(id) = self.frameworks.of_driver(pid).cloned()
         {
             let event = self.registered_event(&id);
             return self.tell(&id, event);
         }
-        let id = self.ids.next_framework();
+        let id = subscription.info.id.clone().unwrap_or_else(|| self.unused_framework_id());
+        if self.needs_owner(&id, &subscription.info) {
+            self.store_owner(id, subscription);
+        } else {
+            self.admit_framework(id, subscription);
+        }
+    }
+
+    /// Validates and authorizes a subscription, and fills in the principal of an authenticated driver.
+    fn check_subscription(&self, subscription: &mut Subscription) -> Result<(), String> {
+        let Subscription { connection, info, options, .. } = subscription;
+        self.identify_driver(connection, info)?;
+        validation::framework::info(info, &self.rules)?;
+        if info.id.as_ref().is_some_and(|id| self.frameworks.is_completed(id)) {
+            return Err("Framework has been removed".to_owned());
+        }
+        validation::framework::options(info, options, &self.rules)?;
+        self.authorize_roles(info)?;
+        let Some(id) = &info.id else { return Ok(()) };
+        if self.owners.get(id).is_some_and(|owner| owner.principal != info.principal) {
+            return Err(Refused::OtherOwner.to_string());
+        }
+        self.frameworks
+            .get(id)
+            .map_or(Ok(()), |it| validation::framework::unchanged_principal(&it.info, info))
+    }
+
+    /// Ids are predictable, and a scheduler may have chosen the next one for itself.
+    fn unused_framework_id(&mut self) -> FrameworkId {
+        loop {
+            let id = self.ids.next_framework();
+            if self.frameworks.get(&id).is_none()
+                && !self.frameworks.is_completed(&id)
+                && !self.owners.has(&id)
+            {
+                return id;
+            }
+        }
+    }
+
+    /// Continues a subscription whose owner is now stored. It is checked again, because the state may have changed.
+    pub(super) fn resume_subscription(&mut self, id: FrameworkId, mut subscription: Subscription) {
+        match self.check_subscription(&mut subscription) {
+            Ok(()) => self.admit_framework(id, subscription),
+            Err(why) => self.refuse(subscription.connection, why),
+        }
+    }
+
+    fn admit_framework(&mut self, id: FrameworkId, subscription: Subscription) {
+        if subscription.info.id.is_none() && self.frameworks.get(&id).is_none() {
+            self.subscribe_new(id, subscription);
+        } else {
+            self.subscribe_again(id, subscription);
+        }
+    }
+
+    fn subscribe_new(&mut self, id: FrameworkId, subscription: Subscription) {
+        let Subscription { connection, info, options, .. } = subscription;
         tracing::info!(framework = %id, name = %quoted(&info.name), "framework subscribes");
         self.frameworks.insert(Framework::new(id.clone(), info.clone(), options.clone(), self.now));
         self.connect_framework(&id, connection);
@@ -181,6 +223,7 @@ impl Cluster {
     /// The link to a driver broke.
     pub(crate) fn driver_exited(&mut self, pid: &Upid) {
         self.forget_proof(pid);
+        self.owners.cancel(&Connection::Driver(pid.clone()));
         if let Some(id) = self.frameworks.of_driver(pid).cloned() {
             // If only the connection broke, the driver learns from this that it has to subscribe again.
             let event = FrameworkEvent::Error(api::internal::FrameworkErrorMessage {
@@ -193,6 +236,7 @@ impl Cluster {
 
     /// The client closed a stream, or read it too slowly.
     pub(crate) fn stream_closed(&mut self, stream: &Uuid) {
+        self.owners.cancel(&Connection::Stream(*stream));
         if let Some(id) = self.frameworks.of_stream(stream).cloned() {
             self.disconnect_framework(&id);
         }
@@ -269,6 +313,7 @@ impl Cluster {
         }
         self.set_connection(id, None);
         self.framework_changed(id, Change::FrameworkRemoved);
+        self.remove_owner(id);
         for forgotten in self.frameworks.complete(id, self.rules.max_completed_frameworks) {
             self.push(Effect::StopCounting(forgotten));
         }

@@ -139,3 +139,75 @@ fn drivers_may_repeat_their_subscription_and_take_over_only_by_force() {
         -> framework reregistered 0000
     "#]]);
 }
+
+fn of_principal(name: &str, framework_id: Option<&str>) -> FrameworkInfo {
+    FrameworkInfo { principal: Some(name.into()), id: framework_id.map(|it| id(it).into()), ..framework() }
+}
+
+#[test]
+fn a_framework_keeps_its_owner_across_a_failover() {
+    let mut next = World::running(of_principal("bob", None)).failover();
+    next.stream(of_principal("alice", Some("0000")));
+    next.stream(FrameworkInfo { principal: None, ..of_principal("", Some("0000")) });
+    next.stream(of_principal("bob", Some("0000")));
+    next.expect(expect![[r#"
+        SUBSCRIBE
+        -> framework error: Changing framework's principal is not allowed.
+        hangup
+        SUBSCRIBE
+        -> framework error: Changing framework's principal is not allowed.
+        hangup
+        SUBSCRIBE
+        -> framework reregistered 0000
+    "#]]);
+    next.cluster.remove_framework(&id("0000").into());
+    next.settle();
+    assert_eq!(next.registry.owners().count(), 0);
+}
+
+#[test]
+fn a_subscription_waits_until_its_owner_is_stored() {
+    let subscribe = |world: &mut World, stream: u128, info: FrameworkInfo| {
+        let connection = Connection::Stream(Uuid::from_u128(stream));
+        world.cluster.subscribe(Subscription {
+            connection,
+            info,
+            force: true,
+            options: OfferOptions::default(),
+        });
+    };
+    let mut world = World::new();
+    subscribe(&mut world, 1, of_principal("bob", Some("0000")));
+    subscribe(&mut world, 2, of_principal("alice", Some("0000")));
+    subscribe(&mut world, 3, of_principal("leaves", None));
+    subscribe(&mut world, 4, of_principal("carol", None));
+    world.cluster.stream_closed(&Uuid::from_u128(3));
+    assert!(world.cluster.frameworks.registered.is_empty());
+    world.settle();
+    let owners: Vec<_> = world.registry.owners().map(|it| (tail(&it.id.value), it.principal())).collect();
+    assert_eq!(owners, [("0000", "bob"), ("0002", "carol")]);
+    assert_eq!(world.cluster.frameworks.registered.len(), 2);
+}
+
+#[test]
+fn every_user_that_a_task_needs_is_authorized() {
+    let acls = r#"{"run_tasks": [{"principals": {"type": "NONE"}, "users": {"values": ["root"]}}]}"#;
+    let limited = Rules { acls: Some(std::sync::Arc::new(auth::Acls::read(acls).unwrap())), ..rules() };
+    let is_allowed = |rules: &Rules, of_framework: &str, user: &str, in_group: bool, is_docker: bool| {
+        let mut world = World::with(rules.clone());
+        world.stream(FrameworkInfo { user: of_framework.into(), ..framework() });
+        let mut task = command("t", "cpus:1");
+        task.command.as_mut().unwrap().user = Some(user.into());
+        let r#type = api::v1::container_info::Type::Docker.into();
+        task.container = is_docker.then(|| api::v1::ContainerInfo { r#type, ..Default::default() });
+        let executor = in_group.then(api::v1::ExecutorInfo::default);
+        let framework = world.cluster.frameworks.get(&id("0000").into()).unwrap();
+        world.cluster.authorize_task(framework, &task, executor.as_ref()).is_ok()
+    };
+    assert!(is_allowed(&limited, "root", "nobody", false, false));
+    assert!(is_allowed(&limited, "nobody", "nobody", true, false));
+    assert!(!is_allowed(&limited, "root", "nobody", true, false), "the default executor");
+    assert!(!is_allowed(&limited, "nobody", "", false, false), "the agent's own user");
+    assert!(!is_allowed(&limited, "nobody", "nobody", false, true), "the Docker engine");
+    assert!(!is_allowed(&Rules { root_submissions: false, ..rules() }, "nobody", "root", false, false));
+}

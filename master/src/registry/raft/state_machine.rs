@@ -6,7 +6,7 @@ use api::internal::Registry as RegistryProto;
 use bytes::Bytes;
 use prost::Message as _;
 
-use crate::registry::state::{Batch, Kind, Refused, Registry};
+use crate::registry::state::{Batch, FrameworkOwner, Kind, Refused, Registry};
 
 /// The outcome of each operation of a batch, in order.
 pub(crate) type Outcomes = Vec<Result<(), Refused>>;
@@ -35,6 +35,8 @@ pub(crate) struct Image {
     /// The entries of frameworks.
     #[prost(bytes = "bytes", tag = "4")]
     pub(crate) store: Bytes,
+    #[prost(message, repeated, tag = "5")]
+    pub(crate) owners: Vec<FrameworkOwner>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -70,6 +72,7 @@ impl StateMachine {
             master_term: self.master_term,
             members: self.members.clone(),
             store: self.registry.encoded_store().into(),
+            owners: self.registry.owners().cloned().collect(),
         }
     }
 
@@ -80,8 +83,23 @@ impl StateMachine {
         let registry = Registry::from_proto(registry)
             .map_err(|error| format!("the registry in the snapshot is invalid: {error}"))?;
         let registry = registry
+            .with_owners(&image.owners)
             .with_store(&image.store)
             .map_err(|error| format!("the entries in the snapshot cannot be read ({error})"))?;
         Ok(StateMachine { registry, master_term: image.master_term, members: image.members.clone() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_has_the_owners_of_frameworks() {
+        let mut state = StateMachine::default();
+        let owner = FrameworkOwner { id: "f".into(), principal: Some("bob".into()), since: 1 };
+        state.registry.apply(&Kind::AddOwner(owner).into()).unwrap();
+        let image = Image::decode(&*state.to_image().encode_to_vec()).unwrap();
+        assert_eq!(StateMachine::from_image(&image).unwrap().registry.owners().count(), 1);
     }
 }

@@ -8,6 +8,7 @@ mod by_age;
 mod drain;
 mod maintenance;
 mod operation;
+mod owners;
 mod quotas;
 mod store;
 #[cfg(test)]
@@ -17,6 +18,7 @@ pub(crate) use by_age::ByAge;
 pub(crate) use maintenance::MachineKey;
 pub use operation::Kind;
 pub(crate) use operation::{Batch, Drain, Machines, Marked, Operation, Prune, Quotas, Weights};
+pub(crate) use owners::FrameworkOwner;
 pub(crate) use quotas::InvalidRegistry;
 pub(crate) use store::{Entries, StoreChange};
 
@@ -28,7 +30,7 @@ use api::internal::registry::{
     UnreachableSlave, UnreachableSlaves,
 };
 use api::store::Version;
-use api::v1::{AgentId, AgentInfo, DrainInfo, TimeInfo};
+use api::v1::{AgentId, AgentInfo, DrainInfo, FrameworkId, TimeInfo};
 use imbl::OrdMap;
 use prost::Message as _;
 
@@ -69,6 +71,8 @@ pub enum Refused {
     OtherVersion { name: String, version: Version },
     #[error("an account may have {entries} entries with {bytes} bytes here")]
     StoreFull { entries: u64, bytes: u64 },
+    #[error("Changing framework's principal is not allowed.")]
+    OtherOwner,
     /// An invalid quota, weight, maintenance schedule or machine.
     #[error("{0}")]
     Invalid(String),
@@ -114,6 +118,7 @@ pub struct Registry {
     /// The machines in the maintenance schedule, including those that are down.
     pub(super) machines: OrdMap<MachineKey, Arc<Machine>>,
     pub(super) store: store::Store,
+    pub(super) owners: OrdMap<FrameworkId, FrameworkOwner>,
     /// Everything else: master, quotas, weights, maintenance schedule, and fields that this master does not know.
     pub(super) rest: Arc<RegistryProto>,
 }
@@ -225,6 +230,11 @@ impl Registry {
             Kind::StartMaintenance(machines) => self.start_maintenance(machines),
             Kind::StopMaintenance(machines) => self.stop_maintenance(machines),
             Kind::ChangeStore(change) => self.change_store(change),
+            Kind::AddOwner(owner) => self.add_owner(owner),
+            Kind::RemoveOwner(id) => {
+                self.owners.remove(id);
+                Ok(())
+            }
             Kind::DrainAgent(Drain { agent_id: id, .. })
             | Kind::MarkDrained(id)
             | Kind::DeactivateAgent(id)
@@ -261,7 +271,7 @@ impl Registry {
         }
     }
 
-    /// The registry in the format of Mesos, which has no entries of frameworks.
+    /// The registry in the format of Mesos, which has neither the entries nor the owners of frameworks.
     pub(crate) fn to_proto(&self) -> RegistryProto {
         let machines: Vec<_> = self.machines.values().map(|machine| Machine::clone(machine)).collect();
         RegistryProto {
@@ -287,7 +297,8 @@ impl Registry {
         let unreachable: usize = self.unreachable.values().map(|slave| slave.encoded_len()).sum();
         let gone: usize = self.gone.iter().map(|(id, at)| id.encoded_len() + at.encoded_len()).sum();
         let machines: usize = self.machines.values().map(|machine| machine.encoded_len()).sum();
-        self.rest.encoded_len() + admitted + unreachable + gone + machines + self.store_size()
+        let owners: usize = self.owners.values().map(|owner| owner.encoded_len()).sum();
+        self.rest.encoded_len() + admitted + unreachable + gone + machines + owners + self.store_size()
     }
 
     pub(crate) fn from_proto(mut proto: RegistryProto) -> Result<Self, Refused> {
@@ -308,6 +319,7 @@ impl Registry {
             gone: gone.into_iter().map(|slave| (slave.id, slave.timestamp)).collect(),
             n_ordered,
             store: OrdMap::new(),
+            owners: OrdMap::new(),
             machines: machines.into_iter().map(|it| (MachineKey::of(&it.info.id), Arc::new(it))).collect(),
             rest: Arc::new(proto),
         })

@@ -1,9 +1,10 @@
 //! The operations that change the registry. They are entries of the Raft log, so their protobuf tags never change.
 
+use super::owners::FrameworkOwner;
 use super::store::StoreChange;
 use api::v1::maintenance::Schedule;
 use api::v1::quota::QuotaConfig;
-use api::v1::{AgentId, AgentInfo, DrainConfig, MachineId, MasterInfo, TimeInfo, WeightInfo};
+use api::v1::{AgentId, AgentInfo, DrainConfig, FrameworkId, MachineId, MasterInfo, TimeInfo, WeightInfo};
 
 /// A log entry: the operations that were queued while the previous entry was written.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -16,7 +17,7 @@ pub(crate) struct Batch {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Operation {
     /// Absent only when a newer master wrote a kind that this one does not know.
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20")]
     pub kind: Option<Kind>,
 }
 
@@ -77,6 +78,12 @@ pub enum Kind {
     /// A framework changes its entries. Refused when one has another version than it says, or when there are too many.
     #[prost(message, tag = "18")]
     ChangeStore(StoreChange),
+    /// A framework subscribes. Refused when its id belongs to another principal.
+    #[prost(message, tag = "19")]
+    AddOwner(FrameworkOwner),
+    /// A framework was removed.
+    #[prost(message, tag = "20")]
+    RemoveOwner(FrameworkId),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
