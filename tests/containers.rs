@@ -23,6 +23,8 @@ mod registries;
 #[path = "containers/restarts.rs"]
 mod restarts;
 mod support;
+#[path = "containers/tenants.rs"]
+mod tenants;
 #[path = "containers/users.rs"]
 mod users;
 #[path = "containers/volumes.rs"]

@@ -205,10 +205,10 @@ pub struct Flags {
     /// The formats of images. Only DOCKER, which includes OCI.
     #[arg(long, value_name = "NAMES", ignore_case = true, value_parser = ["DOCKER"])]
     pub image_providers: Option<String>,
-    /// With linux/capabilities: what containers have, unless they ask for less: {"capabilities":["NET_RAW"]}.
+    /// With linux/capabilities: what containers of any user have, unless they ask for less: {"capabilities":["NET_RAW"]}.
     #[arg(long, alias = "allowed_capabilities", value_name = "JSON", value_parser = capabilities)]
     pub effective_capabilities: Option<CapabilityInfo>,
-    /// With linux/capabilities: what containers can have at most.
+    /// With linux/capabilities: what containers can have at most. It grants nothing to users other than root.
     #[arg(long, value_name = "JSON", value_parser = capabilities)]
     pub bounding_capabilities: Option<CapabilityInfo>,
     /// The largest `stdout` of a container, such as 10MB. A full file becomes `stdout.1`. Without this, it may grow.

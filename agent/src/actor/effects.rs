@@ -148,6 +148,7 @@ impl Agent {
             ReportKind::Ended(termination) => {
                 ctx.metrics().counter("slave/executors_terminated").inc();
                 self.streams.close(&container_id);
+                self.drivers.forget(&container_id);
                 self.forget_nested(&container_id);
                 for timer in self.timers.remove(&container_id).into_iter().flatten() {
                     timer.cancel();

@@ -31,6 +31,7 @@ pub(super) fn install(ctx: &mut Context<Agent>) {
         "invalid_status_updates",
         "valid_framework_messages",
         "invalid_framework_messages",
+        "unauthenticated_executor_messages",
     ] {
         ctx.metrics().counter(&format!("slave/{name}"));
     }

@@ -1,6 +1,7 @@
 //! The agent's actor: receives all its messages, and carries out the effects of the workload.
 
 mod effects;
+mod executor_auth;
 mod from_executor;
 mod from_master;
 mod full_disk;
@@ -27,6 +28,7 @@ use libprocess::{Context, Id, Limiter, Pid, Process, Rng, SpawnError, Time, Time
 use nix::fcntl::Flock;
 use rand::{RngCore as _, SeedableRng as _};
 
+use self::executor_auth::{DriverConnections, authenticated};
 use self::full_disk::Checkpoints;
 use self::nested::Nested;
 use self::operations::Operations;
@@ -107,6 +109,7 @@ pub struct Agent {
     pub(crate) registration: Registration,
     /// The open streams of executors.
     pub(crate) streams: EventStreams,
+    drivers: DriverConnections,
     pub(crate) started: Time,
     /// Limits requests for statistics to two per second.
     pub(crate) statistics: Limiter,
@@ -153,6 +156,7 @@ impl Agent {
             security: setup.security,
             state: AgentState::Disconnected,
             streams: EventStreams::default(),
+            drivers: DriverConnections::default(),
             started: Time::from_secs_f64(0.0),
             statistics: Limiter::new(2, Duration::from_secs(1)),
             journal: Journal::new(setup.host.disk),
@@ -321,11 +325,12 @@ impl Process for Agent {
         // From the master, or directly from a framework's driver.
         ctx.install(Self::framework_to_executor);
         // From executors.
-        ctx.install(Self::register_executor);
-        ctx.install(Self::reregister_executor);
-        ctx.install(Self::status_update);
-        ctx.install(Self::executor_to_framework);
-        ctx.install(Self::asked);
+        ctx.inspect_connections();
+        ctx.install(authenticated(Self::register_executor));
+        ctx.install(authenticated(Self::reregister_executor));
+        ctx.install(authenticated(Self::status_update));
+        ctx.install(authenticated(Self::executor_to_framework));
+        ctx.install(authenticated(Self::asked));
         http::install(self.security.gate.clone(), ctx);
         metrics::install(ctx);
         self.recover(ctx);

@@ -37,7 +37,12 @@ pub struct IsolationFlags {
     /// Entries in "docker" have the mode BRIDGE or USER. With "network_name", an entry is for one network.
     #[arg(long, value_name = "JSON", value_parser = DefaultDns::parse)]
     pub default_container_dns: Option<DefaultDns>,
-    /// Directories, with colons between them. Below these, a missing `host_path` of a volume is made.
+    /// Absolute paths, with colons between them. Every task may mount these and what is below them as a `host_path`. Other
+    /// paths are mounted only if the task's user can reach them.
+    #[arg(long, value_name = "PATHS", value_parser = absolute_paths)]
+    pub allowed_host_paths: Option<String>,
+    /// Directories, with colons between them. Below these, a missing `host_path` of a volume is made. They count as
+    /// --allowed_host_paths, too.
     #[arg(long, value_name = "DIR")]
     pub host_path_volume_force_creation: Option<String>,
     /// Unused ids of groups, such as [10000-20000]. Each volume that tasks share gets one, so that all their users can write
@@ -71,6 +76,13 @@ pub enum Backend {
     Overlay,
     /// Each container gets a copy.
     Copy,
+}
+
+fn absolute_paths(text: &str) -> Result<String, String> {
+    match std::env::split_paths(text).find(|path| !path.is_absolute()) {
+        Some(path) => Err(format!("`{}` is not an absolute path", path.display())),
+        None => Ok(text.to_owned()),
+    }
 }
 
 fn container(json: &str) -> Result<ContainerInfo, String> {

@@ -3,7 +3,7 @@
 pub(crate) mod executor;
 mod files;
 pub(crate) mod operator;
-mod peer;
+pub(crate) mod peer;
 mod rights;
 pub(crate) mod sessions;
 mod views;

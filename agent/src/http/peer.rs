@@ -1,8 +1,7 @@
 //! Finds the process that holds the other end of a connection.
 //!
-//! There is no authentication yet, so any process could claim to be an executor. But the kernel knows which process
-//! holds a socket. The agent accepts a call only if a process of the executor's container holds the other end of the
-//! connection.
+//! Any process can claim to be an executor. But the kernel knows which process holds a socket. The agent accepts a call
+//! or a message only if a process of the executor's container holds the other end of the connection.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -31,24 +30,39 @@ impl Holder {
 /// Finds the socket with the address `peer` that is connected to the port `to`, if one of the `processes` holds it.
 /// Blocks while it reads the system's table of connections.
 pub(crate) fn find(processes: &[u32], peer: SocketAddr, to: u16) -> Option<Holder> {
-    let first = *processes.first()?;
+    // A container's processes can be in several network namespaces: the supervisor of a Docker container is in the host's.
+    let mut by_network: BTreeMap<_, Vec<u32>> = BTreeMap::new();
+    for pid in processes {
+        by_network.entry(fs::read_link(format!("/proc/{pid}/ns/net")).ok()).or_default().push(*pid);
+    }
+    by_network.values().find_map(|processes| find_in_network(processes, peer, to))
+}
+
+fn find_in_network(processes: &[u32], peer: SocketAddr, to: u16) -> Option<Holder> {
+    let user_of = |pid: &u32| fs::metadata(format!("/proc/{pid}")).ok().map(|process| process.uid());
     let mut held = BTreeMap::new();
     let mut hidden_from = None;
     for pid in processes {
-        for descriptor in fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten() {
+        let descriptors = fs::read_dir(format!("/proc/{pid}/fd"));
+        if descriptors.as_ref().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
+            hidden_from = user_of(pid);
+        }
+        for descriptor in descriptors.into_iter().flatten().flatten() {
             let descriptor = descriptor.path();
             match fs::read_link(&descriptor) {
                 Ok(target) => drop(held.insert(target.to_string_lossy().into_owned(), descriptor)),
-                Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-                    hidden_from = fs::metadata(format!("/proc/{pid}")).ok().map(|process| process.uid());
-                }
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => hidden_from = user_of(pid),
                 Err(_) => {}
             }
         }
     }
     // Several connections to different machines may match. Then the container must hold all of them.
     let mut found = None;
-    for Socket { name, uid } in sockets_at(first, peer, to) {
+    // A process may exit at any time, and its table is then empty.
+    let is_alive = |pid: &u32| fs::exists(format!("/proc/{pid}/net/tcp")).unwrap_or(false);
+    let mut tables = processes.iter().map(|pid| (sockets_at(*pid, peer, to), pid));
+    let (sockets, _) = tables.find(|(sockets, pid)| !sockets.is_empty() || is_alive(pid))?;
+    for Socket { name, uid } in sockets {
         let descriptor = match held.get(&name) {
             Some(descriptor) => descriptor.clone(),
             // Without CAP_SYS_PTRACE the agent cannot see the descriptors of other users' processes. Then it compares

@@ -10,7 +10,8 @@ use libprocess::Upid;
 use tracing::warn;
 
 use super::{
-    Effect, ExecutorAddress, ExecutorEvent, ExecutorState, FrameworkState, Tell, Workload, launch, task_state,
+    Effect, Executor, ExecutorAddress, ExecutorEvent, ExecutorState, FrameworkState, Tell, Workload, launch,
+    task_state,
 };
 use crate::checkpoint::ExecutorPath;
 
@@ -29,6 +30,9 @@ pub(crate) enum Ignored {
     /// Only the executors of a framework may report on its tasks.
     #[error("the update of task `{0}` comes from {1}, which is not an executor of its framework")]
     Sender(String, Upid),
+    /// One framework can run the tasks of several tenants.
+    #[error("the update of task `{0}` comes from an executor of another user")]
+    User(String),
     /// Executors may not report TASK_STAGING.
     #[error("an executor reports TASK_STAGING for task `{0}`, which only masters and agents may")]
     Staging(String),
@@ -68,6 +72,15 @@ impl Workload {
         let executor = framework
             .executor_with(&task_id)
             .or_else(|| executor_id.as_ref().and_then(|id| framework.executors.get(id)));
+        let is_sender = |it: &&Executor| match &address {
+            ExecutorAddress::Stream { container_id } => it.container_id == *container_id,
+            ExecutorAddress::Process(_) => it.address.as_ref() == Some(&address),
+        };
+        if let Some(executor) = executor.filter(|it| !is_sender(it))
+            && framework.executors.values().filter(is_sender).any(|sender| sender.user != executor.user)
+        {
+            return Err(Ignored::User(task_id.to_string()));
+        }
         if task_state::of(&update.status) == TaskState::TaskStaging {
             if let Some(container_id) = executor.map(|executor| executor.container_id.clone()) {
                 self.shut_down(&container_id);

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use api::resources::{Entry, Range, Resources};
 use api::secrets::HideSecrets;
-use api::v1::{CommandInfo, ContainerId, ContainerInfo, Resource};
+use api::v1::{CommandInfo, ContainerId, ContainerInfo, Resource, TaskId};
 use libprocess::http::StatusCode;
 use libprocess::{Context, Future, Pid, Promise};
 use nix::sys::signal::Signal;
@@ -195,6 +195,22 @@ impl Agent {
             Some(executor) => executor.user.clone(),
             None => self.nested.0.get(id.root())?.user.clone(),
         }
+    }
+
+    /// The user that a container runs as; `None` for the agent's own. Checks and shells in it default to this user, because
+    /// that of the executor may have more privileges.
+    fn user_in(&self, id: &ContainerId) -> Option<String> {
+        // A restarted agent knows the user of a nested container only from its task.
+        let of_task = || {
+            let executor = self.workload.executor_of(id.root()).filter(|_| self.flags.switch_user)?;
+            let is_in_it = |task: &TaskId| {
+                self.workload.container_of_task(&executor.framework_id, task).as_ref() == Some(id)
+            };
+            executor.launched.iter().find(|(task, _)| is_in_it(task))?.1.user.clone()
+        };
+        let Some(parent) = &id.parent else { return self.user_around(id) };
+        let own = self.nested.0.get(id).and_then(|inner| inner.user.clone());
+        own.or_else(of_task).or_else(|| self.user_in(parent))
     }
 
     /// The sandbox and the checkpoints of a container, which may not exist yet.

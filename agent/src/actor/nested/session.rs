@@ -86,7 +86,7 @@ impl Agent {
             return Future::ready(Err(not_yours(&outer)));
         }
         let user = launch.command.user.clone().filter(|_| self.flags.switch_user);
-        let user = user.or_else(|| self.user_around(&outer));
+        let user = user.or_else(|| self.user_in(&outer));
         if !launch.rights.allow(Action::LaunchSession, user.as_deref()) {
             return Future::ready(Err(not_yours(&outer)));
         }
@@ -104,7 +104,12 @@ impl Agent {
             return Future::ready(Err((StatusCode::ACCEPTED, why)));
         }
         let (started, runs) = Promise::new();
-        let inner = Inner { launched: Some(started), session: launch.session, ..Inner::default() };
+        let inner = Inner {
+            launched: Some(started),
+            session: launch.session,
+            user: user.clone(),
+            ..Inner::default()
+        };
         self.nested.0.insert(id.clone(), inner);
         let (processes, task) = (containerizer.clone(), outer);
         let environment = ctx.blocking(move || environment_of(&processes.processes(&task)));

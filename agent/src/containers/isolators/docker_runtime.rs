@@ -10,7 +10,7 @@ use api::v1::ContainerId;
 use nix::mount::MsFlags;
 use nix::sched::{CloneFlags, unshare};
 
-use super::filesystem_linux::{FilesystemLinux, Place};
+use super::filesystem_linux::FilesystemLinux;
 use super::{Isolator, IsolatorError, Settings, namespaces};
 use crate::checkpoint::Layout;
 use crate::containers::ContainerConfig;
@@ -76,10 +76,10 @@ impl DockerRuntime {
         let mut mounts = Vec::new();
         for (n, (volume, image)) in volumes.zip(&config.volume_images).enumerate() {
             let found = self.places.place(config, &volume.container_path).map_err(io::Error::other);
-            let Place { target, inside } = found.map_err(failed("mount an image as a volume"))?;
+            let target = found.map_err(failed("mount an image as a volume"))?;
             let (source, overlay) = self.provision(image, &place.join(format!("volumes/{n}")))?;
             let read_only = volume.mode() == api::v1::volume::Mode::Ro;
-            mounts.push(Mount { inside, overlay, read_only, ..Mount::bind(source, target) });
+            mounts.push(Mount { source, overlay, read_only, ..target });
         }
         Ok(mounts)
     }

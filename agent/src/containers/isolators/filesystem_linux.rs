@@ -8,13 +8,15 @@ use std::path::{Component, Path, PathBuf};
 use api::resources::Resources;
 use api::v1::volume::{self, Mode, source};
 use api::v1::{ContainerInfo, Secret, Volume};
-use rustix::fs::{AtFlags, Gid, Uid, chownat, mkdirat};
+use rustix::fs::{AtFlags, Gid, OFlags, ResolveFlags, Uid, chownat, mkdirat, openat2};
 use rustix::io::Errno;
 
 use super::{Isolator, IsolatorError};
 use crate::checkpoint::Layout;
 use crate::containers::ContainerConfig;
-use crate::containers::launch::{Mount, Namespace, Preparation, Wish, make_sandbox, open_path, owner_of};
+use crate::containers::launch::{
+    Access, FileId, Mount, Namespace, Preparation, Wish, make_sandbox, open_path, owner_of,
+};
 use crate::error::with_causes;
 
 #[derive(Clone)]
@@ -24,21 +26,21 @@ pub(super) struct FilesystemLinux {
     pub(super) sandbox_directory: PathBuf,
     /// Missing directories of the host are made below these.
     pub(super) may_create: Vec<PathBuf>,
-}
-
-/// Where something is mounted.
-pub(super) struct Place {
-    pub(super) target: PathBuf,
-    pub(super) inside: Option<PathBuf>,
+    /// Paths below these are mounted even if the container's user cannot reach them.
+    pub(super) allowed: Vec<PathBuf>,
+    /// The volumes of `--default_container_info`, which the operator has chosen.
+    pub(super) default_volumes: Vec<Volume>,
 }
 
 impl FilesystemLinux {
-    pub(super) fn place(&self, config: &ContainerConfig, path: &str) -> Result<Place, String> {
+    /// A mount at the `container_path` of a request, still without its source.
+    pub(super) fn place(&self, config: &ContainerConfig, path: &str) -> Result<Mount, String> {
+        let requested = |target, inside| Mount { target, inside, is_requested: true, ..Mount::default() };
         let has_image = has_image(config.container.as_ref());
         let path = Path::new(path);
         if path.is_absolute() {
             return if has_image || path.exists() {
-                Ok(Place { target: path.to_owned(), inside: None })
+                Ok(requested(path.to_owned(), None))
             } else {
                 Err(format!("`{}` does not exist, and the container has no image", path.display()))
             };
@@ -48,26 +50,52 @@ impl FilesystemLinux {
         if !is_below || path.as_os_str().is_empty() {
             return Err(format!("`{}` leads out of the sandbox", path.display()));
         }
-        Ok(Place { target: sandbox.join(path), inside: Some(sandbox.clone()) })
+        Ok(requested(sandbox.join(path), Some(sandbox.clone())))
     }
 
     fn volume(&self, config: &ContainerConfig, volume: &Volume) -> Result<Mount, String> {
-        let source = match (&volume.host_path, &volume.source) {
-            (Some(path), None) => self.host_path(config, path)?,
+        let on_host = |path: &str| -> Result<_, String> {
+            let source = self.host_path(config, path)?;
+            let access =
+                if Path::new(path).is_absolute() { self.access(volume, &source) } else { Access::Agent };
+            Ok((source, access))
+        };
+        let (source, access) = match (&volume.host_path, &volume.source) {
+            (Some(path), None) => on_host(path)?,
             (None, Some(source)) => match source.r#type() {
                 source::Type::HostPath => {
-                    self.host_path(config, &source.host_path.as_ref().ok_or("it names no `host_path`")?.path)?
+                    on_host(&source.host_path.as_ref().ok_or("it names no `host_path`")?.path)?
                 }
-                source::Type::SandboxPath => self.sandbox_path(
-                    config,
-                    source.sandbox_path.as_ref().ok_or("it names no `sandbox_path`")?,
-                )?,
+                source::Type::SandboxPath => {
+                    let path = source.sandbox_path.as_ref().ok_or("it names no `sandbox_path`")?;
+                    (self.sandbox_path(config, path)?, Access::Agent)
+                }
                 kind => return Err(format!("volumes of the type {} are not supported", kind.as_str_name())),
             },
             _ => return Err("it has either a `host_path` or a `source`".to_owned()),
         };
-        let Place { target, inside } = self.place(config, &volume.container_path)?;
-        Ok(Mount { source, target, inside, read_only: volume.mode() == Mode::Ro, ..Mount::default() })
+        let read_only = volume.mode() == Mode::Ro;
+        Ok(Mount { source, access, read_only, ..self.place(config, &volume.container_path)? })
+    }
+
+    /// With whose permissions an absolute path of the host is opened. A symbolic link or `..` that leaves an allowed
+    /// directory leaves the operator's permission behind, too.
+    fn access(&self, volume: &Volume, path: &Path) -> Access {
+        let beneath = |allowed: &PathBuf| {
+            let below =
+                Path::new(".").join(path.strip_prefix(allowed).ok().filter(|_| allowed.is_absolute())?);
+            if path == allowed {
+                return FileId::at(path).ok();
+            }
+            let (flags, resolve) = (OFlags::PATH | OFlags::CLOEXEC, ResolveFlags::BENEATH);
+            let base = open_path(allowed, allowed).ok()?;
+            FileId::of(openat2(base, below, flags, rustix::fs::Mode::empty(), resolve).ok()?).ok()
+        };
+        let file = match self.default_volumes.contains(volume) {
+            true => FileId::at(path).ok(),
+            false => self.allowed.iter().chain(&self.may_create).find_map(beneath),
+        };
+        file.map_or(Access::User, Access::Allowed)
     }
 
     /// A relative path is one in the sandbox.
@@ -167,9 +195,11 @@ impl Isolator for FilesystemLinux {
             for entry in Resources::from_checked(&config.resources).iter() {
                 let mounted = entry.disk().and_then(|disk| disk.volume.as_ref());
                 let (Some(source), Some(mounted)) = (self.layout.volume(entry), mounted) else { continue };
-                let Place { target, inside } = self.place(config, &mounted.container_path)?;
+                let volume =
+                    FileId::at(&source).map_err(|error| format!("`{}`: {error}", source.display()))?;
+                let (place, access) = (self.place(config, &mounted.container_path)?, Access::Allowed(volume));
                 let read_only = mounted.mode() == volume::Mode::Ro;
-                mounts.push(Mount { source, target, inside, read_only, ..Mount::default() });
+                mounts.push(Mount { source, access, read_only, ..place });
             }
             let volumes = config.container.iter().flat_map(|container| &container.volumes);
             // `volume/secret` and `docker/runtime` mount the others.

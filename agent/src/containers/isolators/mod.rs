@@ -249,6 +249,8 @@ pub(crate) fn named(isolation: &str, settings: &Settings) -> Result<Isolators, I
         layout: settings.layout.clone(),
         sandbox_directory: settings.sandbox_directory.clone(),
         may_create: flags.host_path_volume_force_creation.iter().flat_map(std::env::split_paths).collect(),
+        allowed: flags.allowed_host_paths.iter().flat_map(std::env::split_paths).collect(),
+        default_volumes: flags.default_container_info.iter().flat_map(|it| it.volumes.clone()).collect(),
     };
     let mut parts = Vec::new();
     let mut has_gpus = false;

@@ -2,12 +2,13 @@
 
 use std::io;
 
+use api::v1::capability_info::Capability;
 use api::v1::{CapabilityInfo, ContainerId, LinuxInfo};
 
 use super::inherited::Inherited;
 use super::{Isolator, IsolatorError};
 use crate::containers::ContainerConfig;
-use crate::containers::launch::{Capabilities, Preparation, Wish};
+use crate::containers::launch::{Capabilities, Preparation, Wish, owner_of};
 
 /// The API's number of a capability is that of the kernel and this.
 const FIRST: i32 = 1000;
@@ -64,7 +65,26 @@ pub(crate) struct Allowed {
 
 pub(super) struct LinuxCapabilities {
     allowed: Allowed,
-    given: Inherited<Capabilities>,
+    given: Inherited<Given>,
+}
+
+#[derive(Clone)]
+struct Given {
+    capabilities: Capabilities,
+    is_root: bool,
+}
+
+/// What every user may ask for within the bounding set. Most other capabilities lead to root, or to the data of other
+/// users. See capabilities(7).
+const HARMLESS: u8 = (Capability::NetBindService as i32 - FIRST) as u8;
+
+fn name_of(number: u8) -> String {
+    let known = Capability::try_from(i32::from(number) + FIRST);
+    known.map_or_else(|_| number.to_string(), |it| it.as_str_name().to_owned())
+}
+
+fn runs_as_root(config: &ContainerConfig) -> bool {
+    matches!(owner_of(config), Ok(None)) && nix::unistd::geteuid().is_root()
 }
 
 fn numbers(info: &CapabilityInfo) -> Vec<u8> {
@@ -76,29 +96,43 @@ impl LinuxCapabilities {
         LinuxCapabilities { allowed, given: Inherited::default() }
     }
 
-    /// The capabilities of a container; `None` for all.
-    fn of(&self, config: &ContainerConfig) -> Result<Option<Capabilities>, String> {
+    /// The capabilities of a container; `None` leaves them to the kernel: all for root, and none for other users.
+    ///
+    /// The bounding set is only a ceiling. Root has all of it, unless an effective set is named. Another user has at most
+    /// `--effective_capabilities`, and [`HARMLESS`] if it asks.
+    fn of(&self, config: &ContainerConfig, is_root: bool) -> Result<Option<Capabilities>, String> {
         let linux = config.container.as_ref().and_then(|container| container.linux_info.as_ref());
         let none = LinuxInfo::default();
         let linux = linux.unwrap_or(&none);
-        let effective = linux.effective_capabilities.as_ref().or(linux.capability_info.as_ref());
-        let bounding = linux.bounding_capabilities.as_ref();
-        if effective.or(bounding).is_none()
-            && let Some(outer) = self.given.of_outer(&config.id)
+        let asked = linux.effective_capabilities.as_ref().or(linux.capability_info.as_ref()).map(numbers);
+        let bounding = linux.bounding_capabilities.as_ref().map(numbers);
+        let granted = self.allowed.effective.as_ref().map(numbers);
+        let is_granted = |number: &u8| granted.as_ref().is_some_and(|it| it.contains(number));
+        if asked.is_none()
+            && bounding.is_none()
+            && let Some(Given { mut capabilities, is_root: outer_is_root }) = self.given.of_outer(&config.id)
         {
-            return Ok(Some(outer));
+            if outer_is_root && !is_root {
+                capabilities.effective.retain(is_granted);
+            } else if is_root && !outer_is_root {
+                capabilities.effective = granted.unwrap_or_else(|| capabilities.bounding.clone());
+            }
+            return Ok(Some(capabilities));
         }
-        let effective = effective.or(self.allowed.effective.as_ref());
-        let bounding = bounding.or(self.allowed.bounding.as_ref()).or(effective);
-        let Some(bounding) = bounding.map(numbers) else { return Ok(None) };
-        let effective = effective.map(numbers).unwrap_or_else(|| bounding.clone());
-        let most = self.allowed.bounding.as_ref().or(self.allowed.effective.as_ref()).map(numbers);
-        let excess =
-            bounding.iter().chain(&effective).find(|it| most.as_ref().is_some_and(|most| !most.contains(it)));
-        if let Some(excess) = excess {
-            let name = api::v1::capability_info::Capability::try_from(i32::from(*excess) + FIRST);
-            let name = name.map_or_else(|_| excess.to_string(), |it| it.as_str_name().to_owned());
-            return Err(format!("containers on this agent may not have {name}"));
+        let most = self.allowed.bounding.as_ref().map(numbers).or_else(|| granted.clone());
+        let effective = asked.or_else(|| granted.clone());
+        let bounding = bounding.or_else(|| self.allowed.bounding.as_ref().map(numbers));
+        let Some(bounding) = bounding.or_else(|| effective.clone()) else { return Ok(None) };
+        let effective = effective.unwrap_or_else(|| if is_root { bounding.clone() } else { Vec::new() });
+        let exceeds = |number: &&u8| most.as_ref().is_some_and(|most| !most.contains(number));
+        if let Some(excess) = bounding.iter().chain(&effective).find(exceeds) {
+            return Err(format!("containers on this agent may not have {}", name_of(*excess)));
+        }
+        if let Some(excess) = effective.iter().find(|it| !is_root && **it != HARMLESS && !is_granted(it)) {
+            let name = name_of(*excess);
+            return Err(format!(
+                "only root may have {name}: the agent's --effective_capabilities do not include it"
+            ));
         }
         Ok(Some(Capabilities { effective, bounding }))
     }
@@ -110,9 +144,10 @@ impl Isolator for LinuxCapabilities {
     }
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
-        let capabilities = self.of(config).map_err(|why| refused(self.name(), why))?;
-        if let Some(given) = &capabilities {
-            self.given.note(&config.id, given.clone());
+        let is_root = runs_as_root(config);
+        let capabilities = self.of(config, is_root).map_err(|why| refused(self.name(), why))?;
+        if let Some(capabilities) = capabilities.clone() {
+            self.given.note(&config.id, Given { capabilities, is_root });
         }
         Ok(Preparation { grants: vec![Wish::Capabilities], capabilities, ..Preparation::default() })
     }
@@ -128,8 +163,9 @@ impl Isolator for LinuxCapabilities {
             // It has those of the container around it, which may be resumed later.
             return;
         }
-        match self.of(config) {
-            Ok(Some(given)) => self.given.note(&config.id, given),
+        let is_root = runs_as_root(config);
+        match self.of(config, is_root) {
+            Ok(Some(capabilities)) => self.given.note(&config.id, Given { capabilities, is_root }),
             Ok(None) => {}
             Err(error) => {
                 tracing::warn!(container = %config.id, error, "what starts inside a container has the default capabilities");
@@ -172,5 +208,32 @@ mod tests {
         assert_eq!(of(&next, &config(outer.child("later"), None)), [1]);
         next.cleanup(&outer).unwrap();
         assert_eq!(of(&next, &config("d".into(), None)), [0, 1]);
+    }
+
+    #[test]
+    fn the_bounding_set_grants_nothing_to_other_users_than_root() {
+        // CHOWN, DAC_OVERRIDE, NET_BIND_SERVICE
+        let some = |names: &[i32]| CapabilityInfo { capabilities: names.to_vec() };
+        let bounding = Some(some(&[1000, 1001, 1010]));
+        let isolator = LinuxCapabilities::new(Allowed { effective: None, bounding: bounding.clone() });
+        let of = |isolator: &LinuxCapabilities, id: ContainerId, asked: &[i32], is_root| {
+            let effective_capabilities = (!asked.is_empty()).then(|| some(asked));
+            let linux_info = Some(LinuxInfo { effective_capabilities, ..Default::default() });
+            let container = Some(ContainerInfo { linux_info, ..Default::default() });
+            let config = ContainerConfig { id, container, ..ContainerConfig::default() };
+            isolator.of(&config, is_root).map(|it| it.unwrap().effective)
+        };
+        assert_eq!(of(&isolator, "c".into(), &[], true), Ok(vec![0, 1, 10]));
+        assert_eq!(of(&isolator, "c".into(), &[], false), Ok(vec![]));
+        assert_eq!(of(&isolator, "c".into(), &[1010], false), Ok(vec![10]));
+        assert!(of(&isolator, "c".into(), &[1001], false).unwrap_err().contains("DAC_OVERRIDE"));
+        // A task does not inherit the capabilities of an executor that runs as root.
+        let capabilities = Capabilities { effective: vec![0, 1, 10], bounding: vec![0, 1, 10] };
+        isolator.given.note(&"c".into(), Given { capabilities, is_root: true });
+        assert_eq!(of(&isolator, ContainerId::from("c").child("task"), &[], false), Ok(vec![]));
+        let without_flags = LinuxCapabilities::new(Allowed::default());
+        assert!(of(&without_flags, "c".into(), &[1001], false).is_err());
+        let granting = LinuxCapabilities::new(Allowed { effective: Some(some(&[1000])), bounding });
+        assert_eq!(of(&granting, "c".into(), &[1000], false), Ok(vec![0]));
     }
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use api::v1::Secret;
 use api::v1::environment::variable;
 
-use super::filesystem_linux::{FilesystemLinux, Place, secret_in};
+use super::filesystem_linux::{FilesystemLinux, secret_in};
 use super::{Isolator, IsolatorError, operator_files};
 use crate::containers::ContainerConfig;
 use crate::containers::launch::{self, Mount, Namespace, Preparation, Wish};
@@ -79,9 +79,9 @@ impl Isolator for SecretVolumes {
         for volume in config.container.iter().flat_map(|container| &container.volumes) {
             let Some(secret) = secret_in(volume) else { continue };
             let mounted = self.secrets.resolve(secret).and_then(|value| {
-                let Place { target, inside } = self.places.place(config, &volume.container_path)?;
+                let place = self.places.place(config, &volume.container_path)?;
                 let secret = Some(launch::Secret(value));
-                Ok(Mount { target, inside, secret, read_only: true, ..Mount::default() })
+                Ok(Mount { secret, read_only: true, ..place })
             });
             let what = format!("mount the secret at `{}`", volume.container_path);
             mounts.push(mounted.map_err(refused(self.name(), what))?);

@@ -4,14 +4,14 @@ use std::fs::File;
 use std::os::unix::fs::fchown;
 
 use super::SandboxError;
-use super::sandbox::{failed, make_sandbox, open_output, owner_of};
+use super::sandbox::{failed, make_sandbox, open_output_of, owner_of};
 use crate::containers::ContainerConfig;
 
 /// Opens the file, in a sandbox that may be new.
 pub(crate) fn errors_of(config: &ContainerConfig) -> Result<File, SandboxError> {
     let owner = owner_of(config)?;
     make_sandbox(config, owner.as_ref())?;
-    let file = open_output(&config.sandbox.join("stderr")).map_err(failed("`stderr`"))?;
+    let file = open_output_of(config, "stderr").map_err(failed("`stderr`"))?;
     if let Some(owner) = owner {
         fchown(&file, Some(owner.uid.as_raw()), Some(owner.gid.as_raw())).map_err(failed("`stderr`"))?;
     }

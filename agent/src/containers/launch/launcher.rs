@@ -14,12 +14,13 @@ use std::process::{ExitCode, Stdio};
 
 use nix::sys::prctl::set_name;
 use nix::unistd::{
-    ForkResult, Gid, Uid, User, chdir, dup2_stdin, fork, geteuid, getgrouplist, setgid, setgroups, setsid,
-    setuid,
+    ForkResult, Gid, Uid, User, dup2_stdin, fork, getegid, geteuid, getgrouplist, getgroups, setegid,
+    seteuid, setgid, setgroups, setsid, setuid,
 };
 use rustix::net::{SendFlags, send};
 
 use super::error::{LaunchError, step};
+use super::mounts::View;
 use super::seccomp::{Filters, Profile};
 use super::{LaunchPlan, Program, Run, init, namespaces, rights};
 use crate::containers::environment::{DEFAULT_PATH, is_variable};
@@ -80,6 +81,7 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     // The files of the outer container are there for this one, too.
     plan.no_new_privileges |= plan.enter.is_some_and(has_no_new_privileges);
     let directories = directories(&plan);
+    let mut view = View::of_host(&plan, &user).map_err(step("open the sandbox"))?;
     // The status of the program goes to the file, or to the process that follows this one.
     let mut told: Option<Box<dyn Write>> = None;
     if namespaces::enter(&plan)? {
@@ -87,7 +89,7 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
         // SAFETY: this process has one thread.
         match unsafe { fork() }.map_err(step("start the first process"))? {
             ForkResult::Parent { child } => {
-                drop(to);
+                drop((to, view));
                 // The agent waits until nobody has its socket any more.
                 dup2_stdin(&input).map_err(step("replace the standard input"))?;
                 return init::follow(child, from, status).map_err(step("wait for the container"));
@@ -97,16 +99,10 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     } else if let Some(status) = status {
         told = Some(Box::new(status));
     }
-    namespaces::furnish(&plan)?;
-    if plan.root.is_some() {
-        namespaces::link_devices().map_err(step("make links in `/dev`"))?;
-    }
+    namespaces::furnish(&plan, &mut view)?;
+    // Before the change of user, because only root may be able to enter the parents of the sandbox.
+    view.enter(&directories).map_err(step(format!("enter `{}`", plan.directory.display())))?;
     rights::limit(&plan.limits).map_err(step("set the limits of processes"))?;
-    // Before the change of user, because only root may be able to enter a parent directory.
-    let entered = directories.iter().find(|directory| chdir(directory.as_path()).is_ok());
-    if entered.is_none() {
-        chdir(&plan.directory).map_err(step(format!("enter `{}`", plan.directory.display())))?;
-    }
     rights::give_up(&plan, || user.take_on())?;
     let filters = plan.seccomp.iter().map(filters_of).collect::<io::Result<Vec<_>>>();
     let filters = filters.map_err(step("read the profile"))?;
@@ -159,11 +155,13 @@ fn directories(plan: &LaunchPlan) -> Vec<PathBuf> {
     let outer = plan.enter.and_then(|pid| std::fs::read_link(format!("/proc/{pid}/cwd")).ok());
     let own = plan.directory.file_name().zip(outer.as_ref());
     let own = own.map(|(name, outer)| outer.join("containers").join(name));
-    std::iter::once(plan.directory.clone()).chain(own).chain(outer).collect()
+    // The user may be unable to reach the working directory of the outer container.
+    let root = plan.enter.filter(|_| plan.root.is_none()).map(|_| PathBuf::from("/"));
+    std::iter::once(plan.directory.clone()).chain(own).chain(outer).chain(root).collect()
 }
 
 /// A user, with everything that has to be looked up in files of the host.
-struct Identity(Option<(User, Vec<Gid>)>);
+pub(super) struct Identity(Option<(User, Vec<Gid>)>);
 
 impl Identity {
     fn of(plan: &LaunchPlan) -> Result<Identity, LaunchError> {
@@ -177,6 +175,26 @@ impl Identity {
             getgrouplist(&name, user.gid).map_err(step(format!("find the groups of `{}`", user.name)))?;
         groups.extend(plan.gids.iter().copied().map(Gid::from_raw));
         Ok(Identity(Some((user, groups))))
+    }
+
+    /// Whether it is not the launcher's own user.
+    pub(super) fn is_another(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Calls `access` with the user's effective ids and groups. Leaving the effective uid 0 also clears the effective
+    /// capabilities, until it is restored. See capabilities(7). Calls must not be nested.
+    pub(super) fn with_permissions<T>(&self, access: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let Some((user, groups)) = &self.0 else { return access() };
+        let (own_uid, own_gid, own_groups) = (geteuid(), getegid(), getgroups()?);
+        setgroups(groups)?;
+        setegid(user.gid)?;
+        seteuid(user.uid)?;
+        let result = access();
+        seteuid(own_uid)?;
+        setegid(own_gid)?;
+        setgroups(&own_groups)?;
+        result
     }
 
     fn take_on(&self) -> Result<(), LaunchError> {

@@ -5,6 +5,7 @@ mod error;
 pub(crate) mod fork_server;
 mod init;
 pub(crate) mod launcher;
+mod mounts;
 mod namespaces;
 mod own_program;
 pub(crate) mod plan;
@@ -19,11 +20,11 @@ mod wishes;
 
 pub(super) use self::early::errors_of;
 pub(crate) use self::fork_server::ForkServer;
-pub(super) use self::namespaces::open_path;
+pub(super) use self::mounts::open_path;
 pub(crate) use self::own_program::read_only;
 pub use self::plan::Preparation;
 pub(crate) use self::plan::{
-    Capabilities, LaunchPlan, Mount, Namespace, Overlay, ProcessLimit, Program, Run, Wish,
+    Access, Capabilities, FileId, LaunchPlan, Mount, Namespace, Overlay, ProcessLimit, Program, Run, Wish,
 };
 pub(super) use self::sandbox::{SandboxError, make_sandbox, owner_of};
 pub(super) use self::seccomp::Profile;

@@ -1,9 +1,10 @@
 //! The launch plan: what the launcher does before it executes a container's program.
 
 use std::collections::BTreeMap;
-use std::os::fd::OwnedFd;
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use api::v1::CommandInfo;
@@ -73,6 +74,42 @@ pub(crate) struct Mount {
     pub(crate) secret: Option<Secret>,
     /// What is mounted at `source` first.
     pub(crate) overlay: Option<Overlay>,
+    /// With whose permissions `source` is opened.
+    pub(crate) access: Access,
+    /// Whether a task or an executor chose `target`.
+    pub(crate) is_requested: bool,
+}
+
+/// With whose permissions the source of a bind mount is opened.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Access {
+    /// The agent's: it chose the path, or the path is in the sandbox.
+    #[default]
+    Agent,
+    /// The container's user must be able to reach it.
+    User,
+    /// The agent's, because the operator allows this file. The path must still lead to it.
+    Allowed(FileId),
+}
+
+/// Identifies a file, whatever path or mount leads to it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FileId {
+    device: u64,
+    inode: u64,
+}
+
+impl FileId {
+    pub(crate) fn of(file: impl AsFd) -> io::Result<FileId> {
+        let stat = rustix::fs::fstat(file)?;
+        Ok(FileId { device: stat.st_dev, inode: stat.st_ino })
+    }
+
+    /// Follows symbolic links.
+    pub(crate) fn at(path: impl AsRef<Path>) -> io::Result<FileId> {
+        let stat = rustix::fs::stat(path.as_ref())?;
+        Ok(FileId { device: stat.st_dev, inode: stat.st_ino })
+    }
 }
 
 impl Mount {
@@ -232,6 +269,10 @@ pub(crate) struct LaunchPlan {
     pub(crate) enter: Option<u32>,
     /// The sandbox of the outermost container. Tasks can change what is in it, so no mount follows a link there.
     pub(crate) untrusted: PathBuf,
+    /// The container's own sandbox on the host.
+    pub(crate) sandbox: PathBuf,
+    /// The agent's `--work_dir`.
+    pub(crate) work_dir: PathBuf,
     pub(crate) cgroups: Vec<PathBuf>,
     pub(crate) gids: Vec<u32>,
     pub(crate) namespaces: Vec<Namespace>,

@@ -51,7 +51,8 @@ pub(super) fn give_up(
     let changing = |error: caps::errors::CapsError| {
         step("give up capabilities")(std::io::Error::other(error.to_string()))
     };
-    for capability in caps::runtime::procfs_all_supported(None).unwrap_or_else(|_| caps::all()) {
+    // Not read from `/proc`, which a volume may cover by now.
+    for capability in caps::runtime::thread_all_supported() {
         if !bounding.contains(&capability) {
             caps::drop(None, CapSet::Bounding, capability).map_err(changing)?;
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, chown, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown, fchown};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
@@ -12,6 +12,7 @@ use nix::unistd::{User, geteuid};
 
 use super::error::LaunchError;
 use super::launcher::look_up;
+use super::mounts::{open_path, path_of};
 use crate::checkpoint::{CheckpointError, Write};
 use crate::containers::rotation::{self, LimitError, limits_of};
 use crate::containers::{ContainerConfig, ContainerizerSettings};
@@ -130,6 +131,19 @@ pub(super) fn open_output(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).mode(0o644).custom_flags(no_link).open(path)
 }
 
+/// Opens a sandbox. That of a nested container is in a directory of the outer container's user, who can replace it by a
+/// symbolic link at any time. So the agent works relative to this descriptor, not by the path.
+pub(super) fn open_sandbox(config: &ContainerConfig) -> io::Result<OwnedFd> {
+    Ok(open_path(&config.sandbox, config.outermost_sandbox())?)
+}
+
+/// [`open_output`] in the container's sandbox. Refuses a hard link, which could be that of any file.
+pub(super) fn open_output_of(config: &ContainerConfig, name: &str) -> io::Result<File> {
+    let sandbox = open_sandbox(config)?;
+    let file = open_output(&path_of(&sandbox).join(name))?;
+    if file.metadata()?.nlink() > 1 { Err(rustix::io::Errno::MLINK.into()) } else { Ok(file) }
+}
+
 /// What a container's processes write to: their standard output and error.
 pub(super) fn outputs(
     config: &ContainerConfig,
@@ -149,7 +163,7 @@ pub(super) fn outputs(
         }
         let path = config.sandbox.join(name);
         let making = || failed(format!("`{}`", path.display()));
-        let file = open_output(&path).map_err(making())?;
+        let file = open_output_of(config, name).map_err(making())?;
         if let Some(owner) = owner {
             fchown(&file, Some(owner.uid.as_raw()), Some(owner.gid.as_raw())).map_err(making())?;
         }
@@ -173,7 +187,8 @@ pub(super) fn limited(
     if limits == [None; 2] {
         return Ok([stdout, stderr]);
     }
-    let started = rotation::start(&settings.launcher, &config.sandbox, limits);
+    let started =
+        open_sandbox(config).and_then(|it| rotation::start(&settings.launcher, &path_of(&it), limits));
     let [out, err] = started.map_err(failed("a logger for the output files"))?;
     Ok([out.unwrap_or(stdout), err.unwrap_or(stderr)])
 }
@@ -213,6 +228,7 @@ mod tests {
         let before = mode();
         assert!(make_sandbox(&config, None).is_err());
         assert_eq!(mode(), before);
+        assert!(open_output_of(&config, "stdout").is_err() && !host.join("etc/stdout").exists());
         fs::remove_file(outer.join("containers")).unwrap();
         make_sandbox(&config, None).unwrap();
         assert_eq!(fs::metadata(sandbox).unwrap().permissions().mode() & 0o777, 0o750);

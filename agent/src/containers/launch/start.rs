@@ -68,7 +68,7 @@ pub(crate) fn start(
     }
     let own = config.command.environment.as_ref();
     let owner = owner_of(config)?;
-    let mut plan = plan(config, owner.as_ref(), Run::Program(program));
+    let mut plan = plan(settings, config, owner.as_ref(), Run::Program(program));
     let mut own: BTreeMap<_, _> = own.into_iter().flat_map(environment::variables).collect();
     if preparation.is_of_agent {
         (plan.user, plan.oom_score) = (None, None);
@@ -144,7 +144,7 @@ pub(crate) fn fetch(
         hadoop_home: settings.fetcher.hadoop_home.clone(),
         stall_seconds: settings.fetcher.stall.as_secs().max(1),
     };
-    let plan = plan(config, owner.as_ref(), Run::Fetch(orders));
+    let plan = plan(settings, config, owner.as_ref(), Run::Fetch(orders));
     let outputs = outputs(config, errors.into_iter().map(|file| (2, file.into())).collect(), owner.as_ref())?;
     let mut fetcher = launch(settings, config, "fetch", &plan, outputs)?;
     let pid = fetcher.pid;
@@ -166,7 +166,12 @@ pub(crate) fn fetch_to_cache(
     fetch(settings, config, &[], errors)
 }
 
-fn plan(config: &ContainerConfig, owner: Option<&User>, run: Run) -> LaunchPlan {
+fn plan(
+    settings: &ContainerizerSettings,
+    config: &ContainerConfig,
+    owner: Option<&User>,
+    run: Run,
+) -> LaunchPlan {
     LaunchPlan {
         // `None` if the launcher already runs as that user.
         user: owner.map(|owner| owner.name.clone()),
@@ -174,6 +179,8 @@ fn plan(config: &ContainerConfig, owner: Option<&User>, run: Run) -> LaunchPlan 
         environment: config.environment.clone(),
         enter: None,
         untrusted: config.outermost_sandbox().to_owned(),
+        sandbox: config.sandbox.clone(),
+        work_dir: settings.layout.work_dir().to_owned(),
         cgroups: Vec::new(),
         gids: Vec::new(),
         namespaces: Vec::new(),

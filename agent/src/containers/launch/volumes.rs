@@ -19,9 +19,9 @@ use rustix::fs::{
 };
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, UnmountFlags, move_mount, open_tree, unmount};
 
-use super::namespaces::make;
-use super::sandbox::{failed, give_to, owner_of};
-use super::{SandboxError, own_program};
+use super::mounts::{create_in_sandbox, path_of};
+use super::sandbox::{failed, give_to, open_sandbox, owner_of};
+use super::{FileId, SandboxError, own_program};
 use crate::checkpoint::Write;
 use crate::containers::isolators::gids;
 use crate::containers::{ContainerConfig, ContainerizerSettings};
@@ -109,11 +109,14 @@ pub(crate) fn show_volumes(
             mark(config, name, &target);
             continue;
         }
-        if fs::symlink_metadata(&path).is_ok_and(|it| !it.is_symlink()) {
+        let above = name.parent().unwrap_or(Path::new(""));
+        let above = open_sandbox(config).and_then(|it| create_in_sandbox(&it, above)).map_err(adding())?;
+        let link = path_of(&above).join(name.file_name().unwrap_or_default());
+        if fs::symlink_metadata(&link).is_ok_and(|it| !it.is_symlink()) {
             return Err(adding()(io::ErrorKind::AlreadyExists.into()));
         }
-        if fs::read_link(&path).ok().as_ref() != Some(&target) {
-            Write::Link { path, target }.perform()?;
+        if fs::read_link(&link).ok().as_ref() != Some(&target) {
+            Write::Link { path: link, target }.perform()?;
         }
     }
     Ok(())
@@ -129,8 +132,8 @@ pub(crate) fn volume_at(place: &Path) -> Option<PathBuf> {
 /// Marks the place of a volume for [`volume_at`], and makes it if it is missing.
 fn mark(config: &ContainerConfig, name: &Path, volume: &Path) {
     let mark = || -> io::Result<()> {
-        let sandbox = open(&config.sandbox, DIRECTORY | OFlags::NOFOLLOW, Mode::empty())?;
-        make(&sandbox, name, true, true)?;
+        let sandbox = open_sandbox(config)?;
+        create_in_sandbox(&sandbox, name)?;
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let place = openat2(&sandbox, name, flags, Mode::empty(), INSIDE)?;
         Ok(fsetxattr(&place, MARK, volume.as_os_str().as_bytes(), XattrFlags::empty())?)
@@ -188,11 +191,14 @@ fn in_sandbox(
     act: impl FnOnce(OwnedFd) -> io::Result<()> + Send + 'static,
 ) -> io::Result<()> {
     let namespace = File::open(format!("/proc/{pid}/ns/mnt"))?;
+    // The container's image and volumes decide where these paths lead.
+    let expected = FileId::at(&sandboxes[0])?;
     // The thread ends after that. All others stay where they are.
     let done = std::thread::spawn(move || -> io::Result<()> {
         unshare(CloneFlags::CLONE_FS)?;
         setns(namespace, CloneFlags::CLONE_NEWNS)?;
-        let sandbox = sandboxes.iter().find_map(|path| open(path, DIRECTORY, Mode::empty()).ok());
+        let mut opened = sandboxes.iter().filter_map(|path| open(path, DIRECTORY, Mode::empty()).ok());
+        let sandbox = opened.find(|it| FileId::of(it).is_ok_and(|it| it == expected));
         act(sandbox.ok_or(io::ErrorKind::NotFound)?)
     });
     done.join().map_err(|_| io::Error::other("the thread for it has failed"))?

@@ -1,0 +1,447 @@
+//! Makes the mounts of a container, and enters its working directory.
+//!
+//! The launcher runs as root, but a request chooses the paths, and volumes, images and symbolic links change what a path
+//! means. So the launcher uses root's permissions only on file systems that belong to the container: its image, its
+//! sandbox, and those that the launcher creates. Everywhere else it opens and creates with the effective ids of the
+//! container's user. It decides by the mount of an open directory, never by the text of a path.
+
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::path::{Component, Path, PathBuf};
+
+use nix::libc;
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use rustix::fs::{
+    AtFlags, CWD, FileType, Gid, Mode, OFlags, ResolveFlags, StatVfsMountFlags, StatxFlags, Uid, fstat,
+    openat2,
+};
+use rustix::io::Errno;
+use rustix::process::fchdir;
+
+use super::error::{LaunchError, step};
+use super::launcher::Identity;
+use super::secret::{Secret, SecretFile};
+use super::{Access, FileId, LaunchPlan, Mount, Overlay};
+
+const NONE: Option<&str> = None;
+
+/// The symbolic links in `/dev` of a container with an image: target and name.
+const DEVICE_LINKS: [(&str, &str); 5] = [
+    ("/proc/self/fd", "fd"),
+    ("/proc/self/fd/0", "stdin"),
+    ("/proc/self/fd/1", "stdout"),
+    ("/proc/self/fd/2", "stderr"),
+    ("pts/ptmx", "ptmx"),
+];
+
+/// Why a path of a request is refused.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("the container's user may not reach `{0}`, and it is not below the agent's --allowed_host_paths")]
+    Unreachable(PathBuf),
+    #[error("`{0}` was replaced after the agent had checked it")]
+    Replaced(PathBuf),
+    #[error("without an image, a volume may not cover `{0}` or lie in the agent's work directory")]
+    Covers(PathBuf),
+    #[error(
+        "inside a container with an image, secrets and images are volumes only for containers with an image"
+    )]
+    ForeignRoot,
+}
+
+impl From<Refusal> for io::Error {
+    fn from(refusal: Refusal) -> io::Error {
+        io::Error::other(refusal)
+    }
+}
+
+/// The launcher's view of the file system, and which parts of it belong to the container.
+pub(super) struct View<'a> {
+    plan: &'a LaunchPlan,
+    user: &'a Identity,
+    /// The host's `/proc`. Descriptors are named relative to it, because a volume can cover the path `/proc`.
+    proc: OwnedFd,
+    host_root: FileId,
+    sandbox: FileId,
+    /// The work directory and the outermost sandbox, without symbolic links.
+    canonical: [PathBuf; 2],
+    /// The ids of the mounts that belong to the container.
+    private: Vec<u64>,
+    /// Whether a request may have changed where the host's paths lead.
+    is_altered: bool,
+}
+
+impl<'a> View<'a> {
+    /// Call this before entering any namespace.
+    pub(super) fn of_host(plan: &'a LaunchPlan, user: &'a Identity) -> io::Result<View<'a>> {
+        let canonical = match plan.mounts.iter().any(|it| it.is_requested) {
+            true => [plan.work_dir.canonicalize()?, plan.untrusted.canonicalize()?],
+            false => [plan.work_dir.clone(), plan.untrusted.clone()],
+        };
+        Ok(View {
+            plan,
+            user,
+            proc: open(Path::new("/proc"))?,
+            host_root: FileId::at("/")?,
+            sandbox: FileId::of(open_path(&plan.sandbox, &plan.untrusted)?)?,
+            canonical,
+            private: Vec::new(),
+            is_altered: plan.enter.is_some(),
+        })
+    }
+
+    /// Mounts what the plan says, and changes the root directory. The process must have a mount namespace of its own.
+    pub(super) fn mount_all(&mut self) -> Result<(), LaunchError> {
+        let plan = self.plan;
+        let root = self.mount_root().map_err(step("mount the root file system"))?;
+        for each in &plan.mounts {
+            self.mount(each, &root).map_err(step(format!("mount `{}`", each.target.display())))?;
+            self.is_altered |= each.is_requested;
+        }
+        if let Some(path) = &plan.root {
+            self.link_devices(&root).map_err(step("make links in `/dev`"))?;
+            let change = || -> io::Result<()> {
+                nix::unistd::chdir(path)?;
+                nix::unistd::pivot_root(".", ".")?;
+                Ok(umount2(".", MntFlags::MNT_DETACH)?)
+            };
+            change().map_err(step("change the root directory"))?;
+        }
+        nix::unistd::chdir("/").map_err(step("enter the root directory"))
+    }
+
+    /// Enters the first of these directories that is the sandbox, belongs to the container, or is reachable for its user.
+    /// Closes the descriptors of the host, which the container must not inherit (CVE-2024-21626).
+    pub(super) fn enter(self, directories: &[PathBuf]) -> io::Result<()> {
+        let enter = |path: &PathBuf| -> io::Result<()> {
+            let mut directory = open_for_request(path)?;
+            if FileId::of(&directory)? != self.sandbox && !self.is_private(&directory)? {
+                directory = self.user.with_permissions(|| open_for_request(path))?;
+            }
+            Ok(fchdir(directory)?)
+        };
+        let mut first_error = None;
+        for path in directories {
+            match enter(path) {
+                Ok(()) => return Ok(()),
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
+        }
+        Err(first_error.unwrap_or_else(|| io::ErrorKind::NotFound.into()))
+    }
+
+    fn mount_root(&mut self) -> io::Result<OwnedFd> {
+        let Some(path) = &self.plan.root else { return Ok(open(Path::new("/"))?) };
+        match &self.plan.overlay {
+            Some(overlay) => overlay.mount(path)?,
+            // Only a mount can become the root directory.
+            None => mount(Some(path), path, NONE, MsFlags::MS_BIND, NONE)?,
+        }
+        let root = open(path)?;
+        self.private.push(mount_id(&root)?);
+        Ok(root)
+    }
+
+    fn is_private(&self, directory: &OwnedFd) -> io::Result<bool> {
+        Ok(!self.private.is_empty() && self.private.contains(&mount_id(directory)?))
+    }
+
+    /// False inside an outer container with an image, where every path is the image's.
+    fn sees_host(&self) -> io::Result<bool> {
+        Ok(FileId::at("/")? == self.host_root)
+    }
+
+    /// Opens a path in the outermost sandbox, without following symbolic links. Also returns whether it belongs to the
+    /// sandbox itself, and not to a volume that is mounted in it.
+    fn open_in_sandbox(&self, path: &Path) -> io::Result<(OwnedFd, bool)> {
+        let sandbox = &self.plan.untrusted;
+        if !self.sees_host()? {
+            return Ok((self.user.with_permissions(|| Ok(open_path(path, sandbox)?))?, false));
+        }
+        let mut at = open(sandbox)?;
+        let (own, mut is_own) = (mount_id(&at)?, true);
+        for part in path.strip_prefix(sandbox).map_err(io::Error::other)? {
+            let next = || Ok(open_below(&at, Path::new(part), true)?);
+            at = if is_own { next()? } else { self.user.with_permissions(next)? };
+            is_own = is_own && mount_id(&at)? == own;
+        }
+        Ok((at, is_own))
+    }
+
+    /// Opens the source of a bind mount. Also returns whether it belongs to the container.
+    fn open_source(&self, mount: &Mount) -> io::Result<(OwnedFd, bool)> {
+        let path = &mount.source;
+        match mount.access {
+            Access::Allowed(expected) => {
+                let source = open_for_request(path)?;
+                if FileId::of(&source)? != expected {
+                    return Err(Refusal::Replaced(path.clone()).into());
+                }
+                Ok((source, false))
+            }
+            Access::Agent if path.starts_with(&self.plan.untrusted) => self.open_in_sandbox(path),
+            // A requested mount of the agent's own files is an image.
+            Access::Agent if self.sees_host()? => Ok((open(path)?, mount.is_requested)),
+            Access::Agent | Access::User => match self.user.with_permissions(|| open_for_request(path)) {
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                    Err(Refusal::Unreachable(path.clone()).into())
+                }
+                source => Ok((source?, false)),
+            },
+        }
+    }
+
+    /// Opens a path that is relative to the `inside` of a mount, or else to the root. Also returns whether root may create
+    /// a mount point there.
+    fn open_target(&self, mount: &Mount, root: &OwnedFd, below: &Path) -> io::Result<(OwnedFd, bool)> {
+        let has_image = self.plan.root.is_some();
+        let (at, is_own) = match &mount.inside {
+            Some(inside) if !has_image => self.open_in_sandbox(&inside.join(below))?,
+            Some(inside) => (open_below(&open_below(root, inside, false)?, below, true)?, false),
+            // The operator's isolators may create mount points on the host.
+            None => (open_below(root, below, false)?, !has_image && !mount.is_requested && !self.is_altered),
+        };
+        let is_own = is_own || self.is_private(&at)?;
+        Ok((at, is_own))
+    }
+
+    /// Creates what is missing of a mount point.
+    fn create_target(
+        &self,
+        mount: &Mount,
+        root: &OwnedFd,
+        below: &Path,
+        is_directory: bool,
+    ) -> io::Result<()> {
+        for (above, name, is_last) in steps(below) {
+            match self.open_target(mount, root, &above.join(name)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+                Ok(_) => continue,
+            }
+            let is_directory = is_directory || !is_last;
+            let (directory, is_own) = self.open_target(mount, root, &above)?;
+            if is_own {
+                create(&directory, name, is_directory)?;
+                if mount.inside.is_some() {
+                    give_to_owner_of(&self.open_target(mount, root, Path::new(""))?.0, &directory, name)?;
+                }
+            } else if mount.inside.is_some() && self.plan.root.is_none() {
+                // The user has walked the part of the path that is outside of the sandbox.
+                self.user.with_permissions(|| create(&directory, name, is_directory))?;
+            } else {
+                self.user.with_permissions(|| {
+                    create(&self.open_target(mount, root, &above)?.0, name, is_directory)
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Without an image the launcher goes on using the host's paths as root, for this container and for those that are
+    /// launched inside it. A volume must not redirect these paths.
+    fn refuse_to_cover(&self, target: &OwnedFd) -> io::Result<()> {
+        let target = rustix::fs::readlinkat(&self.proc, in_proc(target), Vec::new())?;
+        let target = PathBuf::from(target.to_string_lossy().into_owned());
+        let [work_dir, sandbox] = &self.canonical;
+        let used = [&self.plan.work_dir, work_dir, sandbox, Path::new("/dev/null"), Path::new("/proc")];
+        let is_in_work_dir = target.starts_with(work_dir) && !target.starts_with(sandbox);
+        match used.into_iter().find(|it| it.starts_with(&target) || is_in_work_dir) {
+            Some(covered) => Err(Refusal::Covers(covered.to_owned()).into()),
+            None => Ok(()),
+        }
+    }
+
+    fn mount(&mut self, each: &Mount, root: &OwnedFd) -> io::Result<()> {
+        let uses_host_paths = each.overlay.is_some() || each.secret.is_some();
+        if uses_host_paths && !self.sees_host()? {
+            return Err(Refusal::ForeignRoot.into());
+        }
+        if let Some(overlay) = &each.overlay {
+            overlay.mount(&each.source)?;
+        }
+        let below =
+            each.inside.as_ref().and_then(|it| each.target.strip_prefix(it).ok()).unwrap_or(&each.target);
+        let below: PathBuf = below.components().filter(|part| matches!(part, Component::Normal(_))).collect();
+        // The descriptor is bound, not the path: a task may replace a directory of its sandbox by a link at any time.
+        let binds_source = each.file_system.is_none() && each.secret.is_none();
+        let source = binds_source.then(|| self.open_source(each)).transpose()?;
+        let (at, _) = match self.open_target(each, root, &below) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let is_directory = match &source {
+                    Some((source, _)) => FileType::from_raw_mode(fstat(source)?.st_mode).is_dir(),
+                    None => each.file_system.is_some(),
+                };
+                self.create_target(each, root, &below, is_directory)?;
+                self.open_target(each, root, &below)?
+            }
+            at => at?,
+        };
+        if each.is_requested && each.inside.is_none() && self.plan.root.is_none() && self.user.is_another() {
+            self.refuse_to_cover(&at)?;
+        }
+        fchdir(&self.proc)?;
+        if let Some(kind) = &each.file_system {
+            let flags =
+                MsFlags::MS_NOSUID | if each.read_only { MsFlags::MS_RDONLY } else { MsFlags::empty() };
+            let data = Some(each.options.as_str()).filter(|options| !options.is_empty());
+            mount(Some(kind.as_str()), &in_proc(&at), Some(kind.as_str()), flags, data)?;
+        } else {
+            let secret = each.secret.as_ref().map(Secret::file).transpose()?;
+            let bound = secret.as_ref().map(SecretFile::path).or_else(|| Some(in_proc(&source.as_ref()?.0)));
+            mount(bound.as_ref(), &in_proc(&at), NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE)?;
+        }
+        // `at` is the place below the mount.
+        let (mounted, _) = self.open_target(each, root, &below)?;
+        // A task could redirect the path in the meantime, to a mount that is not the container's.
+        let is_private = match &source {
+            Some((source, is_private)) => *is_private && FileId::of(source)? == FileId::of(&mounted)?,
+            None => each.file_system.is_some() && !self.is_altered,
+        };
+        if is_private && self.plan.root.is_some() {
+            self.private.push(mount_id(&mounted)?);
+        }
+        if each.read_only && each.file_system.is_none() {
+            let flags = MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | MsFlags::MS_NOSUID;
+            mount(NONE, &in_proc(&mounted), NONE, flags | kept(&mounted)?, NONE)?;
+            protect_mounts_below(&mounted)?;
+        }
+        Ok(())
+    }
+
+    /// A volume at `/dev` is left as it is.
+    fn link_devices(&self, root: &OwnedFd) -> io::Result<()> {
+        let dev = open_below(root, Path::new("dev"), false)?;
+        if !self.is_private(&dev)? {
+            return Ok(());
+        }
+        DEVICE_LINKS.iter().try_for_each(|(target, name)| match rustix::fs::symlinkat(*target, &dev, *name) {
+            Ok(()) | Err(Errno::EXIST) => Ok(()),
+            Err(error) => Err(error.into()),
+        })
+    }
+}
+
+fn open(path: &Path) -> rustix::io::Result<OwnedFd> {
+    rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
+}
+
+/// Magic links such as `/proc/self/fd/3` would lead to what only the launcher has open. See openat2(2).
+fn open_for_request(path: &Path) -> io::Result<OwnedFd> {
+    Ok(openat2(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?)
+}
+
+/// The path of an open file, relative to `/proc`.
+fn in_proc(file: &OwnedFd) -> PathBuf {
+    format!("self/fd/{}", file.as_raw_fd()).into()
+}
+
+fn mount_id(file: &OwnedFd) -> io::Result<u64> {
+    let found = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::MNT_ID)?;
+    match StatxFlags::from_bits_retain(found.stx_mask).contains(StatxFlags::MNT_ID) {
+        true => Ok(found.stx_mnt_id),
+        false => Err(io::Error::new(io::ErrorKind::Unsupported, "volumes and images need Linux 5.8")),
+    }
+}
+
+/// Opens a path, and follows no link in the part of it that is below `untrusted`.
+pub(crate) fn open_path(path: &Path, untrusted: &Path) -> rustix::io::Result<OwnedFd> {
+    match path.strip_prefix(untrusted) {
+        Ok(below) => open_below(&open(untrusted)?, below, true),
+        Err(_) => open(path),
+    }
+}
+
+/// A path that names an open file, wherever that is moved.
+pub(super) fn path_of(file: &OwnedFd) -> PathBuf {
+    Path::new("/proc").join(in_proc(file))
+}
+
+/// Opens a path below `base`. Links lead nowhere outside of it, and nowhere at all if they are `untrusted`.
+fn open_below(base: &OwnedFd, path: &Path, untrusted: bool) -> rustix::io::Result<OwnedFd> {
+    let resolve =
+        if untrusted { ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS } else { ResolveFlags::IN_ROOT };
+    let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
+    openat2(base, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve)
+}
+
+impl Overlay {
+    fn mount(&self, root: &Path) -> io::Result<()> {
+        // The options of a mount are short, so the layers are named within their directory.
+        nix::unistd::chdir(&self.store)?;
+        let layers: Vec<_> = self.layers.iter().rev().map(String::as_str).collect();
+        let (upper, work) = (self.upper.display(), self.work.display());
+        let options = format!("lowerdir={},upperdir={upper},workdir={work}", layers.join(":"));
+        let mount =
+            |options: &str| mount(Some("overlay"), root, Some("overlay"), MsFlags::empty(), Some(options));
+        // Nobody needs the changes after a crash of the machine. Otherwise, the end of each container would wait for the whole disk.
+        match mount(&format!("{options},volatile")) {
+            // Linux has this since 5.10.
+            Err(nix::Error::EINVAL) => Ok(mount(&options)?),
+            mounted => Ok(mounted?),
+        }
+    }
+}
+
+/// Makes the mounts inside a mount read-only, which a remount does not.
+fn protect_mounts_below(at: &OwnedFd) -> io::Result<()> {
+    let change =
+        libc::mount_attr { attr_set: libc::MOUNT_ATTR_RDONLY, attr_clr: 0, propagation: 0, userns_fd: 0 };
+    let (flags, size) = (libc::AT_EMPTY_PATH | libc::AT_RECURSIVE, size_of_val(&change));
+    // SAFETY: the kernel only reads the text and the structure.
+    let done = unsafe {
+        libc::syscall(libc::SYS_mount_setattr, at.as_raw_fd(), c"".as_ptr(), flags, &raw const change, size)
+    };
+    match nix::Error::result(done) {
+        // Linux has this since 5.12.
+        Ok(_) | Err(nix::Error::ENOSYS) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// What the file system of a mount forbids already. Only root of the host may allow it again.
+fn kept(at: &OwnedFd) -> io::Result<MsFlags> {
+    let has = rustix::fs::fstatvfs(at)?.f_flag;
+    let pairs =
+        [(StatVfsMountFlags::NODEV, MsFlags::MS_NODEV), (StatVfsMountFlags::NOEXEC, MsFlags::MS_NOEXEC)];
+    Ok(pairs.iter().filter(|(flag, _)| has.contains(*flag)).map(|(_, flag)| *flag).collect())
+}
+
+/// For each part of a relative path: the path before it, its name, and whether it is the last one.
+fn steps(path: &Path) -> impl Iterator<Item = (PathBuf, &Path, bool)> {
+    let n_parts = path.iter().count();
+    path.iter()
+        .enumerate()
+        .map(move |(n, name)| (path.iter().take(n).collect(), Path::new(name), n + 1 == n_parts))
+}
+
+fn create(directory: &OwnedFd, name: &Path, is_directory: bool) -> io::Result<()> {
+    if is_directory {
+        rustix::fs::mkdirat(directory, name, Mode::from_raw_mode(0o755))?;
+    } else {
+        let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
+        rustix::fs::openat(directory, name, flags, Mode::from_raw_mode(0o644))?;
+    }
+    Ok(())
+}
+
+/// In a sandbox, all belongs to its user.
+fn give_to_owner_of(sandbox: &OwnedFd, directory: &OwnedFd, name: &Path) -> io::Result<()> {
+    let owner = fstat(sandbox)?;
+    let (uid, gid) = (Uid::from_raw(owner.st_uid), Gid::from_raw(owner.st_gid));
+    Ok(rustix::fs::chownat(directory.as_fd(), name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?)
+}
+
+/// Creates the missing directories of a relative path in a sandbox, as the agent sees it, and opens the last one. Follows
+/// no symbolic links.
+pub(super) fn create_in_sandbox(sandbox: &OwnedFd, path: &Path) -> io::Result<OwnedFd> {
+    for (above, name, _) in steps(path) {
+        let directory = open_below(sandbox, &above, true)?;
+        match create(&directory, name, true) {
+            Ok(()) => give_to_owner_of(sandbox, &directory, name)?,
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(open_below(sandbox, path, true)?)
+}
