@@ -19,6 +19,8 @@ use crate::workload::{Executor, ExecutorAddress, ExecutorState};
 
 /// How many connections are remembered for each container. An older one is checked again.
 const REMEMBERED: usize = 8;
+/// The lists in `/proc` can skip an entry while others are removed, and Apache's drivers do not repeat a registration.
+const ATTEMPTS: usize = 3;
 /// The pause between checks while a restarted agent has not found the container's processes yet.
 const RETRY: Duration = Duration::from_millis(50);
 
@@ -202,16 +204,16 @@ impl Agent {
     ) {
         let (containerizer, id) = (self.containerizer(), container_id.clone());
         let holder = ctx.blocking(move || {
-            let processes = containerizer.map(|it| it.processes(&id)).unwrap_or_default();
             let holds = |processes: &[u32]| peer::find(processes, origin.peer, origin.local_port).is_some();
-            // Another node in the agent's own program is trusted. Its HTTP requests are not: it may forward those of clients.
-            if holds(&processes) || is_link && holds(&[std::process::id()]) {
-                Holder::Container
-            } else if processes.is_empty() {
-                Holder::Unknown
-            } else {
-                Holder::Other
+            let mut processes = Vec::new();
+            for _ in 0..ATTEMPTS {
+                processes = containerizer.as_ref().map(|it| it.processes(&id)).unwrap_or_default();
+                // Another node in the agent's own program is trusted. Its HTTP requests are not: it may forward those of clients.
+                if holds(&processes) || is_link && holds(&[std::process::id()]) {
+                    return Holder::Container;
+                }
             }
+            if processes.is_empty() { Holder::Unknown } else { Holder::Other }
         });
         ctx.then(holder, move |agent, holder, ctx| {
             let state = agent.workload.executor_of(&container_id).map(|it| it.state);

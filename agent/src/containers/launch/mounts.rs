@@ -62,6 +62,8 @@ pub(super) struct View<'a> {
     /// The host's `/proc`. Descriptors are named relative to it, because a volume can cover the path `/proc`.
     proc: OwnedFd,
     host_root: FileId,
+    /// `None` if the kernel has no user namespaces.
+    host_users: Option<FileId>,
     sandbox: FileId,
     /// The work directory and the outermost sandbox, without symbolic links.
     canonical: [PathBuf; 2],
@@ -83,6 +85,7 @@ impl<'a> View<'a> {
             user,
             proc: open(Path::new("/proc"))?,
             host_root: FileId::at("/")?,
+            host_users: FileId::at("/proc/self/ns/user").ok(),
             sandbox: FileId::of(open_path(&plan.sandbox, &plan.untrusted)?)?,
             canonical,
             private: Vec::new(),
@@ -146,9 +149,13 @@ impl<'a> View<'a> {
         Ok(!self.private.is_empty() && self.private.contains(&mount_id(directory)?))
     }
 
-    /// False inside an outer container with an image, where every path is the image's.
+    /// False inside an outer container with an image, where every path is the image's. Also false if the outer container's
+    /// process has created a user namespace, in which it can mount anything anywhere.
     fn sees_host(&self) -> io::Result<bool> {
-        Ok(FileId::at("/")? == self.host_root)
+        let users =
+            rustix::fs::openat(&self.proc, "self/ns/user", OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+        let users = users.ok().map(FileId::of).transpose()?;
+        Ok(FileId::at("/")? == self.host_root && (users == self.host_users || !self.user.is_another()))
     }
 
     /// Opens a path in the outermost sandbox, without following symbolic links. Also returns whether it belongs to the
