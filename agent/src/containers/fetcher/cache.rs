@@ -180,7 +180,8 @@ impl Cache {
             command: CommandInfo { uris: vec![uri], ..CommandInfo::default() },
             container: None,
             environment: Default::default(),
-            sandbox: self.settings.fetcher.cache.join(key.user.as_deref().unwrap_or("agent")),
+            // No user name has a colon, so no task's user gets the directory of the agent's own.
+            sandbox: self.settings.fetcher.cache.join(key.user.as_deref().unwrap_or(":agent")),
             user: key.user.clone(),
             resources: Vec::new(),
             limits: Ceiling::default(),
