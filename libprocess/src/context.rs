@@ -242,6 +242,18 @@ impl<P: Process> Context<P> {
         self.node.spawn(id.into().checked()?, process)
     }
 
+    /// Starts a process on the dedicated thread with this name, so that its long handlers delay no other process and no
+    /// connection. The thread starts at the first use of its name and is never stopped. In a simulation this is
+    /// [`spawn`](Self::spawn).
+    pub fn spawn_dedicated<Q: Process>(
+        &mut self,
+        thread: &'static str,
+        id: impl Into<Id>,
+        process: Q,
+    ) -> Result<Pid<Q>, SpawnError> {
+        self.node.spawn_dedicated(thread, id.into().checked()?, process)
+    }
+
     /// Ends a process of this node before its next event.
     pub fn terminate(&mut self, upid: impl AsRef<Upid>) {
         self.node.terminate(upid.as_ref(), true);

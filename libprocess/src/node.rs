@@ -46,6 +46,9 @@ pub enum SpawnError {
     /// The node is shutting down.
     #[error("this node is shutting down")]
     ShuttingDown,
+    /// The operating system did not start the dedicated thread with this name.
+    #[error("could not start the thread `{0}`")]
+    NoThread(&'static str),
 }
 
 /// The state that all parts of a node share.
@@ -172,7 +175,27 @@ impl NodeInner {
         id: Id,
         process: P,
     ) -> Result<Pid<P>, SpawnError> {
-        let arena = self.arenas[arena % self.arenas.len()].clone();
+        self.adopt(self.arenas[arena % self.arenas.len()].clone(), id, process)
+    }
+
+    pub(crate) fn spawn_dedicated<P: Process>(
+        self: &Arc<Self>,
+        thread: &'static str,
+        id: Id,
+        process: P,
+    ) -> Result<Pid<P>, SpawnError> {
+        match self.environment().dedicated_arena(thread).map_err(|_| SpawnError::NoThread(thread))? {
+            Some(arena) => self.adopt(arena, id, process),
+            None => self.spawn(id, process),
+        }
+    }
+
+    fn adopt<P: Process>(
+        self: &Arc<Self>,
+        arena: Arc<dyn Arena>,
+        id: Id,
+        process: P,
+    ) -> Result<Pid<P>, SpawnError> {
         // Locked until the arena has the process, so that every process in the table can receive events.
         let mut processes = self.processes.write();
         // Checked under the lock, so that `shut_down` finds every process that was spawned.

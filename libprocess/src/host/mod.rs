@@ -43,6 +43,10 @@ pub(crate) trait Environment: Send + Sync {
     fn seed(&self, upid: &Upid) -> u64;
     fn blocking(&self, work: Box<dyn FnOnce() + Send>);
     fn reap(&self, os_pid: u32, promise: Promise<Option<i32>>);
+    /// The arena of the dedicated thread with this name. `None` on a host that has only one thread.
+    fn dedicated_arena(&self, _name: &'static str) -> Result<Option<Arc<dyn Arena>>, runtime::RuntimeError> {
+        Ok(None)
+    }
 }
 
 /// Carries messages to other nodes.

@@ -1,9 +1,11 @@
 //! The runtime: the threads that run processes on the real host.
 
+use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
 use std::sync::{Arc, OnceLock, mpsc};
 
 use actix_rt::{Arbiter, ArbiterHandle, System, SystemRunner};
+use parking_lot::Mutex;
 
 use super::worker::{Worker, WorkerShared};
 use crate::future::{Abandoned, Future};
@@ -17,6 +19,8 @@ struct Inner {
     arbiters: Vec<ArbiterHandle>,
     workers: Vec<Arc<WorkerShared>>,
     blocking: tokio::runtime::Handle,
+    /// Workers that run only the processes that ask for them, by name.
+    dedicated: Mutex<BTreeMap<&'static str, Arc<WorkerShared>>>,
 }
 
 /// A thread could not be started.
@@ -27,9 +31,12 @@ pub struct RuntimeError(#[from] std::io::Error);
 impl Runtime {
     /// A runtime with `n_workers` workers, at least one.
     pub fn new(n_workers: usize) -> Result<Runtime, RuntimeError> {
-        let n_workers = n_workers.clamp(1, 1024);
+        Runtime::start("libprocess-0", n_workers.clamp(1, 1024))
+    }
+
+    fn start(first_thread: &str, n_workers: usize) -> Result<Runtime, RuntimeError> {
         let (sender, receiver) = mpsc::channel();
-        std::thread::Builder::new().name("libprocess-0".to_owned()).spawn(move || {
+        std::thread::Builder::new().name(first_thread.to_owned()).spawn(move || {
             let system = System::new();
             if sender.send(Runtime::of(&system, n_workers)).is_ok() {
                 // Runs until the program ends, because processes may use the arbiters until then.
@@ -56,7 +63,7 @@ impl Runtime {
         arbiters.extend((1..n_workers).map(|_| Arbiter::new().handle()));
         let workers = arbiters.iter().map(Worker::start_on).collect();
         let blocking = system.runtime().tokio_runtime().handle().clone();
-        Runtime(Arc::new(Inner { arbiters, workers, blocking }))
+        Runtime(Arc::new(Inner { arbiters, workers, blocking, dedicated: Mutex::default() }))
     }
 
     /// The runtime that all nodes of this program share by default. It has one worker per core, or as many as
@@ -90,6 +97,22 @@ impl Runtime {
 
     pub(crate) fn workers(&self) -> &[Arc<WorkerShared>] {
         &self.0.workers
+    }
+
+    /// The worker with this name. Its thread starts at the first call, and runs until the program exits.
+    pub(crate) fn dedicated_worker(&self, name: &'static str) -> Result<Arc<WorkerShared>, RuntimeError> {
+        let mut dedicated = self.0.dedicated.lock();
+        if let Some(worker) = dedicated.get(name) {
+            return Ok(worker.clone());
+        }
+        let worker = Runtime::start(name, 1)?.workers()[0].clone();
+        dedicated.insert(name, worker.clone());
+        Ok(worker)
+    }
+
+    /// The shared and the dedicated workers.
+    pub(crate) fn all_workers(&self) -> Vec<Arc<WorkerShared>> {
+        self.0.workers.iter().chain(self.0.dedicated.lock().values()).cloned().collect()
     }
 
     pub(crate) fn arbiter(&self, index: usize) -> &ArbiterHandle {

@@ -199,6 +199,10 @@ impl Environment for RealEnvironment {
         self.runtime.blocking(work);
     }
 
+    fn dedicated_arena(&self, name: &'static str) -> Result<Option<Arc<dyn Arena>>, RuntimeError> {
+        Ok(Some(self.runtime.dedicated_worker(name)?))
+    }
+
     fn reap(&self, os_pid: u32, promise: Promise<Option<i32>>) {
         children::reap(os_pid, promise, |watch| {
             self.runtime.arbiter(0).spawn(watch.run());

@@ -182,10 +182,10 @@ impl ClockHandle {
             !worker::is_worker_thread(),
             "`settle` waits for all processes, so a process must not call it"
         );
-        let workers = self.runtime.workers();
         let mut before = None;
         loop {
             self.clock.fire();
+            let workers = self.runtime.all_workers();
             let idle = workers.iter().all(|worker| worker.is_idle());
             let turns: Vec<u64> = workers.iter().map(|worker| worker.n_turns()).collect();
             // Idle twice without a turn in between: no event was on its way between workers.
