@@ -27,11 +27,13 @@ impl Cluster {
             Some(framework) => framework.info.clone(),
             None => return Err(refused("Framework cannot be found".into(), false)),
         };
+        let invalid = |why| refused(format!("'UpdateFramework.framework_info' is not valid: {why}"), false);
         validation::framework::info(&info, &self.rules)
             .and_then(|()| validation::framework::update(&old, &info))
-            .and_then(|()| validation::framework::options(&info, &options, &self.rules))
-            .map_err(|why| refused(format!("'UpdateFramework.framework_info' is not valid: {why}"), false))?;
+            .map_err(invalid)?;
         self.authorize_roles(&info).map_err(|why| refused(why, true))?;
+        // Last, because it compiles regular expressions.
+        validation::framework::options(&info, &options, &self.rules).map_err(invalid)?;
         if self.change_framework(id, info, options) {
             self.broadcast_framework(id);
             self.framework_changed(id, Change::FrameworkUpdated);

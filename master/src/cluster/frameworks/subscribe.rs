@@ -71,8 +71,9 @@ impl Cluster {
         if info.id.as_ref().is_some_and(|id| self.frameworks.is_completed(id)) {
             return Err("Framework has been removed".to_owned());
         }
-        validation::framework::options(info, options, &self.rules)?;
         self.authorize_roles(info)?;
+        // After authorization, because it compiles regular expressions.
+        validation::framework::options(info, options, &self.rules)?;
         let Some(id) = &info.id else { return Ok(()) };
         if self.owners.get(id).is_some_and(|owner| owner.principal != info.principal) {
             return Err(Refused::OtherOwner.to_string());
