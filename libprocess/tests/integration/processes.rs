@@ -258,3 +258,15 @@ fn a_thousand_processes_start_and_end() {
     node.shutdown().wait(SOON).unwrap();
     assert!(matches!(node.spawn("late", recorder().0), Err(SpawnError::ShuttingDown)));
 }
+
+#[test]
+fn a_process_on_a_dedicated_thread_delays_no_other() {
+    let node = Node::builder().runtime(libprocess::Runtime::new(1).unwrap()).start().unwrap();
+    let shared = node.spawn("shared", recorder().0).unwrap();
+    let spawned = shared.dispatch(|_, ctx| ctx.spawn_dedicated("slow", "slow", recorder().0).unwrap());
+    let slow = spawned.wait(SOON).unwrap();
+    let (release, released) = mpsc::channel();
+    let blocked = slow.dispatch(move |_, _| released.recv_timeout(SOON).is_ok());
+    shared.call(move |_, _| release.send(()).unwrap());
+    assert!(blocked.wait(2 * SOON).unwrap());
+}
