@@ -4,17 +4,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::pattern::{Budget, Pattern, PatternError};
 use api::v1::scheduler::attribute_constraint::selector::PseudoattributeType;
 use api::v1::scheduler::attribute_constraint::{Predicate as PredicateProto, Selector as SelectorProto};
 use api::v1::scheduler::{AttributeConstraint, OfferConstraints};
 use api::v1::value::Type;
 use api::v1::{Attribute, DomainInfo};
 use libprocess::quoted;
-use regex::{Regex, RegexBuilder};
-use regex_automata::nfa::thompson::{NFA, WhichCaptures};
 
-/// Memory for the tables that speed up matching, in bytes.
-const TABLE_BYTES_MAX: usize = 64 << 10;
+/// Bytes of all regular expressions of a framework; see [`Budget`]. Enough for about 230 short ones.
+const PATTERN_BUDGET: usize = 32 << 10;
 
 /// How large a compiled regular expression may be. The time of a match grows with this size, so it bounds what a
 /// framework can cost.
@@ -56,7 +55,7 @@ enum Predicate {
     Exists,
     NotExists,
     Equals { text: String, wanted: bool },
-    Matches { regex: Regex, wanted: bool },
+    Matches { regex: Pattern, wanted: bool },
 }
 
 /// The properties of an agent that constraints can test.
@@ -109,7 +108,7 @@ impl Constraints {
         }
         let mut entries: Vec<_> = constraints.role_constraints.iter().collect();
         entries.sort_by_key(|(role, _)| role.as_str());
-        let mut compiled = BTreeMap::new();
+        let (mut compiled, mut budget) = (BTreeMap::new(), Budget::new(PATTERN_BUDGET));
         for (role, constraints) in entries {
             if !roles.contains(role.as_str()) {
                 return Err(format!(
@@ -127,7 +126,7 @@ impl Constraints {
                 if group.attribute_constraints.is_empty() {
                     return Err(of_role("a group is empty; it needs at least one constraint".into()));
                 }
-                let group = group.attribute_constraints.iter().map(|it| constraint(it, limits));
+                let group = group.attribute_constraints.iter().map(|it| constraint(it, limits, &mut budget));
                 groups.push(group.collect::<Result<_, _>>().map_err(of_role)?);
             }
             compiled.insert(role.clone(), groups);
@@ -152,10 +151,14 @@ impl Constraints {
     }
 }
 
-fn constraint(constraint: &AttributeConstraint, limits: RegexLimits) -> Result<Constraint, String> {
+fn constraint(
+    constraint: &AttributeConstraint,
+    limits: RegexLimits,
+    budget: &mut Budget,
+) -> Result<Constraint, String> {
     Ok(Constraint {
         selector: selector(&constraint.selector)?,
-        predicate: predicate(&constraint.predicate, limits)?,
+        predicate: predicate(&constraint.predicate, limits, budget)?,
     })
 }
 
@@ -172,7 +175,7 @@ fn selector(selector: &SelectorProto) -> Result<Selector, String> {
     }
 }
 
-fn predicate(proto: &PredicateProto, limits: RegexLimits) -> Result<Predicate, String> {
+fn predicate(proto: &PredicateProto, limits: RegexLimits, budget: &mut Budget) -> Result<Predicate, String> {
     let mut all = Vec::new();
     if proto.exists.is_some() {
         all.push(Predicate::Exists);
@@ -187,10 +190,10 @@ fn predicate(proto: &PredicateProto, limits: RegexLimits) -> Result<Predicate, S
         all.push(Predicate::Equals { text: equals.value.clone(), wanted: false });
     }
     if let Some(matches) = &proto.text_matches {
-        all.push(Predicate::Matches { regex: compile(&matches.regex, limits)?, wanted: true });
+        all.push(Predicate::Matches { regex: compile(&matches.regex, limits, budget)?, wanted: true });
     }
     if let Some(matches) = &proto.text_not_matches {
-        all.push(Predicate::Matches { regex: compile(&matches.regex, limits)?, wanted: false });
+        all.push(Predicate::Matches { regex: compile(&matches.regex, limits, budget)?, wanted: false });
     }
     match all.pop() {
         Some(predicate) if all.is_empty() => Ok(predicate),
@@ -199,54 +202,16 @@ fn predicate(proto: &PredicateProto, limits: RegexLimits) -> Result<Predicate, S
 }
 
 /// Compiles an expression that has to match the whole value.
-fn compile(regex: &str, limits: RegexLimits) -> Result<Regex, String> {
-    let unusable =
-        |why: String| format!("the regular expression '{}' cannot be used: {}", quoted(regex), quoted(&why));
-    let ascii = ascii_classes(regex);
-    // First without the anchors: `a)|(b` is invalid, but would be valid with a parenthesis on each side.
-    let program = NFA::compiler()
-        .configure(NFA::config().which_captures(WhichCaptures::None).nfa_size_limit(Some(limits.bytes)))
-        .build(&ascii)
-        .map_err(|error| match error.size_limit() {
-            Some(limit) => unusable(format!("its program takes more than {limit} bytes")),
-            None => {
-                unusable(std::error::Error::source(&error).map_or(error.to_string(), ToString::to_string))
-            }
-        })?;
-    let n_instructions = program.states().len();
+fn compile(regex: &str, limits: RegexLimits, budget: &mut Budget) -> Result<Pattern, String> {
+    let unusable = |why: String| format!("the regular expression '{}' cannot be used: {why}", quoted(regex));
+    let refused = |error: PatternError| unusable(error.to_string());
+    let parsed = budget.parse(regex).map_err(refused)?;
+    let n_instructions = parsed.measure(limits.bytes).map_err(refused)?;
     if n_instructions > limits.instructions {
         let limit = limits.instructions;
         return Err(unusable(format!("its program has {n_instructions} instructions, more than {limit}")));
     }
-    // Anchors and captured groups take a little more than what was measured.
-    let bytes = limits.bytes.saturating_mul(4).saturating_add(TABLE_BYTES_MAX);
-    let anchored = format!("^(?:{ascii})$");
-    let compiled = RegexBuilder::new(&anchored).size_limit(bytes).dfa_size_limit(TABLE_BYTES_MAX).build();
-    compiled.map_err(|error| unusable(error.to_string()))
-}
-
-/// Schedulers write expressions for RE2, where `\d`, `\s`, `\w` and their opposites match ASCII only. One Unicode `\w`
-/// would take hundreds of instructions.
-fn ascii_classes(regex: &str) -> String {
-    let mut out = String::with_capacity(regex.len());
-    let mut chars = regex.chars();
-    while let Some(c) = chars.next() {
-        let escaped = if c == '\\' { chars.next() } else { None };
-        match escaped {
-            // These are also valid inside another class.
-            Some('d') => out.push_str("[0-9]"),
-            Some('D') => out.push_str("[^0-9]"),
-            Some('s') => out.push_str(r"[\t\n\f\r ]"),
-            Some('S') => out.push_str(r"[^\t\n\f\r ]"),
-            Some('w') => out.push_str("[0-9A-Za-z_]"),
-            Some('W') => out.push_str("[^0-9A-Za-z_]"),
-            escaped => {
-                out.push(c);
-                out.extend(escaped);
-            }
-        }
-    }
-    out
+    parsed.compile(limits.bytes).map_err(refused)
 }
 
 impl Constraint {
@@ -286,6 +251,10 @@ impl Selector {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn compile(regex: &str, limits: RegexLimits) -> Result<Pattern, String> {
+        super::compile(regex, limits, &mut Budget::new(PATTERN_BUDGET))
+    }
 
     fn check(selector: &str, predicate: &str) -> Result<bool, String> {
         let json = format!(
@@ -433,5 +402,34 @@ mod tests {
         assert!(compile("abcdef", tight).unwrap_err().contains("more than 5"));
         let wide = RegexLimits { bytes: 1 << 20, instructions: 10_000 };
         assert!(compile(".{400}", wide).is_ok());
+    }
+
+    #[test]
+    fn expressions_that_are_slow_to_parse_are_refused() {
+        let compile = |regex: &str| compile(regex, RegexLimits::default());
+        for class in [r"[\s\S]", r"\p{Any}", r"[\x00-\x{10FFFF}]", "[a[^b]]", "[a[:^digit:]]"] {
+            for regex in [format!("(?i){class}"), format!("a(?i:{class}){{0}}")] {
+                assert!(compile(&regex).unwrap_err().contains("with (?i)"), "{regex}");
+            }
+        }
+        assert!(compile(&"a{0}".repeat(2000)).unwrap_err().contains("longer than 4096"));
+        assert!(compile(&r"\pL{0}".repeat(40)).unwrap_err().contains("together exceed"));
+        assert!(compile(&format!("{}a{}", "(".repeat(200), ")".repeat(200))).is_err());
+        assert!(compile(r"(?i)[\w-]+[^.]\S").unwrap().is_match("Rack-1xy"));
+        assert!(compile(r"(?x)a #comment").unwrap().is_match("a"));
+    }
+
+    #[test]
+    fn the_expressions_of_a_framework_share_a_budget() {
+        let compile = |n: usize| {
+            let one = r#"{"selector": {"attribute_name": "a"}, "predicate": {"text_matches": {"regex": "r[0-9]"}}}"#;
+            let many = vec![one; n].join(",");
+            let json = format!(
+                r#"{{"role_constraints": {{"*": {{"groups": [{{"attribute_constraints": [{many}]}}]}}}}}}"#
+            );
+            Constraints::compile(&api::json::from_slice(json.as_bytes()).unwrap(), &["*".into()])
+        };
+        assert!(compile(200).is_ok());
+        assert!(compile(300).unwrap_err().contains("together exceed 32768 bytes"));
     }
 }

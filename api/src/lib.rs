@@ -25,6 +25,7 @@ pub mod ids;
 pub mod json;
 mod message;
 pub mod parts;
+pub mod pattern;
 pub mod recordio;
 pub mod resources;
 pub mod roles;

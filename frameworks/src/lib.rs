@@ -10,6 +10,8 @@
 pub mod arrays;
 pub mod driver;
 pub mod execute;
+#[doc(hidden)]
+pub mod fuzzing;
 pub mod host;
 pub mod jobs;
 mod ledger;

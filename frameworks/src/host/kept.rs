@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::Entry;
 use super::Hosted;
 use super::commits::Commits;
+use super::parts;
 use super::usage::Usage;
 use crate::driver::SchedulerCalls;
 
@@ -53,6 +54,8 @@ impl<S: Hosted> Unstored<S> {
     /// The next scheduler finds all of these entries, or none.
     pub(crate) fn add(&mut self, entries: impl IntoIterator<Item = Entry>) {
         let (usage, of) = (&mut self.usage, self.kept.of);
+        let split = |entry| parts::split(entry, |key| usage.has(&format!("{of}:{key}")));
+        let entries: Vec<Entry> = entries.into_iter().flat_map(split).collect();
         let note = |(key, value): &Entry| usage.note(format!("{of}:{key}"), value.as_deref());
         self.commits.add(entries.into_iter().inspect(note));
     }
@@ -135,8 +138,8 @@ impl Kept {
     pub(super) fn read(&self, list: List) -> Result<(Option<FrameworkId>, BTreeMap<String, String>), String> {
         let prefix = format!("{}:", self.of);
         let key = |name: String| name.strip_prefix(&prefix).unwrap_or(&name).to_owned();
-        let mut entries: BTreeMap<_, _> =
-            list.entries.into_iter().map(|(name, it)| (key(name), it.value)).collect();
+        let mut entries =
+            parts::join(list.entries.into_iter().map(|(name, it)| (key(name), it.value)).collect());
         let framework = entries.remove(FRAMEWORK).map(|id| serde_json::from_str::<String>(&id)).transpose();
         let framework = framework
             .map_err(|error| format!("the entry `{FRAMEWORK}` is damaged: {error}"))?

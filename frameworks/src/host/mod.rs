@@ -4,16 +4,20 @@
 //! | --- | --- |
 //! | `lease` | which of several schedulers works |
 //! | `kept` | what a scheduler has in its store: with the masters, or in the `journal` on a disk |
-//! | `commits` | how a change of any size is stored as a whole |
+//! | `commits`, `parts` | how a change or a value of any size is stored as a whole |
+//! | `body`, `query` | the limits of a request, and its parameters |
 //! | `requests`, `proxy`, `answers` | from a client to the scheduler: here, or on another node |
 //! | `access` | who may use an API, if no master decides that |
 
 mod answers;
+mod body;
 mod commits;
 mod journal;
 mod kept;
 mod lease;
+mod parts;
 mod proxy;
+mod query;
 mod requests;
 mod usage;
 
@@ -30,11 +34,13 @@ use libprocess::http::{Request, Response};
 use libprocess::{Abandoned, Context, Future, Pid, Process, Upid};
 
 pub(crate) use self::answers::response;
+pub(crate) use self::body::{BodyError, parse_body};
 pub(crate) use self::commits::Entry;
 pub use self::journal::{Journal, JournalError};
 use self::kept::Kept;
 pub(crate) use self::kept::Unstored;
 use self::proxy::Elsewhere;
+pub(crate) use self::query::{Parameter, check_query, has_flag};
 pub use self::requests::Port;
 use self::requests::add_routes;
 use crate::driver::{Outcome, Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess};
@@ -273,7 +279,8 @@ impl<S: Hosted> Host<S> {
         let (process, ended) = SchedulerProcess::new(hosted, framework, masters, options);
         // A new id each time: otherwise the master takes a scheduler that restarted on the same node for the old one.
         let name = format!("scheduler-{}", ctx.uuid());
-        let scheduler = ctx.spawn(name, process).map_err(|error| error.to_string())?;
+        // A large request or deployment must not delay the master in the same program.
+        let scheduler = ctx.spawn_dedicated(S::ID, name, process).map_err(|error| error.to_string())?;
         scheduler.call(|process, ctx| process.with(ctx, |hosted: &mut S, calls| hosted.after_change(calls)));
         self.scheduler = Some(scheduler);
         let n = self.n_starts;

@@ -25,6 +25,10 @@ impl Usage {
         usage
     }
 
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.sizes.contains_key(name)
+    }
+
     /// An entry is written, or deleted.
     pub(super) fn note(&mut self, name: String, value: Option<&str>) {
         self.n_bytes -= self.sizes.remove(&name).unwrap_or(0);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-use super::api::{Failure, read_group};
+use super::api::{Failure, GroupReader};
 use super::core::{Moment, Request};
 use super::definition::{self, PathId, Service};
 
@@ -93,8 +93,11 @@ fn read(document: Value, request: &mut Request) -> Result<(), String> {
 fn read_root(group: &Map<String, Value>, request: &mut Request) -> Result<(), String> {
     let id = group.get("id").and_then(Value::as_str).unwrap_or("/");
     let id = PathId::resolve(id, &PathId::root()).map_err(|why| format!("group {id}: {why}"))?;
-    read_group(group, &id, &BTreeMap::new(), "", 0, request)
-        .map_err(|why| format!("group {id}: {}", why.text()))
+    let (no_groups, allow_all) = (BTreeMap::new(), |_: &PathId| Ok(()));
+    let mut reader = GroupReader::new(&no_groups, &allow_all);
+    reader.read(group, &id).map_err(|why| format!("group {id}: {}", why.text()))?;
+    request.services.extend(reader.into_request().services);
+    Ok(())
 }
 
 #[cfg(test)]

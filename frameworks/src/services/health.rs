@@ -1,6 +1,6 @@
 //! The checks that the scheduler does itself: over HTTP and TCP, from the machine it runs on.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 use ureq::config::IpFamily;
 use ureq::tls::TlsConfig;
 
+use super::check_queue::CheckQueue;
 use super::core::{Instance, Managed, Moment, check_address, readiness_address};
+use super::definition::CHECK_TIMEOUT_MAX;
 use super::scheduler::{Calls, Marathon};
 use crate::host::Hosted;
 
-/// The most checks at the same time.
-const RUNNING_MAX: usize = 64;
 /// The beginning of a body that results show.
 const BODY_MAX: u64 = 10 << 10;
 
@@ -23,7 +23,9 @@ const BODY_MAX: u64 = 10 << 10;
 #[derive(Default)]
 pub(super) struct Checks {
     next: BTreeMap<Key, Time>,
-    running: usize,
+    /// Those that are queued or running. A check never overlaps with itself.
+    pending: BTreeSet<Key>,
+    queue: CheckQueue<(Key, Probe, Purpose)>,
 }
 
 type Key = (String, Option<usize>);
@@ -50,33 +52,39 @@ enum Purpose {
     Readiness { name: String, codes: Vec<u16>, shows_answer: bool },
 }
 
-/// Starts the checks that are due. To be called every second.
+/// Queues the checks that are due. To be called every second.
 pub(super) fn due(marathon: &mut Marathon, calls: &mut Calls<'_>) {
     let now = calls.now();
-    let mut started = Vec::new();
-    let mut next = BTreeMap::new();
-    for managed in marathon.services.all.values() {
+    let Checks { next, pending, queue } = &mut marathon.checks;
+    let before = std::mem::take(next);
+    for (id, managed) in &marathon.services.all {
         for instance in managed.instances.values().filter(|it| it.is_running()) {
             for (key, interval, probe, purpose) in checks(managed, instance) {
-                let due = marathon.checks.next.get(&key).copied().unwrap_or(now);
-                if due <= now && marathon.checks.running + started.len() < RUNNING_MAX {
-                    next.insert(key.clone(), now + Duration::from_secs(interval.max(1).into()));
-                    started.push((key, probe, purpose));
-                } else {
-                    next.insert(key, due);
+                let mut due = before.get(&key).copied().unwrap_or(now);
+                if due <= now && pending.insert(key.clone()) {
+                    due = now + Duration::from_secs(interval.max(1).into());
+                    queue.push(id.clone(), (key.clone(), probe, purpose));
                 }
+                next.insert(key, due);
             }
         }
     }
-    marathon.checks.next = next;
-    for ((task, n), probe, purpose) in started {
-        marathon.checks.running += 1;
+    queue.retain(|(key, ..)| next.contains_key(key));
+    pending.retain(|key| next.contains_key(key));
+    start_queued(marathon, calls);
+}
+
+/// Starts checks while there are threads for them. Each that ends makes room for the next.
+fn start_queued(marathon: &mut Marathon, calls: &mut Calls<'_>) {
+    while let Some((service, (key, probe, purpose))) = marathon.checks.queue.start() {
         calls.blocking(
             move || ask(&probe),
             move |marathon: &mut Marathon, answer, calls| {
-                marathon.checks.running -= 1;
-                marathon.answered(&task, n, answer, purpose, Moment::of(calls.now()));
+                marathon.checks.queue.finish(&service);
+                marathon.checks.pending.remove(&key);
+                marathon.answered(&key.0, key.1, answer, purpose, Moment::of(calls.now()));
                 marathon.after_change(calls);
+                start_queued(marathon, calls);
             },
         );
     }
@@ -97,7 +105,7 @@ fn checks(managed: &Managed, instance: &Instance) -> Vec<(Key, u32, Probe, Purpo
             port,
             path: (check.protocol != "TCP").then(|| (scheme(&check.protocol), path)),
             is_ipv6: check.ip_protocol.as_deref() == Some("IPv6"),
-            timeout: Duration::from_secs(check.timeout_seconds.max(1).into()),
+            timeout: Duration::from_secs(check.timeout_seconds.clamp(1, CHECK_TIMEOUT_MAX).into()),
         };
         Some(((task_id.clone(), Some(n)), check.interval_seconds, probe, Purpose::Health))
     });
@@ -108,7 +116,7 @@ fn checks(managed: &Managed, instance: &Instance) -> Vec<(Key, u32, Probe, Purpo
             port,
             path: Some((scheme(&check.protocol), check.path.clone())),
             is_ipv6: false,
-            timeout: Duration::from_secs(check.timeout_seconds.max(1).into()),
+            timeout: Duration::from_secs(check.timeout_seconds.clamp(1, CHECK_TIMEOUT_MAX).into()),
         };
         let purpose = Purpose::Readiness {
             name: check.name.clone(),

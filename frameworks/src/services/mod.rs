@@ -5,12 +5,13 @@
 //! | `definition` | what users write |
 //! | `core` | decides what to launch and kill: one value, without network, disk or clock |
 //! | `scheduler` | the actor between that value and the cluster |
-//! | `health` | checks that the scheduler does itself |
+//! | `health`, `check_queue` | checks that the scheduler does itself |
 //! | `endpoints` | tells load balancers and resolvers where apps are |
 //! | `api` | Marathon's HTTP API |
 //! | `files` | definitions in files, for commands |
 
 mod api;
+mod check_queue;
 mod core;
 pub(crate) mod definition;
 mod endpoints;

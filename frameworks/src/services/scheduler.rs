@@ -66,6 +66,12 @@ struct Listener {
     address: String,
 }
 
+impl Listener {
+    fn wants(&self, kind: &str) -> bool {
+        self.kinds.is_empty() || self.kinds.iter().any(|it| it == kind)
+    }
+}
+
 impl Hosted for Marathon {
     const ID: &'static str = super::ID;
     const FRAMEWORK: &'static str = "marathon";
@@ -280,6 +286,13 @@ impl Marathon {
                 calls.kill(task_id.as_str().into(), Some(agent_id.as_str().into()), policy);
             }
             Effect::Event(event) => self.tell(&event),
+            Effect::DeploymentEvent { mut event, plan } => {
+                let kind = event["eventType"].as_str().unwrap_or_default();
+                if self.listeners.iter().any(|listener| listener.wants(kind)) {
+                    event["plan"] = Value::clone(&plan);
+                    self.tell(&event);
+                }
+            }
         }
     }
 
@@ -292,7 +305,7 @@ impl Marathon {
         let text = format!("event: {kind}\r\ndata: {event}\r\n\r\n");
         let mut left = Vec::new();
         self.listeners.retain(|listener| {
-            let wants = listener.kinds.is_empty() || listener.kinds.iter().any(|it| it == kind);
+            let wants = listener.wants(kind);
             let is_there =
                 !listener.writer.is_closed() && (!wants || listener.writer.write(text.clone()).is_ok());
             if !is_there {

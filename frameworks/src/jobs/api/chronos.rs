@@ -68,6 +68,9 @@ impl Call<'_> {
         let Value::Object(definition) = self.body()? else {
             return Err(Failure::new(400, "expected an object"));
         };
+        let text = |name: &str| definition.get(name).and_then(Value::as_str).filter(|it| !it.is_empty());
+        self.check_user_of(text("name").unwrap_or_default())?;
+        self.check_user_named(text("runAsUser"))?;
         let job = chronos_job::read(definition, self.now).map_err(|why| Failure::new(400, why))?;
         // Chronos has only one status for a wrong definition.
         self.put(job).map_err(|failure| match failure.status {
@@ -85,7 +88,9 @@ impl Call<'_> {
             let (id, cmd) = (kept.job.id.to_lowercase(), chronos_job::command(&kept.job).to_lowercase());
             has(&id, &name) && has(&cmd, &command) && (has(&id, &any) || has(&cmd, &any))
         };
-        ok(&self.scheduler.jobs.iter().filter(matches).map(chronos_job::write).collect::<Vec<_>>())
+        let number = |name: &str| self.request.query.get(name).and_then(|it| it.parse().ok());
+        let found = self.scheduler.jobs.iter().filter(matches).skip(number("offset").unwrap_or(0));
+        ok(&found.take(number("limit").unwrap_or(usize::MAX)).map(chronos_job::write).collect::<Vec<_>>())
     }
 
     fn graph_dot(&self) -> String {

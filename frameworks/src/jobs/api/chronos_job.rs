@@ -1,15 +1,18 @@
 //! Jobs as Chronos writes them.
 
-use std::collections::BTreeMap;
-
 use jiff::{SignedDuration, Span, SpanRelativeTo};
+use libprocess::quoted;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::spec::check_constraint;
 use crate::jobs::core::{Job, Kept, Retry, Schedule, When};
 use crate::services::Moment;
-use crate::services::definition::{App, Constraint, Container, Docker, EnvValue, Fetch, Network};
+use crate::services::definition::{
+    App, Constraint, Container, Docker, EnvValue, Fetch, Invalid, LONG_LIST_MAX, Network, RequestBudget,
+    SHORT_LIST_MAX, Volume, check_count, is_blank, refuse_lost_fields,
+};
 
 /// How late a run may be, unless the job says it.
 const EPSILON: &str = "PT60S";
@@ -21,13 +24,56 @@ const SCHEDULE: &str = "iso8601";
 const READ_ONLY: [&str; 5] =
     ["successCount", "errorCount", "lastSuccess", "lastError", "errorsSinceLastSuccess"];
 
-/// The fields of a definition, which are taken one by one. What is left has no effect here.
+/// Fields of Chronos that are refused unless they have their default, with the reason.
+const UNSUPPORTED: [(&str, &str); 5] = [
+    ("executor", "custom executors are not supported here"),
+    ("executorFlags", "custom executors are not supported here"),
+    ("taskInfoData", "custom executors are not supported here"),
+    ("async", "a run ends with its command here, not with a later call"),
+    ("dataJob", "the progress of runs is not tracked here"),
+];
+
+#[derive(Serialize, Deserialize)]
+struct Variable {
+    name: String,
+    #[serde(default)]
+    value: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct NetworkInfo {
+    name: Option<String>,
+}
+
+/// The fields of a definition, which are taken one by one. What is left is refused.
 struct Fields(Map<String, Value>);
 
+/// Chronos answers with one message. `field` is the one that contains the problem.
+fn message(field: &str, invalid: &Invalid) -> String {
+    let problems = invalid.details.iter().map(|it| format!("`{field}{}` {}", it.path, it.errors.join(", ")));
+    problems.collect::<Vec<_>>().join("; ")
+}
+
 impl Fields {
-    fn take<T: DeserializeOwned>(&mut self, name: &str) -> Result<Option<T>, String> {
+    fn take<T: DeserializeOwned + Serialize>(&mut self, name: &str) -> Result<Option<T>, String> {
         let Some(value) = self.0.remove(name).filter(|value| !value.is_null()) else { return Ok(None) };
-        serde_json::from_value(value).map(Some).map_err(|error| format!("`{name}` is wrong: {error}"))
+        let read = T::deserialize(&value).map_err(|error| format!("`{name}` is wrong: {error}"))?;
+        refuse_lost_fields(&value, &read).map_err(|invalid| message(name, &invalid))?;
+        Ok(Some(read))
+    }
+
+    fn list<T: DeserializeOwned + Serialize>(&mut self, name: &str, max: usize) -> Result<Vec<T>, String> {
+        let length = self.0.get(name).and_then(Value::as_array).map_or(0, Vec::len);
+        check_count(length, max, "").map_err(|invalid| message(name, &invalid))?;
+        Ok(self.take(name)?.unwrap_or_default())
+    }
+
+    /// Refuses the fields that nobody has taken, unless they are blank.
+    fn finish(self) -> Result<(), String> {
+        let Some((name, _)) = self.0.iter().find(|(_, value)| !is_blank(value)) else { return Ok(()) };
+        let known = UNSUPPORTED.iter().find(|(field, _)| field == name);
+        let why = known.map_or("check the spelling, or leave it out", |(_, why)| why);
+        Err(format!("`{}` is not supported: {why}", quoted(name)))
     }
 
     fn text(&mut self, name: &str) -> Result<Option<String>, String> {
@@ -57,15 +103,10 @@ pub(super) fn read(definition: Map<String, Value>, now: Moment) -> Result<Job, S
         return Err(format!("`{name}` is no name: it may have letters, digits, spaces, and . _ # -"));
     }
     let may_overlap = fields.take("concurrent")?.unwrap_or(false);
-    let (schedules, parents) = (
-        schedule(&mut fields, may_overlap, now)?,
-        fields.take::<Vec<String>>("parents")?.unwrap_or_default(),
-    );
+    let (schedules, parents) =
+        (schedule(&mut fields, may_overlap, now)?, fields.list::<String>("parents", LONG_LIST_MAX)?);
     if schedules.is_empty() == parents.is_empty() {
         return Err("a job needs either a schedule or parents".to_owned());
-    }
-    if fields.text("executor")?.is_some() {
-        return Err("custom executors are not supported here: leave `executor` empty".to_owned());
     }
     let retries = fields.number("retries", 2.0)? as u32;
     let max_completion_secs =
@@ -73,6 +114,15 @@ pub(super) fn read(definition: Map<String, Value>, now: Moment) -> Result<Job, S
     let is_disabled = fields.take("disabled")?.unwrap_or(false);
     let description = fields.text("description")?;
     let app = app(&mut fields)?;
+    let mut notes = Map::new();
+    for name in Job::NOTES {
+        let value = match name {
+            "softError" | "highPriority" => fields.take::<bool>(name)?.map(Value::from),
+            _ => fields.text(name)?.map(Value::from),
+        };
+        notes.extend(value.map(|value| (name.to_owned(), value)));
+    }
+    fields.finish()?;
     Ok(Job {
         id: name,
         description,
@@ -84,7 +134,7 @@ pub(super) fn read(definition: Map<String, Value>, now: Moment) -> Result<Job, S
         max_launch_delay: MAX_LAUNCH_DELAY,
         max_completion_secs,
         is_disabled,
-        notes: fields.0,
+        notes,
     })
 }
 
@@ -121,19 +171,19 @@ fn app(fields: &mut Fields) -> Result<App, String> {
     if command.is_none() && container.is_none() {
         return Err("a job needs a command, or a container".to_owned());
     }
+    if is_shell && !arguments.is_empty() {
+        return Err("`arguments` needs `shell: false`; with a shell, put them into `command`".to_owned());
+    }
     let args = || command.clone().into_iter().chain(arguments).collect();
-    let variables: Vec<BTreeMap<String, String>> = fields.take("environmentVariables")?.unwrap_or_default();
-    let variable = |mut it: BTreeMap<String, String>| {
-        Some((it.remove("name")?, EnvValue::Text(it.remove("value").unwrap_or_default())))
-    };
+    let variables: Vec<Variable> = fields.take("environmentVariables")?.unwrap_or_default();
     let mut fetch: Vec<Fetch> = fields.take("fetch")?.unwrap_or_default();
     for uri in fields.take::<Vec<String>>("uris")?.unwrap_or_default() {
         fetch.push(Fetch { uri, extract: true, executable: false, cache: false, dest_path: None });
     }
-    let mut constraints = Vec::new();
-    for [field_name, operator, value] in fields.take::<Vec<[String; 3]>>("constraints")?.unwrap_or_default() {
+    let (mut constraints, mut budget) = (Vec::new(), RequestBudget::default());
+    for [field_name, operator, value] in fields.list::<[String; 3]>("constraints", SHORT_LIST_MAX)? {
         let operator = if operator == "EQUALS" { "IS".to_owned() } else { operator };
-        check_constraint(&operator, &value).map_err(|why| why.replace("IS,", "EQUALS,"))?;
+        check_constraint(&operator, &value, &mut budget).map_err(|why| why.replace("IS,", "EQUALS,"))?;
         constraints.push(Constraint { field_name, operator, value: Some(value) });
     }
     let (networks, container) = container.unzip();
@@ -143,7 +193,7 @@ fn app(fields: &mut Fields) -> Result<App, String> {
         cpus: fields.number("cpus", 0.1)?.max(0.001),
         mem: fields.number("mem", 128.0)?,
         disk: fields.number("disk", 256.0)?,
-        env: variables.into_iter().filter_map(variable).collect(),
+        env: variables.into_iter().map(|it| (it.name, EnvValue::Text(it.value))).collect(),
         user: fields.text("runAsUser")?,
         constraints,
         fetch,
@@ -177,14 +227,33 @@ fn container(definition: Map<String, Value>) -> Result<(Network, Container), Str
         parameters: fields.take("parameters")?.unwrap_or_default(),
         pull_config: None,
     };
-    let volumes = fields.take("volumes")?.unwrap_or_default();
+    if !matches!(&*kind, "DOCKER" | "MESOS") {
+        return Err("the `type` of a container is DOCKER or MESOS".to_owned());
+    }
+    if kind == "MESOS" && (docker.privileged || !docker.parameters.is_empty()) {
+        return Err("`privileged` and `parameters` are only for the container type DOCKER".to_owned());
+    }
+    let volumes: Vec<Volume> = fields.take("volumes")?.unwrap_or_default();
+    let is_supported = |it: &Volume| {
+        let has_source = it.host_path.is_some() != it.external.is_some();
+        has_source
+            && it.persistent.is_none()
+            && it.secret.is_none()
+            && matches!(it.mode.as_deref(), None | Some("RO" | "RW"))
+    };
+    if !volumes.iter().all(is_supported) {
+        return Err(
+            "each of `volumes` needs either `hostPath` or `external`, and its `mode` is RO or RW".to_owned()
+        );
+    }
+    fields.finish()?;
     let docker = Some(docker);
     Ok((network, Container { kind, docker, port_mappings: None, volumes, linux_info: None }))
 }
 
 fn network_name(fields: &mut Fields) -> Result<Option<String>, String> {
-    let infos: Vec<Map<String, Value>> = fields.take("networkInfos")?.unwrap_or_default();
-    Ok(infos.first().and_then(|info| info.get("name")?.as_str().map(str::to_owned)))
+    let info = fields.list::<NetworkInfo>("networkInfos", 1)?.pop();
+    Ok(fields.text("networkName")?.or(info.and_then(|it| it.name)))
 }
 
 /// The command of a job as one text.
@@ -306,6 +375,17 @@ mod tests {
             ("epsilon", json!("soon")),
         ] {
             assert!(with(name, value).is_err(), "{name}");
+        }
+        for (name, value) in [
+            ("async", json!(true)),
+            ("dataJob", json!(true)),
+            ("executorFlags", json!("-v")),
+            ("retrys", json!(5)),
+            ("arguments", json!(["-v"])),
+            ("owner", json!(["a"])),
+            ("environmentVariables", json!([{"name": "A", "valeu": "1"}])),
+        ] {
+            assert!(with(name, value).unwrap_err().contains(name), "{name}");
         }
     }
 }

@@ -40,6 +40,14 @@ struct Image {
     force_pull: bool,
 }
 
+impl Ucr {
+    /// The path of a field whose value is not supported.
+    pub(super) fn unsupported_field(&self) -> Option<&'static str> {
+        let kind = (!self.image.kind.eq_ignore_ascii_case("docker")).then_some("ucr/image/kind");
+        kind.or(self.privileged.then_some("ucr/privileged"))
+    }
+}
+
 impl Image {
     fn docker() -> String {
         "docker".to_owned()

@@ -1,14 +1,17 @@
 //! The paths of Metronome.
 
+use std::collections::BTreeMap;
+
 use libprocess::http::{Method, Response};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::schedule_spec::{ScheduleSpec, time};
 use super::spec::{JobSpec, RunSpec};
-use super::{Answered, Call, Failure, created, ok};
+use super::{Answered, Call, EMBEDS, Failure, created, ok};
+use crate::host::has_flag;
 use crate::jobs::core::{Finished, History, Job, Kept, Overrides, Refusal, Run, Stage, Task};
-use crate::services::definition::Invalid;
+use crate::services::definition::{Invalid, SHORT_LIST_MAX, check_count};
 
 /// What answers have and definitions do not. Clients send back what they got.
 const READ_ONLY: [&str; 3] = ["activeRuns", "history", "historySummary"];
@@ -25,7 +28,7 @@ impl Call<'_> {
             ([id], &Method::GET) => ok(&self.shape(self.kept(id)?, &self.embedded())),
             ([id], &Method::PUT) => self.replace(id, false),
             ([id], &Method::DELETE) => {
-                let stops = self.request.query.get("stopCurrentJobRuns").is_some_and(|it| it == "true");
+                let stops = has_flag(&self.request, "stopCurrentJobRuns");
                 self.check_user_of(id)?;
                 self.scheduler.jobs.remove(id, stops, self.now)?;
                 Ok(Response::ok())
@@ -40,7 +43,7 @@ impl Call<'_> {
     pub(super) fn scheduled_jobs(&mut self, path: &[&str]) -> Answered {
         match (path, &self.request.method) {
             ([], &Method::GET) => {
-                let jobs = self.scheduler.jobs.iter().map(|kept| self.shape(kept, &["schedules".to_owned()]));
+                let jobs = self.scheduler.jobs.iter().map(|kept| self.shape(kept, &["schedules"]));
                 ok(&jobs.collect::<Vec<_>>())
             }
             ([], &Method::POST) => self.create(),
@@ -65,6 +68,7 @@ impl Call<'_> {
 
     fn create(&mut self) -> Answered {
         let spec: JobSpec = self.read()?;
+        self.check_user_named(spec.user())?;
         if self.scheduler.jobs.get(&spec.id).is_some() {
             return Err(Refusal::Exists(spec.id).into());
         }
@@ -74,13 +78,15 @@ impl Call<'_> {
     }
 
     fn replace(&mut self, id: &str, with_schedules: bool) -> Answered {
+        self.check_user_of(id)?;
         let old = self.kept(id)?.job.clone();
         let spec: JobSpec = self.read()?;
+        self.check_user_named(spec.user())?;
         if spec.id != id {
             return Err(Invalid::value("/id", format!("has to be `{id}`, as in the path")).into());
         }
         let mut job = Job { notes: old.notes, is_disabled: old.is_disabled, ..spec.into_job()? };
-        if !with_schedules {
+        if !with_schedules && job.schedules.is_empty() {
             job.schedules = old.schedules;
         }
         self.put(job)?;
@@ -88,6 +94,9 @@ impl Call<'_> {
     }
 
     fn schedules(&mut self, id: &str, path: &[&str]) -> Answered {
+        if self.request.method != Method::GET {
+            self.check_user_of(id)?;
+        }
         let mut job = self.kept(id)?.job.clone();
         let missing = |schedule: &str| Failure::new(404, format!("Schedule '{schedule}' does not exist"));
         let at = |job: &Job, schedule: &str| job.schedules.iter().position(|it| it.id == schedule);
@@ -102,6 +111,7 @@ impl Call<'_> {
                 if at(&job, &spec.id).is_some() {
                     return Err(Failure::new(409, format!("A schedule with id {} already exists", spec.id)));
                 }
+                check_count(job.schedules.len() + 1, SHORT_LIST_MAX, "/schedules")?;
                 let schedule = spec.into_schedule("")?;
                 let name = schedule.id.clone();
                 job.schedules.push(schedule);
@@ -190,13 +200,9 @@ impl Call<'_> {
     }
 
     pub(super) fn queue(&self) -> Answered {
-        let mut jobs: Vec<(&str, Vec<Value>)> = Vec::new();
+        let mut jobs: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
         for run in self.scheduler.jobs.queue() {
-            let id = json!({"runId": run.id});
-            match jobs.iter_mut().find(|(job, _)| *job == run.job) {
-                Some((_, runs)) => runs.push(id),
-                None => jobs.push((&run.job, vec![id])),
-            }
+            jobs.entry(&run.job).or_default().push(json!({"runId": run.id}));
         }
         ok(&jobs.into_iter().map(|(job, runs)| json!({"jobId": job, "runs": runs})).collect::<Vec<_>>())
     }
@@ -214,23 +220,25 @@ impl Call<'_> {
     }
 
     /// What to add to jobs: `?embed=history&embed=schedules`.
-    fn embedded(&self) -> Vec<String> {
-        let pairs = self.request.query_string.split('&');
-        pairs.filter_map(|pair| pair.strip_prefix("embed=")).map(str::to_owned).collect()
+    fn embedded(&self) -> Vec<&'static str> {
+        let named = |name: &str| {
+            self.request.query_string.split('&').any(|it| it.strip_prefix("embed=") == Some(name))
+        };
+        EMBEDS.into_iter().filter(|name| named(name) || has_flag(&self.request, name)).collect()
     }
 
-    fn shape(&self, kept: &Kept, embedded: &[String]) -> Value {
+    fn shape(&self, kept: &Kept, embedded: &[&str]) -> Value {
         let mut shape = serde_json::to_value(JobSpec::of(&kept.job)).unwrap_or_default();
         let Value::Object(object) = &mut shape else { return shape };
         for name in embedded {
-            let value = match name.as_str() {
+            let value = match *name {
                 "activeRuns" => self.scheduler.jobs.runs_of(&kept.job.id).map(run).collect(),
                 "schedules" => json!(kept.job.schedules.iter().map(ScheduleSpec::of).collect::<Vec<_>>()),
                 "history" => history(&kept.history, true),
                 "historySummary" => history(&kept.history, false),
                 _ => continue,
             };
-            object.insert(name.clone(), value);
+            object.insert((*name).to_owned(), value);
         }
         shape
     }

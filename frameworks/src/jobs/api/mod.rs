@@ -15,14 +15,15 @@ mod schedule_spec;
 mod spec;
 
 use auth::{Action, Rights};
-use libprocess::http::{Request, Response, StatusCode};
+use libprocess::http::{Method, Request, Response, StatusCode};
 use libprocess::quoted;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::core::{Job, Kept, Refusal};
 use super::scheduler::{Calls, JobScheduler};
-use crate::host::response;
+use crate::host::Parameter::{self, Flag, Number, Text, Word};
+use crate::host::{BodyError, check_query, parse_body, response};
 use crate::services::Moment;
 use crate::services::definition::{App, Invalid};
 
@@ -38,6 +39,32 @@ pub(super) const PATHS: &[(&str, &str)] = &[
 
 /// The version of Metronome whose API this is.
 const VERSION: &str = "0.6.0";
+
+/// The longest body of a request: a job with its history, as clients send it back.
+const BODY_MAX: usize = 1 << 20;
+/// What can be added to a job of Metronome.
+const EMBEDS: [&str; 4] = ["activeRuns", "schedules", "history", "historySummary"];
+
+/// The query parameters of a path.
+fn parameters(first: &str, path: &[&str], method: &Method) -> &'static [Parameter] {
+    match (first, path, method) {
+        ("v1", ["scheduler", path @ ..], _) => parameters("scheduler", path, method),
+        ("scheduler", ["jobs", "search"], _) => {
+            &[Text("name"), Text("command"), Text("any"), Number("limit"), Number("offset")]
+        }
+        ("v1", ["jobs"] | ["jobs", _], &Method::GET) => &[
+            Word("embed", &EMBEDS),
+            // The Python client asks for them like this.
+            Flag("activeRuns"),
+            Flag("schedules"),
+            Flag("history"),
+            Flag("historySummary"),
+        ],
+        ("v1", ["jobs", _], &Method::DELETE) => &[Flag("stopCurrentJobRuns")],
+        ("scheduler", ["job", _], &Method::PUT) => &[Text("arguments")],
+        _ => &[],
+    }
+}
 
 /// An answer that is not what the client wants.
 struct Failure {
@@ -72,7 +99,7 @@ impl From<Refusal> for Failure {
         let status = match refusal {
             Refusal::NoJob(_) => 404,
             Refusal::Exists(_) | Refusal::Runs => 409,
-            Refusal::NoParent(_) | Refusal::Circle(_) => 422,
+            Refusal::NoParent(_) | Refusal::Circle(_) | Refusal::LongId | Refusal::LongDefinition => 422,
             Refusal::TooManyRuns => 403,
         };
         Failure::new(status, refusal.to_string())
@@ -107,7 +134,18 @@ impl Call<'_> {
         }
         let path = std::mem::take(&mut self.request.rest);
         let path: Vec<&str> = path.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
-        match (below.trim_start_matches('/'), &path[..]) {
+        let is_read = matches!(self.request.method, Method::GET | Method::HEAD);
+        // Before the body is parsed.
+        if !is_read && !self.rights.allow_some(Action::RunTask) {
+            return Err(Failure::new(403, "you may not run tasks; see `run_tasks` in --acls"));
+        }
+        let first = below.trim_start_matches('/');
+        check_query(&self.request, parameters(first, &path, &self.request.method))
+            .map_err(|error| Failure::new(400, error.to_string()))?;
+        match (first, &path[..]) {
+            ("v1", ["queue" | "metrics"]) | ("metrics" | "info" | "leader", []) if !is_read => {
+                self.other_method()
+            }
             ("v1", ["jobs", path @ ..]) => self.jobs(path),
             ("v1", ["queue"]) => self.queue(),
             ("v1", ["metrics"]) | ("metrics", []) => self.metrics(),
@@ -122,13 +160,16 @@ impl Call<'_> {
 
     /// Whether the client may run tasks as the user of this app. Only then may it change a job, or end its runs.
     fn check_user(&self, app: &App) -> Result<(), Failure> {
-        let mut users = app.users().into_iter().map(|user| user.map_or_else(crate::user, str::to_owned));
-        match users.find(|user| !self.rights.allow(Action::RunTask, Some(user))) {
-            Some(user) => {
-                Err(Failure::new(403, format!("you may not run tasks as the user '{}'", quoted(&user))))
-            }
-            None => Ok(()),
+        app.users().into_iter().try_for_each(|user| self.check_user_named(user))
+    }
+
+    /// `None` is the user of the scheduler.
+    fn check_user_named(&self, user: Option<&str>) -> Result<(), Failure> {
+        let user = user.map_or_else(crate::user, str::to_owned);
+        if self.rights.allow(Action::RunTask, Some(&user)) {
+            return Ok(());
         }
+        Err(Failure::new(403, format!("you may not run tasks as the user '{}'", quoted(&user))))
     }
 
     /// The same for a job that exists.
@@ -147,8 +188,10 @@ impl Call<'_> {
     }
 
     fn body(&self) -> Result<Value, Failure> {
-        serde_json::from_slice(&self.request.body)
-            .map_err(|error| Invalid::json("/", error.to_string()).into())
+        parse_body(&self.request.body, BODY_MAX).map_err(|error| match error {
+            BodyError::Syntax(error) => Invalid::json("/", error.to_string()).into(),
+            too_large => Failure::new(413, too_large.to_string()),
+        })
     }
 
     fn kept(&self, id: &str) -> Result<&Kept, Failure> {

@@ -12,7 +12,7 @@ pub(super) fn time(at: Moment) -> String {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct ScheduleSpec {
     #[serde(default = "ScheduleSpec::default_id")]
     pub(super) id: String,
@@ -25,7 +25,8 @@ pub(super) struct ScheduleSpec {
     concurrency_policy: String,
     #[serde(default = "ScheduleSpec::enabled")]
     enabled: bool,
-    #[serde(default, skip_deserializing, skip_serializing_if = "Option::is_none")]
+    /// Only in answers. Clients send it back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     next_run_at: Option<String>,
 }
 

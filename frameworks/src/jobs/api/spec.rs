@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-use serde_json::Map;
+use libprocess::quoted;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value};
 
 use super::image::{DockerSpec, Ucr};
 use super::schedule_spec::ScheduleSpec;
 use crate::jobs::core::{Job, Retry};
 use crate::services::definition::{
-    App, Constraint, Container, Docker, Env, EnvValue, Fetch, Invalid, Network, Secrets, Volume,
+    App, Constraint, Container, Docker, Env, EnvValue, Fetch, Invalid, LONG_LIST_MAX, Network, RequestBudget,
+    SHORT_LIST_MAX, Secrets, Volume, check_count, refuse_lost_fields,
 };
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -28,6 +31,7 @@ pub(super) struct JobSpec {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Dependency {
     id: String,
 }
@@ -48,7 +52,7 @@ pub(super) struct RunSpec {
     user: Option<String>,
     #[serde(default)]
     env: Env,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "strict")]
     secrets: Secrets,
     #[serde(default)]
     placement: Placement,
@@ -60,14 +64,26 @@ pub(super) struct RunSpec {
     docker: Option<DockerSpec>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ucr: Option<Ucr>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "strict")]
     networks: Vec<Network>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "strict")]
     volumes: Vec<Volume>,
     #[serde(default)]
     restart: Restart,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     task_kill_grace_period_seconds: Option<f64>,
+}
+
+/// `deny_unknown_fields` for the types that are shared with services.
+fn strict<'de, D: Deserializer<'de>, T: DeserializeOwned + Serialize>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    let given = Value::deserialize(deserializer)?;
+    let read = T::deserialize(&given).map_err(D::Error::custom)?;
+    refuse_lost_fields(&given, &read).map_err(|invalid| {
+        D::Error::custom(format!("unknown field `{}`", invalid.details.first().map_or("", |it| &it.path)))
+    })?;
+    Ok(read)
 }
 
 fn is_zero(n: &u32) -> bool {
@@ -125,6 +141,10 @@ impl Default for Restart {
 }
 
 impl JobSpec {
+    pub(super) fn user(&self) -> Option<&str> {
+        self.run.user.as_deref()
+    }
+
     /// # Errors
     /// All fields that are wrong.
     pub(super) fn into_job(self) -> Result<Job, Invalid> {
@@ -135,6 +155,9 @@ impl JobSpec {
         if !self.id.split('.').all(is_name) {
             return Err(Invalid::value("/id", "has to consist of a-z, 0-9 and -, in parts with . between"));
         }
+        check_count(self.schedules.len(), SHORT_LIST_MAX, "/schedules")?;
+        check_count(self.dependencies.len(), LONG_LIST_MAX, "/dependencies")?;
+        check_count(self.labels.len(), LONG_LIST_MAX, "/labels")?;
         let schedules = self.schedules.into_iter().enumerate();
         let schedules = schedules.map(|(n, spec)| spec.into_schedule(&format!("/schedules/{n}")));
         let schedules = schedules.collect::<Result<_, _>>()?;
@@ -200,24 +223,39 @@ impl RunSpec {
         if let Some((name, _)) = unknown {
             return wrong(&format!("env/{name}"), "names a secret that is not in secrets");
         }
-        let mut constraints = Vec::new();
+        if let Some(field) = self.ucr.as_ref().and_then(Ucr::unsupported_field) {
+            return wrong(field, "is not supported: ucr runs Docker images without privileges");
+        }
+        check_count(self.placement.constraints.len(), SHORT_LIST_MAX, "/run/placement/constraints")?;
+        check_count(self.networks.len(), SHORT_LIST_MAX, "/run/networks")?;
+        let (mut constraints, mut budget) = (Vec::new(), RequestBudget::default());
         for (n, it) in self.placement.constraints.into_iter().enumerate() {
             let operator = if it.operator == "EQ" { "IS".to_owned() } else { it.operator };
             let value = it.value.unwrap_or_default();
-            check_constraint(&operator, &value)
+            check_constraint(&operator, &value, &mut budget)
                 .map_err(|why| Invalid::value(format!("/run/placement/constraints/{n}"), why))?;
             constraints.push(Constraint { field_name: it.attribute, operator, value: Some(value) });
         }
         let is_known = |it: &Volume| match &it.secret {
+            _ if it.persistent.is_some() || it.external.is_some() => false,
             Some(secret) => it.host_path.is_none() && self.secrets.contains_key(secret),
             None => it.host_path.is_some(),
         };
         if let Some(n) = self.volumes.iter().position(|it| !is_known(it)) {
             return wrong(&format!("volumes/{n}"), "needs a hostPath, or one of the secrets");
         }
+        let is_mode = |it: &Volume| matches!(it.mode.as_deref(), None | Some("RO" | "RW"));
+        if let Some(n) = self.volumes.iter().position(|it| !is_mode(it)) {
+            return wrong(&format!("volumes/{n}/mode"), "has to be RO or RW");
+        }
+        let is_mode = |it: &Network| it.is_host() || it.is_bridge() || it.mode == "container";
+        if let Some(n) = self.networks.iter().position(|it| !is_mode(it)) {
+            return wrong(&format!("networks/{n}/mode"), "has to be host, container or container/bridge");
+        }
         let is_ucr = self.ucr.is_some();
         let docker = self.docker.map(Docker::from).or(self.ucr.map(Docker::from));
-        let container = (docker.is_some() || !self.volumes.is_empty()).then(|| Container {
+        let has_network = !self.networks.iter().all(Network::is_host);
+        let container = (docker.is_some() || !self.volumes.is_empty() || has_network).then(|| Container {
             kind: if is_ucr || docker.is_none() { "MESOS" } else { "DOCKER" }.to_owned(),
             docker,
             port_mappings: None,
@@ -293,20 +331,23 @@ impl RunSpec {
 
 /// # Errors
 /// For people.
-pub(super) fn check_constraint(operator: &str, value: &str) -> Result<(), String> {
+pub(super) fn check_constraint(
+    operator: &str,
+    value: &str,
+    budget: &mut RequestBudget,
+) -> Result<(), String> {
     match operator {
         "IS" => Ok(()),
-        "LIKE" | "UNLIKE" => match regex::RegexBuilder::new(value).size_limit(1 << 16).build() {
-            Ok(_) => Ok(()),
-            Err(_) => Err(format!("`{value}` is no valid regular expression")),
-        },
+        "LIKE" | "UNLIKE" => budget
+            .check_pattern(value)
+            .map_err(|error| format!("`{}` is no valid regular expression: {error}", quoted(value))),
         _ => Err(format!("`{operator}` is no operator; there are IS, LIKE and UNLIKE")),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 

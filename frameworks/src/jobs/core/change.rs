@@ -1,13 +1,21 @@
 //! New definitions, and runs that users start and stop.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::job::{Finished, History, Kept};
 use super::{Job, Jobs, Kill, Overrides, Run};
 use crate::services::Moment;
+use crate::services::definition::length_of;
 
 /// How many runs may wait or run at once, of all jobs.
 const RUNS_MAX: usize = 10_000;
+/// A job with fewer runs may start one beyond [`RUNS_MAX`], so that the backlog of one job does not stop the others.
+const RUNS_GUARANTEED: usize = 10;
+/// The longest id. The ids of tasks contain it, and directories have the names of tasks.
+const ID_BYTES_MAX: usize = 200;
+/// The longest definition, and the longest changes for one run, as JSON.
+const DEFINITION_BYTES_MAX: usize = 256 << 10;
 
 /// Why a change is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -24,11 +32,24 @@ pub(crate) enum Refusal {
     Runs,
     #[error("{RUNS_MAX} runs wait or run already; stop some, or wait for them")]
     TooManyRuns,
+    #[error("the id or name of a job must not be longer than {ID_BYTES_MAX} bytes")]
+    LongId,
+    #[error("a definition must not be longer than {DEFINITION_BYTES_MAX} bytes")]
+    LongDefinition,
 }
 
 impl Jobs {
     /// Adds a job, or replaces its definition. Its past stays, and so do its runs.
     pub(in crate::jobs) fn put(&mut self, mut job: Job, now: Moment) -> Result<(), Refusal> {
+        if job.id.len() > ID_BYTES_MAX {
+            return Err(Refusal::LongId);
+        }
+        if length_of(&job) > DEFINITION_BYTES_MAX {
+            return Err(Refusal::LongDefinition);
+        }
+        // A parent that is listed twice would be waited for forever.
+        let mut seen = BTreeSet::new();
+        job.parents.retain(|parent| seen.insert(parent.clone()));
         if let Some(unknown) = job.parents.iter().find(|it| !self.jobs.contains_key(*it) && **it != job.id) {
             return Err(Refusal::NoParent(unknown.clone()));
         }
@@ -57,16 +78,21 @@ impl Jobs {
 
     /// The jobs from this one back to itself, if it waits for itself.
     fn circle(&self, job: &Job) -> Option<Vec<String>> {
-        let mut paths: Vec<Vec<&String>> = job.parents.iter().map(|parent| vec![&job.id, parent]).collect();
-        let mut seen = BTreeSet::new();
-        while let Some(path) = paths.pop() {
-            let last = *path.last()?;
-            if *last == job.id {
-                return Some(path.into_iter().cloned().collect());
-            }
-            if seen.insert(last) {
-                let parents = self.jobs.get(last).into_iter().flat_map(|it| &it.job.parents);
-                paths.extend(parents.map(|parent| path.iter().copied().chain([parent]).collect::<Vec<_>>()));
+        // The job from which the search has reached each ancestor.
+        let mut child_of: BTreeMap<&String, &String> = BTreeMap::new();
+        let mut unvisited = vec![job];
+        while let Some(child) = unvisited.pop() {
+            for parent in &child.parents {
+                if *parent == job.id {
+                    let back = std::iter::successors(Some(&child.id), |id| child_of.get(id).copied());
+                    let mut circle: Vec<_> = [parent].into_iter().chain(back).cloned().collect();
+                    circle.reverse();
+                    return Some(circle);
+                }
+                if let Entry::Vacant(unseen) = child_of.entry(parent) {
+                    unseen.insert(&child.id);
+                    unvisited.extend(self.jobs.get(parent).map(|kept| &kept.job));
+                }
             }
         }
         None
@@ -106,13 +132,18 @@ impl Jobs {
         now: Moment,
     ) -> Result<String, Refusal> {
         let kept = self.jobs.get_mut(job).ok_or_else(|| Refusal::NoJob(job.to_owned()))?;
-        if self.runs.len() >= RUNS_MAX {
+        let n_runs = self.runs_by_job.get(job).map_or(0, BTreeSet::len);
+        if self.runs.len() >= RUNS_MAX && n_runs >= RUNS_GUARANTEED {
             return Err(Refusal::TooManyRuns);
+        }
+        if length_of(&overrides) > DEFINITION_BYTES_MAX {
+            return Err(Refusal::LongDefinition);
         }
         kept.ready_parents.clear();
         self.unstored_jobs.insert(job.to_owned());
         let id = self.next_id(now);
         self.runs.insert(id.clone(), Run::new(id.clone(), job.to_owned(), overrides, now));
+        self.runs_by_job.entry(job.to_owned()).or_default().insert(id.clone());
         self.unstored_runs.insert(id.clone());
         Ok(id)
     }
@@ -178,13 +209,19 @@ impl Jobs {
             message: message.to_owned(),
         });
         self.unstored_jobs.insert(run.job.clone());
-        if has_succeeded {
+        if has_succeeded || (kept.job.has_soft_errors() && !run.is_stopped) {
             self.succeeded(&run.job, now);
         }
     }
 
     pub(super) fn forget(&mut self, id: &str) -> Option<Run> {
         let run = self.runs.remove(id)?;
+        if let Entry::Occupied(mut of_job) = self.runs_by_job.entry(run.job.clone()) {
+            of_job.get_mut().remove(id);
+            if of_job.get().is_empty() {
+                of_job.remove();
+            }
+        }
         self.unstored_runs.insert(id.to_owned());
         if let Some(task) = run.tasks.last() {
             self.owners.remove(&task.id);

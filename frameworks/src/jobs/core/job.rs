@@ -38,9 +38,24 @@ pub(crate) struct Job {
     /// Runs only when a user starts it.
     #[serde(default)]
     pub(crate) is_disabled: bool,
-    /// Fields of Chronos without an effect here. Its clients read them again.
+    /// The fields in [`Job::NOTES`], as a client of Chronos wrote them.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub(crate) notes: Map<String, Value>,
+}
+
+impl Job {
+    /// The fields of Chronos that Metronome does not have.
+    pub(crate) const NOTES: [&str; 5] = ["owner", "ownerName", "epsilon", "softError", "highPriority"];
+
+    /// Whether the jobs that wait for it also run after it has failed.
+    pub(crate) fn has_soft_errors(&self) -> bool {
+        self.notes.get("softError") == Some(&Value::Bool(true))
+    }
+
+    /// Whether its runs get offers before those of other jobs.
+    pub(crate) fn has_high_priority(&self) -> bool {
+        self.notes.get("highPriority") == Some(&Value::Bool(true))
+    }
 }
 
 /// What happens after a failure.

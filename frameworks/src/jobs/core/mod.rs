@@ -20,6 +20,8 @@ mod when;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use serde::Deserialize;
+
 pub(super) use change::Refusal;
 pub(super) use job::{Finished, History, Job, Kept, Overrides, Retry, Schedule};
 pub(super) use run::{Run, Stage, Task};
@@ -36,6 +38,8 @@ const RUN: &str = "run/";
 pub(super) struct Jobs {
     jobs: BTreeMap<String, Kept>,
     runs: BTreeMap<String, Run>,
+    /// The ids of the runs of each job that has some.
+    runs_by_job: BTreeMap<String, BTreeSet<String>>,
     /// The runs of the tasks that have not ended.
     owners: HashMap<String, String>,
     /// For the ids of runs.
@@ -53,6 +57,19 @@ pub(super) struct Kill {
     pub(super) grace_secs: Option<u32>,
 }
 
+/// Older releases stored every unknown field of a Chronos job. It was nested as deeply as a request allows, which in an entry is
+/// a few levels more than the parser's default limit.
+fn read_job(entry: &str) -> Result<Kept, serde_json::Error> {
+    let mut deserializer = serde_json::Deserializer::from_str(entry);
+    deserializer.disable_recursion_limit();
+    let mut kept = Kept::deserialize(&mut deserializer)?;
+    deserializer.end()?;
+    kept.job.notes.retain(|name, value| {
+        Job::NOTES.contains(&name.as_str()) && (value.is_string() || value.is_boolean())
+    });
+    Ok(kept)
+}
+
 impl Jobs {
     /// What was stored.
     ///
@@ -63,7 +80,7 @@ impl Jobs {
         for (key, value) in entries {
             let wrong = |error: serde_json::Error| format!("the entry `{key}` is damaged: {error}");
             if let Some(id) = key.strip_prefix(JOB) {
-                jobs.jobs.insert(id.to_owned(), serde_json::from_str(&value).map_err(wrong)?);
+                jobs.jobs.insert(id.to_owned(), read_job(&value).map_err(wrong)?);
             } else if let Some(id) = key.strip_prefix(RUN) {
                 let run: Run = serde_json::from_str(&value).map_err(wrong)?;
                 jobs.owners.extend(run.task().map(|task| (task.id.clone(), id.to_owned())));
@@ -73,6 +90,9 @@ impl Jobs {
         // Its job was deleted a moment before this program ended.
         let jobs_of = &jobs.jobs;
         jobs.runs.retain(|_, run| jobs_of.contains_key(&run.job));
+        for (id, run) in &jobs.runs {
+            jobs.runs_by_job.entry(run.job.clone()).or_default().insert(id.clone());
+        }
         Ok(jobs)
     }
 
@@ -111,7 +131,7 @@ impl Jobs {
 
     /// The runs of a job that have not ended, the oldest first.
     pub(super) fn runs_of<'a>(&'a self, job: &'a str) -> impl Iterator<Item = &'a Run> {
-        self.runs.values().filter(move |run| run.job == job)
+        self.runs_by_job.get(job).into_iter().flatten().filter_map(|id| self.runs.get(id))
     }
 
     pub(super) fn run(&self, id: &str) -> Option<&Run> {

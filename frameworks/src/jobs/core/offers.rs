@@ -1,13 +1,16 @@
 //! Launches runs on offers.
 
+use std::collections::BTreeSet;
+
 use api::v1::{DurationInfo, Offer, TaskInfo, TaskState};
+use prost::Message as _;
 
 use super::{Job, Jobs, Run, Task};
 use crate::services::definition::{App, EnvValue};
 use crate::services::{Moment, Room};
 
-/// After so many runs that do not fit, the rest of an offer is not looked at.
-const MISMATCHES_MAX: usize = 100;
+/// The most bytes of tasks that are launched on one offer. The rest of the offer comes back a few seconds later.
+const TASK_BYTES_MAX: usize = 8 << 20;
 
 impl Jobs {
     /// Whether offers are needed now.
@@ -17,17 +20,34 @@ impl Jobs {
 
     /// Uses an offer: returns the tasks to launch on it, none if nothing fits. Their runs have to be stored first.
     pub(in crate::jobs) fn offer(&mut self, offer: &Offer, now: Moment) -> Vec<TaskInfo> {
-        let (mut tasks, mut room, mut n_mismatches) = (Vec::new(), Room::new(offer), 0);
-        // By their ids, which begin with the time.
-        for run in self.runs.values_mut().filter(|run| run.wants_offer(now)) {
-            let Some(kept) = self.jobs.get(&run.job) else { continue };
-            let Some(task) = launch(&kept.job, run, offer, &mut room, now) else {
-                n_mismatches += 1;
-                if n_mismatches >= MISMATCHES_MAX {
-                    break;
-                }
+        let Some(mut room) = Room::new(offer, now) else { return Vec::new() };
+        // Jobs take turns, so that the backlog of one does not delay the others. Then by ids, which begin with the time.
+        let mut waiting = Vec::new();
+        for (job, ids) in &self.runs_by_job {
+            let Some(kept) = self.jobs.get(job) else { continue };
+            let wants_offer =
+                |(_, id): &(usize, &String)| self.runs.get(*id).is_some_and(|run| run.wants_offer(now));
+            let turns = ids.iter().enumerate().filter(wants_offer);
+            waiting.extend(turns.map(|(turn, id)| ((!kept.job.has_high_priority(), turn, id), &kept.job)));
+        }
+        waiting.sort_by_key(|(order, _)| *order);
+        let (mut tasks, mut n_bytes, mut without_room) = (Vec::new(), 0, BTreeSet::new());
+        for ((.., id), job) in waiting {
+            if n_bytes >= TASK_BYTES_MAX {
+                break;
+            }
+            let Some(run) = self.runs.get_mut(id).filter(|_| !without_room.contains(&job.id)) else {
                 continue;
             };
+            if !room.admits(&job.app, run.overrides.constraints.as_ref().unwrap_or(&job.app.constraints)) {
+                continue;
+            }
+            let Some(task) = launch(job, run, offer, &mut room, now) else {
+                // All runs of a job need the same resources.
+                without_room.insert(&job.id);
+                continue;
+            };
+            n_bytes += task.encoded_len();
             self.owners.insert(task.task_id.to_string(), run.id.clone());
             self.unstored_runs.insert(run.id.clone());
             tasks.push(task);

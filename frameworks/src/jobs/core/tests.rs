@@ -235,3 +235,64 @@ fn a_lost_kill_is_repeated_when_reconciliation_finds_the_task() {
     world.jobs.status(&found, world.now);
     assert_eq!(world.jobs.take_kills().len(), 1);
 }
+
+fn start(world: &mut World, job: &str) -> Result<String, Refusal> {
+    world.jobs.start(job, Overrides::default(), world.now)
+}
+
+#[test]
+fn a_backlog_that_fits_nowhere_stops_no_other_job() {
+    let mut huge = job("huge", &[]);
+    huge.app.cpus = 1000.0;
+    let mut world = World::new([huge, job("small", &[])]);
+    while start(&mut world, "huge").is_ok() {}
+    start(&mut world, "small").unwrap();
+    assert_eq!(world.launch().len(), 1);
+}
+
+#[test]
+fn jobs_take_turns_unless_one_has_high_priority() {
+    let mut urgent = job("urgent", &[]);
+    urgent.notes.insert("highPriority".to_owned(), true.into());
+    let mut world = World::new([job("bulk", &[]), job("other", &[]), urgent]);
+    for job in ["bulk"; 10].into_iter().chain(["other", "urgent", "urgent"]) {
+        start(&mut world, job).unwrap();
+    }
+    let launched = world.launch();
+    let jobs: Vec<_> = launched.iter().filter_map(|task| task.split('_').next()).collect();
+    assert_eq!(jobs, ["urgent", "urgent", "bulk", "other"]);
+}
+
+#[test]
+fn children_run_after_a_soft_error() {
+    let mut parent = job("parent", &[]);
+    parent.notes.insert("softError".to_owned(), true.into());
+    let mut world = World::new([parent, job("child", &["parent", "parent"])]);
+    start(&mut world, "parent").unwrap();
+    let task = world.launch().remove(0);
+    world.tell(&task, TaskState::TaskFailed);
+    assert_eq!(world.jobs.runs_of("child").count(), 1);
+}
+
+#[test]
+fn runs_start_until_maintenance_begins() {
+    let mut world = World::new([job("a", &[])]);
+    let begins = api::v1::TimeInfo { nanoseconds: (world.now.0 as i64 + 10_000) * 1_000_000 };
+    let offer =
+        Offer { unavailability: Some(api::v1::Unavailability { start: begins, duration: None }), ..offer() };
+    for expected in [1, 0] {
+        start(&mut world, "a").unwrap();
+        assert_eq!(world.jobs.offer(&offer, world.now).len(), expected);
+        world.wait(10);
+    }
+}
+
+#[test]
+fn deeply_nested_fields_that_an_older_release_stored_are_dropped() {
+    let mut old = job("a", &[]);
+    let nested = (0..126).fold(serde_json::json!(1), |inner, _| serde_json::json!([inner]));
+    old.notes.extend([("extra".to_owned(), nested), ("owner".to_owned(), "me".into())]);
+    let entries = World::new([old]).jobs.take_unstored();
+    let jobs = Jobs::load(entries.into_iter().map(|(key, value)| (key, value.unwrap()))).unwrap();
+    assert_eq!(Vec::from_iter(jobs.get("a").unwrap().job.notes.keys()), ["owner"]);
+}

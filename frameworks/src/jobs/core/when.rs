@@ -4,13 +4,17 @@ use cronexpr::{Crontab, MakeTimestamp};
 use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{SignedDuration, Span, Timestamp, Zoned};
 use serde::{Deserialize, Serialize};
 
 use crate::services::Moment;
 
 /// The shortest period of a repetition, in seconds.
 const PERIOD_MIN: i64 = 1;
+/// The longest cron expression or repetition, in bytes. It is parsed again for each run.
+const TEXT_MAX: usize = 512;
+/// The most clock changes across which the next time of a cron expression is searched.
+const TRANSITIONS_MAX: usize = 64;
 
 /// The times at which a job runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -26,11 +30,14 @@ impl When {
     /// # Errors
     /// For people: what is wrong with the expression, or with the zone.
     pub(crate) fn cron(cron: &str, zone: &str) -> Result<When, String> {
+        if cron.len().max(zone.len()) > TEXT_MAX {
+            return Err(format!("a cron expression and its time zone have at most {TEXT_MAX} bytes"));
+        }
         if cron.split_whitespace().count() != 5 {
             return Err(format!("`{cron}` has to have 5 fields: minute, hour, day, month, day of week"));
         }
         time_zone(zone)?;
-        parse(cron, "UTC").map_err(|error| format!("`{cron}` is no cron expression: {error}"))?;
+        parse(cron).map_err(|error| format!("`{cron}` is no cron expression: {error}"))?;
         let when = When::Cron { cron: cron.to_owned(), zone: zone.to_owned() };
         // Such as the 31st of February.
         let never = || format!("`{cron}` never happens");
@@ -42,6 +49,9 @@ impl When {
     /// # Errors
     /// For people.
     pub(crate) fn repeat(text: &str, zone: Option<&str>, now: Moment) -> Result<When, String> {
+        if text.len().max(zone.map_or(0, str::len)) > TEXT_MAX {
+            return Err(format!("a schedule and its time zone have at most {TEXT_MAX} bytes"));
+        }
         let wrong = |why: &str| format!("`{text}` {why}; expected such as R10/2026-10-01T05:52:00Z/PT24H");
         let mut parts = text.split('/');
         let (Some(times), Some(start), Some(period), None) =
@@ -117,8 +127,10 @@ impl When {
     }
 }
 
-fn parse(cron: &str, zone: &str) -> Result<Crontab, String> {
-    cronexpr::parse_crontab(&format!("{cron} {zone}")).map_err(|error| {
+/// Always in UTC. In a zone, the search of `cronexpr` adds an hour and rounds down, which never gets past a change of clocks by
+/// 30 minutes (Australia/Lord_Howe).
+fn parse(cron: &str) -> Result<Crontab, String> {
+    cronexpr::parse_crontab(&format!("{cron} UTC")).map_err(|error| {
         error.to_string().lines().last().unwrap_or_default().trim_start_matches([' ', '^']).to_owned()
     })
 }
@@ -153,12 +165,11 @@ fn start(text: &str, zone: Option<&TimeZone>) -> Option<Moment> {
 fn next_by_cron(cron: &str, zone: &TimeZone, after: Moment) -> Option<Moment> {
     let after = moment(after, zone)?;
     let is_frequent = cron.split_whitespace().nth(1)?.starts_with('*');
+    let crontab = parse(cron).ok()?;
     if is_frequent {
-        let crontab = parse(cron, zone.iana_name().unwrap_or("UTC")).ok()?;
-        return of(&crontab.find_next(MakeTimestamp(after.timestamp())).ok()?);
+        return next_by_offsets(&crontab, &after);
     }
     // The times on the clocks of the zone, as if they were of one that never changes.
-    let crontab = parse(cron, "UTC").ok()?;
     let mut clock = after.datetime().to_zoned(TimeZone::UTC).ok()?;
     loop {
         clock = crontab.find_next(MakeTimestamp(clock.timestamp())).ok()?;
@@ -167,6 +178,23 @@ fn next_by_cron(cron: &str, zone: &TimeZone, after: Moment) -> Option<Moment> {
             return of(&at);
         }
     }
+}
+
+/// The next time at which the clocks of the zone match. Searches each period between two clock changes at its own offset.
+fn next_by_offsets(crontab: &Crontab, after: &Zoned) -> Option<Moment> {
+    let (mut from, mut offset) = (after.timestamp(), after.offset());
+    let mut transitions = after.time_zone().following(from);
+    for _ in 0..TRANSITIONS_MAX {
+        let clock = offset.to_datetime(from).to_zoned(TimeZone::UTC).ok()?;
+        let next = crontab.find_next(MakeTimestamp(clock.timestamp())).ok()?;
+        let at = offset.to_timestamp(next.datetime()).ok()?;
+        let Some(change) = transitions.next().filter(|change| change.timestamp() <= at) else {
+            return of(&at.to_zoned(TimeZone::UTC));
+        };
+        from = change.timestamp().checked_sub(SignedDuration::from_secs(1)).ok()?;
+        offset = change.offset();
+    }
+    None
 }
 
 #[cfg(test)]
@@ -240,5 +268,11 @@ mod tests {
         assert_eq!(times(&daily, "2026-03-07T00:00:00Z", 1), ["2026-03-28T15:00"]);
         let second = When::repeat("R//PT1S", None, at("2000-01-01T00:00:00Z")).unwrap();
         assert_eq!(second.next_after(at("2026-01-01T00:00:00Z")), Some(at("2026-01-01T00:00:01Z")));
+    }
+
+    #[test]
+    fn the_search_gets_past_a_change_of_clocks_by_half_an_hour() {
+        let when = When::cron("0 */5 * * *", "Australia/Lord_Howe").unwrap();
+        assert_eq!(times(&when, "2026-04-04T12:30:00Z", 2), ["2026-04-04T13:00", "2026-04-04T18:30"]);
     }
 }

@@ -8,25 +8,18 @@ use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use super::shapes::{self, Embedded};
-use super::{Answered, Call, Failure, created, created_by_change, deployed, labels, ok};
+use super::{Answered, Call, Failure, created, created_by_change, deployed, id_in, labels, ok};
 use crate::host::{FULL, Hosted as _};
 use crate::services::core::{Managed, Moment, Request, Started};
-use crate::services::definition::{self, App, Invalid, PathId, Service};
-
-/// The longest definition. Up to 25 versions of an app are stored as one entry, which is limited.
-const DEFINITION_MAX: usize = 64 << 10;
+use crate::services::definition::{self, App, Invalid, PathId, RequestBudget, Service, length_of};
 
 /// A list whose items are made while it is written. As values, ten thousand apps would take a hundred megabytes.
-struct OneByOne<I>(I);
+pub(super) struct OneByOne<I>(pub(super) I);
 
 impl<I: Iterator<Item = Value> + Clone> Serialize for OneByOne<I> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.0.clone())
     }
-}
-
-fn length_of(value: &impl Serialize) -> usize {
-    serde_json::to_vec(value).map_or(0, |text| text.len())
 }
 
 impl Call<'_, '_> {
@@ -111,15 +104,27 @@ impl Call<'_, '_> {
             let old =
                 self.marathon.services.all.get(id).map_or(0, |it| length_of(it) + length_of(&**it.service()));
             needed = Size { entries: needed.entries + 1, bytes: needed.bytes + (length + old) as u64 };
-            if length > DEFINITION_MAX {
-                let why = format!("must not be longer than {DEFINITION_MAX} bytes");
-                return Err(Invalid::value("/", why).into());
-            }
         }
         if needed.entries > 0 && !self.marathon.unstored().has_room_for(needed) {
             return Err(Failure::new(507, FULL));
         }
         Ok(())
+    }
+
+    /// Refuses a rollback that would delete data. Its client names a version or a deployment, and may not know of the volumes.
+    pub(super) fn check_rollback(&self, services: &BTreeMap<PathId, Option<Service>>) -> Result<(), Failure> {
+        let has_data = |id: &PathId| {
+            let mut instances =
+                self.marathon.services.all.get(id).into_iter().flat_map(|it| it.instances.values());
+            self.exists(id) && instances.any(|it| !it.volumes.is_empty() && it.has_run())
+        };
+        let Some((id, _)) = services.iter().find(|(id, service)| service.is_none() && has_data(id)) else {
+            return Ok(());
+        };
+        let why = format!(
+            "The rollback would delete {id} with the data in its persistent volumes. If you want that, delete {id} first."
+        );
+        Err(Failure::new(409, why))
     }
 
     /// Replaces definitions, as a deployment.
@@ -154,14 +159,14 @@ impl Call<'_, '_> {
     fn list_apps(&self) -> Answered {
         let query = &self.request.query;
         let embedded = Embedded::read(&self.request.query_string);
+        let selector = query.get("label").map(|text| labels::Selector::parse(text)).transpose();
+        let selector = selector.map_err(|error| Failure::new(400, error.to_string()))?;
         let mut apps = Vec::new();
         for (id, managed) in &self.marathon.services.all {
             let Some(app) = managed.app() else { continue };
             let has =
                 |name: &str, text: &str| query.get(name).is_none_or(|part| text.contains(part.as_str()));
-            let selected =
-                query.get("label").map_or(Ok(true), |selector| labels::selects(selector, &app.labels));
-            if selected.map_err(|why| Failure::new(400, why))?
+            if selector.as_ref().is_none_or(|it| it.selects(&app.labels))
                 && has("id", id.as_str())
                 && has("cmd", app.cmd.as_deref().unwrap_or_default())
             {
@@ -175,6 +180,7 @@ impl Call<'_, '_> {
     }
 
     fn create(&mut self, definition: Map<String, Value>, group: &PathId) -> Answered {
+        self.check_change(&id_in(&definition, group)?)?;
         let (id, app) = definition::read(definition, group)?;
         if self.exists(&id) {
             return Err(Failure::new(409, format!("An app with id [{id}] already exists.")));
@@ -192,7 +198,17 @@ impl Call<'_, '_> {
 
     /// Changes an app, or creates it. Fields that are not named stay as they are, unless `partialUpdate=false`.
     fn change(&mut self, id: &PathId) -> Answered {
+        self.check_change(id)?;
         let mut definition = self.object()?;
+        let is_same = |base: PathId| id_in(&definition, &base).is_ok_and(|named| named == *id);
+        let has_id = definition.get("id").is_some_and(|it| !definition::is_blank(it));
+        if has_id && !is_same(PathId::root()) && !is_same(id.parent()) {
+            return Err(Invalid::value(
+                "/id",
+                format!("must be {id}, as in the path: an app cannot be renamed"),
+            )
+            .into());
+        }
         definition.insert("id".to_owned(), id.as_str().into());
         if self.app(id).is_err() {
             if self.request.method == Method::PATCH {
@@ -200,37 +216,48 @@ impl Call<'_, '_> {
             }
             return self.create(definition, &PathId::root());
         }
-        let app = self.changed(id, definition)?;
+        let app = self.changed(id, definition, &mut RequestBudget::default())?;
         let started = self.update_services([(id.clone(), Some(app))].into())?;
         deployed(&started)
     }
 
     /// The definition after a change.
-    fn changed(&self, id: &PathId, mut definition: Map<String, Value>) -> Result<Service, Failure> {
+    fn changed(
+        &self,
+        id: &PathId,
+        mut definition: Map<String, Value>,
+        budget: &mut RequestBudget,
+    ) -> Result<Service, Failure> {
         if let Some(version) = definition.get("version").and_then(Value::as_str)
             && definition.keys().all(|key| key == "version" || key == "id")
         {
-            return self.version(id, version);
+            let service = self.version(id, version)?;
+            budget.charge(&service)?;
+            return Ok(service);
         }
         let is_partial =
             self.request.query.get("partialUpdate").is_none_or(|value| !value.eq_ignore_ascii_case("false"));
         if is_partial && let Ok((_, app)) = self.app(id) {
             definition = definition::merged(app, definition);
         }
-        Ok(Service::App(Box::new(definition::read(definition, &PathId::root())?.1)))
+        Ok(Service::App(Box::new(definition::read_within(definition, &PathId::root(), budget)?.1)))
     }
 
     fn change_several(&mut self) -> Answered {
-        let mut changes = BTreeMap::new();
+        let (mut changes, mut budget) = (BTreeMap::new(), RequestBudget::default());
         for (n, definition) in self.list()?.into_iter().enumerate() {
             let within = |invalid: Invalid| invalid.within(&format!("/{n}"));
-            let id = definition.get("id").and_then(Value::as_str).unwrap_or_default();
-            let id =
-                PathId::resolve(id, &PathId::root()).map_err(|why| within(Invalid::value("/id", why)))?;
+            let id = id_in(&definition, &PathId::root()).map_err(within)?;
+            self.check_change(&id)?;
+            if changes.contains_key(&id) {
+                return Err(within(Invalid::value("/id", format!("`{id}` is there twice"))).into());
+            }
             if self.request.method == Method::PATCH {
                 self.app(&id)?;
             }
-            let app = self.changed(&id, definition).map_err(|failure| failure.within(&format!("/{n}")))?;
+            let app = self
+                .changed(&id, definition, &mut budget)
+                .map_err(|failure| failure.within(&format!("/{n}")))?;
             changes.insert(id, Some(app));
         }
         let started = self.update_services(changes)?;

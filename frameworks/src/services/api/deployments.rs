@@ -30,6 +30,7 @@ impl Call<'_, '_> {
                 }
                 // The change back takes the place of the deployment.
                 let services = deployment.before.clone();
+                self.check_rollback(&services)?;
                 let started = self.update(Request { services, force: true, ..Request::default() })?;
                 deployed(&started)
             }

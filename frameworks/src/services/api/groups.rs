@@ -1,18 +1,23 @@
 //! `/v2/groups`: apps and pods by the parts of their paths. A group exists while something is in it, or it has settings.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use libprocess::http::{Method, Response, StatusCode};
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
-use super::apps::path_id;
+use super::apps::{OneByOne, path_id};
 use super::shapes::{self, Embedded};
-use super::{Answered, Call, Failure, created_by_change, deployed, ok};
-use crate::services::core::{Group, Moment, Request, Started};
-use crate::services::definition::{self, Invalid, PathId, Service};
+use super::{Answered, Call, Failure, deployed, id_in, ok, response};
+use crate::services::core::{Group, Moment, Request, Services, Started};
+use crate::services::definition::{
+    self, INSTANCES_MAX, Invalid, LONG_LIST_MAX, PathId, RequestBudget, Service, check_count,
+    refuse_other_fields,
+};
 
-/// Groups within groups.
-const DEPTH_MAX: usize = 32;
+/// The fields of a group. Clients send back the `version` that they got.
+const FIELDS: [&str; 7] = ["id", "apps", "pods", "groups", "dependencies", "enforceRole", "version"];
 
 impl Call<'_, '_> {
     pub(super) fn groups(&mut self, path: &[&str]) -> Answered {
@@ -29,7 +34,7 @@ impl Call<'_, '_> {
             Method::POST => self.put_group(&group, true),
             Method::PUT => self.put_group(&group, false),
             _ if !exists => Err(missing()),
-            Method::GET => ok(&self.group(&group)),
+            Method::GET => ok(&GroupView { tree: &self.tree(), id: &group, deployment: None }),
             Method::PATCH => self.patch_group(&group),
             Method::DELETE => {
                 let started = self.update_group(&group, self.nothing_in(&group))?;
@@ -42,10 +47,9 @@ impl Call<'_, '_> {
     /// The request that deletes everything in a group.
     fn nothing_in(&self, group: &PathId) -> Request {
         let services = &self.marathon.services;
-        let groups = services.groups.keys().filter(|id| id.is_within(group));
         Request {
             services: services.within(group).map(|(id, _)| (id.clone(), None)).collect(),
-            groups: groups.map(|id| (id.clone(), None)).collect(),
+            groups: services.settings_within(group).map(|(id, _)| (id.clone(), None)).collect(),
             ..Request::default()
         }
     }
@@ -63,40 +67,26 @@ impl Call<'_, '_> {
         started
     }
 
-    /// A group as clients read it. `embed` says which parts they want.
-    fn group(&self, group: &PathId) -> Value {
+    fn tree(&self) -> Tree<'_> {
         let query = &self.request.query_string;
-        let embedded = Embedded::read(query);
         let parts: Vec<_> = query.split('&').filter_map(|pair| pair.strip_prefix("embed=group.")).collect();
         let wants = |part: &str| parts.is_empty() || parts.iter().any(|it| it.starts_with(part));
-        let services = &self.marathon.services;
-        let own = || services.within(group).filter(|(id, _)| id.parent() == *group && *id != group);
-        let apps = own().filter_map(|(id, managed)| Some((id, managed, managed.app()?)));
-        let apps =
-            apps.map(|(id, managed, app)| shapes::app(services, id, managed, app, &embedded, self.now));
-        let pods = own().filter_map(|(_, managed)| managed.service().as_pod());
-        let groups = services.groups_in(group);
-        let settings = services.groups.get(group).cloned().unwrap_or_default();
-        let version = services.versions_of_group(group).last().copied().unwrap_or_default();
-        let mut shown = json!({
-            "id": group, "dependencies": settings.dependencies, "version": version,
-            "enforceRole": settings.enforce_role, "apps": [], "pods": [], "groups": [],
-        });
-        if wants("apps") {
-            shown["apps"] = apps.collect();
+        Tree {
+            services: &self.marathon.services,
+            embedded: Embedded::read(query),
+            has_apps: wants("apps"),
+            has_pods: wants("pods"),
+            has_groups: wants("groups"),
+            now: self.now,
         }
-        if wants("pods") {
-            shown["pods"] = pods.map(|pod| json!(pod)).collect();
-        }
-        if wants("groups") {
-            shown["groups"] = groups.iter().map(|group| self.group(group)).collect();
-        }
-        shown
     }
 
     /// Says whether new services get the name of the group as their role.
     fn patch_group(&mut self, group: &PathId) -> Answered {
+        self.check_change(group)?;
         let definition = self.object()?;
+        refuse_other_fields(&definition, &["enforceRole"])?;
+        group.check_size()?;
         let enforce_role = definition.get("enforceRole").and_then(Value::as_bool);
         let enforce_role =
             enforce_role.ok_or_else(|| Invalid::json("/enforceRole", "expected true or false"))?;
@@ -107,22 +97,15 @@ impl Call<'_, '_> {
         Ok(Response::new(StatusCode::OK))
     }
 
-    /// Replaces a group: what it does not list is stopped, unless `partialUpdate=true`. Two bodies are special: one changes the number of all instances,
-    /// the other goes back to an earlier version.
+    /// Changes a group. A list `apps` or `groups` replaces what is there, unless `partialUpdate=true`; a list that is absent
+    /// changes nothing, and no pod is deleted. Two bodies are special: one scales all instances, the other goes back to an
+    /// earlier version.
     fn put_group(&mut self, group: &PathId, is_new: bool) -> Answered {
         let definition = self.object()?;
         let services = &self.marathon.services;
-        if let Some(factor) = definition.get("scaleBy") {
-            let factor = factor.as_f64().filter(|it| *it >= 0.0);
-            let factor = factor
-                .ok_or_else(|| Invalid::value("/scaleBy", "must be a number that is not less than 0"))?;
-            let scaled =
-                |service: &Service| (service.instances() as f64 * factor).ceil().min(100_000.0) as usize;
-            let changes = services.within(group).map(|(id, managed)| {
-                let service = managed.service();
-                (id.clone(), Some(service.with_instances(scaled(service))))
-            });
-            let request = Request { services: changes.collect(), ..Request::default() };
+        if let Some(factor) = definition.get("scaleBy").filter(|it| !it.is_null()) {
+            refuse_other_fields(&definition, &["id", "scaleBy"])?;
+            let request = self.scaled(group, factor)?;
             return self.put(group, request, false);
         }
         if let Some(version) = definition.get("version").and_then(Value::as_str)
@@ -132,13 +115,24 @@ impl Call<'_, '_> {
             if services.versions_of_group(group).first().is_none_or(|first| at < *first) {
                 return Err(Failure::new(404, format!("Group '{group}' has no version {version}")));
             }
-            let request = Request { services: services.back_to(group, at), ..Request::default() };
+            let changes = services.back_to(group, at).map_err(|app| {
+                Failure::new(
+                    404,
+                    format!("App '{app}' has changed too often since {version}: that version is not kept"),
+                )
+            })?;
+            self.check_rollback(&changes)?;
+            let request = Request { services: changes, ..Request::default() };
             return self.put(group, request, false);
         }
-        let group = match definition.get("id").and_then(Value::as_str) {
-            Some(id) => PathId::resolve(id, group).map_err(|why| Invalid::value("/id", why))?,
-            None => group.clone(),
-        };
+        let has_id = definition.get("id").is_some_and(|it| !it.is_null());
+        let named = if has_id { id_in(&definition, group)? } else { group.clone() };
+        if !named.is_within(group) {
+            return Err(
+                Invalid::value("/id", format!("must be within {group}, the group in the path")).into()
+            );
+        }
+        let group = named;
         if is_new && group != PathId::root() && services.has_group(&group) {
             let why = format!("Group {group} is already created. Use PUT to change this group.");
             return Err(Failure::new(409, why));
@@ -146,22 +140,39 @@ impl Call<'_, '_> {
         if self.exists(&group) {
             return Err(Failure::new(409, format!("{group} is an app or a pod, not a group.")));
         }
-        let mut request = Request::default();
-        read_group(&definition, &group, &services.groups, "", 0, &mut request)?;
+        let authorize = |id: &PathId| self.check_change(id);
+        let mut reader = GroupReader::new(&services.groups, &authorize);
+        reader.read(&definition, &group)?;
+        if !is_new && !self.has("partialUpdate") {
+            reader.delete_unlisted(services, &group);
+        }
+        let mut request = reader.into_request();
         if self.has("partialUpdate") && !definition.contains_key("dependencies") {
             // The root group stays as it is, so this needs no right to change it.
             request.groups.remove(&PathId::root());
         }
-        // A body without a list says nothing about what should go.
-        if !is_new
-            && !self.has("partialUpdate")
-            && ["apps", "pods", "groups"].iter().any(|name| definition.contains_key(*name))
-        {
-            let Request { services, groups, .. } = self.nothing_in(&group);
-            services.into_iter().for_each(|(id, none)| _ = request.services.entry(id).or_insert(none));
-            groups.into_iter().for_each(|(id, none)| _ = request.groups.entry(id).or_insert(none));
-        }
         self.put(&group, request, is_new)
+    }
+
+    /// The request that multiplies all instances in a group.
+    fn scaled(&self, group: &PathId, factor: &Value) -> Result<Request, Failure> {
+        let factor = factor.as_f64().filter(|it| *it >= 0.0);
+        let factor =
+            factor.ok_or_else(|| Invalid::value("/scaleBy", "must be a number that is not less than 0"))?;
+        if !self.marathon.services.has_group(group) {
+            return Err(Failure::new(404, format!("Group '{group}' does not exist")));
+        }
+        let mut request = Request::default();
+        for (id, managed) in self.marathon.services.within(group) {
+            self.check_change(id)?;
+            let instances = (managed.service().instances() as f64 * factor).ceil() as usize;
+            if instances > INSTANCES_MAX {
+                let why = format!("would give {id} more than {INSTANCES_MAX} instances");
+                return Err(Invalid::value("/scaleBy", why).into());
+            }
+            request.services.insert(id.clone(), Some(managed.service().with_instances(instances)));
+        }
+        Ok(request)
     }
 
     fn put(&mut self, group: &PathId, request: Request, is_new: bool) -> Answered {
@@ -171,7 +182,56 @@ impl Call<'_, '_> {
             return ok(&json!({"steps": self.marathon.services.dry_run(&request)?}));
         }
         let started = self.update_group(group, request)?;
-        if is_new { created_by_change(&started, self.group(group)) } else { deployed(&started) }
+        if !is_new {
+            return deployed(&started);
+        }
+        let view = GroupView { tree: &self.tree(), id: group, deployment: Some(&started) };
+        Ok(response(StatusCode::CREATED, &view).header("Marathon-Deployment-Id", &started.id))
+    }
+}
+
+/// The groups, and which of their parts a client wants.
+struct Tree<'a> {
+    services: &'a Services,
+    embedded: Embedded,
+    has_apps: bool,
+    has_pods: bool,
+    has_groups: bool,
+    now: Moment,
+}
+
+/// A group as clients read it. It is serialized directly: as a value, the tree would take many times the memory of its text.
+struct GroupView<'a> {
+    tree: &'a Tree<'a>,
+    id: &'a PathId,
+    /// The change that has just created it.
+    deployment: Option<&'a Started>,
+}
+
+impl Serialize for GroupView<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (tree, group, services) = (self.tree, self.id, self.tree.services);
+        let own: Vec<_> = services.within(group).filter(|(id, _)| id.parent() == *group).collect();
+        let apps = own.iter().filter(|_| tree.has_apps).filter_map(|(id, managed)| {
+            Some(shapes::app(services, id, managed, managed.app()?, &tree.embedded, tree.now))
+        });
+        let pods = own.iter().filter(|_| tree.has_pods).filter_map(|(_, it)| it.service().as_pod());
+        let groups = if tree.has_groups { services.groups_in(group) } else { BTreeSet::new() };
+        let groups = groups.iter().map(|id| GroupView { tree, id, deployment: None });
+        let settings = services.groups.get(group).cloned().unwrap_or_default();
+        let last_change = || services.versions_of_group(group).last().copied().unwrap_or_default();
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("id", group)?;
+        map.serialize_entry("dependencies", &settings.dependencies)?;
+        map.serialize_entry("enforceRole", &settings.enforce_role)?;
+        map.serialize_entry("version", &self.deployment.map_or_else(last_change, |it| it.version))?;
+        if let Some(started) = self.deployment {
+            map.serialize_entry("deploymentId", &started.id)?;
+        }
+        map.serialize_entry("apps", &OneByOne(apps))?;
+        map.serialize_entry("pods", &pods.collect::<Vec<_>>())?;
+        map.serialize_entry("groups", &groups.collect::<Vec<_>>())?;
+        map.end()
     }
 }
 
@@ -182,74 +242,146 @@ fn check_role(group: &PathId, enforce_role: bool) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Reads a group with everything in it. `path` is where it is in the body.
-pub(in crate::services) fn read_group(
-    definition: &Map<String, Value>,
-    group: &PathId,
-    old: &BTreeMap<PathId, Group>,
-    path: &str,
-    depth: usize,
-    request: &mut Request,
-) -> Result<(), Failure> {
-    if depth > DEPTH_MAX {
-        return Err(Invalid::value("/groups", format!("must not be deeper than {DEPTH_MAX}")).into());
-    }
-    let wrong = |name: &str, what: &str| Failure::from(Invalid::json(format!("{path}/{name}"), what));
-    let list = |name: &str| match definition.get(name) {
-        None | Some(Value::Null) => Ok([].as_slice()),
-        Some(Value::Array(list)) => Ok(list.as_slice()),
-        Some(_) => Err(wrong(name, "expected a list")),
-    };
-    let mut settings = old.get(group).cloned().unwrap_or_default();
-    if definition.contains_key("dependencies") {
-        let resolve = |need: &Value| {
-            let need = need.as_str().ok_or_else(|| wrong("dependencies", "expected texts"))?;
-            let invalid = |why| Invalid::value(format!("{path}/dependencies"), why);
-            Ok::<_, Failure>(PathId::resolve(need, &group.parent()).map_err(invalid)?)
-        };
-        settings.dependencies = list("dependencies")?.iter().map(resolve).collect::<Result<_, _>>()?;
-    }
-    if let Some(enforce_role) = definition.get("enforceRole").filter(|it| !it.is_null()) {
-        settings.enforce_role =
-            enforce_role.as_bool().ok_or_else(|| wrong("enforceRole", "expected true or false"))?;
-        check_role(group, settings.enforce_role).map_err(|invalid| invalid.within(path))?;
-    }
-    request.groups.insert(group.clone(), Some(settings));
-    for kind in ["apps", "pods"] {
-        for (n, definition) in list(kind)?.iter().enumerate() {
-            let path = format!("{path}/{kind}/{n}");
-            let Value::Object(definition) = definition.clone() else {
-                return Err(wrong(kind, "expected objects"));
-            };
-            let read = if kind == "apps" {
-                definition::read(definition, group).map(|(id, app)| (id, Service::App(Box::new(app))))
-            } else {
-                definition::read_pod(definition, group).map(|(id, pod)| (id, Service::Pod(Box::new(pod))))
-            };
-            let (id, service) = read.map_err(|invalid| invalid.within(&path))?;
-            if !id.is_within(group) || id == *group {
-                return Err(Invalid::value(
-                    format!("{path}/id"),
-                    format!("`{id}` is not in the group {group}"),
-                )
-                .into());
-            }
-            if request.services.insert(id.clone(), Some(service)).is_some() {
-                return Err(Invalid::value(format!("{path}/id"), format!("`{id}` is there twice")).into());
-            }
+/// Reads the body of a group into a request.
+pub(in crate::services) struct GroupReader<'a> {
+    old: &'a BTreeMap<PathId, Group>,
+    /// Called with the id of each app and pod before its definition is read.
+    authorize: &'a dyn Fn(&PathId) -> Result<(), Failure>,
+    budget: RequestBudget,
+    request: Request,
+    /// The groups whose body has the list `apps`, and the list `groups`.
+    with_apps: BTreeSet<PathId>,
+    with_groups: BTreeSet<PathId>,
+}
+
+impl<'a> GroupReader<'a> {
+    pub(in crate::services) fn new(
+        old: &'a BTreeMap<PathId, Group>,
+        authorize: &'a dyn Fn(&PathId) -> Result<(), Failure>,
+    ) -> GroupReader<'a> {
+        GroupReader {
+            old,
+            authorize,
+            budget: RequestBudget::default(),
+            request: Request::default(),
+            with_apps: BTreeSet::new(),
+            with_groups: BTreeSet::new(),
         }
     }
-    for (n, inner) in list("groups")?.iter().enumerate() {
-        let path = format!("{path}/groups/{n}");
-        let Value::Object(inner) = inner else { return Err(wrong("groups", "expected objects")) };
-        let id = inner.get("id").and_then(Value::as_str).unwrap_or_default();
-        let id = PathId::resolve(id, group).map_err(|why| Invalid::value(format!("{path}/id"), why))?;
+
+    pub(in crate::services) fn into_request(self) -> Request {
+        self.request
+    }
+
+    /// Reads a group with everything in it. The size of ids limits the recursion, because each inner group has a longer id.
+    pub(in crate::services) fn read(
+        &mut self,
+        definition: &Map<String, Value>,
+        group: &PathId,
+    ) -> Result<(), Failure> {
+        group.check_size()?;
+        refuse_other_fields(definition, &FIELDS)?;
+        let settings = self.settings(definition, group)?;
+        self.budget.charge(&settings)?;
+        if self.request.groups.insert(group.clone(), Some(settings)).is_some() {
+            return Err(Invalid::value("/id", format!("`{group}` is there twice")).into());
+        }
+        for kind in ["apps", "pods", "groups"] {
+            let Some(list) = list(definition, kind)? else { continue };
+            match kind {
+                "apps" => _ = self.with_apps.insert(group.clone()),
+                "groups" => _ = self.with_groups.insert(group.clone()),
+                _ => {}
+            }
+            for (n, member) in list.iter().enumerate() {
+                let member = member
+                    .as_object()
+                    .ok_or_else(|| Invalid::json(format!("/{kind}"), "expected objects"))?;
+                self.read_member(kind, member, group)
+                    .map_err(|failure| failure.within(&format!("/{kind}/{n}")))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads an element of the list `kind`.
+    fn read_member(
+        &mut self,
+        kind: &str,
+        definition: &Map<String, Value>,
+        group: &PathId,
+    ) -> Result<(), Failure> {
+        let id = id_in(definition, group)?;
+        id.check_size()?;
         if !id.is_within(group) || id == *group {
-            return Err(
-                Invalid::value(format!("{path}/id"), format!("`{id}` is not in the group {group}")).into()
-            );
+            return Err(Invalid::value("/id", format!("`{id}` is not in the group {group}")).into());
         }
-        read_group(inner, &id, old, &path, depth + 1, request)?;
+        if kind == "groups" {
+            return self.read(definition, &id);
+        }
+        (self.authorize)(&id)?;
+        let service = if kind == "apps" {
+            Service::App(Box::new(definition::read_within(definition.clone(), group, &mut self.budget)?.1))
+        } else {
+            Service::Pod(Box::new(
+                definition::read_pod_within(definition.clone(), group, &mut self.budget)?.1,
+            ))
+        };
+        if self.request.services.insert(id.clone(), Some(service)).is_some() {
+            return Err(Invalid::value("/id", format!("`{id}` is there twice")).into());
+        }
+        Ok(())
     }
-    Ok(())
+
+    /// The settings of a group. Those that the body does not name stay as they are.
+    fn settings(&self, definition: &Map<String, Value>, group: &PathId) -> Result<Group, Invalid> {
+        let mut settings = self.old.get(group).cloned().unwrap_or_default();
+        if let Some(dependencies) = list(definition, "dependencies")? {
+            check_count(dependencies.len(), LONG_LIST_MAX, "/dependencies")?;
+            let resolve = |need: &Value| {
+                let need = need.as_str().ok_or_else(|| Invalid::json("/dependencies", "expected texts"))?;
+                PathId::resolve(need, &group.parent()).map_err(|why| Invalid::value("/dependencies", why))
+            };
+            settings.dependencies = dependencies.iter().map(resolve).collect::<Result<_, _>>()?;
+        }
+        if let Some(enforce_role) = definition.get("enforceRole").filter(|it| !it.is_null()) {
+            settings.enforce_role = enforce_role
+                .as_bool()
+                .ok_or_else(|| Invalid::json("/enforceRole", "expected true or false"))?;
+            check_role(group, settings.enforce_role)?;
+        }
+        Ok(settings)
+    }
+
+    /// Deletes the apps and subgroups that are missing from a list in the body. Pods stay, and so do the groups around them.
+    fn delete_unlisted(&mut self, services: &Services, group: &PathId) {
+        let mut named: BTreeSet<PathId> = self.request.groups.keys().cloned().collect();
+        for id in self.request.services.keys().chain(self.request.groups.keys()) {
+            // The id `data/db` also names the group `data`.
+            let _ = id.ancestors().find(|ancestor| !named.insert(ancestor.clone()));
+        }
+        let is_unlisted =
+            |group: &PathId| !named.contains(group) && self.with_groups.contains(&group.parent());
+        let is_in_unlisted = |id: &PathId| id.ancestors().any(|it| is_unlisted(&it));
+        for (id, _) in services.within(group).filter(|(_, managed)| !managed.service().is_pod()) {
+            if self.with_apps.contains(&id.parent()) || is_in_unlisted(id) {
+                self.request.services.entry(id.clone()).or_insert(None);
+            }
+        }
+        for (id, _) in services.settings_within(group).filter(|(id, _)| is_unlisted(id) || is_in_unlisted(id))
+        {
+            if !services.within(id).any(|(_, managed)| managed.service().is_pod()) {
+                self.request.groups.entry(id.clone()).or_insert(None);
+            }
+        }
+    }
+}
+
+/// A list in the body of a group. `None` if it is absent.
+fn list<'a>(definition: &'a Map<String, Value>, name: &str) -> Result<Option<&'a [Value]>, Invalid> {
+    match definition.get(name) {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::Array(list)) => Ok(Some(list)),
+        Some(_) => Err(Invalid::json(format!("/{name}"), "expected a list")),
+    }
 }

@@ -1,36 +1,69 @@
-//! Selectors of labels: `env==prod,tier in (web,api),!old`.
+//! Selectors of labels: `env==prod,tier in (web,api),team`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Whether the labels fulfil all parts. `Err` names the part that is invalid.
-pub(super) fn selects(selector: &str, labels: &BTreeMap<String, String>) -> Result<bool, String> {
-    let mut all = true;
-    for part in parts(selector) {
-        let part = part.trim();
-        let set = |operator: &str| -> Option<(String, Vec<String>)> {
-            let (key, values) = part.split_once(operator)?;
-            let values = values.trim().strip_prefix('(')?.strip_suffix(')')?;
-            Some((unescaped(key), parts(values).iter().map(|value| unescaped(value)).collect()))
-        };
-        let value = |key: &str| labels.get(key);
-        let fulfilled = if let Some((key, values)) = set(" notin ") {
-            value(&key).is_some_and(|value| !values.contains(value))
-        } else if let Some((key, values)) = set(" in ") {
-            value(&key).is_some_and(|value| values.contains(value))
-        } else if let Some((key, wanted)) = part.split_once("!=") {
-            value(&unescaped(key)).is_some_and(|value| *value != unescaped(wanted))
-        } else if let Some((key, wanted)) = part.split_once("==") {
-            value(&unescaped(key)) == Some(&unescaped(wanted))
-        } else if part.is_empty() || part.contains(['=', '(', ' ']) {
-            return Err(format!(
-                "`{part}` selects no labels; write key, key==value, key!=value or key in (a, b)"
-            ));
-        } else {
-            value(&unescaped(part)).is_some()
-        };
-        all &= fulfilled;
+use libprocess::quoted;
+
+/// The most terms of a selector. Each is evaluated for every app.
+const TERMS_MAX: usize = 64;
+
+/// Terms that all have to hold.
+pub(super) struct Selector(Vec<Term>);
+
+/// The label exists, and its value is among `values`, or is not.
+struct Term {
+    key: String,
+    values: BTreeSet<String>,
+    is_among: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SelectorError {
+    #[error("`{}` selects no labels; write key, key==value, key!=value or key in (a, b)", quoted(.0))]
+    Syntax(String),
+    #[error("a selector has at most {TERMS_MAX} terms")]
+    TooManyTerms,
+}
+
+impl Selector {
+    pub(super) fn parse(text: &str) -> Result<Selector, SelectorError> {
+        let terms = parts(text);
+        if terms.len() > TERMS_MAX {
+            return Err(SelectorError::TooManyTerms);
+        }
+        terms.into_iter().map(|term| Term::parse(term.trim())).collect::<Result<_, _>>().map(Selector)
     }
-    Ok(all)
+
+    pub(super) fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
+        let holds =
+            |term: &Term| labels.get(&term.key).is_some_and(|it| term.values.contains(it) == term.is_among);
+        self.0.iter().all(holds)
+    }
+}
+
+impl Term {
+    fn parse(text: &str) -> Result<Term, SelectorError> {
+        let set = |operator: &str, is_among| {
+            let (key, values) = text.split_once(operator)?;
+            let values = values.trim().strip_prefix('(')?.strip_suffix(')')?;
+            Some(Term {
+                key: unescaped(key),
+                values: parts(values).into_iter().map(unescaped).collect(),
+                is_among,
+            })
+        };
+        let one = |operator: &str, is_among| {
+            let (key, value) = text.split_once(operator)?;
+            Some(Term { key: unescaped(key), values: [unescaped(value)].into(), is_among })
+        };
+        let key_only = || {
+            let is_key = !text.is_empty() && !text.contains(['=', '(', ' ']);
+            is_key.then(|| Term { key: unescaped(text), values: BTreeSet::new(), is_among: false })
+        };
+        let term = set(" notin ", false).or_else(|| set(" in ", true));
+        let term = term.or_else(|| one("!=", false)).or_else(|| one("==", true)).or_else(key_only);
+        term.ok_or_else(|| SelectorError::Syntax(text.to_owned()))
+    }
 }
 
 /// Splits at commas that are not in brackets, nor after a backslash.
@@ -79,8 +112,8 @@ mod tests {
             ("tier==a\\,b", true),
             ("none", false),
         ] {
-            assert_eq!(selects(selector, &labels), Ok(selected), "{selector}");
+            assert_eq!(Selector::parse(selector).unwrap().selects(&labels), selected, "{selector}");
         }
-        assert!(selects("env=prod", &labels).is_err());
+        assert!(Selector::parse("env=prod").is_err() && Selector::parse(&["a"; 65].join(",")).is_err());
     }
 }

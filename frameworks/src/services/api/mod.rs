@@ -10,6 +10,7 @@
 //! | `info` | `info`, `leader`, `events`, `plugins`, and `endpoints`, which Marathon does not have |
 //! | `monitoring` | none, but `/metrics` and `/logging` beside it |
 //! | `views` | `views/apps`: a list for people, which Marathon does not have either |
+//! | `parameters` | the query parameters of all of them |
 
 mod apps;
 mod deployments;
@@ -17,6 +18,7 @@ mod groups;
 mod info;
 mod labels;
 mod monitoring;
+mod parameters;
 mod pod_status;
 mod pods;
 mod shapes;
@@ -24,17 +26,20 @@ mod tasks;
 mod views;
 
 use auth::{Action, Rights};
-use libprocess::http::{Request, Response, StatusCode};
+use libprocess::http::{Method, Request, Response, StatusCode};
 use libprocess::quoted;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-pub(super) use groups::read_group;
+pub(super) use groups::GroupReader;
 
 use super::core::{Moment, Refusal, Started};
 use super::definition::{Invalid, PathId, Service};
 use super::scheduler::{Calls, Marathon};
-use crate::host::response;
+use crate::host::{BodyError, check_query, has_flag, parse_body, response};
+
+/// The longest body of a request.
+const BODY_MAX: usize = 8 << 20;
 
 /// An answer that is not what the client wants.
 pub(in crate::services) struct Failure {
@@ -103,11 +108,7 @@ impl From<Refusal> for Failure {
                 let deployments: Vec<_> = deployments.iter().map(|id| json!({"id": id})).collect();
                 Failure { status: 409, body: json!({"message": message, "deployments": deployments}) }
             }
-            Refusal::Circle(apps) => {
-                let apps: Vec<_> = apps.iter().map(ToString::to_string).collect();
-                Invalid::value("/dependencies", format!("has cyclic dependencies: {}", apps.join(", ")))
-                    .into()
-            }
+            Refusal::Order(error) => Invalid::value("/dependencies", error.to_string()).into(),
             Refusal::TooManyDeployments => {
                 Failure::new(403, "Max deployments are running; wait for one of them")
             }
@@ -128,6 +129,16 @@ pub(super) fn answer(
     Call { marathon, calls, request, rights, now }.route(route).unwrap_or_else(|failure| {
         response(StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST), &failure.body)
     })
+}
+
+/// The id that a definition names, so that the client can be authorized before the rest is read.
+fn id_in(definition: &Map<String, Value>, group: &PathId) -> Result<PathId, Invalid> {
+    let id = match definition.get("id") {
+        Some(Value::String(id)) => id,
+        None | Some(Value::Null) => return Err(Invalid::value("/id", "must not be empty")),
+        Some(_) => return Err(Invalid::json("/id", "expected a string")),
+    };
+    PathId::resolve(id, group).map_err(|why| Invalid::value("/id", why))
 }
 
 fn ok(body: &impl Serialize) -> Answered {
@@ -159,6 +170,12 @@ impl Call<'_, '_> {
         }
         let path = std::mem::take(&mut self.request.rest);
         let path: Vec<&str> = path.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
+        let is_read = matches!(self.request.method, Method::GET | Method::HEAD);
+        if route == "/v2" && !is_read {
+            self.check_any_change()?;
+        }
+        check_query(&self.request, parameters::of(&path, &self.request.method))
+            .map_err(|error| Failure::new(400, error.to_string()))?;
         match path[..] {
             _ if route == "/logging" => self.logging(),
             _ if route.starts_with("/metrics") => self.metrics(route == "/metrics/prometheus"),
@@ -167,6 +184,7 @@ impl Call<'_, '_> {
             ["tasks", ref path @ ..] => self.tasks(path),
             ["deployments", ref path @ ..] => self.deployments(path),
             ["queue", ref path @ ..] => self.queue(path),
+            ["info" | "events" | "endpoints" | "plugins"] if !is_read => self.other_method(),
             ["info"] => self.info(),
             ["leader"] => self.leader(),
             ["events"] => self.events(),
@@ -192,25 +210,30 @@ impl Call<'_, '_> {
         Ok(())
     }
 
+    /// Whether the client may change anything. Checked before the body is parsed.
+    fn check_any_change(&self) -> Result<(), Failure> {
+        if !self.rights.allow_some(Action::DeployService) {
+            return Err(Failure::new(403, "you may not change services; see `deploy_services` in --acls"));
+        }
+        if !self.rights.allow_some(Action::RunTask) {
+            return Err(Failure::new(403, "you may not run tasks; see `run_tasks` in --acls"));
+        }
+        Ok(())
+    }
+
     /// Whether the client may change the service or group with this id, which need not exist yet.
     fn check_change(&self, id: &PathId) -> Result<(), Failure> {
         if !self.rights.allow(Action::DeployService, Some(id.as_str())) {
             return Err(Failure::new(
                 403,
-                format!("you may not change {id}; see `deploy_services` in --acls"),
+                format!("you may not change {}; see `deploy_services` in --acls", quoted(id)),
             ));
-        }
-        if !self.rights.allow_some(Action::RunTask) {
-            return Err(Failure::new(403, "you may not run tasks; see `run_tasks` in --acls"));
         }
         self.marathon.services.all.get(id).map_or(Ok(()), |managed| self.check_users(managed.service()))
     }
 
     fn has(&self, flag: &str) -> bool {
-        self.request
-            .query
-            .get(flag)
-            .is_some_and(|value| value.is_empty() || value.eq_ignore_ascii_case("true"))
+        has_flag(&self.request, flag)
     }
 
     fn other_method<T>(&self) -> Result<T, Failure> {
@@ -218,8 +241,10 @@ impl Call<'_, '_> {
     }
 
     fn body(&self) -> Result<Value, Failure> {
-        serde_json::from_slice(&self.request.body)
-            .map_err(|error| Invalid::json("/", error.to_string()).into())
+        parse_body(&self.request.body, BODY_MAX).map_err(|error| match error {
+            BodyError::Syntax(error) => Invalid::json("/", error.to_string()).into(),
+            too_large => Failure::new(413, too_large.to_string()),
+        })
     }
 
     fn object(&self) -> Result<Map<String, Value>, Failure> {

@@ -1,9 +1,11 @@
 //! `/v2/pods`. What is asked about a pod follows its id after `::`.
 
+use std::collections::BTreeSet;
+
 use libprocess::http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 
-use super::{Answered, Call, Failure, ok, pod_status, response};
+use super::{Answered, Call, Failure, id_in, ok, pod_status, response};
 use crate::services::core::{Managed, Moment, Started};
 use crate::services::definition::{self, Invalid, PathId, Pod, Service};
 
@@ -50,7 +52,8 @@ impl Call<'_, '_> {
             }
             (["instances"], Method::DELETE) => {
                 let ids = serde_json::from_value(self.body()?);
-                let ids: Vec<String> = ids.map_err(|_| Invalid::json("/", "expected a list of ids"))?;
+                let ids: BTreeSet<String> = ids.map_err(|_| Invalid::json("/", "expected a list of ids"))?;
+                let ids = Vec::from_iter(ids);
                 let killed = self.kill_instances(&id, &ids)?;
                 ok(&killed)
             }
@@ -75,7 +78,9 @@ impl Call<'_, '_> {
     }
 
     fn create_pod(&mut self) -> Answered {
-        let (id, pod) = definition::read_pod(self.object()?, &PathId::root())?;
+        let definition = self.object()?;
+        self.check_change(&id_in(&definition, &PathId::root())?)?;
+        let (id, pod) = definition::read_pod(definition, &PathId::root())?;
         if self.exists(&id) {
             return Err(Failure::new(409, format!("An app or pod with id [{id}] already exists.")));
         }
@@ -86,6 +91,7 @@ impl Call<'_, '_> {
     }
 
     fn change_pod(&mut self, id: &PathId) -> Answered {
+        self.check_change(id)?;
         self.pod(id)?;
         let mut definition = self.object()?;
         definition.entry("id").or_insert_with(|| id.as_str().into());

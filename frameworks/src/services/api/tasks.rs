@@ -7,15 +7,16 @@ use serde_json::{Value, json};
 
 use super::{Answered, Call, Failure, deployed, ok, shapes};
 use crate::services::core::{Instance, Managed, Request, numbered};
-use crate::services::definition::{Invalid, PathId};
+use crate::services::definition::{Invalid, PathId, refuse_other_fields};
 
 impl Call<'_, '_> {
     pub(super) fn tasks(&mut self, path: &[&str]) -> Answered {
         match (path, &self.request.method) {
             ([], &Method::GET) => self.list_tasks(),
             (["delete"], &Method::POST) => {
-                let ids = self.object()?.remove("ids").unwrap_or_default();
-                let ids: Vec<String> = serde_json::from_value(ids)
+                let mut body = self.object()?;
+                refuse_other_fields(&body, &["ids"])?;
+                let ids: Vec<String> = serde_json::from_value(body.remove("ids").unwrap_or_default())
                     .map_err(|_| Invalid::json("/ids", "expected a list of texts"))?;
                 if let Some(unknown) = ids.iter().find(|id| self.marathon.services.instance(id).is_none()) {
                     return Err(Failure::new(400, format!("Invalid task id {unknown}")));
@@ -37,11 +38,13 @@ impl Call<'_, '_> {
         let mut text = String::new();
         for (id, managed) in apps {
             let Some(app) = managed.app() else { continue };
+            let running = managed.instances.values().filter(|it| it.is_running());
+            let running = running.filter_map(|it| Some((it, it.tasks.first()?)));
+            let running: Vec<_> =
+                running.map(|(it, task)| (it, task, numbered(app.ports(), &task.ports))).collect();
             for (n, port) in app.ports().iter().enumerate() {
                 text += &format!("{}\t{}\t", id.joined("_"), port.service);
-                for instance in managed.instances.values().filter(|it| it.is_running()) {
-                    let Some(task) = instance.tasks.first() else { continue };
-                    let ports = numbered(app.ports(), &task.ports);
+                for (instance, task, ports) in &running {
                     let Some(port) = ports.get(n) else { continue };
                     let is_wanted = |network: &Option<String>| {
                         network.as_deref().is_some_and(|it| networks.contains(&it))
@@ -110,7 +113,9 @@ impl Call<'_, '_> {
     /// Ends instances. Others take their place, unless `scale=true`. With `wipe=true` their volumes are deleted.
     fn kill(&mut self, ids: &[String], is_single: bool) -> Answered {
         let services = &self.marathon.services;
-        let found: Vec<_> = ids.iter().filter_map(|id| services.instance(id)).collect();
+        let mut seen = BTreeSet::new();
+        let found = ids.iter().filter_map(|id| services.instance(id));
+        let found: Vec<_> = found.filter(|(_, instance)| seen.insert(&instance.id)).collect();
         for (id, _) in &found {
             self.check_change(id)?;
         }
@@ -132,7 +137,8 @@ impl Call<'_, '_> {
         let request = Request { services: changes, force: self.has("force"), ..Request::default() };
         // Nothing may end if the change is refused.
         if scales {
-            services.dry_run(&request)?;
+            self.check(&request)?;
+            self.marathon.services.dry_run(&request)?;
         }
         for id in &ids {
             if self.has("wipe") {

@@ -13,6 +13,9 @@ use crate::services::definition::{App, PathId};
 
 const ROWS: usize = 100;
 const ROWS_MAX: usize = 1000;
+/// The most terms of a filter.
+const TERMS_MAX: usize = 64;
+const COLUMNS: [&str; 9] = ["id", "state", "instances", "running", "healthy", "cpus", "mem", "runs", "since"];
 
 /// An app as people see it. Amounts are those of each instance.
 #[derive(Serialize)]
@@ -39,6 +42,18 @@ impl Call<'_, '_> {
         }
         let of = |name: &str| self.request.query.get(name).map(String::as_str).unwrap_or_default();
         let filter: Vec<_> = of("filter").split_whitespace().collect();
+        if filter.len() > TERMS_MAX {
+            return Err(Failure::new(400, format!("a filter has at most {TERMS_MAX} terms")));
+        }
+        // Also if there is no app.
+        matches(&Map::new(), &filter).map_err(|why| Failure::new(400, why))?;
+        let column = of("sort").trim_start_matches('-');
+        if !column.is_empty() && !COLUMNS.contains(&column) {
+            return Err(Failure::new(
+                400,
+                format!("the parameter `sort` must be one of {}", COLUMNS.join(", ")),
+            ));
+        }
         let apps = self.marathon.services.all.iter();
         let apps = apps.filter_map(|(id, managed)| Some((id, managed, managed.app()?)));
         let (mut total, mut rows) = (0, Vec::new());
@@ -50,7 +65,6 @@ impl Call<'_, '_> {
                 rows.push(row);
             }
         }
-        let column = of("sort").trim_start_matches('-');
         if !column.is_empty() {
             // Stable, so that rows with the same value stay in the order of their ids.
             let is_descending = of("sort").starts_with('-');

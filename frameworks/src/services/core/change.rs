@@ -2,14 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::dependencies::{OrderError, levels};
 use super::deployment::{Change, Kind, Step, steps};
 use super::{Deployment, Group, Managed, Moment, Services};
 use crate::services::definition::{Invalid, PathId, Service, VersionInfo};
 
 /// Ports that load balancers know apps by.
 const SERVICE_PORTS: std::ops::RangeInclusive<u16> = 10_000..=20_000;
-/// More deployments at once are refused.
-const DEPLOYMENTS_MAX: usize = 100;
+/// The most deployments at once in one top-level group, so that one team's stuck deployments do not block the others.
+const DEPLOYMENTS_OF_GROUP_MAX: usize = 100;
+/// The most deployments at once. Deletions are accepted beyond both limits.
+const DEPLOYMENTS_MAX: usize = 1_000;
+/// The most groups with settings, plus their dependencies. All of them are stored as one entry.
+const GROUPS_MAX: usize = 20_000;
 /// Unreserved disk has the role `*`, but a volume needs another one.
 const ROLE_OF_VOLUMES: &str = "marathon";
 
@@ -18,8 +23,7 @@ const ROLE_OF_VOLUMES: &str = "marathon";
 pub(in crate::services) enum Refusal {
     /// These deployments change the same services.
     Locked(Vec<String>),
-    /// These services need each other.
-    Circle(Vec<PathId>),
+    Order(OrderError),
     TooManyDeployments,
     NoServicePort,
     Invalid(Invalid),
@@ -95,14 +99,24 @@ impl Services {
                 (None, _) => {}
             }
         }
-        let deployment =
-            Deployment { id: id.clone(), version, steps: plan.steps, current: 0, waits_at: 0.into(), before };
-        if !deployment.steps.is_empty() {
-            self.deployments.push(deployment.clone());
-            self.begin_step(&deployment, version);
-            for service in deployment.before.keys() {
-                self.drive(service, version);
+        if self.unstored.groups {
+            self.trim_removed();
+        }
+        if !plan.steps.is_empty() {
+            self.deployments.push(Deployment {
+                id: id.clone(),
+                version,
+                steps: plan.steps,
+                current: 0,
+                waits_at: 0.into(),
+                shown_plan: Default::default(),
+                before,
+            });
+            self.begin_step(self.deployments.len() - 1, version);
+            for service in plan.changes.keys() {
+                self.settle(service, version);
             }
+            self.advance_deployments(version);
         }
         Ok(Started { id, version })
     }
@@ -118,12 +132,16 @@ impl Services {
         if !request.force && !locked.is_empty() {
             return Err(Refusal::Locked(locked));
         }
-        if self.deployments.len() - locked.len() >= DEPLOYMENTS_MAX {
-            return Err(Refusal::TooManyDeployments);
+        let only_deletes =
+            request.services.values().all(Option::is_none) && request.groups.values().all(Option::is_none);
+        if !only_deletes {
+            self.check_deployments(request, &locked)?;
+            self.check_groups(request).map_err(Refusal::Invalid)?;
         }
         let mut services = request.services.clone();
         for (id, service) in &mut services {
             if let Some(service) = service {
+                self.check_kind(id, service).map_err(Refusal::Invalid)?;
                 self.assign_role(id, service, request).map_err(Refusal::Invalid)?;
                 self.check_volumes(id, service).map_err(Refusal::Invalid)?;
             }
@@ -132,14 +150,6 @@ impl Services {
         for (id, service) in self.deployments.iter().filter(locks).flat_map(|it| self.left_of(it)) {
             services.entry(id).or_insert(service);
         }
-        let kept = self.all.iter().filter(|(id, _)| !services.contains_key(*id));
-        let kept = kept.map(|(id, managed)| (id, &**managed.service()));
-        let changed = services.iter().filter_map(|(id, service)| Some((id, service.as_ref()?)));
-        let staying = kept.chain(changed).map(|(id, it)| (id.clone(), self.needs(id, it, request)));
-        let deleted = services.iter().filter(|(_, service)| service.is_none()).filter_map(|(id, _)| {
-            Some((id.clone(), self.needs(id, self.all.get(id)?.service(), &Request::default())))
-        });
-        let needs = staying.chain(deleted).collect();
         let change = |(id, new): (&PathId, &Option<Service>)| {
             // What was taken over may have begun already, and others still have to wait for it.
             let waiting = (!request.services.contains_key(id)).then_some(Change::Scale);
@@ -147,9 +157,75 @@ impl Services {
             let service = new.as_ref().or_else(|| self.all.get(id).map(|it| &**it.service()))?;
             Some((id.clone(), (change, service.is_pod())))
         };
-        let changes = services.iter().filter_map(change).collect();
-        let steps = steps(&changes, &needs).map_err(Refusal::Circle)?;
-        Ok(Plan { services, changes, steps, locked })
+        let changes: BTreeMap<_, _> = services.iter().filter_map(change).collect();
+        let steps = match self.order(&services, &changes, request) {
+            // Otherwise a graph that is too large could never be made smaller.
+            Err(OrderError::TooManyEdges) if only_deletes => steps(&changes, |_| 0),
+            ordered => ordered,
+        };
+        Ok(Plan { steps: steps.map_err(Refusal::Order)?, services, changes, locked })
+    }
+
+    /// Divides changes into steps. `services` has the definitions that differ from the present ones.
+    fn order(
+        &self,
+        services: &BTreeMap<PathId, Option<Service>>,
+        changes: &BTreeMap<PathId, (Change, bool)>,
+        request: &Request,
+    ) -> Result<Vec<Step>, OrderError> {
+        let ids: BTreeSet<_> = self.all.keys().chain(changes.keys()).collect();
+        let ids: Vec<_> = ids.into_iter().collect();
+        let dependencies_of = |id: &PathId| match (services.get(id), self.all.get(id)) {
+            (Some(Some(new)), _) => self.needs(id, new, request),
+            // A deleted service stops in the order that held while it ran.
+            (Some(None), Some(old)) => self.needs(id, old.service(), &Request::default()),
+            (None, Some(old)) => self.needs(id, old.service(), request),
+            (_, None) => Vec::new(),
+        };
+        // A new cycle goes through a service that changes, or whose group gets dependencies.
+        let groups =
+            request.groups.iter().filter(|(_, it)| it.as_ref().is_some_and(|it| !it.dependencies.is_empty()));
+        let in_groups = groups.flat_map(|(group, _)| self.within(group)).map(|(id, _)| id);
+        let levels = levels(&ids, changes.keys().chain(in_groups), dependencies_of)?;
+        steps(changes, |id| ids.binary_search(&id).map_or(0, |n| levels[n]))
+    }
+
+    /// `cancelled` has the ids of the deployments that the request replaces.
+    fn check_deployments(&self, request: &Request, cancelled: &[String]) -> Result<(), Refusal> {
+        let top_level_group = |id: &PathId| id.parent().first(1);
+        let groups: BTreeSet<_> = request.services.keys().map(top_level_group).collect();
+        let others = self.deployments.iter().filter(|it| !cancelled.contains(&it.id));
+        let first_services = others.filter_map(|it| it.before.keys().next());
+        let n_in_groups = first_services.filter(|id| groups.contains(&top_level_group(id))).count();
+        if n_in_groups >= DEPLOYMENTS_OF_GROUP_MAX
+            || self.deployments.len() - cancelled.len() >= DEPLOYMENTS_MAX
+        {
+            return Err(Refusal::TooManyDeployments);
+        }
+        Ok(())
+    }
+
+    fn check_groups(&self, request: &Request) -> Result<(), Invalid> {
+        let size = |group: &Group| 1 + group.dependencies.len();
+        let added: usize = request.groups.values().flatten().map(size).sum();
+        let removed: usize = request.groups.keys().filter_map(|id| self.groups.get(id)).map(size).sum();
+        if added > removed && self.groups.values().map(size).sum::<usize>() + added - removed > GROUPS_MAX {
+            let why =
+                format!("there can be at most {GROUPS_MAX} groups and dependencies of groups; delete some");
+            return Err(Invalid::value("/groups", why));
+        }
+        Ok(())
+    }
+
+    /// An app does not replace a pod, nor a pod an app: that would delete a definition that the request does not name.
+    fn check_kind(&self, id: &PathId, service: &Service) -> Result<(), Invalid> {
+        match self.all.get(id).filter(|it| !it.is_leaving).map(|it| it.service().is_pod()) {
+            Some(is_pod) if is_pod != service.is_pod() => {
+                let kind = if is_pod { "a pod" } else { "an app" };
+                Err(Invalid::value("/id", format!("{id} is {kind}; delete it first, or choose another id")))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// What a deployment has not done yet. The change that cancels it takes that over.
@@ -192,6 +268,15 @@ impl Services {
         service.set_version(now.clone(), Some(VersionInfo { last_scaling_at: now, last_config_change_at }));
         match self.all.get_mut(&id) {
             Some(managed) => {
+                // The data of a deleted service must not be mounted as other volumes of its successor.
+                if managed.is_leaving
+                    && managed.service().persistent_volumes() != service.persistent_volumes()
+                {
+                    for instance in managed.instances.values_mut() {
+                        instance.is_wiped = true;
+                        self.unstored.instances.insert(instance.id.clone());
+                    }
+                }
                 managed.add_version(service, version, config);
                 managed.is_leaving = false;
             }

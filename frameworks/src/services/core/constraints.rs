@@ -1,11 +1,16 @@
 //! On which agents instances of an app may run.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use api::pattern::Pattern;
 use api::v1::Offer;
 
 use super::Instance;
-use crate::services::definition::{Constraint, Service};
+use crate::services::definition::{Constraint, Service, compile_pattern};
+
+/// How many compiled regular expressions are cached.
+const CACHED_MAX: usize = 512;
 
 /// The value of a field on the agent of an offer: `hostname`, `@region`, `@zone`, or an attribute.
 fn value(offer: &Offer, field: &str) -> Option<String> {
@@ -38,12 +43,11 @@ pub(super) fn fields(service: &Service, offer: &Offer) -> BTreeMap<String, Strin
 
 /// Whether the agent of this offer may get another instance beside these. `home` is the region of the masters.
 pub(super) fn hold<'a>(
-    service: &Service,
+    constraints: &[Constraint],
     offer: &Offer,
     instances: impl Iterator<Item = &'a Instance> + Clone,
     home: Option<&str>,
 ) -> bool {
-    let constraints = service.constraints();
     let is_abroad = home.is_some() && value(offer, "@region").is_some_and(|region| Some(&*region) != home);
     if is_abroad && !constraints.iter().any(|it| it.field_name == "@region") {
         return false;
@@ -62,8 +66,8 @@ pub(super) fn hold<'a>(
             },
             "MAX_PER" => wanted.and_then(|n| n.parse().ok()).is_some_and(|most: usize| count(&here) < most),
             "IS" => wanted.is_some_and(|wanted| is_equal(wanted, &here)),
-            "LIKE" => matches(wanted, &here),
-            "UNLIKE" => !matches(wanted, &here),
+            "LIKE" => matches(wanted, &here) == Some(true),
+            "UNLIKE" => matches(wanted, &here) == Some(false),
             "GROUP_BY" => {
                 let mut groups: BTreeMap<&str, usize> = [(here.as_str(), 0)].into();
                 for other in others.clone() {
@@ -85,11 +89,26 @@ fn is_equal(wanted: &str, here: &str) -> bool {
     wanted == here || number(wanted).is_some_and(|wanted| Some(wanted) == number(here))
 }
 
-/// Whether the whole value matches the expression.
-pub(super) fn matches(expression: Option<&str>, value: &str) -> bool {
-    let expression =
-        expression.map(|it| regex::RegexBuilder::new(&format!("^(?:{it})$")).size_limit(1 << 16).build());
-    matches!(expression, Some(Ok(expression)) if expression.is_match(value))
+/// Whether the whole value matches the expression. `None` if an older release stored an expression that is refused today.
+pub(super) fn matches(expression: Option<&str>, value: &str) -> Option<bool> {
+    thread_local! {
+        // Every offer is compared with the constraints of everything that waits.
+        static CACHE: RefCell<BTreeMap<String, Option<Pattern>>> = RefCell::default();
+    }
+    let text = expression?;
+    CACHE.with_borrow_mut(|cache| {
+        if !cache.contains_key(text) {
+            if cache.len() >= CACHED_MAX {
+                cache.clear();
+            }
+            let compiled = compile_pattern(text).inspect_err(|error| {
+                let expression = libprocess::quoted(text);
+                tracing::warn!(%expression, %error, "a stored constraint cannot be used, so no agent satisfies it");
+            });
+            cache.insert(text.to_owned(), compiled.ok());
+        }
+        Some(cache.get(text)?.as_ref()?.is_match(value))
+    })
 }
 
 #[cfg(test)]
@@ -115,7 +134,7 @@ mod tests {
             .iter()
             .map(|rack| Instance { fields: fields(&app, &offer(rack)), ..instance("t") })
             .collect();
-        hold(&app, &offer(rack), others.iter(), None)
+        hold(app.constraints(), &offer(rack), others.iter(), None)
     }
 
     #[test]
@@ -138,5 +157,11 @@ mod tests {
     #[test]
     fn an_agent_without_the_field_passes_unlike_only() {
         assert!(may(&["disk", "UNLIKE", "ssd"], "a", &[]) && !may(&["disk", "LIKE", ".*"], "a", &[]));
+    }
+
+    #[test]
+    fn a_stored_expression_that_is_too_costly_admits_no_agent() {
+        let costly = format!("(?i){}", r"[\s\S]".repeat(400));
+        assert!(!may(&["rack", "LIKE", &costly], "a", &[]) && !may(&["rack", "UNLIKE", &costly], "a", &[]));
     }
 }

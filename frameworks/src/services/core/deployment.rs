@@ -1,13 +1,15 @@
 //! Deployments: a change of some apps and pods, in steps.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
-use super::{Moment, Services, managed};
+use super::dependencies::{OrderError, STEPS_MAX};
+use super::{Effect, Moment, Services, event, managed};
 use crate::services::definition::{PathId, Service};
 
 /// A change that is not complete yet.
@@ -22,6 +24,9 @@ pub(crate) struct Deployment {
     /// The index of the action that was last found incomplete. The next search begins there: a step may have thousands.
     #[serde(skip)]
     pub(super) waits_at: Cell<usize>,
+    /// The plan as events show it.
+    #[serde(skip)]
+    pub(super) shown_plan: OnceCell<Arc<Value>>,
     /// The services before the change, to revert it. `None` if there was none.
     pub(crate) before: BTreeMap<PathId, Option<Service>>,
 }
@@ -85,13 +90,16 @@ impl Deployment {
         self.steps.get(self.current).map_or(&[], |step| &step.actions)
     }
 
-    /// As events have it. Some clients need the two empty objects.
-    pub(super) fn plan(&self) -> Value {
-        json!({"id": self.id, "version": self.version, "original": {}, "target": {}, "steps": self.steps})
+    fn event(&self, kind: &str, now: Moment, fields: Value) -> Effect {
+        // Some clients need the two empty objects.
+        let plan = || json!({"id": self.id, "version": self.version, "original": {}, "target": {}, "steps": self.steps});
+        let plan = self.shown_plan.get_or_init(|| Arc::new(plan())).clone();
+        Effect::DeploymentEvent { event: event(kind, now, fields), plan }
     }
 
-    fn step(&self, n: usize) -> Value {
-        json!({"actions": self.steps.get(n).map(|step| &step.actions)})
+    /// An event about the current step.
+    fn step_event(&self, kind: &str, now: Moment) -> Effect {
+        self.event(kind, now, json!({"currentStep": {"actions": self.actions()}}))
     }
 }
 
@@ -111,23 +119,22 @@ impl Services {
     pub(super) fn next_step(&mut self, n: usize, now: Moment) {
         self.unstored.deployments = true;
         let deployment = &mut self.deployments[n];
+        self.effects.push(deployment.step_event("deployment_step_success", now));
         deployment.current += 1;
-        let deployment = deployment.clone();
-        let done = json!({"plan": deployment.plan(), "currentStep": deployment.step(deployment.current - 1)});
-        self.event("deployment_step_success", now, done);
         if deployment.current < deployment.steps.len() {
-            return self.begin_step(&deployment, now);
+            return self.begin_step(n, now);
         }
-        self.deployments.remove(n);
-        self.event("deployment_success", now, json!({"id": deployment.id, "plan": deployment.plan()}));
+        let deployment = self.deployments.remove(n);
+        self.effects.push(deployment.event("deployment_success", now, json!({"id": deployment.id})));
     }
 
-    pub(super) fn begin_step(&mut self, deployment: &Deployment, now: Moment) {
-        let info = json!({"plan": deployment.plan(), "currentStep": deployment.step(deployment.current)});
-        self.event("deployment_info", now, info);
-        for action in deployment.actions() {
+    /// Begins the current step of the deployment at this index.
+    pub(super) fn begin_step(&mut self, n: usize, now: Moment) {
+        self.effects.push(self.deployments[n].step_event("deployment_info", now));
+        let actions = self.deployments[n].actions().to_vec();
+        for action in actions {
             let Some(managed) = self.all.get_mut(&action.id) else { continue };
-            let old = managed.enforced().clone();
+            let (old, wanted_before) = (managed.enforced().clone(), managed.wanted);
             managed.enforced = managed.latest();
             let new = managed.enforced().clone();
             match action.kind {
@@ -140,6 +147,8 @@ impl Services {
                     managed.delay = managed::Delay::default();
                 }
             }
+            let n_more = managed.wanted.saturating_sub(wanted_before);
+            self.recall_spares(&action.id, n_more);
             self.unstored.services.insert(action.id.clone());
             match action.kind {
                 Kind::Start => self.tell_checks(None, Some(&new), now),
@@ -156,9 +165,8 @@ impl Services {
         let n = self.deployments.iter().position(|it| it.id == id)?;
         let deployment = self.deployments.remove(n);
         self.unstored.deployments = true;
-        let step = json!({"plan": deployment.plan(), "currentStep": deployment.step(deployment.current)});
-        self.event("deployment_step_failure", now, step);
-        self.event("deployment_failed", now, json!({"id": id, "plan": deployment.plan()}));
+        self.effects.push(deployment.step_event("deployment_step_failure", now));
+        self.effects.push(deployment.event("deployment_failed", now, json!({"id": id})));
         Some(deployment)
     }
 }
@@ -172,17 +180,14 @@ pub(crate) enum Change {
     Stop,
 }
 
-/// The steps of a change: what others need comes first, and ends last. `needs` has all services, also those that
-/// end, and what each depends on.
+/// The steps of a change: what others need comes first, and ends last. `level` is the depth of a service's dependencies.
 ///
 /// # Errors
-/// The services that need each other in a circle.
+/// `TooManySteps`. Steps that only stop services are not limited, so that everything can be deleted.
 pub(crate) fn steps(
     changes: &BTreeMap<PathId, (Change, bool)>,
-    needs: &BTreeMap<PathId, Vec<PathId>>,
-) -> Result<Vec<Step>, Vec<PathId>> {
-    let levels = levels(needs)?;
-    let level = |app: &PathId| levels.get(app).copied().unwrap_or(0);
+    level: impl Fn(&PathId) -> usize,
+) -> Result<Vec<Step>, OrderError> {
     let mut begins: BTreeMap<(usize, bool), Vec<Action>> = BTreeMap::new();
     let mut ends: BTreeMap<usize, Vec<Action>> = BTreeMap::new();
     for (app, (change, is_pod)) in changes {
@@ -201,37 +206,10 @@ pub(crate) fn steps(
             Change::Stop => ends.entry(level(app)).or_default().push(action(Kind::Stop)),
         }
     }
-    Ok(begins.into_values().chain(ends.into_values().rev()).map(|actions| Step { actions }).collect())
-}
-
-/// How many apps have to run before each, one after the other.
-fn levels(needs: &BTreeMap<PathId, Vec<PathId>>) -> Result<BTreeMap<PathId, usize>, Vec<PathId>> {
-    let mut levels = BTreeMap::new();
-    let mut left: Vec<_> = needs.keys().collect();
-    while !left.is_empty() {
-        let before = left.len();
-        let mut found = Vec::new();
-        left.retain(|app| {
-            // A dependency may be a group: all apps in it.
-            let needed = needs[*app].iter().flat_map(|need| {
-                let from = needs.range::<PathId, _>(need..).map(|(id, _)| id);
-                from.take_while(|it| it.as_str().starts_with(need.as_str())).filter(|it| it.is_within(need))
-            });
-            let level = needed.filter(|it| it != app).map(|it| levels.get(it).map(|level: &usize| level + 1));
-            match level.into_iter().try_fold(0, |most, level| level.map(|level| level.max(most))) {
-                Some(level) => {
-                    found.push(((*app).clone(), level));
-                    false
-                }
-                None => true,
-            }
-        });
-        levels.extend(found);
-        if left.len() == before {
-            return Err(left.into_iter().cloned().collect());
-        }
+    if begins.len() > STEPS_MAX {
+        return Err(OrderError::TooManySteps);
     }
-    Ok(levels)
+    Ok(begins.into_values().chain(ends.into_values().rev()).map(|actions| Step { actions }).collect())
 }
 
 #[cfg(test)]
@@ -242,10 +220,6 @@ mod tests {
         PathId::resolve(text, &PathId::root()).unwrap()
     }
 
-    fn needs(all: &[(&str, &[&str])]) -> BTreeMap<PathId, Vec<PathId>> {
-        all.iter().map(|(app, needs)| (id(app), needs.iter().map(|it| id(it)).collect())).collect()
-    }
-
     #[test]
     fn what_others_need_is_started_first_and_stopped_last() {
         let changes = [
@@ -254,8 +228,8 @@ mod tests {
             (id("/old/a"), (Change::Stop, false)),
             (id("/old/b"), (Change::Stop, false)),
         ];
-        let needs = needs(&[("/db", &[]), ("/web", &["/db"]), ("/old/a", &[]), ("/old/b", &["/old/a"])]);
-        let steps = steps(&changes.into(), &needs).unwrap();
+        let level = |id: &PathId| usize::from(matches!(id.as_str(), "/web" | "/old/b"));
+        let steps = steps(&changes.into(), level).unwrap();
         let action = |kind: &str, what: &str, id: &str| json!({"actions": [{"action": kind, what: id}]});
         let shown = json!([
             action("RestartApplication", "app", "/db"),
@@ -266,11 +240,5 @@ mod tests {
         ]);
         assert_eq!(json!(steps), shown);
         assert_eq!(serde_json::from_value::<Vec<Step>>(shown).unwrap(), steps);
-    }
-
-    #[test]
-    fn a_circle_is_refused() {
-        let needs = needs(&[("/a", &["/g"]), ("/g/b", &["/a"]), ("/c", &[])]);
-        assert_eq!(steps(&BTreeMap::new(), &needs), Err(vec![id("/a"), id("/g/b")]));
     }
 }

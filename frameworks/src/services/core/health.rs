@@ -68,6 +68,7 @@ impl Services {
         health.note(failure, now);
         let (is_alive, failures) = (health.alive, health.consecutive_failures);
         instance.awaits_check = false;
+        instance.has_been_healthy |= instance.is_healthy();
         let about = json!({
             "appId": id, "taskId": task_id, "instanceId": instance_id, "version": instance.version,
             "host": instance.host, "slaveId": instance.agent_id,

@@ -45,6 +45,12 @@ pub(crate) struct Instance {
     /// Its volumes are deleted when it ends.
     #[serde(default)]
     pub(crate) is_wiped: bool,
+    /// When it was scaled away. Its volumes are kept, and used again only when the service is scaled up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) spare_since: Option<Moment>,
+    /// Whether it has passed its health checks since its launch. Assumed for instances that ran before the scheduler started.
+    #[serde(skip)]
+    pub(crate) has_been_healthy: bool,
     /// Set when the scheduler has started again, until it hears of a check.
     #[serde(skip)]
     pub(crate) awaits_check: bool,
@@ -229,8 +235,19 @@ impl Instance {
         self.is_running() && self.tasks.iter().all(is_fine)
     }
 
+    /// Whether an upgrade treats it as capacity. Failed checks do not change that: after `maxConsecutiveFailures` of them the
+    /// instance is killed, as it is outside of upgrades.
+    pub(crate) fn counts_as_healthy(&self) -> bool {
+        self.is_healthy() || (self.has_been_healthy && self.is_running() && !self.awaits_check)
+    }
+
     pub(crate) fn is_checked(&self) -> bool {
         self.tasks.iter().any(|task| task.is_checked)
+    }
+
+    /// Whether it may have written to its volumes.
+    pub(crate) fn has_run(&self) -> bool {
+        self.launches > 1 || self.started_at().is_some()
     }
 
     pub(crate) fn started_at(&self) -> Option<Moment> {

@@ -30,6 +30,9 @@ pub(crate) struct Managed {
     pub(crate) config: Moment,
     /// The configuration of each version.
     configs: BTreeMap<Moment, Moment>,
+    /// Its first version, which may have been dropped from `versions`. Older releases did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    created: Option<Moment>,
     /// Set when the service is deleted, and its instances end.
     #[serde(default)]
     pub(crate) is_leaving: bool,
@@ -105,6 +108,7 @@ impl Managed {
             wanted: 0,
             config: version,
             configs: [(version, version)].into(),
+            created: Some(version),
             is_leaving: false,
             instances: BTreeMap::new(),
             delay: Delay::default(),
@@ -160,7 +164,13 @@ impl Managed {
         }
     }
 
-    /// The last version that was there at this time. `None` if the service is younger.
+    /// Whether it is certain that the service was created after this time.
+    pub(crate) fn is_younger_than(&self, time: Moment) -> bool {
+        let first_kept = self.versions.keys().next().copied().filter(|_| self.versions.len() < VERSIONS);
+        self.created.or(first_kept).is_some_and(|created| created > time)
+    }
+
+    /// The last version that was there at this time. `None` if the service is younger, or that version was dropped.
     pub(crate) fn at(&self, time: Moment) -> Option<&Arc<Service>> {
         self.versions.range(..=time).next_back().map(|(_, service)| service)
     }
@@ -173,7 +183,7 @@ impl Managed {
             let count = match instance.phase {
                 super::Phase::Leaving(_) => &mut counts.leaving,
                 super::Phase::Inactive(_) | super::Phase::Waiting => continue,
-                _ if instance.config != self.config => match is_healthy {
+                _ if instance.config != self.config => match instance.counts_as_healthy() {
                     true => &mut counts.old,
                     false if instance.is_checked() && instance.awaits_check => &mut counts.old_unknown,
                     false => &mut counts.old_unhealthy,

@@ -4,7 +4,7 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `change`, `groups` | new definitions, and what they mean for what runs |
-//! | `deployment` | a change in steps, in the order of the dependencies |
+//! | `deployment`, `dependencies` | a change in steps, in the order of the dependencies |
 //! | `managed`, `instance` | an app or pod, and a running copy of it |
 //! | `replace` | how new instances take the place of old ones |
 //! | `tasks`, `health` | what agents tell, what checks find, and what time brings |
@@ -14,6 +14,7 @@
 
 mod change;
 mod constraints;
+mod dependencies;
 mod deployment;
 mod groups;
 mod health;
@@ -33,6 +34,7 @@ pub(super) mod tests;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 
@@ -101,14 +103,25 @@ pub(super) enum Effect {
     },
     /// Tell those who listen.
     Event(Value),
+    /// An event with the field `plan`. All events of a deployment share the plan, which can be large.
+    DeploymentEvent { event: Value, plan: Arc<Value> },
+}
+
+fn event(kind: &str, now: Moment, fields: Value) -> Value {
+    let mut event = json!({"eventType": kind, "timestamp": now});
+    if let (Value::Object(event), Value::Object(fields)) = (&mut event, fields) {
+        event.extend(fields);
+    }
+    event
 }
 
 impl Services {
     /// Goes on after [`load`](Self::load). What agents say about the instances follows.
     pub(super) fn resume(&mut self, now: Moment) {
         for id in self.all.keys().cloned().collect::<Vec<_>>() {
-            self.drive(&id, now);
+            self.settle(&id, now);
         }
+        self.advance_deployments(now);
     }
 
     /// The same for one service, after some of its instances were killed.
@@ -145,11 +158,7 @@ impl Services {
     }
 
     fn event(&mut self, kind: &str, now: Moment, fields: Value) {
-        let mut event = json!({"eventType": kind, "timestamp": now});
-        if let (Value::Object(event), Value::Object(fields)) = (&mut event, fields) {
-            event.extend(fields);
-        }
-        self.effects.push(Effect::Event(event));
+        self.effects.push(Effect::Event(event(kind, now, fields)));
     }
 
     /// A new version: a time that no other version has.
@@ -162,6 +171,10 @@ impl Services {
     /// Brings a service closer to what is wanted, and goes on with the deployments that wait for it.
     fn drive(&mut self, id: &PathId, now: Moment) {
         self.settle(id, now);
+        self.advance_deployments(now);
+    }
+
+    fn advance_deployments(&mut self, now: Moment) {
         while let Some(n) = self.deployments.iter().position(|it| self.is_step_done(it)) {
             self.next_step(n, now);
         }
@@ -183,9 +196,9 @@ impl Services {
             let has_volumes = !service.persistent_volumes().is_empty();
             let next = replace::next(managed.wanted, counts, service.upgrade_strategy(), has_volumes);
             let is_known = |it: &Instance| !it.is_checked() || !it.awaits_check;
-            let is_unhealthy = |it: &Instance| is_old(it) && !it.is_healthy() && is_known(it);
+            let is_unhealthy = |it: &Instance| is_old(it) && !it.counts_as_healthy() && is_known(it);
             kills.extend(managed.select(next.kill_old_unhealthy, is_unhealthy));
-            kills.extend(managed.select(next.kill_old, |it| is_old(it) && it.is_healthy()));
+            kills.extend(managed.select(next.kill_old, |it| is_old(it) && it.counts_as_healthy()));
             let too_many = (counts.new + counts.new_waiting).saturating_sub(managed.wanted);
             let is_inactive = |it: &Instance| matches!(it.phase, Phase::Inactive(_));
             kills.extend(managed.select(too_many, |it| !is_old(it) && !is_inactive(it)));
@@ -200,6 +213,7 @@ impl Services {
         for instance in kills {
             self.kill(&instance, now);
         }
+        self.set_spares_aside(id, now);
         self.remove_if_empty(id, now);
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api::v1::offer::{Operation, operation};
 use api::v1::{Offer, Resource};
+use prost::Message as _;
 use uuid::Uuid;
 
 use super::instance::{LocalVolume, Task, new_id};
@@ -15,6 +16,9 @@ use crate::services::definition::{PathId, Service};
 
 /// How many rejected offers are remembered for each service.
 const REJECTED_MAX: usize = 50;
+/// The most tasks that are launched on one offer, and their bytes. The rest of the offer comes back a few seconds later.
+const TASKS_MAX: usize = 2_000;
+const TASK_BYTES_MAX: usize = 8 << 20;
 
 impl Services {
     /// The roles for which offers are needed now.
@@ -58,14 +62,23 @@ impl Services {
         waiting.sort();
         let (mut tasks, mut shared) = (Vec::new(), None);
         let mut pool = Pool::new(offer);
-        for (_, id) in waiting {
+        let (mut n_tasks, mut n_bytes) = (0, 0);
+        'services: for (_, id) in waiting {
             let Some(managed) = self.all.get_mut(&id) else { continue };
             managed.queue.processed += 1;
-            let mut mismatch = None;
+            let (mut mismatch, mut has_launched) = (None, false);
             while managed.to_launch > 0 {
+                if n_tasks >= TASKS_MAX || n_bytes >= TASK_BYTES_MAX {
+                    // To the back of the queue, or one large service would use up every offer.
+                    if has_launched {
+                        managed.queue.since = Some(now);
+                    }
+                    break 'services;
+                }
                 match fit(&id, managed, offer, &mut pool, &self.settings, now, &mut uuid) {
                     Ok((instance, taken)) => {
                         managed.to_launch -= 1;
+                        has_launched = true;
                         let service = managed.enforced().clone();
                         let is_new = instance.launches == 1;
                         if is_new && !taken.volumes.is_empty() {
@@ -73,11 +86,18 @@ impl Services {
                             operations.extend([volumes::reserving(all), volumes::creating(made)]);
                         }
                         match &*service {
-                            Service::App(app) => tasks.push(launch::task(&id, app, &instance, offer, taken)),
+                            Service::App(app) => {
+                                let task = launch::task(&id, app, &instance, offer, taken);
+                                n_bytes += task.encoded_len();
+                                tasks.push(task);
+                            }
                             Service::Pod(pod) => {
-                                operations.push(launch::group(&id, pod, &instance, offer, taken))
+                                let group = launch::group(&id, pod, &instance, offer, taken);
+                                n_bytes += group.encoded_len();
+                                operations.push(group);
                             }
                         }
+                        n_tasks += instance.tasks.len();
                         self.owners.insert(instance.id.clone(), id.clone());
                         self.unstored.instances.insert(instance.id.clone());
                         managed.instances.insert(instance.id.clone(), instance);
@@ -130,13 +150,17 @@ fn fit(
     if offered_to.is_some_and(|role| role != service.role().unwrap_or("*")) {
         return Err(Mismatch::UnfulfilledRole);
     }
-    let waiting = managed.instances.values().filter(|it| it.is_waiting());
-    let n_waiting = waiting.clone().count();
-    let again = waiting.clone().find(|it| it.agent_id == offer.agent_id.as_str() && has_volumes(pool, it));
+    let mut waiting = Vec::new();
+    if !service.persistent_volumes().is_empty() {
+        waiting.extend(managed.instances.values().filter(|it| it.is_waiting() && it.spare_since.is_none()));
+    }
+    let n_waiting = waiting.len();
+    let again =
+        waiting.into_iter().find(|it| it.agent_id == offer.agent_id.as_str() && has_volumes(pool, it));
     if again.is_none() {
         // Old instances will go.
         let others = managed.instances.values().filter(|it| it.config == config && !it.is_leaving());
-        if !constraints::hold(&service, offer, others, settings.region.as_deref()) {
+        if !constraints::hold(service.constraints(), offer, others, settings.region.as_deref()) {
             return Err(Mismatch::UnfulfilledConstraint);
         }
         // Volumes that wait for their agent are used before there are new ones.
@@ -144,7 +168,7 @@ fn fit(
             return Err(Mismatch::NoCorrespondingReservationFound);
         }
     }
-    if offer.unavailability.is_some() {
+    if is_in_maintenance(offer, now) {
         return Err(Mismatch::AgentMaintenance);
     }
     let domain = offer.domain.as_ref().and_then(|it| it.fault_domain.as_ref());
@@ -165,6 +189,8 @@ fn fit(
         volumes: new_volumes(id, &service, uuid),
         phase: Phase::Active,
         is_wiped: false,
+        spare_since: None,
+        has_been_healthy: false,
         awaits_check: false,
         is_ready: false,
         readiness: None,
@@ -177,7 +203,16 @@ fn fit(
     instance.launches += 1;
     (instance.version, instance.config, instance.staged_at) = (managed.enforced, config, now);
     (instance.phase, instance.is_ready, instance.readiness) = (Phase::Active, false, None);
+    (instance.has_been_healthy, instance.awaits_check) = (false, false);
     Ok((instance, taken))
+}
+
+/// Whether the agent's maintenance window has begun and is not over. A window without a duration never ends.
+pub(super) fn is_in_maintenance(offer: &Offer, now: Moment) -> bool {
+    offer.unavailability.as_ref().is_some_and(|window| {
+        let elapsed = i128::from(now.0) * 1_000_000 - i128::from(window.start.nanoseconds);
+        elapsed >= 0 && window.duration.as_ref().is_none_or(|it| elapsed < i128::from(it.nanoseconds))
+    })
 }
 
 fn has_volumes(pool: &Pool, instance: &Instance) -> bool {

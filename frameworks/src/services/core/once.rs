@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use api::v1::{Offer, TaskInfo};
 
-use super::offers::take;
+use super::offers::{is_in_maintenance, take};
 use super::pool::Pool;
 use super::{Instance, Moment, Phase, constraints, launch};
-use crate::services::definition::{App, PathId, Service};
+use crate::services::definition::{App, Constraint, PathId, Service};
 
 /// What is left of an offer.
 pub(crate) struct Room<'a> {
@@ -16,17 +16,25 @@ pub(crate) struct Room<'a> {
 }
 
 impl<'a> Room<'a> {
-    pub(crate) fn new(offer: &'a Offer) -> Room<'a> {
-        Room { offer, pool: Pool::new(offer) }
+    /// `None` if the agent is in maintenance.
+    pub(crate) fn new(offer: &'a Offer, now: Moment) -> Option<Room<'a>> {
+        (!is_in_maintenance(offer, now)).then(|| Room { offer, pool: Pool::new(offer) })
+    }
+
+    /// Whether the constraints hold and the amounts may suffice. Much faster than [`take`](Self::take), and needed before it.
+    pub(crate) fn admits(&self, app: &App, constraints: &[Constraint]) -> bool {
+        let left = |name: &str| -> f64 {
+            self.pool.0.iter().filter(|it| it.name == name).map(api::resources::amount).sum()
+        };
+        let needs = [("cpus", app.cpus), ("mem", app.mem), ("disk", app.disk), ("gpus", app.gpus.into())];
+        // Amounts are rounded to thousandths.
+        needs.iter().all(|(name, amount)| *amount <= left(name) + 0.001)
+            && constraints::hold(constraints, self.offer, std::iter::empty(), None)
     }
 
     /// The task of an app, if there is room for it. Its environment has the variables of the app only.
     pub(crate) fn take(&mut self, name: &str, task_id: &str, app: App) -> Option<TaskInfo> {
         let service = Service::App(Box::new(app));
-        let is_away = self.offer.unavailability.is_some();
-        if is_away || !constraints::hold(&service, self.offer, std::iter::empty(), None) {
-            return None;
-        }
         let mut instance = Instance {
             id: task_id.to_owned(),
             launches: 0,
@@ -44,6 +52,8 @@ impl<'a> Room<'a> {
             volumes: Vec::new(),
             phase: Phase::Active,
             is_wiped: false,
+            spare_since: None,
+            has_been_healthy: false,
             awaits_check: false,
             is_ready: false,
             readiness: None,

@@ -1,5 +1,6 @@
 //! What outlives the program: an entry for each service and instance, and some for everything else.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -27,10 +28,10 @@ struct StoredInstance<T> {
     instance: T,
 }
 
-#[derive(Default, Serialize, Deserialize)]
-struct StoredDeployments {
+#[derive(Serialize, Deserialize)]
+struct StoredDeployments<'a> {
     last_version: Moment,
-    deployments: Vec<Deployment>,
+    deployments: Cow<'a, [Deployment]>,
     unneeded: BTreeMap<String, volumes::Unneeded>,
 }
 
@@ -53,12 +54,14 @@ impl Services {
         for (key, value) in entries {
             let wrong = |error: serde_json::Error| format!("the entry `{key}` is damaged: {error}");
             if key == DEPLOYMENTS {
-                let stored: StoredDeployments = serde_json::from_str(&value).map_err(wrong)?;
-                (services.last_version, services.deployments) = (stored.last_version, stored.deployments);
+                let stored: StoredDeployments<'_> = serde_json::from_str(&value).map_err(wrong)?;
+                (services.last_version, services.deployments) =
+                    (stored.last_version, stored.deployments.into_owned());
                 services.unneeded = stored.unneeded;
             } else if key == GROUPS {
                 let stored: StoredGroups = serde_json::from_str(&value).map_err(wrong)?;
                 (services.groups, services.removed) = (stored.groups, stored.removed);
+                services.drop_overlong_groups();
             } else if !key.starts_with('/') {
                 instances.push(serde_json::from_str::<StoredInstance<Instance>>(&value).map_err(wrong)?);
             } else if let Ok(id) = PathId::resolve(&key, &PathId::root()) {
@@ -71,6 +74,7 @@ impl Services {
         }
         for StoredInstance { service, mut instance } in instances {
             instance.awaits_check = true;
+            instance.has_been_healthy = instance.is_running();
             instance.tasks.shrink_to_fit();
             // One without a service is ended when its agent tells of it.
             if let Some(managed) = services.all.get_mut(&service) {
@@ -80,6 +84,19 @@ impl Services {
         }
         services.collect_roles();
         Ok(services)
+    }
+
+    /// Older releases stored groups with ids of any length, and reading them overflowed the stack. No service can be in such a
+    /// group, so nothing but its settings is lost.
+    fn drop_overlong_groups(&mut self) {
+        self.groups.retain(|id, _| {
+            let is_overlong = id.as_str().len() > PathId::BYTES_MAX;
+            if is_overlong {
+                tracing::warn!(id = %libprocess::quoted(id), "dropping a stored group: its id is too long");
+            }
+            self.unstored.groups |= is_overlong;
+            !is_overlong
+        });
     }
 
     /// What has changed since the last call.
@@ -103,7 +120,7 @@ impl Services {
         if unstored.deployments {
             let stored = StoredDeployments {
                 last_version: self.last_version,
-                deployments: self.deployments.clone(),
+                deployments: Cow::Borrowed(&self.deployments),
                 unneeded: self.unneeded.clone(),
             };
             entries.push((DEPLOYMENTS.to_owned(), serde_json::to_string(&stored).ok()));

@@ -35,7 +35,11 @@ impl Services {
             (task.state, task.since) = (Some(state), now);
             self.unstored.instances.insert(instance_id.clone());
         }
-        if state == TaskState::TaskRunning {
+        // After a failover, reconciliation can report the end of a task before its TASK_RUNNING is resent. Such a task may
+        // have written to its volumes, which `retire` deletes if the task never started.
+        let is_reconciled_end = status.reason() == task_status::Reason::Reconciliation
+            && matches!(state, TaskState::TaskFailed | TaskState::TaskKilled);
+        if matches!(state, TaskState::TaskRunning | TaskState::TaskFinished) || is_reconciled_end {
             task.started_at.get_or_insert(now);
         }
         task.message = status.message().to_owned();
@@ -212,7 +216,7 @@ impl Services {
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         self.unstored.instances.insert(instance_id.to_owned());
         // If it never ran, there may be no volumes.
-        let has_run = instance.launches > 1 || instance.started_at().is_some();
+        let has_run = instance.has_run();
         let has_volumes = !instance.volumes.is_empty();
         if has_volumes && has_run && !instance.is_wiped && !is_leaving {
             if !instance.is_waiting() {

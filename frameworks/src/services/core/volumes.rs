@@ -1,5 +1,7 @@
 //! Persistent volumes: disk that is reserved for one instance, with everything else that the instance uses.
 
+use std::cmp::Reverse;
+
 use api::v1::offer::{Operation, operation};
 use api::v1::resource::disk_info::{Persistence, Source, source};
 use api::v1::resource::{DiskInfo, ReservationInfo, reservation_info};
@@ -8,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::instance::LocalVolume;
 use super::pool::{Access, OWNER, Pool, owner_of};
-use super::{Instance, Moment, Services};
-use crate::services::definition::Persistent;
+use super::{Instance, Moment, Phase, Services};
+use crate::services::definition::{PathId, Persistent};
 
 /// An agent that does not offer the volumes for so long has them no more.
 const FREED_AFTER: u64 = 60;
@@ -65,7 +67,9 @@ fn is_wanted(source: &Source, volume: &Persistent) -> bool {
     let has_profile = volume.profile_name.as_ref().is_none_or(|it| source.profile.as_ref() == Some(it));
     let mut constraints = volume.constraints.iter();
     has_profile
-        && constraints.all(|it| super::constraints::matches(it.value.as_deref(), root.unwrap_or_default()))
+        && constraints.all(|it| {
+            super::constraints::matches(it.value.as_deref(), root.unwrap_or_default()) == Some(true)
+        })
 }
 
 /// The reservation of an instance.
@@ -129,7 +133,48 @@ pub(super) fn creating(volumes: Vec<Resource>) -> Operation {
     }
 }
 
+/// Whether an instance holds volumes that belong to one of the wanted instances of its service.
+fn is_member(instance: &Instance) -> bool {
+    let is_replaced = instance.is_wiped || matches!(instance.phase, Phase::Inactive(_));
+    !instance.volumes.is_empty() && instance.spare_since.is_none() && !is_replaced
+}
+
+fn last_change(instance: &Instance) -> Option<Moment> {
+    instance.tasks.iter().map(|task| task.since).max()
+}
+
 impl Services {
+    /// Marks instances as spare while more have volumes than are wanted, so that each of the others restarts on its own data.
+    /// First those that were killed last, which is what scaling down does; then those that have not run for longest.
+    pub(super) fn set_spares_aside(&mut self, id: &PathId, now: Moment) {
+        let Some(managed) = self.all.get_mut(id) else { return };
+        let mut members: Vec<_> = managed.instances.values_mut().filter(|it| is_member(it)).collect();
+        let n_too_many = members.len().saturating_sub(managed.wanted);
+        members.retain(|it| n_too_many > 0 && (it.is_leaving() || it.is_waiting()));
+        members.sort_by_key(|it| match it.phase {
+            Phase::Leaving(killed_at) => (Reverse(Some(killed_at)), None),
+            _ => (Reverse(None), last_change(it)),
+        });
+        for instance in members.into_iter().take(n_too_many) {
+            instance.spare_since = Some(now);
+            self.unstored.instances.insert(instance.id.clone());
+        }
+    }
+
+    /// A service was scaled up by `n`: takes back the spare instances with the most recent data.
+    pub(super) fn recall_spares(&mut self, id: &PathId, n: usize) {
+        let Some(managed) = self.all.get_mut(id) else { return };
+        let n_members = managed.instances.values().filter(|it| is_member(it)).count();
+        let n = n.min(managed.wanted.saturating_sub(n_members));
+        let spares = managed.instances.values_mut().filter(|it| it.spare_since.is_some() && !it.is_wiped);
+        let mut spares: Vec<_> = spares.collect();
+        spares.sort_by_key(|it| Reverse((it.spare_since, last_change(it))));
+        for instance in spares.into_iter().take(n) {
+            instance.spare_since = None;
+            self.unstored.instances.insert(instance.id.clone());
+        }
+    }
+
     /// The volumes of this instance are deleted with the next offer of its agent.
     pub(super) fn free(&mut self, instance: &Instance, now: Moment) {
         let Instance { agent_id, role, .. } = instance.clone();

@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 
 use super::checks::{Check, HealthCheck, ReadinessCheck};
 use super::container::{Container, Persistent};
+use super::limits::{LONG_LIST_MAX, RequestBudget, check_count, checked_length, refuse_lost_fields};
 use super::parts::{
     Constraint, Env, ExecutorResources, Fetch, Labels, Network, Port, PortDefinition, PortMapping,
     ResourceLimits, Secrets, Unreachable, UpgradeStrategy, lists, number,
@@ -171,11 +172,21 @@ const READ_ONLY: [&str; 13] = [
 ];
 
 /// Reads a definition of a user, in the form of any version of Marathon. An id without `/` is below `group`.
-pub(crate) fn read(mut definition: Map<String, Value>, group: &PathId) -> Result<(PathId, App), Invalid> {
+pub(crate) fn read(definition: Map<String, Value>, group: &PathId) -> Result<(PathId, App), Invalid> {
+    read_within(definition, group, &mut RequestBudget::default())
+}
+
+/// [`read`], for one of several definitions in a request.
+pub(crate) fn read_within(
+    mut definition: Map<String, Value>,
+    group: &PathId,
+    budget: &mut RequestBudget,
+) -> Result<(PathId, App), Invalid> {
     for name in READ_ONLY {
         definition.remove(name);
     }
     remove_nulls(&mut definition);
+    checked_length(&definition)?;
     legacy::update(&mut definition);
     let has_volumes = has_persistent_volumes(&definition);
     let has_unreachable = definition.contains_key("unreachableStrategy");
@@ -191,7 +202,9 @@ pub(crate) fn read(mut definition: Map<String, Value>, group: &PathId) -> Result
         app.unreachable_strategy = Unreachable::disabled();
     }
     let id = PathId::resolve(&app.id, group).map_err(|why| Invalid::value("/id", why))?;
+    id.check_size()?;
     app.id = id.to_string();
+    check_count(app.dependencies.len(), LONG_LIST_MAX, "/dependencies")?;
     app.dependencies = app
         .dependencies
         .iter()
@@ -207,17 +220,23 @@ pub(crate) fn read(mut definition: Map<String, Value>, group: &PathId) -> Result
         let container = app.container.get_or_insert_with(Container::plain);
         container.port_mappings.get_or_insert_with(|| vec![PortMapping::default()]);
     }
-    validate::app(&id, &app)?;
+    validate::app(&id, &app, budget)?;
+    budget.charge(&app)?;
     Ok((id, app))
 }
 
-/// The error has the path of the field.
-pub(super) fn from_json<T: DeserializeOwned>(definition: Map<String, Value>) -> Result<T, Invalid> {
-    serde_path_to_error::deserialize(Value::Object(definition)).map_err(|error| {
+/// The error has the path of the field that is wrong or unknown.
+pub(super) fn from_json<T: DeserializeOwned + Serialize>(
+    definition: Map<String, Value>,
+) -> Result<T, Invalid> {
+    let given = Value::Object(definition);
+    let read: T = serde_path_to_error::deserialize(&given).map_err(|error| {
         let path = error.path().to_string();
         let path = if path == "." { String::new() } else { path.replace(['.', '['], "/").replace(']', "") };
         Invalid::json(format!("/{path}"), error.inner().to_string())
-    })
+    })?;
+    refuse_lost_fields(&given, &read)?;
+    Ok(read)
 }
 
 /// Some clients write `null` for what is not set.

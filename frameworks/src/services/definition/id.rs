@@ -2,7 +2,10 @@
 
 use std::fmt;
 
+use libprocess::quoted;
 use serde::{Deserialize, Serialize};
+
+use super::Invalid;
 
 /// The path of an app or a group. It begins with `/` and does not end with it, except that of the root group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -10,6 +13,28 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct PathId(String);
 
 impl PathId {
+    /// The ids of tasks contain the id, and directories have the names of tasks.
+    pub(crate) const BYTES_MAX: usize = 180;
+    /// `/v2/groups` nests two levels of JSON for each part, and common parsers stop at 128 levels.
+    const PARTS_MAX: usize = 32;
+
+    /// Checks the id of something new. [`resolve`](Self::resolve) accepts longer ids, so that stored ones can be deleted.
+    pub(crate) fn check_size(&self) -> Result<(), Invalid> {
+        if self.0.len() > Self::BYTES_MAX {
+            return Err(Invalid::value("/id", format!("is longer than {} bytes", Self::BYTES_MAX)));
+        }
+        if self.parts().count() > Self::PARTS_MAX {
+            return Err(Invalid::value("/id", format!("has more than {} parts", Self::PARTS_MAX)));
+        }
+        Ok(())
+    }
+
+    /// The groups around it, from its parent to the root group.
+    pub(crate) fn ancestors(&self) -> impl Iterator<Item = PathId> + use<> {
+        let parent = |id: &PathId| (id.0 != "/").then(|| id.parent());
+        std::iter::successors(parent(self), parent)
+    }
+
     /// The group that holds everything.
     pub(crate) fn root() -> PathId {
         PathId("/".to_owned())
@@ -27,6 +52,7 @@ impl PathId {
             } else if is_valid(part) {
                 parts.push(part);
             } else {
+                let part = quoted(part);
                 return Err(format!(
                     "`{part}` must fully match regular expression '^(([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])\\.)*([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])|(\\.|\\.\\.)$'"
                 ));

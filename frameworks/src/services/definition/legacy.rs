@@ -1,13 +1,23 @@
 //! Fields of older versions of Marathon, which are accepted and rewritten.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value, json};
 
-/// Rewrites a definition to today's fields. What it says in both ways stays as the new field has it.
+/// Rewrites a definition to today's fields. What it says in both ways stays as the new field has it. What has no counterpart
+/// today stays in the definition, and is refused as an unknown field.
 pub(super) fn update(definition: &mut Map<String, Value>) {
-    if let Some(Value::Array(uris)) = definition.remove("uris")
-        && definition.get("fetch").is_none_or(|fetch| *fetch == json!([]))
-    {
-        definition.insert("fetch".into(), uris.into_iter().map(|uri| json!({"uri": uri})).collect());
+    match definition.remove("uris") {
+        Some(Value::Array(uris)) => {
+            let fetch = definition.entry("fetch").or_insert_with(|| json!([]));
+            if let Value::Array(fetch) = fetch {
+                // Marathon answered with the same downloads in both fields.
+                let known: BTreeSet<_> = fetch.iter().map(|it| it["uri"].to_string()).collect();
+                let others = uris.into_iter().filter(|uri| !known.contains(&uri.to_string()));
+                fetch.extend(others.map(|uri| json!({"uri": uri})));
+            }
+        }
+        other => definition.extend(other.map(|it| ("uris".to_owned(), it))),
     }
     // Clients write both, and leave one empty.
     for (one, empty, other) in [("args", json!([]), "cmd"), ("cmd", json!(""), "args")] {
@@ -27,16 +37,14 @@ pub(super) fn update(definition: &mut Map<String, Value>) {
         // Marathon wrote the service ports of the mappings there.
         definition.remove("portDefinitions");
     }
-    if let Some(Value::Object(address)) = definition.remove("ipAddress")
-        && !definition.contains_key("networks")
-    {
+    if let Some(Value::Object(address)) = definition.get_mut("ipAddress") {
         let mut network = json!({"mode": "container"});
         for (old, new) in [("networkName", "name"), ("labels", "labels")] {
-            if let Some(value) = address.get(old) {
-                network[new] = value.clone();
+            if let Some(value) = address.remove(old) {
+                network[new] = value;
             }
         }
-        definition.insert("networks".into(), json!([network]));
+        definition.entry("networks").or_insert_with(|| json!([network]));
     }
     if let Some(mode) = network
         && !definition.contains_key("networks")
@@ -58,17 +66,22 @@ pub(super) fn update(definition: &mut Map<String, Value>) {
 fn container_network(definition: &mut Map<String, Value>) -> Option<&'static str> {
     let container = definition.get_mut("container")?.as_object_mut()?;
     let docker = container.get_mut("docker")?.as_object_mut()?;
-    let (network, ports) = (docker.remove("network"), docker.remove("portMappings"));
+    let mode = match docker.get("network").and_then(Value::as_str) {
+        Some("BRIDGE") => Some("container/bridge"),
+        Some("USER") => Some("container"),
+        Some("HOST") => Some("host"),
+        _ => None,
+    };
+    if mode.is_some() {
+        docker.remove("network");
+    }
+    let ports = docker.remove("portMappings");
     if let Some(ports) = ports.filter(|ports| !ports.is_null())
         && !container.contains_key("portMappings")
     {
         container.insert("portMappings".into(), ports);
     }
-    match network?.as_str()? {
-        "BRIDGE" => Some("container/bridge"),
-        "USER" => Some("container"),
-        _ => Some("host"),
-    }
+    mode
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use super::app::{from_json, remove_nulls};
 use super::checks::{Check, Exec};
 use super::container::{LinuxInfo, Persistent, PullConfig};
+use super::limits::{RequestBudget, checked_length};
 use super::parts::{
     Constraint, Env, ExecutorResources, Fetch, Labels, Limit, Network, Port, ResourceLimits, Secrets,
     Unreachable, UpgradeStrategy, number,
@@ -239,9 +240,19 @@ pub(crate) struct Lifecycle {
 }
 
 /// Reads a definition of a user. An id without `/` is below `group`.
-pub(crate) fn read(mut definition: Map<String, Value>, group: &PathId) -> Result<(PathId, Pod), Invalid> {
+pub(crate) fn read(definition: Map<String, Value>, group: &PathId) -> Result<(PathId, Pod), Invalid> {
+    read_within(definition, group, &mut RequestBudget::default())
+}
+
+/// [`read`], for one of several definitions in a request.
+pub(crate) fn read_within(
+    mut definition: Map<String, Value>,
+    group: &PathId,
+    budget: &mut RequestBudget,
+) -> Result<(PathId, Pod), Invalid> {
     remove_nulls(&mut definition);
     definition.remove("version");
+    checked_length(&definition)?;
     let volumes = definition.get("volumes").and_then(Value::as_array);
     let has_volumes = volumes.into_iter().flatten().any(|volume| volume.get("persistent").is_some());
     if has_volumes {
@@ -253,6 +264,7 @@ pub(crate) fn read(mut definition: Map<String, Value>, group: &PathId) -> Result
     }
     let mut pod: Pod = from_json(definition)?;
     let id = PathId::resolve(&pod.id, group).map_err(|why| Invalid::value("/id", why))?;
+    id.check_size()?;
     pod.id = id.to_string();
     if pod.networks.is_empty() {
         pod.networks = vec![Network::host()];
@@ -261,7 +273,8 @@ pub(crate) fn read(mut definition: Map<String, Value>, group: &PathId) -> Result
         check.grace_period_seconds.get_or_insert(300);
         check.max_consecutive_failures.get_or_insert(3);
     }
-    validate::pod(&id, &pod)?;
+    validate::pod(&id, &pod, budget)?;
+    budget.charge(&pod)?;
     Ok((id, pod))
 }
 

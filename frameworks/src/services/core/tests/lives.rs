@@ -191,7 +191,7 @@ fn a_group_goes_back_to_an_earlier_version_with_deleted_apps() {
     world.settle();
     world.update(json!([{"id": "/shop/web", "cmd": "c"}, {"id": "/shop/new", "cmd": "d"}]), false).unwrap();
     world.settle();
-    let services = world.services.back_to(&id("/shop"), before);
+    let services = world.services.back_to(&id("/shop"), before).unwrap();
     world.request(Request { services, ..Request::default() }).unwrap();
     world.settle();
     assert_eq!(world.commands(), ["b", "a"]);
@@ -231,4 +231,56 @@ fn a_lost_kill_is_repeated_when_reconciliation_finds_the_task() {
     );
     world.act();
     assert_eq!(world.killed(), [task]);
+}
+
+#[test]
+fn an_upgrade_kills_old_instances_only_after_max_consecutive_failures() {
+    for fails_over in [false, true] {
+        let mut world = World::new(&["a"]);
+        let checks = json!([{"gracePeriodSeconds": 0, "maxConsecutiveFailures": 3}]);
+        let definition =
+            |cmd: &str| json!([{"id": "web", "cmd": cmd, "instances": 2, "healthChecks": checks}]);
+        world.update(definition("a"), false).unwrap();
+        world.settle();
+        let old: Vec<_> = world.tasks.keys().cloned().collect();
+        let check = |world: &mut World, failure: Option<&str>| {
+            old.iter()
+                .for_each(|task| world.services.note_health(task, 0, failure.map(str::to_owned), world.now));
+            world.act();
+            world.killed().len()
+        };
+        check(&mut world, None);
+        world.update(definition("b"), false).unwrap();
+        world.settle();
+        if fails_over {
+            world.restart();
+        }
+        assert_eq!([0; 3].map(|_| check(&mut world, Some("503"))), [0, 0, 2]);
+    }
+}
+
+#[test]
+fn offers_are_declined_only_during_a_maintenance_window() {
+    let window = api::v1::Unavailability {
+        start: api::v1::TimeInfo { nanoseconds: 100_000_000_000 },
+        duration: Some(api::v1::DurationInfo { nanoseconds: 10_000_000_000 }),
+    };
+    let offer = Offer { unavailability: Some(window), ..offer("a", "", "cpus:1;mem:128;ports:[1-9]") };
+    for (secs, is_used) in [(99, true), (100, false), (109, false), (110, true)] {
+        let mut world = World::new(&[]);
+        world.update(json!([{"id": "web", "cmd": "a"}]), false).unwrap();
+        let operations = world.services.offer(&offer, Moment(secs * 1000), Uuid::nil);
+        assert_eq!(!operations.is_empty(), is_used, "at {secs} s");
+    }
+}
+
+#[test]
+fn stuck_deployments_of_one_group_block_no_other_group_and_no_deletion() {
+    let mut world = World::new(&[]);
+    let app = |id: &str, instances: usize| json!([{"id": id, "cmd": "a", "instances": instances}]);
+    world.update(app("/shop/idle", 0), false).unwrap();
+    (0..100).for_each(|n| _ = world.update(app(&format!("/shop/{n}"), 1), false).unwrap());
+    assert_eq!(world.update(app("/shop/more", 1), false), Err(Refusal::TooManyDeployments));
+    world.update(app("/bank/web", 1), false).unwrap();
+    world.remove("/shop/idle");
 }

@@ -46,6 +46,8 @@ pub(in crate::services) fn instance(id: &str) -> Instance {
         volumes: Vec::new(),
         phase: Phase::Active,
         is_wiped: false,
+        spare_since: None,
+        has_been_healthy: false,
         awaits_check: false,
         is_ready: false,
         readiness: None,
@@ -138,7 +140,7 @@ impl World {
         for effect in self.services.take_effects() {
             match effect {
                 Effect::Kill { task_id, .. } => self.told_to_end(&task_id),
-                Effect::Event(event) => self.events.push(event),
+                Effect::Event(event) | Effect::DeploymentEvent { event, .. } => self.events.push(event),
             }
         }
     }

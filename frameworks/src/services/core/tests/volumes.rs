@@ -65,3 +65,65 @@ fn volumes_of_a_running_app_cannot_change() {
         "{refused:?}"
     );
 }
+
+fn running_instances(world: &World) -> Vec<String> {
+    let instances = world.services.all[&id("/db")].instances.values();
+    instances.filter(|it| it.is_running()).map(|it| it.id.clone()).collect()
+}
+
+#[test]
+fn an_instance_never_gets_the_volume_of_one_that_was_scaled_away() {
+    for n_kept in 0..3 {
+        let mut world = World::new(&["a"]);
+        let deploy = |world: &mut World, cmd: &str, instances: usize| {
+            world.update(json!([database(cmd, instances)]), false).unwrap();
+            world.settle();
+            running_instances(world)
+        };
+        let mut others = deploy(&mut world, "a", 3);
+        let kept = vec![others.remove(n_kept)];
+        others.iter().for_each(|other| world.services.kill(other, world.now));
+        assert_eq!(deploy(&mut world, "a", 1), kept);
+        let task = world.tasks.keys().next().unwrap().clone();
+        world.tell(&task, TaskState::TaskFailed);
+        world.restart();
+        world.settle();
+        assert_eq!(running_instances(&world), kept, "after a failure");
+        assert_eq!(deploy(&mut world, "b", 1), kept, "after an upgrade");
+        deploy(&mut world, "b", 0);
+        assert_eq!(deploy(&mut world, "b", 1), kept, "after a suspension");
+        world.services.wipe(&kept[0], world.now);
+        world.act();
+        world.settle();
+        let fresh = running_instances(&world);
+        assert!(fresh.len() == 1 && fresh != kept && !others.contains(&fresh[0]), "after a wipe");
+        let all = deploy(&mut world, "b", 3);
+        assert!(others.iter().all(|other| all.contains(other)), "scaling up uses the spare volumes");
+    }
+}
+
+#[test]
+fn an_instance_waits_for_its_agent_although_a_spare_volume_is_offered() {
+    let mut world = World::new(&["a", "b"]);
+    for instances in [2, 1] {
+        let mut app = database("a", instances);
+        app["constraints"] = json!([["hostname", "UNIQUE"]]);
+        world.update(json!([app]), false).unwrap();
+        world.settle();
+    }
+    let (task, agent) = world.tasks.iter().map(|(id, it)| (id.clone(), it.agent.clone())).next().unwrap();
+    world.tell(&task, TaskState::TaskFailed);
+    world.away.insert(agent);
+    world.settle();
+    assert!(world.tasks.is_empty());
+}
+
+#[test]
+fn a_volume_is_kept_if_the_first_news_of_its_task_is_that_it_finished() {
+    let mut world = World::new(&["a"]);
+    world.update(json!([database("a", 1)]), false).unwrap();
+    let first = world.offer().remove(0);
+    world.tell(&first, TaskState::TaskFinished);
+    world.settle();
+    assert_eq!(running_instances(&world), [instance::instance_of(&first)]);
+}

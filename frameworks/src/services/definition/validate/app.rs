@@ -4,11 +4,18 @@ use std::collections::BTreeSet;
 
 use super::{Found, Invalid};
 use crate::services::definition::container::{Container, Volume};
-use crate::services::definition::{App, Network, PathId};
+use crate::services::definition::{
+    App, CHECK_TIMEOUT_MAX, LONG_LIST_MAX, Network, PathId, RequestBudget, SHORT_LIST_MAX, check_count,
+};
 
 const CHECKS: [&str; 7] = ["HTTP", "HTTPS", "TCP", "MESOS_HTTP", "MESOS_HTTPS", "MESOS_TCP", "COMMAND"];
 
-pub(in crate::services::definition) fn check(id: &PathId, app: &App) -> Result<(), Invalid> {
+pub(in crate::services::definition) fn check(
+    id: &PathId,
+    app: &App,
+    budget: &mut RequestBudget,
+) -> Result<(), Invalid> {
+    counts(app)?;
     let mut found = Found::default();
     found.id(id);
     let has_image = app.container.as_ref().is_some_and(|container| container.docker.is_some());
@@ -44,7 +51,27 @@ pub(in crate::services::definition) fn check(id: &PathId, app: &App) -> Result<(
     if let Some(executor) = app.executor_resources {
         found.amounts(executor.cpus, executor.mem, executor.disk, "/executorResources");
     }
-    found.result()
+    found.result(budget)
+}
+
+/// Checked first: other checks, and the launch, compare each element of some lists with those of others.
+fn counts(app: &App) -> Result<(), Invalid> {
+    let container = app.container.as_ref();
+    let mappings = container.and_then(|it| it.port_mappings.as_ref());
+    let of_volumes = app.persistent_volumes().map(|(_, it)| it.constraints.len()).sum::<usize>();
+    let counts = [
+        (app.constraints.len() + of_volumes, SHORT_LIST_MAX, "/constraints"),
+        (app.networks.len(), SHORT_LIST_MAX, "/networks"),
+        (app.health_checks.len(), SHORT_LIST_MAX, "/healthChecks"),
+        (app.readiness_checks.len(), SHORT_LIST_MAX, "/readinessChecks"),
+        (container.map_or(0, |it| it.volumes.len()), SHORT_LIST_MAX, "/container/volumes"),
+        (app.port_definitions.as_ref().map_or(0, Vec::len), LONG_LIST_MAX, "/portDefinitions"),
+        // Each is announced once for each network.
+        (mappings.map_or(0, Vec::len), LONG_LIST_MAX / app.networks.len().max(1), "/container/portMappings"),
+        (app.labels.len(), LONG_LIST_MAX, "/labels"),
+        (app.fetch.len(), LONG_LIST_MAX, "/fetch"),
+    ];
+    counts.into_iter().try_for_each(|(n, max, path)| check_count(n, max, path))
 }
 
 fn networks(app: &App, found: &mut Found) {
@@ -79,12 +106,19 @@ fn container(app: &App, container: &Container, found: &mut Found) {
     if let Some(docker) = &container.docker {
         found.refuse(docker.image.is_empty(), "/container/docker/image", "must not be empty");
         found.refuse(is_docker && app.gpus > 0, "/gpus", "are only for the container type MESOS");
+        for (name, is_set) in
+            [("privileged", docker.privileged), ("parameters", !docker.parameters.is_empty())]
+        {
+            let path = format!("/container/docker/{name}");
+            found.refuse(is_set && container.kind == "MESOS", path, "is only for the container type DOCKER");
+        }
         if let Some(config) = &docker.pull_config {
             let path = "/container/docker/pullConfig";
             found.refuse(is_docker, path, "is only for the container type MESOS");
             found.secret(&config.secret, &app.secrets, format_args!("{path}/secret"));
         }
     }
+    found.linux(container.linux_info.as_ref(), "/container");
     let mut paths = BTreeSet::new();
     for (n, it) in container.volumes.iter().enumerate() {
         let path = format!("/container/volumes/{n}");
@@ -140,6 +174,9 @@ fn checks(app: &App, found: &mut Found) {
             ),
         );
         found.refuse(check.interval_seconds == 0, path("intervalSeconds"), "must be greater than 0");
+        if !check.is_on_agent() {
+            timeout(check.timeout_seconds, &path("timeoutSeconds"), found);
+        }
         let protocol = check.ip_protocol.as_deref().unwrap_or("IPv4");
         found.one_of(protocol, &["IPv4", "IPv6"], path("ipProtocol"));
     }
@@ -150,6 +187,7 @@ fn checks(app: &App, found: &mut Found) {
     if let Some(check) = &app.check {
         let is_known = |it: &super::Target| it.port.is_some() || it.port_index.unwrap_or(0) < ports.len();
         found.check(check, is_known, "/check");
+        found.plain_check(check, "/check");
     }
     found.refuse(app.readiness_checks.len() > 1, "/readinessChecks", "must have at most one element");
     for (n, check) in app.readiness_checks.iter().enumerate() {
@@ -157,9 +195,18 @@ fn checks(app: &App, found: &mut Found) {
         found.one_of(&check.protocol, &["HTTP", "HTTPS"], path("protocol"));
         let is_short = check.timeout_seconds < check.interval_seconds;
         found.refuse(!is_short, path("timeoutSeconds"), "must be less than intervalSeconds");
+        timeout(check.timeout_seconds, &path("timeoutSeconds"), found);
         let has_port = ports.iter().any(|port| port.name == Some(&check.port_name));
         // The default is the first port, whatever its name.
         let is_known = has_port || (check.port_name == "http-api" && !ports.is_empty());
         found.refuse(!is_known, path("portName"), "is not the name of a port");
     }
+}
+
+fn timeout(seconds: u32, path: &str, found: &mut Found) {
+    found.refuse(
+        seconds > CHECK_TIMEOUT_MAX,
+        path,
+        format_args!("must not be greater than {CHECK_TIMEOUT_MAX}"),
+    );
 }

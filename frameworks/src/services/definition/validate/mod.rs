@@ -14,7 +14,8 @@ pub(super) use app::check as app;
 pub(super) use pod::check as pod;
 
 use super::checks::{Check, Target};
-use super::container::Persistent;
+use super::container::{LinuxInfo, Persistent};
+use super::limits::RequestBudget;
 use super::parts::{
     Constraint, Env, EnvValue, Fetch, Limit, Network, Port, ResourceLimits, Secrets, Unreachable,
     UpgradeStrategy,
@@ -22,9 +23,9 @@ use super::parts::{
 use super::{Command, PathId};
 
 /// More instances of one service are refused.
-const INSTANCES_MAX: usize = 100_000;
-/// The ids of tasks contain it, and directories have the names of tasks.
-const ID_BYTES_MAX: usize = 180;
+pub(crate) const INSTANCES_MAX: usize = 100_000;
+/// An answer names no more problems.
+const PROBLEMS_MAX: usize = 100;
 
 /// Why a definition is refused: the body of the answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
@@ -80,17 +81,54 @@ fn problem(path: String, error: impl Into<String>) -> Problem {
 
 /// The problems found so far.
 #[derive(Default)]
-struct Found(Vec<Problem>);
+struct Found {
+    problems: Vec<Problem>,
+    /// Regular expressions that are not checked yet, with their paths.
+    patterns: Vec<(String, String)>,
+}
 
 impl Found {
     fn refuse(&mut self, is_wrong: bool, path: impl Display, error: impl Display) {
-        if is_wrong {
-            self.0.push(problem(path.to_string(), error.to_string()));
+        if is_wrong && self.problems.len() < PROBLEMS_MAX {
+            self.problems.push(problem(path.to_string(), error.to_string()));
         }
     }
 
-    fn result(self) -> Result<(), Invalid> {
-        if self.0.is_empty() { Ok(()) } else { Err(Invalid::values(self.0)) }
+    fn result(mut self, budget: &mut RequestBudget) -> Result<(), Invalid> {
+        for (path, text) in std::mem::take(&mut self.patterns) {
+            if let Err(error) = budget.check_pattern(&text) {
+                self.refuse(true, path, format_args!("needs a valid regular expression: {error}"));
+                break;
+            }
+        }
+        if self.problems.is_empty() { Ok(()) } else { Err(Invalid::values(self.problems)) }
+    }
+
+    fn pattern(&mut self, text: Option<&str>, path: &str) {
+        self.refuse(text.is_none(), path, "needs a valid regular expression");
+        self.patterns.extend(text.map(|text| (path.to_owned(), text.to_owned())));
+    }
+
+    fn linux(&mut self, info: Option<&LinuxInfo>, path: &str) {
+        if let Some(ipc) = info.and_then(|it| it.ipc_info.as_ref()) {
+            self.one_of(
+                &ipc.mode,
+                &["PRIVATE", "SHARE_PARENT"],
+                format_args!("{path}/linuxInfo/ipcInfo/mode"),
+            );
+        }
+    }
+
+    /// Refuses what only a health check can do in a `check`.
+    fn plain_check(&mut self, check: &Check, path: &str) {
+        let scheme = check.http.as_ref().and_then(|it| it.scheme.as_deref());
+        for (name, is_set) in [
+            ("gracePeriodSeconds", check.grace_period_seconds.is_some()),
+            ("maxConsecutiveFailures", check.max_consecutive_failures.is_some()),
+            ("http/scheme", scheme.is_some_and(|it| it.eq_ignore_ascii_case("https"))),
+        ] {
+            self.refuse(is_set, format_args!("{path}/{name}"), "is only supported in health checks");
+        }
     }
 
     fn one_of(&mut self, value: &str, allowed: &[&str], path: impl Display) {
@@ -99,11 +137,6 @@ impl Found {
 
     fn id(&mut self, id: &PathId) {
         self.refuse(*id == PathId::root(), "/id", "must not be empty");
-        self.refuse(
-            id.as_str().len() > ID_BYTES_MAX,
-            "/id",
-            format_args!("is longer than {ID_BYTES_MAX} bytes"),
-        );
         let last = id.parts().next_back().unwrap_or_default();
         let is_reserved = matches!(last, "restart" | "tasks" | "versions");
         self.refuse(is_reserved, "/id", "must not end with restart, tasks or versions");
@@ -176,9 +209,7 @@ impl Found {
             self.one_of(&constraint.operator, &OPERATORS, &path);
             let value = constraint.value.as_deref();
             match &*constraint.operator {
-                "LIKE" | "UNLIKE" => {
-                    self.refuse(!value.is_some_and(is_expression), &path, "needs a valid regular expression");
-                }
+                "LIKE" | "UNLIKE" => self.pattern(value, &path),
                 "MAX_PER" => {
                     self.refuse(value.is_none_or(|it| it.parse::<usize>().is_err()), &path, "needs a number")
                 }
@@ -292,12 +323,11 @@ impl Found {
         self.refuse(is_less, format_args!("{path}/maxSize"), "must not be less than the size");
         for (n, constraint) in volume.constraints.iter().enumerate() {
             let is_path = constraint.field_name == "path" && constraint.operator == "LIKE";
-            let is_valid = is_path && constraint.value.as_deref().is_some_and(is_expression);
-            self.refuse(
-                !is_valid,
-                format_args!("{path}/constraints/{n}"),
-                "must be path, LIKE and a regular expression",
-            );
+            let path = format!("{path}/constraints/{n}");
+            self.refuse(!is_path, &path, "must be path, LIKE and a regular expression");
+            if is_path {
+                self.pattern(constraint.value.as_deref(), &path);
+            }
         }
     }
 
@@ -331,8 +361,4 @@ impl Found {
         };
         self.refuse(is_empty, path, "must not be empty");
     }
-}
-
-fn is_expression(text: &str) -> bool {
-    regex::RegexBuilder::new(text).size_limit(1 << 16).build().is_ok()
 }

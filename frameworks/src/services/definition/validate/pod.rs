@@ -4,12 +4,19 @@ use std::collections::BTreeSet;
 
 use super::{Found, Invalid};
 use crate::services::definition::pod::PodVolume;
-use crate::services::definition::{Command, PathId, Pod, PodContainer};
+use crate::services::definition::{
+    Command, LONG_LIST_MAX, PathId, Pod, PodContainer, RequestBudget, SHORT_LIST_MAX, check_count,
+};
 
 /// Bytes of the id of a pod and the name of a container. The ids of tasks consist of both.
 const IDS_MAX: usize = 190;
 
-pub(in crate::services::definition) fn check(id: &PathId, pod: &Pod) -> Result<(), Invalid> {
+pub(in crate::services::definition) fn check(
+    id: &PathId,
+    pod: &Pod,
+    budget: &mut RequestBudget,
+) -> Result<(), Invalid> {
+    counts(pod)?;
     let mut found = Found::default();
     found.id(id);
     let longest = pod.containers.iter().map(|it| it.name.len()).max().unwrap_or(0);
@@ -59,7 +66,27 @@ pub(in crate::services::definition) fn check(id: &PathId, pod: &Pod) -> Result<(
         ports.map(move |(n, port)| (format!("/containers/{c}/endpoints/{n}"), port))
     });
     found.ports(ports, &pod.networks);
-    found.result()
+    found.linux(pod.linux_info.as_ref(), "");
+    found.result(budget)
+}
+
+/// Checked first: other checks, and the launch, compare each element of some lists with those of others.
+fn counts(pod: &Pod) -> Result<(), Invalid> {
+    let of_volumes = pod.persistent_volumes().map(|(_, it)| it.constraints.len()).sum::<usize>();
+    let n_constraints = pod.scheduling.placement.constraints.len() + of_volumes;
+    let n_endpoints = pod.containers.iter().map(|it| it.endpoints.len()).sum();
+    let most_labels = pod.containers.iter().map(|it| it.labels.len()).max().unwrap_or(0);
+    let counts = [
+        (pod.containers.len(), SHORT_LIST_MAX, "/containers"),
+        (pod.networks.len(), SHORT_LIST_MAX, "/networks"),
+        (pod.volumes.len(), SHORT_LIST_MAX, "/volumes"),
+        (n_constraints, SHORT_LIST_MAX, "/scheduling/placement/constraints"),
+        // Each is announced once for each network.
+        (n_endpoints, LONG_LIST_MAX / pod.networks.len().max(1), "/containers/endpoints"),
+        (pod.labels.len(), LONG_LIST_MAX, "/labels"),
+        (most_labels, LONG_LIST_MAX, "/containers/labels"),
+    ];
+    counts.into_iter().try_for_each(|(n, max, path)| check_count(n, max, path))
 }
 
 fn volumes(pod: &Pod, found: &mut Found) {
@@ -107,9 +134,18 @@ fn container(pod: &Pod, container: &PodContainer, path: &str, found: &mut Found)
     if let Some(image) = &container.image {
         found.one_of(&image.kind, &["DOCKER"], format_args!("{path}/image/kind"));
         found.refuse(image.id.is_empty(), format_args!("{path}/image/id"), "must not be empty");
+        found.refuse(
+            !image.labels.is_empty(),
+            format_args!("{path}/image/labels"),
+            "have no effect on Docker images",
+        );
         if let Some(config) = &image.pull_config {
             found.secret(&config.secret, &pod.secrets, format_args!("{path}/image/pullConfig/secret"));
         }
+    }
+    found.linux(container.linux_info.as_ref(), path);
+    if let Some(check) = &container.check {
+        found.plain_check(check, &format!("{path}/check"));
     }
     for (name, check) in [("healthCheck", &container.health_check), ("check", &container.check)] {
         let Some(check) = check else { continue };

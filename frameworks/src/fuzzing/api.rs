@@ -1,0 +1,111 @@
+//! The schedulers of services and jobs in a simulation, with a store in memory and without a master.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, mpsc};
+use std::time::Duration;
+
+use api::store::{CHANGE_MAX, Change, Entry, List, NAME_MAX, Query, Store, StoreError, Version};
+use auth::{Acls, Rights};
+use libprocess::Future;
+use libprocess::http::{Body, Method};
+use libprocess::sim::{Seed, SimNode, Simulation};
+
+use crate::host::{Options, Seat};
+use crate::services::definition::length_of;
+use crate::{jobs, services};
+
+/// Refuses what the store of the masters refuses.
+#[derive(Default)]
+pub(super) struct MemoryStore(Mutex<BTreeMap<String, String>>);
+
+impl MemoryStore {
+    pub(super) fn entries(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
+        self.0.lock().expect("no user of the store panics")
+    }
+}
+
+impl Store for MemoryStore {
+    fn list(&self, query: Query) -> Future<Result<List, StoreError>> {
+        let entry = |(name, value): (&String, &String)| {
+            (name.clone(), Entry { version: Version(1), value: value.clone() })
+        };
+        let entries =
+            self.entries().iter().filter(|(name, _)| name.starts_with(&query.prefix)).map(entry).collect();
+        Future::ready(Ok(List { version: Version(1), entries, room: None }))
+    }
+
+    fn change(&self, change: Change) -> Future<Result<Version, StoreError>> {
+        if change.set.keys().any(|name| name.len() > NAME_MAX) || length_of(&change) > CHANGE_MAX {
+            return Future::ready(Err(StoreError::Refused("the change is too large".to_owned())));
+        }
+        let mut entries = self.entries();
+        change.delete.iter().for_each(|name| _ = entries.remove(name));
+        entries.extend(change.set);
+        Future::ready(Ok(Version(1)))
+    }
+}
+
+pub(super) struct Api {
+    pub(super) store: Arc<MemoryStore>,
+    /// Applies to the anonymous client, from the next restart on.
+    pub(super) acls: Option<Arc<Acls>>,
+    simulation: Simulation,
+    node: SimNode,
+}
+
+impl Api {
+    pub(super) fn new() -> Api {
+        Api::start(Arc::default(), None)
+    }
+
+    fn start(store: Arc<MemoryStore>, acls: Option<Arc<Acls>>) -> Api {
+        let mut simulation = Simulation::new(Seed(1));
+        simulation.log_nothing();
+        let node = simulation.node(([10, 0, 0, 1], 8080).into());
+        let options = || {
+            let acls = acls.clone();
+            Options {
+                seat: Seat::Alone("master@10.0.0.2:5050".parse().expect("it names a master"), None),
+                store: store.clone(),
+                url: String::new(),
+                admit: Box::new(move |request| {
+                    Future::ready(Ok((request, Rights::named(acls.clone(), None))))
+                }),
+                told: Box::new(|_| {}),
+            }
+        };
+        simulation.spawn(node, services::ID, services::Host::new(options(), None)).expect("the id is free");
+        simulation.spawn(node, jobs::ID, jobs::Host::new(options(), ())).expect("the id is free");
+        simulation.settle();
+        Api { store, acls, simulation, node }
+    }
+
+    /// New schedulers load what is stored.
+    pub(super) fn restart(&mut self) {
+        *self = Api::start(self.store.clone(), self.acls.clone());
+    }
+
+    pub(super) fn stored_bytes(&self) -> usize {
+        self.store.entries().values().map(String::len).sum()
+    }
+
+    /// The status and the body of the answer. Paths below `/v2` are those of services, all others those of jobs.
+    pub(super) fn send(&mut self, method: Method, path: &str, body: String) -> (u16, String) {
+        let host = if path.starts_with("/v2") { services::ID } else { jobs::ID };
+        let (sender, answers) = mpsc::channel();
+        let answer = self.simulation.request(self.node, method, &format!("/{host}{path}"), body);
+        answer.settled(move |answer| _ = sender.send(answer));
+        let mut answer = None;
+        let waited = self.simulation.run_until(Duration::from_secs(60), |_| {
+            answer = answers.try_recv().ok();
+            answer.is_some()
+        });
+        waited.expect("the request is answered");
+        let response = answer.and_then(Result::ok).expect("the request is not dropped");
+        let text = match &response.body {
+            Body::Bytes(text) => String::from_utf8_lossy(text).into_owned(),
+            _ => String::new(),
+        };
+        (response.status.as_u16(), text)
+    }
+}

@@ -1,0 +1,214 @@
+//! Makes requests from a fuzzer's bytes: a valid request, in which some values are replaced or multiplied.
+
+use libprocess::http::Method;
+use serde_json::{Value, json};
+
+use crate::services::definition::length_of;
+
+/// Paths that show everything that is stored.
+pub(super) const READS: [&str; 9] = [
+    "/v2/groups?embed=group.groups&embed=group.apps.tasks&embed=group.pods",
+    "/v2/apps?embed=apps.taskStats",
+    "/v2/pods/::status",
+    "/v2/deployments",
+    "/v2/queue",
+    "/v2/views/apps",
+    "/v1/jobs?embed=schedules&embed=activeRuns&embed=history",
+    "/v1/scheduler/jobs",
+    "/v1/scheduler/graph/csv",
+];
+
+/// One mutation adds at most about so many bytes.
+const GROWTH_MAX: usize = 1 << 17;
+const COUNTS: [usize; 10] = [1, 2, 3, 16, 31, 65, 101, 400, 1001, 5000];
+/// Strings are made of a prefix and a repeated piece.
+const PREFIXES: [&str; 8] = ["", "", "", "/", "(?i)", "R/", "0 0 ", "PT"];
+const PIECES: [&str; 22] = [
+    "a",
+    "a/",
+    "../",
+    "/g",
+    "a.",
+    "é",
+    "\"",
+    "\u{0}",
+    r"[\s\S]",
+    r"\pL",
+    r"\w{99}",
+    "(",
+    "(a*)",
+    ".{0,99}",
+    "a|",
+    "1,",
+    "9",
+    "* ",
+    "a==b,",
+    "LIKE",
+    "PST",
+    "9999-12-30T00:00:00Z/P9999Y",
+];
+const FIELDS: [&str; 16] = [
+    "id",
+    "apps",
+    "groups",
+    "pods",
+    "dependencies",
+    "version",
+    "scaleBy",
+    "uris",
+    "ports",
+    "ipAddress",
+    "networks",
+    "parents",
+    "owner",
+    "schedules",
+    "container",
+    "extra",
+];
+const PARAMETERS: [&str; 9] =
+    ["label", "embed", "filter", "sort", "force", "dryRun", "partialUpdate", "arguments", "any"];
+
+pub(super) struct Generator<'a>(std::slice::Iter<'a, u8>);
+
+impl<'a> Generator<'a> {
+    pub(super) fn new(input: &'a [u8]) -> Generator<'a> {
+        Generator(input.iter())
+    }
+
+    /// A number below `n`. 0 when the input is used up.
+    fn below(&mut self, n: usize) -> usize {
+        self.0.next().map_or(0, |byte| usize::from(*byte) % n)
+    }
+
+    fn pick<T: Copy>(&mut self, from: &[T]) -> T {
+        from[self.below(from.len())]
+    }
+
+    /// Method, path and body. `None` when the input is used up.
+    pub(super) fn request(&mut self) -> Option<(Method, String, String)> {
+        self.0.as_slice().first()?;
+        let (method, path, mut body) = self.valid_request();
+        for _ in 0..self.below(3) {
+            self.mutate(&mut body);
+        }
+        let path = match self.below(8) {
+            0..=3 => format!("{path}?force={}", path.starts_with("/v2") && method != Method::GET),
+            4 => format!("{path}?{}={}", self.pick(&PARAMETERS), crate::store::encoded(&self.text())),
+            5 => format!("{path}/{}", crate::store::encoded(&self.text())),
+            _ => path.to_owned(),
+        };
+        Some((method, path, body.to_string()))
+    }
+
+    fn valid_request(&mut self) -> (Method, &'static str, Value) {
+        let app = |id: &str| {
+            json!({
+                "id": id, "cmd": "x", "instances": 0, "dependencies": ["../db"], "constraints": [["rack", "LIKE", "r.*"]],
+                "labels": {"a": "b"}, "env": {"A": "1"}, "portDefinitions": [{"port": 0}], "healthChecks": [{}],
+            })
+        };
+        let pod = json!({
+            "id": "/g/pod", "networks": [{"name": "n"}],
+            "containers": [{"name": "c", "exec": {"command": {"shell": "x"}}, "endpoints": [{"name": "e"}]}],
+            "volumes": [{"name": "v", "persistent": {"size": 1, "constraints": [["path", "LIKE", ".*"]]}}],
+        });
+        let group = json!({
+            "id": "/g", "dependencies": ["/db"], "apps": [app("a")], "groups": [{"id": "h", "apps": [app("b")]}],
+        });
+        let schedule = json!({"id": "s", "cron": "0 */5 * * *", "timezone": "Australia/Lord_Howe"});
+        let placement = json!({"constraints": [{"attribute": "rack", "operator": "LIKE", "value": "r.*"}]});
+        let job = json!({
+            "id": "j", "schedules": [schedule],
+            "run": {"cmd": "x", "cpus": 1, "mem": 32, "disk": 0, "placement": placement},
+        });
+        let chronos = json!({
+            "name": "j", "command": "x", "schedule": "R//PT1S", "epsilon": "PT1M", "owner": "o",
+            "constraints": [["rack", "LIKE", "r.*"]],
+        });
+        match self.below(20) {
+            0 => (Method::POST, "/v2/apps", app("/g/a")),
+            1 => (Method::PUT, "/v2/apps", json!([app("/g/a"), {"id": "/db", "cmd": "x"}])),
+            2 => (Method::PUT, "/v2/apps/g/a", app("/g/a")),
+            3 | 4 => (Method::PUT, "/v2/groups", group),
+            5 => (Method::PUT, "/v2/groups", json!({"id": "/g"})),
+            6 => (Method::PUT, "/v2/groups/g", json!({"scaleBy": 2})),
+            7 => (Method::PUT, "/v2/groups", json!({"version": "2100-01-01T00:00:00.000Z"})),
+            8 => (Method::POST, "/v2/pods", pod),
+            9 => (
+                Method::DELETE,
+                self.pick(&["/v2/groups/g", "/v2/apps/db", "/v2/pods/g/pod", "/v1/jobs/j"]),
+                Value::Null,
+            ),
+            10 => (Method::POST, "/v2/tasks/delete", json!({"ids": ["a"]})),
+            11 | 12 => (Method::POST, "/v0/scheduled-jobs", job),
+            13 => (Method::PUT, "/v1/jobs/j/schedules/s", schedule),
+            14 => (Method::POST, "/v1/jobs/j/runs", json!({"env": {"A": "1"}, "placement": placement})),
+            15 | 16 => (Method::POST, "/v1/scheduler/iso8601", chronos),
+            17 => (
+                Method::POST,
+                "/v1/scheduler/dependency",
+                json!({"name": "k", "command": "x", "parents": ["j"]}),
+            ),
+            _ => {
+                let paths =
+                    ["/v2/apps", "/v2/groups", "/v2/views/apps", "/v1/jobs", "/v1/scheduler/jobs/search"];
+                (Method::GET, self.pick(&paths), Value::Null)
+            }
+        }
+    }
+
+    fn text(&mut self) -> String {
+        format!("{}{}", self.pick(&PREFIXES), self.pick(&PIECES).repeat(self.pick(&COUNTS)))
+    }
+
+    /// Changes this value, or one within it.
+    fn mutate(&mut self, value: &mut Value) {
+        let descends = self.below(4) > 0;
+        match value {
+            Value::Object(object) if descends && !object.is_empty() => {
+                let n = self.below(object.len());
+                object.values_mut().nth(n).into_iter().for_each(|inner| self.mutate(inner));
+            }
+            Value::Array(list) if descends && !list.is_empty() => {
+                let n = self.below(list.len());
+                self.mutate(&mut list[n]);
+            }
+            Value::Object(object) => _ = object.insert(self.pick(&FIELDS).to_owned(), self.any_value()),
+            Value::Array(list) => {
+                let Some(first) = list.first().cloned() else { return };
+                let (n, is_chain) =
+                    (self.pick(&COUNTS).min(GROWTH_MAX / length_of(&first)), self.below(2) == 0);
+                list.extend((0..n).map(|n| numbered(&first, n, is_chain)));
+            }
+            Value::String(text) if descends => *text = self.text(),
+            _ => *value = self.any_value(),
+        }
+    }
+
+    fn any_value(&mut self) -> Value {
+        match self.below(6) {
+            0 => Value::Null,
+            1 => self.pick(&[0, 1, 65_536, 100_000, u64::MAX]).into(),
+            2 => self.pick(&[-1.0, 1e-300, 0.5, 1e308]).into(),
+            3 => (0..self.pick(&[1, 60, 124, 125, 126, 200]))
+                .fold(json!(1), |inner, _| Value::Array(vec![inner])),
+            4 => {
+                (0..self.pick(&[1, 30, 62])).fold(json!([]), |inner, _| json!([{"id": "a", "groups": inner}]))
+            }
+            _ => self.text().into(),
+        }
+    }
+}
+
+/// A copy with an id or name of its own. In a chain it depends on the copy before it.
+fn numbered(original: &Value, n: usize, is_chain: bool) -> Value {
+    let mut copy = original.clone();
+    for key in ["id", "name"] {
+        let Some(name) = original[key].as_str() else { continue };
+        copy[key] = format!("{name}{}", n + 1).into();
+        if is_chain && copy.get("dependencies").is_some() {
+            copy["dependencies"] = json!([format!("{name}{n}")]);
+        }
+    }
+    copy
+}

@@ -1,0 +1,250 @@
+//! A short run of the fuzz target, and what the two APIs do with requests that are too large, unknown or destructive.
+
+use std::sync::Arc;
+
+use rand::{RngCore, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+use serde_json::{Value, json};
+
+use super::*;
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
+
+/// `FUZZ_INPUTS` sets the number of inputs, for a longer run without a nightly compiler.
+#[test]
+fn generated_requests_stay_within_the_limits() {
+    for seed in 0..std::env::var("FUZZ_INPUTS").map_or(100, |n| n.parse().unwrap()) {
+        let mut input = [0; 256];
+        Xoshiro256PlusPlus::seed_from_u64(seed).fill_bytes(&mut input);
+        services_and_jobs(&input);
+    }
+}
+
+impl Api {
+    /// `request` is the method and the path. Returns the body of the answer.
+    #[track_caller]
+    fn check(&mut self, request: &str, body: Value, expected: u16) -> String {
+        let (method, path) = request.split_once(' ').unwrap();
+        let (status, answer) = self.send(method.parse().unwrap(), path, body.to_string());
+        assert_eq!(status, expected, "{request}: {}", quoted(&answer));
+        answer
+    }
+
+    fn get(&mut self, path: &str) -> Value {
+        serde_json::from_str(&self.check(&format!("GET {path}"), Value::Null, 200)).unwrap()
+    }
+
+    /// The ids of all apps, and then of all pods.
+    fn ids(&mut self) -> String {
+        let lists = [self.get("/v2/apps")["apps"].take(), self.get("/v2/pods")];
+        let ids = lists.iter().flat_map(|list| list.as_array().unwrap()).map(|it| it["id"].as_str().unwrap());
+        ids.collect::<Vec<_>>().join(" ")
+    }
+}
+
+fn with(mut definition: Value, more: Value) -> Value {
+    more.as_object().unwrap().iter().for_each(|(name, value)| definition[name] = value.clone());
+    definition
+}
+
+fn app(id: &str) -> Value {
+    json!({"id": id, "cmd": "x", "instances": 0})
+}
+
+fn pod(id: &str) -> Value {
+    json!({"id": id, "scaling": {"instances": 0}, "containers": [{"name": "c", "exec": {"command": {"shell": "x"}}}]})
+}
+
+fn job(id: &str) -> Value {
+    json!({"id": id, "run": {"cmd": "x", "cpus": 1, "mem": 32, "disk": 0}})
+}
+
+fn costly_constraints() -> Value {
+    json!({"constraints": [["hostname", "LIKE", format!("(?i){}", r"[\s\S]".repeat(400))]]})
+}
+
+#[test]
+fn what_is_too_large_is_refused_and_not_stored() {
+    let chain =
+        (0..300).map(|n| with(app(&format!("/a{}", n + 1)), json!({"dependencies": [format!("/a{n}")]})));
+    let pattern = |n| with(app(&format!("/a{n}")), json!({"constraints": [["a", "LIKE", format!("r{n}")]]}));
+    let chronos = json!({"name": "a", "command": "x", "schedule": "R//PT1H"});
+    let mut api = Api::new();
+    for (request, body, status, why) in [
+        ("PUT /v2/groups", json!({"id": "/a".repeat(5000)}), 422, "longer than 180"),
+        ("POST /v2/apps", app(&"/a".repeat(70)), 422, "more than 32 parts"),
+        ("POST /v2/apps", with(app("/a"), costly_constraints()), 422, "with (?i)"),
+        (
+            "POST /v2/apps",
+            with(app("/a"), json!({"healthChecks": vec![json!({}); 101]})),
+            422,
+            "more than 100",
+        ),
+        ("POST /v2/apps", with(app("/a"), json!({"healthChecks": [{"timeoutSeconds": 601}]})), 422, "600"),
+        ("PUT /v2/apps", chain.collect(), 422, "200 steps"),
+        ("PUT /v2/apps", (0..1100).map(pattern).collect(), 422, "together exceed"),
+        ("PUT /v2/apps", json!(vec![json!([]); 200_001]), 413, "200000 objects"),
+        ("POST /v1/jobs", job(&"a".repeat(600)), 422, "200 bytes"),
+        ("POST /v1/jobs", with(job("a"), json!({"description": "a".repeat(300_000)})), 422, "longer than"),
+        ("POST /v1/scheduler/iso8601", with(chronos, costly_constraints()), 400, "with (?i)"),
+    ] {
+        let answer = api.check(request, body, status);
+        assert!(answer.contains(why), "{request}: {}", quoted(&answer));
+        assert_eq!(api.stored_bytes(), 0, "{request}");
+    }
+}
+
+#[test]
+fn a_client_is_authorized_before_its_definition_is_read() {
+    let mut api = Api::new();
+    let limit_to = |api: &mut Api, list: &str, objects: &str, allowed: &[&str]| {
+        let entry = |entity: Value| json!({"principals": {"type": "ANY"}, objects: entity});
+        let allowed = allowed.iter().map(|it| entry(json!({"values": [it]})));
+        let entries: Value = allowed.chain([entry(json!({"type": "NONE"}))]).collect();
+        api.acls = Some(Arc::new(json!({list: entries}).to_string().parse().unwrap()));
+        api.restart();
+    };
+    limit_to(&mut api, "deploy_services", "groups", &["/shop"]);
+    let invalid = with(app("/bank/a"), costly_constraints());
+    api.check("POST /v2/apps", invalid.clone(), 403);
+    api.check("PUT /v2/apps/bank/a", invalid.clone(), 403);
+    api.check("PUT /v2/apps", json!([invalid]), 403);
+    api.check("PUT /v2/groups/bank", json!({"apps": [invalid]}), 403);
+    api.check("POST /v2/pods", invalid, 403);
+    limit_to(&mut api, "run_tasks", "users", &[]);
+    for path in ["/v2/apps", "/v1/jobs", "/v1/scheduler/iso8601"] {
+        assert_eq!(api.send(Method::POST, path, "no JSON".to_owned()).0, 403, "{path}");
+    }
+}
+
+#[test]
+fn a_deep_group_that_an_older_release_stored_is_dropped() {
+    let mut api = Api::new();
+    let groups = json!({"groups": {"/a".repeat(5000): {}, "/shop": {}}, "removed": []});
+    api.store.entries().insert("services:groups".to_owned(), groups.to_string());
+    api.restart();
+    let root = api.get("/v2/groups");
+    assert_eq!((&root["groups"][0]["id"], &root["groups"][1]), (&json!("/shop"), &Value::Null));
+}
+
+#[test]
+fn a_deployment_may_be_longer_than_a_change_of_the_store() {
+    let mut api = Api::new();
+    let apps = (0..40).map(|n| with(app(&format!("/g/a{n}")), json!({"cmd": "\"".repeat(30_000)})));
+    api.check("PUT /v2/apps", apps.collect(), 200);
+    // It keeps the old definitions, and does not end without agents.
+    api.check(
+        "PUT /v2/apps",
+        (0..40).map(|n| json!({"id": format!("/g/a{n}"), "instances": 1})).collect(),
+        200,
+    );
+    api.restart();
+    assert_eq!(api.get("/v2/deployments")[0]["affectedApps"].as_array().map(Vec::len), Some(40));
+    api.check("DELETE /v2/groups/g?force=true", Value::Null, 200);
+    assert!(api.stored_bytes() < 1 << 20, "only a part of the deleted definitions is kept");
+}
+
+#[test]
+fn a_put_of_a_group_deletes_only_apps_that_its_lists_leave_out() {
+    let (all, pods) = ("/s/d/db /s/d/e/x /s/web", "/s/cache /s/d/pod");
+    for (body, apps) in [
+        (json!({}), all),
+        (json!({"apps": null, "pods": []}), all),
+        (json!({"apps": []}), "/s/d/db /s/d/e/x"),
+        (json!({"groups": []}), "/s/web"),
+        (json!({"groups": [{"id": "d"}]}), all),
+        (json!({"groups": [{"id": "d/e"}]}), all),
+        (json!({"groups": [{"id": "d", "apps": []}]}), "/s/d/e/x /s/web"),
+        (json!({"groups": [{"id": "d", "groups": []}]}), "/s/d/db /s/web"),
+    ] {
+        let mut api = Api::new();
+        api.check("PUT /v2/apps", all.split(' ').map(app).collect(), 200);
+        pods.split(' ').for_each(|id| _ = api.check("POST /v2/pods", pod(id), 201));
+        api.check("PUT /v2/groups/s", body.clone(), 200);
+        assert_eq!(api.ids(), format!("{apps} {pods}"), "{body}");
+    }
+}
+
+#[test]
+fn nothing_is_deleted_by_the_way() {
+    let mut api = Api::new();
+    api.check("POST /v2/apps", app("/s/busy"), 201);
+    let then = json!({"version": serde_json::from_str::<Value>(&api.check("POST /v2/apps", app("/s/web"), 201)).unwrap()["version"]});
+    api.check("POST /v2/pods", pod("/s/pod"), 201);
+    api.check("POST /v2/apps", app("/s/later"), 201);
+    api.check("PUT /v2/apps", json!([app("/s/pod")]), 422);
+    api.check("PUT /v2/groups/s", json!({"id": "/", "groups": []}), 422);
+    api.check("PUT /v2/groups/s", then.clone(), 200);
+    assert_eq!(api.ids(), "/s/busy /s/web /s/pod");
+    (0..25).for_each(|n| _ = api.check("PUT /v2/apps/s/busy", json!({"cmd": format!("x{n}")}), 200));
+    assert!(api.check("PUT /v2/groups/s", then, 404).contains("/s/busy"));
+    assert_eq!(api.ids(), "/s/busy /s/web /s/pod");
+}
+
+#[test]
+fn a_rollback_deletes_no_data() {
+    let mut api = Api::new();
+    let first: Value = serde_json::from_str(&api.check("POST /v2/apps", app("/web"), 201)).unwrap();
+    let volumes = json!([{"containerPath": "data", "mode": "RW", "persistent": {"size": 1}}]);
+    api.check(
+        "POST /v2/apps",
+        json!({"id": "/db", "cmd": "x", "container": {"type": "MESOS", "volumes": volumes}}),
+        201,
+    );
+    let at = &first["version"];
+    let instance = json!({
+        "id": "db.instance-1", "launches": 2, "agentId": "a", "host": "h", "role": "marathon", "version": at, "config": at,
+        "stagedAt": at, "tasks": [], "volumes": [{"containerPath": "data", "uuid": "u", "persistenceId": "p"}],
+    });
+    let stored = json!({"service": "/db", "instance": instance}).to_string();
+    api.store.entries().insert("services:db.instance-1".to_owned(), stored);
+    api.restart();
+    let deployment = api.get("/v2/deployments")[0]["id"].as_str().unwrap().to_owned();
+    assert!(
+        api.check(&format!("DELETE /v2/deployments/{deployment}"), Value::Null, 409)
+            .contains("delete /db first")
+    );
+    assert!(api.check("PUT /v2/groups?force=true", json!({"version": at}), 409).contains("delete /db first"));
+}
+
+#[test]
+fn fields_and_parameters_are_honoured_or_refused_by_name() {
+    let mut api = Api::new();
+    let defaults = json!({"storeUrls": [], "taskRateLimit": null, "tasksRunning": 1, "ipAddress": null});
+    api.check("POST /v2/apps?force=False", with(app("/a"), defaults), 201);
+    api.check("POST /v1/jobs", job("a"), 201);
+    let docker = |more| json!({"container": {"docker": with(json!({"image": "i"}), more)}});
+    for (request, body, status, name) in [
+        ("DELETE /v2/apps/a?dryRun=true", Value::Null, 400, "dryRun"),
+        ("DELETE /v2/apps/a?force=yes", Value::Null, 400, "force"),
+        ("GET /v2/apps?embed=apps.taks&embed=apps.tasks", Value::Null, 400, "embed"),
+        ("GET /v2/tasks?status=failed", Value::Null, 400, "status"),
+        ("GET /v2/views/apps?sort=colour", Value::Null, 400, "sort"),
+        ("POST /v2/info", Value::Null, 405, "POST"),
+        ("PUT /v2/apps/a", json!({"instnaces": 0}), 422, "/instnaces"),
+        ("PUT /v2/apps/a", json!({"id": "/b"}), 422, "/id"),
+        ("PUT /v2/apps/a", json!({"healthChecks": [{"interval": 5}]}), 422, "/healthChecks/0/interval"),
+        ("PUT /v2/apps/a", docker(json!({"network": "NONE"})), 422, "/container/docker/network"),
+        (
+            "POST /v2/pods",
+            with(pod("/p"), json!({"scaling": {"maxInstances": 2}})),
+            422,
+            "/scaling/maxInstances",
+        ),
+        ("PUT /v2/groups", json!({"groups": [{"id": "g", "scaleBy": 2}]}), 422, "/groups/0/scaleBy"),
+        ("PUT /v2/groups/none", json!({"scaleBy": 2}), 404, "/none"),
+        ("POST /v2/tasks/delete", json!({"ids": [], "wipe": true}), 422, "/wipe"),
+        ("DELETE /v1/jobs/a?dryRun=true", Value::Null, 400, "dryRun"),
+        ("POST /v1/jobs/a/schedules", json!({"cron": "* * * * *", "enable": false}), 422, "enable"),
+    ] {
+        let answer = api.check(request, body, status);
+        assert!(answer.contains(name), "{request}: {answer}");
+    }
+    // Clients send back what they got.
+    let answered = api.get("/v2/apps/a")["app"].take();
+    api.check("PUT /v2/apps/a", answered, 200);
+    let answered = api.get("/v2/groups");
+    api.check("PUT /v2/groups", answered, 200);
+    assert!(api.get("/v1/jobs/a?historySummary=true")["historySummary"].is_object());
+}

@@ -1,0 +1,53 @@
+//! The query parameters of each path.
+
+use libprocess::http::Method;
+
+use crate::host::Parameter::{self, Flag, Number, Text, Word};
+
+/// Overrides deployments. Accepted with every change: where no deployment is in the way, there is nothing to override.
+const FORCE: Parameter = Flag("force");
+const EMBED: Parameter = Word(
+    "embed",
+    &[
+        "tasks",
+        "counts",
+        "count",
+        "deployments",
+        "readiness",
+        "lastTaskFailure",
+        "failures",
+        "taskStats",
+        "apps",
+        "pods",
+        "groups",
+    ],
+);
+const STATES: &[&str] = &["running", "staging"];
+const NETWORKS: Parameter = Text("containerNetworks");
+
+/// `path` is below `/v2`.
+pub(super) fn of(path: &[&str], method: &Method) -> &'static [Parameter] {
+    match (path, method) {
+        (["apps"], &Method::GET) => &[Text("id"), Text("cmd"), Text("label"), EMBED],
+        (["apps", _, .., "tasks"] | ["apps", _, .., "tasks", _], &Method::GET) => &[Text("host"), NETWORKS],
+        (["apps", _, .., "tasks"] | ["apps", _, .., "tasks", _], &Method::DELETE) => {
+            &[Text("host"), Flag("scale"), Flag("wipe"), FORCE]
+        }
+        (["apps" | "groups", ..], &Method::GET) => &[EMBED],
+        (["apps", ..], &Method::PUT | &Method::PATCH) => &[Flag("partialUpdate"), FORCE],
+        (["groups", ..], &Method::PUT | &Method::POST) => &[Flag("partialUpdate"), Flag("dryRun"), FORCE],
+        (["tasks"], _) => &[Word("status", STATES), Word("status[]", STATES), NETWORKS],
+        (["tasks", "delete"], _) => &[Flag("scale"), Flag("wipe"), FORCE],
+        (["pods", ..], &Method::DELETE) if path.iter().any(|part| part.contains("::")) => {
+            &[Flag("wipe"), FORCE]
+        }
+        (["queue"], _) => &[Word("embed", &["lastUnusedOffers"])],
+        // Plans are always in the light format.
+        (["events"], _) => &[Text("event_type"), Word("plan-format", &["light"])],
+        // `abdicate` says why these are refused.
+        (["leader"], &Method::DELETE) => &[Text("backup"), Text("restore")],
+        (["views", ..], _) => &[Text("filter"), Text("sort"), Number("from"), Number("rows")],
+        (_, &Method::GET | &Method::HEAD) => &[],
+        _ => &[FORCE],
+    }
+}

@@ -1,0 +1,133 @@
+//! Limits of definitions and requests. They are checked before any work that grows faster than the request.
+
+use std::collections::BTreeSet;
+
+use api::pattern::{Budget, Pattern, PatternError};
+use libprocess::quoted;
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use super::Invalid;
+
+/// The longest definition of an app or pod, as JSON.
+const DEFINITION_BYTES_MAX: usize = 64 << 10;
+/// The most apps, pods and groups in one request.
+const DEFINITIONS_MAX: usize = 10_000;
+/// The length of all definitions of one request, with their defaults.
+const REQUEST_BYTES_MAX: usize = 16 << 20;
+/// For the different regular expressions of one request: about 900 short ones.
+const PATTERN_BUDGET: usize = 128 << 10;
+/// The largest compiled regular expression, in bytes.
+const PATTERN_BYTES_MAX: usize = 64 << 10;
+/// The most constraints, health checks, networks, containers or volumes of one definition.
+pub(crate) const SHORT_LIST_MAX: usize = 100;
+/// The most ports, dependencies, labels or downloads of one definition.
+pub(crate) const LONG_LIST_MAX: usize = 1_000;
+/// The longest timeout of a check that the scheduler runs, in seconds. A check holds a thread for that time.
+pub(crate) const CHECK_TIMEOUT_MAX: u32 = 600;
+
+/// What one request may still use.
+pub(crate) struct RequestBudget {
+    patterns: Budget,
+    valid_patterns: BTreeSet<String>,
+    n_definitions: usize,
+    n_bytes: usize,
+}
+
+impl Default for RequestBudget {
+    fn default() -> RequestBudget {
+        let patterns = Budget::new(PATTERN_BUDGET);
+        RequestBudget { patterns, valid_patterns: BTreeSet::new(), n_definitions: 0, n_bytes: 0 }
+    }
+}
+
+impl RequestBudget {
+    /// Counts a complete definition of an app, pod or group.
+    pub(crate) fn charge(&mut self, definition: &impl Serialize) -> Result<(), Invalid> {
+        self.n_bytes += checked_length(definition)?;
+        self.n_definitions += 1;
+        if self.n_definitions > DEFINITIONS_MAX || self.n_bytes > REQUEST_BYTES_MAX {
+            let why = format!(
+                "a request can have at most {DEFINITIONS_MAX} apps, pods and groups, of {REQUEST_BYTES_MAX} bytes in all; send it in parts"
+            );
+            return Err(Invalid::value("/", why));
+        }
+        Ok(())
+    }
+
+    /// Checks the regular expression of a constraint.
+    pub(crate) fn check_pattern(&mut self, text: &str) -> Result<(), PatternError> {
+        if !self.valid_patterns.contains(text) {
+            self.patterns.parse(text)?.measure(PATTERN_BYTES_MAX)?;
+            self.valid_patterns.insert(text.to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// Compiles the regular expression of a stored constraint.
+pub(crate) fn compile_pattern(text: &str) -> Result<Pattern, PatternError> {
+    Budget::new(PATTERN_BUDGET).parse(text)?.compile(PATTERN_BYTES_MAX)
+}
+
+/// The bytes of a value as JSON.
+pub(crate) fn length_of(value: &impl Serialize) -> usize {
+    serde_json::to_vec(value).map_or(0, |text| text.len())
+}
+
+pub(super) fn checked_length(definition: &impl Serialize) -> Result<usize, Invalid> {
+    match length_of(definition) {
+        length @ ..=DEFINITION_BYTES_MAX => Ok(length),
+        _ => Err(Invalid::value("/", format!("must not be longer than {DEFINITION_BYTES_MAX} bytes"))),
+    }
+}
+
+pub(crate) fn check_count(n: usize, max: usize, path: &str) -> Result<(), Invalid> {
+    if n > max {
+        Err(Invalid::value(path, format!("must not have more than {max} elements")))
+    } else {
+        Ok(())
+    }
+}
+
+/// Whether a value asks for nothing. Clients send such values for every field that they know, also for those of other versions.
+pub(crate) fn is_blank(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(false) => true,
+        Value::String(text) => text.is_empty(),
+        Value::Array(list) => list.is_empty(),
+        Value::Object(object) => object.values().all(is_blank),
+        Value::Bool(true) | Value::Number(_) => false,
+    }
+}
+
+fn unknown(path: &str) -> Invalid {
+    Invalid::value(quoted(path).to_string(), "is not supported; check the spelling, or leave the field out")
+}
+
+/// Refuses the first field that is neither `known` nor blank.
+pub(crate) fn refuse_other_fields(object: &Map<String, Value>, known: &[&str]) -> Result<(), Invalid> {
+    let other = object.iter().find(|(name, value)| !known.contains(&name.as_str()) && !is_blank(value));
+    other.map_or(Ok(()), |(name, _)| Err(unknown(&format!("/{name}"))))
+}
+
+/// Refuses the first field of `given` that is not blank and was lost when it was deserialized as `read`.
+pub(crate) fn refuse_lost_fields(given: &Value, read: &impl Serialize) -> Result<(), Invalid> {
+    fn find(given: &Value, kept: &Value) -> Option<String> {
+        match (given, kept) {
+            (Value::Object(given), Value::Object(kept)) => given.iter().find_map(|(name, value)| {
+                let below = match kept.get(name) {
+                    Some(kept) => find(value, kept),
+                    None => (!is_blank(value)).then(String::new),
+                };
+                Some(format!("/{name}{}", below?))
+            }),
+            (Value::Array(given), Value::Array(kept)) => {
+                let mut pairs = given.iter().zip(kept).enumerate();
+                pairs.find_map(|(n, (given, kept))| Some(format!("/{n}{}", find(given, kept)?)))
+            }
+            _ => None,
+        }
+    }
+    find(given, &serde_json::to_value(read).unwrap_or_default()).map_or(Ok(()), |path| Err(unknown(&path)))
+}
