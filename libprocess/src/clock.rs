@@ -1,7 +1,7 @@
 //! Timers, and a clock that tests can pause and advance.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,30 @@ use crate::panic::{catch_panic, discard};
 use crate::time::Time;
 
 type Thunk = Box<dyn FnOnce() + Send>;
+
+/// The longest sleep of the task that fires timers.
+const WAKE_INTERVAL: Duration = Duration::from_secs(1);
+/// A node that has not run for this long was stalled. Longer than [`WAKE_INTERVAL`], because an idle node sleeps.
+pub(crate) const STALL_MIN: Duration = Duration::from_millis(1_500);
+
+/// The periods of 1.5 s or more in which a node did not run: it was stopped, frozen, swapped out or starved of CPU.
+/// Compare two values to learn whether there was a stall between them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stalls {
+    /// Their sum. It may be up to a second too long for each stall.
+    pub total: Duration,
+    /// When the latest one ended, by the node's clock.
+    pub last_end: Option<Time>,
+}
+
+impl Stalls {
+    /// Records that the node runs `now`, and has not run for `pause` before.
+    pub(crate) fn record(&mut self, pause: Duration, now: Time) {
+        if pause >= STALL_MIN {
+            *self = Stalls { total: self.total + pause, last_end: Some(now) };
+        }
+    }
+}
 
 /// Identifies the process that owns a timer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -118,22 +142,24 @@ impl Drop for ProcessTimers {
 pub struct Timer {
     table: Weak<Mutex<TimerTable>>,
     key: (Time, u64),
+    /// Set for a [timeout](crate::Context::timeout), which may go on under another key. True while it may still fire.
+    pub(crate) pending: Option<Arc<AtomicBool>>,
 }
 
 impl Timer {
     pub(crate) fn new(table: &Arc<Mutex<TimerTable>>, key: (Time, u64)) -> Timer {
-        Timer { table: Arc::downgrade(table), key }
+        Timer { table: Arc::downgrade(table), key, pending: None }
     }
 
     /// A timer that never fires.
     pub(crate) fn never() -> Timer {
-        Timer { table: Weak::new(), key: (Time::EPOCH, 0) }
+        Timer { table: Weak::new(), key: (Time::EPOCH, 0), pending: None }
     }
 
     /// Stops the timer. False if it has already fired; its event may still be in the process's queue.
     pub fn cancel(&self) -> bool {
         let thunk = self.table.upgrade().and_then(|table| table.lock().remove(self.key));
-        thunk.is_some()
+        self.pending.as_ref().map_or(thunk.is_some(), |pending| pending.swap(false, Ordering::Relaxed))
     }
 
     /// The time at which it fires.
@@ -156,6 +182,9 @@ struct ClockState {
     /// By how much tests have advanced the clock in total.
     advanced: Duration,
     paused_at: Option<Time>,
+    /// When the node was last seen running. Monotonic time, so that advancing the clock in a test is not a stall.
+    last_running: Instant,
+    stalls: Stalls,
 }
 
 /// The clock of a node on a real host.
@@ -176,6 +205,8 @@ impl ClockInner {
             started: Instant::now(),
             advanced: Duration::ZERO,
             paused_at: None,
+            last_running: Instant::now(),
+            stalls: Stalls::default(),
         };
         Arc::new(ClockInner {
             state: Mutex::new(state),
@@ -188,6 +219,17 @@ impl ClockInner {
     pub(crate) fn now(&self) -> Time {
         let state = self.state.lock();
         state.paused_at.unwrap_or_else(|| state.base + state.started.elapsed()) + state.advanced
+    }
+
+    /// The stalls so far. A stall is a gap between two calls, so [`drive`](Self::drive) calls this regularly.
+    #[allow(clippy::disallowed_methods)]
+    pub(crate) fn stalls(&self) -> Stalls {
+        let now = self.now();
+        let mut state = self.state.lock();
+        let running = Instant::now();
+        let pause = running - std::mem::replace(&mut state.last_running, running);
+        state.stalls.record(pause, now);
+        state.stalls
     }
 
     pub(crate) fn schedule(&self, after: Duration, owner: Option<Owner>, thunk: Thunk) -> Timer {
@@ -219,13 +261,12 @@ impl ClockInner {
     /// Runs timers when they are due, until the node has dropped the clock.
     pub(crate) async fn drive(clock: Weak<ClockInner>) {
         while let Some(clock) = clock.upgrade() {
+            clock.stalls();
             clock.fire();
             let paused = clock.state.lock().paused_at.is_some();
             let next = clock.timers.lock().next_due().filter(|_| !paused);
-            // Wakes at least once a second, to notice that the node has ended.
-            let wait = next.map_or(Duration::from_secs(1), |due| {
-                due.saturating_since(clock.now()).min(Duration::from_secs(1))
-            });
+            // Wakes at least once a second, to notice stalls and that the node has ended.
+            let wait = next.map_or(WAKE_INTERVAL, |due| due.saturating_since(clock.now()).min(WAKE_INTERVAL));
             let _ = tokio::time::timeout(wait, clock.changed.notified()).await;
         }
     }

@@ -3,12 +3,13 @@
 use std::any::Any;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use rand::SeedableRng;
 
-use crate::clock::{ProcessTimers, Timer};
+use crate::clock::{ProcessTimers, Stalls, Timer};
 use crate::event::Event;
 use crate::future::{Abandoned, Future, Promise};
 use crate::handlers::{Addition, Handler};
@@ -23,6 +24,8 @@ use crate::upid::{Address, Id, Pid, Upid};
 
 /// The random number generator of a process. A real host seeds it randomly, a simulation from its own seed.
 pub type Rng = rand_xoshiro::Xoshiro256PlusPlus;
+
+type OnTimeout<P> = Box<dyn FnOnce(&mut P, &mut Context<P>) + Send>;
 
 /// What a process can do besides changing its own state: send, link, spawn, wait, measure, answer HTTP.
 pub struct Context<P: Process> {
@@ -217,8 +220,43 @@ impl<P: Process> Context<P> {
         self.timers.start(|owner| environment.schedule(after, Some(owner), thunk))
     }
 
-    /// Links to a process: [`Process::exited`] is called when it ends or its node is lost, or at once if it does not
-    /// exist.
+    /// Like [`delay`](Self::delay), for a deadline that something else has to meet: a peer, a child process, the disk.
+    ///
+    /// Time in which this node was [stalled](Stalls) does not count. After a stall, timers fire before the answers that
+    /// have arrived meanwhile are read, so a plain timer would blame the peer for this node's own silence. After
+    /// [`Timer::cancel`], `f` never runs.
+    pub fn timeout(
+        &mut self,
+        after: Duration,
+        f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static,
+    ) -> Timer {
+        let pending = Arc::new(AtomicBool::new(true));
+        let mut timer = self.start_timeout(after, pending.clone(), Box::new(f));
+        timer.pending = Some(pending);
+        timer
+    }
+
+    fn start_timeout(&mut self, after: Duration, pending: Arc<AtomicBool>, f: OnTimeout<P>) -> Timer {
+        let stalled_before = self.stalls().total;
+        self.delay(after, move |process, ctx| {
+            let extension = ctx.stalls().total.saturating_sub(stalled_before).min(after);
+            if extension.is_zero() {
+                if pending.swap(false, Ordering::Relaxed) {
+                    f(process, ctx);
+                }
+            } else if pending.load(Ordering::Relaxed) {
+                ctx.start_timeout(extension, pending, f);
+            }
+        })
+    }
+
+    /// The periods in which this node did not run.
+    pub fn stalls(&self) -> Stalls {
+        self.node.environment().stalls()
+    }
+
+    /// Links to a process: [`Process::exited`] is called when it exits, or at once if it does not exist. For a process
+    /// on another node, see also [`Process::connection_lost`] and [`Process::unresponsive`].
     pub fn link(&mut self, to: impl AsRef<Upid>) {
         self.node.link(&self.upid, to.as_ref(), false);
     }

@@ -36,6 +36,9 @@ pub(crate) enum Event {
     Wire(Box<WireMessage>),
     Call(Call),
     Exited(Upid),
+    ConnectionLost(Upid),
+    Unresponsive(Upid),
+    Responsive(Upid),
     /// Asks for the wire names of the messages that the process handles.
     Names(Promise<Vec<String>>),
     Http {
@@ -60,8 +63,8 @@ impl Event {
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Event::Message { .. } | Event::Wire(_) => "MESSAGE",
-            Event::Call(_) | Event::Names(_) => "DISPATCH",
-            Event::Exited(_) => "EXITED",
+            Event::Call(_) | Event::Names(_) | Event::Unresponsive(_) | Event::Responsive(_) => "DISPATCH",
+            Event::Exited(_) | Event::ConnectionLost(_) => "EXITED",
             Event::Http { .. } => "HTTP",
             Event::Terminate => "TERMINATE",
         }

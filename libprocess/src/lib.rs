@@ -24,6 +24,7 @@ mod quoted;
 mod recent;
 pub mod sim;
 mod socket;
+mod tcp_options;
 mod time;
 pub mod tls;
 mod transport;
@@ -35,7 +36,7 @@ pub use builtin::Version;
 pub use builtin::logging::{
     LogChange, level as log_level, set_level as set_log_level, set_toggler as set_log_toggler,
 };
-pub use clock::Timer;
+pub use clock::{Stalls, Timer};
 pub use context::{Context, Deferred, Rng};
 pub use future::{Abandoned, Future, Promise, WaitError};
 pub use handlers::Handler;

@@ -1,8 +1,17 @@
 //! The links between processes: which process is notified when another one ends.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use crate::upid::{Address, Upid, UpidMap, UpidSet};
+
+/// What is known about a node when its connection is lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Loss {
+    /// Its processes are gone: it refuses connections, or has restarted.
+    Node,
+    /// Its processes may still run.
+    Connection,
+}
 
 /// The links that processes of one node have made. Every result is sorted, so that a simulation can be replayed.
 #[derive(Default)]
@@ -10,6 +19,8 @@ pub(crate) struct Links {
     linkers: UpidMap<UpidSet>,
     linkees: UpidMap<UpidSet>,
     remote: HashMap<Address, BTreeSet<Upid>>,
+    /// The nodes whose connection is open but silent.
+    unresponsive: HashSet<Address>,
 }
 
 impl Links {
@@ -53,6 +64,7 @@ impl Links {
 
     /// The node at `address` is lost. Removes the links to its processes and returns the processes that made them.
     pub(crate) fn take_linkers_at(&mut self, address: Address) -> Vec<(Upid, Vec<Upid>)> {
+        self.unresponsive.remove(&address);
         let linkees = self.remote.get(&address).cloned().unwrap_or_default();
         linkees
             .into_iter()
@@ -61,6 +73,26 @@ impl Links {
                 (linkee, linkers)
             })
             .collect()
+    }
+
+    pub(crate) fn is_unresponsive(&self, address: Address) -> bool {
+        self.unresponsive.contains(&address)
+    }
+
+    /// Records whether a node answers. If that has changed, returns the links to its processes as (linkee, linker).
+    pub(crate) fn set_responsive(&mut self, address: Address, is_responsive: bool) -> Vec<(Upid, Upid)> {
+        let has_changed = if is_responsive {
+            self.unresponsive.remove(&address)
+        } else {
+            self.unresponsive.insert(address)
+        };
+        let mut links = Vec::new();
+        for linkee in self.remote.get(&address).filter(|_| has_changed).into_iter().flatten() {
+            let linkers = self.linkers.get(linkee).into_iter().flatten();
+            links.extend(linkers.map(|linker| (linkee.clone(), linker.clone())));
+        }
+        links.sort_unstable();
+        links
     }
 
     fn forget_remote(&mut self, linkee: &Upid) {

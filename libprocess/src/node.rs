@@ -20,7 +20,7 @@ use crate::event::{Event, WireMessage};
 use crate::future::{Future, Promise};
 use crate::host::{Arena, Environment, Transport};
 use crate::http;
-use crate::links::Links;
+use crate::links::{Links, Loss};
 use crate::message::{AnyMessage, Message};
 use crate::metrics::MetricTable;
 use crate::panic::discard;
@@ -333,7 +333,12 @@ impl NodeInner {
         }
         match self.transport.get() {
             Some(transport) => {
-                self.links.lock().add(linker, linkee, true);
+                let mut links = self.links.lock();
+                links.add(linker, linkee, true);
+                if !reconnect && links.is_unresponsive(linkee.address()) {
+                    linker.post(Event::Unresponsive(linkee.clone()));
+                }
+                drop(links);
                 transport.link(linkee, reconnect);
             }
             None => {
@@ -349,13 +354,25 @@ impl NodeInner {
     }
 
     /// The connection to a node is lost. Notifies every process that is linked to a process there.
-    pub(crate) fn connection_lost(&self, address: Address) {
+    pub(crate) fn connection_lost(&self, address: Address, loss: Loss) {
         // All links are removed first: a process that links again when it is notified makes a new link.
         let lost = self.links.lock().take_linkers_at(address);
         for (linkee, linkers) in lost {
             for linker in linkers {
-                linker.post(Event::Exited(linkee.clone()));
+                linker.post(match loss {
+                    Loss::Node => Event::Exited(linkee.clone()),
+                    Loss::Connection => Event::ConnectionLost(linkee.clone()),
+                });
             }
+        }
+    }
+
+    /// Records whether a node answers. On a change, notifies every process that is linked to a process there.
+    pub(crate) fn set_responsive(&self, address: Address, is_responsive: bool) {
+        // Posted under the lock, so that a linker gets the notifications in the order of the changes.
+        let mut links = self.links.lock();
+        for (linkee, linker) in links.set_responsive(address, is_responsive) {
+            linker.post(if is_responsive { Event::Responsive(linkee) } else { Event::Unresponsive(linkee) });
         }
     }
 

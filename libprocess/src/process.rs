@@ -23,8 +23,28 @@ pub trait Process: Sized + Send + 'static {
         let _ = ctx;
     }
 
-    /// A linked process has ended, or its node was lost. The link is removed.
+    /// A linked process has exited or does not exist, or its node refuses connections or has restarted. The link is
+    /// removed.
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        let _ = (pid, ctx);
+    }
+
+    /// The connection to the node of a linked process was closed, could not be opened in time, or was silent for 15
+    /// minutes. The link is removed, and messages may be lost. The process may still run: link again to find out. By
+    /// default this calls [`exited`](Self::exited).
+    fn connection_lost(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        self.exited(pid, ctx);
+    }
+
+    /// Nothing has come from the node of a linked process for 4 s. It may be stalled, cut off or dead, so this is no
+    /// reason to give up work. The link and the connection stay, and messages are queued. Also called after
+    /// [`Context::link`] to a node that is unresponsive already.
+    fn unresponsive(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        let _ = (pid, ctx);
+    }
+
+    /// The node of a linked process was [`unresponsive`](Self::unresponsive), and answers again.
+    fn responsive(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         let _ = (pid, ctx);
     }
 }
@@ -96,6 +116,9 @@ impl<P: Process> AnyCell for ProcessCell<P> {
             }
             Event::Names(answer) => answer.set(self.handlers.names()),
             Event::Exited(pid) => self.process.exited(&pid, &mut self.ctx),
+            Event::ConnectionLost(pid) => self.process.connection_lost(&pid, &mut self.ctx),
+            Event::Unresponsive(pid) => self.process.unresponsive(&pid, &mut self.ctx),
+            Event::Responsive(pid) => self.process.responsive(&pid, &mut self.ctx),
             Event::Http { request, route, answer } => {
                 self.handlers.http(&mut self.process, *request, &route, answer, &mut self.ctx);
             }

@@ -9,7 +9,7 @@ pub(crate) mod worker;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clock::{Owner, Timer};
+use crate::clock::{Owner, Stalls, Timer};
 use crate::event::Event;
 use crate::future::Promise;
 use crate::http::{Outgoing, Response, StatusCode};
@@ -37,6 +37,7 @@ pub(crate) trait Arena: Send + Sync {
 /// What differs between a real host and a simulation: time, randomness, blocking work and child processes.
 pub(crate) trait Environment: Send + Sync {
     fn now(&self) -> Time;
+    fn stalls(&self) -> Stalls;
     /// Runs `thunk` after `after`, unless this timer or all timers of the owner are cancelled.
     fn schedule(&self, after: Duration, owner: Option<Owner>, thunk: Box<dyn FnOnce() + Send>) -> Timer;
     /// The seed of a process's random numbers.

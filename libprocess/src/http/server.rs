@@ -2,7 +2,6 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
-use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use actix_web::App;
 use actix_web::dev::{AppConfig, ServiceRequest};
 use bytes::BytesMut;
 use nix::errno::Errno;
-use nix::sys::socket::{Backlog, listen, setsockopt, sockopt};
+use nix::sys::socket::{Backlog, listen};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
@@ -141,11 +140,7 @@ fn refuse(mut stream: std::net::TcpStream, peer: SocketAddr) {
 fn prepare(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
     // Keepalive probes notice a lost client even if a stream has nothing to send.
-    let fd = stream.as_fd();
-    let _ = setsockopt(&fd, sockopt::KeepAlive, &true);
-    let _ = setsockopt(&fd, sockopt::TcpKeepIdle, &15);
-    let _ = setsockopt(&fd, sockopt::TcpKeepInterval, &5);
-    let _ = setsockopt(&fd, sockopt::TcpKeepCount, &3);
+    crate::tcp_options::tolerate_outages(stream);
 }
 
 /// Serves the connections of one arbiter.

@@ -186,6 +186,10 @@ impl Environment for RealEnvironment {
         self.clock.now()
     }
 
+    fn stalls(&self) -> crate::Stalls {
+        self.clock.stalls()
+    }
+
     fn schedule(&self, after: Duration, owner: Option<Owner>, thunk: Box<dyn FnOnce() + Send>) -> Timer {
         self.clock.schedule(after, owner, thunk)
     }

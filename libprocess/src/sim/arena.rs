@@ -4,7 +4,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use super::world::World;
-use crate::clock::{Owner, Timer};
+use crate::clock::{Owner, Stalls, Timer};
 use crate::event::Event;
 use crate::future::Promise;
 use crate::host::{Arena, Environment};
@@ -53,6 +53,10 @@ pub(super) struct SimEnvironment {
 impl Environment for SimEnvironment {
     fn now(&self) -> Time {
         self.world.upgrade().map_or(Time::EPOCH, |world| world.clock(self.node))
+    }
+
+    fn stalls(&self) -> Stalls {
+        self.world.upgrade().map_or_else(Stalls::default, |world| world.stalls(self.node))
     }
 
     fn schedule(&self, after: Duration, owner: Option<Owner>, thunk: Box<dyn FnOnce() + Send>) -> Timer {

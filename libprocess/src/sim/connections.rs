@@ -1,14 +1,17 @@
-//! Connections between simulated nodes, and how a node notices that its peer is lost.
+//! Connections between simulated nodes, and how a node notices that its peer is unresponsive or lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::world::World;
+use super::world::{State, World};
+use crate::links::Loss;
+use crate::transport::SILENCE_LIMIT;
 use crate::upid::{Address, Upid};
 
-/// How often a connection checks the peer, and after how many failures the peer is lost. A real link does the same.
+/// How often a connection checks the peer.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
+/// After so many failed probes the peer is unresponsive, or an attempt to connect has failed. A real link does the same.
 const MAX_FAILED_PROBES: u32 = 4;
 
 /// How long a crashed node takes to refuse a connection. Its operating system does that.
@@ -19,14 +22,30 @@ const REFUSED_AFTER: Duration = Duration::from_millis(1);
 pub(super) struct Links {
     /// For each process, the nodes that have processes linked to it.
     pub(super) to_process: BTreeMap<Upid, BTreeSet<usize>>,
-    /// For a node and its peer, the number of their connection. Probes of an earlier connection are ignored.
-    pub(super) connected: BTreeMap<(usize, usize), u64>,
+    /// The connection of a node to its peer.
+    connected: BTreeMap<(usize, usize), Connection>,
     n_connections: u64,
 }
 
+#[derive(Clone, Copy)]
+struct Connection {
+    /// Probes of an earlier connection are ignored.
+    number: u64,
+    /// The start of the peer that it leads to.
+    peer_life: u64,
+    /// False until the peer has answered the handshake.
+    is_established: bool,
+}
+
 impl Links {
-    pub(super) fn is_connected(&self, node: usize, peer: usize, number: u64) -> bool {
-        self.connected.get(&(node, peer)) == Some(&number)
+    /// Whether one of two nodes has a connection to the other, or is opening one.
+    pub(super) fn are_connected(&self, one: usize, other: usize) -> bool {
+        self.connected.contains_key(&(one, other)) || self.connected.contains_key(&(other, one))
+    }
+
+    /// Whether the messages of `node` wait for a handshake with `peer`.
+    pub(super) fn is_connecting(&self, node: usize, peer: usize) -> bool {
+        self.connected.get(&(node, peer)).is_some_and(|connection| !connection.is_established)
     }
 
     /// A node has crashed. Removes the links to it and from it.
@@ -39,14 +58,20 @@ impl Links {
     }
 }
 
-/// A connection that a node checks, and the starts of both nodes when it was opened.
+/// A connection that a node checks, and the start of that node.
 #[derive(Clone, Copy)]
 struct Probe {
     node: usize,
     life: u64,
     peer: usize,
-    peer_life: u64,
     number: u64,
+}
+
+impl State {
+    /// Whether `peer` answers `node` now.
+    fn answers(&self, node: usize, peer: usize) -> bool {
+        self.reaches(node, peer) && self.reaches(peer, node) && !self.is_stopped(peer)
+    }
 }
 
 impl World {
@@ -55,7 +80,7 @@ impl World {
         let mut state = self.state.lock();
         let Some(peer) = state.node_at(address) else {
             drop(state);
-            self.refuse(node, life, address);
+            self.give_up_soon(node, life, address, Loss::Node);
             return;
         };
         if state.links.connected.contains_key(&(node, peer)) && !reconnect {
@@ -65,22 +90,26 @@ impl World {
         if state.nodes[peer].inner.is_none() && !is_cut {
             state.links.connected.remove(&(node, peer));
             drop(state);
-            self.refuse(node, life, address);
+            self.give_up_soon(node, life, address, Loss::Node);
             return;
         }
         state.links.n_connections += 1;
         let number = state.links.n_connections;
-        state.links.connected.insert((node, peer), number);
-        let probe = Probe { node, life, peer, peer_life: state.nodes[peer].life, number };
+        // A connection that the peer has opened serves both directions.
+        let incoming = state.links.connected.get(&(peer, node));
+        let has_incoming = !reconnect && incoming.is_some_and(|it| it.is_established && it.peer_life == life);
+        let is_established = has_incoming || state.answers(node, peer);
+        let peer_life = state.nodes[peer].life;
+        state.links.connected.insert((node, peer), Connection { number, peer_life, is_established });
         drop(state);
-        self.probe(probe, 0);
+        self.probe(Probe { node, life, peer, number }, 0);
     }
 
-    fn refuse(self: &Arc<Self>, node: usize, life: u64, address: Address) {
+    fn give_up_soon(self: &Arc<Self>, node: usize, life: u64, address: Address, loss: Loss) {
         let world = Arc::downgrade(self);
         let refused = move || {
             if let Some(world) = world.upgrade() {
-                world.give_up(node, life, address);
+                world.give_up(node, life, address, loss);
             }
         };
         self.schedule(REFUSED_AFTER, Box::new(refused));
@@ -89,31 +118,75 @@ impl World {
     fn probe(self: &Arc<Self>, probe: Probe, n_failed: u32) {
         let world = Arc::downgrade(self);
         let next = move || {
-            let Some(world) = world.upgrade() else { return };
-            let Probe { node, life, peer, peer_life, number } = probe;
-            let (there, same, address) = {
-                let state = world.state.lock();
-                if !state.links.is_connected(node, peer, number) {
-                    return;
-                }
-                // A stopped node does not answer, and does not check its peers.
-                let there = state.reaches(node, peer) && state.reaches(peer, node) && !state.is_stopped(peer);
-                let there = there || state.is_stopped(node);
-                (there, state.nodes[peer].life == peer_life, state.nodes[peer].address)
-            };
-            let n_failed = if there { 0 } else { n_failed + 1 };
-            // A restarted peer answers, but does not know the connection.
-            if n_failed >= MAX_FAILED_PROBES || (there && !same) {
-                world.state.lock().links.connected.remove(&(node, peer));
-                world.give_up(node, life, address);
-            } else {
-                world.probe(probe, n_failed);
+            if let Some(world) = world.upgrade() {
+                world.check(probe, n_failed);
             }
         };
         self.schedule(PROBE_EVERY, Box::new(next));
     }
 
-    fn give_up(self: &Arc<Self>, node: usize, life: u64, peer: Address) {
+    fn check(self: &Arc<Self>, probe: Probe, n_failed: u32) {
+        let Probe { node, life, peer, number } = probe;
+        let mut state = self.state.lock();
+        let current = state.links.connected.get(&(node, peer)).filter(|it| it.number == number);
+        let Some(mut connection) = current.copied() else { return };
+        if state.is_stopped(node) {
+            // A stopped node does not check its peers.
+            drop(state);
+            return self.probe(probe, n_failed);
+        }
+        let (answers, address) = (state.answers(node, peer), state.nodes[peer].address);
+        let n_failed = if answers { 0 } else { n_failed + 1 };
+        // A restarted peer answers, but does not know the connection.
+        let is_reset = answers && state.nodes[peer].life != connection.peer_life;
+        if is_reset || !connection.is_established && n_failed >= MAX_FAILED_PROBES {
+            state.links.connected.remove(&(node, peer));
+            let dropped = state.network.take_unsent(node, peer);
+            drop(state);
+            drop(dropped);
+            return self.give_up(node, life, address, Loss::Connection);
+        }
+        connection.is_established |= answers;
+        state.links.connected.insert((node, peer), connection);
+        let inner = state.nodes[node].inner.clone();
+        drop(state);
+        if PROBE_EVERY * n_failed >= SILENCE_LIMIT {
+            return self.reset(node, peer);
+        }
+        if let Some(inner) = inner.filter(|_| answers || n_failed >= MAX_FAILED_PROBES) {
+            inner.set_responsive(address, answers);
+        }
+        self.probe(probe, n_failed);
+    }
+
+    /// A packet from the start `life` of `peer` arrives at `node`. Closes the connection to an earlier start first, as a
+    /// real node does when it accepts the new connection.
+    pub(super) fn notice_restart(self: &Arc<Self>, node: usize, peer: usize, life: u64) {
+        let mut state = self.state.lock();
+        if state.links.connected.get(&(node, peer)).is_some_and(|it| it.peer_life < life) {
+            state.links.connected.remove(&(node, peer));
+            let (own_life, address) = (state.nodes[node].life, state.nodes[peer].address);
+            drop(state);
+            self.give_up(node, own_life, address, Loss::Node);
+        }
+    }
+
+    /// Closes the connection between two nodes at both ends. What was not delivered is lost.
+    pub(super) fn reset(self: &Arc<Self>, one: usize, other: usize) {
+        for (node, peer) in [(one, other), (other, one)] {
+            let mut state = self.state.lock();
+            let was_connected = state.links.connected.remove(&(node, peer)).is_some();
+            let dropped = state.network.take_unsent(node, peer);
+            let (life, address) = (state.nodes[node].life, state.nodes[peer].address);
+            drop(state);
+            drop(dropped);
+            if was_connected {
+                self.give_up(node, life, address, Loss::Connection);
+            }
+        }
+    }
+
+    fn give_up(self: &Arc<Self>, node: usize, life: u64, peer: Address, loss: Loss) {
         let world = Arc::downgrade(self);
         let told = move || {
             let Some(world) = world.upgrade() else { return };
@@ -123,14 +196,14 @@ impl World {
                 let (now, address) = (state.now(), state.nodes[node].address);
                 state.log.note(now, format_args!("connection from {address} to {peer} lost"));
             }
-            inner.connection_lost(peer);
+            inner.connection_lost(peer, loss);
         };
         self.on_node(node, life, Box::new(told));
     }
 
-    /// A node has crashed. Its system refuses the connections, so its peers notice within a round trip.
+    /// A node has crashed. Its system closes the connections, so its peers notice within a round trip.
     pub(super) fn peer_lost(self: &Arc<Self>, node: usize) {
-        let (watchers, address) = {
+        let (watchers, address, dropped) = {
             let mut state = self.state.lock();
             let address = state.nodes[node].address;
             state.links.forget(node, address);
@@ -144,10 +217,13 @@ impl World {
             for (watcher, _) in &watchers {
                 state.links.connected.remove(&(*watcher, node));
             }
-            (watchers, address)
+            let dropped: Vec<_> =
+                (0..state.nodes.len()).map(|peer| state.network.take_unsent(node, peer)).collect();
+            (watchers, address, dropped)
         };
+        drop(dropped);
         for (watcher, life) in watchers {
-            self.refuse(watcher, life, address);
+            self.give_up_soon(watcher, life, address, Loss::Connection);
         }
     }
 }

@@ -49,6 +49,9 @@ impl Log {
                 write!(self.line, "{at:?} {upid} message {} from {}", message.name, message.from)
             }
             Event::Exited(pid) => write!(self.line, "{at:?} {upid} exited {pid}"),
+            Event::ConnectionLost(pid) => write!(self.line, "{at:?} {upid} connection lost {pid}"),
+            Event::Unresponsive(pid) => write!(self.line, "{at:?} {upid} unresponsive {pid}"),
+            Event::Responsive(pid) => write!(self.line, "{at:?} {upid} responsive {pid}"),
             Event::Http { request, .. } => {
                 write!(self.line, "{at:?} {upid} http {} {}", request.method, request.path)
             }

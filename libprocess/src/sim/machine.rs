@@ -8,7 +8,7 @@ use rand::Rng as _;
 
 use super::SimNode;
 use super::world::{State, World};
-use crate::clock;
+use crate::clock::{self, Stalls};
 use crate::time::Time;
 
 type Thunk = Box<dyn FnOnce() + Send>;
@@ -29,11 +29,13 @@ pub(super) struct Machine {
     /// How long blocking work takes.
     blocking: Range<Duration>,
     stopped: Option<Stopped>,
+    stalls: Stalls,
 }
 
 /// What waits until a stopped node continues.
-#[derive(Default)]
 pub(super) struct Stopped {
+    /// When it was stopped, by the world's clock.
+    since: Time,
     /// Processes that have events.
     runnable: Vec<u64>,
     /// Timers and messages that became due, in order.
@@ -43,7 +45,8 @@ pub(super) struct Stopped {
 impl Machine {
     pub(super) fn new(now: Time) -> Machine {
         let blocking = Duration::from_micros(50)..Duration::from_micros(2_000);
-        Machine { since: now, reading: now, rate: WHOLE, last_reading: now, blocking, stopped: None }
+        let stalls = Stalls::default();
+        Machine { since: now, reading: now, rate: WHOLE, last_reading: now, blocking, stopped: None, stalls }
     }
 
     fn clock(&self, now: Time) -> Time {
@@ -149,6 +152,10 @@ impl World {
         state.nodes[node].machine.read(now)
     }
 
+    pub(super) fn stalls(&self, node: usize) -> Stalls {
+        self.state.lock().nodes[node].machine.stalls
+    }
+
     /// How long this duration of a node's clock takes in the world.
     pub(super) fn world_duration(&self, node: usize, span: Duration) -> Duration {
         self.state.lock().nodes[node].machine.world_duration(span)
@@ -185,8 +192,8 @@ impl World {
         let all = std::mem::take(&mut state.runnable);
         let (here, elsewhere) = all.into_iter().partition(|key| state.node_of(*key) == Some(node));
         state.runnable = elsewhere;
-        state.nodes[node].machine.stopped = Some(Stopped { runnable: here, held: Vec::new() });
         let (now, address) = (state.now(), state.nodes[node].address);
+        state.nodes[node].machine.stopped = Some(Stopped { since: now, runnable: here, held: Vec::new() });
         state.log.note(now, format_args!("node {address} stopped"));
     }
 
@@ -196,6 +203,9 @@ impl World {
             let Some(stopped) = state.nodes[node].machine.stopped.take() else { return };
             state.runnable.extend(stopped.runnable);
             let (now, address) = (state.now(), state.nodes[node].address);
+            let machine = &mut state.nodes[node].machine;
+            let reading = machine.read(now);
+            machine.stalls.record(now - stopped.since, reading);
             state.log.note(now, format_args!("node {address} goes on"));
             stopped.held
         };

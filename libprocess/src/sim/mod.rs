@@ -200,7 +200,8 @@ impl Simulation {
     }
 
     /// Stops a node as SIGSTOP stops a process: it handles no events and no timer fires. Messages still arrive and
-    /// wait, and its clock runs on. Linked processes on other nodes are notified after some seconds.
+    /// wait, and its clock runs on. Its connections stay open, and it is
+    /// [unresponsive](Process::unresponsive) for other nodes after 4 s. New connections to it time out.
     pub fn stop(&mut self, node: SimNode) {
         self.world.stop(node.0);
     }

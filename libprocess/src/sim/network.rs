@@ -16,7 +16,7 @@ use crate::node::NodeInner;
 use crate::time::Time;
 use crate::upid::{Address, Upid};
 
-/// How often a connection repeats a link or the report of an end until it arrives, as TCP does.
+/// How often a connection retransmits what has not arrived, as TCP does.
 const RETRY_EVERY: Duration = Duration::from_millis(200);
 
 pub(super) struct NetworkState {
@@ -35,6 +35,8 @@ pub(super) struct NetworkState {
     drop_next: BTreeMap<String, u32>,
     /// When the last packet from one node to another arrives, because a connection keeps its order.
     last_arrival: BTreeMap<(usize, usize), Time>,
+    /// What a connection could not deliver yet, in order.
+    unsent: BTreeMap<(usize, usize), Vec<InFlight>>,
 }
 
 impl Default for NetworkState {
@@ -50,6 +52,7 @@ impl Default for NetworkState {
             flapping: Flapping::default(),
             drop_next: BTreeMap::new(),
             last_arrival: BTreeMap::new(),
+            unsent: BTreeMap::new(),
         }
     }
 }
@@ -57,6 +60,12 @@ impl Default for NetworkState {
 impl NetworkState {
     pub(super) fn is_cut(&self, from: usize, to: usize) -> bool {
         self.cut.contains(&(from, to)) || self.flapping.is_down(from, to)
+    }
+
+    /// Removes what waits for retransmission. Drop it after unlocking the world.
+    #[must_use]
+    pub(super) fn take_unsent(&mut self, from: usize, to: usize) -> Vec<InFlight> {
+        self.unsent.remove(&(from, to)).unwrap_or_default()
     }
 
     fn latency(&self, from: usize, to: usize) -> Range<Duration> {
@@ -69,6 +78,13 @@ pub(super) enum Packet {
     Message { from: Upid, to: Upid, body: Body },
     Link { linkee: Upid },
     Exited { linkee: Upid },
+}
+
+/// A packet, and the starts of its sender and its receiver when it was sent.
+pub(super) struct InFlight {
+    packet: Packet,
+    from_life: u64,
+    to_life: u64,
 }
 
 /// A message on its way.
@@ -151,7 +167,14 @@ impl<'a> Network<'a> {
         self
     }
 
-    /// Cuts one direction: nothing that `from` sends reaches `to`.
+    /// Closes the connection between two nodes, as a firewall does with a TCP reset. Both nodes keep running.
+    pub fn reset(&mut self, one: SimNode, other: SimNode) -> &mut Self {
+        self.world.reset(one.0, other.0);
+        self
+    }
+
+    /// Cuts one direction: nothing that `from` sends reaches `to`. If a process of one node is linked to the other
+    /// node, their connection delivers it after [`heal`](Self::heal), as TCP does. Otherwise it is lost.
     pub fn cut(&mut self, from: SimNode, to: SimNode) -> &mut Self {
         let mut state = self.world.state.lock();
         state.network.cut.insert((from.0, to.0));
@@ -192,17 +215,20 @@ impl State {
     pub(super) fn reaches(&self, from: usize, to: usize) -> bool {
         self.nodes[to].inner.is_some() && !self.network.is_cut(from, to)
     }
+
+    fn can_deliver(&self, from: usize, to: usize) -> bool {
+        self.reaches(from, to) && !self.links.is_connecting(from, to)
+    }
 }
 
 impl World {
-    /// Sends a packet. It is lost if the direction is cut now, or when it arrives.
+    /// Sends a packet. Without a connection it is lost if the direction is cut now, or when it arrives.
     pub(super) fn transmit(self: &Arc<Self>, from: usize, to: Address, packet: Packet) {
         let mut state = self.state.lock();
         let Some(to) = state.node_at(to) else { return };
-        let life = state.nodes[to].life;
-        if state.network.is_cut(from, to) {
+        let (from_life, to_life) = (state.nodes[from].life, state.nodes[to].life);
+        if state.network.is_cut(from, to) && !state.links.are_connected(from, to) {
             drop(state);
-            self.try_again(from, to, life, packet);
             return;
         }
         let mut again = None;
@@ -246,7 +272,7 @@ impl World {
                 after,
                 Box::new(move || {
                     if let Some(world) = world.upgrade() {
-                        world.arrive(from, to, life, packet);
+                        world.arrive(from, to, InFlight { packet, from_life, to_life });
                     }
                 }),
             );
@@ -254,21 +280,34 @@ impl World {
         }
     }
 
-    /// Delivers a packet. If the node is stopped, the packet waits there.
-    fn arrive(self: &Arc<Self>, from: usize, to: usize, life: u64, packet: Packet) {
+    /// Delivers a packet, or keeps it for retransmission.
+    fn arrive(self: &Arc<Self>, from: usize, to: usize, in_flight: InFlight) {
+        let mut state = self.state.lock();
+        if let Some(unsent) = state.network.unsent.get_mut(&(from, to)) {
+            return unsent.push(in_flight);
+        }
+        if state.can_deliver(from, to) {
+            drop(state);
+            self.deliver(from, to, in_flight);
+        } else if state.links.are_connected(from, to) {
+            state.network.unsent.insert((from, to), vec![in_flight]);
+            drop(state);
+            self.retransmit_later(from, to);
+        }
+    }
+
+    /// If the node is stopped, the packet waits there.
+    fn deliver(self: &Arc<Self>, from: usize, to: usize, in_flight: InFlight) {
+        let InFlight { packet, from_life, to_life: life } = in_flight;
         let (inner, sender) = {
             let state = self.state.lock();
-            if state.nodes[to].life != life {
-                return;
-            }
-            if !state.reaches(from, to) {
-                drop(state);
-                self.try_again(from, to, life, packet);
-                return;
-            }
-            (state.nodes[to].inner.clone(), state.nodes[from].address)
+            (
+                state.nodes[to].inner.clone().filter(|_| state.nodes[to].life == life),
+                state.nodes[from].address,
+            )
         };
         let Some(inner) = inner else { return };
+        self.notice_restart(to, from, from_life);
         let world = Arc::downgrade(self);
         let taken = move || {
             if let Some(world) = world.upgrade() {
@@ -305,27 +344,22 @@ impl World {
         }
     }
 
-    /// A packet did not arrive. A message is lost. Links and reports of an end are sent again while the connection
-    /// exists.
-    fn try_again(self: &Arc<Self>, from: usize, to: usize, life: u64, packet: Packet) {
-        let state = self.state.lock();
-        let connection = match packet {
-            Packet::Message { .. } => return,
-            Packet::Link { .. } => (from, to),
-            Packet::Exited { .. } => (to, from),
-        };
-        let Some(&number) = state.links.connected.get(&connection) else { return };
-        let address = state.nodes[to].address;
-        drop(state);
+    /// Delivers what waits as soon as that is possible. Drops it if the connection is closed first.
+    fn retransmit_later(self: &Arc<Self>, from: usize, to: usize) {
         let world = Arc::downgrade(self);
         let again = move || {
             let Some(world) = world.upgrade() else { return };
-            let still = {
-                let state = world.state.lock();
-                state.links.is_connected(connection.0, connection.1, number) && state.nodes[to].life == life
-            };
-            if still {
-                world.transmit(from, address, packet);
+            let mut state = world.state.lock();
+            let is_connected = state.links.are_connected(from, to);
+            if is_connected && !state.can_deliver(from, to) && state.network.unsent.contains_key(&(from, to))
+            {
+                drop(state);
+                return world.retransmit_later(from, to);
+            }
+            let unsent = state.network.take_unsent(from, to);
+            drop(state);
+            if is_connected {
+                unsent.into_iter().for_each(|in_flight| world.deliver(from, to, in_flight));
             }
         };
         self.schedule(RETRY_EVERY, Box::new(again));

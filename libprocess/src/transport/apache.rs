@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::connection::Ended;
 use super::outbox::{Outbox, Refused};
 use super::write_all;
 use crate::socket::Socket;
+use crate::tcp_options::tolerate_outages;
 use crate::upid::{Address, Upid};
 
 const TICK: Duration = Duration::from_secs(1);
@@ -87,7 +87,7 @@ impl ApacheConnection {
 
     /// Serves the connection until it ends.
     pub(crate) async fn run(&self, stream: Socket) -> Ended {
-        notice_silence(stream.tcp());
+        tolerate_outages(stream.tcp());
         let (mut read, mut write) = tokio::io::split(stream);
         let reader = async {
             let mut answers = vec![0; 16 << 10];
@@ -143,22 +143,6 @@ impl ApacheConnection {
         };
         self.outbox.close();
         why
-    }
-}
-
-/// Lets the system probe an idle peer, because Apache's wire protocol has no keepalive. A cut cable then breaks the
-/// connection within seconds.
-pub(super) fn notice_silence(stream: &TcpStream) {
-    use nix::sys::socket::{setsockopt, sockopt};
-    let set = || {
-        setsockopt(stream, sockopt::KeepAlive, &true)?;
-        setsockopt(stream, sockopt::TcpKeepIdle, &2)?;
-        setsockopt(stream, sockopt::TcpKeepInterval, &1)?;
-        setsockopt(stream, sockopt::TcpKeepCount, &3)?;
-        setsockopt(stream, sockopt::TcpUserTimeout, &8_000)
-    };
-    if let Err(error) = set() {
-        tracing::debug!(%error, "could not enable TCP keepalive");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Connects to a peer: with a link if the peer makes links, otherwise with Apache's wire protocol.
 
+use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,6 +11,7 @@ use super::connection::{Connection, Ended};
 use super::dial::dial;
 use super::handshake::{self, ConnectError, Refusal};
 use super::peer::Peer;
+use crate::links::Loss;
 use crate::quoted::quoted;
 use crate::socket::Socket;
 use crate::socket::client_ip;
@@ -115,7 +117,8 @@ impl TcpTransport {
         };
         if let Some(n_dropped) = peer.failed(attempt, self.own) {
             tracing::debug!(peer = %address, %error, n_dropped, "could not connect; queued messages dropped");
-            self.lost(address);
+            let is_refused = matches!(&error, ConnectError::Unreachable(why) if why.kind() == ErrorKind::ConnectionRefused);
+            self.lost(address, if is_refused { Loss::Node } else { Loss::Connection });
         }
     }
 
@@ -129,7 +132,7 @@ impl TcpTransport {
             self.apache.remove(peer.address);
         }
         if peer.lost_apache(&connection) {
-            self.lost(peer.address);
+            self.lost(peer.address, Loss::Connection);
         }
     }
 }

@@ -12,12 +12,12 @@ use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::frame::{self, Frame, FrameError, Name, ReceivedNames, SentNames};
 use super::handshake::Opened;
 use super::outbox::{Outbox, Refused};
-use super::pace::{Due, Pace, Pulse, SILENT_TICKS, TICK, Traffic};
+use super::pace::{Due, Pace, Pulse, SILENCE_LIMIT, SILENT_TICKS, TICK, Traffic};
 use super::reading::{Found, read_more};
 use super::{TcpTransport, write_all, yield_to_worker};
 use crate::budget::{BODIES, Holder, STEP, Share};
@@ -25,6 +25,7 @@ use crate::event::{Event, WireMessage};
 use crate::node::NodeInner;
 use crate::socket::Socket;
 use crate::socket::client_ip;
+use crate::tcp_options::LinkRetransmission;
 use crate::unhandled::Unhandled;
 use crate::upid::{Address, NOWHERE, Upid};
 
@@ -171,6 +172,7 @@ impl Connection {
         let unhandled = Unhandled::of(stream.tcp());
         let peer_ip = client_ip(stream.tcp()).unwrap_or(self.address.ip());
         let heard = Heard::default();
+        let retransmission = LinkRetransmission::new(stream.tcp(), SILENCE_LIMIT);
         let (mut read, mut write) = tokio::io::split(stream);
         let mut receiver = Receiver {
             connection: self.clone(),
@@ -214,6 +216,8 @@ impl Connection {
             let mut written = Vec::new();
             while let Some(next) = self.outbox.take(written).await {
                 if let Err(error) = write_all(&mut write, &next).await {
+                    // The last messages of a peer that has exited may be unread. The reader ends the link after them.
+                    sleep(TICK).await;
                     return Ended::Broken(error);
                 }
                 written = next;
@@ -233,16 +237,22 @@ impl Connection {
             why = reader => why,
             why = writer => why,
             why = ended => why,
-            why = self.keep_alive(&heard) => why,
+            why = self.keep_alive(transport, &heard, &retransmission) => why,
         };
         self.outbox.close();
         self.half_read.lock().keep(0);
         why
     }
 
-    /// Sends keepalives, and returns when the link has to end. Must be polled after the reader and the writer, in their task:
+    /// Sends keepalives, reports silence, and returns when the link has to end. Must be polled after the reader and the writer, in their task:
     /// nothing else wakes it when a message is sent or received.
-    async fn keep_alive(&self, heard: &Heard) -> Ended {
+    async fn keep_alive(
+        self: &Arc<Self>,
+        transport: &TcpTransport,
+        heard: &Heard,
+        retransmission: &LinkRetransmission,
+    ) -> Ended {
+        let (mut last_heard, mut was_unresponsive) = (Instant::now(), false);
         let (mut pulse, mut retired, mut ending) = (Pulse::new(self.pace), 0, 0);
         loop {
             let mut n_ticks = if retired > 0 { 1 } else { pulse.ticks_to_wait() };
@@ -253,18 +263,32 @@ impl Connection {
                 // What came before is no answer to a message that is sent now.
                 if heard.bytes.swap(false, Ordering::Relaxed) {
                     pulse.reset_silence();
+                    last_heard = Instant::now();
                 }
             }
             if n_ticks == 1 {
                 sleep(TICK).await;
             }
-            match pulse.check(n_ticks, heard.take(self.outbox.was_used())) {
+            let traffic = heard.take(self.outbox.was_used());
+            if traffic.received {
+                last_heard = Instant::now();
+            }
+            match pulse.check(n_ticks, traffic) {
                 Due::Nothing => {}
                 Due::Keepalive => {
                     let _ = self.outbox.append(8, |out, _| frame::append(&Frame::Keepalive, out));
                     self.outbox.was_used();
                 }
                 Due::End(silent) => return Ended::Silent(silent),
+            }
+            let is_unresponsive = pulse.is_unresponsive();
+            if is_unresponsive != was_unresponsive {
+                let state = if is_unresponsive { "unresponsive" } else { "responsive again" };
+                tracing::info!(peer = %self.address, "the peer is {state}");
+            }
+            if std::mem::replace(&mut was_unresponsive, is_unresponsive) || is_unresponsive {
+                retransmission.set_silence(is_unresponsive.then(|| last_heard.elapsed()));
+                transport.set_responsive(self, !is_unresponsive);
             }
             // A peer that does not read must not keep an ending connection open.
             ending += u32::from(self.outbox.is_ending());

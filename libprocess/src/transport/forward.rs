@@ -15,13 +15,13 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{sleep, timeout};
 use tokio_util::codec::{Decoder, Encoder};
 
-use super::apache::notice_silence;
 use super::dial::dial;
 use super::handshake::ConnectError;
 use super::write_all;
 use crate::future::Promise;
 use crate::http::{Body, BodyWriter, HeaderValue, Outgoing, Response, StatusCode, WebSocket, header};
 use crate::socket::Socket;
+use crate::tcp_options::{fail_fast, tolerate_outages};
 use crate::tls::Secure;
 use crate::upid::Address;
 
@@ -74,7 +74,7 @@ async fn ask(
     secure: Option<&Secure>,
 ) -> Result<Response, ForwardError> {
     let mut stream = dial(to, secure).await?;
-    notice_silence(stream.tcp());
+    fail_fast(stream.tcp());
     let mut codec = ClientCodec::default();
     let mut bytes = BytesMut::new();
     let size = match request.body.len() {
@@ -93,6 +93,8 @@ async fn ask(
             return Err(ForwardError::Closed);
         }
     };
+    // What follows may be a session, whose command is killed when the connection closes.
+    tolerate_outages(stream.tcp());
     if head.status == StatusCode::SWITCHING_PROTOCOLS {
         return Ok(join(&request, stream, bytes, permit));
     }

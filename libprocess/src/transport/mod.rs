@@ -34,6 +34,7 @@ use crate::future::Promise;
 use crate::host::Transport;
 use crate::host::runtime::Runtime;
 use crate::http::{Outgoing, Response, StatusCode};
+use crate::links::Loss;
 use crate::node::NodeInner;
 use crate::recent::RecentAddresses;
 use crate::socket::Socket;
@@ -42,6 +43,7 @@ use crate::upid::{Address, Upid};
 use connection::{Connection, Ended};
 use handshake::{Greeting, Opened};
 use pace::Pace;
+pub(crate) use pace::SILENCE_LIMIT;
 use peer::Peer;
 use proof::Proofs;
 pub(crate) use wire::{admit_wire_sender, deliver_wire_message, is_wire_message, wire_sender};
@@ -227,7 +229,7 @@ impl TcpTransport {
         self.apache.remove(greeting.address);
         if peer.accepted(&connection, self.own) {
             tracing::info!(peer = %greeting.address, "the node has restarted");
-            self.lost(greeting.address);
+            self.lost(greeting.address, Loss::Node);
             peer.relink();
         }
         self.serve(&peer, &connection, stream, opened.arrived).await;
@@ -240,6 +242,8 @@ impl TcpTransport {
         stream: Socket,
         arrived: BytesMut,
     ) {
+        // It may replace a silent connection.
+        self.set_responsive(connection, true);
         let why = connection.run(self, stream, arrived).await;
         match why {
             Ended::ByPeer | Ended::ByUs => tracing::debug!(peer = %peer.address, %why, "the link has ended"),
@@ -247,14 +251,23 @@ impl TcpTransport {
         }
         self.unregister(connection);
         if peer.lost(connection) {
-            self.lost(peer.address);
+            self.lost(peer.address, Loss::Connection);
         }
     }
 
     /// Notifies every process that is linked to a process at `address`.
-    fn lost(&self, address: Address) {
+    fn lost(&self, address: Address, loss: Loss) {
         if let Some(node) = self.node() {
-            node.connection_lost(address);
+            node.connection_lost(address, loss);
+        }
+    }
+
+    /// Notifies linked processes whether the peer answers, if `connection` is the one in use.
+    fn set_responsive(&self, connection: &Arc<Connection>, is_responsive: bool) {
+        if self.peer(connection.address).uses(connection)
+            && let Some(node) = self.node()
+        {
+            node.set_responsive(connection.address, is_responsive);
         }
     }
 
@@ -345,7 +358,7 @@ impl Transport for TcpTransport {
 
     fn link(&self, to: &Upid, reconnect: bool) {
         if self.closed.load(Ordering::Relaxed) {
-            return self.lost(to.address());
+            return self.lost(to.address(), Loss::Node);
         }
         let peer = self.peer(to.address());
         if let Some((attempt, delay)) = peer.link(self.own, to.id(), reconnect) {

@@ -1,6 +1,9 @@
-//! When a link sends keepalives, and when its peer counts as lost.
+//! When a link sends keepalives, when its peer counts as unresponsive, and when it is closed.
 //!
-//! A message is followed by some frame of the peer within two seconds, so a link that is in use notices a lost peer after four.
+//! A silent peer may only be stalled or cut off. Its link stays open for [`SILENCE_LIMIT`], so that no message is lost and the
+//! peer does not find a closed connection when it continues. Linked processes are only told that it is unresponsive.
+//!
+//! A message is followed by some frame of the peer within two seconds, so a link that is in use notices a silent peer after four.
 //! An idle link has a *pace*, because a keepalive each second on 100,000 links would keep several cores busy. Request and
 //! answer of the handshake name the pace that each side wants, and the slower one counts. A node of an earlier version names
 //! none, and gets the quickest.
@@ -12,8 +15,11 @@ use std::time::Duration;
 pub(super) const TICK: Duration = Duration::from_millis(500);
 /// Ticks without a sent frame before a keepalive is sent, at the quickest pace.
 const IDLE_TICKS: u32 = 2;
-/// Ticks without a received byte before the peer counts as lost, at the quickest pace.
+/// Ticks without a received byte before the peer counts as unresponsive, at the quickest pace.
 pub(super) const SILENT_TICKS: u32 = 8;
+/// After this much silence a link is closed, to free its resources. Far longer than the timeouts after which processes
+/// give up their peers, and about as long as TCP retransmits by default.
+pub(crate) const SILENCE_LIMIT: Duration = Duration::from_secs(15 * 60);
 /// With each so many links, a node wants the next slower pace.
 const LINKS_PER_PACE: usize = 1_000;
 
@@ -23,7 +29,7 @@ pub(crate) struct Pace(u32);
 
 impl Pace {
     const QUICKEST: Pace = Pace(1);
-    /// A silent peer is lost after a minute.
+    /// A silent peer is unresponsive after a minute.
     const SLOWEST: Pace = Pace(15);
 
     /// What a node with `n_links` links wants for another one.
@@ -83,10 +89,14 @@ impl Pulse {
 
     /// The ticks until the next check, unless a message is sent or received.
     pub(super) fn ticks_to_wait(&self) -> u32 {
-        if self.owes || self.unanswered > 0 || self.pace == 1 {
+        if self.owes || self.unanswered > 0 || self.pace == 1 || self.is_unresponsive() {
             return 1;
         }
         (IDLE_TICKS * self.pace - self.idle).min(SILENT_TICKS * self.pace - self.silent)
+    }
+
+    pub(super) fn is_unresponsive(&self) -> bool {
+        self.unanswered >= SILENT_TICKS || self.silent >= SILENT_TICKS * self.pace
     }
 
     pub(super) fn reset_silence(&mut self) {
@@ -101,7 +111,7 @@ impl Pulse {
             self.silent += n_ticks;
             self.unanswered += u32::from(self.unanswered > 0 || traffic.sent);
         }
-        if self.unanswered >= SILENT_TICKS || self.silent >= SILENT_TICKS * self.pace {
+        if TICK * self.silent >= SILENCE_LIMIT {
             return Due::End(TICK * self.silent);
         }
         self.idle += n_ticks;
@@ -160,17 +170,23 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_peer_is_lost_at_the_pace_of_the_link_or_soon_after_a_message() {
+    fn a_silent_peer_is_unresponsive_within_its_pace_and_lost_only_at_the_limit() {
         for (pace, sent, expected) in [(1, false, 8), (1, true, 8), (15, false, 120), (15, true, 8)] {
             let mut end = End::new(Pace(pace));
             end.traffic.sent = sent;
-            assert_eq!((1..1_000).find(|_| matches!(end.tick(), Due::End(_))), Some(expected));
+            let mut unresponsive_at = None;
+            let lost_at = (1..10_000).find(|tick| {
+                let due = end.tick();
+                unresponsive_at = unresponsive_at.or(end.pulse.is_unresponsive().then_some(*tick));
+                matches!(due, Due::End(_))
+            });
+            assert_eq!((unresponsive_at, lost_at), (Some(expected), Some(1_800)));
         }
     }
 
     proptest! {
         #[test]
-        fn a_peer_that_runs_is_never_lost(pace in 1..=15u32, steps in prop::collection::vec((0..2usize, 0..40u32), 0..50)) {
+        fn a_peer_that_runs_is_never_unresponsive(pace in 1..=15u32, steps in prop::collection::vec((0..2usize, 0..40u32), 0..50)) {
             let mut ends = [End::new(Pace(pace)), End::new(Pace(pace))];
             for (sender, n_ticks) in steps {
                 ends[sender].traffic.sent = true;
@@ -178,7 +194,7 @@ mod tests {
                 // Mostly short pauses, and some of minutes.
                 for side in (0..n_ticks * n_ticks / 4).flat_map(|_| [0, 1]) {
                     let due = ends[side].tick();
-                    prop_assert!(!matches!(due, Due::End(_)));
+                    prop_assert!(!ends[side].pulse.is_unresponsive());
                     ends[1 - side].traffic.received |= due == Due::Keepalive;
                 }
             }

@@ -145,6 +145,11 @@ impl Peer {
             || state.live_incoming().is_some()
     }
 
+    /// Whether messages to the peer are sent over this link.
+    pub(super) fn uses(&self, connection: &Arc<Connection>) -> bool {
+        matches!(&self.state.lock().mode, Mode::Native(current) if Arc::ptr_eq(current, connection))
+    }
+
     /// The IP address of the connection with Apache's wire protocol, if there is one.
     pub(super) fn apache_ip(&self) -> Option<IpAddr> {
         match &self.state.lock().mode {

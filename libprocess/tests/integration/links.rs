@@ -26,12 +26,13 @@ struct Echo(u64, Vec<u8>);
 struct Peer {
     notes: Vec<(Upid, u64, usize)>,
     exited: mpsc::Sender<Upid>,
+    is_unresponsive: bool,
 }
 
 impl Peer {
     fn new() -> (Peer, mpsc::Receiver<Upid>) {
         let (exited, exits) = mpsc::channel();
-        (Peer { notes: Vec::new(), exited }, exits)
+        (Peer { notes: Vec::new(), exited, is_unresponsive: false }, exits)
     }
     fn note(&mut self, from: &Upid, note: Note, _: &mut Context<Self>) {
         self.notes.push((from.clone(), note.0, note.1.len()));
@@ -48,6 +49,12 @@ impl Process for Peer {
     }
     fn exited(&mut self, pid: &Upid, _: &mut Context<Self>) {
         let _ = self.exited.send(pid.clone());
+    }
+    fn unresponsive(&mut self, _: &Upid, _: &mut Context<Self>) {
+        self.is_unresponsive = true;
+    }
+    fn responsive(&mut self, _: &Upid, _: &mut Context<Self>) {
+        self.is_unresponsive = false;
     }
 }
 
@@ -67,6 +74,11 @@ fn peer(node: &Node, id: &str) -> (Pid<Peer>, mpsc::Receiver<Upid>) {
 
 fn notes(pid: &Pid<Peer>) -> Vec<(Upid, u64, usize)> {
     pid.dispatch(|peer, _| peer.notes.clone()).wait(SOON).unwrap()
+}
+
+/// Whether the process was last told that a linked process is unresponsive.
+fn sees_silence(pid: &Pid<Peer>) -> bool {
+    pid.dispatch(|peer, _| peer.is_unresponsive).wait(SOON).unwrap()
 }
 
 fn n_notes(pid: &Pid<Peer>) -> usize {
@@ -241,7 +253,11 @@ impl Proxy {
                                 Ok(0) | Err(_) => break,
                                 Ok(n) => n,
                             };
-                            if !stop.load(Ordering::SeqCst) && to.write_all(&buffer[..n]).is_err() {
+                            // TCP retransmits what a cut cable has lost.
+                            while stop.load(Ordering::SeqCst) {
+                                std::thread::sleep(Duration::from_millis(10));
+                            }
+                            if to.write_all(&buffer[..n]).is_err() {
                                 break;
                             }
                         }
@@ -267,7 +283,7 @@ impl Proxy {
 }
 
 #[test]
-fn a_cut_cable_is_noticed_within_seconds_and_a_repaired_one_is_used_again() {
+fn a_cut_cable_is_noticed_within_seconds_and_loses_neither_link_nor_message() {
     let a = undisturbed_node();
     let (b, proxy) = Proxy::before(Runtime::new(1).unwrap());
     let ((linker, exits), _to) = (peer(&a, "linker"), peer(&b, "to"));
@@ -276,14 +292,20 @@ fn a_cut_cable_is_noticed_within_seconds_and_a_repaired_one_is_used_again() {
     send(&linker, &to, Echo(1, vec![]));
     until("an answer", || numbers(&linker) == [1]);
     // A silent process does not break the link.
-    assert!(exits.recv_timeout(Duration::from_secs(5)).is_err());
+    assert!(exits.recv_timeout(Duration::from_secs(5)).is_err() && !sees_silence(&linker));
     proxy.cut();
     let start = Instant::now();
-    assert_eq!(exits.recv_timeout(SOON).unwrap(), to);
-    assert!(start.elapsed() > Duration::from_secs(2), "a short silence is tolerated: {:?}", start.elapsed());
-    proxy.cut.store(false, Ordering::SeqCst);
     send(&linker, &to, Echo(2, vec![]));
-    until("an answer", || numbers(&linker) == [1, 2]);
+    until("the peer is unresponsive", || sees_silence(&linker));
+    assert!(start.elapsed() > Duration::from_secs(2), "a short silence is tolerated: {:?}", start.elapsed());
+    let (latecomer, _) = peer(&a, "latecomer");
+    link(&latecomer, &to);
+    until("a later link is told, too", || sees_silence(&latecomer));
+    send(&linker, &to, Echo(3, vec![]));
+    proxy.cut.store(false, Ordering::SeqCst);
+    until("all answers", || numbers(&linker) == [1, 2, 3]);
+    until("the peer is responsive", || !sees_silence(&linker) && !sees_silence(&latecomer));
+    assert!(exits.try_recv().is_err());
 }
 
 #[test]

@@ -155,29 +155,61 @@ fn events_for_a_stopped_node_wait_until_it_continues() {
     assert_eq!(heard.iter().map(|(beat, _)| *beat).collect::<Vec<_>>(), [1, 2, 3, 4]);
     assert!(heard[1..].iter().all(|(_, at)| *at == now), "{heard:?}");
     assert_eq!(pair.beats(), [4, 2], "a timer that was due ends once");
-    assert_eq!(pair.look(0, |beater| beater.exits), 0, "three seconds are too short to count as lost");
+    assert!(!pair.sim.log().contains("unresponsive"), "three seconds are too short");
 
     // Longer, and linked processes are notified. A crash ends a stop.
     pair.sim.stop(b);
-    pair.sim.run_for(secs(6));
-    assert_eq!(pair.look(0, |beater| beater.exits), 1);
+    pair.sim.run_for(secs(60));
+    assert_eq!(pair.sim.log().matches("unresponsive beater@10.0.0.2").count(), 1);
+    assert_eq!(pair.look(0, |beater| beater.exits), 0);
     pair.sim.crash(b);
     pair.sim.restart(b);
     assert!(!pair.sim.is_stopped(b));
 }
 
 #[test]
-fn a_flapping_link_carries_some_messages_until_it_is_healed() {
+fn a_timeout_does_not_count_a_stall_of_its_own_node() {
+    let mut pair = Pair::new(2);
+    let [a, _] = pair.nodes;
+    let timers = pair.sim.dispatch(&pair.pids[0], |_, ctx| {
+        [1, 10].map(|n| ctx.timeout(secs(5), move |beater: &mut Beater, _| beater.exits += n))
+    });
+    pair.sim.run_for(secs(4));
+    pair.sim.stop(a);
+    pair.sim.run_for(secs(60));
+    pair.sim.resume(a);
+    pair.sim.run_for(secs(1));
+    assert_eq!(pair.look(0, |beater| beater.exits), 0);
+    assert!(timers.wait(Duration::ZERO).unwrap()[1].cancel(), "an extended timeout can be cancelled");
+    pair.sim.run_for(secs(5));
+    assert_eq!(pair.look(0, |beater| beater.exits), 1);
+}
+
+#[test]
+fn a_flapping_link_delays_messages_but_loses_none() {
     let mut pair = Pair::new(3);
     let [a, b] = pair.nodes;
-    pair.sim.network().flap(a, b, millis(500)..secs(3), millis(500)..secs(3));
-    pair.sim.run_for(secs(100));
-    let heard = pair.look(1, |beater| std::mem::take(&mut beater.heard).len());
-    assert!((20..80).contains(&heard), "{heard} of 100");
+    pair.sim.run_for(secs(1));
+    pair.sim.network().flap(a, b, millis(500)..secs(9), millis(500)..secs(3));
+    pair.sim.run_for(secs(99));
     pair.sim.network().heal();
-    pair.sim.run_for(secs(100));
-    let heard = pair.look(1, |beater| beater.heard.len());
-    assert!((99..=101).contains(&heard), "{heard} of 100");
+    pair.sim.run_for(millis(500));
+    let heard = pair.look(1, |beater| beater.heard.clone());
+    assert_eq!(heard.iter().map(|(beat, _)| *beat).collect::<Vec<_>>(), Vec::from_iter(1..=100));
+    assert!(heard.windows(2).any(|two| two[1].1 - two[0].1 > secs(4)), "{heard:?}");
+}
+
+#[test]
+fn a_reset_closes_both_ends_and_loses_what_was_not_delivered() {
+    let mut pair = Pair::new(3);
+    let [a, b] = pair.nodes;
+    pair.sim.run_for(millis(1_500));
+    pair.sim.network().partition(&[a], &[b]);
+    pair.sim.run_for(secs(2));
+    pair.sim.network().reset(a, b).heal();
+    pair.sim.run_for(secs(1));
+    assert_eq!([0, 1].map(|n| pair.look(n, |beater| beater.exits)), [1, 1]);
+    assert_eq!(pair.look(1, |beater| beater.heard.iter().map(|it| it.0).collect::<Vec<_>>()), [1, 4]);
 }
 
 #[test]

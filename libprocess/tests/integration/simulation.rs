@@ -202,12 +202,16 @@ fn a_lost_message_is_repaired_by_the_retry() {
 }
 
 #[test]
-fn a_cut_cable_is_noticed_by_the_linker_within_seconds() {
+fn a_cut_cable_is_noticed_within_seconds_and_ends_the_link_after_15_minutes() {
     let mut sim = Simulation::new(Seed(4));
     let (a, b, pinger) = pair(&mut sim, u64::MAX);
     sim.run_for(secs(1));
     sim.network().cut(b, a);
-    sim.run_until(secs(6), |sim| sim.with(&pinger, |p| p.exits.len()) == Some(1)).unwrap();
+    sim.run_for(secs(6));
+    assert!(sim.log().contains("unresponsive ponger@"));
+    sim.run_for(secs(14 * 60));
+    assert_eq!(sim.with(&pinger, |p| p.exits.len()), Some(0));
+    sim.run_until(secs(60), |sim| sim.with(&pinger, |p| p.exits.len()) == Some(1)).unwrap();
     assert_eq!(sim.with(&pinger, |p| p.exits[0].id().to_owned()).as_deref(), Some("ponger"));
 }
 

@@ -49,12 +49,12 @@ fn a_peer_with_a_slow_pace_may_be_silent_until_it_is_sent_a_message() {
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     read_until(&mut stream, keepalive);
     assert!(
-        exits.recv_timeout(Duration::from_secs(5)).is_err(),
+        exits.recv_timeout(Duration::from_secs(5)).is_err() && !sees_silence(&linker),
         "4 s is the limit of the quickest pace only"
     );
     send(&linker, &silent, Echo(1, vec![]));
     // An idle link would wait for a minute.
-    assert_eq!(exits.recv_timeout(SOON).unwrap(), silent);
+    until("the peer is unresponsive", || sees_silence(&linker));
 }
 
 /// A large message that is made quickly.

@@ -1,0 +1,77 @@
+//! Socket options that decide how long a TCP connection outlives a network outage, and how soon it recovers. See tcp(7).
+//!
+//! The kernel doubles the retransmission timeout (RTO) after each loss. By default a connection that was cut for 52 s
+//! therefore recovers only after 102 s, when its peer has been given up. So the RTO is capped.
+
+use std::os::fd::{AsRawFd, RawFd};
+use std::time::Duration;
+
+use nix::libc::{self, c_int};
+use tokio::net::TcpStream;
+
+/// From `linux/tcp.h`, since Linux 6.15.
+const TCP_RTO_MAX_MS: c_int = 44;
+/// The longest pause between two retransmissions. An outage of a minute is over before an agent's 75 s are.
+const RTO_MAX: Duration = Duration::from_secs(10);
+/// The same for links, on kernels that have [`TCP_RTO_MAX_MS`].
+const LINK_RTO_MAX: Duration = Duration::from_secs(2);
+
+/// For a connection without keepalives of its own: it is closed after about 90 s in which the peer's kernel does not
+/// answer. The kernel of a stalled process still does.
+pub(crate) fn tolerate_outages(stream: &TcpStream) {
+    let fd = stream.as_raw_fd();
+    enable_keepalive(fd, 15, 5, 15);
+    set_millis(fd, libc::TCP_USER_TIMEOUT, Duration::ZERO);
+    set_millis(fd, TCP_RTO_MAX_MS, RTO_MAX);
+}
+
+/// For a request that its client can repeat elsewhere: the connection is closed within 8 s of an outage.
+pub(crate) fn fail_fast(stream: &TcpStream) {
+    let fd = stream.as_raw_fd();
+    enable_keepalive(fd, 2, 1, 3);
+    set_millis(fd, libc::TCP_USER_TIMEOUT, Duration::from_secs(8));
+}
+
+/// The retransmission settings of a link. Must not outlive its socket.
+pub(crate) struct LinkRetransmission {
+    fd: RawFd,
+    limit: Duration,
+    has_rto_max: bool,
+}
+
+impl LinkRetransmission {
+    /// Makes the kernel retransmit for `limit`.
+    pub(crate) fn new(stream: &TcpStream, limit: Duration) -> LinkRetransmission {
+        let fd = stream.as_raw_fd();
+        set_millis(fd, libc::TCP_USER_TIMEOUT, limit);
+        LinkRetransmission { fd, limit, has_rto_max: set_millis(fd, TCP_RTO_MAX_MS, LINK_RTO_MAX) }
+    }
+
+    /// Call this every second or more often while the peer is silent, and with `None` when it answers again.
+    ///
+    /// Older kernels have no option for the RTO, but never set their timer beyond `TCP_USER_TIMEOUT`
+    /// (`tcp_clamp_rto_to_user_timeout`, Linux 4.19). A timeout that stays [`RTO_MAX`] ahead is never reached, and caps the RTO.
+    pub(crate) fn set_silence(&self, silence: Option<Duration>) {
+        if !self.has_rto_max {
+            set_millis(self.fd, libc::TCP_USER_TIMEOUT, silence.map_or(self.limit, |it| it + RTO_MAX));
+        }
+    }
+}
+
+fn enable_keepalive(fd: RawFd, idle_secs: c_int, interval_secs: c_int, n_probes: c_int) {
+    set(fd, libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1);
+    set(fd, libc::IPPROTO_TCP, libc::TCP_KEEPIDLE, idle_secs);
+    set(fd, libc::IPPROTO_TCP, libc::TCP_KEEPINTVL, interval_secs);
+    set(fd, libc::IPPROTO_TCP, libc::TCP_KEEPCNT, n_probes);
+}
+
+fn set_millis(fd: RawFd, option: c_int, time: Duration) -> bool {
+    set(fd, libc::IPPROTO_TCP, option, c_int::try_from(time.as_millis()).unwrap_or(c_int::MAX))
+}
+
+/// False if the kernel refuses the option. The connection works without it.
+fn set(fd: RawFd, level: c_int, option: c_int, value: c_int) -> bool {
+    let size = size_of::<c_int>() as libc::socklen_t;
+    // SAFETY: the kernel only reads `size` bytes from `value`, which lives until the call returns.
+    unsafe { libc::setsockopt(fd, level, option, (&raw const value).cast(), size) == 0 }
+}
