@@ -144,7 +144,7 @@ impl Process for Session {
         ctx.install(Self::step);
         ctx.link(&self.client);
         ctx.send(&self.client, AuthenticationMechanismsMessage { mechanisms: vec![NAME.to_owned()] });
-        ctx.delay(SESSION, |this, ctx| this.fail("it took too long", ctx));
+        ctx.timeout(SESSION, |this, ctx| this.fail("it took too long", ctx));
     }
 
     fn exited(&mut self, _: &Upid, ctx: &mut Context<Self>) {
@@ -243,7 +243,7 @@ impl Process for Client {
         ctx.install(Self::error);
         ctx.link(&self.master);
         ctx.send(&self.master, AuthenticateMessage { pid: self.process.to_string() });
-        ctx.delay(ATTEMPT, |this, ctx| {
+        ctx.timeout(ATTEMPT, |this, ctx| {
             this.end(Err(Refused::Failed("the master does not answer".to_owned())), ctx);
         });
     }

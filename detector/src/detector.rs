@@ -27,6 +27,7 @@ const ELECTION: Duration = Duration::from_secs(10);
 /// | --- | --- |
 /// | answers differ | the one with the highest term counts; within a term, one that names a leader |
 /// | the link to a master breaks | its answer no longer counts; after a while it is tried again, by name |
+/// | a master is unresponsive for 4 s | the same, but the only master stays the leader |
 /// | the leader's node can be reached again | the owner is told again, as it may be waiting to register |
 /// | a master does not answer | it is asked again, less and less often; after a while its last answer no longer counts |
 /// | an answer names other masters | these are asked, too, up to [`MAX_MASTERS`](crate::MAX_MASTERS) in all |
@@ -239,6 +240,18 @@ impl Process for Detector {
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         let now = ctx.now();
         self.search.lost(pid, now, ctx.rng());
+        self.act(ctx);
+    }
+
+    fn unresponsive(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        let now = ctx.now();
+        self.search.unresponsive(pid, now, ctx.rng());
+        self.act(ctx);
+    }
+
+    fn responsive(&mut self, _: &Upid, ctx: &mut Context<Self>) {
+        let now = ctx.now();
+        self.search.retry_now(now, ctx.rng());
         self.act(ctx);
     }
 }

@@ -265,6 +265,30 @@ impl Search {
         self.update_leader(now);
     }
 
+    /// The node of this contender is silent. Its name is resolved again, because it may have moved.
+    pub(crate) fn unresponsive(&mut self, pid: &Upid, now: Time, rng: &mut impl Rng) {
+        if self.leads_alone(pid.address()) {
+            self.lone = Some(pid.address());
+        }
+        self.lost(pid, now, rng);
+    }
+
+    /// A master answers again: asks those that wait for their next attempt.
+    pub(crate) fn retry_now(&mut self, now: Time, rng: &mut impl Rng) {
+        for contact in &mut self.contacts {
+            if let Phase::Waiting(until) = &mut contact.phase {
+                *until = now;
+            }
+        }
+        self.due(now, rng);
+    }
+
+    /// Whether the leader is at this address, and no other master could take over. Then it stays the leader while it is
+    /// silent: an owner that left it would ignore what it sends when it continues.
+    fn leads_alone(&self, address: SocketAddr) -> bool {
+        self.contacts.len() == 1 && self.told.as_ref().is_some_and(|leader| leader.pid.address() == address)
+    }
+
     /// Whether there is only one master, and it has never answered.
     fn is_lone(&self) -> bool {
         !self.ever_answered && self.listed.len() == 1
@@ -275,6 +299,7 @@ impl Search {
         let lone = self.is_lone();
         // A master of Apache Mesos may have taken the place of the one that answered.
         let replaced = self.listed.first().filter(|_| self.listed.len() == 1 && !self.is_answered()).cloned();
+        let only_leader = self.told.as_ref().map(|it| it.pid.address()).filter(|at| self.leads_alone(*at));
         for contact in &mut self.contacts {
             match &mut contact.phase {
                 Phase::Waiting(until) if *until <= now => match contact.host.address() {
@@ -286,7 +311,9 @@ impl Search {
                 },
                 Phase::Linked { target, ask_at, unanswered, .. } if *ask_at <= now => {
                     let is_silent = *unanswered >= SILENT_AFTER;
-                    if lone || is_silent && replaced.as_ref() == Some(&contact.host) {
+                    let stays =
+                        replaced.as_ref() == Some(&contact.host) || only_leader == Some(target.address());
+                    if lone || is_silent && stays {
                         self.lone = Some(target.address());
                     }
                     if is_silent {

@@ -106,7 +106,11 @@ fn the_driver_registers_soon_after_a_partition_heals() {
     let mut setup = Setup::new(1);
     let (first, home) = (setup.nodes[0], setup.home);
     setup.sim.network().partition(&[first], &[home]);
-    setup.is_connected(false, 10 * SECOND);
+    setup.sim.run_for(60 * SECOND);
+    setup.is_connected(true, Duration::ZERO);
+    assert_eq!(setup.attempts(0), 1, "silence does not end a registration");
+    setup.sim.network().reset(first, home);
+    setup.is_connected(false, SECOND);
     // By now the driver's own backoff is a minute.
     setup.sim.run_for(300 * SECOND);
     setup.sim.network().heal();

@@ -261,6 +261,7 @@ impl Master {
 fn timed_out(cluster: &mut Cluster, timeout: Timeout) {
     match timeout {
         Timeout::FrameworkFailover { id, subscription } => cluster.failover_timed_out(&id, subscription),
+        Timeout::UnresponsiveDriver { id, since } => cluster.unresponsive_driver_timed_out(&id, since),
         Timeout::Offer(id) => cluster.offer_timed_out(&id),
         Timeout::AgentReregistration { id, connection } => {
             cluster.agent_reregistration_timed_out(&id, connection);

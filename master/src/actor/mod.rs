@@ -277,6 +277,16 @@ impl Process for Master {
         });
     }
 
+    fn unresponsive(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        let pid = pid.clone();
+        self.act_when_allowed(ctx, move |cluster| cluster.set_responsive(&pid, false));
+    }
+
+    fn responsive(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        let pid = pid.clone();
+        self.act_when_allowed(ctx, move |cluster| cluster.set_responsive(&pid, true));
+    }
+
     /// The contender starts the next master when the allocator has ended, as both allocators have the same id.
     fn finalize(&mut self, ctx: &mut Context<Self>) {
         if let Some(observer) = self.observer.take() {

@@ -183,6 +183,8 @@ pub(crate) enum AllocatorCall {
 pub(crate) enum Timeout {
     /// A disconnected framework has not subscribed again.
     FrameworkFailover { id: FrameworkId, subscription: u64 },
+    /// The driver of a framework may have been silent since then.
+    UnresponsiveDriver { id: FrameworkId, since: libprocess::Time },
     /// An offer or inverse offer was not answered.
     Offer(OfferId),
     /// A framework has offers that were not sent yet. It had not answered so many others.

@@ -24,6 +24,7 @@ mod reservations;
 pub(crate) mod tasks;
 #[cfg(test)]
 mod tests;
+mod unresponsive;
 pub(crate) mod validation;
 mod written;
 

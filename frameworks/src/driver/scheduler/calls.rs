@@ -182,6 +182,11 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         self.ctx.pid().call(move |process, ctx| process.abort(reason, ctx));
     }
 
+    /// The periods in which this program did not run. A check that timed out during one says nothing about its target.
+    pub fn stalls(&self) -> libprocess::Stalls {
+        self.ctx.stalls()
+    }
+
     /// Calls `f` after `wait`, unless the driver has ended.
     pub fn after(
         &mut self,

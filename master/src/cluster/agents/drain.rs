@@ -5,7 +5,7 @@ use api::v1::task_status::Reason;
 use api::v1::{AgentId, DrainConfig, DrainState, FrameworkId, OperationState, TaskId, TaskState};
 
 use crate::cluster::OperatorError;
-use crate::cluster::effect::{AgentMessage, AllocatorCall, Continuation};
+use crate::cluster::effect::{AgentMessage, Continuation};
 use crate::cluster::tasks::TaskRecord;
 use crate::cluster::{Change, Cluster, time_info};
 use crate::registry::{Drain, Kind, Marked};
@@ -103,15 +103,9 @@ impl Cluster {
         if matches!(kind, Kind::DrainAgent(_) | Kind::ReactivateAgent(_)) {
             agent.drain_sent = None;
         }
-        let active = agent.connected && !orders.deactivated;
-        if agent.active != active {
-            self.agents.change(id, |agent| agent.active = active);
-            if active {
-                self.allocator(AllocatorCall::ActivateAgent(id.clone()));
-            } else {
-                self.allocator(AllocatorCall::DeactivateAgent(id.clone()));
-                self.rescind_offers_of_agent(id);
-            }
+        self.update_activity(id);
+        if orders.deactivated {
+            self.rescind_offers_of_agent(id);
         }
         self.repeat_drain(id);
     }

@@ -48,7 +48,9 @@ pub(crate) struct Agent {
     pub capabilities: AgentCapabilities,
     /// Whether its link is intact, as far as the master knows.
     pub connected: bool,
-    /// Whether its resources are offered: it is connected, and no operator deactivated it.
+    /// Its link is intact, but has been silent for seconds.
+    pub unresponsive: bool,
+    /// Whether its resources are offered: it is connected and responsive, and no operator deactivated it.
     pub active: bool,
     /// How often it connected. A timer of an earlier disconnection is recognized by it.
     pub connection: u64,

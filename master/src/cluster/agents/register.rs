@@ -160,6 +160,7 @@ impl Cluster {
             capabilities: AgentCapabilities::of(&capabilities),
             capability_list: capabilities,
             connected: true,
+            unresponsive: false,
             active: true,
             connection: 1,
             registered: self.now,

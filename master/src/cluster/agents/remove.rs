@@ -10,14 +10,15 @@ use crate::cluster::{Change, Cluster, time_info};
 use crate::registry::{Kind, Marked};
 
 impl Cluster {
-    /// The link to an agent broke.
+    /// The agent has exited, or its connection was closed.
     pub(crate) fn agent_exited(&mut self, pid: &Upid) {
         self.forget_proof(pid);
         let Some(id) = self.agents.at(pid).cloned() else { return };
         let Some(agent) = self.agents.get(&id).filter(|agent| agent.connected) else { return };
         tracing::info!(agent = %id, %pid, "agent disconnected");
         let (connection, was_active) = (agent.connection, agent.active);
-        self.agents.change(&id, |agent| (agent.connected, agent.active) = (false, false));
+        self.agents
+            .change(&id, |agent| (agent.connected, agent.unresponsive, agent.active) = (false, false, false));
         if was_active {
             self.allocator(AllocatorCall::DeactivateAgent(id.clone()));
         }

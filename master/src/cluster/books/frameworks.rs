@@ -84,6 +84,9 @@ impl Cluster {
         if change != 0.0 {
             self.push(Effect::AddTo(id.clone(), "subscribed".into(), change));
         }
+        if let Some(framework) = self.frameworks.get_mut(id) {
+            framework.unresponsive_since = None;
+        }
         self.frameworks.connect(id, connection);
     }
 

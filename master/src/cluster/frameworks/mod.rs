@@ -37,6 +37,8 @@ pub(crate) struct Framework {
     pub recovered: bool,
     /// Whether it gets offers.
     pub active: bool,
+    /// Since when the connection of its driver is open but silent.
+    pub unresponsive_since: Option<Time>,
     /// How often it subscribed. A timer of an earlier disconnection is recognized by it.
     pub subscription: u64,
     /// When this master first knew of it.
@@ -129,6 +131,7 @@ impl Framework {
             connection: None,
             recovered: false,
             active: false,
+            unresponsive_since: None,
             subscription: 0,
             registered: now,
             reregistered: None,

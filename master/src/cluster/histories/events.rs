@@ -363,6 +363,9 @@ impl History {
             Timeout::FrameworkFailover { id, subscription } => {
                 self.cluster.failover_timed_out(&id, subscription)
             }
+            Timeout::UnresponsiveDriver { id, since } => {
+                self.cluster.unresponsive_driver_timed_out(&id, since)
+            }
             Timeout::Offer(id) => self.cluster.offer_timed_out(&id),
             Timeout::AgentReregistration { id, connection } => {
                 self.cluster.agent_reregistration_timed_out(&id, connection);

@@ -150,7 +150,7 @@ impl Registrar {
         self.disk_access += 1;
         let (access, at_most) = (self.disk_access, self.store_timeout);
         // The disk may hang. A master that cannot write must not seem to work.
-        ctx.delay(at_most, move |this, _| {
+        ctx.timeout(at_most, move |this, _| {
             if this.disk_access == access && matches!(this.state, State::Open(_)) {
                 this.fail(&format!(
                     "writing the registry took longer than {}",

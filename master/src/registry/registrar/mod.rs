@@ -321,4 +321,9 @@ impl Process for Registrar {
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         self.peer_lost(pid, ctx);
     }
+
+    /// Raft repeats what is lost, and has no use for old messages. A new connection also recovers sooner from an outage.
+    fn unresponsive(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        ctx.link_reconnect(pid);
+    }
 }

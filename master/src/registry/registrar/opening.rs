@@ -34,7 +34,7 @@ impl Registrar {
     pub(super) fn start_member(&mut self, opened: Future<Opened>, ctx: &mut Context<Self>) {
         self.disk_access += 1;
         let access = self.disk_access;
-        ctx.delay(self.fetch_timeout, move |this, _| {
+        ctx.timeout(self.fetch_timeout, move |this, _| {
             let is_opening = matches!(this.state, State::Opening) && this.disk_access == access;
             let is_alone = this.member().is_some_and(Member::is_only_voter);
             if is_opening || (is_alone && this.recovery.is_some()) {

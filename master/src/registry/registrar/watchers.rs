@@ -47,7 +47,8 @@ impl Registrar {
         self.watchers.n_watchers += 1;
         let id = self.watchers.n_watchers;
         self.watchers.waiting.insert(id, Watcher { owner, seen, changed });
-        ctx.delay(at_most, move |this, _| this.watchers.end(id));
+        // A watcher may conclude that the holder of a lease is dead, which could not write while this master was stalled.
+        ctx.timeout(at_most, move |this, _| this.watchers.end(id));
         self.tell_watchers();
         future
     }

@@ -54,7 +54,7 @@ impl<'a> AgentRow<'a> {
         match self.agent {
             _ if self.unreachable.is_some() => "unreachable",
             None => "recovering",
-            Some(agent) if !agent.connected => "disconnected",
+            Some(agent) if !agent.connected || agent.unresponsive => "disconnected",
             _ if drain == Some(DrainState::Drained) => "drained",
             _ if drain.is_some() => "draining",
             _ if orders.deactivated => "deactivated",

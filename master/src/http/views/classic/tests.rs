@@ -23,6 +23,7 @@ fn agent(n: usize) -> Arc<Agent> {
         capability_list: Vec::new(),
         capabilities: AgentCapabilities::default(),
         connected: true,
+        unresponsive: false,
         active: true,
         connection: 1,
         registered: Time::EPOCH,
