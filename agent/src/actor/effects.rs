@@ -15,6 +15,10 @@ use crate::checkpoint::journal;
 use crate::containers::{Containerizer, Report, ReportKind};
 use crate::workload::{Effect, ExecutorAddress, ExecutorEvent, Tell, Timeout};
 
+/// After a stall of the agent, the exit of an executor is handled only after this time. The executor's last status updates
+/// may still be unread, and its finished tasks would be reported as failed.
+const CATCH_UP: std::time::Duration = std::time::Duration::from_secs(1);
+
 impl Agent {
     pub(super) fn perform(&mut self, effects: Vec<Effect>, ctx: &mut Context<Self>) {
         let mut write_failed: Option<WriteFailed> = None;
@@ -93,7 +97,7 @@ impl Agent {
             }
             Effect::After { delay, container_id, timeout } => {
                 let id = container_id.clone();
-                let timer = ctx.delay(delay, move |agent, ctx| {
+                let timer = ctx.timeout(delay, move |agent, ctx| {
                     agent.act(ctx, |workload| match timeout {
                         Timeout::Registration => workload.registration_timeout(&container_id),
                         Timeout::Shutdown => workload.shutdown_timeout(&container_id),
@@ -142,6 +146,15 @@ impl Agent {
     }
 
     fn container_report(&mut self, report: Report, ctx: &mut Context<Self>) {
+        let caught_up = ctx.stalls().last_end.map(|end| end + CATCH_UP).filter(|at| *at > ctx.now());
+        if let (Some(at), ReportKind::Ended(_)) = (caught_up, &report.kind) {
+            ctx.delay(at - ctx.now(), |agent, ctx| agent.apply_container_report(report, ctx));
+        } else {
+            self.apply_container_report(report, ctx);
+        }
+    }
+
+    fn apply_container_report(&mut self, report: Report, ctx: &mut Context<Self>) {
         let container_id = report.container_id;
         match report.kind {
             ReportKind::Forked { pid, networks } => self.workload.forked(&container_id, pid, networks),

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use api::internal::{
-    ExecutorToFrameworkMessage, RegisterExecutorMessage, ReregisterExecutorMessage, StatusUpdateMessage,
+    ExecutorToFrameworkMessage, ReconnectExecutorMessage, RegisterExecutorMessage, ReregisterExecutorMessage,
+    StatusUpdateMessage,
 };
 use api::v1::{ContainerId, ExecutorId, FrameworkId};
 use libprocess::{Context, Delivery, Message, Origin, Upid, quoted};
@@ -59,6 +60,12 @@ impl FromExecutor for StatusUpdateMessage {
 impl FromExecutor for ExecutorToFrameworkMessage {
     fn claim(&self) -> Claim {
         Claim::OfFramework(self.framework_id.clone())
+    }
+}
+
+impl FromExecutor for ReconnectExecutorMessage {
+    fn claim(&self) -> Claim {
+        Claim::Registered
     }
 }
 

@@ -44,6 +44,20 @@ impl Agent {
         }
     }
 
+    /// An executor has lost its connection, and asks to be reconnected. It does not reregister unasked, because an agent of
+    /// Apache Mesos would shut it down for that, whereas it ignores this message.
+    pub(super) fn reconnect_executor(
+        &mut self,
+        from: &Upid,
+        _: api::internal::ReconnectExecutorMessage,
+        ctx: &mut Context<Self>,
+    ) {
+        // Apache's drivers never ask, and a claimed sender could have another executor shut down.
+        if from.claimed_from().is_none() && !self.act(ctx, |workload| workload.reconnect_executor(from)) {
+            ctx.send(from, api::internal::ShutdownExecutorMessage::default());
+        }
+    }
+
     pub(super) fn status_update(
         &mut self,
         from: &Upid,

@@ -328,6 +328,7 @@ impl Process for Agent {
         ctx.inspect_connections();
         ctx.install(authenticated(Self::register_executor));
         ctx.install(authenticated(Self::reregister_executor));
+        ctx.install(authenticated(Self::reconnect_executor));
         ctx.install(authenticated(Self::status_update));
         ctx.install(authenticated(Self::executor_to_framework));
         ctx.install(authenticated(Self::asked));
@@ -341,6 +342,14 @@ impl Process for Agent {
             return self.fail(format!("its process {pid} has ended"), ctx);
         }
         self.master_lost(pid, ctx);
+    }
+
+    fn unresponsive(&mut self, pid: &Upid, _: &mut Context<Self>) {
+        self.master_unresponsive(pid);
+    }
+
+    fn responsive(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        self.master_silence_ended(pid, ctx);
     }
 
     fn finalize(&mut self, ctx: &mut Context<Self>) {

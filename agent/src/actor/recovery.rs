@@ -36,7 +36,7 @@ impl Agent {
             helpers.updates.call(|manager, _| manager.recover(updates));
             helpers.collector.call(|collector, ctx| collector.schedule_since(over, ctx));
         }
-        ctx.delay(*self.flags.executor_reregistration_timeout + LAST_ATTEMPT, |agent, ctx| {
+        ctx.timeout(*self.flags.executor_reregistration_timeout + LAST_ATTEMPT, |agent, ctx| {
             if agent.state == AgentState::Recovering {
                 agent.act(ctx, Workload::recovery_timeout);
             }

@@ -53,6 +53,8 @@ pub(crate) struct Registration {
     pub(super) attempt: Option<Timer>,
     pub(super) ping: Option<Timer>,
     ping_timeout: Duration,
+    /// The master whose connection is open but silent.
+    unresponsive: Option<Upid>,
     /// See [`STRANGERS_INTERVAL`].
     strangers: Limiter,
     /// See [`SILENCE_INTERVAL`].
@@ -69,6 +71,7 @@ impl Registration {
             attempt: None,
             ping: None,
             ping_timeout: PING_TIMEOUT,
+            unresponsive: None,
             strangers: Limiter::new(1, STRANGERS_INTERVAL),
             silences: Limiter::new(1, SILENCE_INTERVAL),
         }
@@ -155,6 +158,10 @@ impl Agent {
         // The backoff has grown, so the last attempt was not answered.
         if backoff > *self.flags.registration_backoff_factor * 2 {
             self.note_silence(true, ctx);
+        }
+        // Attempts would queue up in the connection, and arrive with old lists of tasks.
+        if self.registration.unresponsive.as_ref() == Some(&master) {
+            return;
         }
         self.registration.follower.attempted(ctx.now());
         ctx.link(&master);
@@ -314,7 +321,7 @@ impl Agent {
     }
 
     fn expect_ping(&mut self, ctx: &mut Context<Self>) {
-        let timer = ctx.delay(self.registration.ping_timeout, |agent, ctx| {
+        let timer = ctx.timeout(self.registration.ping_timeout, |agent, ctx| {
             if agent.state == AgentState::Running {
                 tracing::warn!("no ping from the master for too long; registering again");
                 agent.disconnect(ctx);
@@ -340,8 +347,27 @@ impl Agent {
         }
     }
 
+    /// A linked process is silent. If it is the master, the agent stays registered, but makes no new attempts.
+    pub(super) fn master_unresponsive(&mut self, pid: &Upid) {
+        if self.registration.master() == Some(pid) {
+            self.registration.unresponsive = Some(pid.clone());
+        }
+    }
+
+    /// The silence of a linked process is over. Resumes the attempts to register with it.
+    pub(super) fn master_silence_ended(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        let was_unresponsive = self.registration.unresponsive.take_if(|master| master == pid).is_some();
+        if was_unresponsive
+            && self.state == AgentState::Disconnected
+            && self.registration.leader() == Some(pid)
+        {
+            self.disconnect(ctx);
+        }
+    }
+
     /// A linked process has ended, or its connection broke. If it was the master, the agent registers again.
     pub(super) fn master_lost(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        self.master_silence_ended(pid, ctx);
         if self.registration.leader() == Some(pid) && self.state == AgentState::Disconnected {
             // If there is a detector, it logs this.
             self.note_silence(self.registration.follower.detector().is_none(), ctx);

@@ -3,14 +3,22 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::internal::{RegisterExecutorMessage, ReregisterExecutorMessage, StatusUpdate, StatusUpdateMessage};
+use api::internal::{
+    ReconnectExecutorMessage, RegisterExecutorMessage, ReregisterExecutorMessage, StatusUpdate,
+    StatusUpdateMessage,
+};
 use api::v1::task_status::{Reason, Source};
 use api::v1::{AgentId, ExecutorId, FrameworkId, TaskId, TaskInfo, TaskState, TaskStatus};
 use auth::token::{self, Token};
 use indexmap::IndexMap;
-use libprocess::{Context, Process, Upid};
+use libprocess::{Context, Process, Timer, Upid};
 
 use super::StartupError;
+
+/// How long an executor without checkpointing tries to reach an agent that may still run. A master waits as long by default.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(75);
+/// The pause before an attempt to reconnect. After failed attempts libprocess adds a backoff.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The settings that the agent passes in the environment.
 #[derive(Debug, Clone)]
@@ -55,14 +63,44 @@ impl Settings {
     }
 }
 
-/// What the end of a process means for an executor.
-pub(super) enum Exited {
-    /// It was not the agent.
-    Other,
-    /// The agent will not come back.
-    ForGood,
-    /// The agent may come back within this time. The number tells this end from others.
-    WaitFor(Duration, u64),
+/// An executor with an [`AgentLink`]. Its [`Process`] passes the notifications of links on to these methods.
+pub(super) trait Linked: Process {
+    fn link(&mut self) -> &mut AgentLink;
+
+    /// The agent will not come back: kills the tasks, then exits.
+    fn agent_is_gone(&mut self, ctx: &mut Context<Self>);
+
+    /// The agent has exited. If the framework checkpoints, the next agent reconnects. Otherwise it would not know this executor.
+    fn agent_exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        let settings = &self.link().settings;
+        match settings.recovery_timeout {
+            _ if *pid != settings.agent => {}
+            Some(timeout) => self.wait_for_agent(timeout, ctx),
+            None => self.agent_is_gone(ctx),
+        }
+    }
+
+    /// The agent may still run, so the executor connects again. If the agent has exited, that is refused.
+    fn agent_connection_lost(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        let link = self.link();
+        if *pid != link.settings.agent {
+            return;
+        }
+        let retry = ctx.delay(RECONNECT_PAUSE, |executor, ctx| executor.link().connect_again(ctx));
+        if let Some(earlier) = link.retry.replace(retry) {
+            earlier.cancel();
+        }
+        let timeout = link.settings.recovery_timeout.unwrap_or(RECONNECT_TIMEOUT);
+        self.wait_for_agent(timeout, ctx);
+    }
+
+    /// Gives the agent up `timeout` after the executor was last connected.
+    fn wait_for_agent(&mut self, timeout: Duration, ctx: &mut Context<Self>) {
+        let link = self.link();
+        link.is_unresponsive = false;
+        link.n_interruptions += 1;
+        link.give_up.get_or_insert_with(|| ctx.timeout(timeout, Self::agent_is_gone));
+    }
 }
 
 /// The connection with the agent.
@@ -72,8 +110,13 @@ pub(super) struct AgentLink {
     unconfirmed: IndexMap<Vec<u8>, StatusUpdate>,
     /// Tasks of which the agent has confirmed an update.
     known: BTreeSet<TaskId>,
-    is_connected: bool,
-    n_ends: u64,
+    has_registered: bool,
+    is_unresponsive: bool,
+    /// How often the agent has become unresponsive or the connection was lost.
+    n_interruptions: u64,
+    /// Runs while the executor is disconnected.
+    give_up: Option<Timer>,
+    retry: Option<Timer>,
 }
 
 impl AgentLink {
@@ -82,8 +125,11 @@ impl AgentLink {
             settings,
             unconfirmed: IndexMap::new(),
             known: BTreeSet::new(),
-            is_connected: false,
-            n_ends: 0,
+            has_registered: false,
+            is_unresponsive: false,
+            n_interruptions: 0,
+            give_up: None,
+            retry: None,
         }
     }
 
@@ -100,10 +146,14 @@ impl AgentLink {
     }
 
     pub(super) fn connected(&mut self) {
-        self.is_connected = true;
+        self.has_registered = true;
+        for timer in [self.give_up.take(), self.retry.take()].into_iter().flatten() {
+            timer.cancel();
+        }
     }
 
-    /// The agent has restarted. It must have the same address as before, otherwise its message is ignored.
+    /// The agent has restarted, or answers a request to reconnect. It must have the same address as before, otherwise its
+    /// message is ignored.
     pub(super) fn reconnect<'a, P: Process>(
         &mut self,
         from: &Upid,
@@ -111,7 +161,7 @@ impl AgentLink {
         ctx: &mut Context<P>,
     ) {
         self.settings.agent = from.clone();
-        ctx.link_reconnect(from);
+        ctx.link(from);
         // The agent may not know that these tasks have reached the executor.
         let unknown = tasks.filter(|task| !self.known.contains(&task.task_id));
         let message = ReregisterExecutorMessage {
@@ -155,25 +205,29 @@ impl AgentLink {
         !self.unconfirmed.is_empty()
     }
 
-    pub(super) fn exited(&mut self, pid: &Upid) -> Exited {
-        if *pid != self.settings.agent {
-            return Exited::Other;
+    fn connect_again<P: Process>(&self, ctx: &mut Context<P>) {
+        if !self.has_registered {
+            return self.register(ctx);
         }
-        self.is_connected = false;
-        self.n_ends += 1;
-        self.settings
-            .recovery_timeout
-            .map_or(Exited::ForGood, |timeout| Exited::WaitFor(timeout, self.n_ends))
+        ctx.link(&self.settings.agent);
+        ctx.send(&self.settings.agent, ReconnectExecutorMessage { slave_id: self.settings.agent_id.clone() });
     }
 
-    /// Whether the agent has not come back since that end.
-    pub(super) fn has_stayed_away(&self, n_ends: u64) -> bool {
-        !self.is_connected && self.n_ends == n_ends
+    pub(super) fn set_responsive(&mut self, pid: &Upid, is_responsive: bool) {
+        if *pid == self.settings.agent {
+            self.is_unresponsive = !is_responsive;
+            self.n_interruptions += u64::from(!is_responsive);
+        }
     }
 
-    /// Whether there is no agent, but may be one again.
+    /// A number that stays the same as long as the agent answers. `None` while it does not.
+    pub(super) fn epoch(&self) -> Option<u64> {
+        (!self.waits_for_agent()).then_some(self.n_interruptions)
+    }
+
+    /// Whether the agent does not answer now, but may do so again.
     pub(super) fn waits_for_agent(&self) -> bool {
-        !self.is_connected && self.settings.recovery_timeout.is_some()
+        self.is_unresponsive || self.give_up.is_some()
     }
 }
 

@@ -109,6 +109,7 @@ mod tests {
             completed: tasks.iter().map(task).collect(),
             networks: Vec::new(),
             was_sent: true,
+            sent_before_reconnect: Vec::new(),
             pending_termination: None,
         }
     }

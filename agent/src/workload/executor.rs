@@ -61,6 +61,8 @@ pub(crate) struct Executor {
     pub networks: Vec<NetworkInfo>,
     /// Whether a task was ever sent to it. If not, it is shut down once all its queued tasks were killed.
     pub was_sent: bool,
+    /// The tasks that were sent over a connection that it has lost. It may not have received them.
+    pub sent_before_reconnect: Vec<TaskId>,
     /// Why the agent ends it. A reason from the container takes precedence.
     pub pending_termination: Option<Termination>,
 }

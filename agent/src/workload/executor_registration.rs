@@ -116,6 +116,20 @@ impl Workload {
         }
     }
 
+    /// Asks the executor `from`, which has lost its connection, to reregister. False if it is unknown or has to shut down.
+    pub(crate) fn reconnect_executor(&mut self, from: &Upid) -> bool {
+        let address = Some(ExecutorAddress::Process(from.clone()));
+        let mut executors = self.frameworks.values_mut().flat_map(|it| it.executors.values_mut());
+        let Some(executor) = executors.find(|it| {
+            it.address == address && matches!(it.state, ExecutorState::Running | ExecutorState::Recovering)
+        }) else {
+            return false;
+        };
+        executor.sent_before_reconnect = executor.launched.keys().cloned().collect();
+        self.effects.push(Effect::Reconnect { to: from.clone() });
+        true
+    }
+
     /// A driver-based executor registers again, as it does when it has lost its connection with the agent. Returns
     /// false for an unknown executor, which is shut down.
     pub(crate) fn reregister_executor(
@@ -136,15 +150,16 @@ impl Workload {
                     && executor.address == Some(ExecutorAddress::Process(from.clone())) =>
             {
                 let was_recovering = executor.state == ExecutorState::Recovering;
+                let in_doubt = std::mem::take(&mut executor.sent_before_reconnect);
                 executor.state = ExecutorState::Running;
                 for update in updates {
                     if let Err(error) = self.status_update(update, ExecutorAddress::Process(from.clone())) {
                         warn!(%error, "ignoring an update of an executor that registers again");
                     }
                 }
-                if was_recovering {
-                    self.drop_tasks_never_received(framework_id, executor_id, tasks);
-                }
+                // Tasks that were sent later are still on their way.
+                let may_be_lost = |id: &TaskId| was_recovering || in_doubt.contains(id);
+                self.drop_tasks_never_received(framework_id, executor_id, tasks, may_be_lost);
                 true
             }
             _ => {
@@ -207,7 +222,7 @@ impl Workload {
                 warn!(%error, "ignoring an update of an executor that subscribes");
             }
         }
-        self.drop_tasks_never_received(framework_id, executor_id, tasks);
+        self.drop_tasks_never_received(framework_id, executor_id, tasks, |_| true);
         let agent_id = self.agent_id();
         let path = ExecutorPath { agent: &agent_id, framework: framework_id, executor: executor_id };
         self.accept(path, address, |layout, id| Write::marker(layout.http_marker(path, id)));
@@ -220,6 +235,7 @@ impl Workload {
         framework_id: &FrameworkId,
         executor_id: &ExecutorId,
         known: &[TaskInfo],
+        may_be_lost: impl Fn(&TaskId) -> bool,
     ) {
         let Some(framework) = self.frameworks.get(framework_id) else { return };
         let state = dropped(&framework.info);
@@ -231,6 +247,7 @@ impl Workload {
                 task.state == TaskState::TaskStaging as i32 && !known.iter().any(|task| task.task_id == **id)
             })
             .map(|(id, _)| id.clone())
+            .filter(may_be_lost)
             .collect();
         for task_id in lost {
             let message = "the task did not reach its executor before the executor subscribed again";

@@ -266,6 +266,7 @@ impl Workload {
                 completed: Default::default(),
                 networks: Vec::new(),
                 was_sent: false,
+                sent_before_reconnect: Vec::new(),
                 pending_termination: None,
             },
         );

@@ -114,6 +114,7 @@ impl Workload {
             completed: Default::default(),
             networks: Vec::new(),
             was_sent: true,
+            sent_before_reconnect: Vec::new(),
             pending_termination: None,
         }
     }

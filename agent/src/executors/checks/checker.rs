@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::v1::CommandInfo;
-use libprocess::{Context, Deferred, Process, Promise, Timer};
+use libprocess::{Context, Deferred, Process, Promise, Stalls, Timer};
 
 use super::{Finding, Plan, Probe, docker, probe_network};
 use crate::containers::docker::Supervisor;
@@ -38,15 +38,26 @@ pub(super) struct Checker {
     running: Option<(u64, u32, Timer)>,
     runs: u64,
     timed_out: bool,
+    /// As they were when the probe started.
+    stalls: Stalls,
 }
 
 impl Checker {
     pub(super) fn new(plan: Plan, found: Deferred<Finding>, elsewhere: Option<Elsewhere>) -> Checker {
-        Checker { plan, found, elsewhere, running: None, runs: 0, timed_out: false }
+        Checker {
+            plan,
+            found,
+            elsewhere,
+            running: None,
+            runs: 0,
+            timed_out: false,
+            stalls: Stalls::default(),
+        }
     }
 
     fn probe(&mut self, ctx: &mut Context<Self>) {
         let timeout = self.plan.timeout;
+        self.stalls = ctx.stalls();
         match (self.plan.probe.clone(), &self.elsewhere) {
             (probe, Some(Elsewhere::Docker(container))) => {
                 let container = container.clone();
@@ -86,7 +97,7 @@ impl Checker {
         self.runs += 1;
         let run = self.runs;
         self.timed_out = false;
-        let timer = ctx.delay(self.plan.timeout, move |checker, ctx| {
+        let timer = ctx.timeout(self.plan.timeout, move |checker, ctx| {
             if let Some((_, pid, _)) = checker.running.as_ref().filter(|(number, ..)| *number == run) {
                 checker.timed_out = true;
                 let pid = *pid;
@@ -113,7 +124,11 @@ impl Checker {
         if let Finding::Nothing(reason) = &finding {
             eprintln!("a check of the task had no result: {reason}");
         }
-        self.found.call(finding);
+        if finding.is_healthy() || ctx.stalls() == self.stalls {
+            self.found.call(finding);
+        } else {
+            eprintln!("a failed check of the task does not count, because the executor was stalled");
+        }
         ctx.delay(self.plan.interval, Self::probe);
     }
 }

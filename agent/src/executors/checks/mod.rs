@@ -48,7 +48,7 @@ pub(in crate::executors) enum Finding {
 }
 
 impl Finding {
-    fn is_healthy(&self) -> bool {
+    pub(super) fn is_healthy(&self) -> bool {
         match self {
             Finding::Exited(code) => *code == 0,
             Finding::Answered(status) => (200..400).contains(status),

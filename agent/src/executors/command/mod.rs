@@ -20,7 +20,7 @@ use libprocess::{Context, Process, Time, Timer, Upid};
 use self::place::Place;
 use self::running::Ending;
 use super::checks::{Checked, Finding, News};
-use super::link::{AgentLink, Exited, Settings, status};
+use super::link::{AgentLink, Linked, Settings, status};
 
 /// How long the executor waits for the agent to confirm the task's terminal update. Then it exits anyway.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -77,9 +77,6 @@ impl CommandExecutor {
 
     fn reconnect(&mut self, from: &Upid, _message: ReconnectExecutorMessage, ctx: &mut Context<Self>) {
         self.link.reconnect(from, self.task.iter().map(|running| &running.task), ctx);
-        if self.task.as_ref().is_some_and(|running| running.over) {
-            self.end_later(ctx);
-        }
     }
 
     fn run_task(&mut self, message: RunTaskMessage, ctx: &mut Context<Self>) {
@@ -138,14 +135,16 @@ impl CommandExecutor {
         self.end_later(ctx);
     }
 
-    /// Ends the executor even if the agent does not confirm the end of the task. While there is no agent, it waits for the
-    /// next one.
+    /// Ends the executor even if the agent does not confirm the end of the task. While the agent does not answer, it
+    /// keeps waiting.
     fn end_later(&mut self, ctx: &mut Context<Self>) {
         let timeout =
             if self.shutting_down { CONFIRMATION_TIMEOUT_AT_SHUTDOWN } else { CONFIRMATION_TIMEOUT };
-        ctx.delay(timeout, |executor, ctx| {
+        ctx.timeout(timeout, |executor, ctx| {
             if executor.shutting_down || !executor.link.waits_for_agent() {
                 ctx.terminate_self();
+            } else {
+                executor.end_later(ctx);
             }
         });
     }
@@ -275,26 +274,29 @@ impl Process for CommandExecutor {
         self.link.register(ctx);
     }
 
-    /// The agent has ended. If the framework checkpoints, waits for the agent to restart. Otherwise a new agent would
-    /// not know this executor.
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
-        match self.link.exited(pid) {
-            Exited::Other => {}
-            Exited::ForGood => self.lost(ctx),
-            Exited::WaitFor(timeout, number) => {
-                ctx.delay(timeout, move |executor, ctx| {
-                    if executor.link.has_stayed_away(number) {
-                        executor.lost(ctx);
-                    }
-                });
-            }
-        }
+        self.agent_exited(pid, ctx);
+    }
+
+    fn connection_lost(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        self.agent_connection_lost(pid, ctx);
+    }
+
+    fn unresponsive(&mut self, pid: &Upid, _: &mut Context<Self>) {
+        self.link.set_responsive(pid, false);
+    }
+
+    fn responsive(&mut self, pid: &Upid, _: &mut Context<Self>) {
+        self.link.set_responsive(pid, true);
     }
 }
 
-impl CommandExecutor {
-    /// The agent has not come back: ends the task, then the executor.
-    fn lost(&mut self, ctx: &mut Context<Self>) {
+impl Linked for CommandExecutor {
+    fn link(&mut self) -> &mut AgentLink {
+        &mut self.link
+    }
+
+    fn agent_is_gone(&mut self, ctx: &mut Context<Self>) {
         eprintln!("the agent at {} is gone; the task ends", self.link.settings.agent);
         self.shut_down(ctx);
         let grace = self.link.settings.shutdown_grace;

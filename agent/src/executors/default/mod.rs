@@ -23,7 +23,7 @@ use prost::Message as _;
 
 use super::checks::{Checked, Elsewhere, Finding, News, Run};
 use super::command::running::{Ending, grace, verdict};
-use super::link::{AgentLink, Exited, Settings, status};
+use super::link::{AgentLink, Linked, Settings, status};
 use crate::containers::tracker::leftovers;
 use crate::http::operator::{Ask, Told};
 
@@ -59,9 +59,18 @@ enum Asked {
     /// Something whose answer does not matter.
     Other,
     /// To run the command of a check, in this container beside the task.
-    Check(ContainerId, Promise<Finding>),
+    Check(RunningCheck),
     /// To tell when it has ended.
-    CheckEnd(ContainerId, Promise<Finding>),
+    CheckEnd(RunningCheck),
+}
+
+/// The command of a check, which the agent runs.
+struct RunningCheck {
+    container_id: ContainerId,
+    timeout: Duration,
+    /// See [`AgentLink::epoch`]. If the agent has stalled since, a failure says nothing about the task.
+    epoch: u64,
+    done: Promise<Finding>,
 }
 
 struct DefaultExecutor {
@@ -220,14 +229,20 @@ impl DefaultExecutor {
             }
             Asked::Wait => self.over(&task_id, TaskState::TaskFailed, None, &why(), ctx),
             Asked::Other => {}
-            Asked::Check(container_id, done) if is_ok => {
-                let call = wait(container_id.clone());
-                self.ask(&task_id, Asked::CheckEnd(container_id, done), &call, ctx);
+            Asked::Check(check) if is_ok => {
+                // The timeout starts only now: a slow agent is no fault of the task.
+                let (of, stop) = (task_id.clone(), kill(check.container_id.clone(), Signal::SIGKILL));
+                ctx.timeout(check.timeout, move |executor, ctx| executor.ask(&of, Asked::Other, &stop, ctx));
+                let call = wait(check.container_id.clone());
+                self.ask(&task_id, Asked::CheckEnd(check), &call, ctx);
             }
-            Asked::CheckEnd(container_id, done) if is_ok => {
+            Asked::CheckEnd(check) if is_ok => {
                 let ended = Response::decode(&*told.body).ok().and_then(|response| response.wait_container);
-                self.ask(&task_id, Asked::Other, &remove(container_id), ctx);
-                done.set(Finding::of_exit(ended.and_then(|ended| ended.exit_status)));
+                self.ask(&task_id, Asked::Other, &remove(check.container_id), ctx);
+                let finding = Finding::of_exit(ended.and_then(|ended| ended.exit_status));
+                if finding.is_healthy() || self.link.epoch() == Some(check.epoch) {
+                    check.done.set(finding);
+                }
             }
             // Without a result: the task may have ended.
             Asked::Check(..) | Asked::CheckEnd(..) => {}
@@ -294,6 +309,7 @@ impl DefaultExecutor {
     /// Runs the command of a check beside its task.
     fn run_check(&mut self, task_id: &TaskId, run: Run, ctx: &mut Context<Self>) {
         let Some(member) = self.tasks.get(task_id).filter(|member| !member.over) else { return };
+        let Some(epoch) = self.link.epoch() else { return };
         let container_id = member.container_id.child(format!("check-{}", ctx.uuid()));
         let call = Call {
             r#type: Some(call::Type::LaunchNestedContainerSession as i32),
@@ -304,11 +320,8 @@ impl DefaultExecutor {
             }),
             ..Default::default()
         };
-        self.ask(task_id, Asked::Check(container_id.clone(), run.done), &call, ctx);
-        let task_id = task_id.clone();
-        ctx.delay(run.timeout, move |executor, ctx| {
-            executor.ask(&task_id, Asked::Other, &kill(container_id, Signal::SIGKILL), ctx);
-        });
+        let check = RunningCheck { container_id, timeout: run.timeout, epoch, done: run.done };
+        self.ask(task_id, Asked::Check(check), &call, ctx);
     }
 
     fn ended(&mut self, task_id: &TaskId, ended: response::WaitContainer, ctx: &mut Context<Self>) {
@@ -400,8 +413,10 @@ impl DefaultExecutor {
         if !self.link.has_unconfirmed() {
             return ctx.terminate_self();
         }
-        ctx.delay(CONFIRMATION_TIMEOUT, |executor, ctx| {
-            if executor.tasks.values().all(|member| member.over) && !executor.link.waits_for_agent() {
+        ctx.timeout(CONFIRMATION_TIMEOUT, |executor, ctx| {
+            if executor.link.waits_for_agent() {
+                executor.end_if_done(ctx);
+            } else if executor.tasks.values().all(|member| member.over) {
                 ctx.terminate_self();
             }
         });
@@ -428,14 +443,6 @@ impl DefaultExecutor {
             status.container_status.get_or_insert_default().container_id = Some(member.container_id.clone());
         }
         self.link.report(status, ctx);
-    }
-
-    /// The agent has not come back: ends the tasks, then the executor.
-    fn lost(&mut self, ctx: &mut Context<Self>) {
-        eprintln!("the agent at {} is gone; the tasks end", self.link.settings.agent);
-        let containers = self.sandbox.join("containers");
-        let killed = ctx.blocking(move || leftovers::kill_below(&containers));
-        ctx.then(killed, |_, _, ctx| ctx.terminate_self());
     }
 }
 
@@ -477,16 +484,31 @@ impl Process for DefaultExecutor {
     }
 
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
-        match self.link.exited(pid) {
-            Exited::Other => {}
-            Exited::ForGood => self.lost(ctx),
-            Exited::WaitFor(timeout, number) => {
-                ctx.delay(timeout, move |executor, ctx| {
-                    if executor.link.has_stayed_away(number) {
-                        executor.lost(ctx);
-                    }
-                });
-            }
-        }
+        self.agent_exited(pid, ctx);
+    }
+
+    fn connection_lost(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        self.agent_connection_lost(pid, ctx);
+    }
+
+    fn unresponsive(&mut self, pid: &Upid, _: &mut Context<Self>) {
+        self.link.set_responsive(pid, false);
+    }
+
+    fn responsive(&mut self, pid: &Upid, _: &mut Context<Self>) {
+        self.link.set_responsive(pid, true);
+    }
+}
+
+impl Linked for DefaultExecutor {
+    fn link(&mut self) -> &mut AgentLink {
+        &mut self.link
+    }
+
+    fn agent_is_gone(&mut self, ctx: &mut Context<Self>) {
+        eprintln!("the agent at {} is gone; the tasks end", self.link.settings.agent);
+        let containers = self.sandbox.join("containers");
+        let killed = ctx.blocking(move || leftovers::kill_below(&containers));
+        ctx.then(killed, |_, _, ctx| ctx.terminate_self());
     }
 }

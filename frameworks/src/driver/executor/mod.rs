@@ -32,13 +32,13 @@ pub trait Executor: Sized + Send + 'static {
         let _ = (calls, executor, framework, agent);
     }
 
-    /// The agent has restarted and reregistered this executor.
+    /// The agent has reregistered this executor, after a restart or a lost connection.
     fn reregistered(&mut self, calls: &mut ExecutorCalls<'_, Self>, agent: &AgentInfo) {
         let _ = (calls, agent);
     }
 
-    /// The connection to the agent is lost. If the framework checkpoints, the driver waits for the agent to restart.
-    /// Otherwise [`shutdown`](Self::shutdown) follows.
+    /// The connection to the agent is lost. The driver reconnects if the agent still runs, and waits for it to restart if
+    /// the framework checkpoints. Otherwise [`shutdown`](Self::shutdown) follows.
     fn disconnected(&mut self, calls: &mut ExecutorCalls<'_, Self>) {
         let _ = calls;
     }

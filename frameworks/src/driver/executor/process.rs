@@ -1,5 +1,7 @@
 //! The actor of an executor's driver: registers with the agent and handles its messages.
 
+use std::time::Duration;
+
 use api::internal::{
     ExecutorRegisteredMessage, ExecutorReregisteredMessage, FrameworkToExecutorMessage, KillTaskMessage,
     ReconnectExecutorMessage, RegisterExecutorMessage, ReregisterExecutorMessage, RunTaskMessage,
@@ -11,13 +13,20 @@ use super::unacknowledged::Unacknowledged;
 use super::{Executor, ExecutorCalls, ExecutorEnvironment};
 use crate::driver::Outcome;
 
+/// How long an executor without checkpointing tries to reach an agent that may still run. A master waits as long by default.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(75);
+/// The pause before an attempt to reconnect. After failed attempts libprocess adds a backoff.
+const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+
 /// The actor behind an [`ExecutorDriver`](super::ExecutorDriver). Spawn it directly only in a simulation, which has no
 /// [`Node`](libprocess::Node).
 pub struct ExecutorProcess<E: Executor> {
     executor: E,
     pub(super) link: AgentLink,
-    /// Runs while an executor of a checkpointing framework waits for its agent to restart.
+    has_registered: bool,
+    /// Runs while the executor is disconnected from its agent.
     recovery_timer: Option<Timer>,
+    retry: Option<Timer>,
     ended: Option<Promise<Outcome>>,
 }
 
@@ -50,39 +59,29 @@ impl<E: Executor> Process for ExecutorProcess<E> {
         ctx.install(Self::acknowledgement);
         ctx.install(Self::framework_message);
         ctx.install(Self::shutdown_executor);
-        let environment = &self.link.environment;
-        // Only once: an agent shuts down an executor that registers twice.
-        let register = RegisterExecutorMessage {
-            framework_id: environment.framework_id.clone(),
-            executor_id: environment.executor_id.clone(),
-            token: environment.token.clone().map(|token| token.0),
-        };
-        let agent = environment.agent.clone();
-        ctx.accept_only_from(&agent);
-        ctx.link(&agent);
-        ctx.send(&agent, register);
+        ctx.accept_only_from(&self.link.environment.agent);
+        self.connect(ctx);
     }
 
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         if *pid != self.link.environment.agent || !self.link.is_open() {
             return;
         }
-        let was_connected = std::mem::replace(&mut self.link.connected, false);
-        if !was_connected && self.recovery_timer.is_some() {
-            // The agent ended again before it had reregistered this executor. The timer goes on.
+        self.disconnected(ctx);
+        // Otherwise the next agent reconnects this executor.
+        if !(self.has_registered && self.link.environment.checkpoint) {
+            self.shut_down("the agent has ended", ctx);
+        }
+    }
+
+    /// The agent may still run, so the driver connects again. If the agent has exited, that is refused.
+    fn connection_lost(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        if *pid != self.link.environment.agent || !self.link.is_open() {
             return;
         }
-        self.with(ctx, |executor, calls| executor.disconnected(calls));
-        if was_connected && self.link.environment.checkpoint {
-            let wait = self.link.environment.recovery_timeout;
-            tracing::info!(?wait, "the agent has ended; waiting for it to restart");
-            self.recovery_timer = Some(ctx.delay(wait, |process, ctx| {
-                if !process.link.connected {
-                    process.shut_down("the agent did not restart in time", ctx);
-                }
-            }));
-        } else {
-            self.shut_down("the agent has ended", ctx);
+        self.disconnected(ctx);
+        if let Some(earlier) = self.retry.replace(ctx.delay(RECONNECT_PAUSE, Self::connect)) {
+            earlier.cancel();
         }
     }
 }
@@ -99,7 +98,17 @@ impl<E: Executor> ExecutorProcess<E> {
             leaving: false,
             stays: false,
         };
-        (ExecutorProcess { executor, link, recovery_timer: None, ended: Some(promise) }, future)
+        (
+            ExecutorProcess {
+                executor,
+                link,
+                has_registered: false,
+                recovery_timer: None,
+                retry: None,
+                ended: Some(promise),
+            },
+            future,
+        )
     }
 
     /// Calls `f` with the executor and its calls.
@@ -112,18 +121,57 @@ impl<E: Executor> ExecutorProcess<E> {
         f(&mut self.executor, &mut calls)
     }
 
+    /// Registers, or asks to be reconnected. Only once for each connection: an agent shuts down an executor that registers
+    /// twice.
+    fn connect(&mut self, ctx: &mut Context<Self>) {
+        let environment = &self.link.environment;
+        ctx.link(&environment.agent);
+        if self.has_registered {
+            let request = ReconnectExecutorMessage { slave_id: environment.agent_id.clone() };
+            return ctx.send(&environment.agent, request);
+        }
+        let register = RegisterExecutorMessage {
+            framework_id: environment.framework_id.clone(),
+            executor_id: environment.executor_id.clone(),
+            token: environment.token.clone().map(|token| token.0),
+        };
+        ctx.send(&environment.agent, register);
+    }
+
+    fn connected(&mut self) {
+        (self.link.connected, self.has_registered) = (true, true);
+        for timer in [self.recovery_timer.take(), self.retry.take()].into_iter().flatten() {
+            timer.cancel();
+        }
+    }
+
+    /// Tells the executor, and starts the time in which the agent has to come back. Does nothing if that time runs already.
+    fn disconnected(&mut self, ctx: &mut Context<Self>) {
+        self.link.connected = false;
+        if self.recovery_timer.is_some() {
+            return;
+        }
+        let environment = &self.link.environment;
+        let wait = if environment.checkpoint { environment.recovery_timeout } else { RECONNECT_TIMEOUT };
+        tracing::info!(?wait, "disconnected from the agent");
+        self.recovery_timer = Some(
+            ctx.timeout(wait, |process, ctx| process.shut_down("the agent did not come back in time", ctx)),
+        );
+        self.with(ctx, |executor, calls| executor.disconnected(calls));
+    }
+
     fn executor_registered(&mut self, message: ExecutorRegisteredMessage, ctx: &mut Context<Self>) {
         if self.link.connected || !self.link.is_open() {
             return;
         }
-        self.link.connected = true;
+        self.connected();
         self.link.environment.agent_id = message.slave_id;
         self.with(ctx, |executor, calls| {
             executor.registered(calls, &message.executor_info, &message.framework_info, &message.slave_info);
         });
     }
 
-    /// A restarted agent asks its executors to reregister.
+    /// The agent asks the executor to reregister: it has restarted, or answers a request to reconnect.
     fn reconnect_executor(
         &mut self,
         from: &Upid,
@@ -132,6 +180,10 @@ impl<E: Executor> ExecutorProcess<E> {
     ) {
         if self.link.stopped {
             return;
+        }
+        if !self.has_registered {
+            // The executor cannot work without what the answer to its registration would have told it.
+            return self.shut_down("the agent has restarted before it confirmed the registration", ctx);
         }
         self.link.environment.agent = from.clone();
         self.link.environment.agent_id = message.slave_id;
@@ -151,11 +203,8 @@ impl<E: Executor> ExecutorProcess<E> {
         if self.link.stopped {
             return;
         }
-        self.link.connected = true;
+        self.connected();
         self.link.environment.agent_id = message.slave_id;
-        if let Some(timer) = self.recovery_timer.take() {
-            timer.cancel();
-        }
         if self.link.is_open() {
             self.with(ctx, |executor, calls| executor.reregistered(calls, &message.slave_info));
         }
