@@ -23,6 +23,8 @@ pub struct Belief {
 pub struct Framework {
     /// The number of tasks to keep running.
     pub want: usize,
+    /// A task that is staging for longer is killed.
+    pub staging_max: Duration,
     pub tasks: BTreeMap<TaskId, Belief>,
     /// The updates from agents, and all terminal ones.
     pub heard: Vec<TaskStatus>,
@@ -37,6 +39,7 @@ impl Framework {
     pub fn new(want: usize) -> Framework {
         Framework {
             want,
+            staging_max: RECONCILE,
             tasks: BTreeMap::new(),
             heard: Vec::new(),
             n_launched: 0,
@@ -55,7 +58,7 @@ impl Framework {
         // The simulated network can lose a message without closing the connection, so a launch may never arrive.
         let now = calls.now();
         for (id, belief) in &self.tasks {
-            if belief.state == TaskState::TaskStaging && now - belief.launched > RECONCILE {
+            if belief.state == TaskState::TaskStaging && now - belief.launched > self.staging_max {
                 calls.kill(id.clone(), Some(belief.agent_id.clone()), None);
             }
         }

@@ -7,6 +7,7 @@ mod disk;
 mod framework;
 mod operator;
 mod services;
+mod stalls;
 mod upgrade;
 mod world;
 

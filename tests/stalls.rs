@@ -1,0 +1,106 @@
+//! Real processes are stopped with SIGSTOP for longer than it takes to notice their silence, and no work is given up.
+//! `tests/stalls/run` has the stalls of a minute, network outages, and more kinds of frameworks.
+
+#[path = "support/framework.rs"]
+mod framework;
+mod support;
+
+use std::process::Command;
+use std::time::Duration;
+
+use api::v1::{CommandInfo, HealthCheck, TaskInfo, health_check};
+use framework::{Framework, task};
+use support::{Cluster, SOON, eventually, free_port};
+
+/// A peer counts as unresponsive after 4 s.
+const STALL: Duration = Duration::from_secs(7);
+
+#[derive(Debug, Clone, Copy)]
+enum Victim {
+    Master,
+    Agent,
+    /// With their tasks and checks, as in a frozen container.
+    Executors,
+    Scheduler,
+}
+
+/// The processes whose working directory is a sandbox of the cluster.
+fn contained(cluster: &Cluster) -> Vec<u32> {
+    let sandboxes = cluster.dir.path().join("agent/slaves");
+    let processes = std::fs::read_dir("/proc").expect("/proc").flatten();
+    processes
+        .filter(|it| std::fs::read_link(it.path().join("cwd")).is_ok_and(|cwd| cwd.starts_with(&sandboxes)))
+        .filter_map(|it| it.file_name().to_str()?.parse().ok())
+        .collect()
+}
+
+fn signal(pids: &[u32], signal: &str) {
+    // Fails for a check that has exited meanwhile.
+    Command::new("kill").arg(signal).args(pids.iter().map(u32::to_string)).output().expect("kill runs");
+}
+
+/// The task is killed when a single check fails. A check is nearly always running, and times out during the stall.
+fn checked(mut task: TaskInfo) -> TaskInfo {
+    task.health_check = Some(HealthCheck {
+        r#type: Some(health_check::Type::Command as i32),
+        command: Some(CommandInfo { value: Some("sleep 0.5".into()), ..Default::default() }),
+        delay_seconds: Some(0.0),
+        interval_seconds: Some(0.1),
+        timeout_seconds: Some(6.0),
+        consecutive_failures: Some(1),
+        ..Default::default()
+    });
+    task
+}
+
+#[expect(clippy::disallowed_methods, reason = "the pause is the fault")]
+fn stall(victim: Victim) {
+    let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
+    let (master, agent) = (support::patient_master(port, dir.path()), support::agent(port, dir.path()));
+    let cluster = Cluster { port, master, agent, dir };
+    let file = |name: &str| cluster.dir.path().join(name);
+    let wait_for = |name: &str| format!("until [ -e {} ]; do sleep 0.2; done", file(name).display());
+    let command = format!("touch {}; {}", file("started").display(), wait_for("after"));
+    let mut execute = cluster.execute("execute", &command);
+    eventually(SOON, "the task of `mesos execute` runs", || file("started").exists());
+    // Without checkpointing and without a failover timeout.
+    let framework = Framework::plain(port);
+    framework.launch("short", &wait_for("during"));
+    framework.launch_with("command", &wait_for("after"), |task| *task = checked(task.clone()));
+    framework.until("short", "TASK_RUNNING");
+    framework.until_it("command", "is healthy", |status| status.healthy == Some(true));
+    framework.launch_group(vec![checked(task("member", &wait_for("after")))]);
+    framework.until_it("member", "is healthy", |status| status.healthy == Some(true));
+
+    let pids = match victim {
+        Victim::Master => vec![cluster.master.pid()],
+        Victim::Agent => vec![cluster.agent.pid()],
+        Victim::Executors => contained(&cluster),
+        Victim::Scheduler => vec![execute.pid()],
+    };
+    signal(&pids, "-STOP");
+    std::thread::sleep(STALL);
+    std::fs::write(file("during"), "").expect("written");
+    signal(&pids, "-CONT");
+
+    framework.until("short", "TASK_FINISHED");
+    framework.launch("later", "true");
+    framework.until("later", "TASK_FINISHED");
+    std::fs::write(file("after"), "").expect("written");
+    for id in ["command", "member"] {
+        let last = framework.until_it(id, "is terminal", |status| status.state().is_terminal());
+        assert_eq!(last.state().as_str_name(), "TASK_FINISHED", "{victim:?}: {last:?}");
+    }
+    assert!(execute.wait(SOON).success(), "{victim:?}: {}", execute.output());
+}
+
+/// One test, so that the stalls run side by side on any number of cores.
+#[test]
+fn a_stall_of_any_process_gives_up_no_work() {
+    std::thread::scope(|scope| {
+        for victim in [Victim::Master, Victim::Agent, Victim::Executors, Victim::Scheduler] {
+            let thread = std::thread::Builder::new().name(format!("{victim:?}"));
+            thread.spawn_scoped(scope, move || stall(victim)).expect("a thread");
+        }
+    });
+}
