@@ -37,6 +37,10 @@ use self::store::Store;
 pub(super) use self::store::make_private;
 use super::isolators::secrets::Secrets;
 use super::launch::Program;
+use super::long_wait::on_own_thread;
+
+/// How soon a garbage collection that pulls have prevented is tried again. A whole interval later, there may be a pull again.
+const GC_RETRY: Duration = Duration::from_secs(10);
 
 /// What the flags say about images.
 #[derive(Debug, Clone)]
@@ -167,7 +171,7 @@ impl Images {
         self.waiting.insert(key.clone(), Waiting { promises: vec![promise], listeners });
         let (store, in_use) = (self.store.clone(), self.in_use.clone());
         let timer = pull_timer(ctx);
-        let done = ctx.blocking(move || -> Pulled {
+        let done = on_own_thread(ctx, move || -> Pulled {
             let _held = in_use.hold();
             let pull = || -> Result<Image, String> {
                 let accounts = docker.config.as_ref().map(|config| store.settings.accounts_in(config));
@@ -211,10 +215,10 @@ impl Images {
         })
     }
 
-    /// Looks at the disk now and then.
-    fn watch_disk(&mut self, ctx: &mut Context<Self>) {
+    /// Looks at the disk after the interval, or after `at_most`.
+    fn watch_disk(&mut self, at_most: Duration, ctx: &mut Context<Self>) {
         let Some(gc) = self.store.settings.gc.clone() else { return };
-        ctx.delay(gc.interval(), move |images, ctx| {
+        ctx.delay(gc.interval().min(at_most), move |images, ctx| {
             let store = images.store.settings.store.clone();
             let is_due = ctx.blocking(move || gc.is_due(&store));
             ctx.then(is_due, |images, is_due, ctx| {
@@ -225,8 +229,9 @@ impl Images {
                 ctx.then(pruned, |images, pruned, ctx| {
                     if let Ok(Err(error)) = pruned {
                         tracing::warn!(error, "the disk is full, and no images were removed");
+                        return images.watch_disk(GC_RETRY, ctx);
                     }
-                    images.watch_disk(ctx);
+                    images.watch_disk(Duration::MAX, ctx);
                 });
             });
         });
@@ -242,7 +247,7 @@ impl Process for Images {
         pull_timer(ctx);
         let (store, in_use) = (self.store.clone(), self.in_use.clone());
         drop(ctx.blocking(move || store.clear(&in_use)));
-        self.watch_disk(ctx);
+        self.watch_disk(Duration::MAX, ctx);
     }
 }
 

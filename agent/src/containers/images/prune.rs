@@ -166,6 +166,11 @@ impl Store {
             fs::create_dir_all(&staging).map_err(failed)?;
             fs::rename(layer.path(), staging.join(layer.file_name())).map_err(failed)?;
         }
+        if entries("staging").next().is_some() {
+            // After a power cut, a half-deleted layer must not be back under its name.
+            let layers = fs::File::open(self.settings.store.join("layers"));
+            layers.and_then(|layers| layers.sync_all()).map_err(failed)?;
+        }
         for left in entries("staging") {
             fs::remove_dir_all(left.path()).map_err(failed)?;
         }

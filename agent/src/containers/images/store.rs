@@ -15,6 +15,7 @@ use super::progress::Progress;
 use super::reference::Reference;
 use super::registry::ImageRegistry;
 use super::{Image, ImageSettings, address, layer};
+use crate::checkpoint::Write;
 use crate::error::with_causes;
 
 /// The kernel does not mount more.
@@ -89,10 +90,8 @@ impl Store {
         };
         let image = Image { layers, runtime: config.config.unwrap_or_default() };
         let text = serde_json::to_vec(&image).map_err(|error| failed("store", error.into()))?;
-        let new = staging.path().join("image");
-        fs::write(&new, text)
-            .and_then(|()| fs::rename(&new, self.image(reference)))
-            .map_err(|error| failed("store", error))?;
+        let index = Write::Replace { path: self.image(reference), bytes: text };
+        index.durable().perform().map_err(|error| failed("store", io::Error::other(error)))?;
         Ok(image)
     }
 
@@ -112,8 +111,10 @@ impl Store {
         Ok(name)
     }
 
-    /// Takes over the files of a layer.
+    /// Moves an unpacked layer into the store. A layer in the store is trusted for good, so its files are synced first.
     pub(super) fn keep(&self, unpacked: &Path, name: &str) -> io::Result<()> {
+        // One syncfs(2) takes far less time than an fsync for each of thousands of files. The layer's own mode may deny reading.
+        rustix::fs::syncfs(File::open(self.settings.store.join("layers"))?)?;
         match fs::rename(unpacked, self.layer(name)) {
             // Another image with this layer was faster.
             Err(_) if self.has(name) => fs::remove_dir_all(unpacked),
@@ -188,4 +189,60 @@ fn old_archive(
 #[derive(Deserialize)]
 struct Parent {
     parent: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::fd::AsRawFd;
+    use std::process::Command;
+
+    use super::*;
+
+    /// An ext4 on a loop device.
+    struct Disk(tempfile::TempDir);
+
+    impl Disk {
+        fn shell(&self, line: &str) -> bool {
+            Command::new("sh").args(["-c", line]).current_dir(&self.0).output().unwrap().status.success()
+        }
+
+        /// Loses all that was not synced, and mounts the file system again.
+        fn cut_power(&self) {
+            // See EXT4_IOC_SHUTDOWN and EXT4_GOING_FLAGS_NOLOGFLUSH in the kernel's admin-guide/ext4.
+            let (root, no_flush) = (File::open(self.0.path().join("mnt")).unwrap(), 2u32);
+            // SAFETY: the call only reads the number.
+            assert_eq!(unsafe { nix::libc::ioctl(root.as_raw_fd(), 0x8004_587D, &raw const no_flush) }, 0);
+            drop(root);
+            // A child that another test has just forked may hold a descriptor for a moment.
+            assert!((0..1000).any(|_| self.shell("umount mnt")) && self.shell("mount -o loop disk mnt"));
+        }
+    }
+
+    impl Drop for Disk {
+        fn drop(&mut self) {
+            self.shell("umount -l mnt");
+        }
+    }
+
+    #[test]
+    fn an_image_is_whole_after_a_power_cut() {
+        let disk = Disk(tempfile::tempdir().unwrap());
+        if !disk.shell("truncate -s 16M disk && mkfs.ext4 -q disk && mkdir mnt && mount -o loop disk mnt") {
+            return eprintln!(
+                "skipped an_image_is_whole_after_a_power_cut: needs root, mkfs.ext4 and loop devices"
+            );
+        }
+        assert!(disk.shell(
+            r#"echo whole >file && tar cf layer file && echo {} >config &&
+            echo '[{"Config":"config","Layers":["layer"]}]' >manifest.json && tar cf app:1.tar --force-local layer config manifest.json"#
+        ));
+        let registry = disk.0.path().display().to_string();
+        let store =
+            Store::new(ImageSettings { registry, ..ImageSettings::in_directory(&disk.0.path().join("mnt")) });
+        let reference = "app:1".parse().unwrap();
+        store.pull(&reference, None, &Progress::new(std::sync::mpsc::channel().1)).unwrap();
+        disk.cut_power();
+        let image = store.find(&reference).unwrap();
+        assert_eq!(fs::read_to_string(store.layer(&image.layers[0]).join("file")).unwrap(), "whole\n");
+    }
 }

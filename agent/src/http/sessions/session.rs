@@ -17,6 +17,7 @@ use web::EventStream;
 
 use crate::actor::Agent;
 use crate::actor::nested::{Attachable, Beside, Refused, SessionLaunch};
+use crate::containers::long_wait::on_own_thread;
 use crate::containers::stdio::{self, Input, Output, Written};
 use crate::containers::{terminal, wait_status};
 
@@ -273,7 +274,7 @@ impl Session {
             Given::Input(data) => {
                 let Some(file) = input.file() else { return Future::ready(()) };
                 // The command may not read any more.
-                return ctx.blocking(move || drop((&*file).write_all(&data)));
+                return on_own_thread(ctx, move || drop((&*file).write_all(&data)));
             }
             Given::End => input.end(),
             Given::Size(size) => input.resize(size),
@@ -365,7 +366,7 @@ impl Session {
             ctx.delay(PAUSE, |session, ctx| session.read(output, ctx));
             return;
         }
-        let read = ctx.blocking(move || {
+        let read = on_own_thread(ctx, move || {
             let written = output.read();
             (output, written)
         });

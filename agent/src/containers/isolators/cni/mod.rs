@@ -92,10 +92,14 @@ impl Cni {
         self.settings.state.join(container.to_string())
     }
 
-    /// Writes what has to be undone before it is done. A crash leaves the old list or the new one.
+    /// Writes what has to be undone before it is done. A crash leaves the old list or the new one. It is synced, because
+    /// plugins keep their addresses over a power cut.
     fn keep(&self, container: &ContainerId, joined: &[Joined]) -> io::Result<()> {
         let path = self.directory(container).join("joined");
-        Write::Replace { path, bytes: serde_json::to_vec(joined)? }.perform().map_err(io::Error::other)
+        Write::Replace { path, bytes: serde_json::to_vec(joined)? }
+            .durable()
+            .perform()
+            .map_err(io::Error::other)
     }
 
     fn join(&self, id: &ContainerId, wanted: &[&NetworkInfo]) -> io::Result<Vec<Joined>> {

@@ -1,0 +1,26 @@
+//! Blocking work whose duration a client or a remote server decides.
+
+use std::sync::mpsc::channel;
+
+use libprocess::{Context, Future, Process, Promise};
+
+/// Like [`Context::blocking`], but on a thread of its own.
+///
+/// The pool behind `blocking` has 512 threads, and checkpoints, launches and kills need them. Idle `mesos exec` sessions, or
+/// pulls from a slow registry, would occupy all of them.
+pub(crate) fn on_own_thread<P: Process, T: Send + 'static>(
+    ctx: &mut Context<P>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Future<T> {
+    // The work is handed over after the start, so that it is not lost if there is no thread for it.
+    let (hand_over, handed) = channel::<Box<dyn FnOnce() + Send>>();
+    if let Err(error) = std::thread::Builder::new().spawn(move || handed.into_iter().for_each(|work| work()))
+    {
+        tracing::warn!(%error, "cannot start a thread; using the shared pool");
+        return ctx.blocking(work);
+    }
+    let (promise, done) = Promise::new();
+    // If this fails, the future is abandoned.
+    let _ = hand_over.send(Box::new(move || promise.set(work())));
+    done
+}
