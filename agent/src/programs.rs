@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use crate::containers::launch::launcher::{self, BuiltIn};
 use crate::containers::launch::{Program, fork_server};
-use crate::containers::{docker, rotation, terminal};
+use crate::containers::{docker, logger, terminal};
 use crate::executors;
 use crate::workload::{DEFAULT_EXECUTOR_ARGUMENTS, EXECUTOR_ARGUMENTS};
 
@@ -26,9 +26,9 @@ pub fn fork_server() -> ExitCode {
     fork_server::main(containerizer)
 }
 
-/// `mesos containerizer log`: writes the output of a container to files of limited size.
+/// `mesos containerizer log`: writes the output of a container to the files in its sandbox.
 pub fn logger() -> ExitCode {
-    rotation::main()
+    logger::main()
 }
 
 /// `mesos containerizer docker`: runs an executor in a Docker container.

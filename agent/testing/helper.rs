@@ -10,6 +10,7 @@ fn main() -> ExitCode {
     match two.each_ref().map(|word| word.as_deref()) {
         [Some("containerizer"), Some("launch" | "fetch")] => agent::programs::containerizer(),
         [Some("containerizer"), Some("fork-server")] => agent::programs::fork_server(),
+        [Some("containerizer"), Some("log")] => agent::programs::logger(),
         [Some("executor"), Some("command")] => agent::programs::command_executor(),
         [Some("executor"), Some("default")] => agent::programs::default_executor(),
         [Some("relay"), None] => relay().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),

@@ -461,3 +461,46 @@ fn an_agent_ends_with_an_error_if_the_master_sends_another_id() {
     assert_eq!(cluster.agent.failure(), Some("this agent has the id `S0`, but the master sent the id `S1`"));
     cluster.stop();
 }
+
+#[test]
+fn writing_to_dev_stderr_keeps_earlier_output() {
+    let cluster = Cluster::start();
+    let script = "echo 1; echo 2 > /dev/stdout; seq 3 50000; echo a >&2; echo b > /dev/stderr";
+    // Only root can switch to another user.
+    let users =
+        [None, Some("nobody")].into_iter().filter(|it| it.is_none() || nix::unistd::geteuid().is_root());
+    for user in users {
+        let id = user.unwrap_or("own");
+        let mut task = shell(id, script);
+        task.command.as_mut().unwrap().user = user.map(str::to_owned);
+        cluster.run(&framework(), task);
+        cluster.until_state(id, TaskState::TaskFinished);
+        // No wait: the files are complete when the end of the task is reported.
+        let read = |name: &str| std::fs::read_to_string(cluster.sandbox(id).join(name)).unwrap();
+        assert_eq!(read("stderr"), "a\nb\n");
+        assert!(read("stdout").lines().map(|line| line.parse::<u32>().unwrap()).eq(1..=50_000));
+    }
+    cluster.stop();
+}
+
+#[test]
+fn orphans_are_reaped_while_a_task_or_a_custom_executor_runs() {
+    let cluster = Cluster::start();
+    // `sleep` reaps nothing, as most programs.
+    let script = "(for i in $(seq 20); do (true & echo $! >> pids); done; mv pids all) & exec sleep 1000";
+    cluster.run(&framework(), shell("command", script));
+    let mut custom = shell("custom", script);
+    let executor =
+        ExecutorInfo { executor_id: "custom".into(), command: custom.command.take(), ..Default::default() };
+    cluster.run(&framework(), TaskInfo { executor: Some(executor), ..custom });
+    cluster.until_state("command", TaskState::TaskRunning);
+    let frameworks = cluster.sandbox("command").ancestors().nth(3).unwrap().to_owned();
+    for id in ["command", "custom"] {
+        let all = frameworks.join(id).join("runs/latest/all");
+        until("the orphans are reaped", || {
+            let is_gone = |pid: &str| !std::path::Path::new("/proc").join(pid).exists();
+            std::fs::read_to_string(&all).is_ok_and(|pids| pids.lines().all(is_gone))
+        });
+    }
+    cluster.stop();
+}

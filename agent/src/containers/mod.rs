@@ -12,6 +12,8 @@ pub(crate) mod gc;
 pub(crate) mod images;
 pub(crate) mod isolators;
 pub(crate) mod launch;
+pub(crate) mod logger;
+pub(crate) mod long_wait;
 mod measurement;
 mod metrics;
 pub(crate) mod rotation;

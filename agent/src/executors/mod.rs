@@ -5,6 +5,7 @@ mod checks;
 pub(crate) mod command;
 pub(crate) mod default;
 mod link;
+mod reaper;
 
 use std::net::{IpAddr, SocketAddr};
 use std::process::ExitCode;
@@ -20,6 +21,8 @@ use crate::error::with_causes;
 enum StartupError {
     #[error("the executor is started by an agent: {name} is not set, or is not {what}")]
     Environment { name: &'static str, what: &'static str },
+    #[error("cannot start the thread that reaps orphans")]
+    Reaper(#[source] std::io::Error),
     #[error(transparent)]
     Node(#[from] libprocess::StartError),
     #[error(transparent)]
@@ -39,6 +42,7 @@ fn run<E: Process>(executor: impl FnOnce(Settings) -> E) -> ExitCode {
 
 fn run_to_its_end<E: Process>(executor: impl FnOnce(Settings) -> E) -> Result<(), StartupError> {
     let settings = Settings::from_environment(|name| std::env::var(name).ok())?;
+    reaper::start().map_err(StartupError::Reaper)?;
     // The executor shares the agent's machine, so the agent's address is one it can listen on.
     let ip = std::env::var("LIBPROCESS_IP").ok().and_then(|ip| ip.parse::<IpAddr>().ok());
     let listen = SocketAddr::new(ip.unwrap_or(settings.agent.address().ip()), 0);

@@ -30,6 +30,8 @@ pub(super) type Alive = Arc<Promise<()>>;
 
 /// How long a program may take to start before others do.
 const START_TIME: Duration = Duration::from_millis(50);
+/// How long a container may keep others from starting while it is prepared. Its CNI plugin or its disk may hang.
+const PREPARE_TIME: Duration = Duration::from_secs(1);
 
 enum State {
     /// Other containers start first.
@@ -166,6 +168,7 @@ impl Container {
         ctx.then(turn, |container, turn, ctx| {
             if matches!(container.state, State::Queued) {
                 container.turn = turn.ok();
+                ctx.delay(PREPARE_TIME, |container, _| container.turn = None);
                 container.start(ctx);
             }
         });

@@ -39,7 +39,7 @@ impl Stage {
         let directory = tempfile::tempdir().unwrap();
         let launcher = directory.path().join("launcher");
         // By another process: if a test forks while this one has the file open, it cannot be executed (ETXTBSY).
-        let write = r#"printf '#!/bin/sh\n%s\n' "$1" >"$0" && chmod 755 "$0""#;
+        let write = r#"printf '#!/bin/sh\n[ "$2" = log ] && exit\n%s\n' "$1" >"$0" && chmod 755 "$0""#;
         assert!(
             Command::new("sh").args(["-c", write]).arg(&launcher).arg(script).status().unwrap().success()
         );

@@ -116,7 +116,10 @@ impl Place {
             "Labels": wanted.labels,
             "HostConfig": host,
         });
-        if let Some(hostname) = container.hostname.as_ref().filter(|_| network != "host") {
+        if let Some(hostname) = &container.hostname {
+            if network == "host" {
+                return Err("`hostname` needs the network BRIDGE, USER or NONE, not HOST".to_owned());
+            }
             body["Hostname"] = json!(hostname);
         }
         let command = wanted.command;

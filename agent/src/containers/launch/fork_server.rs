@@ -26,8 +26,12 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, SocketFlags, SocketType, recv, recvmsg, send, sendmsg, socketpair,
 };
 
+use crate::containers::logger;
+
 /// Marks the processes of a container, with its sandbox: see `leftovers.rs`.
 pub(super) const SANDBOX_VARIABLE: &str = "MESOS_DIRECTORY";
+/// The word of a request for a logger, which is forked like a launcher.
+pub(super) const LOGGER: &str = "log";
 /// Room for the arguments that a launcher shows. Longer ids are cut off.
 const ARGUMENTS_BYTES: usize = 256;
 /// Room for the path of a sandbox: as long as a path can be.
@@ -104,6 +108,7 @@ impl Server {
 pub(crate) fn main(launch: impl FnOnce() -> ExitCode) -> ExitCode {
     match serve() {
         Ok(Role::Launcher) => launch(),
+        Ok(Role::Logger) => logger::main(),
         Ok(Role::Server) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("the fork server of an agent has failed: {error}");
@@ -117,6 +122,7 @@ enum Role {
     /// The server itself, when the agent has ended.
     Server,
     Launcher,
+    Logger,
 }
 
 fn serve() -> io::Result<Role> {
@@ -136,7 +142,8 @@ fn serve() -> io::Result<Role> {
             dup2_stdout(&files[1])?;
             dup2_stderr(&files[2])?;
             shown.replace(&text[..length]);
-            return Ok(Role::Launcher);
+            let is_logger = text[..length].split(|byte| *byte == 0).next() == Some(LOGGER.as_bytes());
+            return Ok(if is_logger { Role::Logger } else { Role::Launcher });
         }
         drop(files);
         let answer = forked.unwrap_or_else(|error| -error.raw_os_error().unwrap_or(libc::EIO));

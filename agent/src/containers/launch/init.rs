@@ -1,7 +1,7 @@
-//! The first process of a container that may outlive its agent.
+//! The init process of a container whose program is not a built-in executor.
 //!
-//! The next agent is not the parent of the container, and could not learn how its program ended. So this process starts
-//! the program, notes its wait status, and ends what the program leaves behind.
+//! It starts the program, reaps the container's orphans, and kills what the program leaves behind. It also notes the program's
+//! wait status: a restarted agent is not the parent of the container, and could not learn it otherwise.
 
 use std::fs::File;
 use std::io::{PipeReader, Read, Write};

@@ -1,4 +1,4 @@
-//! The launcher, `mesos containerizer launch`: prepares a container's first process, then executes the executor in it.
+//! The launcher, `mesos containerizer launch`: prepares a container's first process, then runs the executor in it.
 //!
 //! The agent starts it with the executor's output files, and writes two lines to its standard input: the plan, and an
 //! empty line once everything that needs the pid is done. The launcher reads the plan, begins a session, waits for the
@@ -8,7 +8,6 @@
 use std::ffi::CString;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, Write};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
 
@@ -31,8 +30,8 @@ use crate::error::with_causes;
 /// A program that is part of this binary.
 pub(crate) type BuiltIn = fn() -> ExitCode;
 
-/// Carries out the plan on standard input, then becomes its program. Returns if that fails, or if `built_in` has the
-/// program.
+/// Carries out the plan on standard input, and runs its program: in this process if `built_in` has it, and otherwise
+/// as a child. Returns when the program has exited.
 pub(crate) fn main(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> ExitCode {
     launch(built_in).unwrap_or_else(|error| {
         let why = with_causes(&error);
@@ -50,8 +49,7 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     let mut agent = io::stdin().lock();
     agent.read_until(b'\n', &mut line).map_err(step("read the plan"))?;
     let mut plan: LaunchPlan = serde_json::from_slice(&line).map_err(LaunchError::Plan)?;
-    // A new session, so that signals from the agent's terminal do not arrive here. The subreaper setting survives
-    // `exec`.
+    // A new session, so that signals from the agent's terminal do not arrive here.
     setsid().map_err(step("begin a session"))?;
     adopt_orphans().map_err(step("adopt orphans"))?;
     for file in &plan.cgroups {
@@ -83,7 +81,7 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     let directories = directories(&plan);
     let mut view = View::of_host(&plan, &user).map_err(step("open the sandbox"))?;
     // The status of the program goes to the file, or to the process that follows this one.
-    let mut told: Option<Box<dyn Write>> = None;
+    let mut told: Box<dyn Write> = Box::new(io::sink());
     if namespaces::enter(&plan)? {
         let (from, to) = io::pipe().map_err(step("make a pipe"))?;
         // SAFETY: this process has one thread.
@@ -94,10 +92,10 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
                 dup2_stdin(&input).map_err(step("replace the standard input"))?;
                 return init::follow(child, from, status).map_err(step("wait for the container"));
             }
-            ForkResult::Child => told = Some(Box::new(to)),
+            ForkResult::Child => told = Box::new(to),
         }
     } else if let Some(status) = status {
-        told = Some(Box::new(status));
+        told = Box::new(status);
     }
     namespaces::furnish(&plan, &mut view)?;
     // Before the change of user, because only root may be able to enter the parents of the sandbox.
@@ -124,11 +122,8 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     for filters in filters {
         filters.limit(&mut command);
     }
-    let executing = step(format!("execute `{}`", program.path));
-    match told {
-        Some(told) => init::run(command, told).map_err(executing),
-        None => Err(executing(command.exec())),
-    }
+    // Never `exec`: this process adopts the container's orphans, and an arbitrary program would not reap them.
+    init::run(command, told).map_err(step(format!("execute `{}`", program.path)))
 }
 
 /// The filters for the rights that this process has now.

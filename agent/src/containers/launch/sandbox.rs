@@ -14,8 +14,8 @@ use super::error::LaunchError;
 use super::launcher::look_up;
 use super::mounts::{open_path, path_of};
 use crate::checkpoint::{CheckpointError, Write};
-use crate::containers::rotation::{self, LimitError, limits_of};
-use crate::containers::{ContainerConfig, ContainerizerSettings};
+use crate::containers::ContainerConfig;
+use crate::containers::rotation::LimitError;
 
 /// Why a container could not be launched.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +24,8 @@ pub(crate) enum SandboxError {
     NoProgram,
     #[error("this agent cannot make the container: {0} needs {1}, which its --isolation does not name")]
     Unsupported(&'static str, &'static str),
+    #[error("the container's `{field}` would have no effect: {why}")]
+    Ineffective { field: &'static str, why: &'static str },
     #[error("{0} needs an agent with --containerizers=docker,mesos")]
     Containerizer(&'static str),
     #[error("the container around this one does not run")]
@@ -174,23 +176,6 @@ pub(super) fn outputs(
         Some(number) => Err(SandboxError::Isolation(format!("file descriptor {number}"))),
         None => Ok(outputs),
     }
-}
-
-/// Puts a logger before the output files that may not grow.
-pub(super) fn limited(
-    settings: &ContainerizerSettings,
-    config: &ContainerConfig,
-    [stdout, stderr]: [OwnedFd; 2],
-) -> Result<[OwnedFd; 2], SandboxError> {
-    let limits = limits_of(settings.limits, config)
-        .map_err(|(variable, source)| SandboxError::Limit { variable, source })?;
-    if limits == [None; 2] {
-        return Ok([stdout, stderr]);
-    }
-    let started =
-        open_sandbox(config).and_then(|it| rotation::start(&settings.launcher, &path_of(&it), limits));
-    let [out, err] = started.map_err(failed("a logger for the output files"))?;
-    Ok([out.unwrap_or(stdout), err.unwrap_or(stderr)])
 }
 
 #[cfg(test)]

@@ -7,20 +7,22 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::User;
 use rustix::net::{RecvFlags, recv};
 
-use super::fork_server::SANDBOX_VARIABLE;
-use super::sandbox::{SandboxError, failed, give_to, limited, make_sandbox, outputs, owner_of};
+use super::fork_server::{LOGGER, SANDBOX_VARIABLE};
+use super::sandbox::{SandboxError, failed, give_to, make_sandbox, outputs, owner_of};
 use super::volumes::{Way, show_volumes};
 use super::wishes::refuse_unsupported;
 use super::{LaunchPlan, Namespace, Preparation, Program, Run};
 use crate::checkpoint::Layout;
 use crate::containers::fetcher::{Item, Orders};
+use crate::containers::logger::LoggerConfig;
+use crate::containers::rotation::{Limits, limits_of};
 use crate::containers::terminal::{self, Terminal};
 use crate::containers::tracker::leftovers::note_forked;
 use crate::containers::{ContainerConfig, ContainerizerSettings, environment};
@@ -106,10 +108,16 @@ pub(crate) fn start(
         show_volumes(settings, config, &config.resources, &way, false)?;
     }
     let mut outputs = outputs(config, preparation.descriptors, owner.as_ref())?;
-    if config.stdio.is_none() {
-        outputs = limited(settings, config, outputs)?;
-    }
     let tty = config.container.as_ref().and_then(|container| container.tty_info.as_ref());
+    if config.stdio.is_none() {
+        let limits = limits_of(settings.limits, config)
+            .map_err(|(variable, source)| SandboxError::Limit { variable, source })?;
+        // A terminal and a Docker engine already stand between the task and the files.
+        if limits != [None; 2] || (tty.is_none() && !preparation.is_of_agent) {
+            let logged = start_logger(settings, config, owner.as_ref(), limits, outputs);
+            outputs = logged.map_err(failed("a logger for the output files"))?;
+        }
+    }
     if let Some(tty) = tty.filter(|_| !preparation.is_of_agent) {
         let (directory, size) = (settings.layout.terminal(&config.id), terminal::size_of(tty));
         let [log, _] = outputs;
@@ -123,6 +131,22 @@ pub(crate) fn start(
         note_forked(path, launcher.pid)?;
     }
     Ok(launcher)
+}
+
+/// Starts the container's logger, and returns the pipes that it copies to the two files.
+fn start_logger(
+    settings: &ContainerizerSettings,
+    config: &ContainerConfig,
+    owner: Option<&User>,
+    limits: Limits,
+    [stdout, stderr]: [OwnedFd; 2],
+) -> io::Result<[OwnedFd; 2]> {
+    let user = owner.map(|it| (it.uid.as_raw(), it.gid.as_raw()));
+    let (input, pipes) = LoggerConfig { sandbox: config.sandbox.clone(), limits, user }.connect()?;
+    // Without a sandbox in its environment, it is not killed with the processes of the container.
+    let pid = spawn(settings, config, LOGGER, Path::new(""), [input, stdout, stderr])?;
+    settings.tracker.add_logger(&config.id, pid);
+    Ok(pipes)
 }
 
 /// Starts the fetcher for the command's URIs, and returns its pid. Blocks until it has started.
@@ -210,15 +234,16 @@ fn program(settings: &ContainerizerSettings) -> Command {
     command
 }
 
-/// Forks or executes a launcher, and returns its pid.
+/// Forks or executes a launcher or a logger, and returns its pid.
 fn spawn(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
     word: &str,
+    sandbox: &Path,
     files: [OwnedFd; 3],
 ) -> io::Result<u32> {
     // The launcher ignores the id. It only makes lists of processes readable.
-    let (id, sandbox) = (config.id.to_string(), &config.sandbox);
+    let id = config.id.to_string();
     if let Some(server) = &settings.fork_server {
         match server.fork(|| program(settings), [word, &id], sandbox, files.each_ref().map(OwnedFd::as_fd)) {
             Ok(pid) => return Ok(pid),
@@ -242,7 +267,8 @@ fn launch(
     let starting = |source| SandboxError::Start { program: settings.launcher.clone(), source };
     let (waits, mut input) = UnixStream::pair().map_err(starting)?;
     // This closes the other end here, so that writing the plan fails if the launcher is dead.
-    let pid = spawn(settings, config, word, [waits.into(), stdout, stderr]).map_err(starting)?;
+    let pid =
+        spawn(settings, config, word, &config.sandbox, [waits.into(), stdout, stderr]).map_err(starting)?;
     settings.tracker.add(&config.id, pid);
     let mut line = serde_json::to_vec(plan).map_err(|error| starting(error.into()))?;
     line.push(b'\n');

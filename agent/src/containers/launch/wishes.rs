@@ -12,6 +12,34 @@ fn shares_mounts(volume: &Volume) -> bool {
     propagation.is_some_and(|it| it.mode() == mount_propagation::Mode::Bidirectional)
 }
 
+/// A field of a container of the type MESOS that would have no effect, and why.
+fn ineffective_field(container: &ContainerInfo) -> Option<(&'static str, &'static str)> {
+    const HOST_NETWORK: &str = "the container is in the host's network; name a network in `network_infos`";
+    let unnamed = || container.network_infos.iter().filter(|network| network.name.is_none());
+    let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
+    let images = image.into_iter().chain(container.volumes.iter().filter_map(|it| it.image.as_ref()));
+    let has_credential = images.filter_map(|it| it.docker.as_ref()).any(|it| it.credential.is_some());
+    let asks_for_address =
+        |network: &NetworkInfo| network.ip_addresses.iter().any(|it| it.ip_address.is_some());
+    let fields = [
+        (
+            container.docker.as_ref().is_some_and(|it| !it.image.is_empty()) && image.is_none(),
+            "docker",
+            "the container has the type MESOS; set the type DOCKER, or name the image in `mesos.image`",
+        ),
+        (has_credential, "image.docker.credential", "give the account as `image.docker.config`"),
+        (
+            container.hostname.is_some() && unnamed().count() == container.network_infos.len(),
+            "hostname",
+            HOST_NETWORK,
+        ),
+        (unnamed().any(|it| !it.port_mappings.is_empty()), "network_infos.port_mappings", HOST_NETWORK),
+        (unnamed().any(|it| !it.groups.is_empty()), "network_infos.groups", HOST_NETWORK),
+        (unnamed().any(asks_for_address), "network_infos.ip_addresses", HOST_NETWORK),
+    ];
+    fields.into_iter().find(|(is_set, ..)| *is_set).map(|(_, field, why)| (field, why))
+}
+
 /// Refuses a container that needs a feature which this agent does not have.
 pub(super) fn refuse_unsupported(
     container: Option<&ContainerInfo>,
@@ -23,6 +51,9 @@ pub(super) fn refuse_unsupported(
     let asks = |what: fn(&LinuxInfo) -> bool| linux.is_some_and(what);
     if container.r#type() == container_info::Type::Docker {
         return Err(SandboxError::Containerizer("a Docker container"));
+    }
+    if let Some((field, why)) = ineffective_field(container) {
+        return Err(SandboxError::Ineffective { field, why });
     }
     let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
     let images = || image.into_iter().chain(container.volumes.iter().filter_map(|it| it.image.as_ref()));
@@ -78,5 +109,28 @@ pub(super) fn refuse_unsupported(
     match wishes.into_iter().find(|(wish, asked, ..)| *asked && !grants.contains(wish)) {
         Some((_, _, what, isolator)) => Err(SandboxError::Unsupported(what, isolator)),
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_field_without_an_effect_is_refused_by_name() {
+        let refused = |fields: &str| {
+            let container =
+                api::json::from_slice(format!(r#"{{"type":"MESOS",{fields}}}"#).as_bytes()).unwrap();
+            match refuse_unsupported(Some(&container), &[Wish::Network, Wish::Image]) {
+                Err(SandboxError::Ineffective { field, .. }) => Some(field),
+                other => other.map(|()| None).unwrap(),
+            }
+        };
+        assert_eq!(refused(r#""hostname":"h""#), Some("hostname"));
+        assert_eq!(refused(r#""hostname":"h","network_infos":[{"name":"n"}]"#), None);
+        assert_eq!(refused(r#""docker":{"image":"alpine"}"#), Some("docker"));
+        let mapped = r#""network_infos":[{"port_mappings":[{"host_port":1,"container_port":2}]}]"#;
+        assert_eq!(refused(mapped), Some("network_infos.port_mappings"));
+        assert_eq!(refused(r#""network_infos":[{"ip_addresses":[{"protocol":"IPv4"}]}]"#), None);
     }
 }

@@ -18,6 +18,10 @@ pub(crate) trait Tracker: Send + Sync + 'static {
     /// this program's session until it is added.
     fn add(&self, container: &ContainerId, pid: u32);
 
+    /// Adds the logger that this program has just started for the container. It is not one of the container's processes, and
+    /// gets no signals. [`Tracker::end`] waits until it has written the last output, and reaps it.
+    fn add_logger(&self, container: &ContainerId, pid: u32);
+
     /// Adds the first process of a container that an earlier agent has started. False if it has ended.
     fn adopt(&self, container: &ContainerId, pid: u32) -> bool;
 

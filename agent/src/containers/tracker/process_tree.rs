@@ -20,7 +20,7 @@ use std::time::Duration;
 use api::v1::ContainerId;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
-use nix::sys::wait::{WaitPidFlag, waitpid};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpgrp, getsid};
 use rustix::process::{Resource, Rlimit, WaitId, WaitIdOptions, getrlimit, prlimit, waitid};
 
@@ -31,12 +31,16 @@ use super::Tracker;
 const SWEEP_ROUNDS_MAX: usize = 2_500;
 /// The pause between rounds: the time that a killed process takes to disappear.
 const SWEEP_PAUSE: Duration = Duration::from_millis(2);
+/// How many pauses the end of a container waits for its logger, which has at most two full pipes left to write.
+const LOGGER_PAUSES_MAX: usize = 2_500;
 
 /// The containers of one agent, each a process tree.
 #[derive(Default)]
 pub(crate) struct ProcessTrees {
     /// The pids of the started processes, with their container, until the container has ended.
     started: Mutex<BTreeMap<u32, Started>>,
+    /// The pids of the loggers, with their container.
+    loggers: Mutex<BTreeMap<u32, ContainerId>>,
 }
 
 /// A process that was started for a container.
@@ -80,6 +84,30 @@ impl ProcessTrees {
         self.started.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn loggers(&self) -> MutexGuard<'_, BTreeMap<u32, ContainerId>> {
+        self.loggers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits for the container's logger to exit, for so many pauses at most, and forgets it.
+    #[expect(clippy::disallowed_methods, reason = "it does not run on an actor's thread")]
+    fn release_logger(&self, container: &ContainerId, n_pauses: usize) {
+        let Some(pid) = self.loggers().iter().find(|(_, of)| *of == container).map(|(pid, _)| *pid) else {
+            return;
+        };
+        let child = Pid::from_raw(pid as i32);
+        let runs =
+            || is_marked(pid) && waitpid(child, Some(WaitPidFlag::WNOHANG)) == Ok(WaitStatus::StillAlive);
+        for _ in (0..n_pauses).take_while(|_| runs()) {
+            std::thread::sleep(SWEEP_PAUSE);
+        }
+        if is_marked(pid) {
+            // Without its mark, it is reaped with the orphans of a later container.
+            let none = Rlimit { current: Some(0), maximum: Some(0) };
+            let _ = prlimit(rustix::process::Pid::from_raw(pid as i32), Resource::Locks, none);
+        }
+        self.loggers().retain(|_, of| of != container);
+    }
+
     /// The processes started for the container that still run, or are not reaped yet.
     fn roots(&self, container: &ContainerId) -> Vec<u32> {
         let started = self.started();
@@ -104,8 +132,8 @@ impl ProcessTrees {
             |stat: Stat| stat.session != own_session || stat.state == 'Z' && stat.group != own_group;
         let mut found = children(std::process::id());
         {
-            let started = self.started();
-            found.retain(|pid| !started.contains_key(pid));
+            let (started, loggers) = (self.started(), self.loggers());
+            found.retain(|pid| !started.contains_key(pid) && !loggers.contains_key(pid));
         }
         // Check the session before the mark: a first process is marked before it leaves this program's session.
         found.retain(|pid| Stat::of(*pid).is_some_and(is_orphan) && !is_marked(*pid));
@@ -122,6 +150,14 @@ impl Tracker for ProcessTrees {
         }
     }
 
+    fn add_logger(&self, container: &ContainerId, pid: u32) {
+        self.loggers().insert(pid, container.clone());
+        // So that no other agent in this program reaps it, and frees its pid.
+        if let Err(error) = mark(pid) {
+            tracing::warn!(pid, %error, "cannot mark a logger; the end of its container will not wait for it");
+        }
+    }
+
     fn adopt(&self, container: &ContainerId, pid: u32) -> bool {
         let (Some(stat), Some(mark)) = (Stat::of(pid), mark_on(pid)) else { return false };
         let adopted = Some(Adopted { started_ticks: stat.started_ticks, mark, parent: stat.parent });
@@ -131,6 +167,7 @@ impl Tracker for ProcessTrees {
 
     fn leave(&self, container: &ContainerId) {
         self.take(container);
+        self.release_logger(container, 0);
     }
 
     fn collected(&self, container: &ContainerId, pid: u32) {
@@ -163,6 +200,7 @@ impl Tracker for ProcessTrees {
             let left: BTreeSet<u32> =
                 roots.chain(self.orphans()).chain(adopted.iter().flat_map(left_behind)).collect();
             if left.is_empty() {
+                self.release_logger(container, LOGGER_PAUSES_MAX);
                 return true;
             }
             for pid in left {
@@ -174,6 +212,7 @@ impl Tracker for ProcessTrees {
             }
         }
         tracing::error!(left = ?self.orphans(), "orphans of a container are still there after SIGKILL");
+        self.release_logger(container, 0);
         false
     }
 }

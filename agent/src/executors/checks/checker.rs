@@ -10,6 +10,7 @@ use super::{Finding, Plan, Probe, docker, probe_network};
 use crate::containers::docker::Supervisor;
 use crate::containers::tracker::process_tree;
 use crate::executors::command::running::Start;
+use crate::executors::reaper::OwnChild;
 
 /// A command that the executor has to run for a check.
 pub(in crate::executors) struct Run {
@@ -74,7 +75,7 @@ impl Checker {
             (Probe::Command(command), None) => {
                 let started = ctx.blocking(move || Start { command, role: None }.start());
                 ctx.then(started, |checker, started, ctx| match started {
-                    Ok(Ok(pid)) => checker.started(pid, ctx),
+                    Ok(Ok(child)) => checker.started(child, ctx),
                     Ok(Err(error)) => checker.tell(Finding::Nothing(error.to_string()), ctx),
                     Err(_) => {}
                 });
@@ -93,7 +94,8 @@ impl Checker {
         });
     }
 
-    fn started(&mut self, pid: u32, ctx: &mut Context<Self>) {
+    fn started(&mut self, child: OwnChild, ctx: &mut Context<Self>) {
+        let pid = child.pid;
         self.runs += 1;
         let run = self.runs;
         self.timed_out = false;
@@ -106,7 +108,8 @@ impl Checker {
         });
         self.running = Some((run, pid, timer));
         let exit = ctx.reap(pid);
-        ctx.then(exit, |checker, status, ctx| {
+        ctx.then(exit, move |checker, status, ctx| {
+            drop(child);
             if let Some((.., timer)) = checker.running.take() {
                 timer.cancel();
             }
@@ -124,7 +127,7 @@ impl Checker {
         if let Finding::Nothing(reason) = &finding {
             eprintln!("a check of the task had no result: {reason}");
         }
-        if finding.is_healthy() || ctx.stalls() == self.stalls {
+        if finding.is_healthy(&[]) || ctx.stalls() == self.stalls {
             self.found.call(finding);
         } else {
             eprintln!("a failed check of the task does not count, because the executor was stalled");

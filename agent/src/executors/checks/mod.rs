@@ -48,10 +48,12 @@ pub(in crate::executors) enum Finding {
 }
 
 impl Finding {
-    pub(super) fn is_healthy(&self) -> bool {
+    /// `statuses` are the healthy HTTP statuses. If there are none, 200 to 399 are healthy.
+    pub(super) fn is_healthy(&self, statuses: &[u32]) -> bool {
         match self {
             Finding::Exited(code) => *code == 0,
-            Finding::Answered(status) => (200..400).contains(status),
+            Finding::Answered(status) if statuses.is_empty() => (200..400).contains(status),
+            Finding::Answered(status) => statuses.contains(&u32::from(*status)),
             Finding::Connected(connected) => *connected,
             Finding::Nothing(_) => false,
         }
@@ -104,7 +106,10 @@ pub(in crate::executors) fn plan_health(check: &HealthCheck) -> Option<Plan> {
     };
     let probe = match kind {
         health_check::Type::Command => Probe::Command(check.command.clone()?),
-        health_check::Type::Tcp => Probe::Tcp { address: local(None, check.tcp.as_ref()?.port)? },
+        health_check::Type::Tcp => {
+            let tcp = check.tcp.as_ref()?;
+            Probe::Tcp { address: local(tcp.protocol, tcp.port)? }
+        }
         _ => {
             let http = check.http.as_ref()?;
             Probe::Http {
@@ -158,6 +163,8 @@ pub(in crate::executors) enum Verdict {
 pub(in crate::executors) struct Health {
     /// Failures before this time are ignored, unless there was a success.
     grace_until: Time,
+    /// See [`Finding::is_healthy`].
+    statuses: Vec<u32>,
     failures_max: u32,
     failures: u32,
     was_healthy: bool,
@@ -168,6 +175,7 @@ impl Health {
     pub(in crate::executors) fn new(check: &HealthCheck, now: Time) -> Health {
         Health {
             grace_until: now + seconds(check.grace_period_seconds, 10.0),
+            statuses: check.http.as_ref().map(|http| http.statuses.clone()).unwrap_or_default(),
             failures_max: check.consecutive_failures.unwrap_or(3),
             failures: 0,
             was_healthy: false,
@@ -178,7 +186,7 @@ impl Health {
     /// Handles the result of a probe. A success is reported if it is the first or follows a failure. A failure is
     /// ignored during the grace period; after that each one is reported, and `failures_max` in a row kill the task.
     pub(in crate::executors) fn judge(&mut self, finding: &Finding, now: Time) -> Verdict {
-        if finding.is_healthy() {
+        if finding.is_healthy(&self.statuses) {
             self.was_healthy = true;
             self.failures = 0;
             if self.reported.replace(true) == Some(true) {
@@ -374,5 +382,17 @@ mod tests {
         assert_eq!(probe_network(&Probe::Tcp { address: unused }, soon), Finding::Connected(false));
         let probe = Probe::Http { https: false, address: unused, path: String::new() };
         assert!(matches!(probe_network(&probe, soon), Finding::Nothing(_)));
+    }
+
+    #[test]
+    fn a_health_check_names_its_statuses_and_its_ip_version() {
+        let http = health_check::HttpCheckInfo { statuses: vec![401], ..Default::default() };
+        let (check, late) =
+            (HealthCheck { http: Some(http), ..Default::default() }, Time::from_secs_f64(99.0));
+        let mut health = Health::new(&check, Time::default());
+        assert_eq!(health.judge(&Finding::Answered(401), late), Verdict::Report { healthy: true });
+        assert_eq!(health.judge(&Finding::Answered(200), late), Verdict::Report { healthy: false });
+        let check = api::json::from_slice(br#"{"type":"TCP","tcp":{"port":80,"protocol":"IPv6"}}"#).unwrap();
+        assert_eq!(plan_health(&check).unwrap().probe, Probe::Tcp { address: "[::1]:80".parse().unwrap() });
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::resources::Resources;
 use api::v1::task_status::Reason;
@@ -11,10 +12,14 @@ use serde_json::Value;
 
 use super::CommandExecutor;
 use super::running::{self, Ending, Start, verdict};
-use crate::containers::Ceiling;
 use crate::containers::docker::{Description, Exit, Orders, RunError, Supervisor, Wanted};
+use crate::containers::{Ceiling, logger};
 use crate::error::with_causes;
 use crate::executors::checks::Elsewhere;
+
+/// How often, and how many times, the executor checks whether the logger has written the last output of the task.
+const FLUSH_INTERVAL: Duration = Duration::from_millis(1);
+const FLUSH_CHECKS_MAX: u32 = 2_000;
 
 #[derive(Clone)]
 pub(super) enum Place {
@@ -63,12 +68,15 @@ impl CommandExecutor {
                     false => ctx.blocking(move || start.start()),
                 };
                 ctx.then(started, move |executor, started, ctx| match started {
-                    Ok(Ok(pid)) => {
+                    Ok(Ok(child)) => {
                         executor.started(None, ctx);
-                        let exit = ctx.reap(pid);
-                        ctx.then(exit, |executor, status, ctx| {
+                        let exit = ctx.reap(child.pid);
+                        ctx.then(exit, move |executor, status, ctx| {
+                            drop(child);
                             let (state, reason, message) = verdict(status.ok().flatten(), executor.ending());
-                            executor.over(state, reason, &message, ctx);
+                            // Processes in the background could keep the pipes full.
+                            running::end();
+                            executor.over_when_flushed(state, reason, message, FLUSH_CHECKS_MAX, ctx);
                         });
                     }
                     Ok(Err(error)) => executor.over(TaskState::TaskFailed, None, &error.to_string(), ctx),
@@ -83,6 +91,23 @@ impl CommandExecutor {
                 }
             },
         }
+    }
+
+    /// Reports the end of the task once its output is in the sandbox, where its framework may read it right away.
+    fn over_when_flushed(
+        &mut self,
+        state: TaskState,
+        reason: Option<Reason>,
+        message: String,
+        n_checks_left: u32,
+        ctx: &mut Context<Self>,
+    ) {
+        if n_checks_left == 0 || logger::is_flushed() {
+            return self.over(state, reason, &message, ctx);
+        }
+        ctx.delay(FLUSH_INTERVAL, move |executor, ctx| {
+            executor.over_when_flushed(state, reason, message, n_checks_left - 1, ctx);
+        });
     }
 
     fn ending(&self) -> Option<Ending> {
@@ -113,7 +138,13 @@ impl CommandExecutor {
             Err(RunError::Cancelled) => (TaskState::TaskKilled, None, RunError::Cancelled.to_string()),
             Err(error) => (TaskState::TaskFailed, Some(Reason::ContainerLaunchFailed), with_causes(&error)),
         };
-        self.over(state, reason, &message.replace("Command ", "Container "), ctx);
+        self.over_when_flushed(
+            state,
+            reason,
+            message.replace("Command ", "Container "),
+            FLUSH_CHECKS_MAX,
+            ctx,
+        );
     }
 }
 

@@ -17,6 +17,7 @@ use crate::containers::isolators::docker_runtime::IMAGE_VARIABLE;
 use crate::containers::launch::Program;
 use crate::containers::tracker::process_tree;
 use crate::containers::wait_status;
+use crate::executors::reaper::{self, OwnChild};
 
 /// The default time that a task has to end after it was asked to.
 const KILL_GRACE: Duration = Duration::from_secs(3);
@@ -39,8 +40,8 @@ pub(in crate::executors) struct Start {
 }
 
 impl Start {
-    /// Starts the command, and returns its pid. The caller has to reap the process. Blocks.
-    pub(in crate::executors) fn start(self) -> Result<u32, StartError> {
+    /// Starts the command, and returns its process. The caller has to reap the process. Blocks.
+    pub(in crate::executors) fn start(self) -> Result<OwnChild, StartError> {
         // In a container with an image, that may name the program.
         let image =
             std::env::var(IMAGE_VARIABLE).ok().and_then(|text| serde_json::from_str::<Runtime>(&text).ok());
@@ -60,9 +61,7 @@ impl Start {
         if let Some(role) = &self.role {
             command.env("MESOS_ALLOCATION_ROLE", role);
         }
-        let child =
-            command.spawn().map_err(|source| StartError::Execute { program: program.path, source })?;
-        Ok(child.id())
+        reaper::spawn(&mut command).map_err(|source| StartError::Execute { program: program.path, source })
     }
 }
 

@@ -240,7 +240,7 @@ impl DefaultExecutor {
                 let ended = Response::decode(&*told.body).ok().and_then(|response| response.wait_container);
                 self.ask(&task_id, Asked::Other, &remove(check.container_id), ctx);
                 let finding = Finding::of_exit(ended.and_then(|ended| ended.exit_status));
-                if finding.is_healthy() || self.link.epoch() == Some(check.epoch) {
+                if finding.is_healthy(&[]) || self.link.epoch() == Some(check.epoch) {
                     check.done.set(finding);
                 }
             }

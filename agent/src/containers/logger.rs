@@ -1,0 +1,159 @@
+//! The logger, `mesos containerizer log`: copies a container's output from two pipes to `stdout` and `stderr` in its sandbox.
+//!
+//! A container must not get the files themselves. `/dev/stderr` is a link to `/proc/self/fd/2`, so `echo > /dev/stderr` opens
+//! the file anew with `O_TRUNC`, and erases it. A pipe ignores that flag. See proc_pid_fd(5).
+//!
+//! The logger belongs neither to the container nor to the agent: the last output of a killed container is written, and the agent
+//! may restart. It runs as the container's user, and exits when nobody can write to the pipes any more.
+//!
+//! Bytes leave a pipe only after they are in the file. So a writer that finds its pipe empty knows that the file is complete.
+
+use std::fs::File;
+use std::io::{self, IoSlice, IoSliceMut, PipeReader, PipeWriter, Read};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use nix::libc;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::SigSet;
+use nix::unistd::{Gid, Pid, Uid, setgid, setgroups, setpgid, setuid};
+use rustix::fs::{FileType, Mode, fchmod, fstat};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
+    SendFlags, recvmsg, sendmsg,
+};
+use serde::{Deserialize, Serialize};
+
+use super::rotation::{Limits, LogFile};
+
+/// The most bytes that are copied at once: the default capacity of a pipe.
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// What the agent tells a logger.
+#[derive(Serialize, Deserialize)]
+pub(super) struct LoggerConfig {
+    pub(super) sandbox: PathBuf,
+    pub(super) limits: Limits,
+    /// The uid and gid to switch to; `None` for the agent's own.
+    pub(super) user: Option<(u32, u32)>,
+}
+
+impl LoggerConfig {
+    /// Returns the standard input for a logger, and the pipes that become the container's standard output and error. The
+    /// logger's own standard output and error have to be the files.
+    pub(super) fn connect(&self) -> io::Result<(OwnedFd, [OwnedFd; 2])> {
+        let ((from_stdout, stdout), (from_stderr, stderr)) = (io::pipe()?, io::pipe()?);
+        for pipe in [&stdout, &stderr] {
+            // Opening `/dev/stderr` checks the mode of the pipe, and a task may switch to any user. Other processes cannot
+            // reach it: `/proc/PID/fd` needs the right to trace the process.
+            fchmod(pipe, Mode::from_raw_mode(0o622))?;
+        }
+        let (ours, theirs) = UnixStream::pair()?;
+        let readers = [from_stdout.as_fd(), from_stderr.as_fd()];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+        let mut ancillary = SendAncillaryBuffer::new(&mut space);
+        ancillary.push(SendAncillaryMessage::ScmRights(&readers));
+        sendmsg(&ours, &[IoSlice::new(&serde_json::to_vec(self)?)], &mut ancillary, SendFlags::NOSIGNAL)?;
+        Ok((theirs.into(), [stdout.into(), stderr.into()]))
+    }
+}
+
+/// Whether all that this process and its children have written to the standard output and error is in the files.
+pub(crate) fn is_flushed() -> bool {
+    [io::stdout().as_fd(), io::stderr().as_fd()].into_iter().all(|output| {
+        let is_pipe = fstat(output).is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::Fifo);
+        !is_pipe || rustix::io::ioctl_fionread(output).unwrap_or(0) == 0
+    })
+}
+
+/// Runs until both pipes are closed.
+pub(crate) fn main() -> ExitCode {
+    match run() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("the logger of this container has failed: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run() -> io::Result<()> {
+    // Without its logger, a container dies of SIGPIPE. So signals for the agent's process group, or for all processes with its
+    // name, must not end it.
+    SigSet::all().thread_block()?;
+    // It stays in the agent's session: in another one, the agent would take it for an orphan of a container.
+    setpgid(Pid::from_raw(0), Pid::from_raw(0))?;
+    let mut buffer = vec![0; CHUNK_BYTES];
+    let (config, pipes) = receive(&mut buffer)?;
+    // Before the change of user, because only root may be able to enter a parent directory.
+    std::env::set_current_dir(&config.sandbox)?;
+    if let Some((uid, gid)) = config.user {
+        setgroups(&[])?;
+        setgid(Gid::from_raw(gid))?;
+        setuid(Uid::from_raw(uid))?;
+    }
+    let files = [io::stdout().as_fd().try_clone_to_owned()?, io::stderr().as_fd().try_clone_to_owned()?];
+    // A rotated file must not stay open: its space would never be freed.
+    nix::unistd::dup2_stdout(io::stdin())?;
+    nix::unistd::dup2_stderr(io::stdin())?;
+    let files = ["stdout", "stderr"].into_iter().zip(files).zip(config.limits);
+    let files = files.map(|((name, file), limit)| LogFile::new(name, file.into(), limit));
+    let mut streams: Vec<(File, LogFile)> = pipes.into_iter().map(File::from).zip(files).collect();
+    let mut scratch = io::pipe()?;
+    while !streams.is_empty() {
+        let mut polled: Vec<_> =
+            streams.iter().map(|(pipe, _)| PollFd::new(pipe.as_fd(), PollFlags::POLLIN)).collect();
+        if poll(&mut polled, PollTimeout::NONE).is_err() {
+            continue;
+        }
+        let ready: Vec<_> = polled.iter().map(|it| it.any().unwrap_or(true)).collect();
+        let mut ready = ready.into_iter();
+        streams.retain_mut(|(pipe, file)| {
+            !ready.next().unwrap_or(false)
+                || match copy(pipe, file, &mut scratch, &mut buffer) {
+                    Ok(length) => length > 0,
+                    Err(error) => error.kind() == io::ErrorKind::Interrupted,
+                }
+        });
+    }
+    Ok(())
+}
+
+/// Reads what [`LoggerConfig::connect`] has sent.
+fn receive(buffer: &mut [u8]) -> io::Result<(LoggerConfig, Vec<OwnedFd>)> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let mut ancillary = RecvAncillaryBuffer::new(&mut space);
+    let length =
+        recvmsg(io::stdin(), &mut [IoSliceMut::new(buffer)], &mut ancillary, RecvFlags::empty())?.bytes;
+    let pipes = ancillary.drain().filter_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(pipes) => Some(pipes),
+        _ => None,
+    });
+    let pipes = pipes.flatten().collect();
+    Ok((serde_json::from_slice(&buffer[..length])?, pipes))
+}
+
+/// Copies one chunk, and returns its length: 0 at the end of the pipe. It peeks with tee(2), writes, and only then consumes.
+fn copy(
+    pipe: &mut File,
+    file: &mut LogFile,
+    (from_scratch, to_scratch): &mut (PipeReader, PipeWriter),
+    buffer: &mut [u8],
+) -> io::Result<usize> {
+    // SAFETY: both descriptors are open, and the call touches no memory of this process.
+    let peeked = unsafe { libc::tee(pipe.as_raw_fd(), to_scratch.as_raw_fd(), buffer.len(), 0) };
+    let Ok(length) = usize::try_from(peeked) else {
+        // The agent's own seccomp profile may forbid tee(2). Then a chunk reaches the file a moment after it has left the pipe.
+        let length = pipe.read(buffer)?;
+        file.write(&buffer[..length]);
+        return Ok(length);
+    };
+    let chunk = &mut buffer[..length];
+    from_scratch.read_exact(chunk)?;
+    file.write(chunk);
+    pipe.read_exact(chunk)?;
+    Ok(length)
+}
