@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::{ArgAction, Args};
+use detector::Masters;
 use frameworks::arrays::{self, ArrayError, Results, State, StepOutcome, Steps, Summary};
 use frameworks::work::{Cancel, ExecutorCommand, Progress, RunState};
 
 use super::execute::explain;
 use super::framework::run_framework;
-use crate::client::ClusterFlags;
+use crate::client::{Client, ClusterFlags};
 use crate::output::{counted, number, span};
 use crate::progress::StderrProgress;
 use crate::refusal::Refusal;
@@ -31,7 +32,7 @@ const SHOWN: usize = 10;
   mesos submit --array=1-9 -- sh -c 'gzip < {}.txt > {}.gz'
 
 {} stands for the number, which is also in $MESOS_STEP and $SLURM_ARRAY_TASK_ID. The command runs in this directory, on agents that
-have it. Each step has a line in NAME.results/results.jsonl, and what step 17 writes is in NAME.results/17.out and 17.err.
+share it. Each step has a line in NAME.results/results.jsonl, and what step 17 writes is in NAME.results/17.out and 17.err.
 
 After Ctrl-C, or if anything else ends this program, the same command goes on with the steps that have not succeeded.
 
@@ -53,6 +54,9 @@ pub(crate) struct SubmitFlags {
     /// How many steps run at once, at most.
     #[arg(long = "at_once", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     at_once: Option<u32>,
+    /// Run the steps in this directory of each agent, which need not be shared. The files that they write stay there.
+    #[arg(long = "chdir", value_name = "DIR", value_parser = absolute)]
+    chdir: Option<String>,
     /// The role that gets the resources.
     #[arg(long = "role", default_value = "*")]
     role: String,
@@ -83,20 +87,26 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     if before > 0 {
         eprintln!("{} of {} had succeeded before", number(before as f64), steps(n));
     }
+    let masters = flags.cluster.masters()?;
     let options = arrays::Options {
         name,
         command: flags.command,
-        directory: std::env::current_dir()?.to_string_lossy().into_owned(),
+        is_shared: flags.chdir.is_none(),
+        directory: match flags.chdir {
+            Some(directory) => directory,
+            None => std::env::current_dir()?.to_string_lossy().into_owned(),
+        },
+        n_agents: None,
         resources: flags.resources,
         at_once_max: flags.at_once.map(|n| n as usize),
         role: flags.role,
         executor: ExecutorCommand::this_program("submit-executor")?,
         account: http::account().cloned(),
     };
-    let masters = flags.cluster.masters()?;
     let mut started = Instant::now();
     let ran = run_framework(Some(masters), false, |node, masters, cancel| {
         wait_for(&flags.after, cancel)?;
+        let options = arrays::Options { n_agents: n_agents(&masters), ..options };
         started = Instant::now();
         let (waits, starts) = channel();
         let _ = waits.send(options.name.clone());
@@ -125,6 +135,16 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
         }
         Err(error) => Err(error),
     }
+}
+
+fn absolute(path: &str) -> Result<String, &'static str> {
+    path.starts_with('/').then(|| path.to_owned()).ok_or("expected an absolute path, such as /tmp")
+}
+
+/// `None` if no master tells it now.
+fn n_agents(masters: &Masters) -> Option<usize> {
+    let summary: serde_json::Value = Client::of(masters).ok()?.impatient().get_json("/views/summary").ok()?;
+    usize::try_from(summary["agents"].as_u64()?).ok()
 }
 
 fn directory(name: &str) -> PathBuf {

@@ -8,6 +8,19 @@ pub(super) struct Program {
     pub(super) command: Vec<String>,
     #[prost(string, tag = "2")]
     pub(super) directory: String,
+    /// What shows that the agent's `directory` is the user's, and not another one with the same path.
+    #[prost(message, optional, tag = "3")]
+    pub(super) marker: Option<Marker>,
+}
+
+/// A file that the scheduler has written for this run.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct Marker {
+    /// Relative to the directory of the program.
+    #[prost(string, tag = "1")]
+    pub(super) path: String,
+    #[prost(string, tag = "2")]
+    pub(super) content: String,
 }
 
 /// From the scheduler to a worker.
@@ -35,6 +48,9 @@ pub(super) struct Report {
     /// The steps that it has not finished, in a report that comes regularly. `None` in others.
     #[prost(uint64, optional, tag = "3")]
     pub(super) n_left: Option<u64>,
+    /// Why no step can run on this agent.
+    #[prost(string, optional, tag = "4")]
+    pub(super) wrong_directory: Option<String>,
 }
 
 /// The result of a step.

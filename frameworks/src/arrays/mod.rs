@@ -39,8 +39,12 @@ pub struct Options {
     pub name: String,
     /// The program and its arguments. `{}` stands for the number of the step.
     pub command: Vec<String>,
-    /// Where it runs, on agents that have this directory. On others it runs in the sandbox of the worker.
+    /// Where it runs. Agents without this directory get no steps.
     pub directory: String,
+    /// Whether `directory` has to be the one that holds the results. Otherwise any directory with that path will do.
+    pub is_shared: bool,
+    /// How many agents the cluster has, if that is known. The run fails when so many lack the directory; otherwise it waits.
+    pub n_agents: Option<usize>,
     /// What each step has while it runs: `cpus:1;mem:128`.
     pub resources: String,
     /// How many steps run at once, at most.
@@ -84,6 +88,11 @@ pub enum ArrayError {
         /// Why the last one has ended.
         last: String,
     },
+    /// No agent has the directory of the steps.
+    #[error(
+        "no agent has the directory `{0}`; submit from a file system that agents share, or name a directory of theirs with --chdir"
+    )]
+    NoDirectory(String),
     /// The results cannot be kept.
     #[error(transparent)]
     Results(#[from] ResultsError),

@@ -12,7 +12,7 @@ use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
 use super::Steps;
-use super::messages::StepResult;
+use super::messages::{Marker, StepResult};
 
 /// Why results cannot be kept or read.
 #[derive(Debug, thiserror::Error)]
@@ -167,6 +167,19 @@ impl Results {
         }
     }
 
+    /// Writes a file by which workers recognize this directory. Its content is new for each run, so a copy of the directory
+    /// does not pass.
+    #[expect(clippy::disallowed_methods, reason = "it runs before there is an actor")]
+    pub(super) fn write_marker(&self) -> Result<Marker, ResultsError> {
+        let path = self.directory.join(".run");
+        let since_epoch =
+            std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+        let content = format!("{} {}\n", std::process::id(), since_epoch.as_nanos());
+        let marker = Marker { path: path.to_string_lossy().into_owned(), content };
+        fs::write(&path, &marker.content).map_err(|source| ResultsError::Disk { path, source })?;
+        Ok(marker)
+    }
+
     /// Keeps results, with the agents they come from. Blocks.
     pub(super) fn write(&mut self, results: &[(&str, &StepResult)]) -> Result<(), ResultsError> {
         let mut lines = Vec::new();
@@ -179,7 +192,11 @@ impl Results {
             lines.extend(line(&Line { step: result.step, outcome, secs, agent }));
         }
         let path = self.directory.join("results.jsonl");
-        self.append(&lines).map_err(|source| ResultsError::Disk { path, source })
+        // A step with a line never runs again, so a power cut must not leave the line without the output.
+        let has_output = results.iter().any(|(_, result)| result.size() > 0);
+        let synced = if has_output { nix::unistd::syncfs(&*self.journal) } else { Ok(()) };
+        let appended = synced.map_err(io::Error::from).and_then(|()| self.append(&lines));
+        appended.map_err(|source| ResultsError::Disk { path, source })
     }
 
     /// `17.out`, if the step has written something.

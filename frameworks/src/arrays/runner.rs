@@ -2,14 +2,16 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, Read};
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::{Signal, killpg};
-use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
 use super::messages::{Program, StepResult};
@@ -17,22 +19,42 @@ use super::messages::{Program, StepResult};
 /// After this time the results are reported, before further steps.
 const TURN: Duration = Duration::from_millis(50);
 /// The output of a step that is kept, of each kind.
-const OUTPUT_MAX: u64 = 1 << 20;
+const OUTPUT_MAX: usize = 1 << 20;
 /// The output after which results are reported.
 const TURN_OUTPUT_MAX: usize = 4 << 20;
 
-/// Runs the steps of one program. Steps that write nothing share the files for their output.
+/// How often, in milliseconds, a silent step is checked for its exit. A process in its background may keep the pipes open.
+const EXIT_CHECK_MILLIS: u8 = 50;
+/// The default capacity of a pipe.
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// Why the steps cannot run on this agent.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DirectoryError {
+    #[error("it cannot use the directory `{0}`: {1}")]
+    Missing(String, io::Error),
+    #[error("its `{0}` is not the directory where the array was submitted")]
+    Other(String),
+}
+
+/// Runs the steps of one program.
 pub(super) struct Runner {
     program: Program,
-    has_directory: bool,
-    stdout: Option<File>,
-    stderr: Option<File>,
+    buffer: Vec<u8>,
 }
 
 impl Runner {
-    pub(super) fn new(program: Program) -> Runner {
-        let has_directory = Path::new(&program.directory).is_dir();
-        Runner { program, has_directory, stdout: None, stderr: None }
+    pub(super) fn new(program: Program) -> Result<Runner, DirectoryError> {
+        let directory = Path::new(&program.directory);
+        if let Err(error) = std::fs::metadata(directory.join(".")) {
+            return Err(DirectoryError::Missing(program.directory, error));
+        }
+        if let Some(marker) = &program.marker
+            && !std::fs::read_to_string(directory.join(&marker.path)).is_ok_and(|it| it == marker.content)
+        {
+            return Err(DirectoryError::Other(program.directory));
+        }
+        Ok(Runner { program, buffer: vec![0; CHUNK_BYTES] })
     }
 
     /// Runs some of these steps, at least one, and takes them out. Blocks.
@@ -61,48 +83,86 @@ impl Runner {
         let mut words = self.program.command.iter().map(|word| word.replace("{}", &number));
         let mut command = Command::new(words.next().unwrap_or_default());
         command.args(words).stdin(Stdio::null());
-        command.stdout(output(&mut self.stdout)?).stderr(output(&mut self.stderr)?);
+        // Not files: `echo > /dev/stderr` would truncate them.
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
         // Programs written for arrays of Slurm read the second one.
         command.env("MESOS_STEP", &number).env("SLURM_ARRAY_TASK_ID", &number);
-        if self.has_directory {
-            command.current_dir(&self.program.directory);
-        }
-        let mut child = command.process_group(0).spawn()?;
+        let mut child = command.current_dir(&self.program.directory).process_group(0).spawn()?;
         let group = Pid::from_raw(child.id().cast_signed());
+        let pipes = [child.stdout.take().map(OwnedFd::from), child.stderr.take().map(OwnedFd::from)];
+        let mut outputs = pipes.map(|pipe| Output { pipe: pipe.map(File::from), kept: Vec::new(), n_cut: 0 });
+        let exited = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
+        loop {
+            self.read(&mut outputs, EXIT_CHECK_MILLIS);
+            let is_open = outputs.iter().any(|output| output.pipe.is_some());
+            let flags = if is_open { exited | WaitPidFlag::WNOHANG } else { exited };
+            if waitid(Id::Pid(group), flags) != Ok(WaitStatus::StillAlive) {
+                break;
+            }
+        }
         // What it has left in the background ends with it. Until `wait`, no other process can have the same id.
-        waitid(Id::Pid(group), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT)?;
         let _ = killpg(group, Signal::SIGKILL);
         let status = child.wait()?;
+        // Bounded, because a process that has left the group may still write.
+        for _ in 0..OUTPUT_MAX / CHUNK_BYTES {
+            if !self.read(&mut outputs, 0) {
+                break;
+            }
+        }
+        let [stdout, stderr] = outputs.map(Output::finish);
         Ok(StepResult {
             exit: status.code(),
             signal: status.signal(),
-            stdout: written(&mut self.stdout)?,
-            stderr: written(&mut self.stderr)?,
+            stdout,
+            stderr,
             ..StepResult::default()
         })
     }
-}
 
-/// The file for the output of the next step.
-fn output(file: &mut Option<File>) -> io::Result<Stdio> {
-    let file = match file {
-        Some(file) => file,
-        None => file.insert(tempfile::tempfile_in(".")?),
-    };
-    file.try_clone().map(Stdio::from)
-}
-
-/// What a step has written to its file. The next one gets a new file then: an escaped process may still write to the old one.
-fn written(file: &mut Option<File>) -> io::Result<Vec<u8>> {
-    let length = file.as_ref().map_or(Ok(0), |file| file.metadata().map(|it| it.len()))?;
-    let Some(mut file) = file.take_if(|_| length > 0) else { return Ok(Vec::new()) };
-    file.seek(SeekFrom::Start(0))?;
-    let mut text = Vec::with_capacity(length.min(OUTPUT_MAX) as usize);
-    file.take(OUTPUT_MAX).read_to_end(&mut text)?;
-    if length > OUTPUT_MAX {
-        text.extend(format!("\n[{} more bytes were cut off]\n", length - OUTPUT_MAX).into_bytes());
+    /// Reads a chunk from each pipe that becomes ready within `millis`. False if none does.
+    fn read(&mut self, outputs: &mut [Output; 2], millis: u8) -> bool {
+        let open = outputs.iter().filter_map(|output| output.pipe.as_ref());
+        let mut polled: Vec<_> = open.map(|pipe| PollFd::new(pipe.as_fd(), PollFlags::POLLIN)).collect();
+        if polled.is_empty() || !matches!(poll(&mut polled, millis), Ok(1..)) {
+            return false;
+        }
+        let ready: Vec<_> = polled.iter().map(|it| it.any().unwrap_or(true)).collect();
+        let open = outputs.iter_mut().filter(|output| output.pipe.is_some());
+        open.zip(ready)
+            .filter(|(_, is_ready)| *is_ready)
+            .for_each(|(output, _)| output.read(&mut self.buffer));
+        true
     }
-    Ok(text)
+}
+
+/// The standard output or error of a step.
+struct Output {
+    /// `None` after its end.
+    pipe: Option<File>,
+    kept: Vec<u8>,
+    /// The bytes beyond [`OUTPUT_MAX`].
+    n_cut: usize,
+}
+
+impl Output {
+    fn read(&mut self, buffer: &mut [u8]) {
+        match self.pipe.as_mut().map(|pipe| pipe.read(buffer)) {
+            Some(Ok(length @ 1..)) => {
+                let n_kept = length.min(OUTPUT_MAX - self.kept.len());
+                self.kept.extend(&buffer[..n_kept]);
+                self.n_cut += length - n_kept;
+            }
+            Some(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}
+            _ => self.pipe = None,
+        }
+    }
+
+    fn finish(mut self) -> Vec<u8> {
+        if self.n_cut > 0 {
+            self.kept.extend(format!("\n[{} more bytes were cut off]\n", self.n_cut).into_bytes());
+        }
+        self.kept
+    }
 }
 
 #[cfg(test)]
@@ -113,7 +173,8 @@ mod tests {
     fn steps_have_their_number_and_their_own_output() {
         let run = |command: &[&str], steps: &[u64]| {
             let command = command.iter().map(|word| (*word).to_owned()).collect();
-            let mut runner = Runner::new(Program { command, directory: "/tmp".to_owned() });
+            let mut runner =
+                Runner::new(Program { command, directory: "/tmp".to_owned(), marker: None }).unwrap();
             let (mut left, mut results): (VecDeque<u64>, _) = (steps.iter().copied().collect(), Vec::new());
             while !left.is_empty() {
                 results.extend(runner.run(&mut left));
@@ -137,8 +198,24 @@ mod tests {
                 (3, None, Some(9), pwd(), "3\n".to_owned()),
             ]
         );
+        let reopened = run(&["sh", "-c", "echo a >&2; echo b > /dev/stderr; sleep 1000 &"], &[1]);
+        assert_eq!(text(&reopened[0].stderr), "a\nb\n");
         let long = run(&["head", "-c", "2000000", "/dev/zero"], &[1]);
         assert!(long[0].stdout.ends_with(b"\n[951424 more bytes were cut off]\n"));
         assert!(run(&["/does/not/exist"], &[1])[0].error.as_ref().unwrap().contains("/does/not/exist"));
+    }
+
+    #[test]
+    fn steps_run_in_no_other_directory_than_that_of_the_user() {
+        let directory = tempfile::tempdir().unwrap();
+        let runner = |path: &Path| {
+            let marker = Some(crate::arrays::messages::Marker { path: "m".into(), content: "new".into() });
+            Runner::new(Program { command: Vec::new(), directory: path.display().to_string(), marker })
+        };
+        assert!(matches!(runner(&directory.path().join("none")), Err(DirectoryError::Missing(..))));
+        std::fs::write(directory.path().join("m"), "old").unwrap();
+        assert!(matches!(runner(directory.path()), Err(DirectoryError::Other(_))));
+        std::fs::write(directory.path().join("m"), "new").unwrap();
+        assert!(runner(directory.path()).is_ok());
     }
 }

@@ -1,6 +1,6 @@
 //! The scheduler: gives workers to agents with room, and steps to workers. A result counts when it is on the disk.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use api::resources::Resources;
@@ -11,7 +11,7 @@ use api::v1::{
 use libprocess::Promise;
 use prost::Message;
 
-use super::messages::{Orders, Program, Report, StepResult};
+use super::messages::{Marker, Orders, Program, Report, StepResult};
 use super::plan::Plan;
 use super::results::Results;
 use super::{ArrayError, Options, Steps, Summary};
@@ -25,6 +25,8 @@ pub(super) const LEAST: &str = "cpus:0.02;mem:32";
 const OF_EXECUTOR: &str = "cpus:0.01;mem:16";
 /// How long declined resources are not offered again.
 const REFUSAL: Duration = Duration::from_secs(5);
+/// The same for an agent that lacks the directory of the steps.
+const LONG_REFUSAL: Duration = Duration::from_secs(3600);
 /// How often the scheduler asks for the states of its workers.
 const RECONCILIATION_INTERVAL: Duration = Duration::from_secs(15);
 /// The run fails after so many workers that ended without a result between them.
@@ -38,6 +40,9 @@ pub(super) struct ArrayScheduler {
     options: Options,
     needed: Resources,
     plan: Plan,
+    marker: Option<Marker>,
+    /// The agents that lack the directory of the steps.
+    excluded: BTreeSet<AgentId>,
     n_steps: u64,
     /// `None` while it is written to.
     results: Option<Results>,
@@ -79,6 +84,10 @@ impl Scheduler for ArrayScheduler {
 
     fn resource_offers(&mut self, calls: &mut Calls<'_>, offers: Vec<Offer>) {
         for offer in offers {
+            if self.excluded.contains(&offer.agent_id) {
+                calls.decline(vec![offer.id], Some(refuse_for(LONG_REFUSAL)));
+                continue;
+            }
             let mut offered = Resources::from_checked(&offer.resources).unallocated().non_revocable();
             let mut tasks = Vec::new();
             while self.plan.n_wanted() > 0
@@ -115,7 +124,10 @@ impl Scheduler for ArrayScheduler {
         // An executor has the id of its task.
         let id: TaskId = executor.to_string().into();
         let (Ok(report), Some(worker)) = (Report::decode(data), self.plan.workers().get(&id)) else { return };
-        let host = worker.host.clone();
+        let (host, agent) = (worker.host.clone(), worker.agent.clone());
+        if let Some(why) = report.wrong_directory {
+            return self.exclude(agent, &format!("no steps run on {host}: {why}"), calls);
+        }
         let mut known = Vec::new();
         for result in report.results {
             let step = result.step;
@@ -168,6 +180,8 @@ impl ArrayScheduler {
         Ok(ArrayScheduler {
             n_steps: waiting.len() as u64,
             plan: Plan::new(waiting, options.at_once_max),
+            marker: options.is_shared.then(|| results.write_marker()).transpose()?,
+            excluded: BTreeSet::new(),
             options,
             needed,
             results: Some(results),
@@ -185,8 +199,11 @@ impl ArrayScheduler {
     fn task(&self, id: TaskId, offer: &Offer, mut resources: Resources) -> TaskInfo {
         let of_executor = Resources::parse(OF_EXECUTOR, "*").unwrap_or_default();
         let of_executor = take(&mut resources, &of_executor).unwrap_or_default();
-        let program =
-            Program { command: self.options.command.clone(), directory: self.options.directory.clone() };
+        let program = Program {
+            command: self.options.command.clone(),
+            directory: self.options.directory.clone(),
+            marker: self.marker.clone(),
+        };
         let executor = ExecutorInfo {
             executor_id: id.to_string().into(),
             name: Some(self.options.name.clone()),
@@ -204,6 +221,23 @@ impl ArrayScheduler {
             data: Some(program.encode_to_vec()),
             ..TaskInfo::default()
         }
+    }
+
+    /// Stops using an agent that lacks the directory of the steps.
+    fn exclude(&mut self, agent: AgentId, why: &str, calls: &mut Calls<'_>) {
+        for worker in self.plan.workers_of(&agent) {
+            self.lost(&worker);
+            calls.kill(worker, Some(agent.clone()), None);
+        }
+        if self.excluded.insert(agent) {
+            self.progress.note(why);
+        }
+        if self.options.n_agents.is_some_and(|n| self.excluded.len() >= n) && self.plan.workers().is_empty() {
+            self.end(Err(ArrayError::NoDirectory(self.options.directory.clone())));
+            return calls.stop(false);
+        }
+        self.write(calls);
+        self.proceed(calls);
     }
 
     /// Tells a worker what is stored, and gives it further steps.

@@ -37,7 +37,10 @@ impl Executor for Worker {
         let program = Program::decode(task.data()).ok().filter(|program| !program.command.is_empty());
         let (state, why) = match program {
             Some(program) => {
-                self.runner = Some(Runner::new(program));
+                match Runner::new(program) {
+                    Ok(runner) => self.runner = Some(runner),
+                    Err(error) => return refuse(calls, error.to_string()),
+                }
                 calls.after(HEARTBEAT, Self::heartbeat);
                 (TaskState::TaskRunning, None)
             }
@@ -103,6 +106,12 @@ impl Worker {
         send(calls, &Report { results, n_left, ..Report::default() });
         calls.after(HEARTBEAT, Self::heartbeat);
     }
+}
+
+/// Tells the scheduler that no step can run here, again and again until it kills the task.
+fn refuse(calls: &mut Calls<'_>, why: String) {
+    send(calls, &Report { wrong_directory: Some(why.clone()), ..Report::default() });
+    calls.after(HEARTBEAT, move |_, calls| refuse(calls, why));
 }
 
 fn send(calls: &mut Calls<'_>, report: &Report) {
