@@ -121,6 +121,30 @@ test('an app is run, scaled, changed, taken back and removed', async () => {
   await page.context().close()
 })
 
+test('dialogs name the persistent volumes whose data is lost', async () => {
+  const container = { type: 'MESOS', volumes: [{ containerPath: 'files', mode: 'RW', persistent: { size: 10 } }] }
+  await services('/apps', { ...sleeps, id: '/store', container })
+  // It never starts, so its deployment stays.
+  await services('/apps', { ...sleeps, id: '/huge', cpus: 1000, container })
+  await running('/store', 1)
+  const page = await open(browser, cluster)
+  const dialog = page.getByRole('dialog')
+  const check = async (hash, button, text, shot) => {
+    await page.evaluate(hash => { location.hash = hash }, hash)
+    await button.click()
+    await dialog.getByText(text).waitFor()
+    await page.screenshot({ path: `${shots}/${shot}.png` })
+    await dialog.getByRole('button', { name: 'Cancel' }).click()
+  }
+  await check(at('/store'), page.getByRole('button', { name: 'Remove…' }), 'volumes of /store is deleted: files (10 MB)', 'remove-data')
+  await check('#/deployments', page.getByRole('row', { name: /\/huge/ }).getByRole('button', { name: 'Take back…' }), 'volumes of /huge is deleted', 'roll-back-data')
+  const [{ slaveId }] = (await services('/apps/store')).app.tasks
+  await check(`#/agents/${slaveId}`, page.getByRole('button', { name: 'Mark gone…' }), /persistent volumes is lost: .*store/, 'gone-data')
+  for (const id of ['/store', '/huge']) await services(`/apps${id}?force=true`, {}, 'DELETE')
+  assert.deepEqual(page.complaints, [])
+  await page.context().close()
+})
+
 test('a job is run by hand, its log is one click away, and it is removed', async () => {
   await cluster.mesos('jobs', 'add', 'count', '--command=echo counted $((6 * 7))')
   const page = await open(browser, cluster, '#/jobs')

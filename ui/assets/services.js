@@ -43,6 +43,10 @@ const own = ['tasks', 'tasksStaged', 'tasksRunning', 'tasksHealthy', 'tasksUnhea
 /** What a person has defined, without what the scheduler says about it. */
 export const definition = app => Object.fromEntries(Object.entries(app).filter(([name]) => !own.includes(name)))
 
+/** The persistent volumes of an app or a pod, as `files (10 MB)`. */
+export const volumesOf = service => ((service.containers ? service.volumes : service.container?.volumes) ?? [])
+  .filter(it => it.persistent).map(it => `${it.containerPath ?? it.name} (${it.persistent.size} MB)`)
+
 /** The fields that differ, as `[path, old, new]`. */
 export function differences(old, now, path = '') {
   if (JSON.stringify(old) === JSON.stringify(now)) return []

@@ -1,6 +1,6 @@
 // What can be done to an agent.
 
-import { useView } from '../live.js'
+import { useDocument, useView } from '../live.js'
 import { address, html, quoted } from '../parts.js'
 import { plural } from '../words.js'
 import { Change, call, useMay } from './change.js'
@@ -18,6 +18,16 @@ export function seconds(text) {
 export function Hit({ filter, what }) {
   const hit = useView({ view: 'tasks', filter: `${filter} state:running`, rows: 0 })
   return hit && (hit.matching > 0 ? html`<a class="within" href=${address('tasks', { filter: `${filter} state:running` })}>${plural(hit.matching, 'task')}</a> ${what}` : 'No task runs there.')
+}
+
+/** The persistent volumes that the cluster loses with an agent. */
+function LostVolumes({ id }) {
+  const said = useDocument(`/slaves?slave_id=${encodeURIComponent(id)}`)
+  if (!said) return
+  // The master does not know the resources of an unreachable agent.
+  if (!said.slaves?.[0]) return html`<p class="bad">The data in any persistent volumes there is lost.</p>`
+  const volumes = Object.values(said.slaves[0].reserved_resources_full).flat().map(it => it.disk?.persistence?.id).filter(Boolean)
+  return volumes.length > 0 && html`<p class="bad">The data in its persistent volumes is lost: ${volumes.join(', ')}.</p>`
 }
 
 /** Whether it gets no tasks because an operator said so. */
@@ -52,6 +62,6 @@ export function AgentActions({ row, children }) {
     ${children}
     ${may('mark_agents_gone') && html`<${Change} isFinal button="Mark gone" title="Mark ${name} as gone?" kills=${name} run=${gone}
       says=${() => html`It can never come back under its id. <${Hit} filter="agent_id:=${row.id}" what="will be reported as gone, and frameworks start them elsewhere." />`}
-      command=${() => `mesos agents gone ${quoted(name)}`} />`}
+      warns=${() => html`<${LostVolumes} id=${row.id} />`} command=${() => `mesos agents gone ${quoted(name)}`} />`}
   </div>`
 }

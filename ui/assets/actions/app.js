@@ -2,7 +2,7 @@
 
 import { useDocument } from '../live.js'
 import { html, quoted } from '../parts.js'
-import { ask, definition, differences, pathOf, useMayDeploy } from '../services.js'
+import { ask, definition, differences, pathOf, useMayDeploy, volumesOf } from '../services.js'
 import { number, plural } from '../words.js'
 import { Change } from './change.js'
 
@@ -20,6 +20,19 @@ export function Differences({ old, now }) {
     ${!replaces && more > 0 && html`<li>${plural(more, 'more instance')} will start.</li>`}
     ${!replaces && more < 0 && html`<li>${plural(-more, 'instance')} will end.</li>`}
   </ul>`
+}
+
+/** Names the data that is deleted with these apps and pods. Instances that were scaled away still have theirs. */
+const DataLoss = ({ services }) => services.filter(it => volumesOf(it).length > 0).map(it =>
+  html`<p class="bad">The data in the persistent volumes of ${it.id} is deleted: ${volumesOf(it).join(', ')} of each instance.</p>`)
+
+/** Rolling a deployment back removes the apps and pods that it has created. */
+function Created({ steps }) {
+  const apps = useDocument('/services/v2/apps')?.apps ?? []
+  const pods = useDocument('/services/v2/pods')
+  const ids = steps.flatMap(step => step.actions).filter(({ action }) => action.startsWith('Start')).map(({ app, pod }) => app ?? pod)
+  return ids.length > 0 && html`<p>It has created ${ids.join(', ')}, which will be removed.</p>
+    <${DataLoss} services=${[...apps, ...Array.isArray(pods) ? pods : []].filter(it => ids.includes(it.id))} />`
 }
 
 const parsed = text => { try { return JSON.parse(text) } catch { return undefined } }
@@ -71,7 +84,7 @@ export function AppActions({ app }) {
     ${app.instances > 0 && html`<${Change} button="Restart" title="Restart ${id}?" run=${restart} command=${() => `mesos apps restart ${name}`}
       says=${() => `${plural(app.instances, 'new instance')} will take the place of the old ones, step by step.`} />`}
     <${Change} isFinal button="Remove" title="Remove ${id}?" kills=${id} run=${remove} command=${() => `mesos apps remove ${name}`}
-      says=${() => `${plural(app.tasksRunning, 'instance')} will end, and its versions are forgotten.`} />
+      says=${() => `${plural(app.tasksRunning, 'instance')} will end, and its versions are forgotten.`} warns=${() => html`<${DataLoss} services=${[app]} />`} />
   </div>`
 }
 
@@ -94,13 +107,14 @@ export function RunApp() {
 }
 
 /** Ends a deployment. */
-export const GiveUp = ({ deployment: { id, affectedApps } }) => {
+export const GiveUp = ({ deployment: { id, affectedApps, steps } }) => {
   const apps = affectedApps.length > 3 ? `${affectedApps.slice(0, 3).join(', ')} and ${number(affectedApps.length - 3)} more` : affectedApps.join(', ')
   const end = async isForced => {
     await ask(`/deployments/${id}?force=${isForced}`, 'DELETE')
     return isForced ? `${apps} stay as they are now.` : `${apps} go back to what they were.`
   }
   return useMayDeploy() && html`<${Change} plain button="Take back" title="Take this deployment back?" run=${() => end(false)} says=${() => `${apps} will be as before.`}
+      warns=${() => html`<${Created} steps=${steps} />`}
       command=${() => affectedApps.map(app => `mesos apps rollback ${quoted(app)}`).join(' && ')} />
     <${Change} plain button="Stop" title="Stop this deployment?" run=${() => end(true)} says=${() => `${apps} stay as they are now: old and new instances may run beside each other.`} />`
 }

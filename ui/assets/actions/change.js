@@ -72,6 +72,7 @@ export function toast(text, undo) {
  *
  * - `fields`: what a person fills in: `{ name, label, value, hint, type, required }`; the type `area` has several lines
  * - `says`, `command`: what will happen, and the same for a terminal; from the values of the fields
+ * - `warns`: the data that is lost, above the fields
  * - `preview`: what these values do, below the fields
  * - `kills`: the name that has to be typed first
  * - `does`: the button that does it, if it is not called like this one
@@ -85,7 +86,7 @@ export function Change({ plain, isFinal, ...change }) {
     ${opened && html`<${Dialog} ...${opened} close=${() => open()} />`}`
 }
 
-function Dialog({ button, does = button, title, fields = [], says, preview, command, kills, run, close }) {
+function Dialog({ button, does = button, title, fields = [], says, warns, preview, command, kills, run, close }) {
   const dialog = useRef()
   const [values, set] = useState(Object.fromEntries(fields.map(({ name, value = '' }) => [name, value])))
   const [typed, type] = useState('')
@@ -109,6 +110,7 @@ function Dialog({ button, does = button, title, fields = [], says, preview, comm
     <form onSubmit=${submit}>
       <h2>${title}</h2>
       ${says && html`<p>${says(values)}</p>`}
+      ${warns?.()}
       ${fields.map(({ name, label, hint, type = 'text', required, options }, n) => html`<label class=${type === 'checkbox' ? 'check' : ''}><span>${label}</span>
         ${options ? html`<select value=${values[name]} onChange=${event => set({ ...values, [name]: event.target.value })}>${options.map(it => html`<option value=${it}>${it}</option>`)}</select>`
           : type === 'area' ? html`<textarea name=${name} rows="16" spellcheck=${false} autofocus=${n === 0} value=${values[name]} onInput=${event => set({ ...values, [name]: event.target.value })} />`
