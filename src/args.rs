@@ -2,15 +2,20 @@
 //! `MESOS_NAME` in the environment, and `file://` in front of a value. Rewrites them to the one form that clap knows.
 
 mod apache;
+mod combinations;
+mod verbs;
 
 use std::any::TypeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use clap::{Arg, ArgAction, Command};
+use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use apache::ApacheFlags;
 pub(crate) use apache::with_reasons;
+use combinations::{Ineffective, Invocation};
+use verbs::VerbError;
+pub(crate) use verbs::without_list;
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub(crate) enum FlagError {
@@ -26,6 +31,27 @@ pub(crate) enum FlagError {
     File { flag: String, path: String, reason: String },
     #[error("`--{flag}`, or MESOS_{} in the environment, is not possible: {why}", flag.to_ascii_uppercase())]
     Refused { flag: String, why: &'static str },
+    #[error(transparent)]
+    Verb(#[from] VerbError),
+    #[error(transparent)]
+    Ineffective(#[from] Ineffective),
+}
+
+/// Refuses a parsed command line of which a part would be ignored. Returns the flags of a daemon that only deserve a warning.
+pub(crate) fn check(
+    mesos: &Command,
+    matches: &ArgMatches,
+    is_in_environment: &dyn Fn(&str) -> bool,
+) -> Result<Vec<Ineffective>, FlagError> {
+    let (mut command, mut matches, mut path) = (mesos, matches, Vec::new());
+    while let Some((name, inner)) = matches.subcommand()
+        && let Some(subcommand) = command.find_subcommand(name)
+    {
+        (command, matches) = (subcommand, inner);
+        path.push(name);
+    }
+    verbs::check(command, matches)?;
+    Ok(Invocation { path: &path.join(" "), command, matches, is_in_environment }.check()?)
 }
 
 #[derive(Clone)]

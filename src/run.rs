@@ -80,6 +80,14 @@ fn parse() -> Result<cli::Cli, Failure> {
         None => given,
     };
     let matches = command.try_get_matches_from_mut(given).map_err(Failure::Usage)?;
+    let is_in_environment =
+        |flag: &str| variables().any(|(name, _)| name.eq_ignore_ascii_case(&format!("mesos_{flag}")));
+    let ineffective = args::check(&command, &matches, &is_in_environment).map_err(|error| {
+        Failure::Usage(clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, format!("{error}\n")))
+    })?;
+    for flag in ineffective {
+        eprintln!("mesos: warning: {flag}");
+    }
     cli::Cli::from_arg_matches(&matches).map_err(Failure::Usage)
 }
 

@@ -240,3 +240,31 @@ fn endpoints(port: u16) -> impl FnMut() -> Value {
         serde_json::from_str(&data.expect("an event")).expect("JSON")
     }
 }
+
+#[test]
+fn data_is_named_before_it_is_deleted_and_nothing_done_is_no_success() {
+    let world = World::start("29700-29709");
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("db.json");
+    let app = r#"{"id": "db", "cmd": "exec sleep 1000", "instances": 1, "container": {"type": "MESOS", "volumes": [
+        {"containerPath": "files", "mode": "RW", "persistent": {"size": 10}}]}}"#;
+    std::fs::write(&file, app).expect("written");
+    let file = file.display().to_string();
+    world.check(&["deploy", &file], 0, "/db");
+    let deleted = "/db: the data in its persistent volumes is deleted: files (10 MB)";
+    world.check(&["apps", "remove", "db", "--dry-run"], 8, deleted);
+    world.check(&["apps", "remove", "db"], 2, deleted);
+    world.check(&["agents", "gone", "state:active", "--dry-run"], 8, "persistent volumes is lost: db");
+    world.check(
+        &["agents", "drain", "state:active", "--gone", "--dry-run"],
+        8,
+        "persistent volumes is lost: db",
+    );
+    world.check(&["apps", "stop", "db"], 2, "mesos apps scale APP 0");
+    world.check(&["apps", "sacle", "db", "2"], 2, "has no command `sacle`");
+    world.check(&["tasks", "frobnicate", "db"], 2, "has no command `frobnicate`");
+    world.check(&["apps", "update", "db"], 2, "say what to change");
+    world.check(&["deploy", &file, "--prune=/none"], 3, "has no apps");
+    world.check(&["apps", "show", "db", "-o", "json"], 0, r#""id":"/db""#);
+    world.check(&["apps", "remove", "db", "--yes"], 0, deleted);
+}

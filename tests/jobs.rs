@@ -50,6 +50,10 @@ fn jobs_run_by_schedule_after_others_and_by_hand() {
         (vec!["jobs", "add", "third", "--command=x", "--cron=* *"], 2, "has to have 5 fields"),
         (vec!["jobs", "add", "long", "--command=sleep 1000", "--cron=0 0 1 1 *"], 0, "long: added"),
         (vec!["jobs", "run", "none"], 3, "Job 'none' does not exist"),
+        (vec!["jobs", "remove", "none", "--dry-run"], 3, "Job 'none' does not exist"),
+        (vec!["jobs", "stop", "first"], 3, "no run to stop"),
+        (vec!["jobs", "list", "fir"], 0, "first"),
+        (vec!["jobs", "add", "third", "--command=x", "--resources=cpus:1;mem:64;ports:[1-2]"], 2, "`ports`"),
         (vec!["jobs", "run", "first", "long"], 0, "long: run "),
     ] {
         let (is, text) = mesos(&cluster, path, &words);
@@ -124,6 +128,9 @@ fn an_array_goes_on_after_its_death_and_others_wait_for_it() {
     assert!(text.ends_with("failed: 2 (status 1), 3 (status 2)"), "{text}");
     let (code, text) = run(&submit(&["--name=c", "--after=b"], "true"));
     assert_eq!((code, text.contains("only 1 of 3 steps of `b` have succeeded")), (6, true), "{text}");
+    let (code, text) = run(&submit(&["--name=d", "--chdir=/no/such/directory"], "true"));
+    assert_eq!((code, text.contains("no agent has the directory `/no/such/directory`")), (1, true), "{text}");
+    assert_eq!(run(&submit(&["--name=d", "--chdir=/"], "true")).0, 0);
     let (code, text) = run(&submit(&["--name=a"], "other"));
     assert_eq!((code, text.contains("choose another --name")), (1, true), "{text}");
 }

@@ -57,6 +57,9 @@ fn the_output_and_files_of_tasks_are_read() {
     assert_eq!(run(&cluster, &["cp", "writes:", &to]).0, Some(0));
     let copied = |name: &str| std::fs::read_to_string(copies.join(name)).expect("a copy");
     assert_eq!([copied("stdout"), copied("sub/file")], ["one\ntwo\n", "in\n"]);
+    let (code, _, said) = run(&cluster, &["cp", "writes:stdout", &to]);
+    assert!(code == Some(6) && said.contains("stdout` will be overwritten; say --yes"), "{said}");
+    assert_eq!(run(&cluster, &["cp", "writes:stdout", &to, "--yes"]).0, Some(0));
     assert_eq!(run(&cluster, &["cp", "writes:none", &to]).0, Some(3));
     assert_eq!(run(&cluster, &["cp", "writes", &to]).0, Some(2));
     assert_eq!(run(&cluster, &["logs", "nobody"]).0, Some(3));

@@ -75,7 +75,9 @@ pub(crate) fn run(flags: ContextsFlags) -> anyhow::Result<ExitCode> {
                 color,
                 ..Cluster::at(master)
             };
-            config.contexts.insert(name.clone(), cluster);
+            if let Some(old) = config.contexts.insert(name.clone(), cluster) {
+                eprintln!("replaced the context {name}, whose masters were {}", old.master);
+            }
             config.context.get_or_insert(name);
             config.write()?;
         }

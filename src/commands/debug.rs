@@ -104,9 +104,17 @@ pub(crate) fn run(flags: DebugFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
     let leader = client.leader()?;
     let today = jiff::Timestamp::now().strftime("%F");
-    let out = flags.out.unwrap_or_else(|| format!("mesos-debug-{today}.tar.gz").into());
-    let mut archive = Archive::create(&out)?;
+    let out = flags.out.unwrap_or_else(|| {
+        // An earlier file of today may be all that is left of a fault.
+        let (mut path, mut n) = (PathBuf::from(format!("mesos-debug-{today}.tar.gz")), 1);
+        while path.exists() {
+            n += 1;
+            path = format!("mesos-debug-{today}-{n}.tar.gz").into();
+        }
+        path
+    });
     let agents = agents(&client, &flags.filter.join(" "), flags.agents)?;
+    let mut archive = Archive::create(&out)?;
     let of_master = |address: &HostPort| Daemon {
         folder: format!("master-{address}").replace(':', "-"),
         address: address.clone(),
@@ -150,6 +158,9 @@ pub(crate) fn run(flags: DebugFlags) -> anyhow::Result<ExitCode> {
 fn agents(client: &Client, filter: &str, n: usize) -> anyhow::Result<Vec<Daemon>> {
     let mut found =
         client.get_json::<Rows<Agent>>(&path("/views/agents", &[("filter", filter), ("rows", "1000")]))?.rows;
+    if found.is_empty() && !filter.is_empty() {
+        return Err(crate::refusal::Refusal::NotFound(format!("no agents match `{filter}`")).into());
+    }
     found.sort_by_key(|agent| agent.state == "active");
     let daemon = |agent: Agent| {
         let address = agent.address?.parse().ok()?;

@@ -10,7 +10,10 @@ use frameworks::jobs::FRAMEWORK;
 use serde_json::{Value, json};
 
 use super::change::{ChangeFlags, counted, resources};
-use super::look::lists::{FRAMEWORKS, FormFlags, List, Object, amount, column, find, float, print_all, text};
+use super::look::lists::{
+    FRAMEWORKS, FormFlags, List, Object, amount, column, find, float, print_filtered, text,
+};
+use crate::args::without_list;
 use crate::client::{Client, ClusterFlags, encoded};
 use crate::http::{self, Response};
 use crate::output::{Rows, now, number, print, span};
@@ -123,16 +126,24 @@ static JOBS: List = List {
 pub(crate) fn run(flags: JobsFlags) -> anyhow::Result<ExitCode> {
     match flags.change {
         None => {
+            if let Some(term) = flags.filter.iter().find(|word| word.contains(':')) {
+                return Err(Refusal::Usage(format!(
+                    "`{term}` is unknown; this filter has only parts of names"
+                ))
+                .into());
+            }
             let jobs = Api::of(&flags.cluster.client()?)?.all()?;
-            let is_wanted =
-                |job: &Object| flags.filter.iter().all(|word| text(job, "name").contains(word.as_str()));
+            let is_wanted = |job: &Object| {
+                without_list(&flags.filter).iter().all(|word| text(job, "name").contains(word.as_str()))
+            };
             let rows: Vec<_> = jobs.iter().map(row).filter(is_wanted).collect();
-            print_all(&JOBS, &rows, &flags.form);
+            print_filtered(&JOBS, &rows, &flags.filter, &flags.form)?;
         }
         Some(Change::Show { name, cluster }) => show(&Api::of(&cluster.client()?)?, &name)?,
         Some(Change::Add(flags)) => add(&flags)?,
         Some(Change::Run { names, flags }) => {
             let api = Api::of(&flags.client()?)?;
+            api.find_all(&names)?;
             flags.go_on(&format!("{}: a run starts", names.join(", ")), false)?;
             for name in names {
                 let run = api.ask("POST", &format!("/v1/jobs/{}/runs", encoded(&name)), "")?;
@@ -147,13 +158,17 @@ pub(crate) fn run(flags: JobsFlags) -> anyhow::Result<ExitCode> {
                 let ids = found.as_array().into_iter().flatten().filter_map(|run| run["id"].as_str());
                 runs.extend(ids.map(|id| format!("/v1/jobs/{}/runs/{id}/actions/stop", encoded(name))));
             }
+            if runs.is_empty() {
+                return Err(Refusal::NotFound(format!("{}: no run to stop", names.join(", "))).into());
+            }
             let plan = format!("{}: {} will be stopped", names.join(", "), counted(runs.len() as f64, "run"));
-            flags.go_on(&plan, !runs.is_empty())?;
+            flags.go_on(&plan, true)?;
             runs.iter().try_for_each(|run| api.ask("POST", run, "").map(drop))?;
             println!("{}: {} stopped", names.join(", "), counted(runs.len() as f64, "run"));
         }
         Some(Change::Remove { names, flags }) => {
             let api = Api::of(&flags.client()?)?;
+            api.find_all(&names)?;
             flags.go_on(&format!("{}: deleted, with the past of their runs", names.join(", ")), true)?;
             for name in names {
                 api.ask("DELETE", &format!("/v1/jobs/{}?stopCurrentJobRuns=true", encoded(&name)), "")?;
@@ -165,18 +180,29 @@ pub(crate) fn run(flags: JobsFlags) -> anyhow::Result<ExitCode> {
 }
 
 fn add(flags: &AddFlags) -> anyhow::Result<()> {
-    let needed = resources(&flags.resources)?;
+    let needed = resources(&flags.resources)?.to_messages();
+    if let Some(other) = needed.iter().find(|it| !["cpus", "mem", "disk", "gpus"].contains(&&*it.name)) {
+        let why = format!("--resources: a job cannot have `{}`, only cpus, mem, disk and gpus", other.name);
+        return Err(Refusal::Usage(why).into());
+    }
+    let amount = |name: &str| {
+        needed.iter().filter(|it| it.name == name).map(api::resources::amount).fold(0.0, |a, b| a + b)
+    };
+    if amount("gpus").fract() != 0.0 {
+        return Err(Refusal::Usage("--resources: gpus have to be a whole number".to_owned()).into());
+    }
     let api = Api::of(&flags.change.client()?)?;
     let schedule = |cron: &String| json!({"id": "default", "cron": cron, "timezone": flags.time_zone});
     let job = json!({
         "id": flags.name, "schedules": flags.cron.iter().map(schedule).collect::<Vec<_>>(),
         "dependencies": flags.after.iter().map(|id| json!({"id": id})).collect::<Vec<_>>(),
         "run": {
-            "cmd": flags.command, "cpus": needed.cpus().to_f64(), "mem": needed.mem().to_f64(), "disk": 0,
+            "cmd": flags.command, "cpus": amount("cpus"), "mem": amount("mem"), "disk": amount("disk"),
+            "gpus": amount("gpus") as u32,
         },
     });
     let is_known = api.all()?.iter().any(|job| job["id"] == *flags.name);
-    let plan = if is_known { "its definition changes" } else { "it is new" };
+    let plan = if is_known { "its whole definition is replaced" } else { "it is new" };
     flags.change.go_on(&format!("{}: {plan}", flags.name), false)?;
     match is_known {
         true => api.ask("PUT", &format!("/v0/scheduled-jobs/{}", encoded(&flags.name)), &job.to_string())?,
@@ -239,6 +265,13 @@ impl Api {
             _ => anyhow::bail!(why),
         }
         .into())
+    }
+
+    /// Fails unless all these jobs exist, so that a wrong name changes none of them.
+    fn find_all(&self, names: &[String]) -> anyhow::Result<()> {
+        names
+            .iter()
+            .try_for_each(|name| self.ask("GET", &format!("/v1/jobs/{}", encoded(name)), "").map(drop))
     }
 
     fn all(&self) -> anyhow::Result<Vec<Value>> {

@@ -171,6 +171,9 @@ fn import(
     credential: Option<&Path>,
     own: &HostPort,
 ) -> anyhow::Result<ExitCode> {
+    if credential.is_some() && Path::new(from).is_dir() {
+        return Err(Refusal::Usage("--credential has no effect when --from is a directory".to_owned()).into());
+    }
     create(work_dir)?;
     let (registry, own_name) = (work_dir.join("registry"), own.to_string());
     if Path::new(from).is_dir() {

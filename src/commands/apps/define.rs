@@ -68,6 +68,12 @@ fn pair(text: &str) -> Result<(String, String), String> {
 }
 
 impl DefinitionFlags {
+    /// Whether no flag is given.
+    pub(super) fn is_empty(&self) -> bool {
+        let mut app = Map::new();
+        self.apply(&mut app).is_ok() && app.values().all(|field| field.as_object().is_some_and(Map::is_empty))
+    }
+
     /// Changes what the flags name in the definition of an app. Everything else stays.
     pub(super) fn apply(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {
         match &self.command[..] {

@@ -33,7 +33,7 @@ pub(crate) struct DeployFlags {
     /// Files or directories with definitions in JSON. `-` is the standard input.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// End the apps of this group that the files do not have. `/` stands for all.
+    /// Remove the apps of this group that the files do not have, with the data in their persistent volumes. `/` stands for all.
     #[arg(long = "prune", value_name = "GROUP")]
     prune: Option<String>,
     #[command(flatten)]
@@ -84,6 +84,12 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
             let is_within = |id: &&String| {
                 group == "/" || id.strip_prefix(&group).is_some_and(|rest| rest.starts_with('/'))
             };
+            if !running.keys().chain(wanted.keys()).any(|id| is_within(&id)) {
+                return Err(Refusal::NotFound(format!(
+                    "--prune: the group {group} has no apps, here or in the files"
+                ))
+                .into());
+            }
             running.keys().filter(is_within).filter(|id| !wanted.contains_key(*id)).cloned().collect()
         }
         None => BTreeSet::new(),

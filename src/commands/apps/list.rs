@@ -9,11 +9,13 @@ use serde_json::Value;
 
 use super::api::{SchedulerFlags, Services};
 use super::show;
+use crate::args::without_list;
 use crate::client::{ClusterFlags, path};
 use crate::commands::look::lists::{
-    FormFlags, List, Object, age, amount, column, float, lines_of, print_all, text,
+    FormFlags, List, Object, age, amount, column, float, lines_of, print_filtered, text,
 };
 use crate::output::{Look, megabytes, number, watch};
+use crate::refusal::Refusal;
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct AppListFlags {
@@ -62,9 +64,11 @@ pub(super) fn run(flags: AppListFlags) -> anyhow::Result<ExitCode> {
     let services = flags.at.of(flags.cluster.client()?);
     let words: Vec<&str> = flags.filter.iter().map(String::as_str).collect();
     let words = match &words[..] {
-        ["show" | "inspect", name] => return show::run(&services, name),
-        ["list", rest @ ..] => rest,
-        all => all,
+        ["show" | "inspect", name] => return show::run(&services, name, flags.form.output()),
+        ["show" | "inspect", ..] => {
+            return Err(Refusal::Usage("`mesos apps show` takes one app".to_owned()).into());
+        }
+        all => without_list(all),
     };
     let filter = words.join(" ");
     if flags.watch {
@@ -78,7 +82,7 @@ pub(super) fn run(flags: AppListFlags) -> anyhow::Result<ExitCode> {
             Ok(Look { whole, news: lines_of(&APPS, &news, &flags.form) })
         });
     }
-    print_all(&APPS, &rows(&services, &filter)?, &flags.form);
+    print_filtered(&APPS, &rows(&services, &filter)?, &flags.filter, &flags.form)?;
     Ok(ExitCode::SUCCESS)
 }
 

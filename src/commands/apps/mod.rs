@@ -4,6 +4,7 @@
 //! | file | |
 //! | --- | --- |
 //! | `api` | asks the scheduler |
+//! | `data` | names the data that is deleted with an app |
 //! | `define` | the flags that describe an app |
 //! | `deploy`, `plan` | definitions in files, and how they differ from what runs |
 //! | `list`, `show` | what runs |
@@ -11,6 +12,7 @@
 //! | `why` | explains why an app waits |
 
 mod api;
+mod data;
 mod define;
 pub(crate) mod deploy;
 mod follow;
@@ -91,7 +93,7 @@ enum Change {
         #[command(flatten)]
         go: GoFlags,
     },
-    /// End apps.
+    /// Remove apps: stop their instances, and delete the data in their persistent volumes.
     Remove {
         #[arg(value_name = "APP", required = true)]
         names: Vec<String>,
@@ -144,6 +146,10 @@ pub(crate) fn run(flags: AppsFlags) -> anyhow::Result<ExitCode> {
             app["instances"] = instances.into();
             Ok(())
         }),
+        Some(Change::Update { definition, .. }) if definition.is_empty() => {
+            Err(Refusal::Usage("say what to change; `mesos apps update --help` lists the flags".to_owned())
+                .into())
+        }
         Some(Change::Update { name, definition, go }) => {
             change(&name, &go, |app| app.as_object_mut().map_or(Ok(()), |app| definition.apply(app)))
         }
@@ -183,6 +189,10 @@ fn definition(app: &Value) -> anyhow::Result<Value> {
 fn restart(names: &[String], go: &GoFlags) -> anyhow::Result<ExitCode> {
     let services = go.services()?;
     let apps = names.iter().map(|name| services.find(name)).collect::<Result<Vec<_>, _>>()?;
+    if let Some(app) = apps.iter().find(|app| app["instances"] == 0) {
+        let why = format!("{0} has no instances to restart; `mesos apps scale {0} 1` starts one", id(app));
+        return Err(Refusal::Conflict(why).into());
+    }
     go.change.go_on(&format!("{} will be replaced, step by step", instances_of(&apps)), apps.len() > 1)?;
     let all = apps.iter().map(|app| {
         let path = go.path(&format!("{}/restart", path_of(id(app))));
@@ -214,7 +224,11 @@ fn rollback(name: &str, version: Option<String>, go: &GoFlags) -> anyhow::Result
 fn remove(names: &[String], go: &GoFlags) -> anyhow::Result<ExitCode> {
     let services = go.services()?;
     let apps = names.iter().map(|name| services.find(name)).collect::<Result<Vec<_>, _>>()?;
-    go.change.go_on(&format!("{} will end", instances_of(&apps)), true)?;
+    let deleted = data::warnings(apps.iter());
+    go.change.go_on(&format!("{} will end{deleted}", instances_of(&apps)), true)?;
+    if let Some(deleted) = deleted.strip_prefix("; ") {
+        println!("{deleted}");
+    }
     let all = apps.iter().map(|app| {
         let said = services.ask("DELETE", &go.path(&path_of(id(app))), None)?;
         Ok(Started::of(&said, vec![id(app).to_owned()]))

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::api::is_pod;
+use super::data;
 use crate::output::{counted, megabytes, number};
 
 /// Longer values are cut.
@@ -122,7 +123,11 @@ impl Plan {
     pub(super) fn in_short(&self) -> String {
         let n_ends = self.ends().count();
         let n_changed = self.wanted().len();
-        let ends = format!("{} end", counted(n_ends as f64, "app"));
+        let ends = format!(
+            "{} end{}",
+            counted(n_ends as f64, "app"),
+            data::warnings(self.ends().map(|(_, old)| old))
+        );
         let changed = format!("{} change", counted(n_changed as f64, "app"));
         match (n_changed, n_ends) {
             (0, _) => ends,
@@ -135,7 +140,10 @@ impl Plan {
         let width = self.steps.iter().map(|step| step.id.len()).max().unwrap_or(0);
         let lines = self.steps.iter().map(|Step { id, kind }| match kind {
             Kind::New(new) => format!("+ {id:width$}  {}", described(new)),
-            Kind::End(old) => format!("- {id:width$}  ends, with {}", instances(old)),
+            Kind::End(old) => {
+                let deleted = data::deleted_with(old).map(|it| format!("\n      {it}")).unwrap_or_default();
+                format!("- {id:width$}  ends, with {}{deleted}", instances(old))
+            }
             Kind::Group { fields, .. } => fields
                 .iter()
                 .fold(format!("~ {id:width$}  a group"), |text, field| format!("{text}\n      {field}")),
@@ -281,5 +289,16 @@ mod tests {
         );
         assert!(plan.asks());
         assert_eq!(plan.wanted().len(), 3);
+    }
+
+    #[test]
+    fn the_plan_and_its_question_name_the_data_that_is_deleted() {
+        let volume = json!({"containerPath": "files", "mode": "RW", "persistent": {"size": 10}});
+        let running =
+            apps_in(json!({"id": "db", "cmd": "db", "container": {"type": "MESOS", "volumes": [volume]}}));
+        let plan = Plan::new(&running.unwrap(), BTreeMap::new(), &["/db".to_owned()].into());
+        for text in [plan.text(), plan.in_short()] {
+            assert!(text.contains("/db") && text.contains("is deleted: files (10 MB)"), "{text}");
+        }
     }
 }

@@ -13,8 +13,12 @@ use crate::output::{Rows, megabytes, now, number, print, span};
 /// The most versions that are shown.
 const VERSIONS: usize = 5;
 
-pub(super) fn run(services: &Services, name: &str) -> anyhow::Result<ExitCode> {
+pub(super) fn run(services: &Services, name: &str, form: Option<&str>) -> anyhow::Result<ExitCode> {
     let app = services.app(id(&services.find(name)?))?;
+    if let Some(form @ ("json" | "jsonl" | "name")) = form {
+        print(&if form == "name" { format!("{}\n", id(&app)) } else { format!("{app}\n") });
+        return Ok(ExitCode::SUCCESS);
+    }
     let row = row(services, id(&app))?;
     let versions = services.get(&format!("{}/versions", path_of(id(&app))))?;
     print(&facts(&app, &row));

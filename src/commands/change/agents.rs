@@ -77,7 +77,10 @@ pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
             let (has_tasks, get) = (n_tasks > 0.0, if n_tasks == 1.0 { "gets" } else { "get" });
             let how = grace
                 .map_or("will be ended".to_owned(), |it| format!("{get} {} to end", span(it.as_secs_f64())));
-            let plan = format!("{}: {} {how}", hosts(&agents), work_on(&client, &agents)?);
+            let mut plan = format!("{}: {} {how}", hosts(&agents), work_on(&client, &agents)?);
+            if gone {
+                plan += &format!(", and the agents can never return{}", volumes_lost(&client, &agents)?);
+            }
             named.flags.go_on(&plan, has_tasks || gone || agents.len() > 1)?;
             for agent in &agents {
                 let mut call = json!({ "agent_id": { "value": agent.id }, "mark_gone": gone });
@@ -139,6 +142,23 @@ fn work_on(client: &Client, agents: &[Agent]) -> anyhow::Result<String> {
     Ok(format!("{tasks} of {}", counted(frameworks.len() as f64, "framework")))
 }
 
+/// Names the persistent volumes that the cluster loses with these agents, after a semicolon. Empty if there are none.
+fn volumes_lost(client: &Client, agents: &[Agent]) -> anyhow::Result<String> {
+    let said = client.ask(&json!({ "type": "GET_AGENTS" }))?;
+    let registered = said["get_agents"]["agents"].as_array().map_or(&[][..], Vec::as_slice);
+    let lost = agents.iter().filter_map(|Agent { id, host, .. }| {
+        // The master does not know the resources of an unreachable agent.
+        let Some(agent) = registered.iter().find(|it| it["agent_info"]["id"]["value"] == **id) else {
+            return Some(format!("; {host}: the data in any persistent volumes is lost"));
+        };
+        let resources = agent["total_resources"].as_array()?.iter();
+        let volumes: Vec<_> = resources.filter_map(|it| it["disk"]["persistence"]["id"].as_str()).collect();
+        (!volumes.is_empty())
+            .then(|| format!("; {host}: the data in its persistent volumes is lost: {}", volumes.join(", ")))
+    });
+    Ok(lost.collect())
+}
+
 /// The agent now. `None` if it is gone.
 fn now(client: &Client, agent: &Agent) -> anyhow::Result<Option<Agent>> {
     #[derive(Deserialize)]
@@ -192,7 +212,7 @@ fn wait_for(client: &Client, mut agents: Vec<Agent>, gone: bool) -> anyhow::Resu
 }
 
 impl Named {
-    /// Makes a call for each agent. `ends` if tasks end, which `effect` says then.
+    /// Makes a call for each agent. `ends` if tasks end and volumes are lost, which `effect` says then.
     fn change(
         &self,
         kind: &str,
@@ -202,7 +222,8 @@ impl Named {
     ) -> anyhow::Result<ExitCode> {
         let (client, agents) = self.flags.agents(&self.names)?;
         let work = if ends { work_on(&client, &agents)? + " " } else { String::new() };
-        self.flags.go_on(&format!("{}: {work}{effect}", hosts(&agents)), ends || agents.len() > 1)?;
+        let lost = if ends { volumes_lost(&client, &agents)? } else { String::new() };
+        self.flags.go_on(&format!("{}: {work}{effect}{lost}", hosts(&agents)), ends || agents.len() > 1)?;
         for agent in &agents {
             let mut call = json!({ "type": kind });
             call[kind.to_lowercase()] = json!({ "agent_id": { "value": agent.id } });

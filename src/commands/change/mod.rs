@@ -67,20 +67,22 @@ impl ChangeFlags {
             println!("{plan}");
             return Err(Refusal::DryRun.into());
         }
-        if self.yes || !asks {
-            return Ok(());
-        }
-        if !std::io::stdin().is_terminal() {
-            return Err(Refusal::Usage(format!("{plan}; say --yes to do it")).into());
-        }
-        eprint!("{}{plan}. Go on? [y/N] ", self.cluster.label());
-        std::io::stderr().flush()?;
-        let mut answer = String::new();
-        std::io::stdin().lock().read_line(&mut answer)?;
-        match answer.trim() {
-            "y" | "Y" | "yes" => Ok(()),
-            _ => Err(Refusal::Usage("nothing was changed".to_owned()).into()),
-        }
+        if self.yes || !asks { Ok(()) } else { confirm(&self.cluster.label(), plan) }
+    }
+}
+
+/// Asks the person at the terminal. Fails without a terminal, and says that `--yes` is needed.
+pub(super) fn confirm(label: &str, plan: &str) -> anyhow::Result<()> {
+    if !std::io::stdin().is_terminal() {
+        return Err(Refusal::Usage(format!("{plan}; say --yes to do it")).into());
+    }
+    eprint!("{label}{plan}. Go on? [y/N] ");
+    std::io::stderr().flush()?;
+    let mut answer = String::new();
+    std::io::stdin().lock().read_line(&mut answer)?;
+    match answer.trim() {
+        "y" | "Y" | "yes" => Ok(()),
+        _ => Err(Refusal::Usage("nothing was changed".to_owned()).into()),
     }
 }
 
@@ -135,6 +137,7 @@ pub(super) type Reserved = (String, Vec<Value>, Vec<Value>);
 /// What is reserved on each agent. A filter has `role:eng` and parts of
 /// hosts' names.
 pub(super) fn reserved(client: &Client, filter: &[String]) -> anyhow::Result<Vec<Reserved>> {
+    let filter = crate::args::without_list(filter);
     if let Some(term) = filter.iter().find(|term| term.contains(':') && !term.starts_with("role:")) {
         let why = format!("`{term}` is unknown; this filter has hosts, and role:NAME or role:NAME/");
         return Err(Refusal::Usage(why).into());

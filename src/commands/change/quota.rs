@@ -131,8 +131,11 @@ pub(crate) fn run(flags: QuotaFlags) -> anyhow::Result<ExitCode> {
         }
         Some(Change::Remove { role, flags }) => {
             let client = flags.client()?;
-            flags.go_on(&format!("{role}: no guarantee and no limit any more"), false)?;
             let before = quotas(&client)?.into_iter().find(|it| it.role == role);
+            if before.is_none() && flags.dry_run {
+                return Err(Refusal::Conflict(format!("{role} has no quota")).into());
+            }
+            flags.go_on(&format!("{role}: no guarantee and no limit any more"), false)?;
             let part = json!({ "role": role });
             client.call(&json!({ "type": "REMOVE_QUOTA", "remove_quota": part }))?;
             println!("{role}: no quota");
@@ -154,7 +157,13 @@ fn parse(text: &str) -> anyhow::Result<BTreeMap<String, f64>> {
         }
     }
     if !others.is_empty() {
-        let others = resources(&others.join(";"))?.scalar_quantities();
+        let others = resources(&others.join(";"))?;
+        if let Some(other) = others.to_messages().iter().find(|it| it.scalar.is_none()) {
+            return Err(
+                Refusal::Usage(format!("a quota has only amounts, and `{}` is not one", other.name)).into()
+            );
+        }
+        let others = others.scalar_quantities();
         amounts.extend(others.iter().map(|(name, amount)| (name.to_string(), amount.to_f64())));
     }
     Ok(amounts)

@@ -10,7 +10,7 @@ use super::{
     Agent, ChangeFlags, WaitFlags, convert, hosts, reservation, reserved, resources, resources_of, role_of,
 };
 use crate::client::{Client, ClusterFlags};
-use crate::commands::look::lists::{FormFlags, List, Object, amount, column, float, print_all, text};
+use crate::commands::look::lists::{FormFlags, List, Object, amount, column, float, print_filtered, text};
 use crate::output::number;
 use crate::refusal::Refusal;
 
@@ -73,7 +73,12 @@ static RESERVATIONS: List = List {
 
 pub(crate) fn run(flags: ReservationsFlags) -> anyhow::Result<ExitCode> {
     match flags.change {
-        None => print_all(&RESERVATIONS, &rows(&flags.cluster.client()?, &flags.filter)?, &flags.form),
+        None => print_filtered(
+            &RESERVATIONS,
+            &rows(&flags.cluster.client()?, &flags.filter)?,
+            &flags.filter,
+            &flags.form,
+        )?,
         Some(Change::Add(it)) => {
             let (client, agents, mut reserved) = it.read()?;
             let (resources, role) = (&it.resources, &it.role);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{Agent, ChangeFlags, WaitFlags, convert, reservation, reserved, resources_of, role_of};
 use crate::client::{Client, ClusterFlags};
 use crate::commands::look::lists::{
-    AGENTS, FormFlags, List, Object, amount, column, find, float, print_all, text,
+    AGENTS, FormFlags, List, Object, amount, column, find, float, print_filtered, text,
 };
 use crate::output::{megabytes, number};
 use crate::refusal::Refusal;
@@ -107,7 +107,12 @@ struct Named {
 
 pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
     let Some(change) = flags.change else {
-        print_all(&VOLUMES, &rows(&flags.cluster.client()?, &flags.filter)?, &flags.form);
+        print_filtered(
+            &VOLUMES,
+            &rows(&flags.cluster.client()?, &flags.filter)?,
+            &flags.filter,
+            &flags.form,
+        )?;
         return Ok(ExitCode::SUCCESS);
     };
     match change {

@@ -69,6 +69,9 @@ fn command(flags: &ExecuteFlags) -> Result<TaskInfo, Refusal> {
     if flags.image.is_none() && flags.containerizer == "docker" {
         return Err(wrong("--containerizer=docker needs --image".to_owned()));
     }
+    if flags.tty && flags.containerizer == "docker" {
+        return Err(wrong("--tty needs --containerizer=mesos".to_owned()));
+    }
     if !flags.argv.is_empty() && flags.shell {
         return Err(wrong("--argv needs --no-shell".to_owned()));
     }

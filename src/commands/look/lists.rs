@@ -16,9 +16,11 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use serde::Deserialize;
 
+use crate::args::without_list;
 use crate::client::{ClusterFlags, path};
 use crate::flags;
 use crate::output::{Rows, print};
+use crate::refusal::Refusal;
 use follow::{wait_until, watch};
 use show::show;
 
@@ -60,6 +62,13 @@ pub(crate) struct FormFlags {
     no_header: bool,
 }
 
+impl FormFlags {
+    /// The value of `--output`.
+    pub(crate) fn output(&self) -> Option<&str> {
+        self.output.as_deref()
+    }
+}
+
 impl ListFlags {
     /// No filter, and no other form than the usual one.
     pub(crate) fn is_plain(&self) -> bool {
@@ -83,8 +92,7 @@ pub(crate) fn run(list: &'static List, flags: ListFlags) -> anyhow::Result<ExitC
         ["show" | "inspect", name @ ..] if !name.is_empty() => {
             return show(list, &client, &name.join(" "), &flags.form);
         }
-        ["list", rest @ ..] => rest,
-        all => all,
+        all => without_list(all),
     };
     let filter = joined(words);
     if let Some(until) = &flags.until {
@@ -102,6 +110,9 @@ pub(crate) fn run(list: &'static List, flags: ListFlags) -> anyhow::Result<ExitC
             &[("filter", &filter), ("sort", sort), ("from", &from.to_string()), ("rows", &PART.to_string())],
         ))?;
         matching = window.matching;
+        if matching == 0 {
+            refuse_unknown_verb(list, &flags.filter)?;
+        }
         from += PART;
         if !printer.print(&window.rows) {
             return Ok(ExitCode::SUCCESS);
@@ -113,6 +124,38 @@ pub(crate) fn run(list: &'static List, flags: ListFlags) -> anyhow::Result<ExitC
         eprintln!("no {}{which}", list.view);
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// For a filter that has matched nothing. Two plain words in a row are far more often a command that does not exist, or a typing
+/// error, than two parts of one name: `mesos apps sacle web 3`.
+fn refuse_unknown_verb(list: &List, filter: &[String]) -> Result<(), Refusal> {
+    match without_list(filter) {
+        [first, second, ..] if *first == filter[0] && !first.contains(':') && !second.contains(':') => {
+            let view = list.view;
+            Err(Refusal::Usage(format!(
+                "`mesos {view}` has no command `{first}`, and no {view} match these words; see `mesos {view} --help`"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Like [`print_all`], for the rows that match the words of a filter.
+pub(crate) fn print_filtered(
+    list: &'static List,
+    rows: &[Object],
+    filter: &[String],
+    form: &FormFlags,
+) -> Result<(), Refusal> {
+    if rows.is_empty() && !without_list(filter).is_empty() {
+        refuse_unknown_verb(list, filter)?;
+        if form.output.is_none() {
+            eprintln!("no {} match this filter", list.view);
+            return Ok(());
+        }
+    }
+    print_all(list, rows, form);
+    Ok(())
 }
 
 /// A filter of these words. A value with spaces came in quotes, which the shell has removed.

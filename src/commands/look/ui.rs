@@ -7,6 +7,14 @@ use clap::Args;
 use crate::client::{ClusterFlags, encoded};
 use crate::http::scheme;
 use crate::output::print;
+use crate::refusal::Refusal;
+
+/// As in `ui/assets/app.js`.
+#[rustfmt::skip]
+const PAGES: [&str; 14] = [
+    "agents", "apps", "deployments", "events", "flags", "frameworks", "jobs", "log", "maintenance", "map", "masters", "offers",
+    "roles", "tasks",
+];
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -25,6 +33,14 @@ pub(crate) struct UiFlags {
 }
 
 pub(crate) fn run(flags: UiFlags) -> anyhow::Result<ExitCode> {
+    // `agents/ID` is the page of one agent.
+    if let Some(page) = &flags.page
+        && !PAGES.contains(&page.split(['/', '?']).next().unwrap_or_default())
+    {
+        return Err(
+            Refusal::Usage(format!("there is no page `{page}`; there are {}", PAGES.join(", "))).into()
+        );
+    }
     let client = flags.cluster.client()?;
     let page = flags.page.map(|page| format!("#/{page}")).unwrap_or_default();
     let filter = encoded(&flags.filter.join(" "));

@@ -82,6 +82,11 @@ pub(crate) fn why(client: &Client, of: &str) -> anyhow::Result<Answer> {
 }
 
 pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
+    if let Some(agent) =
+        flags.on.as_ref().filter(|_| flags.of.starts_with("app:") || flags.of.starts_with("task:"))
+    {
+        return Err(Refusal::Usage(format!("the agent `{agent}` has no effect for an app or a task")).into());
+    }
     let client = flags.cluster.client()?;
     let asked = path("/views/why", &[("of", &flags.of), ("on", flags.on.as_deref().unwrap_or_default())]);
     // The answer as text, and in short.

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
-use clap::Args;
+use clap::{ArgAction, Args};
 
 use super::sandbox::{Sandbox, one};
 use crate::client::ClusterFlags;
+use crate::commands::change::confirm;
 use crate::refusal::Refusal;
 
 #[derive(Args, Debug, Clone)]
@@ -26,6 +27,9 @@ pub(crate) struct CpFlags {
     /// A file or directory here. `-` is the standard output.
     #[arg(value_name = "FILE", allow_hyphen_values = true)]
     to: PathBuf,
+    /// Overwrite files without asking.
+    #[arg(short = 'y', long = "yes", default_value_t = false, action = ArgAction::Set)]
+    yes: bool,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
@@ -46,7 +50,7 @@ pub(crate) fn run(flags: CpFlags) -> anyhow::Result<ExitCode> {
     // As `cp` does it.
     let name = path.trim_end_matches('/').rsplit('/').next().filter(|name| is_name(name)).unwrap_or(&task.id);
     let to = if flags.to.is_dir() { flags.to.join(name) } else { flags.to };
-    copy(&sandbox, path, &to)?.ok_or_else(missing)?;
+    copy(&sandbox, path, &to, flags.yes)?.ok_or_else(missing)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -55,8 +59,9 @@ fn is_name(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && !name.contains('/')
 }
 
-/// Copies a file, or a directory with all that is in it. `None` if there is none.
-fn copy(sandbox: &Sandbox, path: &str, to: &Path) -> anyhow::Result<Option<()>> {
+/// Copies a file, or a directory with all that is in it. `None` if there is none. Without `overwrites`, it asks for each
+/// file that exists.
+fn copy(sandbox: &Sandbox, path: &str, to: &Path, overwrites: bool) -> anyhow::Result<Option<()>> {
     // A file has no list, or an empty one.
     let files = sandbox.list(path)?;
     let is_file = || match sandbox.read(path, 0) {
@@ -65,6 +70,10 @@ fn copy(sandbox: &Sandbox, path: &str, to: &Path) -> anyhow::Result<Option<()>> 
         read => read.map(|read| read.is_some()),
     };
     if files.as_ref().is_none_or(Vec::is_empty) && is_file()? {
+        if !overwrites && std::fs::metadata(to).is_ok_and(|it| it.is_file() && it.len() > 0) {
+            confirm("", &format!("`{}` will be overwritten", to.display()))
+                .map_err(|error| Refusal::Conflict(error.to_string()))?;
+        }
         let shown = || format!("could not write `{}`", to.display());
         return copy_file(sandbox, path, &mut File::create(to).with_context(shown)?);
     }
@@ -75,7 +84,7 @@ fn copy(sandbox: &Sandbox, path: &str, to: &Path) -> anyhow::Result<Option<()>> 
         ensure!(is_name(name), "the agent lists a file with the name `{name}`");
         // Links may lead anywhere, and devices have no contents.
         if file.mode.starts_with(['-', 'd']) {
-            match copy(sandbox, &format!("{path}/{name}"), &to.join(name)) {
+            match copy(sandbox, &format!("{path}/{name}"), &to.join(name), overwrites) {
                 // A link out of the sandbox: the list shows what it leads to.
                 Err(error) if is_refused(&error) => eprintln!("left out: {error}"),
                 copied => {

@@ -1,0 +1,257 @@
+//! Flags that have no effect in some combinations. Clap's `requires` and `conflicts_with` see only whether a flag is present,
+//! not whether it is switched off, or has come from the environment.
+
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+
+use super::verbs::filter_of;
+
+/// What a flag needs to have an effect.
+#[derive(Clone, Copy, Debug)]
+enum Need {
+    /// One of these arguments has a value other than `false`, perhaps by default.
+    With(&'static [&'static str]),
+    /// None of these arguments is given.
+    Without(&'static [&'static str]),
+    /// `--isolation` has one of these, or `--containerizers` has `docker` if that is among them.
+    Isolator(&'static [&'static str]),
+    /// The command prints a list, and is not `show NAME`.
+    List,
+    /// The command never uses the flag; the reason.
+    Never(&'static str),
+}
+use Need::{Isolator, List, Never, With, Without};
+
+const LISTS: &[&str] = &["agents", "frameworks", "masters", "offers", "roles", "tasks"];
+const CHANGES_OF_APPS: &[&str] =
+    &["run", "deploy", "apps scale", "apps update", "apps restart", "apps rollback", "apps remove"];
+const AGENT: &[&str] = &["agent"];
+
+/// Commands, the ids of some of their arguments, and what these need.
+type Rule = (&'static [&'static str], &'static [&'static str], Need);
+
+/// The command does not run: it would not do what the flag asks for.
+#[rustfmt::skip]
+const REFUSED: &[Rule] = &[
+    (LISTS, &["sort", "watch", "until"], List),
+    (&["apps"], &["watch"], List),
+    (&["events"], &["until"], Never("events never change; use it with the list of tasks or agents")),
+    (CHANGES_OF_APPS, &["timeout"], With(&["wait"])),
+    (&["jobs add"], &["time_zone"], With(&["cron"])),
+    (&["execute"], &["argv", "env", "uris", "resources", "image", "containerizer", "volumes", "shell"], Without(&["task", "task_group"])),
+    (&["execute"], &["instances", "tty"], Without(&["task_group"])),
+    (&["logs"], &["stdout", "stderr"], Without(&["agent", "leader"])),
+    (&["pi", "particles"], &["keys", "credential"], With(&["master", "context"])),
+    (&["particles"], &["count", "seed"], Without(&["input"])),
+    (&["simulate"], &["compare", "sweep", "plot"], With(&["scenario"])),
+    (&["local"], &["services_port", "dns_port"], With(&["services"])),
+    (&["local"], &["services", "services_port", "dns_port"], Without(&["chaos"])),
+    (&["master"], &["services_port", "services_role", "dns_port", "metronome_port", "chronos_port"], With(&["services"])),
+    (AGENT, &["cgroups_enable_cfs"], Isolator(&["cgroups/cpu", "cgroups/all", "cgroups", "docker"])),
+    (AGENT, &["cgroups_limit_swap"], Isolator(&["cgroups/mem", "cgroups/all", "cgroups"])),
+    (AGENT, &["cgroups_pids_max"], Isolator(&["cgroups/pids", "cgroups/all"])),
+    (AGENT, &["enforce_container_disk_quota"], Isolator(&["disk/du", "disk/xfs", "posix/disk"])),
+    (AGENT, &["xfs_kill_containers"], Isolator(&["disk/xfs"])),
+    (AGENT, &["xfs_kill_containers"], With(&["enforce_container_disk_quota"])),
+    (AGENT, &["enforce_container_ports"], Isolator(&["network/ports"])),
+    (AGENT, &["effective_capabilities", "bounding_capabilities"], Isolator(&["linux/capabilities"])),
+    (AGENT, &["seccomp_profile_name"], Isolator(&["linux/seccomp"])),
+    (AGENT, &["disallow_sharing_agent_pid_namespace"], Isolator(&["namespaces/pid"])),
+    (AGENT, &["disallow_sharing_agent_ipc_namespace"], Isolator(&["namespaces/ipc"])),
+    (AGENT, &["nvidia_gpu_devices"], Isolator(&["gpu/nvidia"])),
+];
+
+/// The daemon warns, and starts. These flags only tune a feature that is off, and start scripts for Apache Mesos set them on all
+/// machines alike.
+#[rustfmt::skip]
+const WARNED: &[Rule] = &[
+    (&["master"], &["preemption_grace"], With(&["preemption"])),
+    (&["master"], &["zk_session_timeout"], With(&["zk"])),
+    (&["master"], &["http_framework_authenticators"], With(&["authenticate_http_frameworks", "keys"])),
+    (AGENT, &["docker_socket", "docker_stop_timeout", "docker_remove_delay", "docker_kill_orphans"], Isolator(&["docker"])),
+    (AGENT, &["docker_registry", "docker_registry_mirrors", "docker_store_dir", "image_gc_config", "image_providers", "image_provisioner_backend"], Isolator(&["docker/runtime"])),
+    (AGENT, &["docker_config", "sandbox_directory"], Isolator(&["docker/runtime", "docker"])),
+    (AGENT, &["network_cni_plugins_dir", "network_cni_config_dir", "network_cni_metrics"], Isolator(&["network/cni"])),
+    (AGENT, &["default_container_dns"], Isolator(&["network/cni", "docker"])),
+    (AGENT, &["check_agent_port_range_only", "container_ports_watch_interval"], Isolator(&["network/ports"])),
+    (AGENT, &["container_disk_watch_interval"], Isolator(&["disk/du", "disk/xfs", "posix/disk"])),
+    (AGENT, &["xfs_project_range", "xfs_quota_headroom"], Isolator(&["disk/xfs"])),
+    (AGENT, &["seccomp_config_dir"], Isolator(&["linux/seccomp"])),
+    (AGENT, &["default_container_shm_size"], Isolator(&["namespaces/ipc"])),
+    (AGENT, &["host_path_volume_force_creation"], Isolator(&["filesystem/linux"])),
+];
+
+/// A flag that has no effect.
+#[derive(Debug, thiserror::Error, PartialEq, Eq)]
+#[error("{flag} has no effect {circumstance}")]
+pub(crate) struct Ineffective {
+    flag: String,
+    circumstance: String,
+}
+
+/// A parsed command line.
+pub(super) struct Invocation<'a> {
+    /// The names of the command and its subcommand: `apps scale`.
+    pub(super) path: &'a str,
+    pub(super) command: &'a clap::Command,
+    pub(super) matches: &'a ArgMatches,
+    /// Whether the environment has a variable for the flag with this name.
+    pub(super) is_in_environment: &'a dyn Fn(&str) -> bool,
+}
+
+impl Invocation<'_> {
+    /// Returns the flags to warn of.
+    pub(super) fn check(&self) -> Result<Vec<Ineffective>, Ineffective> {
+        match self.broken(REFUSED).into_iter().next() {
+            Some(refused) => Err(refused),
+            None => Ok(self.broken(WARNED)),
+        }
+    }
+
+    fn broken(&self, rules: &[Rule]) -> Vec<Ineffective> {
+        // The environment configures a daemon. In a shell it holds defaults for many commands, which need not use all of them.
+        let is_daemon = matches!(self.path, "master" | "agent");
+        let is_meant =
+            |id: &str| is_daemon || !(self.is_in_environment)(self.name(id).trim_start_matches('-'));
+        let mut found = Vec::new();
+        for (_, ids, need) in rules.iter().filter(|(commands, ..)| commands.contains(&self.path)) {
+            let Some(circumstance) = self.unmet(*need) else { continue };
+            let given = ids.iter().filter(|id| self.is_given(id) && is_meant(id));
+            found.extend(
+                given.map(|id| Ineffective { flag: self.name(id), circumstance: circumstance.clone() }),
+            );
+        }
+        found
+    }
+
+    fn unmet(&self, need: Need) -> Option<String> {
+        let any = |names: Vec<String>| format!("without {}", names.join(" or "));
+        match need {
+            With(ids) if ids.iter().any(|id| self.is_on(id)) => None,
+            With(ids) => Some(any(ids.iter().map(|id| self.name(id)).collect())),
+            Without(ids) => {
+                ids.iter().find(|id| self.is_given(id)).map(|id| format!("with {}", self.name(id)))
+            }
+            Isolator(names) => {
+                let lists = [self.value("isolation"), self.value("containerizers")];
+                let has =
+                    lists.iter().flatten().flat_map(|it| it.split(',')).any(|it| names.contains(&it.trim()));
+                let flag = |name: &&str| match *name {
+                    "docker" => Some("--containerizers=docker".to_owned()),
+                    // Old names.
+                    "cgroups" | "posix/disk" => None,
+                    name => Some(format!("--isolation={name}")),
+                };
+                (!has).then(|| any(names.iter().filter_map(flag).collect()))
+            }
+            List => matches!(filter_of(self.matches)[..], ["show" | "inspect", ..])
+                .then(|| "with `show`".to_owned()),
+            Never(why) => Some(format!("here: {why}")),
+        }
+    }
+
+    fn value(&self, id: &str) -> Option<&str> {
+        self.matches.try_get_raw(id).ok()??.next()?.to_str()
+    }
+
+    fn is_on(&self, id: &str) -> bool {
+        self.value(id).is_some_and(|value| value != "false")
+    }
+
+    /// A flag that is switched off asks for nothing, except `--no-shell`.
+    fn is_given(&self, id: &str) -> bool {
+        (self.is_on(id) || id == "shell") && self.matches.value_source(id) == Some(ValueSource::CommandLine)
+    }
+
+    fn arg(&self, id: &str) -> Option<&clap::Arg> {
+        self.command.get_arguments().find(|arg| arg.get_id() == id)
+    }
+
+    /// `--uri` for `uris`, and `SCENARIO` for a positional argument.
+    fn name(&self, id: &str) -> String {
+        self.arg(id)
+            .and_then(clap::Arg::get_long)
+            .map_or_else(|| id.to_uppercase(), |long| format!("--{long}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_rule_names_arguments_that_exist() {
+        let mesos = crate::cli::command();
+        for (paths, ids, need) in REFUSED.iter().chain(WARNED) {
+            let others = match need {
+                With(others) | Without(others) => *others,
+                _ => &[],
+            };
+            for path in *paths {
+                let command =
+                    path.split(' ').fold(&mesos, |above, name| above.find_subcommand(name).unwrap());
+                for id in ids.iter().chain(others) {
+                    assert!(
+                        command.get_arguments().any(|arg| arg.get_id() == id),
+                        "`mesos {path}` has no {id}"
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn every_flag_whose_help_names_an_isolator_has_a_rule() {
+        let mesos = crate::cli::command();
+        for arg in mesos.find_subcommand("agent").unwrap().get_arguments() {
+            let (id, help) =
+                (arg.get_id().as_str(), arg.get_help().map(ToString::to_string).unwrap_or_default());
+            let needs_one = help
+                .strip_prefix("With ")
+                .and_then(|it| it.split(' ').next())
+                .is_some_and(|it| it.contains('/'));
+            // It is on by default, and has an effect only together with an estimator.
+            if needs_one && id != "revocable_cpu_low_priority" {
+                assert!(REFUSED.iter().chain(WARNED).any(|(_, ids, _)| ids.contains(&id)), "--{id}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_flag_without_an_effect_is_refused_or_warned_of_by_name() {
+        let outcome = |line: &str, variable: &str| {
+            let mesos = crate::args::with_switches(crate::cli::command());
+            let line = line.replace("agent ", "agent --master=m --work_dir=/w ");
+            let matches =
+                mesos.clone().try_get_matches_from(["mesos"].into_iter().chain(line.split(' '))).unwrap();
+            match crate::args::check(&mesos, &matches, &|name| name == variable) {
+                Ok(warnings) => warnings.iter().map(|it| format!("warning: {it}")).collect(),
+                Err(error) => error.to_string(),
+            }
+        };
+        for (line, expected) in [
+            ("master --services_port=1", "--services_port has no effect without --services"),
+            ("master --services=false --dns_port=1", "--dns_port has no effect without --services"),
+            ("master --services --services_port=1", ""),
+            ("execute --task={} --uri=x", "--uri has no effect with --task"),
+            ("execute --task={} --shell=false", "--shell has no effect with --task"),
+            ("apps scale web 1 --wait=false --timeout=1s", "--timeout has no effect without --wait"),
+            ("apps scale web 1 --timeout=1s", ""),
+            ("tasks show web -w", "--watch has no effect with `show`"),
+            ("simulate --plot=x", "--plot has no effect without SCENARIO"),
+            (
+                "agent --enforce_container_ports",
+                "--enforce_container_ports has no effect without --isolation=network/ports",
+            ),
+            ("agent --enforce_container_ports=false", ""),
+            ("agent --cgroups_enable_cfs --containerizers=docker,mesos", ""),
+            (
+                "agent --docker_socket=/s",
+                "warning: --docker_socket has no effect without --containerizers=docker",
+            ),
+        ] {
+            assert_eq!(outcome(line, ""), expected, "{line}");
+        }
+        assert_eq!(outcome("pi --keys=/k", "keys"), "", "a default of the shell");
+    }
+}

@@ -1,0 +1,179 @@
+//! Keeps a verb from being taken for a filter: `mesos apps stop web` must not print "no apps" and succeed.
+
+use clap::{ArgMatches, Command};
+
+/// Words with which people try to change something, or to get help.
+#[rustfmt::skip]
+const VERBS: &[&str] = &[
+    "abort", "activate", "add", "apply", "attach", "cancel", "change", "clear", "cordon", "create", "deactivate", "decline", "del",
+    "delete", "deploy", "describe", "destroy", "disable", "drain", "drop", "edit", "enable", "end", "evict", "exec", "get", "gone",
+    "grow", "help", "info", "inspect", "kill", "launch", "list", "log", "logs", "ls", "modify", "move", "new", "pause", "prune",
+    "purge", "reactivate", "reboot", "reload", "remove", "rename", "rescind", "reserve", "resize", "restart", "resume", "rm",
+    "rollback", "run", "scale", "set", "show", "shrink", "shutdown", "start", "status", "stop", "submit", "suspend", "teardown",
+    "terminate", "trigger", "uncordon", "undo", "unreserve", "update", "upgrade", "wait", "watch", "wipe",
+];
+
+const REMOVES: &[&str] = &["del", "delete", "destroy", "drop", "purge", "remove", "rm", "unreserve"];
+const STOPS: &[&str] =
+    &["abort", "cancel", "end", "evict", "kill", "pause", "shutdown", "stop", "suspend", "terminate"];
+const CREATES: &[&str] = &["add", "create", "launch", "new", "reserve", "run", "submit"];
+const NO_KILL: &str = "only its framework can kill a task: see `mesos apps restart`, `mesos apps scale`, `mesos jobs stop` and \
+                       `mesos frameworks teardown`";
+
+/// What to do instead: for a command (`None` for all), and some verbs.
+const ADVICE: &[(Option<&str>, &[&str], &str)] = &[
+    (Some("apps"), REMOVES, "use `mesos apps remove APP`"),
+    (
+        Some("apps"),
+        STOPS,
+        "`mesos apps scale APP 0` stops its instances, and `mesos apps remove APP` deletes it",
+    ),
+    (Some("apps"), CREATES, "use `mesos run NAME` or `mesos deploy FILE`"),
+    (
+        Some("apps"),
+        &["start", "resume"],
+        "use `mesos apps scale APP INSTANCES`, or `mesos run NAME` for a new app",
+    ),
+    (Some("tasks"), REMOVES, NO_KILL),
+    (Some("tasks"), STOPS, NO_KILL),
+    (Some("tasks"), CREATES, "use `mesos execute`"),
+    (Some("agents"), REMOVES, "use `mesos agents gone AGENT`"),
+    (Some("agents"), STOPS, "use `mesos agents drain AGENT`"),
+    (Some("frameworks"), REMOVES, "use `mesos frameworks teardown FRAMEWORK`"),
+    (Some("frameworks"), STOPS, "use `mesos frameworks teardown FRAMEWORK`"),
+    (Some("jobs"), REMOVES, "use `mesos jobs remove NAME`"),
+    (Some("jobs"), STOPS, "use `mesos jobs stop NAME`"),
+    (Some("volumes"), REMOVES, "use `mesos volumes destroy AGENT VOLUME`"),
+    (None, &["log", "logs"], "use `mesos logs`"),
+];
+
+/// The commands that understand `list FILTER`, and those that understand `show NAME` in place of a filter.
+const LISTS: &[&str] = &[
+    "agents",
+    "apps",
+    "events",
+    "frameworks",
+    "jobs",
+    "masters",
+    "offers",
+    "reservations",
+    "roles",
+    "tasks",
+    "volumes",
+];
+const SHOWS: &[&str] = &["agents", "apps", "events", "frameworks", "masters", "offers", "roles", "tasks"];
+
+/// A filter has a word that is meant as a command.
+#[derive(Debug, thiserror::Error, PartialEq, Eq)]
+pub(crate) enum VerbError {
+    #[error("`mesos {command}` has no command `{verb}`; {advice}{}", escape(command, verb))]
+    Unknown { command: String, verb: String, advice: String },
+    #[error(
+        "`{verb}` has to come first, and needs a name: `mesos {command} {verb} …`{}",
+        escape(command, verb)
+    )]
+    Misplaced { command: String, verb: String },
+}
+
+fn escape(command: &str, verb: &str) -> String {
+    match LISTS.contains(&command) {
+        true => format!(". To filter by this word: `mesos {command} list {verb}`"),
+        false => String::new(),
+    }
+}
+
+/// The words of a filter, without `list` or `ls` before them.
+pub(crate) fn without_list<T: AsRef<str>>(words: &[T]) -> &[T] {
+    match words {
+        [first, rest @ ..] if matches!(first.as_ref(), "list" | "ls") => rest,
+        all => all,
+    }
+}
+
+/// The words of the positional argument `filter`, if the command has one.
+pub(super) fn filter_of(matches: &ArgMatches) -> Vec<&str> {
+    let words = matches.try_get_many::<String>("filter").ok().flatten();
+    words.into_iter().flatten().map(String::as_str).collect()
+}
+
+/// Refuses a verb in the filter of `command`.
+pub(super) fn check(command: &Command, matches: &ArgMatches) -> Result<(), VerbError> {
+    let (name, words) = (command.get_name(), filter_of(matches));
+    let is_show = |word: &str| matches!(word, "show" | "inspect") && SHOWS.contains(&name);
+    let is_list = LISTS.contains(&name) && without_list(&words).len() < words.len();
+    if is_list || matches!(words[..], [first, _, ..] if is_show(first)) {
+        return Ok(());
+    }
+    let is_verb =
+        |word: &&&str| VERBS.contains(&&*word.to_lowercase()) || command.find_subcommand(word).is_some();
+    let Some(verb) = words.iter().find(is_verb) else { return Ok(()) };
+    if is_show(verb) || command.find_subcommand(verb).is_some() {
+        return Err(VerbError::Misplaced { command: name.to_owned(), verb: (*verb).to_owned() });
+    }
+    let advice = ADVICE.iter().find(|(of, verbs, _)| of.is_none_or(|of| of == name) && verbs.contains(verb));
+    let advice = advice.map_or_else(|| overview(command), |(.., advice)| (*advice).to_owned());
+    Err(VerbError::Unknown { command: name.to_owned(), verb: (*verb).to_owned(), advice })
+}
+
+fn overview(command: &Command) -> String {
+    let name = command.get_name();
+    let own = command.get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name);
+    let all: Vec<_> = SHOWS.contains(&name).then_some("show").into_iter().chain(own).collect();
+    if all.is_empty() { format!("see `mesos {name} --help`") } else { format!("it has {}", all.join(", ")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn checked(line: &str) -> Result<(), VerbError> {
+        let mesos = crate::args::with_switches(crate::cli::command());
+        let matches =
+            mesos.clone().try_get_matches_from(["mesos"].into_iter().chain(line.split(' '))).unwrap();
+        let (name, matches) = matches.subcommand().unwrap();
+        check(mesos.find_subcommand(name).unwrap(), matches)
+    }
+
+    #[test]
+    fn no_command_takes_a_verb_for_a_filter() {
+        let mesos = crate::cli::command();
+        let mut n_checked = 0;
+        for command in mesos.get_subcommands() {
+            let name = command.get_name();
+            // Any number of words that may as well be missing: nothing else would notice a wrong one.
+            let is_open = |arg: &&clap::Arg| {
+                matches!(arg.get_action(), clap::ArgAction::Append) && !arg.is_required_set()
+            };
+            let mut open = command.get_positionals().filter(is_open);
+            // These are a program to run, or tasks that have to exist.
+            let Some(arg) = open.find(|arg| !["command", "tasks"].contains(&arg.get_id().as_str())) else {
+                continue;
+            };
+            assert_eq!(arg.get_id(), "filter", "`mesos {name}` has words that are not checked");
+            for verb in ["kill", "delete", "rm", "Stop"] {
+                // The first word of `mesos ui` is its page.
+                let line =
+                    if name == "ui" { format!("ui tasks {verb}") } else { format!("{name} {verb} web") };
+                assert!(checked(&line).is_err(), "{line}");
+            }
+            n_checked += 1;
+        }
+        assert!(n_checked >= LISTS.len());
+    }
+
+    #[test]
+    fn the_error_names_the_right_command_and_the_way_to_filter() {
+        assert_eq!(
+            checked("apps rm web").unwrap_err().to_string(),
+            "`mesos apps` has no command `rm`; use `mesos apps remove APP`. To filter by this word: `mesos apps list rm`"
+        );
+        for line in ["apps web restart", "apps -o json remove web", "tasks show"] {
+            assert!(matches!(checked(line), Err(VerbError::Misplaced { .. })), "{line}");
+        }
+        for line in
+            ["apps list rm", "jobs ls", "tasks show kill", "tasks name:kill", "tasks web state:failed"]
+        {
+            assert_eq!(checked(line), Ok(()), "{line}");
+        }
+    }
+}
