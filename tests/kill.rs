@@ -159,7 +159,8 @@ fn ctrl_c_ends_pi_and_leaves_no_process() {
         };
         processes_with("pi-executor")
             .into_iter()
-            .filter(|executor| parent_of(*executor) == Some(pi.pid()))
+            // The init process of its container is between them.
+            .filter(|executor| parent_of(*executor).and_then(parent_of) == Some(pi.pid()))
             .collect()
     };
     let mut seen = Vec::new();

@@ -105,6 +105,10 @@ pub(crate) fn open(terminal: Option<[u16; 2]>) -> io::Result<(Input, Output, Oth
     }
     let ((input, to_input), (from_output, output), (from_errors, errors)) =
         (io::pipe()?, io::pipe()?, io::pipe()?);
+    for pipe in [&output, &errors] {
+        // So that a command of any user can open `/dev/stderr`. See `LoggerConfig::connect`.
+        rustix::fs::fchmod(pipe, rustix::fs::Mode::from_raw_mode(0o622))?;
+    }
     let stdio = Stdio { input: path(&input), output: path(&output), errors: path(&errors) };
     let file = |end: OwnedFd| File::from(end);
     let own = Output { output: Some(file(from_output.into())), errors: Some(file(from_errors.into())) };
