@@ -13,7 +13,6 @@ use std::io::{self, IoSlice, IoSliceMut, PipeReader, PipeWriter, Read};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use nix::libc;
@@ -35,7 +34,6 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// What the agent tells a logger.
 #[derive(Serialize, Deserialize)]
 pub(super) struct LoggerConfig {
-    pub(super) sandbox: PathBuf,
     pub(super) limits: Limits,
     /// The uid and gid to switch to; `None` for the agent's own.
     pub(super) user: Option<(u32, u32)>,
@@ -43,8 +41,9 @@ pub(super) struct LoggerConfig {
 
 impl LoggerConfig {
     /// Returns the standard input for a logger, and the pipes that become the container's standard output and error. The
-    /// logger's own standard output and error have to be the files.
-    pub(super) fn connect(&self) -> io::Result<(OwnedFd, [OwnedFd; 2])> {
+    /// logger's own standard output and error have to be the files. `sandbox` is passed as a descriptor, because a
+    /// tenant can replace the path of a nested sandbox by a symbolic link.
+    pub(super) fn connect(&self, sandbox: OwnedFd) -> io::Result<(OwnedFd, [OwnedFd; 2])> {
         let ((from_stdout, stdout), (from_stderr, stderr)) = (io::pipe()?, io::pipe()?);
         for pipe in [&stdout, &stderr] {
             // Opening `/dev/stderr` checks the mode of the pipe, and a task may switch to any user. Other processes cannot
@@ -52,8 +51,8 @@ impl LoggerConfig {
             fchmod(pipe, Mode::from_raw_mode(0o622))?;
         }
         let (ours, theirs) = UnixStream::pair()?;
-        let readers = [from_stdout.as_fd(), from_stderr.as_fd()];
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+        let readers = [from_stdout.as_fd(), from_stderr.as_fd(), sandbox.as_fd()];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
         let mut ancillary = SendAncillaryBuffer::new(&mut space);
         ancillary.push(SendAncillaryMessage::ScmRights(&readers));
         sendmsg(&ours, &[IoSlice::new(&serde_json::to_vec(self)?)], &mut ancillary, SendFlags::NOSIGNAL)?;
@@ -87,9 +86,8 @@ fn run() -> io::Result<()> {
     // It stays in the agent's session: in another one, the agent would take it for an orphan of a container.
     setpgid(Pid::from_raw(0), Pid::from_raw(0))?;
     let mut buffer = vec![0; CHUNK_BYTES];
-    let (config, pipes) = receive(&mut buffer)?;
-    // Before the change of user, because only root may be able to enter a parent directory.
-    std::env::set_current_dir(&config.sandbox)?;
+    let (config, mut pipes) = receive(&mut buffer)?;
+    nix::unistd::fchdir(pipes.pop().ok_or(io::ErrorKind::UnexpectedEof)?)?;
     if let Some((uid, gid)) = config.user {
         setgroups(&[])?;
         setgid(Gid::from_raw(gid))?;
@@ -122,9 +120,9 @@ fn run() -> io::Result<()> {
     Ok(())
 }
 
-/// Reads what [`LoggerConfig::connect`] has sent.
+/// Reads what [`LoggerConfig::connect`] has sent: the two pipes, then the sandbox.
 fn receive(buffer: &mut [u8]) -> io::Result<(LoggerConfig, Vec<OwnedFd>)> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
     let length =
         recvmsg(io::stdin(), &mut [IoSliceMut::new(buffer)], &mut ancillary, RecvFlags::empty())?.bytes;

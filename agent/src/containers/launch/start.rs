@@ -15,7 +15,7 @@ use nix::unistd::User;
 use rustix::net::{RecvFlags, recv};
 
 use super::fork_server::{LOGGER, SANDBOX_VARIABLE};
-use super::sandbox::{SandboxError, failed, give_to, make_sandbox, outputs, owner_of};
+use super::sandbox::{SandboxError, failed, give_to, make_sandbox, open_sandbox, outputs, owner_of};
 use super::volumes::{Way, show_volumes};
 use super::wishes::refuse_unsupported;
 use super::{LaunchPlan, Namespace, Preparation, Program, Run};
@@ -142,7 +142,7 @@ fn start_logger(
     [stdout, stderr]: [OwnedFd; 2],
 ) -> io::Result<[OwnedFd; 2]> {
     let user = owner.map(|it| (it.uid.as_raw(), it.gid.as_raw()));
-    let (input, pipes) = LoggerConfig { sandbox: config.sandbox.clone(), limits, user }.connect()?;
+    let (input, pipes) = LoggerConfig { limits, user }.connect(open_sandbox(config)?)?;
     // Without a sandbox in its environment, it is not killed with the processes of the container.
     let pid = spawn(settings, config, LOGGER, Path::new(""), [input, stdout, stderr])?;
     settings.tracker.add_logger(&config.id, pid);
