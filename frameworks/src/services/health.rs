@@ -77,12 +77,16 @@ pub(super) fn due(marathon: &mut Marathon, calls: &mut Calls<'_>) {
 /// Starts checks while there are threads for them. Each that ends makes room for the next.
 fn start_queued(marathon: &mut Marathon, calls: &mut Calls<'_>) {
     while let Some((service, (key, probe, purpose))) = marathon.checks.queue.start() {
+        let stalls = calls.stalls();
         calls.blocking(
             move || ask(&probe),
             move |marathon: &mut Marathon, answer, calls| {
                 marathon.checks.queue.finish(&service);
                 marathon.checks.pending.remove(&key);
-                marathon.answered(&key.0, key.1, answer, purpose, Moment::of(calls.now()));
+                // A probe that timed out while this process was stalled says nothing about the task.
+                if answer.is_ok() || calls.stalls() == stalls {
+                    marathon.answered(&key.0, key.1, answer, purpose, Moment::of(calls.now()));
+                }
                 marathon.after_change(calls);
                 start_queued(marathon, calls);
             },
