@@ -137,6 +137,9 @@ fn a_silent_executor_is_asked_again_until_its_time_is_over() {
     let mut it = Restarting::start();
     let framework = it.killed_under(&unique_sleep(14));
     let node = Node::builder().listen("127.0.0.1:0").start().expect("a node");
+    // The real executor would reconnect by itself.
+    let executor = fs::read_to_string(it.checkpoint("pids/forked.pid")).expect("its pid");
+    assert!(Command::new("kill").args(["-STOP", executor.trim()]).status().expect("kill runs").success());
     let silent = node.spawn("silent", Silent(0)).expect("a process");
     fs::write(it.checkpoint("pids/libprocess.pid"), silent.upid().to_string()).expect("written");
     it.start_agent_with(&[

@@ -85,7 +85,8 @@ fn the_logs_verbosity_can_be_changed_for_a_limited_time() {
     assert_eq!(told.recv_timeout(SOON), Ok(2));
     for of_page in ["User-Agent: Mozilla/5.0 (X11)", "Origin: http://evil.example"] {
         let change = "GET /logging/toggle?level=1&duration=5secs HTTP/1.1\r\nHost: x";
-        assert_eq!(client.send(format!("{change}\r\n{of_page}\r\n\r\n")).receive().status, 403, "{of_page}");
+        let refused = Client::new(&node).send(format!("{change}\r\n{of_page}\r\n\r\n")).receive();
+        assert_eq!(refused.status, 403, "{of_page}");
     }
     assert_eq!(client.get("/logging/toggle").text(), "2\n");
     node.clock().advance(Duration::from_secs(5));
