@@ -36,8 +36,8 @@ pub struct Origin {
     serial: u64,
     /// The address of the sender's socket.
     pub peer: SocketAddr,
-    /// The port of this node's socket.
-    pub local_port: u16,
+    /// The address of this node's socket.
+    pub local: SocketAddr,
 }
 
 /// A message that still counts as unhandled, so that backpressure applies while a process keeps it in a queue of its
@@ -69,7 +69,7 @@ impl Unhandled {
         let origin = stream.peer_addr().ok().zip(stream.local_addr().ok()).map(|(peer, local)| Origin {
             serial: SERIAL.fetch_add(1, Ordering::Relaxed),
             peer,
-            local_port: local.port(),
+            local,
         });
         Arc::new(Unhandled { origin, ..Unhandled::default() })
     }

@@ -211,7 +211,7 @@ impl Agent {
     ) {
         let (containerizer, id) = (self.containerizer(), container_id.clone());
         let holder = ctx.blocking(move || {
-            let holds = |processes: &[u32]| peer::find(processes, origin.peer, origin.local_port).is_some();
+            let holds = |processes: &[u32]| peer::is_held(processes, origin.peer, origin.local);
             let mut processes = Vec::new();
             for _ in 0..ATTEMPTS {
                 processes = containerizer.as_ref().map(|it| it.processes(&id)).unwrap_or_default();

@@ -27,6 +27,18 @@ impl Holder {
     }
 }
 
+/// Whether one of the `processes` holds the socket from `peer` to `local`. Every launch asks this, so the common case, a container
+/// in the host's network, does not read the table of all connections.
+pub(crate) fn is_held(processes: &[u32], peer: SocketAddr, local: SocketAddr) -> bool {
+    let is_open_there = |inode: u64| {
+        let socket = format!("socket:[{inode}]");
+        let descriptors = processes.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")));
+        descriptors.flatten().flatten().any(|it| link(&it.path()).as_ref() == Some(&socket))
+    };
+    libprocess::access::peer_inode(peer, local).is_some_and(is_open_there)
+        || find(processes, peer, local.port()).is_some()
+}
+
 /// Finds the socket with the address `peer` that is connected to the port `to`, if one of the `processes` holds it.
 /// Blocks while it reads the system's table of connections.
 pub(crate) fn find(processes: &[u32], peer: SocketAddr, to: u16) -> Option<Holder> {
@@ -138,6 +150,7 @@ mod tests {
             let (_kept, peer) = listener.accept().unwrap();
             let holder = find(std::process::id(), peer).unwrap();
             assert!(holder.holds() && is_open(peer, dial.1));
+            assert!(is_held(&[std::process::id()], peer, dial.into()), "{listen}");
             // Now only a child holds the socket, as its standard input.
             let mut child =
                 Command::new("sleep").arg("1000").stdin(Stdio::from(OwnedFd::from(ours))).spawn().unwrap();
@@ -145,6 +158,7 @@ mod tests {
             assert!(find(child.id(), peer).is_some_and(|holder| holder.holds()), "{listen}");
             let another = TcpStream::connect(dial).unwrap();
             assert_eq!(find(child.id(), another.local_addr().unwrap()), None, "{listen}");
+            assert!(!is_held(&[child.id()], another.local_addr().unwrap(), dial.into()), "{listen}");
             child.kill().unwrap();
             child.wait().unwrap();
             assert_eq!(find(std::process::id(), peer), None, "{listen}");

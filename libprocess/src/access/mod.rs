@@ -20,6 +20,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use crate::http::{Response, StatusCode};
 pub use network::{InvalidNetwork, Network};
+pub use peer_uid::peer_inode;
 
 /// The peers and web pages that a node trusts. The default trusts every peer under every host name, but no page of another site.
 ///

@@ -20,11 +20,21 @@ struct Owner {
 
 /// The uid that created the socket from `peer` to `local`. `None` if this network namespace has no such socket.
 pub(super) fn of(peer: SocketAddr, local: SocketAddr) -> Option<u32> {
-    let [peer, local] = [peer, local].map(|it| SocketAddr::new(it.ip().to_canonical(), it.port()));
+    let (peer, local) = (canonical(peer), canonical(local));
     // Some sandboxes, such as gVisor, lack sock_diag. The table is slower, because it lists every socket.
     let owner = by_netlink(peer, local).or_else(|| by_table(peer, local))?;
     // The kernel reports uid 0 for a closed socket, so a client could become root by closing right after its request.
     (owner.inode != 0 || owner.uid != 0).then_some(owner.uid)
+}
+
+/// The inode of the open socket from `peer` to `local`, as in the links of `/proc/PID/fd`. Takes constant time. `None` if this
+/// network namespace has no such socket, or the kernel lacks sock_diag(7).
+pub fn peer_inode(peer: SocketAddr, local: SocketAddr) -> Option<u64> {
+    by_netlink(canonical(peer), canonical(local)).map(|owner| owner.inode).filter(|inode| *inode != 0)
+}
+
+fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
 /// Looks up one socket. See sock_diag(7).
