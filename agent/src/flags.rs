@@ -80,7 +80,7 @@ pub struct Flags {
     /// limit. The limit doubles with each attempt, up to 1mins. This flag is at most 1mins.
     #[arg(long, default_value = "1secs")]
     pub registration_backoff_factor: Duration,
-    /// How long an executor may take from launch to registration.
+    /// How long an executor may take from launch to registration, including the download of its URIs and its image.
     #[arg(long, default_value = "1mins")]
     pub executor_registration_timeout: Duration,
     /// The longest time that an executor waits between two attempts to reconnect to its agent.
@@ -109,7 +109,7 @@ pub struct Flags {
     /// PATH.
     #[arg(long, value_name = "DIR")]
     pub hadoop_home: Option<PathBuf>,
-    /// Where fetched files are kept that several tasks want. Deleted when the agent starts. By default `fetch` in the work
+    /// Keep the cache of fetched files in DIR/mesos-fetch, which the agent deletes when it starts. By default, in `fetch` in the work
     /// directory.
     #[arg(long, value_name = "DIR")]
     pub fetcher_cache_dir: Option<PathBuf>,

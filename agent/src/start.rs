@@ -249,7 +249,11 @@ fn prepare_here(address: SocketAddr, mut flags: Flags) -> Result<Prepared, Start
         frameworks_home: flags.frameworks_home.clone(),
         hadoop_home: flags.hadoop_home.clone(),
         stall: *flags.fetcher_stall_timeout,
-        cache: flags.fetcher_cache_dir.clone().unwrap_or_else(|| flags.work_dir.join("fetch")),
+        // The cache is deleted at each start, so it must not be a directory that the operator has named.
+        cache: flags
+            .fetcher_cache_dir
+            .as_ref()
+            .map_or_else(|| flags.work_dir.join("fetch"), |dir| dir.join("mesos-fetch")),
         cache_bytes: *flags.fetcher_cache_size,
     };
     let docker = flags.docker().map(Docker::start).transpose().map_err(no_docker)?;

@@ -177,11 +177,16 @@ impl Workload {
             return;
         }
         warn!(%container_id, waited, "an executor did not register in time");
+        let has_uris = executor.info.command.as_ref().is_some_and(|it| !it.uris.is_empty());
+        let advice = match has_uris || executor.info.container.is_some() {
+            true => "; downloads and image pulls count against the agent's --executor_registration_timeout",
+            false => "",
+        };
         executor.state = ExecutorState::Terminating;
         executor.pending_termination = Some(Termination {
             state: Some(TaskState::TaskFailed),
             reason: Some(Reason::ExecutorRegistrationTimeout),
-            message: format!("the executor did not register within {waited}"),
+            message: format!("the executor did not register within {waited}{advice}"),
             ..Default::default()
         });
         self.effects.push(Effect::Destroy { container_id: container_id.clone() });

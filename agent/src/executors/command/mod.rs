@@ -198,7 +198,7 @@ impl CommandExecutor {
             }
             timer.cancel();
         }
-        let timer = ctx.delay(grace, |executor, ctx| executor.place.end(true, ctx));
+        let timer = ctx.timeout(grace, |executor, ctx| executor.place.end(true, ctx));
         running.deadline = Some((deadline, timer));
         if running.ending.is_some() {
             return;
@@ -300,6 +300,6 @@ impl Linked for CommandExecutor {
         eprintln!("the agent at {} is gone; the task ends", self.link.settings.agent);
         self.shut_down(ctx);
         let grace = self.link.settings.shutdown_grace;
-        ctx.delay(grace, |_, ctx| ctx.terminate_self());
+        ctx.timeout(grace, |_, ctx| ctx.terminate_self());
     }
 }

@@ -379,7 +379,7 @@ impl DefaultExecutor {
             timer.cancel();
         }
         let killed = task_id.clone();
-        let timer = ctx.delay(grace, move |executor, ctx| executor.signal(&killed, Signal::SIGKILL, ctx));
+        let timer = ctx.timeout(grace, move |executor, ctx| executor.signal(&killed, Signal::SIGKILL, ctx));
         member.deadline = Some((deadline, timer));
         if member.ending.replace(why).is_some() {
             return;
