@@ -48,7 +48,7 @@ struct Answer {
 
 /// What an answer means.
 enum Purpose {
-    Health,
+    Health { ignores_1xx: bool },
     Readiness { name: String, codes: Vec<u16>, shows_answer: bool },
 }
 
@@ -111,7 +111,12 @@ fn checks(managed: &Managed, instance: &Instance) -> Vec<(Key, u32, Probe, Purpo
             is_ipv6: check.ip_protocol.as_deref() == Some("IPv6"),
             timeout: Duration::from_secs(check.timeout_seconds.clamp(1, CHECK_TIMEOUT_MAX).into()),
         };
-        Some(((task_id.clone(), Some(n)), check.interval_seconds, probe, Purpose::Health))
+        Some((
+            (task_id.clone(), Some(n)),
+            check.interval_seconds,
+            probe,
+            Purpose::Health { ignores_1xx: check.ignore_http_1xx },
+        ))
     });
     let readiness = app.readiness_checks.first().filter(|_| !instance.is_ready).and_then(|check| {
         let (host, port) = readiness_address(check, service, instance)?;
@@ -142,8 +147,9 @@ impl Marathon {
         now: Moment,
     ) {
         match purpose {
-            Purpose::Health => {
+            Purpose::Health { ignores_1xx } => {
                 let failure = match answer {
+                    Ok(Some(answer)) if ignores_1xx && answer.status < 200 => return,
                     Ok(Some(answer)) if !(200..400).contains(&answer.status) => {
                         Some(format!("HTTP status {}", answer.status))
                     }
