@@ -77,7 +77,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     let name = flags.name.or(program).filter(|name| !name.is_empty() && !name.contains('/'));
     let name = name.ok_or_else(|| Refusal::Usage("--name has to be a name without /".to_owned()))?;
     let directory = directory(&name);
-    let results = Results::open(&directory, &flags.command, &flags.array)?;
+    let results = Results::open(&directory, &flags.command, flags.chdir.as_deref(), &flags.array)?;
     let before = results.summary(&flags.array).n_succeeded;
     let n = flags.array.n();
     if before == n {

@@ -66,6 +66,9 @@ impl Outcome {
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 struct Head {
     command: Vec<String>,
+    /// The value of `--chdir`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    chdir: Option<String>,
     /// The steps of the last run.
     steps: String,
 }
@@ -121,8 +124,13 @@ impl Results {
     /// Opens the directory, or makes it.
     ///
     /// # Errors
-    /// If it belongs to another command, or another run uses it.
-    pub fn open(directory: &Path, command: &[String], steps: &Steps) -> Result<Results, ResultsError> {
+    /// If it belongs to another command or another `chdir`, or another run uses it.
+    pub fn open(
+        directory: &Path,
+        command: &[String],
+        chdir: Option<&str>,
+        steps: &Steps,
+    ) -> Result<Results, ResultsError> {
         let path = directory.join("results.jsonl");
         let failed = |source| ResultsError::Disk { path: path.clone(), source };
         fs::create_dir_all(directory).map_err(failed)?;
@@ -136,17 +144,19 @@ impl Results {
         let mut journal = lock(file).ok_or_else(|| ResultsError::Used(directory.to_owned()))?;
         let (head, outcomes, length) = read(&mut journal, directory)?;
         if let Some(head) = &head
-            && head.command != command
+            && (head.command != command || head.chdir.as_deref() != chdir)
         {
+            let chdir = head.chdir.as_ref().map(|it| format!("--chdir={it} -- ")).unwrap_or_default();
             return Err(ResultsError::Other {
                 directory: directory.to_owned(),
-                command: head.command.join(" "),
+                command: chdir + &head.command.join(" "),
             });
         }
         // An incomplete line at the end: the program or the machine has died while it was written.
         journal.set_len(length).and_then(|()| journal.seek(SeekFrom::End(0))).map_err(failed)?;
         let mut results = Results { directory: directory.to_owned(), journal, outcomes };
-        let next = Head { command: command.to_vec(), steps: steps.to_string() };
+        let next =
+            Head { command: command.to_vec(), chdir: chdir.map(str::to_owned), steps: steps.to_string() };
         if head.as_ref() != Some(&next) {
             results.append(&line(&next)).map_err(failed)?;
         }
@@ -259,7 +269,9 @@ pub fn state(directory: &Path) -> Result<State, ResultsError> {
     let steps = head.and_then(|head| head.steps.parse::<Steps>().ok());
     let steps = steps.ok_or_else(|| ResultsError::Unreadable(directory.to_owned()))?;
     let n_succeeded = steps.iter().filter(|step| outcomes.succeeded.contains(step)).count() as u64;
-    Ok(State::Idle { n_succeeded, n: steps.n() })
+    // A later run with fewer steps does not make up for steps that have failed.
+    let n_failed_in_run = steps.iter().filter(|step| outcomes.failed.contains_key(step)).count();
+    Ok(State::Idle { n_succeeded, n: steps.n() + (outcomes.failed.len() - n_failed_in_run) as u64 })
 }
 
 /// Those that wait for an array look into its results for a moment. A run keeps them.
@@ -317,7 +329,7 @@ mod tests {
     fn a_second_run_goes_on_where_the_first_was_interrupted() {
         let directory = tempfile::tempdir().unwrap();
         let (command, steps) = (["x".to_owned(), "{}".to_owned()], "1-4".parse::<Steps>().unwrap());
-        let open = || Results::open(directory.path(), &command, &steps);
+        let open = || Results::open(directory.path(), &command, None, &steps);
         let mut results = open().unwrap();
         assert!(matches!(open(), Err(ResultsError::Used(_))));
         assert!(matches!(state(directory.path()), Ok(State::Running)));
@@ -337,7 +349,19 @@ mod tests {
         assert!(!directory.path().join("2.out").exists(), "the output of a failed attempt");
         assert_eq!(fs::read(directory.path().join("1.out")).unwrap(), b"a");
         assert!(matches!(state(directory.path()), Ok(State::Idle { n_succeeded: 4, n: 4 })));
-        let other = Results::open(directory.path(), &["y".to_owned()], &steps);
+        let other = Results::open(directory.path(), &["y".to_owned()], None, &steps);
         assert!(matches!(other, Err(ResultsError::Other { .. })));
+        let elsewhere = Results::open(directory.path(), &command, Some("/usr"), &steps);
+        assert!(matches!(elsewhere, Err(ResultsError::Other { .. })));
+    }
+
+    #[test]
+    fn a_narrower_run_does_not_hide_a_failed_step() {
+        let directory = tempfile::tempdir().unwrap();
+        let open =
+            |steps: &str| Results::open(directory.path(), &["x".to_owned()], None, &steps.parse().unwrap());
+        open("1-2").unwrap().write(&[("h", &result(1, 0, "")), ("h", &result(2, 1, ""))]).unwrap();
+        drop(open("1").unwrap());
+        assert!(matches!(state(directory.path()), Ok(State::Idle { n_succeeded: 1, n: 2 })));
     }
 }
