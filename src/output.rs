@@ -93,10 +93,23 @@ fn coloured(text: &str) -> Cell {
     }
 }
 
-/// Prints to stdout. Returns false when nobody reads it any more: `mesos tasks | head`.
+/// The first error of [`print`], other than a closed pipe.
+static WRITE_ERROR: std::sync::OnceLock<std::io::Error> = std::sync::OnceLock::new();
+
+/// Prints to stdout. Returns false if that fails. A closed pipe (`mesos tasks | head`) is harmless; any other error makes the command
+/// fail: see [`check_written`].
 pub(crate) fn print(text: &str) -> bool {
     let mut out = std::io::stdout().lock();
-    out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_ok()
+    let Err(error) = out.write_all(text.as_bytes()).and_then(|()| out.flush()) else { return true };
+    if error.kind() != std::io::ErrorKind::BrokenPipe {
+        let _ = WRITE_ERROR.set(error);
+    }
+    false
+}
+
+/// Fails if output was lost, for example on a full disk.
+pub(crate) fn check_written() -> anyhow::Result<()> {
+    WRITE_ERROR.get().map_or(Ok(()), |error| Err(anyhow::anyhow!("could not write to stdout: {error}")))
 }
 
 /// Breaks long lines between words, on a terminal. Commands stay in one line, because people copy them.

@@ -30,7 +30,8 @@ fn run(mesos: &Mesos) -> ExitCode {
         (Some("executor"), Some("default")) => return commands::internal::default_executor(),
         _ => {}
     }
-    match parse().and_then(|cli| execute(cli, mesos)) {
+    let outcome = parse().and_then(|cli| execute(cli, mesos));
+    match outcome.and_then(|code| crate::output::check_written().map(|()| code).map_err(Failure::Failed)) {
         Ok(code) => {
             logging::finish("");
             code

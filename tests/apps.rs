@@ -108,6 +108,40 @@ fn an_app_is_run_upgraded_taken_back_and_removed() {
 }
 
 #[test]
+fn repeating_a_deployment_that_does_not_run_is_no_success() {
+    let world = World::start("29900-29909");
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("app.json").display().to_string();
+    let app = json!({"id": "big", "cmd": "sleep 1000", "cpus": 900, "mem": 32});
+    std::fs::write(&file, json!([app, app]).to_string()).expect("it is written");
+    world.check(&["deploy", &file], 2, "/big is defined twice");
+    std::fs::write(&file, app.to_string()).expect("it is written");
+    for _ in 0..2 {
+        world.check(&["deploy", &file, "--timeout=1secs"], 7, "0 of 1 running");
+    }
+}
+
+#[test]
+fn misspelled_fields_and_lost_output_are_errors() {
+    let world = World::start("29910-29919");
+    world.check(
+        &["api", "UPDATE_QUOTA", r#"{"quota_configs":[{"role":"a","limit":{}}]}"#],
+        2,
+        "unknown field `limit`",
+    );
+    world.check(
+        &["execute", r#"--task={"command":{"value":"id","usr":"nobody"}}"#],
+        2,
+        "unknown field `usr`",
+    );
+    let full = std::fs::File::create("/dev/full").expect("/dev/full");
+    let master = format!("--master=127.0.0.1:{}", world.port);
+    let listed =
+        support::mesos().args(["agents", "-o", "json", &master]).stdout(full).output().expect("it runs");
+    assert_eq!(listed.status.code(), Some(1), "{listed:?}");
+}
+
+#[test]
 fn files_say_what_runs() {
     let world = World::start("29100-29199");
     let dir = tempfile::tempdir().expect("a directory");

@@ -63,7 +63,7 @@ pub(crate) struct LocalFlags {
     /// the ports after it.
     #[arg(long = "dns_port", value_name = "PORT")]
     dns_port: Option<u16>,
-    /// The directory of the cluster. By default, a temporary one.
+    /// The directory of the cluster. By default, a temporary one that is deleted at exit, with all persistent volumes.
     #[arg(long = "work_dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
     /// The resources of each agent: cpus:2;mem:1024. By default, those of this machine.
@@ -102,6 +102,11 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     let interrupted = interrupted()?;
     if !flags.access.trusted_networks.is_empty() {
         flags.access.log(flags.secure || flags.keys.is_some());
+    }
+    if flags.work_dir.is_none() && flags.chaos.is_none() && !flags.quiet {
+        eprintln!(
+            "sandboxes and persistent volumes are deleted when this cluster stops; --work_dir keeps them"
+        );
     }
     let mut cluster = Cluster::start(Plan {
         ip: flags.ip,

@@ -34,6 +34,9 @@ pub enum JsonError {
         expected: String,
         found: String,
     },
+    /// Only from [`from_value_strict`].
+    #[error("unknown field `{name}` in a {message}; it has {known}")]
+    Unknown { name: String, message: &'static str, known: String },
     #[error("Missing required fields: {0}")]
     Missing(String),
     /// Such a message would fill the memory.
@@ -63,12 +66,24 @@ pub fn from_slice<M: Described>(text: &[u8]) -> Result<M, JsonError> {
 
 /// Reads a message from a JSON tree, by the rules of [`from_slice`].
 pub fn from_value<M: Described>(value: &Value) -> Result<M, JsonError> {
+    read(value, false)
+}
+
+/// [`from_value`] for what a person has typed, where an unknown name is a mistake and not a field of a later version.
+///
+/// # Errors
+/// Also [`JsonError::Unknown`] for an unknown field, and [`JsonError::Field`] for an unknown name of an enum.
+pub fn from_value_strict<M: Described>(value: &Value) -> Result<M, JsonError> {
+    read(value, true)
+}
+
+fn read<M: Described>(value: &Value, is_strict: bool) -> Result<M, JsonError> {
     let schema = M::schema();
     let Value::Object(object) = value else {
         return Err(JsonError::NotAnObject { message: schema.name, found: describe(value) });
     };
     let mut out = Vec::new();
-    let mut reader = Reader { tally: Tally::default() };
+    let mut reader = Reader { tally: Tally::default(), is_strict };
     reader.message(schema, object, None, 1, &mut out)?;
     if reader.tally.is_bloated(out.len()) {
         return Err(JsonError::Bloated(schema.name));
@@ -107,6 +122,7 @@ fn depth(text: &[u8]) -> usize {
 
 struct Reader {
     tally: Tally,
+    is_strict: bool,
 }
 
 impl Reader {
@@ -123,7 +139,13 @@ impl Reader {
         }
         let mut seen = 0u64;
         for (name, value) in object {
-            let Some((position, field)) = schema.by_name(name) else { continue };
+            let Some((position, field)) = schema.by_name(name) else {
+                if self.is_strict {
+                    let known = schema.fields.iter().map(|field| field.name).collect::<Vec<_>>().join(", ");
+                    return Err(JsonError::Unknown { name: name.clone(), message: schema.name, known });
+                }
+                continue;
+            };
             let path = Path::field(at, field.name);
             let written = match (field.label, value) {
                 (_, Value::Null) => false,
@@ -217,7 +239,9 @@ impl Reader {
                 let Some(it) = field.kind.as_enum() else { return Ok(false) };
                 match it.number(name) {
                     Some(number) => signed(out, number.into()),
-                    None if field.label == Label::Required => return Err(wrong(path, names(it), value)),
+                    None if self.is_strict || field.label == Label::Required => {
+                        return Err(wrong(path, names(it), value));
+                    }
                     None => return Ok(false),
                 }
             }

@@ -7,7 +7,7 @@
 mod input;
 mod output;
 
-pub use input::{DEPTH_MAX, JsonError, from_slice, from_value};
+pub use input::{DEPTH_MAX, JsonError, from_slice, from_value, from_value_strict};
 
 use serde::Serialize;
 use serde_json::Value;

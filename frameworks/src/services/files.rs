@@ -64,6 +64,13 @@ pub fn seconds_of(time: &str) -> Option<f64> {
     Moment::parse(time).map(|moment| moment.0 as f64 / 1000.0)
 }
 
+fn add(id: PathId, service: Service, request: &mut Request) -> Result<(), String> {
+    match request.services.insert(id.clone(), Some(service)) {
+        Some(_) => Err(format!("{id} is defined twice")),
+        None => Ok(()),
+    }
+}
+
 fn read(document: Value, request: &mut Request) -> Result<(), String> {
     match document {
         Value::Array(list) => list.into_iter().try_for_each(|document| read(document, request)),
@@ -78,13 +85,11 @@ fn read(document: Value, request: &mut Request) -> Result<(), String> {
             if object.contains_key("containers") {
                 let (id, pod) = definition::read_pod(object, &PathId::root())
                     .map_err(|why| format!("pod {name}: {}", Failure::from(why).text()))?;
-                request.services.insert(id, Some(Service::Pod(Box::new(pod))));
-                return Ok(());
+                return add(id, Service::Pod(Box::new(pod)), request);
             }
             let (id, app) = definition::read(object, &PathId::root())
                 .map_err(|why| format!("app {name}: {}", Failure::from(why).text()))?;
-            request.services.insert(id, Some(Service::App(Box::new(app))));
-            Ok(())
+            add(id, Service::App(Box::new(app)), request)
         }
         other => Err(format!("expected an app, a group, or a list of apps, but found `{other}`")),
     }

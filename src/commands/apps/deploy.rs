@@ -125,9 +125,11 @@ fn remove_other_roles(app: &mut Value, allowed: &[Option<&str>]) -> BTreeSet<Str
 /// Says what the plan changes, does it, and waits for it.
 pub(super) fn carry_out(plan: &Plan, services: &Services, go: &GoFlags) -> anyhow::Result<ExitCode> {
     let wanted = plan.wanted();
+    // An earlier attempt may have stored a definition that never ran.
+    let unchanged = || Started::unchanged(services, plan.unchanged());
     if wanted.is_empty() && plan.ends().chain(plan.groups()).next().is_none() {
-        println!("{}", plan.text());
-        return Ok(ExitCode::SUCCESS);
+        print(&format!("{}\n", plan.text()));
+        return if go.change.dry_run { Ok(ExitCode::SUCCESS) } else { go.wait(services, unchanged()?) };
     }
     if !go.change.dry_run {
         print(&format!("{}\n", plan.text()));
@@ -172,6 +174,7 @@ pub(super) fn carry_out(plan: &Plan, services: &Services, go: &GoFlags) -> anyho
         let said = services.ask("DELETE", &go.path(&path_of(id)), None)?;
         all.push(Started::of(&said, vec![id.to_owned()]));
     }
+    all.extend(unchanged()?);
     go.wait(services, all)
 }
 
@@ -198,10 +201,18 @@ fn read(path: &Path, files: &mut Files) -> anyhow::Result<()> {
         let mut entries: Vec<_> = entries.iter().map(std::fs::DirEntry::path).collect();
         entries.sort();
         // A link to a directory may lead in a circle.
-        let is_wanted = |path: &PathBuf| {
-            path.extension().is_some_and(|it| it == "json") || path.is_dir() && !path.is_symlink()
+        let is_wanted = |path: &Path| {
+            path.extension().is_some_and(|it| it.eq_ignore_ascii_case("json"))
+                || path.is_dir() && !path.is_symlink()
         };
-        return entries.iter().filter(|path| is_wanted(path)).try_for_each(|path| read(path, files));
+        for path in entries {
+            if is_wanted(&path) {
+                read(&path, files)?;
+            } else if !path.iter().any(|part| part == ".git") {
+                eprintln!("skipping `{}`: not a .json file", path.display());
+            }
+        }
+        return Ok(());
     }
     let text = if path == Path::new("-") {
         let mut text = String::new();

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Value, json};
 
-use super::api::{Services, id, path_of_pod};
-use super::why;
+use super::api::{Services, id, path_of, path_of_pod};
+use super::plan::needs_replacing;
+use super::{definition, why};
 use crate::output::{print, span};
 use crate::refusal::Refusal;
 
@@ -24,7 +25,8 @@ const ADDRESSES: usize = 3;
 /// A change that the scheduler has accepted.
 pub(super) struct Started {
     deployment: String,
-    version: String,
+    /// `None` if this command has changed nothing.
+    version: Option<String>,
     apps: Vec<String>,
 }
 
@@ -35,9 +37,27 @@ impl Started {
         let deployment = said["deploymentId"].as_str().or_else(|| said["deployments"][0]["id"].as_str());
         Started {
             deployment: deployment.unwrap_or_default().to_owned(),
-            version: said["version"].as_str().unwrap_or_default().to_owned(),
+            version: Some(said["version"].as_str().unwrap_or_default().to_owned()),
             apps,
         }
+    }
+
+    /// Apps and pods that this command leaves unchanged, each with the earlier deployment that still affects it, if any.
+    pub(super) fn unchanged<'a>(
+        services: &Services,
+        ids: impl Iterator<Item = &'a str>,
+    ) -> anyhow::Result<Vec<Started>> {
+        let deployments = services.get("/deployments")?;
+        let started = |id: &str| {
+            let found = deployments.as_array().into_iter().flatten().find(|it| {
+                let mut affected =
+                    ["affectedApps", "affectedPods"].iter().flat_map(|kind| it[kind].as_array()).flatten();
+                affected.any(|it| it == id)
+            });
+            let deployment = found.and_then(|it| it["id"].as_str()).unwrap_or_default().to_owned();
+            Started { deployment, version: None, apps: vec![id.to_owned()] }
+        };
+        Ok(ids.map(started).collect())
     }
 
     /// The change of a pod, whose answer does not name it. Without one, it is complete.
@@ -192,7 +212,11 @@ fn outcome(services: &Services, name: &str, started: &Started) -> anyhow::Result
         }
         Err(error) => return Err(error),
     };
-    if app["version"].as_str().is_some_and(|version| version > &*started.version) {
+    if started
+        .version
+        .as_deref()
+        .is_some_and(|ours| app["version"].as_str().is_some_and(|version| version > ours))
+    {
         return Err(
             Refusal::Conflict(format!("{name}: another change has taken the place of this one")).into()
         );
@@ -205,7 +229,18 @@ fn outcome(services: &Services, name: &str, started: &Started) -> anyhow::Result
         if has_failed(&app) {
             anyhow::bail!("{name}: {state}. `mesos logs app:{name}` shows what it wrote");
         }
-        return Err(Refusal::Conflict(format!("{name}: {state}; somebody has stopped the change")).into());
+        let why = match started.version {
+            Some(_) => "somebody has stopped the change".to_owned(),
+            None => format!("`mesos why app:{name}` says why"),
+        };
+        return Err(Refusal::Conflict(format!("{name}: {state}; {why}")).into());
+    }
+    if started.version.is_none() {
+        check_versions(
+            services,
+            &app,
+            tasks.iter().filter(is_running).filter_map(|it| it["version"].as_str()).collect(),
+        )?;
     }
     let addresses = tasks
         .iter()
@@ -216,6 +251,26 @@ fn outcome(services: &Services, name: &str, started: &Started) -> anyhow::Result
     addresses.truncate(ADDRESSES);
     let at = if addresses.is_empty() { String::new() } else { format!(" at {}{more}", addresses.join(", ")) };
     print(&format!("{}: {n_running} running{at}\n", id(&app)));
+    Ok(())
+}
+
+/// Fails if instances of these versions run another configuration than the app has, as they do after a cancelled upgrade.
+fn check_versions(services: &Services, app: &Value, versions: BTreeSet<&str>) -> anyhow::Result<()> {
+    let name = id(app);
+    for version in versions.into_iter().filter(|version| app["version"] != *version) {
+        let earlier = match services.get(&format!("{}/versions/{version}", path_of(name))) {
+            Ok(earlier) => earlier,
+            // The history of an app is limited.
+            Err(error) if is_missing(&error) => continue,
+            Err(error) => return Err(error),
+        };
+        if needs_replacing(&definition(&earlier)?, definition(app)?) {
+            let why = format!(
+                "{name}: instances of version {version} still run; `mesos apps restart {name}` replaces them"
+            );
+            return Err(Refusal::Conflict(why).into());
+        }
+    }
     Ok(())
 }
 

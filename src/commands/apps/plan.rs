@@ -109,6 +109,11 @@ impl Plan {
         })
     }
 
+    /// The ids of the apps and pods whose definitions stay as they are.
+    pub(super) fn unchanged(&self) -> impl Iterator<Item = &str> {
+        self.steps.iter().filter(|step| matches!(step.kind, Kind::Same)).map(|step| &*step.id)
+    }
+
     pub(super) fn is_new(&self, id: &str) -> bool {
         self.steps.iter().any(|step| step.id == id && matches!(step.kind, Kind::New(_)))
     }
@@ -203,6 +208,11 @@ fn described(app: &Value) -> String {
         number(amount("cpus")),
         megabytes(amount("mem"))
     )
+}
+
+/// Whether instances of the definition `old` have to be replaced to run `new`.
+pub(super) fn needs_replacing(old: &Value, new: Value) -> bool {
+    matches!(change(old, new), Kind::Change { replaces: true, .. })
 }
 
 fn change(old: &Value, mut new: Value) -> Kind {

@@ -4,7 +4,7 @@ use std::io::Read;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use api::v1::master::call;
+use api::v1::master::{Call, call};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -52,6 +52,8 @@ pub(crate) fn run(flags: ApiFlags) -> anyhow::Result<ExitCode> {
         let part: Value = serde_json::from_str(&part)
             .map_err(|error| Refusal::Usage(format!("`{part}` is not JSON: {error}")))?;
         call[flags.call.to_lowercase()] = part;
+        // The master ignores unknown fields, as Apache's does. A misspelled `limits` would remove a quota.
+        api::json::from_value_strict::<Call>(&call).map_err(|error| Refusal::Usage(error.to_string()))?;
     }
     let said = flags.cluster.client()?.ask(&call)?;
     if !said.is_null() {

@@ -21,6 +21,9 @@ fn wrong(why: String) -> Refusal {
 pub(super) fn of(flags: &ExecuteFlags) -> Result<Vec<TaskInfo>, Refusal> {
     if let Some(text) = &flags.task_group {
         let group = parse("task_group", text)?;
+        if let Some(name) = group.as_object().and_then(|group| group.keys().find(|name| *name != "tasks")) {
+            return Err(wrong(format!("unknown field `{name}` in --task_group; it has only `tasks`")));
+        }
         let tasks = group.get("tasks").and_then(Value::as_array).cloned().unwrap_or_default();
         if tasks.is_empty() {
             return Err(wrong("--task_group has no tasks; expected {\"tasks\":[…]}".to_owned()));
@@ -61,7 +64,7 @@ fn described(mut task: Value, name: &str) -> Result<TaskInfo, Refusal> {
     fields.entry("task_id").or_insert_with(|| json!({ "value": name }));
     // Offers decide where it runs.
     fields.insert("agent_id".to_owned(), json!({ "value": "" }));
-    api::json::from_value(&task).map_err(|error| wrong(format!("task {name} is not valid: {error}")))
+    api::json::from_value_strict(&task).map_err(|error| wrong(format!("task {name} is not valid: {error}")))
 }
 
 /// The task with the command of the flags.
@@ -148,7 +151,7 @@ fn container(flags: &ExecuteFlags) -> Result<Option<ContainerInfo>, Refusal> {
 fn volumes(text: &str) -> Result<Vec<Volume>, Refusal> {
     if text.trim_start().starts_with('[') {
         let all = parse("volumes", text)?;
-        let all = all.as_array().into_iter().flatten().map(api::json::from_value::<Volume>);
+        let all = all.as_array().into_iter().flatten().map(api::json::from_value_strict::<Volume>);
         return all
             .collect::<Result<_, _>>()
             .map_err(|error| wrong(format!("--volumes is not valid: {error}")));
