@@ -129,6 +129,27 @@ mod tests {
     }
 
     #[test]
+    fn run_tasks_also_limits_containers_on_agents_unless_their_own_list_decides() {
+        let acls = r#"{"run_tasks":[{"principals":{"values":["a","ops"]},"users":{"values":["nobody"]}},
+                                    {"principals":{"values":["a","ops"]},"users":{"type":"NONE"}}],
+            "launch_nested_container_sessions_as_user":[{"principals":{"values":["ops"]},"users":{"type":"ANY"}}]}"#;
+        let acls: Arc<Acls> = Arc::new(acls.parse().unwrap());
+        for (name, action, user, allowed) in [
+            ("a", Action::LaunchSession, Some("nobody"), true),
+            ("a", Action::LaunchSession, Some("root"), false),
+            ("a", Action::LaunchNested, Some(""), false),
+            ("a", Action::LaunchNestedUnder, Some("daemon"), false),
+            ("a", Action::KillNested, Some("daemon"), false),
+            ("a", Action::LaunchStandalone, None, false),
+            ("ops", Action::LaunchSession, Some("root"), true),
+            ("admin", Action::LaunchStandalone, None, true),
+        ] {
+            let rights = Rights::named(Some(acls.clone()), Some(name));
+            assert_eq!(rights.allow(action, user), allowed, "{name} {action:?} {user:?}");
+        }
+    }
+
+    #[test]
     fn an_executor_may_only_use_its_own_container() {
         let claims = [("cid".to_owned(), "c".to_owned())].into();
         let executor = Rights::new(None, Some(Principal { name: None, claims }));

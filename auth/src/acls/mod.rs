@@ -138,7 +138,33 @@ impl Acls {
         }
         let kind = LISTS.iter().find(|(of, ..)| *of == action).map_or(Kind::Names, |(.., kind)| *kind);
         let applying = self.about(action, principal).find(|(objects, _)| objects.applies(object, kind));
-        applying.map_or(self.permissive, |(_, allowed)| allowed)
+        let by_default = || self.permissive && !self.run_tasks_forbids(action, principal, object);
+        applying.map_or_else(by_default, |(_, allowed)| allowed)
+    }
+
+    /// Whether `action` starts or kills a process of a user that `run_tasks` forbids to the principal. Otherwise the agent's API
+    /// would be a way around that list. Without a user, the process may be root's.
+    fn run_tasks_forbids(&self, action: Action, principal: Option<&str>, user: Option<&str>) -> bool {
+        use Action::*;
+        let controls_process = matches!(
+            action,
+            LaunchNested
+                | LaunchNestedUnder
+                | LaunchSession
+                | LaunchSessionUnder
+                | LaunchStandalone
+                | AttachInput
+                | KillNested
+                | KillStandalone
+                | RemoveNested
+                | RemoveStandalone
+        );
+        let user = user.filter(|user| !user.is_empty()).unwrap_or("root");
+        let mut entries = self.about(RunTask, principal);
+        controls_process
+            && entries
+                .find(|(users, _)| users.applies(Some(user), Kind::Names))
+                .is_some_and(|(_, allowed)| !allowed)
     }
 
     /// The objects of each entry that applies to a principal, and whether it allows them.
