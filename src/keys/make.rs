@@ -152,6 +152,13 @@ fn acls() -> Value {
     let none = |objects: &str| json!([{ "principals": of_agents, objects: { "type": "NONE" } }]);
     let mut acls: serde_json::Map<_, _> =
         NOT_FOR_AGENTS.iter().map(|(list, objects)| ((*list).to_owned(), none(objects))).collect();
+    // The volumes of all tenants' apps are offered to every framework in their role.
+    let (services, of_services) = (frameworks::services::ID, json!({ "values": [frameworks::services::ID] }));
+    if let Some(Value::Array(entries)) = acls.get_mut("destroy_volumes") {
+        for principals in [json!({ "values": [PEOPLE, services] }), json!({ "type": "NONE" })] {
+            entries.push(json!({ "principals": principals, "creator_principals": of_services }));
+        }
+    }
     acls.insert("permissive".to_owned(), true.into());
     acls.into()
 }

@@ -11,6 +11,8 @@ use crate::cluster::frameworks::{Framework, roles_of};
 use crate::cluster::{Cluster, OperatorRequest};
 
 const ROOT: &str = "root";
+/// The principal of the services scheduler that runs beside a master.
+const SERVICES: &str = "services";
 
 impl Cluster {
     fn rights_of(&self, info: &FrameworkInfo) -> Rights {
@@ -35,7 +37,7 @@ impl Cluster {
         ))
     }
 
-    /// Whether a framework may run a task as the users that it and its executor name.
+    /// Whether a framework may run a task as the users that it and its executor name, and with these volumes.
     pub(crate) fn authorize_task(
         &self,
         framework: &Framework,
@@ -47,6 +49,18 @@ impl Cluster {
             return Err(format!(
                 "Task {} may not run as user 'root' without --root_submissions",
                 task.task_id
+            ));
+        }
+        // The volumes of all tenants' apps share a role, and an agent chowns a volume to the user of the task that gets it.
+        let resources = task.resources.iter().chain(executor.into_iter().flat_map(|it| &it.resources));
+        let mut volumes = resources.filter_map(|it| it.disk.as_ref()?.persistence.as_ref());
+        if framework.info.principal() != SERVICES
+            && let Some(volume) = volumes.find(|it| it.principal() == SERVICES)
+        {
+            return Err(format!(
+                "Task {} may not use the volume '{}', which belongs to a service",
+                task.task_id,
+                quoted(&volume.id)
             ));
         }
         // The engine runs as root whatever user is named, and mounts any path of the host.
