@@ -70,8 +70,10 @@ fn what_is_too_large_is_refused_and_not_stored() {
         (0..300).map(|n| with(app(&format!("/a{}", n + 1)), json!({"dependencies": [format!("/a{n}")]})));
     let pattern = |n| with(app(&format!("/a{n}")), json!({"constraints": [["a", "LIKE", format!("r{n}")]]}));
     let chronos = json!({"name": "a", "command": "x", "schedule": "R//PT1H"});
+    let deep: Vec<_> = (0..1000).map(|n| json!({"id": format!("/x{n}{}", "/a".repeat(30))})).collect();
     let mut api = Api::new();
     for (request, body, status, why) in [
+        ("PUT /v2/groups", json!({"groups": deep}), 422, "each part of an id"),
         ("PUT /v2/groups", json!({"id": "/a".repeat(5000)}), 422, "longer than 180"),
         ("POST /v2/apps", app(&"/a".repeat(70)), 422, "more than 32 parts"),
         ("POST /v2/apps", with(app("/a"), costly_constraints()), 422, "with (?i)"),

@@ -214,6 +214,32 @@ impl Services {
                 format!("there can be at most {GROUPS_MAX} groups and dependencies of groups; delete some");
             return Err(Invalid::value("/groups", why));
         }
+        self.check_implied_groups(request)
+    }
+
+    /// Each part of an id is a group that `GET /v2/groups` lists, even if it has no settings.
+    fn check_implied_groups(&self, request: &Request) -> Result<(), Invalid> {
+        let of_services = request.services.iter().filter(|(_, it)| it.is_some()).map(|(id, _)| id.parent());
+        let named = request.groups.iter().filter(|(_, it)| it.is_some()).map(|(id, _)| id.clone());
+        let new: Vec<_> = of_services.chain(named).filter(|group| !self.has_group(group)).collect();
+        if new.is_empty() {
+            return Ok(());
+        }
+        let services = self.all.keys().filter(|id| !matches!(request.services.get(id), Some(None)));
+        let settings = self.groups.keys().filter(|id| !matches!(request.groups.get(id), Some(None)));
+        let parents = services.filter_map(|id| Some(id.as_str().rsplit_once('/')?.0));
+        let mut groups = BTreeSet::new();
+        for mut group in parents.chain(settings.chain(&new).map(PathId::as_str)) {
+            while group.len() > 1 && groups.insert(group) {
+                group = group.rsplit_once('/').map_or("", |(parent, _)| parent);
+            }
+            if groups.len() > GROUPS_MAX {
+                let why = format!(
+                    "there can be at most {GROUPS_MAX} groups, and each part of an id is one; delete some"
+                );
+                return Err(Invalid::value("/groups", why));
+            }
+        }
         Ok(())
     }
 
