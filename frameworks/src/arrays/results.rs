@@ -124,7 +124,7 @@ impl Results {
     /// Opens the directory, or makes it.
     ///
     /// # Errors
-    /// If it belongs to another command or another `chdir`, or another run uses it.
+    /// If it belongs to another command, has successes from another `chdir`, or another run uses it.
     pub fn open(
         directory: &Path,
         command: &[String],
@@ -144,7 +144,7 @@ impl Results {
         let mut journal = lock(file).ok_or_else(|| ResultsError::Used(directory.to_owned()))?;
         let (head, outcomes, length) = read(&mut journal, directory)?;
         if let Some(head) = &head
-            && (head.command != command || head.chdir.as_deref() != chdir)
+            && (head.command != command || head.chdir.as_deref() != chdir && !outcomes.succeeded.is_empty())
         {
             let chdir = head.chdir.as_ref().map(|it| format!("--chdir={it} -- ")).unwrap_or_default();
             return Err(ResultsError::Other {
