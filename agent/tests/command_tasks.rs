@@ -73,7 +73,7 @@ fn the_launcher_runs_commands_before_the_program() {
     use std::io::Write;
     use std::process::{Command, Stdio};
     let plan = r#"{"user":null,"directory":"/","environment":{"COLOR":"green"},"namespaces":[],"mounts":[],
-        "untrusted":"/","sandbox":"/","cgroups":[],"gids":[],
+        "untrusted":"/","sandbox":"/","work_dir":"/","cgroups":[],"gids":[],
         "limits":[],"no_new_privileges":false,"seccomp":[],"commands":[{"path":"/bin/echo","arguments":["echo","first"]}],
         "run":{"Program":{"path":"/bin/sh","arguments":["sh","-c","echo $COLOR"]}}}"#;
     // Below a shell. It begins a session, and the agents of other tests take such a child of this process for an orphan.
