@@ -2,7 +2,7 @@
 
 use api::resources::Entry;
 use api::v1::offer::{Operation, operation};
-use api::v1::{ExecutorInfo, FrameworkInfo, Resource, TaskInfo, container_info};
+use api::v1::{AgentId, ExecutorInfo, FrameworkInfo, Resource, TaskInfo, container_info};
 use auth::{Action, Rights};
 use libprocess::quoted;
 
@@ -53,14 +53,16 @@ impl Cluster {
         }
         // The volumes of all tenants' apps share a role, and an agent chowns a volume to the user of the task that gets it.
         let resources = task.resources.iter().chain(executor.into_iter().flat_map(|it| &it.resources));
-        let mut volumes = resources.filter_map(|it| it.disk.as_ref()?.persistence.as_ref());
+        let mut volumes = resources.filter(|it| it.disk.is_some()).filter_map(read);
         if framework.info.principal() != SERVICES
-            && let Some(volume) = volumes.find(|it| it.principal() == SERVICES)
+            && let Some(volume) =
+                volumes.find(|it| self.creator(&task.agent_id, it).as_deref() == Some(SERVICES))
         {
+            let id = volume.persistence().map_or("", |it| &it.id);
             return Err(format!(
                 "Task {} may not use the volume '{}', which belongs to a service",
                 task.task_id,
-                quoted(&volume.id)
+                quoted(id)
             ));
         }
         // The engine runs as root whatever user is named, and mounts any path of the host.
@@ -79,13 +81,26 @@ impl Cluster {
         ))
     }
 
+    /// The principal that created a persistent volume, from the master's own record. The principal in a request proves nothing,
+    /// because resources compare equal without it. It counts only for a volume that does not exist.
+    fn creator(&self, agent_id: &AgentId, volume: &Entry) -> Option<String> {
+        let id = &volume.persistence()?.id;
+        let is_same = |it: &&Entry| {
+            it.persistence().is_some_and(|it| it.id == *id)
+                && it.reservation_role() == volume.reservation_role()
+        };
+        let recorded = self.agents.get(agent_id).and_then(|agent| agent.total.iter().find(is_same));
+        recorded.unwrap_or(volume).persistence()?.principal.clone()
+    }
+
     /// Whether a framework may change reservations and volumes so.
     pub(crate) fn authorize_operation(
         &self,
         info: &FrameworkInfo,
+        agent_id: &AgentId,
         operation: &Operation,
     ) -> Result<(), String> {
-        if may_convert(&self.rights_of(info), operation) {
+        if may_convert(&self.rights_of(info), operation, &|it| self.creator(agent_id, it)) {
             return Ok(());
         }
         let (principal, kind) = (quoted(info.principal()), operation.r#type().as_str_name());
@@ -103,7 +118,9 @@ impl Cluster {
             }
             OperatorRequest::Deactivate(_) => may(Action::Deactivate),
             OperatorRequest::Reactivate(_) => may(Action::Reactivate),
-            OperatorRequest::Convert(_, operation) => may_convert(rights, operation),
+            OperatorRequest::Convert(agent_id, operation) => {
+                may_convert(rights, operation, &|it| self.creator(agent_id, it))
+            }
             OperatorRequest::UpdateQuota { configs, .. } => {
                 configs.iter().all(|config| of(Action::UpdateQuota, &config.role))
             }
@@ -143,14 +160,18 @@ pub(crate) fn in_own_name(rights: &Rights, request: &OperatorRequest) -> Result<
     reserved.map(reserver).chain(created.map(creator)).collect()
 }
 
-fn may_convert(rights: &Rights, operation: &Operation) -> bool {
+fn may_convert(rights: &Rights, operation: &Operation, creator: &dyn Fn(&Entry) -> Option<String>) -> bool {
     let role = |entry: &Entry| entry.reservation_role().map(str::to_owned);
     let reserver = |entry: &Entry| entry.reservations().last().and_then(|it| it.principal.clone());
-    let creator = |entry: &Entry| entry.persistence().and_then(|it| it.principal.clone());
     let all = |resources: &[Resource], action, object: &dyn Fn(&Entry) -> Option<String>| {
         // What is no valid resource is refused later, with its reason.
         let mut entries = resources.iter().filter_map(read);
         entries.all(|entry| rights.allow(action, object(&entry).as_deref()))
+    };
+    // The resized volume is copied from the request, so it must name the true creator.
+    let may_resize = |volume: &Resource| {
+        let is_true = |it: Entry| creator(&it) == it.persistence().and_then(|it| it.principal.clone());
+        read(volume).is_none_or(is_true) && all(std::slice::from_ref(volume), Action::ResizeVolume, &role)
     };
     use operation::Type;
     match operation.r#type() {
@@ -164,16 +185,10 @@ fn may_convert(rights: &Rights, operation: &Operation) -> bool {
             operation.create.as_ref().is_none_or(|it| all(&it.volumes, Action::CreateVolume, &role))
         }
         Type::Destroy => {
-            operation.destroy.as_ref().is_none_or(|it| all(&it.volumes, Action::DestroyVolume, &creator))
+            operation.destroy.as_ref().is_none_or(|it| all(&it.volumes, Action::DestroyVolume, creator))
         }
-        Type::GrowVolume => operation
-            .grow_volume
-            .as_ref()
-            .is_none_or(|it| all(std::slice::from_ref(&it.volume), Action::ResizeVolume, &role)),
-        Type::ShrinkVolume => operation
-            .shrink_volume
-            .as_ref()
-            .is_none_or(|it| all(std::slice::from_ref(&it.volume), Action::ResizeVolume, &role)),
+        Type::GrowVolume => operation.grow_volume.as_ref().is_none_or(|it| may_resize(&it.volume)),
+        Type::ShrinkVolume => operation.shrink_volume.as_ref().is_none_or(|it| may_resize(&it.volume)),
         _ => true,
     }
 }

@@ -54,7 +54,7 @@ impl Cluster {
             prepare_resources(resources, role)?;
         }
         let (framework, agent) = self.framework_and_agent(framework_id, agent_id)?;
-        self.authorize_operation(&framework.info, operation)?;
+        self.authorize_operation(&framework.info, agent_id, operation)?;
         let conversion = conversion(operation, agent, Asker::Framework(framework, role))?;
         let Conversion { consumed, converted } = &conversion;
         if !hand.remaining.contains(consumed) {

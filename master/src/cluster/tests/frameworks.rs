@@ -190,26 +190,6 @@ fn a_subscription_waits_until_its_owner_is_stored() {
 }
 
 #[test]
-fn the_volume_of_a_service_is_not_for_other_frameworks() {
-    use api::v1::resource::{DiskInfo, disk_info::Persistence};
-    for (principal, creator, allowed) in
-        [("services", "services", true), ("alice", "services", false), ("alice", "admin", true)]
-    {
-        let mut world = World::with(rules());
-        world.stream(FrameworkInfo { principal: Some(principal.into()), ..framework() });
-        let mut task = command("t", "disk:1");
-        let persistence = Some(Persistence { id: "v".into(), principal: Some(creator.into()) });
-        task.resources[0].disk = Some(DiskInfo { persistence, ..Default::default() }.into());
-        let framework = world.cluster.frameworks.get(&id("0000").into()).unwrap();
-        assert_eq!(
-            world.cluster.authorize_task(framework, &task, None).is_ok(),
-            allowed,
-            "{principal} {creator}"
-        );
-    }
-}
-
-#[test]
 fn every_user_that_a_task_needs_is_authorized() {
     let acls = r#"{"run_tasks": [{"principals": {"type": "NONE"}, "users": {"values": ["root"]}}]}"#;
     let limited = Rules { acls: Some(std::sync::Arc::new(auth::Acls::read(acls).unwrap())), ..rules() };

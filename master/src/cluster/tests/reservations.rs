@@ -346,6 +346,35 @@ fn the_master_acknowledges_for_a_removed_framework() {
 }
 
 #[test]
+fn a_volume_is_authorized_by_its_recorded_creator() {
+    let acls = r#"{"destroy_volumes": [{"principals": {"type": "NONE"}, "creator_principals": {"values": ["services"]}}]}"#;
+    let mut world = World::with(Rules { acls: Some(std::sync::Arc::new(acls.parse().unwrap())), ..rules() });
+    world.stream(database()).agent(1, "cpus:4;disk:100");
+    let volume = |creator: &str| {
+        let mut volume = create("v").create.unwrap().volumes.remove(0);
+        volume.disk.as_mut().unwrap().persistence.as_mut().unwrap().principal = Some(creator.into());
+        volume
+    };
+    let agent_id = id("S0").into();
+    for (recorded, allowed) in [("services", false), ("dba", true)] {
+        world.cluster.agents.get_mut(&agent_id).unwrap().total = Resources::from_checked(&[volume(recorded)]);
+        let framework = world.cluster.frameworks.get(&id("0000").into()).unwrap();
+        // Each request claims that the volume is the framework's own.
+        let task = TaskInfo { resources: vec![volume("dba")], ..command("t", "cpus:1") };
+        assert_eq!(world.cluster.authorize_task(framework, &task, None).is_ok(), allowed, "{recorded}");
+        let destroy = format!(r#"{{"type": "DESTROY", "destroy": {{"volumes": [{}]}}}}"#, self::volume("v"));
+        let shrink = format!(
+            r#"{{"type": "SHRINK_VOLUME", "shrink_volume": {{"volume": {}, "subtract": {{"value": 1}}}}}}"#,
+            self::volume("v")
+        );
+        for json in [destroy, shrink] {
+            let authorized = world.cluster.authorize_operation(&framework.info, &agent_id, &operation(&json));
+            assert_eq!(authorized.is_ok(), allowed, "{recorded}: {json}");
+        }
+    }
+}
+
+#[test]
 fn several_tasks_use_a_shared_volume_that_was_offered_once() {
     use framework_info::capability::Type;
     let mut world = World::new();
