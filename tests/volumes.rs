@@ -128,6 +128,28 @@ fn directory(cluster: &Cluster, id: &str) -> PathBuf {
 }
 
 #[test]
+fn the_volume_of_a_user_is_closed_to_other_users() {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+    if !nix::unistd::geteuid().is_root() {
+        assert!(std::env::var("CI").as_deref() != Ok("true"), "needs root");
+        return eprintln!("skipped: needs root, to switch users");
+    }
+    let cluster = Cluster::start();
+    fs::set_permissions(cluster.dir.path(), fs::Permissions::from_mode(0o755)).expect("opened");
+    let framework = Framework::start(cluster.port);
+    let mem = json!({"name": "mem", "type": "SCALAR", "scalar": {"value": 32}});
+    let mut task = launch("t", "echo private > data/file", &[volume("v"), mem]);
+    task["launch"]["task_infos"][0]["command"]["user"] = "nobody".into();
+    framework.accept(&[
+        json!({"type": "RESERVE", "reserve": {"resources": [reserved("disk", 64.0)]}}),
+        json!({"type": "CREATE", "create": {"volumes": [volume("v")]}}),
+        task,
+    ]);
+    framework.until("t", "TASK_FINISHED");
+    assert_eq!(fs::metadata(directory(&cluster, "v")).expect("the volume").mode() & 0o007, 0);
+}
+
+#[test]
 fn the_data_of_a_volume_outlives_its_tasks_and_the_agent() {
     let mut cluster = Cluster::start();
     let framework = Framework::start(cluster.port);

@@ -142,7 +142,7 @@ impl Acls {
         applying.map_or_else(by_default, |(_, allowed)| allowed)
     }
 
-    /// Whether `action` starts or kills a process of a user that `run_tasks` forbids to the principal. Otherwise the agent's API
+    /// Whether `action` starts, attaches to or kills a process of a user that `run_tasks` forbids to the principal. Otherwise the agent's API
     /// would be a way around that list. Without a user, the process may be root's.
     fn run_tasks_forbids(&self, action: Action, principal: Option<&str>, user: Option<&str>) -> bool {
         use Action::*;
@@ -154,6 +154,7 @@ impl Acls {
                 | LaunchSessionUnder
                 | LaunchStandalone
                 | AttachInput
+                | AttachOutput
                 | KillNested
                 | KillStandalone
                 | RemoveNested

@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
 use api::resources::{Entry, Resources};
@@ -76,6 +76,12 @@ pub(crate) fn show_volumes(
             owner.gid = found.gid().into();
         }
         give_to(&target, owner.as_ref())?;
+        // Like a sandbox, it is closed to other tenants. Root's stays open: programs in images switch to users of their own.
+        if owner.is_some_and(|it| !it.uid.is_root()) && !volume.is_shared() && found.mode() & 0o007 != 0 {
+            let private = fs::Permissions::from_mode(found.mode() & !0o007);
+            fs::set_permissions(&target, private)
+                .map_err(failed(format!("the volume `{}`", target.display())))?;
+        }
         let name = Path::new(&mounted.container_path);
         if matches!(way, Way::Plan) {
             if !runs {
