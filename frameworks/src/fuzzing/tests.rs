@@ -114,6 +114,10 @@ fn a_client_is_authorized_before_its_definition_is_read() {
     api.check("PUT /v2/apps", json!([invalid]), 403);
     api.check("PUT /v2/groups/bank", json!({"apps": [invalid]}), 403);
     api.check("POST /v2/pods", invalid, 403);
+    api.check("POST /v2/apps", with(app("/shop/a"), json!({"user": "daemon"})), 201);
+    limit_to(&mut api, "run_tasks", "users", &["nobody"]);
+    api.check("PATCH /v2/groups/shop", json!({"enforceRole": true}), 403);
+    api.check("PUT /v2/groups/shop", json!({"dependencies": ["/never"]}), 403);
     limit_to(&mut api, "run_tasks", "users", &[]);
     for path in ["/v2/apps", "/v1/jobs", "/v1/scheduler/iso8601"] {
         assert_eq!(api.send(Method::POST, path, "no JSON".to_owned()).0, 403, "{path}");

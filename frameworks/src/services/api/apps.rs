@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::shapes::{self, Embedded};
 use super::{Answered, Call, Failure, created, created_by_change, deployed, id_in, labels, ok};
 use crate::host::{FULL, Hosted as _};
-use crate::services::core::{Managed, Moment, Request, Started};
+use crate::services::core::{Group, Managed, Moment, Request, Started};
 use crate::services::definition::{self, App, Invalid, PathId, RequestBudget, Service, length_of};
 
 /// A list whose items are made while it is written. As values, ten thousand apps would take a hundred megabytes.
@@ -93,6 +93,16 @@ impl Call<'_, '_> {
             deployments.filter(|it| request.force && request.services.keys().any(|id| it.affects(id)));
         for id in request.groups.keys().chain(cancelled.flat_map(|it| it.before.keys())) {
             self.check_change(id)?;
+        }
+        // The settings of a group decide the role and the start of every service in it.
+        let services = &self.marathon.services;
+        let effect = |group: Option<&Group>| {
+            group.map_or((false, Vec::new()), |it| (it.enforce_role, it.dependencies.clone()))
+        };
+        for (id, new) in &request.groups {
+            if self.rights.are_limited() && effect(new.as_ref()) != effect(services.groups.get(id)) {
+                services.within(id).try_for_each(|(_, managed)| self.check_users(managed.service()))?;
+            }
         }
         let mut needed = Size::default();
         for (id, service) in &request.services {
