@@ -154,9 +154,12 @@ fn acls() -> Value {
         NOT_FOR_AGENTS.iter().map(|(list, objects)| ((*list).to_owned(), none(objects))).collect();
     // The volumes of all tenants' apps are offered to every framework in their role.
     let (services, of_services) = (frameworks::services::ID, json!({ "values": [frameworks::services::ID] }));
-    if let Some(Value::Array(entries)) = acls.get_mut("destroy_volumes") {
+    for (list, objects) in
+        [("destroy_volumes", "creator_principals"), ("unreserve_resources", "reserver_principals")]
+    {
+        let Some(Value::Array(entries)) = acls.get_mut(list) else { continue };
         for principals in [json!({ "values": [PEOPLE, services] }), json!({ "type": "NONE" })] {
-            entries.push(json!({ "principals": principals, "creator_principals": of_services }));
+            entries.push(json!({ "principals": principals, objects: of_services }));
         }
     }
     acls.insert("permissive".to_owned(), true.into());

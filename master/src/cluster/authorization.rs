@@ -171,7 +171,13 @@ fn may_convert(rights: &Rights, operation: &Operation, creator: &dyn Fn(&Entry) 
     // The resized volume is copied from the request, so it must name the true creator.
     let may_resize = |volume: &Resource| {
         let is_true = |it: Entry| creator(&it) == it.persistence().and_then(|it| it.principal.clone());
-        read(volume).is_none_or(is_true) && all(std::slice::from_ref(volume), Action::ResizeVolume, &role)
+        // Shrinking the volume of a service can make it fail, so it needs the right to destroy it.
+        let is_permitted = |it: Entry| {
+            creator(&it).as_deref() != Some(SERVICES) || rights.allow(Action::DestroyVolume, Some(SERVICES))
+        };
+        read(volume).is_none_or(is_true)
+            && read(volume).is_none_or(is_permitted)
+            && all(std::slice::from_ref(volume), Action::ResizeVolume, &role)
     };
     use operation::Type;
     match operation.r#type() {

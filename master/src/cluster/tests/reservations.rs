@@ -367,7 +367,12 @@ fn a_volume_is_authorized_by_its_recorded_creator() {
             r#"{{"type": "SHRINK_VOLUME", "shrink_volume": {{"volume": {}, "subtract": {{"value": 1}}}}}}"#,
             self::volume("v")
         );
-        for json in [destroy, shrink] {
+        let truthful = shrink.replacen(
+            "\"v\", \"principal\": \"dba\"",
+            &format!("\"v\", \"principal\": \"{recorded}\""),
+            1,
+        );
+        for json in [destroy, shrink, truthful] {
             let authorized = world.cluster.authorize_operation(&framework.info, &agent_id, &operation(&json));
             assert_eq!(authorized.is_ok(), allowed, "{recorded}: {json}");
         }
