@@ -51,6 +51,7 @@ fn jobs_run_by_schedule_after_others_and_by_hand() {
         (vec!["jobs", "add", "long", "--command=sleep 1000", "--cron=0 0 1 1 *"], 0, "long: added"),
         (vec!["jobs", "run", "none"], 3, "Job 'none' does not exist"),
         (vec!["jobs", "remove", "none", "--dry-run"], 3, "Job 'none' does not exist"),
+        (vec!["jobs", "remove", "first", "--yes"], 6, "needed by second"),
         (vec!["jobs", "stop", "first"], 3, "no run to stop"),
         (vec!["jobs", "list", "fir"], 0, "first"),
         (vec!["jobs", "add", "third", "--command=x", "--resources=cpus:1;mem:64;ports:[1-2]"], 2, "`ports`"),
@@ -82,6 +83,16 @@ fn jobs_run_by_schedule_after_others_and_by_hand() {
     let (_, shown) = mesos(&cluster, path, &["jobs", "show", "second"]);
     assert!(shown.contains("after first") && shown.contains("finished"), "{shown}");
     assert_eq!(mesos(&cluster, path, &["jobs", "remove", "long", "--yes"]), (0, "long: removed".to_owned()));
+
+    let own = br#"{"id": "own", "run": {"cmd": "old", "cpus": 1, "mem": 32, "disk": 0, "user": "nobody", "env": {"A": "1"}}}"#;
+    let created = support::post(port, "/v1/jobs", &[("Content-Type", "application/json")], own);
+    assert_eq!(created.expect("an answer").0, 201);
+    assert_eq!(
+        mesos(&cluster, path, &["jobs", "add", "own", "--command=new"]),
+        (0, "own: changed".to_owned())
+    );
+    let run = &job("own")["run"];
+    assert_eq!([&run["cmd"], &run["user"], &run["env"]["A"]], ["new", "nobody", "1"]);
 }
 
 #[test]

@@ -54,7 +54,7 @@ enum Change {
         #[command(flatten)]
         cluster: ClusterFlags,
     },
-    /// Add a job, or replace its definition.
+    /// Add a job, or replace its command, resources, schedule and dependencies.
     Add(Box<AddFlags>),
     /// Start a run of each of these jobs now.
     Run {
@@ -169,6 +169,7 @@ pub(crate) fn run(flags: JobsFlags) -> anyhow::Result<ExitCode> {
         Some(Change::Remove { names, flags }) => {
             let api = Api::of(&flags.client()?)?;
             api.find_all(&names)?;
+            refuse_dependents(&api.all()?, &names)?;
             flags.go_on(&format!("{}: deleted, with the past of their runs", names.join(", ")), true)?;
             for name in names {
                 api.ask("DELETE", &format!("/v1/jobs/{}?stopCurrentJobRuns=true", encoded(&name)), "")?;
@@ -177,6 +178,22 @@ pub(crate) fn run(flags: JobsFlags) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The API drops a removed job from the dependencies of others, which would then run without waiting for it.
+fn refuse_dependents(all: &[Value], removed: &[String]) -> Result<(), Refusal> {
+    let is_removed = |job: &Value| removed.iter().any(|name| job["id"] == **name);
+    let depends = |job: &&Value| {
+        !is_removed(job) && job["dependencies"].as_array().is_some_and(|it| it.iter().any(is_removed))
+    };
+    let dependents: Vec<_> = all.iter().filter(depends).filter_map(|job| job["id"].as_str()).collect();
+    if dependents.is_empty() {
+        return Ok(());
+    }
+    let (removed, dependents) = (removed.join(", "), dependents.join(", "));
+    Err(Refusal::Conflict(format!(
+        "{removed}: needed by {dependents}; remove those jobs too, or change their --after"
+    )))
 }
 
 fn add(flags: &AddFlags) -> anyhow::Result<()> {
@@ -193,7 +210,7 @@ fn add(flags: &AddFlags) -> anyhow::Result<()> {
     }
     let api = Api::of(&flags.change.client()?)?;
     let schedule = |cron: &String| json!({"id": "default", "cron": cron, "timezone": flags.time_zone});
-    let job = json!({
+    let mut job = json!({
         "id": flags.name, "schedules": flags.cron.iter().map(schedule).collect::<Vec<_>>(),
         "dependencies": flags.after.iter().map(|id| json!({"id": id})).collect::<Vec<_>>(),
         "run": {
@@ -201,8 +218,22 @@ fn add(flags: &AddFlags) -> anyhow::Result<()> {
             "gpus": amount("gpus") as u32,
         },
     });
-    let is_known = api.all()?.iter().any(|job| job["id"] == *flags.name);
-    let plan = if is_known { "its whole definition is replaced" } else { "it is new" };
+    let old = api.all()?.into_iter().find(|job| job["id"] == *flags.name);
+    let is_known = old.is_some();
+    // What no flag can express stays. Without its `user`, a job would run as the scheduler's.
+    if let Some(old) = old {
+        for (name, value) in old["run"].as_object().into_iter().flatten().filter(|(name, _)| *name != "args")
+        {
+            if job["run"].get(name).is_none() {
+                job["run"][name] = value.clone();
+            }
+        }
+        for name in ["description", "labels"].into_iter().filter(|name| !old[name].is_null()) {
+            job[name] = old[name].clone();
+        }
+    }
+    let plan =
+        if is_known { "its command, resources, schedule and dependencies are replaced" } else { "it is new" };
     flags.change.go_on(&format!("{}: {plan}", flags.name), false)?;
     match is_known {
         true => api.ask("PUT", &format!("/v0/scheduled-jobs/{}", encoded(&flags.name)), &job.to_string())?,

@@ -15,6 +15,6 @@ export function JobActions({ job: { id, activeRuns } }) {
     <${Change} button="Run now" title="Run ${id} now?" run=${start} command=${() => `mesos jobs run ${quoted(id)}`} says=${() => 'Its schedule does not change.'} />
     ${activeRuns.length > 0
     ? html`<${Change} key="stop" button="Stop" title="Stop ${id}?" kills=${id} run=${stop} command=${() => `mesos jobs stop ${quoted(id)}`} says=${() => `${plural(activeRuns.length, 'run')} will end.`} />`
-    : html`<${Change} key="remove" isFinal button="Remove" title="Remove ${id}?" kills=${id} run=${remove} command=${() => `mesos jobs remove ${quoted(id)}`} says=${() => 'Its history is forgotten.'} />`}
+    : html`<${Change} key="remove" isFinal button="Remove" title="Remove ${id}?" kills=${id} run=${remove} command=${() => `mesos jobs remove ${quoted(id)}`} says=${() => 'Its history is forgotten, and jobs that run after it no longer wait for it.'} />`}
   </div>`
 }

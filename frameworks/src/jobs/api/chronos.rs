@@ -44,6 +44,7 @@ impl Call<'_> {
             }
             (["job", name], &Method::DELETE) => {
                 self.check_user_of(name)?;
+                self.check_dependents_of(name)?;
                 self.scheduler.jobs.remove(name, true, self.now)?;
                 done()
             }

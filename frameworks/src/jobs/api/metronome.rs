@@ -30,6 +30,7 @@ impl Call<'_> {
             ([id], &Method::DELETE) => {
                 let stops = has_flag(&self.request, "stopCurrentJobRuns");
                 self.check_user_of(id)?;
+                self.check_dependents_of(id)?;
                 self.scheduler.jobs.remove(id, stops, self.now)?;
                 Ok(Response::ok())
             }

@@ -172,6 +172,13 @@ impl Call<'_> {
         Err(Failure::new(403, format!("you may not run tasks as the user '{}'", quoted(&user))))
     }
 
+    /// Removing a job changes the jobs that depend on it, so the client needs the right to them, too.
+    fn check_dependents_of(&self, id: &str) -> Result<(), Failure> {
+        let jobs = self.scheduler.jobs.iter().map(|kept| &kept.job);
+        jobs.filter(|job| job.parents.iter().any(|parent| parent == id))
+            .try_for_each(|job| self.check_user(&job.app))
+    }
+
     /// The same for a job that exists.
     fn check_user_of(&self, id: &str) -> Result<(), Failure> {
         self.scheduler.jobs.get(id).map_or(Ok(()), |kept| self.check_user(&kept.job.app))
