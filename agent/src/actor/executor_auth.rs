@@ -215,7 +215,7 @@ impl Agent {
             let mut processes = Vec::new();
             for _ in 0..ATTEMPTS {
                 processes = containerizer.as_ref().map(|it| it.processes(&id)).unwrap_or_default();
-                // Another node in the agent's own program is trusted. Its HTTP requests are not: it may forward those of clients.
+                // Another node in the agent's own program is trusted. Its HTTP requests are not: it may forward requests of clients.
                 if holds(&processes) || is_link && holds(&[std::process::id()]) {
                     return Holder::Container;
                 }
@@ -242,7 +242,7 @@ impl Agent {
         });
     }
 
-    /// No answer is sent, because the claimed address may be that of the real executor.
+    /// No answer is sent, because the claimed address may belong to the real executor.
     fn refuse_driver(&self, from: &Upid, ctx: &Context<Self>) {
         tracing::warn!(from = %quoted(from), "ignoring a message that does not come from the executor's container");
         self.count("unauthenticated_executor_messages", ctx);

@@ -198,7 +198,7 @@ impl Agent {
     }
 
     /// The user that a container runs as; `None` for the agent's own. Checks and shells in it default to this user, because
-    /// that of the executor may have more privileges.
+    /// the executor's user may have more privileges.
     fn user_in(&self, id: &ContainerId) -> Option<String> {
         // A restarted agent knows the user of a nested container only from its task.
         let of_task = || {

@@ -245,7 +245,7 @@ impl<'a> View<'a> {
         Ok(())
     }
 
-    /// Without an image the launcher goes on using the host's paths as root, for this container and for those that are
+    /// Without an image the launcher keeps using the host's paths as root, for this container and for those that are
     /// launched inside it. A volume must not redirect these paths.
     fn refuse_to_cover(&self, target: &OwnedFd) -> io::Result<()> {
         let target = rustix::fs::readlinkat(&self.proc, in_proc(target), Vec::new())?;

@@ -133,13 +133,13 @@ pub(super) fn open_output(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).mode(0o644).custom_flags(no_link).open(path)
 }
 
-/// Opens a sandbox. That of a nested container is in a directory of the outer container's user, who can replace it by a
+/// Opens a sandbox. A nested sandbox is in a directory of the outer container's user, who can replace it by a
 /// symbolic link at any time. So the agent works relative to this descriptor, not by the path.
 pub(super) fn open_sandbox(config: &ContainerConfig) -> io::Result<OwnedFd> {
     Ok(open_path(&config.sandbox, config.outermost_sandbox())?)
 }
 
-/// [`open_output`] in the container's sandbox. Refuses a hard link, which could be that of any file.
+/// [`open_output`] in the container's sandbox. Refuses a hard link, which could point to any file.
 pub(super) fn open_output_of(config: &ContainerConfig, name: &str) -> io::Result<File> {
     let sandbox = open_sandbox(config)?;
     let file = open_output(&path_of(&sandbox).join(name))?;
