@@ -1,6 +1,7 @@
-//! Upgrades two nodes one after the other, while they talk: `cargo run -p libprocess --example upgrade`.
+//! A rolling upgrade of two communicating nodes: `cargo run -p libprocess --example upgrade`.
 //!
-//! Version 2 of the program adds a field to its message. In between, an old and a new node read each other's frames.
+//! Version 2 of the program adds a field to its message. During the upgrade, an old and a new node decode
+//! each other's frames.
 
 use std::error::Error;
 use std::sync::mpsc;
@@ -15,7 +16,7 @@ struct OldOrder {
     item: String,
 }
 
-/// The same name on the wire, and the new field at the end.
+/// Keeps the wire name, and adds an optional field.
 #[derive(Serialize, Deserialize, Message)]
 #[message(name = "shop.Order")]
 struct NewOrder {
@@ -30,7 +31,7 @@ enum Version {
     New,
 }
 
-/// Repeats its order, because a message is lost while the other node restarts.
+/// Resends its order periodically, because messages are lost while the other node restarts.
 struct Shop {
     version: Version,
     other: Upid,

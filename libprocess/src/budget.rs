@@ -1,8 +1,8 @@
-//! Limits the memory that all connections of this program take together.
+//! Program-wide limits on the memory buffered by connections.
 //!
-//! Each connection has its own limits, but ten thousand connections at their limits would fill the memory. So the
-//! bytes in all buffers are also counted together. Above the common limit, the longest holders give memory back, or
-//! each connection gets less.
+//! Each connection has its own limits, but ten thousand connections at their limits would exhaust memory.
+//! Buffered bytes are therefore also charged to a shared budget. When it is exceeded, the oldest holders are
+//! evicted or the per-connection limits shrink, which applies backpressure sooner (see `unhandled.rs`).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,36 +12,36 @@ use std::sync::{OnceLock, Weak};
 use nix::sys::sysinfo::sysinfo;
 use parking_lot::Mutex;
 
-/// Memory is counted in steps of this size, so that small messages do not touch the counter that threads share.
+/// Accounting granularity in bytes, so that small messages do not contend on the shared counter.
 pub(crate) const STEP: usize = 64 << 10;
-/// Each budget is 1/16 of the memory, but at least 64 MiB and at most 512 MiB.
-const PART_OF_MEMORY: u64 = 16;
-const AT_LEAST: u64 = 64 << 20;
-const AT_MOST: u64 = 512 << 20;
+/// Each budget is 1/16 of available memory, clamped to between 64 MiB and 512 MiB.
+const MEMORY_DIVISOR: u64 = 16;
+const BUDGET_MIN: u64 = 64 << 20;
+const BUDGET_MAX: u64 = 512 << 20;
 
 /// Request bodies that are still arriving, and response streams that clients have not read yet.
 pub(crate) static BODIES: Budget = Budget::new();
-/// Messages that wait for a process of this program, or for a connection to another node.
+/// Messages queued for a local process or for a connection to another node.
 pub(crate) static MESSAGES: Budget = Budget::new();
 
-/// A limit for the memory of many holders together.
+/// A memory limit shared by many holders.
 pub(crate) struct Budget {
     max: OnceLock<isize>,
-    /// In steps. Below zero for a moment if a thread releases memory before another thread has counted it.
+    /// In units of `STEP`. Briefly negative if one thread releases memory before another has charged it.
     used: AtomicIsize,
     holders: Mutex<Holders>,
 }
 
-/// The holders that can give memory back. The longest holder comes first.
+/// The evictable holders, oldest first.
 struct Holders {
     next: u64,
     by_age: BTreeMap<u64, Weak<dyn Holder>>,
 }
 
-/// A body or connection that can give its memory back on request.
+/// A body or connection whose memory can be reclaimed.
 pub(crate) trait Holder: Send + Sync {
     /// Frees the memory and sets the holder's [`Share`] to zero.
-    fn give_back(&self);
+    fn evict(&self);
 }
 
 impl Budget {
@@ -53,7 +53,7 @@ impl Budget {
         }
     }
 
-    /// Counts a change from `before` to `after` bytes. True if it grew by at least one step.
+    /// Accounts for a change from `before` to `after` bytes. Returns true if usage grew by at least one step.
     pub(crate) fn change(&self, before: usize, after: usize) -> bool {
         let more = (after / STEP) as isize - (before / STEP) as isize;
         if more != 0 {
@@ -62,29 +62,29 @@ impl Budget {
         more > 0
     }
 
-    /// Whether the holders together are above the limit.
-    pub(crate) fn is_over(&self) -> bool {
+    /// Returns whether total usage exceeds the limit.
+    pub(crate) fn is_exceeded(&self) -> bool {
         let max = self.max.get_or_init(|| (part_of(memory()) / STEP as u64) as isize);
         self.used.load(Ordering::Relaxed) > *max
     }
 
-    /// Makes holders give memory back, the longest holder first, until they are below the limit. The caller must not
-    /// hold a lock that [`Holder::give_back`] takes.
+    /// Evicts holders, oldest first, until usage is within the limit. The caller must not hold a lock that
+    /// [`Holder::evict`] takes.
     pub(crate) fn make_room(&self) {
-        while self.is_over() {
+        while self.is_exceeded() {
             let Some((_, oldest)) = self.holders.lock().by_age.pop_first() else { return };
             if let Some(oldest) = oldest.upgrade() {
-                oldest.give_back();
+                oldest.evict();
             }
         }
     }
 }
 
-/// The part of a budget that one holder uses. Dropping it gives the part back.
+/// One holder's share of a budget, released on drop.
 pub(crate) struct Share {
     of: &'static Budget,
     bytes: usize,
-    /// The holder's key in `Holders`, if it can give memory back.
+    /// The holder's key in `Holders`, if it is evictable.
     listed: Option<u64>,
 }
 
@@ -93,8 +93,7 @@ impl Share {
         Share { of: budget, bytes: 0, listed: None }
     }
 
-    /// The holder now has `bytes` bytes and can give them back. True if the caller must [make
-    /// room](Budget::make_room).
+    /// Sets the share to `bytes` evictable bytes. Returns true if the caller must call [`Budget::make_room`].
     pub(crate) fn set(&mut self, bytes: usize, holder: impl FnOnce() -> Weak<dyn Holder>) -> bool {
         let more = self.of.change(self.bytes, bytes);
         self.bytes = bytes;
@@ -107,10 +106,10 @@ impl Share {
             holders.by_age.insert(key, holder());
             self.listed = Some(key);
         }
-        more && self.of.is_over()
+        more && self.of.is_exceeded()
     }
 
-    /// The holder now has `bytes` bytes and keeps them until this value is dropped.
+    /// Sets the share to `bytes` bytes that cannot be evicted.
     pub(crate) fn keep(&mut self, bytes: usize) {
         self.of.change(self.bytes, bytes);
         self.bytes = bytes;
@@ -120,7 +119,7 @@ impl Share {
     fn unlist(&mut self) {
         if let Some(key) = self.listed.take() {
             let given = self.of.holders.lock().by_age.remove(&key);
-            // Unlocked, because it may be the last reference.
+            // Drop outside the lock, because this may be the last reference.
             drop(given);
         }
     }
@@ -133,17 +132,18 @@ impl Drop for Share {
 }
 
 fn part_of(memory: u64) -> u64 {
-    (memory / PART_OF_MEMORY).clamp(AT_LEAST, AT_MOST)
+    (memory / MEMORY_DIVISOR).clamp(BUDGET_MIN, BUDGET_MAX)
 }
 
-/// The memory that this program may use: the machine's, or less if a control group limits it.
+/// Returns the bytes of memory available to this program: total RAM, or the cgroup limit if lower.
 fn memory() -> u64 {
     let machine = sysinfo().map_or(u64::MAX, |info| info.ram_total());
     let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     limits(Path::new("/sys/fs/cgroup"), &own).into_iter().fold(machine, u64::min)
 }
 
-/// The memory limits of the control groups in `own` (the text of `/proc/self/cgroup`) and of their parents.
+/// Returns the memory limits of the cgroups in `own` (the contents of `/proc/self/cgroup`) and of their
+/// ancestors. See cgroups(7).
 fn limits(root: &Path, own: &str) -> Vec<u64> {
     let files = own.lines().filter_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
@@ -153,7 +153,7 @@ fn limits(root: &Path, own: &str) -> Vec<u64> {
             _ => return None,
         };
         let group = root.join(path.trim_start_matches('/'));
-        // In a container this path may not exist: the container sees its own group as the root.
+        // In a container this path may not exist, because the container sees its own cgroup as the root.
         let groups: Vec<PathBuf> =
             group.ancestors().take_while(|group| group.starts_with(&root)).map(Path::to_owned).collect();
         Some(groups.into_iter().map(move |group| group.join(file)))
@@ -170,7 +170,7 @@ mod tests {
     struct TestHolder(Mutex<Share>);
 
     impl Holder for TestHolder {
-        fn give_back(&self) {
+        fn evict(&self) {
             self.0.lock().keep(0);
         }
     }
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_holder_gives_back_first_and_only_as_many_as_needed() {
+    fn evicts_oldest_holders_until_within_limit() {
         let budget = budget_of(10);
         let holders: Vec<_> = (0..4).map(|_| TestHolder::new(budget)).collect();
         let held = || holders.iter().map(|holder| holder.held()).collect::<Vec<_>>();
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_that_is_kept_is_not_given_back_and_a_new_holder_gets_none() {
+    fn kept_memory_is_not_evicted_and_crowds_out_new_holders() {
         let budget = budget_of(10);
         let (kept, new) = (TestHolder::new(budget), TestHolder::new(budget));
         kept.hold(9);
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_limits_of_control_groups_are_read() {
+    fn reads_cgroup_memory_limits() {
         let root = tempfile::tempdir().unwrap();
         let write = |path: &str, text: &str| {
             let path = root.path().join(path);
@@ -245,6 +245,9 @@ mod tests {
         assert_eq!(limits(root.path(), "0::/a.slice/b.service\n"), [1000]);
         assert_eq!(limits(root.path(), "5:cpu,cpuacct:/x\n4:memory:/docker\n"), [2000]);
         assert!(limits(root.path(), "nonsense").is_empty());
-        assert_eq!([part_of(1 << 20), part_of(4 << 30), part_of(1 << 40)], [AT_LEAST, 256 << 20, AT_MOST]);
+        assert_eq!(
+            [part_of(1 << 20), part_of(4 << 30), part_of(1 << 40)],
+            [BUDGET_MIN, 256 << 20, BUDGET_MAX]
+        );
     }
 }

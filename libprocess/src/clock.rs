@@ -13,23 +13,24 @@ use crate::time::Time;
 
 type Thunk = Box<dyn FnOnce() + Send>;
 
-/// The longest sleep of the task that fires timers.
+/// Maximum sleep of the timer task.
 const WAKE_INTERVAL: Duration = Duration::from_secs(1);
-/// A node that has not run for this long was stalled. Longer than [`WAKE_INTERVAL`], because an idle node sleeps.
+/// The shortest pause that counts as a stall. Must exceed [`WAKE_INTERVAL`], because an idle node sleeps that
+/// long.
 pub(crate) const STALL_MIN: Duration = Duration::from_millis(1_500);
 
-/// The periods of 1.5 s or more in which a node did not run: it was stopped, frozen, swapped out or starved of CPU.
-/// Compare two values to learn whether there was a stall between them.
+/// A summary of a node's stalls: periods of 1.5 s or more in which it was stopped, frozen, swapped out or
+/// starved of CPU, or in which a handler blocked the thread of the asking process. Compare two values to detect a stall between them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stalls {
-    /// Their sum. It may be up to a second too long for each stall.
+    /// Total stalled time. May overestimate each stall by up to one second.
     pub total: Duration,
-    /// When the latest one ended, by the node's clock.
+    /// When the latest stall ended, by the node's clock.
     pub last_end: Option<Time>,
 }
 
 impl Stalls {
-    /// Records that the node runs `now`, and has not run for `pause` before.
+    /// Records a `pause` that ended at `now`, if it is long enough to be a stall.
     pub(crate) fn record(&mut self, pause: Duration, now: Time) {
         if pause >= STALL_MIN {
             *self = Stalls { total: self.total + pause, last_end: Some(now) };
@@ -53,11 +54,11 @@ struct Entry {
     owner: Option<Owner>,
 }
 
-/// Timers in the order in which they are due. Among equal times, the older one comes first.
+/// Timers ordered by deadline, then by creation.
 #[derive(Default)]
 pub(crate) struct TimerTable {
     entries: BTreeMap<(Time, u64), Entry>,
-    /// The entries that have an owner.
+    /// An index of the entries by owner.
     owned: BTreeSet<(Owner, Time, u64)>,
     sequence: u64,
 }
@@ -80,7 +81,7 @@ impl TimerTable {
         Some(thunk)
     }
 
-    /// Removes an owner's timers, in the order in which they are due. Drop them after unlocking the table.
+    /// Removes an owner's timers, in deadline order. Drop them only after unlocking the table.
     #[must_use]
     fn take_owned(&mut self, owner: Owner) -> Vec<Thunk> {
         let (first, last) = ((owner, Time::EPOCH, 0), (owner, Time::from_nanos(u64::MAX), u64::MAX));
@@ -107,19 +108,20 @@ impl TimerTable {
     }
 }
 
-/// Runs a timer. It is user code and may panic, even if its process has ended. The other timers continue.
+/// Runs a timer's callback, catching panics so that other timers keep firing. The callback is user code and
+/// can panic even after its process has exited.
 pub(crate) fn run(thunk: Thunk) {
     if let Err(panic) = catch_panic(thunk) {
         tracing::error!(%panic, "a timer panicked");
     }
 }
 
-/// The timers of one process. They are dropped with this value, so that an ended process leaves no closures behind.
+/// The timers of one process. Dropping this value cancels them, so that an exited process leaks no closures.
 #[derive(Default)]
 pub(crate) struct ProcessTimers(Option<Box<(Owner, Weak<Mutex<TimerTable>>)>>);
 
 impl ProcessTimers {
-    /// Starts a timer with `start`, which gets this process's owner.
+    /// Starts a timer by calling `start` with this process's `Owner`.
     pub(crate) fn start(&mut self, start: impl FnOnce(Owner) -> Timer) -> Timer {
         let owner = self.0.as_ref().map_or_else(Owner::next, |own| own.0);
         let timer = start(owner);
@@ -137,12 +139,14 @@ impl Drop for ProcessTimers {
     }
 }
 
-/// A timer that was started. Dropping this value does not stop it; [`cancel`](Self::cancel) does.
+/// A handle to a scheduled timer. Dropping the handle does not cancel the timer; use
+/// [`cancel`](Self::cancel).
 #[derive(Clone)]
 pub struct Timer {
     table: Weak<Mutex<TimerTable>>,
     key: (Time, u64),
-    /// Set for a [timeout](crate::Context::timeout), which may go on under another key. True while it may still fire.
+    /// Set for a [timeout](crate::Context::timeout), which may be rescheduled under another key. True while
+    /// it can still fire.
     pub(crate) pending: Option<Arc<AtomicBool>>,
 }
 
@@ -156,13 +160,14 @@ impl Timer {
         Timer { table: Weak::new(), key: (Time::EPOCH, 0), pending: None }
     }
 
-    /// Stops the timer. False if it has already fired; its event may still be in the process's queue.
+    /// Cancels the timer. Returns false if it has already fired, in which case its event may still be in the
+    /// process's queue.
     pub fn cancel(&self) -> bool {
         let thunk = self.table.upgrade().and_then(|table| table.lock().remove(self.key));
         self.pending.as_ref().map_or(thunk.is_some(), |pending| pending.swap(false, Ordering::Relaxed))
     }
 
-    /// The time at which it fires.
+    /// Returns the timer's deadline.
     pub fn due(&self) -> Time {
         self.key.0
     }
@@ -175,11 +180,11 @@ impl std::fmt::Debug for Timer {
 }
 
 struct ClockState {
-    /// System time and monotonic time when the node started. The node's time is computed from both, so that it never
+    /// Wall-clock and monotonic time at node start. The node's time is derived from both, so that it never
     /// runs backwards.
     base: Time,
     started: Instant,
-    /// By how much tests have advanced the clock in total.
+    /// The total amount by which tests have advanced the clock.
     advanced: Duration,
     paused_at: Option<Time>,
     /// When the node was last seen running. Monotonic time, so that advancing the clock in a test is not a stall.
@@ -191,8 +196,8 @@ struct ClockState {
 pub(crate) struct ClockInner {
     state: Mutex<ClockState>,
     timers: Arc<Mutex<TimerTable>>,
-    /// Held while timers fire. So two threads keep the order, and a timer that has left the table has also run.
-    /// Reentrant, because a timer may advance the clock.
+    /// Held while timers fire, so that they fire in order across threads and a timer removed from the table
+    /// has also run. Reentrant, because a timer may advance the clock.
     firing: ReentrantMutex<()>,
     changed: Notify,
 }
@@ -221,7 +226,15 @@ impl ClockInner {
         state.paused_at.unwrap_or_else(|| state.base + state.started.elapsed()) + state.advanced
     }
 
-    /// The stalls so far. A stall is a gap between two calls, so [`drive`](Self::drive) calls this regularly.
+    /// Converts a past instant to this clock's time.
+    pub(crate) fn time_at(&self, instant: Instant) -> Time {
+        let state = self.state.lock();
+        let time = state.base + instant.saturating_duration_since(state.started);
+        state.paused_at.map_or(time, |paused| paused.min(time)) + state.advanced
+    }
+
+    /// Returns the stalls so far. A stall is detected as a gap between two calls, so [`drive`](Self::drive)
+    /// calls this regularly.
     #[allow(clippy::disallowed_methods)]
     pub(crate) fn stalls(&self) -> Stalls {
         let now = self.now();
@@ -238,7 +251,8 @@ impl ClockInner {
         let earliest = timers.next_due().is_none_or(|next| due < next);
         let key = timers.insert(due, owner, thunk);
         drop(timers);
-        if earliest {
+        // The timer task wakes at least once in each interval anyway.
+        if earliest && after < WAKE_INTERVAL {
             self.changed.notify_one();
         }
         Timer::new(&self.timers, key)
@@ -249,7 +263,7 @@ impl ClockInner {
         let _firing = self.firing.lock();
         let now = self.now();
         loop {
-            // Unlocked while the timer runs, because it may start another one.
+            // Release the lock before running the timer, because it may start another one.
             let thunk = self.timers.lock().pop_due(now);
             match thunk {
                 Some(thunk) => run(thunk),
@@ -265,7 +279,7 @@ impl ClockInner {
             clock.fire();
             let paused = clock.state.lock().paused_at.is_some();
             let next = clock.timers.lock().next_due().filter(|_| !paused);
-            // Wakes at least once a second, to notice stalls and that the node has ended.
+            // Wake at least once a second, to detect stalls and node shutdown.
             let wait = next.map_or(WAKE_INTERVAL, |due| due.saturating_since(clock.now()).min(WAKE_INTERVAL));
             let _ = tokio::time::timeout(wait, clock.changed.notified()).await;
         }

@@ -1,4 +1,4 @@
-//! `Context`: everything a process can do besides changing its own state.
+//! `Context`: a process's handle to the runtime.
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -11,15 +11,19 @@ use rand::SeedableRng;
 
 use crate::clock::{ProcessTimers, Stalls, Timer};
 use crate::event::Event;
-use crate::future::{Abandoned, Future, Promise};
-use crate::handlers::{Addition, Handler};
+use crate::exit::ExitReason;
+use crate::future::{Future, FutureError, Promise};
+use crate::handlers::{Handler, Registration};
+#[cfg(feature = "http")]
 use crate::http;
 use crate::message::Message;
 use crate::metrics::{Metrics, Queued};
 use crate::node::{NodeInner, SpawnError};
 use crate::process::Process;
+use crate::tasks::OwnedWork;
 use crate::time::Time;
-use crate::unhandled::{Delivery, Held};
+use crate::trace;
+use crate::unhandled::{BackpressureGuard, Delivery};
 use crate::upid::{Address, Id, Pid, Upid};
 
 /// The random number generator of a process. A real host seeds it randomly, a simulation from its own seed.
@@ -27,19 +31,24 @@ pub type Rng = rand_xoshiro::Xoshiro256PlusPlus;
 
 type OnTimeout<P> = Box<dyn FnOnce(&mut P, &mut Context<P>) + Send>;
 
-/// What a process can do besides changing its own state: send, link, spawn, wait, measure, answer HTTP.
+/// A process's handle to the runtime, passed to every handler. Use it to send messages, link, spawn, set
+/// timers, register metrics and serve HTTP.
 pub struct Context<P: Process> {
     upid: Upid,
     node: Arc<NodeInner>,
     sender: Option<Upid>,
-    /// Of the message that is being handled, if it came over TCP.
-    pub(crate) held: Option<Held>,
+    /// The backpressure guard of the current message, if it arrived over TCP.
+    pub(crate) held: Option<BackpressureGuard>,
     /// The only remote process whose messages are accepted. `None` accepts all.
     only_sender: Option<Upid>,
-    installed: Vec<Addition<P>>,
+    installed: Vec<Registration<P>>,
     rng: Option<Box<Rng>>,
     timers: ProcessTimers,
-    ending: bool,
+    pub(crate) work: OwnedWork,
+    /// Set when this process has decided to exit.
+    pub(crate) ending: Option<Box<ExitReason>>,
+    /// Set while [`Process::exited`] runs.
+    pub(crate) exit_reason: Option<Box<ExitReason>>,
     process: PhantomData<fn(P)>,
 }
 
@@ -54,7 +63,9 @@ impl<P: Process> Context<P> {
             installed: Vec::new(),
             rng: None,
             timers: ProcessTimers::default(),
-            ending: false,
+            work: OwnedWork::default(),
+            ending: None,
+            exit_reason: None,
             process: PhantomData,
         }
     }
@@ -63,15 +74,11 @@ impl<P: Process> Context<P> {
         &self.node
     }
 
-    pub(crate) fn take_installed(&mut self) -> Option<Vec<Addition<P>>> {
+    pub(crate) fn take_installed(&mut self) -> Option<Vec<Registration<P>>> {
         (!self.installed.is_empty()).then(|| std::mem::take(&mut self.installed))
     }
 
-    pub(crate) fn is_ending(&self) -> bool {
-        self.ending
-    }
-
-    /// Whether to handle a message from this remote sender.
+    /// Returns whether to accept a message from the remote sender `from`.
     pub(crate) fn accepts_from(&mut self, from: &Upid) -> bool {
         let Some(only_sender) = &self.only_sender else { return true };
         let accepted = self.node.is_same_process(from, only_sender);
@@ -81,79 +88,89 @@ impl<P: Process> Context<P> {
         accepted
     }
 
-    /// Sets the process that [`reply`](Self::reply) answers.
+    /// Sets the recipient of [`reply`](Self::reply).
     pub(crate) fn set_sender(&mut self, sender: Option<Upid>) {
         self.sender = sender;
     }
 
-    /// The typed reference to this process.
+    /// Returns this process's typed PID.
     pub fn pid(&self) -> Pid<P> {
         Pid::new(self.upid.clone())
     }
 
-    /// The untyped reference to this process.
+    /// Returns this process's untyped PID.
     pub fn upid(&self) -> &Upid {
         &self.upid
     }
 
-    /// The address this node advertises.
+    /// Returns this node's advertised address.
     pub fn address(&self) -> Address {
         self.node.address()
     }
 
-    /// Allows requests from the web pages of the other nodes in this node's group, each given as `host:port`. Replaces the
-    /// earlier list. See [`AccessPolicy::origins`](crate::access::AccessPolicy::origins).
+    /// Allows cross-origin requests from the other nodes in this node's group, each given as `host:port`.
+    /// Replaces the previous list. See [`AccessPolicy::origins`](crate::access::AccessPolicy::origins).
+    #[cfg(feature = "http")]
     pub fn set_group_origins(&mut self, origins: Vec<String>) {
         self.node.change_access(|access| access.group_origins = origins);
     }
 
-    /// From now on, drops messages from other nodes unless `sender` sent them.
+    /// Drops all further remote messages except those from `sender`. Local messages are unaffected.
     pub fn accept_only_from(&mut self, sender: &Upid) {
         self.only_sender = Some(sender.clone());
     }
 
-    /// Takes the [`Delivery`] of the message that a typed handler is handling. `None` if the message came from this
-    /// node or over a simulated network, or if it was taken already.
+    /// Takes the [`Delivery`] of the current message in a typed handler. Returns `None` if the message is
+    /// local, came over a simulated network, or its `Delivery` was already taken.
     pub fn take_delivery(&mut self) -> Option<Delivery> {
         self.held.take().map(Delivery)
     }
 
-    /// Declares that this process looks up who owns the sockets of its senders. Over Apache's wire protocol, the
-    /// response to a connection's first message then waits (3 s at most) until its [`Delivery`] is dropped. So a client
-    /// that closes the connection after each response still has its socket during the lookup.
+    /// Declares that this process looks up the owners of its senders' sockets.
+    ///
+    /// Over Apache's wire protocol, the response to a connection's first message is then delayed until its
+    /// [`Delivery`] is dropped, for at most 3 s. This keeps the socket open during the lookup, even if the
+    /// client closes the connection after each response.
     pub fn inspect_connections(&mut self) {
         self.upid.mark_inspecting();
     }
 
-    /// Calls `handler` with each message of the type in its signature, from this node or another. A later handler for
-    /// the same type replaces the earlier one.
+    /// Installs `handler` for local and remote messages of the type in its signature. Replaces any previous
+    /// handler for that type.
+    ///
+    /// # Panics
+    ///
+    /// This process panics when the current handler returns if it handles another type with the same wire name.
     pub fn install<Form: 'static>(&mut self, handler: impl Handler<P, Form>) {
-        self.installed.push(Addition::typed(handler));
+        self.installed.push(Registration::typed(handler));
     }
 
-    /// Calls `handler` with the encoded body of each message with this wire name, unless a typed handler takes it.
+    /// Installs `handler` for messages with the wire name `name`. It receives the sender, the name and the
+    /// encoded body. A typed handler for the same name takes precedence.
     pub fn install_raw(
         &mut self,
         name: impl Into<String>,
         handler: impl Fn(&mut P, &Upid, &str, Bytes, &mut Context<P>) + Send + 'static,
     ) {
-        self.installed.push(Addition::Raw { name: name.into(), handler: Box::new(handler) });
+        self.installed.push(Registration::Raw { name: name.into(), handler: Box::new(handler) });
     }
 
-    /// Forwards messages with this wire name to another process of this node, unless a handler here takes them. The
-    /// sender stays the same.
+    /// Forwards messages with the wire name `name` to the local process `to`, preserving the sender. An
+    /// installed handler for the same name takes precedence.
     pub fn delegate(&mut self, name: impl Into<String>, to: &Upid) {
-        self.installed.push(Addition::Delegate { name: name.into(), to: to.clone() });
+        self.installed.push(Registration::Delegate { name: name.into(), to: to.clone() });
     }
 
-    /// Sends a message. On the same node it is moved, to another node it is encoded. It may be lost without notice.
-    /// Messages from one sender to one receiver keep their order.
+    /// Sends a message. Local messages are moved; remote messages are encoded.
+    ///
+    /// Delivery is at most once: a message may be lost, or be [undeliverable](crate::Undeliverable), and the sender
+    /// is not told. Messages from one sender to one receiver arrive in order.
     pub fn send(&mut self, to: impl AsRef<Upid>, message: impl Message) {
         self.node.send(&self.upid, to.as_ref(), message);
     }
 
-    /// Sends a message in the name of another process, to forward it. Other nodes accept it only if that process is
-    /// on this node.
+    /// Sends a message on behalf of `from`, to forward it. Other nodes accept it only if `from` is on this
+    /// node.
     pub fn send_as(&mut self, from: &Upid, to: impl AsRef<Upid>, message: impl Message) {
         self.node.send(from, to.as_ref(), message);
     }
@@ -163,7 +180,7 @@ impl<P: Process> Context<P> {
         self.node.send_encoded(from, to.as_ref(), name, body, None);
     }
 
-    /// Answers the sender of the current message. Does nothing outside a message handler.
+    /// Sends a message to the sender of the current message. Does nothing outside a message handler.
     pub fn reply(&mut self, message: impl Message) {
         if let Some(sender) = self.sender.take() {
             self.node.send(&self.upid, &sender, message);
@@ -171,8 +188,8 @@ impl<P: Process> Context<P> {
         }
     }
 
-    /// Runs `f` on another process of this node, as one event. The future is abandoned if that process ends first. If
-    /// `f` returns a future, see [`Future::flatten`].
+    /// Runs `f` on another local process, as one event. The future is abandoned if that process exits first.
+    /// If `f` returns a future, use [`Future::flatten`].
     pub fn dispatch<Q: Process, R: Send + 'static>(
         &mut self,
         to: &Pid<Q>,
@@ -181,32 +198,33 @@ impl<P: Process> Context<P> {
         to.dispatch(f)
     }
 
-    /// Runs `f` on this process when the future is settled.
+    /// Runs `f` on this process once `future` has a value or has failed.
     pub fn then<T: Send + 'static>(
         &mut self,
         future: Future<T>,
-        f: impl FnOnce(&mut P, Result<T, Abandoned>, &mut Context<P>) + Send + 'static,
+        f: impl FnOnce(&mut P, Result<T, FutureError>, &mut Context<P>) + Send + 'static,
     ) {
-        let upid = self.upid.clone();
+        let (upid, trace) = (self.upid.clone(), trace::current());
         future.settled(move |result| {
-            upid.post(Event::call::<P>(move |process, ctx| f(process, result, ctx)));
+            upid.post(Event::call::<P>(move |process, ctx| f(process, result, ctx)).traced(trace));
         });
     }
 
-    /// Makes a callback for other threads. Each call runs `f` on this process, as one event.
+    /// Creates a callback that any thread can call. Each call runs `f` on this process, as one event.
     pub fn defer<A: Send + 'static>(
         &self,
         f: impl Fn(&mut P, A, &mut Context<P>) + Send + Sync + 'static,
     ) -> Deferred<A> {
-        let upid = self.upid.clone();
         let f = Arc::new(f);
-        Deferred(Arc::new(move |argument| {
+        let event = move |argument| {
             let f = f.clone();
-            upid.post(Event::call::<P>(move |process, ctx| f(process, argument, ctx)))
-        }))
+            Event::call::<P>(move |process, ctx| f(process, argument, ctx))
+        };
+        Deferred { process: self.upid.clone(), event: Arc::new(event) }
     }
 
-    /// Runs `f` on this process after `after`, by this node's clock. If the process ends first, `f` is dropped.
+    /// Runs `f` on this process once `after` has elapsed on this node's clock. If the process exits first,
+    /// `f` is dropped.
     pub fn delay(
         &mut self,
         after: Duration,
@@ -220,10 +238,10 @@ impl<P: Process> Context<P> {
         self.timers.start(|owner| environment.schedule(after, Some(owner), thunk))
     }
 
-    /// Like [`delay`](Self::delay), for a deadline that something else has to meet: a peer, a child process, the disk.
+    /// Like [`delay`](Self::delay), for a deadline that a peer, a child process or the disk has to meet.
     ///
-    /// Time in which this node was [stalled](Stalls) does not count. After a stall, timers fire before the answers that
-    /// have arrived meanwhile are read, so a plain timer would blame the peer for this node's own silence. After
+    /// Time during which this node was [stalled](Stalls) does not count. After a stall, timers fire before
+    /// pending responses are read, so a plain timer would blame the peer for this node's own pause. After
     /// [`Timer::cancel`], `f` never runs.
     pub fn timeout(
         &mut self,
@@ -250,39 +268,59 @@ impl<P: Process> Context<P> {
         })
     }
 
-    /// The periods in which this node did not run.
+    /// Returns a summary of this node's stalls.
     pub fn stalls(&self) -> Stalls {
         self.node.environment().stalls()
     }
 
-    /// Links to a process: [`Process::exited`] is called when it exits, or at once if it does not exist. For a process
-    /// on another node, see also [`Process::connection_lost`] and [`Process::unresponsive`].
+    /// Links to a process, so that [`Process::exited`] is called when it exits, or immediately if it does not
+    /// exist. For a remote process, see also [`Process::connection_lost`] and [`Process::unresponsive`].
     pub fn link(&mut self, to: impl AsRef<Upid>) {
         self.node.link(&self.upid, to.as_ref(), false);
     }
 
-    /// Whether `from`, the sender of a message, is the process `linked`, even if the two references differ.
-    /// They can differ if a node advertises another address than the one it was reached at, and over Apache's wire
-    /// protocol, where a sender is only [claimed](Upid::claimed_from).
+    /// Removes this process's link to `to`, if it has one. A notification that is already queued is still delivered.
+    pub fn unlink(&mut self, to: impl AsRef<Upid>) {
+        self.node.unlink(&self.upid, to.as_ref());
+    }
+
+    /// Returns why the other process has exited, in [`Process::exited`] and [`Process::connection_lost`]. Returns
+    /// `None` in all other handlers.
+    pub fn exit_reason(&self) -> Option<&ExitReason> {
+        self.exit_reason.as_deref()
+    }
+
+    /// Returns whether `from`, the sender of a message, is the process that this one has linked to as `linked`.
     ///
-    /// Use this for the first answer only. After that, compare senders with the sender of that answer.
+    /// Comparing the two PIDs is not enough. A node that was dialed at one address may reply from the address that it
+    /// advertises. Over Apache's wire protocol, the sender's PID is [unverified](Upid::claimed_from).
+    ///
+    /// Use this for the first reply only. Compare later senders with the sender of that reply.
     pub fn is_same_process(&self, from: &Upid, linked: &Upid) -> bool {
         self.node.is_same_process(from, linked)
     }
 
-    /// Links over a new connection, if the current one may be dead.
+    /// Like `link`, but forces a new connection. Use it when the current connection may be half-open.
     pub fn link_reconnect(&mut self, to: impl AsRef<Upid>) {
         self.node.link(&self.upid, to.as_ref(), true);
     }
 
-    /// Starts another process on this node.
+    /// Spawns a process on this node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the ID is invalid, reserved or in use, or if the node is shutting down.
     pub fn spawn<Q: Process>(&mut self, id: impl Into<Id>, process: Q) -> Result<Pid<Q>, SpawnError> {
         self.node.spawn(id.into().checked()?, process)
     }
 
-    /// Starts a process on the dedicated thread with this name, so that its long handlers delay no other process and no
-    /// connection. The thread starts at the first use of its name and is never stopped. In a simulation this is
-    /// [`spawn`](Self::spawn).
+    /// Spawns a process on the dedicated thread named `thread`, so that its slow handlers do not delay other
+    /// processes or connections. The thread starts on first use and is never stopped. In a simulation, this
+    /// is the same as [`spawn`](Self::spawn).
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as `spawn`, or if the thread cannot be started.
     pub fn spawn_dedicated<Q: Process>(
         &mut self,
         thread: &'static str,
@@ -292,22 +330,28 @@ impl<P: Process> Context<P> {
         self.node.spawn_dedicated(thread, id.into().checked()?, process)
     }
 
-    /// Ends a process of this node before its next event.
+    /// Terminates a local process before its next event, skipping its queue.
     pub fn terminate(&mut self, upid: impl AsRef<Upid>) {
         self.node.terminate(upid.as_ref(), true);
     }
 
-    /// Ends a process of this node after the events that are in its queue now.
+    /// Terminates a local process after it has handled the events already in its queue.
     pub fn terminate_after_queued(&mut self, upid: impl AsRef<Upid>) {
         self.node.terminate(upid.as_ref(), false);
     }
 
-    /// Ends this process when the running handler returns.
+    /// Terminates this process when the current handler returns.
     pub fn terminate_self(&mut self) {
-        self.ending = true;
+        self.ending.get_or_insert_with(|| Box::new(ExitReason::Finished));
     }
 
-    /// The time, by this node's clock.
+    /// Terminates this process with [`ExitReason::Failed`] when the current handler returns. The failure is logged,
+    /// and a [supervisor](Self::supervise) restarts the process. Unlike after a panic, `finalize` runs.
+    pub fn fail(&mut self, reason: impl std::fmt::Display) {
+        self.ending = Some(Box::new(ExitReason::Failed(reason.to_string())));
+    }
+
+    /// Returns the current time on this node's clock.
     pub fn now(&self) -> Time {
         self.node.environment().now()
     }
@@ -319,30 +363,39 @@ impl<P: Process> Context<P> {
         self.rng.get_or_insert_with(|| Box::new(Rng::seed_from_u64(node.environment().seed(upid))))
     }
 
-    /// A random (version 4) UUID.
+    /// Generates a random (version 4) UUID from this process's RNG.
     pub fn uuid(&mut self) -> uuid::Uuid {
         let mut bytes = [0; 16];
         rand::RngCore::fill_bytes(self.rng(), &mut bytes);
         uuid::Builder::from_random_bytes(bytes).into_uuid()
     }
 
-    /// Runs `work` on another thread, where it may block: disk access, forking, rendering.
+    /// Runs `work` on a thread where it may block. Use it for disk I/O, forking or expensive rendering.
+    ///
+    /// # Errors
+    ///
+    /// The future fails with [`FutureError::Panicked`] if `work` panics. The panic is logged too.
     pub fn blocking<T: Send + 'static>(&mut self, work: impl FnOnce() -> T + Send + 'static) -> Future<T> {
         let (promise, future) = Promise::new();
-        self.node.environment().blocking(Box::new(move || promise.set(work())));
+        self.node.environment().blocking(Box::new(move || promise.set_with(work)));
         future
     }
 
-    /// Waits until a child process ends. Returns its raw wait status, or `None` if it is not a child of this program.
-    /// Several callers can wait for one process and get the same status. A call after that gets `None`.
+    /// Reaps a child OS process. The future resolves to its raw wait status (see waitpid(2)), or to `None` if
+    /// it is not a child of this program.
+    ///
+    /// Concurrent callers for the same PID all get the status. A call made after the child was reaped gets
+    /// `None`.
     pub fn reap(&mut self, os_pid: u32) -> Future<Option<i32>> {
         let (promise, future) = Promise::new();
         self.node.environment().reap(os_pid, promise);
         future
     }
 
-    /// Sends an HTTP request to another node. The response passes on what that node answers while it arrives, also through a
-    /// WebSocket if the request asks for one. The other node is held back while the client does not read.
+    /// Proxies an HTTP request to another node and streams the response back, including a WebSocket upgrade
+    /// if the request asks for one (feature `websocket`; 501 without it). A slow client applies backpressure to the other
+    /// node.
+    #[cfg(feature = "http")]
     pub fn forward(&mut self, to: Address, request: http::Outgoing) -> Future<http::Response> {
         let (promise, answer) = Promise::new();
         match self.node.transport() {
@@ -352,20 +405,21 @@ impl<P: Process> Context<P> {
         answer
     }
 
-    /// This node's metrics. A metric added here is removed when this process ends.
+    /// Returns this node's metrics. Metrics added through this handle are removed when this process exits.
     pub fn metrics(&self) -> Metrics {
         self.upid.mark_listed();
         Metrics::new(self.node.metrics().clone(), Some(self.upid.clone()))
     }
 
-    /// Adds a gauge that calls `f` on this process for each snapshot. It replaces an existing metric with this name.
+    /// Adds a gauge that is sampled by calling `f` on this process for each snapshot. Replaces any metric
+    /// with the same name.
     pub fn pull_gauge(&mut self, name: &str, f: impl Fn(&P) -> f64 + Send + Sync + 'static) {
         self.upid.mark_listed();
         let pull = move |process: &dyn Any| process.downcast_ref().map_or(f64::NAN, &f);
         self.node.metrics().add_pull(name, &self.upid, Arc::new(pull));
     }
 
-    /// Adds a gauge for the seconds since now. It replaces an existing metric with this name.
+    /// Adds a gauge of the seconds elapsed since this call. Replaces any metric with the same name.
     pub fn uptime_gauge(&mut self, name: &str) {
         let (node, started) = (Arc::downgrade(&self.node), self.now());
         self.pull_gauge(name, move |_| {
@@ -373,14 +427,17 @@ impl<P: Process> Context<P> {
         });
     }
 
-    /// Adds a gauge for the number of events of one kind in this process's queue. It replaces an existing metric with
-    /// this name.
+    /// Adds a gauge of the number of `kind` events in this process's queue. Replaces any metric with the same
+    /// name.
     pub fn queue_gauge(&mut self, name: &str, kind: Queued) {
         self.upid.mark_listed();
         self.node.metrics().add_queue(name, &self.upid, kind);
     }
+}
 
-    /// Answers HTTP requests below `/<id of this process><path>`. The longest matching path wins.
+#[cfg(feature = "http")]
+impl<P: Process> Context<P> {
+    /// Serves HTTP requests under `/<process id><path>`. The longest matching path wins.
     pub fn route<R: Into<http::Answer>>(
         &mut self,
         path: &str,
@@ -401,11 +458,11 @@ impl<P: Process> Context<P> {
         let handler = Box::new(move |process: &mut P, request, ctx: &mut Context<P>| {
             handler(process, request, ctx).into()
         });
-        self.installed.push(Addition::Route { path, handler });
+        self.installed.push(Registration::Route { path, handler });
     }
 
-    /// Answers requests below `path` without an event for this process. `handler` runs on the thread of the
-    /// connection, and reads a snapshot that this process publishes.
+    /// Serves requests under `path` without going through this process's queue. `handler` runs on the
+    /// connection's thread, and typically reads a snapshot that this process publishes.
     pub fn route_shared(
         &mut self,
         path: &str,
@@ -417,18 +474,25 @@ impl<P: Process> Context<P> {
     }
 }
 
-/// A callback that runs on the process that made it. Calls from one thread keep their order.
-pub struct Deferred<A>(Arc<dyn Fn(A) -> bool + Send + Sync>);
+/// A callback that runs on the process that created it. Calls from one thread run in order.
+pub struct Deferred<A> {
+    process: Upid,
+    event: Arc<dyn Fn(A) -> Event + Send + Sync>,
+}
 
 impl<A> Deferred<A> {
-    /// Queues the call. False if the process has ended.
+    /// Enqueues the call. Returns false if the process has exited.
     pub fn call(&self, argument: A) -> bool {
-        (self.0)(argument)
+        self.process.post((self.event)(argument).in_current_trace())
+    }
+
+    pub(crate) fn is_alive(&self) -> bool {
+        !self.process.has_exited()
     }
 }
 
 impl<A> Clone for Deferred<A> {
     fn clone(&self) -> Self {
-        Deferred(self.0.clone())
+        Deferred { process: self.process.clone(), event: self.event.clone() }
     }
 }

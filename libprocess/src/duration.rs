@@ -1,10 +1,8 @@
-//! Durations in Mesos's text form (`15secs`, `1.5mins`) and in its messages.
+//! Parses and formats durations as a number and a unit: `15secs`, `1.5mins`.
 
-use crate::v1::{DurationInfo, TimeInfo};
-use libprocess::Time;
 use std::time::Duration;
 
-/// Nanoseconds of each unit, largest first.
+/// Nanoseconds per unit, largest first.
 const UNITS: [(&str, u64); 8] = [
     ("weeks", 7 * 24 * 3600 * 1_000_000_000),
     ("days", 24 * 3600 * 1_000_000_000),
@@ -16,10 +14,10 @@ const UNITS: [(&str, u64); 8] = [
     ("ns", 1),
 ];
 
-/// Short names that people type. Apache Mesos does not read them, so they are never written.
+/// Abbreviations accepted on input. Apache Mesos cannot parse them, so they are never written.
 const SHORT_UNITS: [(&str, &str); 4] = [("d", "days"), ("h", "hrs"), ("min", "mins"), ("s", "secs")];
 
-/// Why a text is not a duration.
+/// An error parsing a duration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     /// Not a number followed by a unit.
@@ -27,12 +25,16 @@ pub enum DurationError {
         "expected a duration such as 15secs or 1.5mins (a number and one of ns, us, ms, secs, mins, hrs, days, weeks), found '{0}'"
     )]
     Form(String),
-    /// More nanoseconds than 63 bits hold: 292 years.
+    /// The duration overflows `i64` nanoseconds (292 years).
     #[error("the duration '{0}' is longer than 292 years")]
     TooLong(String),
 }
 
-/// Reads `<number><unit>`, such as `1.5mins` or `90s`. A part below one nanosecond is cut off.
+/// Parses `<number><unit>`, such as `1.5mins` or `90s`, truncating to whole nanoseconds.
+///
+/// # Errors
+///
+/// Returns `Form` if the text is malformed, or `TooLong` if the duration exceeds 292 years.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
     let form = || DurationError::Form(text.chars().take(64).collect());
     let too_long = || DurationError::TooLong(text.chars().take(64).collect());
@@ -66,7 +68,7 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     }
 }
 
-/// Writes a duration in the largest unit that gives a whole number: `90secs`, `1mins`, `0ns`.
+/// Formats a duration in the largest unit that gives an integer: `90secs`, `1mins`, `0ns`.
 pub fn format(duration: Duration) -> String {
     let nanoseconds = duration.as_nanos();
     let divides = |unit: &&(&str, u64)| nanoseconds != 0 && nanoseconds.is_multiple_of(u128::from(unit.1));
@@ -74,62 +76,9 @@ pub fn format(duration: Duration) -> String {
     format!("{}{unit}", nanoseconds / u128::from(*size))
 }
 
-/// A message has a negative duration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a duration must not be negative, found {0} nanoseconds")]
-pub struct NegativeDuration(pub i64);
-
-impl From<Duration> for DurationInfo {
-    /// Durations above 292 years become 292 years.
-    fn from(duration: Duration) -> Self {
-        DurationInfo { nanoseconds: i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX) }
-    }
-}
-
-impl TryFrom<&DurationInfo> for Duration {
-    type Error = NegativeDuration;
-
-    fn try_from(info: &DurationInfo) -> Result<Self, NegativeDuration> {
-        match u64::try_from(info.nanoseconds) {
-            Ok(nanoseconds) => Ok(Duration::from_nanos(nanoseconds)),
-            Err(_) => Err(NegativeDuration(info.nanoseconds)),
-        }
-    }
-}
-
-impl TryFrom<DurationInfo> for Duration {
-    type Error = NegativeDuration;
-
-    fn try_from(info: DurationInfo) -> Result<Self, NegativeDuration> {
-        Duration::try_from(&info)
-    }
-}
-
-impl From<Time> for TimeInfo {
-    /// Times after the year 2262 become the largest one.
-    fn from(time: Time) -> Self {
-        TimeInfo { nanoseconds: i64::try_from(time.as_nanos()).unwrap_or(i64::MAX) }
-    }
-}
-
-impl From<&TimeInfo> for Time {
-    /// Times before 1970 become the first moment of 1970.
-    fn from(info: &TimeInfo) -> Self {
-        Time::from_nanos(u64::try_from(info.nanoseconds).unwrap_or(0))
-    }
-}
-
-impl TimeInfo {
-    /// Seconds since the Unix epoch, as Mesos's classic endpoints show times.
-    pub fn as_secs_f64(&self) -> f64 {
-        self.nanoseconds as f64 / 1e9
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
 
     #[test]
     fn durations_are_read() {
@@ -174,24 +123,5 @@ mod tests {
             assert_eq!(format(Duration::from_secs(seconds)), text);
         }
         assert_eq!(format(Duration::from_millis(1500)), "1500ms");
-    }
-
-    #[test]
-    fn messages_hold_nanoseconds() {
-        assert_eq!(DurationInfo::from(Duration::from_secs(2)).nanoseconds, 2_000_000_000);
-        assert_eq!(Duration::try_from(DurationInfo { nanoseconds: 7 }), Ok(Duration::from_nanos(7)));
-        assert_eq!(Duration::try_from(DurationInfo { nanoseconds: -7 }), Err(NegativeDuration(-7)));
-        assert_eq!(DurationInfo::from(Duration::MAX).nanoseconds, i64::MAX);
-        assert_eq!(TimeInfo { nanoseconds: 1_500_000_000 }.as_secs_f64(), 1.5);
-        assert_eq!(Time::from(&TimeInfo::from(Time::from_nanos(7))), Time::from_nanos(7));
-        assert_eq!(Time::from(&TimeInfo { nanoseconds: -1 }), Time::EPOCH);
-    }
-
-    proptest! {
-        #[test]
-        fn a_written_duration_reads_the_same(nanoseconds in 0..=i64::MAX as u64) {
-            let duration = Duration::from_nanos(nanoseconds);
-            prop_assert_eq!(parse(&format(duration)), Ok(duration));
-        }
     }
 }

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::context::Context;
+use crate::exit::ExitReason;
 use crate::future::Promise;
-use crate::http;
 use crate::message::AnyMessage;
 use crate::process::Process;
-use crate::unhandled::Held;
+use crate::trace::{self, TraceContext};
+use crate::unhandled::BackpressureGuard;
 use crate::upid::Upid;
 
 /// A closure that runs on one process. It gets the process and its context as `Any`.
@@ -21,31 +22,47 @@ pub(crate) struct WireMessage {
     pub(crate) from: Upid,
     pub(crate) name: Arc<str>,
     pub(crate) body: Bytes,
-    /// Counts the message as unhandled on its connection.
-    pub(crate) held: Option<Held>,
+    /// Counts the message against its connection's backpressure limit until it is handled.
+    pub(crate) held: Option<BackpressureGuard>,
 }
 
 /// An entry in a process's queue. Large or rare contents are boxed, because events are moved between queues.
 pub(crate) enum Event {
-    /// From this node: the value itself.
+    /// A local message, passed by value.
     Message {
         from: Upid,
         message: Box<dyn AnyMessage>,
     },
-    /// From another node: still encoded.
+    /// A remote message, still encoded.
     Wire(Box<WireMessage>),
+    /// The placeholder for the next message in a bounded mailbox.
+    Mailbox,
+    /// An event that was caused by a traced handler.
+    Traced(Box<(TraceContext, Event)>),
     Call(Call),
-    Exited(Upid),
-    ConnectionLost(Upid),
+    /// A link was removed, because of an exit or a lost connection.
+    Exited(Upid, Box<ExitReason>),
     Unresponsive(Upid),
     Responsive(Upid),
-    /// Asks for the wire names of the messages that the process handles.
+    /// Requests the wire names of the messages that the process handles.
     Names(Promise<Vec<String>>),
+    #[cfg(feature = "http")]
     Http {
-        request: Box<http::Request>,
+        request: Box<crate::http::Request>,
         route: Box<str>,
-        answer: Promise<http::Response>,
+        answer: Promise<crate::http::Response>,
     },
+    Terminate,
+}
+
+/// The kinds of events, named as in Apache's `/__processes__`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub(crate) enum EventKind {
+    Message,
+    Dispatch,
+    Exited,
+    Http,
     Terminate,
 }
 
@@ -59,14 +76,104 @@ impl Event {
         }))
     }
 
-    /// The kind of event, as `/__processes__` shows it.
-    pub(crate) fn kind(&self) -> &'static str {
-        match self {
-            Event::Message { .. } | Event::Wire(_) => "MESSAGE",
-            Event::Call(_) | Event::Names(_) | Event::Unresponsive(_) | Event::Responsive(_) => "DISPATCH",
-            Event::Exited(_) | Event::ConnectionLost(_) => "EXITED",
-            Event::Http { .. } => "HTTP",
-            Event::Terminate => "TERMINATE",
+    pub(crate) fn exited(upid: &Upid, reason: ExitReason) -> Event {
+        Event::Exited(upid.clone(), Box::new(reason))
+    }
+
+    #[inline]
+    pub(crate) fn traced(self, trace: Option<TraceContext>) -> Event {
+        match trace {
+            None => self,
+            Some(trace) => Event::Traced(Box::new((trace, self))),
         }
+    }
+
+    /// Attaches the trace context of the running handler, if it has one.
+    #[inline]
+    pub(crate) fn in_current_trace(self) -> Event {
+        self.traced(trace::current())
+    }
+
+    pub(crate) fn untraced(self) -> (Option<TraceContext>, Event) {
+        match self {
+            Event::Traced(traced) => (Some(traced.0), traced.1),
+            event => (None, event),
+        }
+    }
+
+    /// Returns the event without its trace context.
+    pub(crate) fn content(&self) -> &Event {
+        match self {
+            Event::Traced(traced) => &traced.1,
+            event => event,
+        }
+    }
+
+    /// Returns the sender and the wire name, if this is a message.
+    pub(crate) fn message(&self) -> Option<(&Upid, &str)> {
+        match self.content() {
+            Event::Message { from, message } => Some((from, message.wire_name())),
+            Event::Wire(message) => Some((&message.from, &message.name)),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn kind(&self) -> EventKind {
+        match self {
+            Event::Traced(traced) => traced.1.kind(),
+            Event::Message { .. } | Event::Wire(_) | Event::Mailbox => EventKind::Message,
+            Event::Call(_) | Event::Names(_) | Event::Unresponsive(_) | Event::Responsive(_) => {
+                EventKind::Dispatch
+            }
+            Event::Exited(..) => EventKind::Exited,
+            #[cfg(feature = "http")]
+            Event::Http { .. } => EventKind::Http,
+            Event::Terminate => EventKind::Terminate,
+        }
+    }
+}
+
+/// What waits in a process's queue.
+#[derive(Default)]
+pub(crate) struct QueueContents {
+    counts: [usize; EventKind::Terminate as usize + 1],
+    /// The oldest events, up to the number that was asked for.
+    pub(crate) oldest: Vec<QueuedEvent>,
+}
+
+pub(crate) struct QueuedEvent {
+    pub(crate) kind: EventKind,
+    /// The sender and the wire name of a message.
+    pub(crate) message: Option<(Upid, String)>,
+}
+
+impl QueueContents {
+    pub(crate) fn of<'a>(
+        upid: &Upid,
+        queue: impl Iterator<Item = &'a Event>,
+        n_listed: usize,
+    ) -> QueueContents {
+        let describe = |event: &Event| event.message().map(|(from, name)| (from.clone(), name.to_owned()));
+        let mut contents = QueueContents::default();
+        for event in queue {
+            let kind = event.kind();
+            if contents.oldest.len() < n_listed {
+                let message = match (event, upid.mailbox()) {
+                    (Event::Mailbox, Some(mailbox)) => mailbox.peek(contents.count(kind), describe).flatten(),
+                    _ => describe(event),
+                };
+                contents.oldest.push(QueuedEvent { kind, message });
+            }
+            contents.counts[kind as usize] += 1;
+        }
+        contents
+    }
+
+    pub(crate) fn count(&self, kind: EventKind) -> usize {
+        self.counts[kind as usize]
+    }
+
+    pub(crate) fn total(&self) -> usize {
+        self.counts.iter().sum()
     }
 }

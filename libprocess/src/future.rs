@@ -1,35 +1,65 @@
 //! `Future` and `Promise`: a value that is set later, perhaps by another process.
 
+mod callbacks;
+mod combinators;
+
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context as TaskContext, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::panic::catch_panic;
+use crate::exit::ExitReason;
+use crate::panic::{Panic, catch_panic};
+use crate::undeliverable::Undeliverable;
 
-/// The promise was dropped without a value: its process ended or did not answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the promise was dropped without a value")]
-pub struct Abandoned;
-
-/// Why [`Future::wait`] returned no value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum WaitError {
-    /// See [`Abandoned`].
+/// Why a [`Future`] has no value.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum FutureError {
+    /// The promise was dropped, for example because its process exited.
     #[error("the promise was dropped without a value")]
     Abandoned,
-    /// The time is up. The value may still be set, but this future is consumed.
-    #[error("no value within {0:?}")]
+    /// The code that computes the value panicked with this message.
+    #[error("panicked: {0}")]
+    Panicked(String),
+    /// The timeout elapsed. The work may still complete.
+    #[error("timed out after {0:?}")]
     TimedOut(Duration),
+    /// The future was [discarded](Future::discard).
+    #[error("the future was discarded")]
+    Discarded,
+    /// The request of an [`ask`](crate::Context::ask) did not reach a handler.
+    #[error("the request was not delivered: {0}")]
+    Undeliverable(Undeliverable),
+    /// The receiver of an [`ask`](crate::Context::ask) exited, or its connection was lost, before it replied. The
+    /// request may have been handled.
+    #[error("no reply, because the receiver {0}")]
+    NoReply(ExitReason),
+    /// The reply to an [`ask`](crate::Context::ask) has the wrong type, or could not be encoded or decoded.
+    #[error("invalid reply: {0}")]
+    InvalidReply(String),
 }
 
-type Callback<T> = Box<dyn FnOnce(Result<T, Abandoned>) + Send>;
+type Callback<T> = Box<dyn FnOnce(Result<T, FutureError>) + Send>;
+type Thunk = Box<dyn FnOnce() + Send>;
 
 enum State<T> {
-    Pending { callback: Option<Callback<T>>, waker: Option<Waker> },
-    Settled(Option<Result<T, Abandoned>>),
+    Pending { callback: Option<Callback<T>>, waker: Option<Waker>, on_discard: Option<Thunk> },
+    Settled(Option<Result<T, FutureError>>),
+    Discarded,
+}
+
+impl<T> State<T> {
+    /// Takes the result, unless the future is pending.
+    fn take(&mut self) -> Option<Result<T, FutureError>> {
+        match self {
+            State::Pending { .. } => None,
+            State::Settled(result) => Some(result.take().unwrap_or(Err(FutureError::Abandoned))),
+            State::Discarded => Some(Err(FutureError::Discarded)),
+        }
+    }
 }
 
 struct Shared<T> {
@@ -37,48 +67,108 @@ struct Shared<T> {
     settled: Condvar,
 }
 
-/// A value that is set later, or never ([`Abandoned`]).
+impl<T> Shared<T> {
+    /// Moves a pending future to the state `next`. Does nothing to a future that is already settled.
+    fn settle(&self, next: State<T>) {
+        let is_discarded = matches!(next, State::Discarded);
+        let mut state = self.state.lock();
+        let State::Pending { callback, waker, on_discard } = &mut *state else { return };
+        let (callback, waker, on_discard) = (callback.take(), waker.take(), on_discard.take());
+        *state = next;
+        let result = callback.as_ref().and_then(|_| state.take());
+        drop(state);
+        if let Some(on_discard) = on_discard.filter(|_| is_discarded) {
+            callbacks::run(on_discard);
+        }
+        if let Some((callback, result)) = callback.zip(result) {
+            return callback(result);
+        }
+        self.settled.notify_all();
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+}
+
+/// A value that is set later, or a [`FutureError`].
 ///
 /// Actors use [`Context::then`](crate::Context::then), other threads [`wait`](Self::wait), and asynchronous code
-/// `.await`.
-#[must_use = "a future does nothing until its value is used"]
+/// `.await`. Dropping a future does not stop the work behind it; [`discard`](Self::discard) does.
+#[must_use = "the result of a future is lost unless it is used"]
 pub struct Future<T>(Arc<Shared<T>>);
 
-/// Sets the value of a [`Future`], once. Dropping it abandons the future.
+/// The producing half of a [`Future`]. Dropping it without setting a value abandons the future.
 pub struct Promise<T>(Option<Arc<Shared<T>>>);
 
 impl<T: Send + 'static> Promise<T> {
-    /// A promise and its future.
+    /// Creates a promise and its future.
     #[allow(clippy::new_ret_no_self)]
     pub fn new() -> (Promise<T>, Future<T>) {
         let shared = Arc::new(Shared {
-            state: Mutex::new(State::Pending { callback: None, waker: None }),
+            state: Mutex::new(State::Pending { callback: None, waker: None, on_discard: None }),
             settled: Condvar::new(),
         });
         (Promise(Some(shared.clone())), Future(shared))
     }
 
-    /// Sets the value.
-    pub fn set(mut self, value: T) {
+    /// Fulfills the promise. Any callback on the future runs on the calling thread.
+    pub fn set(self, value: T) {
+        self.settle(Ok(value));
+    }
+
+    /// Fulfills the promise, or fails it.
+    pub fn settle(mut self, result: Result<T, FutureError>) {
         if let Some(shared) = self.0.take() {
-            settle(&shared, Ok(value));
+            shared.settle(State::Settled(Some(result)));
         }
     }
 
-    /// Sets the result of `future` when it is settled.
-    pub fn follow(mut self, future: Future<T>) {
-        if let Some(shared) = self.0.take() {
-            future.settled(move |result| settle(&shared, result));
+    /// Fulfills the promise with the result of `compute`, or fails it with its panic.
+    pub(crate) fn set_with(self, compute: impl FnOnce() -> T) {
+        self.settle(catch_panic(compute).map_err(Panic::logged));
+    }
+
+    /// Settles this promise with the result of `future`. If this promise's future is discarded, so is `future`.
+    pub fn follow(self, future: Future<T>) {
+        self.forward_discard(future.discarder());
+        future.settled(move |result| self.settle(result));
+    }
+
+    /// Calls `stop` if the future is [discarded](Future::discard) before it has a value: at once if it already
+    /// is. Replaces an earlier callback.
+    pub fn on_discard(&self, stop: impl FnOnce() + Send + 'static) {
+        let Some(shared) = &self.0 else { return };
+        let mut state = shared.state.lock();
+        match &mut *state {
+            State::Pending { on_discard, .. } => {
+                let replaced = on_discard.replace(Box::new(stop));
+                // Unlocked first, because a destructor may use the future.
+                drop(state);
+                drop(replaced);
+            }
+            State::Discarded => {
+                drop(state);
+                stop();
+            }
+            State::Settled(_) => {}
         }
     }
 
-    /// Whether the future was dropped, so that the value is not needed.
+    pub(crate) fn forward_discard(&self, source: Discarder) {
+        self.on_discard(move || source.discard());
+    }
+
+    fn is_discarded(&self) -> bool {
+        self.0.as_ref().is_some_and(|shared| matches!(*shared.state.lock(), State::Discarded))
+    }
+
+    /// Returns whether the future was dropped or discarded, so that the value is no longer needed.
     pub fn is_cancelled(&self) -> bool {
-        self.0.as_ref().is_none_or(|shared| {
-            // `Future::settled` stores its callback under this lock, before it drops the future.
-            let state = shared.state.lock();
-            let awaited = matches!(&*state, State::Pending { callback: Some(_), .. });
-            Arc::strong_count(shared) == 1 && !awaited
+        self.0.as_ref().is_none_or(|shared| match &*shared.state.lock() {
+            // A future that was consumed to register a callback is dropped too, but its value is still needed. The
+            // callback is stored under this lock before that drop, so there is no race.
+            State::Pending { callback, .. } => callback.is_none() && Arc::strong_count(shared) == 1,
+            State::Settled(_) | State::Discarded => true,
         })
     }
 }
@@ -86,32 +176,40 @@ impl<T: Send + 'static> Promise<T> {
 impl<T> Drop for Promise<T> {
     fn drop(&mut self) {
         if let Some(shared) = self.0.take() {
-            settle(&shared, Err(Abandoned));
+            shared.settle(State::Settled(Some(Err(FutureError::Abandoned))));
         }
     }
 }
 
-fn settle<T>(shared: &Shared<T>, result: Result<T, Abandoned>) {
-    let mut state = shared.state.lock();
-    let State::Pending { callback, waker } = &mut *state else { return };
-    let (callback, waker) = (callback.take(), waker.take());
-    match callback {
-        Some(callback) => {
-            *state = State::Settled(None);
-            drop(state);
-            // A panic in the callback must not end the process that set the value.
-            if let Err(panic) = catch_panic(|| callback(result)) {
-                tracing::error!(%panic, "the callback of a future panicked");
-            }
+trait Discard: Send + Sync {
+    fn discard(&self);
+    fn is_pending(&self) -> bool;
+}
+
+impl<T: Send> Discard for Shared<T> {
+    fn discard(&self) {
+        self.settle(State::Discarded);
+    }
+
+    fn is_pending(&self) -> bool {
+        matches!(*self.state.lock(), State::Pending { .. })
+    }
+}
+
+/// A handle that [discards](Future::discard) a future after the future itself was passed on.
+#[derive(Clone)]
+pub struct Discarder(Weak<dyn Discard>);
+
+impl Discarder {
+    /// Discards the future, unless it is already settled.
+    pub fn discard(&self) {
+        if let Some(shared) = self.0.upgrade() {
+            shared.discard();
         }
-        None => {
-            *state = State::Settled(Some(result));
-            drop(state);
-            shared.settled.notify_all();
-            if let Some(waker) = waker {
-                waker.wake();
-            }
-        }
+    }
+
+    pub(crate) fn is_pending(&self) -> bool {
+        self.0.upgrade().is_some_and(|shared| shared.is_pending())
     }
 }
 
@@ -123,132 +221,60 @@ impl<T: Send + 'static> Future<T> {
         future
     }
 
-    /// Calls `f` with the result: now if it is known, or later on the thread that sets it. In an actor use
-    /// [`Context::then`](crate::Context::then), which runs `f` on the actor.
-    pub fn settled(self, f: impl FnOnce(Result<T, Abandoned>) + Send + 'static) {
+    /// Calls `f` with the result: immediately if the future is settled, otherwise on the thread that settles
+    /// it. In an actor, use [`Context::then`](crate::Context::then), which runs `f` on the actor.
+    pub fn settled(self, f: impl FnOnce(Result<T, FutureError>) + Send + 'static) {
         let mut state = self.0.state.lock();
-        match &mut *state {
-            State::Pending { callback, .. } => *callback = Some(Box::new(f)),
-            State::Settled(result) => {
-                let result = result.take().unwrap_or(Err(Abandoned));
-                drop(state);
-                f(result);
-            }
+        if let State::Pending { callback, .. } = &mut *state {
+            *callback = Some(Box::new(move |result| callbacks::run(Box::new(move || f(result)))));
+        } else if let Some(result) = state.take() {
+            drop(state);
+            f(result);
         }
     }
 
-    /// Applies `f` to the value.
-    pub fn map<U: Send + 'static>(self, f: impl FnOnce(T) -> U + Send + 'static) -> Future<U> {
-        let (promise, future) = Promise::new();
-        self.settled(move |result| {
-            if let Ok(value) = result {
-                promise.set(f(value));
-            }
-        });
-        future
+    /// Fails the future with [`FutureError::Discarded`], and asks its producer to stop. The request passes through
+    /// combinators. It cancels a timer, an `ask` or an asynchronous task, and kills a subprocess. Blocking work and
+    /// dispatches still run. Corresponds to `Future::discard` in Apache's libprocess.
+    pub fn discard(self) {
+        self.0.discard();
     }
 
-    /// The result as a value. The new future is never abandoned itself.
-    pub fn outcome(self) -> Future<Result<T, Abandoned>> {
-        let (promise, future) = Promise::new();
-        self.settled(move |result| promise.set(result));
-        future
+    /// Returns a handle that can discard this future later.
+    pub fn discarder(&self) -> Discarder {
+        let shared: Weak<Shared<T>> = Arc::downgrade(&self.0);
+        Discarder(shared)
     }
 
-    /// The values of all `futures`, in the given order. Abandoned as soon as one of them is. To get every result,
-    /// pass their [outcomes](Self::outcome).
-    pub fn all(futures: impl IntoIterator<Item = Future<T>>) -> Future<Vec<T>> {
-        let futures: Vec<_> = futures.into_iter().collect();
-        if futures.is_empty() {
-            return Future::ready(Vec::new());
-        }
-        let (promise, future) = Promise::new();
-        let values = futures.iter().map(|_| None).collect();
-        let gathering = Gathering { missing: futures.len(), values, promise: Some(promise) };
-        let gathering = Arc::new(Mutex::new(gathering));
-        for (index, future) in futures.into_iter().enumerate() {
-            let gathering = gathering.clone();
-            future.settled(move |result| {
-                let finished = gathering.lock().add(index, result);
-                // Unlocked, because setting or dropping a promise can run user code.
-                if let (Some(promise), Some(values)) = finished {
-                    promise.set(values);
-                }
-            });
-        }
-        future
-    }
-
-    /// Blocks this thread until the value is set. Never call it in a handler: it would block all processes on the
-    /// same arbiter, perhaps including the one that sets the value.
-    pub fn wait(self, at_most: Duration) -> Result<T, WaitError> {
+    /// Blocks the current thread until the future is settled, for at most `at_most`.
+    ///
+    /// Never call this in a handler: it would block every process on the same arbiter, and can deadlock with
+    /// the process that sets the value.
+    ///
+    /// # Errors
+    ///
+    /// [`FutureError::TimedOut`] if `at_most` elapses, or the future's own error.
+    pub fn wait(self, at_most: Duration) -> Result<T, FutureError> {
         let mut state = self.0.state.lock();
-        if matches!(*state, State::Pending { .. }) {
-            let shared = &self.0;
-            shared.settled.wait_while_for(&mut state, |s| matches!(s, State::Pending { .. }), at_most);
-        }
-        match &mut *state {
-            State::Pending { .. } => Err(WaitError::TimedOut(at_most)),
-            State::Settled(result) => {
-                result.take().unwrap_or(Err(Abandoned)).map_err(|_| WaitError::Abandoned)
-            }
-        }
-    }
-}
-
-/// The values of several futures that are set so far.
-struct Gathering<T> {
-    missing: usize,
-    values: Vec<Option<T>>,
-    promise: Option<Promise<Vec<T>>>,
-}
-
-impl<T> Gathering<T> {
-    /// Adds one result. After the last value, returns the promise and all values. After a failure, returns the
-    /// promise alone.
-    fn add(
-        &mut self,
-        index: usize,
-        result: Result<T, Abandoned>,
-    ) -> (Option<Promise<Vec<T>>>, Option<Vec<T>>) {
-        let Ok(value) = result else { return (self.promise.take(), None) };
-        self.values[index] = Some(value);
-        self.missing -= 1;
-        if self.missing > 0 {
-            return (None, None);
-        }
-        (self.promise.take(), std::mem::take(&mut self.values).into_iter().collect())
-    }
-}
-
-impl<T: Send + 'static> Future<Future<T>> {
-    /// The inner future's value.
-    pub fn flatten(self) -> Future<T> {
-        let (promise, future) = Promise::new();
-        self.settled(move |result| {
-            if let Ok(inner) = result {
-                promise.follow(inner);
-            }
-        });
-        future
+        self.0.settled.wait_while_for(&mut state, |state| matches!(state, State::Pending { .. }), at_most);
+        state.take().unwrap_or(Err(FutureError::TimedOut(at_most)))
     }
 }
 
 impl<T> std::future::Future for Future<T> {
-    type Output = Result<T, Abandoned>;
+    type Output = Result<T, FutureError>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<Self::Output> {
         let mut state = self.0.state.lock();
-        match &mut *state {
-            State::Pending { waker: Some(waker), .. } if waker.will_wake(cx.waker()) => Poll::Pending,
-            State::Pending { waker, .. } => {
-                let before = waker.replace(cx.waker().clone());
-                // Unlocked, because the waker may own the last reference to a task, and the task may own promises.
-                drop(state);
-                drop(before);
-                Poll::Pending
-            }
-            State::Settled(result) => Poll::Ready(result.take().unwrap_or(Err(Abandoned))),
+        if let State::Pending { waker, .. } = &mut *state
+            && !waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker()))
+        {
+            let before = waker.replace(cx.waker().clone());
+            // Drop the old waker outside the lock: it may own the last reference to a task that owns promises.
+            drop(state);
+            drop(before);
+            return Poll::Pending;
         }
+        state.take().map_or(Poll::Pending, Poll::Ready)
     }
 }

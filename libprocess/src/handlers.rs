@@ -7,21 +7,30 @@ use std::marker::PhantomData;
 
 use bytes::Bytes;
 
+use crate::activity::HandlerId;
 use crate::context::Context;
-use crate::future::Promise;
-use crate::http;
 use crate::message::{AnyMessage, DecodeError, Message};
 use crate::process::Process;
-use crate::quoted::quoted;
-use crate::unhandled::Held;
+use crate::undeliverable::{Header, Undeliverable};
+use crate::unhandled::BackpressureGuard;
 use crate::upid::Upid;
+#[cfg(feature = "http")]
+use crate::{future::Promise, http};
 
-/// A message handler for `install`. Its signature says which message it takes:
+/// A message handler for `install`. Its signature determines the message type:
 ///
 /// - `fn(&mut self, message: M, ctx: &mut Context<Self>)`
 /// - `fn(&mut self, from: &Upid, message: M, ctx: &mut Context<Self>)`
+#[diagnostic::on_unimplemented(
+    message = "this is not a message handler for `{P}`",
+    label = "expected `fn(&mut self, message: M, ctx: &mut Context<Self>)`",
+    note = "the last parameter must be `ctx: &mut Context<Self>`, and `from: &Upid` may come before the message",
+    note = "take the message by value, not by reference; its type needs `#[derive(Serialize, Deserialize, Message)]`",
+    note = "a handler cannot be `async`: start the future with `ctx.spawn_task`, and continue with `ctx.then`",
+    note = "a handler returns nothing: call `ctx.fail(error)` instead of returning a `Result`, or use `ctx.install_ask` to return a reply"
+)]
 pub trait Handler<P: Process, Form>: Send + 'static {
-    /// The type of message that it takes.
+    /// The message type that the handler accepts.
     type Message: Message;
 
     /// Handles one message.
@@ -87,23 +96,40 @@ impl<P: Process, Form: 'static, F: Handler<P, Form>> Installed<P> for Typed<F, F
 }
 
 type Raw<P> = Box<dyn Fn(&mut P, &Upid, &str, Bytes, &mut Context<P>) + Send>;
+#[cfg(feature = "http")]
 type Route<P> = Box<dyn Fn(&mut P, http::Request, &mut Context<P>) -> http::Answer + Send>;
 
-/// A new entry for the tables. It is added when the running handler returns.
-pub(crate) enum Addition<P: Process> {
-    Typed { kind: TypeId, name: &'static str, handler: AnyHandler<P> },
-    Raw { name: String, handler: Raw<P> },
-    Delegate { name: String, to: Upid },
-    Route { path: String, handler: Route<P> },
+/// A pending handler registration, applied when the current handler returns.
+pub(crate) enum Registration<P: Process> {
+    Typed {
+        kind: TypeId,
+        name: &'static str,
+        type_name: &'static str,
+        handler: AnyHandler<P>,
+    },
+    Raw {
+        name: String,
+        handler: Raw<P>,
+    },
+    Delegate {
+        name: String,
+        to: Upid,
+    },
+    #[cfg(feature = "http")]
+    Route {
+        path: String,
+        handler: Route<P>,
+    },
 }
 
 pub(crate) struct AnyHandler<P: Process>(Box<dyn Installed<P>>);
 
-impl<P: Process> Addition<P> {
-    pub(crate) fn typed<Form: 'static, F: Handler<P, Form>>(handler: F) -> Addition<P> {
-        Addition::Typed {
+impl<P: Process> Registration<P> {
+    pub(crate) fn typed<Form: 'static, F: Handler<P, Form>>(handler: F) -> Registration<P> {
+        Registration::Typed {
             kind: TypeId::of::<F::Message>(),
             name: F::Message::name(),
+            type_name: std::any::type_name::<F::Message>(),
             handler: AnyHandler(Box::new(Typed(handler, PhantomData))),
         }
     }
@@ -131,7 +157,7 @@ impl Hasher for TypeIdHasher {
 pub(crate) struct Handlers<P: Process> {
     typed: HashMap<TypeId, usize, BuildHasherDefault<TypeIdHasher>>,
     named: HashMap<&'static str, usize>,
-    handlers: Vec<Box<dyn Installed<P>>>,
+    handlers: Vec<(HandlerId, Box<dyn Installed<P>>)>,
     /// Boxed, because most processes have none of these and there may be many processes.
     others: Option<Box<Others<P>>>,
 }
@@ -139,12 +165,18 @@ pub(crate) struct Handlers<P: Process> {
 struct Others<P: Process> {
     raw: HashMap<String, Raw<P>>,
     delegates: HashMap<String, Upid>,
+    #[cfg(feature = "http")]
     routes: HashMap<String, Route<P>>,
 }
 
 impl<P: Process> Default for Others<P> {
     fn default() -> Self {
-        Others { raw: HashMap::default(), delegates: HashMap::default(), routes: HashMap::default() }
+        Others {
+            raw: HashMap::default(),
+            delegates: HashMap::default(),
+            #[cfg(feature = "http")]
+            routes: HashMap::default(),
+        }
     }
 }
 
@@ -155,31 +187,30 @@ impl<P: Process> Default for Handlers<P> {
 }
 
 impl<P: Process> Handlers<P> {
-    pub(crate) fn extend(&mut self, additions: Vec<Addition<P>>) {
+    /// # Panics
+    ///
+    /// Panics if two types have the same wire name, because a remote message could then reach the wrong handler.
+    pub(crate) fn extend(&mut self, additions: Vec<Registration<P>>) {
         for addition in additions {
             match addition {
-                Addition::Typed { kind, name, handler } => {
+                Registration::Typed { kind, name, type_name, handler } => {
                     let index = *self.typed.entry(kind).or_insert(self.handlers.len());
                     match self.handlers.get_mut(index) {
-                        Some(installed) => *installed = handler.0,
-                        None => self.handlers.push(handler.0),
+                        Some((_, installed)) => *installed = handler.0,
+                        None => self.handlers.push((HandlerId::of_message(name), handler.0)),
                     }
                     if self.named.insert(name, index).is_some_and(|before| before != index) {
-                        tracing::warn!(
-                            message = name,
-                            process = std::any::type_name::<P>(),
-                            "two types of messages have this wire name; messages from other nodes are \
-                             decoded as the type installed last"
-                        );
+                        name_collision(std::any::type_name::<P>(), type_name, name);
                     }
                 }
-                Addition::Raw { name, handler } => {
+                Registration::Raw { name, handler } => {
                     self.others.get_or_insert_default().raw.insert(name, handler);
                 }
-                Addition::Delegate { name, to } => {
+                Registration::Delegate { name, to } => {
                     self.others.get_or_insert_default().delegates.insert(name, to);
                 }
-                Addition::Route { path, handler } => {
+                #[cfg(feature = "http")]
+                Registration::Route { path, handler } => {
                     self.others.get_or_insert_default().routes.insert(path, handler);
                 }
             }
@@ -212,35 +243,41 @@ impl<P: Process> Handlers<P> {
         // `as_ref` is needed, because the box itself also has a type id.
         let kind = message.as_ref().type_id();
         if let Some(&index) = self.typed.get(&kind) {
-            self.handlers[index].typed(process, from, message, ctx);
-            return;
+            let (id, handler) = &self.handlers[index];
+            ctx.upid().set_handler(*id);
+            return handler.typed(process, from, message, ctx);
         }
         let name = message.wire_name();
-        let mut body = Vec::new();
-        if let Some(&index) = self.named.get(name) {
-            // Another type with the same wire name, for example another version of the message.
-            message.encode_into(&mut body);
-            self.decoded(index, process, from, name, &body, ctx);
-        } else if let Some(raw) = self.raw(name) {
-            message.encode_into(&mut body);
-            ctx.set_sender(Some(from.clone()));
-            raw(process, &from, name, body.into(), ctx);
-            ctx.set_sender(None);
+        if self.named.contains_key(name) || self.raw(name).is_some() {
+            // A raw handler, or another version of the message. It gets what it would get from another node.
+            let mut body = Vec::new();
+            match message.encode_into(&mut body) {
+                Ok(()) => self.wire(process, from, name, body.into(), None, ctx),
+                Err(error) => {
+                    let header = Header { from: &from, to: ctx.upid(), name };
+                    ctx.node().undeliverable(Undeliverable::Unencodable, header, Some(&error));
+                }
+            }
         } else if let Some(to) = self.delegate(name) {
             ctx.node().send_any(&from, to, message);
         } else {
-            tracing::debug!(process = %ctx.upid(), message = %quoted(name), from = %quoted(&from), "no handler; dropped");
+            ctx.node().undeliverable(
+                Undeliverable::NoHandler,
+                Header { from: &from, to: ctx.upid(), name },
+                None,
+            );
         }
     }
 
-    /// `held` counts the message until it is handled. A forwarded message keeps it.
+    /// Dispatches a remote message. `held` counts it for backpressure until it is handled, also if it is
+    /// forwarded.
     pub(crate) fn wire(
         &self,
         process: &mut P,
         from: Upid,
         name: &str,
         body: Bytes,
-        held: Option<Held>,
+        held: Option<BackpressureGuard>,
         ctx: &mut Context<P>,
     ) {
         if let Some(&index) = self.named.get(name) {
@@ -248,13 +285,18 @@ impl<P: Process> Handlers<P> {
             self.decoded(index, process, from, name, &body, ctx);
             ctx.held = None;
         } else if let Some(raw) = self.raw(name) {
+            ctx.upid().set_handler(HandlerId::RAW);
             ctx.set_sender(Some(from.clone()));
             raw(process, &from, name, body, ctx);
             ctx.set_sender(None);
         } else if let Some(to) = self.delegate(name) {
             ctx.node().send_encoded(&from, to, name, body, held);
         } else {
-            tracing::debug!(process = %ctx.upid(), message = %quoted(name), from = %quoted(&from), "no handler; dropped");
+            ctx.node().undeliverable(
+                Undeliverable::NoHandler,
+                Header { from: &from, to: ctx.upid(), name },
+                None,
+            );
         }
     }
 
@@ -267,12 +309,15 @@ impl<P: Process> Handlers<P> {
         body: &[u8],
         ctx: &mut Context<P>,
     ) {
-        if let Err(error) = self.handlers[index].wire(process, from.clone(), body, ctx) {
-            let (from, error) = (quoted(&from), quoted(&error));
-            tracing::error!(process = %ctx.upid(), message = name, %from, %error, "undecodable message dropped");
+        let (id, handler) = &self.handlers[index];
+        ctx.upid().set_handler(*id);
+        if let Err(error) = handler.wire(process, from.clone(), body, ctx) {
+            let header = Header { from: &from, to: ctx.upid(), name };
+            ctx.node().undeliverable(Undeliverable::Undecodable, header, Some(&error.reason));
         }
     }
 
+    #[cfg(feature = "http")]
     pub(crate) fn http(
         &self,
         process: &mut P,
@@ -289,4 +334,12 @@ impl<P: Process> Handlers<P> {
             None => promise.set(http::Response::new(http::StatusCode::NOT_FOUND)),
         }
     }
+}
+
+#[cold]
+fn name_collision(process: &str, message: &str, name: &str) -> ! {
+    panic!(
+        "`{process}` cannot install a handler for `{message}`, because it already handles another type with the \
+         wire name `{name}`; give one of them another name with `#[message(name = \"…\")]`"
+    )
 }

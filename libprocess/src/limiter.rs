@@ -7,11 +7,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::future::{Future, Promise};
+use crate::panic::catch_panic;
 use crate::time::Time;
 
 /// A rate limiter without bursts: it grants permits at equal intervals.
 ///
-/// It only returns how long to wait. The actor does the waiting: `let wait = self.limiter.reserve(ctx.now());
+/// It only computes the delay. The actor does the waiting: `let wait = self.limiter.reserve(ctx.now());
 /// ctx.delay(wait, …)`.
 #[derive(Clone, Debug)]
 pub struct Limiter {
@@ -20,19 +21,19 @@ pub struct Limiter {
 }
 
 impl Limiter {
-    /// Grants `permits` in each `per`, at least one.
+    /// Creates a limiter that grants `permits` permits every `per`. Zero is treated as one.
     pub fn new(permits: u32, per: Duration) -> Limiter {
         Limiter { interval: per / permits.max(1), next: Time::EPOCH }
     }
 
-    /// Takes the next permit. Returns how long to wait before using it.
+    /// Reserves the next permit, and returns how long to wait before using it.
     pub fn reserve(&mut self, now: Time) -> Duration {
         let at = self.next.max(now);
         self.next = at + self.interval;
         at - now
     }
 
-    /// Takes the next permit, unless the wait would be longer than `at_most`.
+    /// Like `reserve`, but reserves nothing and returns `None` if the wait would exceed `at_most`.
     pub fn reserve_within(&mut self, now: Time, at_most: Duration) -> Option<Duration> {
         if self.next.saturating_since(now) > at_most {
             return None;
@@ -52,7 +53,7 @@ struct JobQueue {
     starting: bool,
 }
 
-/// Runs jobs one after another. A job starts when the previous one's future is settled, with or without a value.
+/// Runs asynchronous jobs serially. A job starts once the previous job's future is settled.
 #[derive(Clone, Default)]
 pub struct Sequence(Arc<Mutex<JobQueue>>);
 
@@ -62,9 +63,10 @@ impl Sequence {
         Sequence::default()
     }
 
-    /// Appends a job. It runs at once if no other job is running, otherwise on the thread that settles the previous
-    /// one. A job of an actor should [`dispatch`](crate::Pid::dispatch) to that actor. A job is skipped if its future
-    /// was dropped before it started.
+    /// Appends a job. It runs immediately if the sequence is idle, otherwise on the thread that settles the
+    /// previous job. An actor's job should therefore [`dispatch`](crate::Pid::dispatch) to that actor. The
+    /// job is skipped if the returned future is dropped before it starts. If the job panics, its future fails and
+    /// the sequence continues.
     pub fn add<T: Send + 'static>(&self, job: impl FnOnce() -> Future<T> + Send + 'static) -> Future<T> {
         let (promise, future) = Promise::new();
         let sequence = self.clone();
@@ -73,13 +75,15 @@ impl Sequence {
                 sequence.settled();
                 return;
             }
-            job().settled(move |result| {
-                match result {
-                    Ok(value) => promise.set(value),
-                    Err(_) => drop(promise),
-                }
+            let finish = move |result| {
+                // A discarded job may still be running, so the discard is not passed on to it.
+                promise.settle(result);
                 sequence.settled();
-            });
+            };
+            match catch_panic(job) {
+                Ok(future) => future.settled(finish),
+                Err(panic) => finish(Err(panic.logged())),
+            }
         });
         self.0.lock().jobs.push_back(job);
         self.start_jobs();

@@ -1,8 +1,13 @@
-//! The links between processes: which process is notified when another one ends.
+//! The link table: which processes to notify when a process exits.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::time::Duration;
 
 use crate::upid::{Address, Upid, UpidMap, UpidSet};
+
+/// A link is closed after this much silence, to free its resources. This is far longer than the processes'
+/// own timeouts, and about as long as TCP retransmits by default.
+pub(crate) const SILENCE_LIMIT: Duration = Duration::from_secs(15 * 60);
 
 /// What is known about a node when its connection is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,7 +18,7 @@ pub(crate) enum Loss {
     Connection,
 }
 
-/// The links that processes of one node have made. Every result is sorted, so that a simulation can be replayed.
+/// The links created by one node's processes. Results are sorted, so that simulations are deterministic.
 #[derive(Default)]
 pub(crate) struct Links {
     linkers: UpidMap<UpidSet>,
@@ -32,7 +37,7 @@ impl Links {
         }
     }
 
-    /// `linkee` has ended. Removes the links to it and returns the processes that made them.
+    /// Removes all links to the exited `linkee`, and returns their linkers.
     pub(crate) fn take_linkers(&mut self, linkee: &Upid) -> Vec<Upid> {
         let Some(linkers) = self.linkers.remove(linkee) else { return Vec::new() };
         let mut linkers: Vec<Upid> = linkers.into_iter().collect();
@@ -49,20 +54,31 @@ impl Links {
         linkers
     }
 
-    /// `linker` has ended. Removes the links that it made.
+    /// Removes all links created by the exited `linker`.
     pub(crate) fn forget_linker(&mut self, linker: &Upid) {
         for linkee in self.linkees.remove(linker).unwrap_or_default() {
-            if let Some(linkers) = self.linkers.get_mut(&linkee) {
-                linkers.remove(linker);
-                if linkers.is_empty() {
-                    self.linkers.remove(&linkee);
-                    self.forget_remote(&linkee);
-                }
+            self.remove_linker_of(&linkee, linker);
+        }
+    }
+
+    pub(crate) fn remove(&mut self, linker: &Upid, linkee: &Upid) {
+        if self.linkees.get_mut(linker).is_some_and(|linkees| linkees.remove(linkee)) {
+            self.remove_linker_of(linkee, linker);
+        }
+    }
+
+    fn remove_linker_of(&mut self, linkee: &Upid, linker: &Upid) {
+        if let Some(linkers) = self.linkers.get_mut(linkee) {
+            linkers.remove(linker);
+            if linkers.is_empty() {
+                self.linkers.remove(linkee);
+                self.forget_remote(linkee);
             }
         }
     }
 
-    /// The node at `address` is lost. Removes the links to its processes and returns the processes that made them.
+    /// Removes all links to processes on the lost node at `address`, and returns each linkee with its
+    /// linkers.
     pub(crate) fn take_linkers_at(&mut self, address: Address) -> Vec<(Upid, Vec<Upid>)> {
         self.unresponsive.remove(&address);
         let linkees = self.remote.get(&address).cloned().unwrap_or_default();
@@ -79,7 +95,8 @@ impl Links {
         self.unresponsive.contains(&address)
     }
 
-    /// Records whether a node answers. If that has changed, returns the links to its processes as (linkee, linker).
+    /// Records whether a node is responsive. On a change, returns the links to its processes as (linkee,
+    /// linker).
     pub(crate) fn set_responsive(&mut self, address: Address, is_responsive: bool) -> Vec<(Upid, Upid)> {
         let has_changed = if is_responsive {
             self.unresponsive.remove(&address)

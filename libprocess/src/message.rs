@@ -1,24 +1,81 @@
-//! The `Message` trait, and the bincode codec for messages between nodes.
+//! The `Message` and `Ask` traits.
 
 use std::any::Any;
+
+use crate::codec;
 
 /// A message: a type with a wire name and a codec. The codec is used only between nodes. On the same node the value
 /// is moved.
 ///
-/// `#[derive(Serialize, Deserialize, Message)]` implements it. The wire name is then the package and type name, or
-/// the one in `#[message(name = "…")]`.
+/// Implement it with `#[derive(Serialize, Deserialize, Message)]`. See [the derive macro](macro@crate::Message) for
+/// its attributes, and [`codec`] for the encoding.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a message",
+    label = "does not implement `libprocess::Message`",
+    note = "add `#[derive(serde::Serialize, serde::Deserialize, libprocess::Message)]` to the type",
+    note = "messages are sent and received by value: write `Ping`, not `&Ping`"
+)]
 pub trait Message: Send + Sized + 'static {
     /// The wire name. It selects the handler of a message from another node.
     fn name() -> &'static str;
 
     /// Appends the encoded message to `out`.
-    fn encode(&self, out: &mut Vec<u8>);
+    ///
+    /// # Errors
+    ///
+    /// Fails if the value cannot be represented, such as a path that is not UTF-8. The message is then not sent.
+    fn encode(&self, out: &mut Vec<u8>) -> Result<(), EncodeError>;
 
-    /// Decodes a message from all of `body`.
+    /// Decodes a message from `body`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `body` is not a valid encoding of this message.
     fn decode(body: &[u8]) -> Result<Self, DecodeError>;
 }
 
-/// A message body that cannot be decoded.
+/// A message that expects a reply. See [`Context::ask`](crate::Context::ask).
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no reply type",
+    note = "add `#[message(reply = YourReply)]` below its `#[derive(Message)]`"
+)]
+pub trait Ask: Message {
+    /// The message that the receiver replies with.
+    type Reply: Message;
+}
+
+/// Standard types are messages, so that a simple reply needs no type of its own.
+macro_rules! standard_messages {
+    ($($type:ty),*) => { $(
+        impl Message for $type {
+            fn name() -> &'static str {
+                concat!("std::", stringify!($type))
+            }
+            fn encode(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+                codec::encode(self, out)
+            }
+            fn decode(body: &[u8]) -> Result<Self, DecodeError> {
+                codec::decode(Self::name(), body)
+            }
+        }
+    )* };
+}
+
+standard_messages!((), bool, i32, i64, u32, u64, usize, f64, String);
+
+/// An error from encoding a message.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct EncodeError(String);
+
+impl EncodeError {
+    /// Creates an error that says why the value cannot be encoded.
+    pub fn new(reason: impl ToString) -> EncodeError {
+        EncodeError(reason.to_string())
+    }
+}
+
+/// An error from decoding a message body.
 #[derive(Debug, thiserror::Error)]
 #[error("could not decode `{message}`: {reason}")]
 pub struct DecodeError {
@@ -29,7 +86,7 @@ pub struct DecodeError {
 }
 
 impl DecodeError {
-    /// An error in a body of the message with this wire name.
+    /// Creates an error for the message with the wire name `message`.
     pub fn new(message: impl Into<String>, reason: impl ToString) -> DecodeError {
         DecodeError { message: message.into(), reason: reason.to_string() }
     }
@@ -38,7 +95,7 @@ impl DecodeError {
 /// A message with its type erased.
 pub(crate) trait AnyMessage: Any + Send {
     fn wire_name(&self) -> &'static str;
-    fn encode_into(&self, out: &mut Vec<u8>);
+    fn encode_into(&self, out: &mut Vec<u8>) -> Result<(), EncodeError>;
     fn into_any(self: Box<Self>) -> Box<dyn Any + Send>;
 }
 
@@ -46,148 +103,10 @@ impl<M: Message> AnyMessage for M {
     fn wire_name(&self) -> &'static str {
         M::name()
     }
-    fn encode_into(&self, out: &mut Vec<u8>) {
-        self.encode(out);
+    fn encode_into(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        self.encode(out)
     }
     fn into_any(self: Box<Self>) -> Box<dyn Any + Send> {
         self
-    }
-}
-
-/// The bincode codec for `#[derive(Message)]` and for the frames of links.
-///
-/// bincode is no longer maintained. So it is used only here, and only between running nodes, never for data on disk.
-pub mod codec {
-    use super::DecodeError;
-    use serde::Serialize;
-    use serde::de::DeserializeOwned;
-
-    /// Limits the memory that a peer can make this node allocate while decoding.
-    const LIMIT: usize = 64 << 20;
-
-    fn config() -> impl bincode::config::Config {
-        bincode::config::standard().with_limit::<LIMIT>()
-    }
-
-    /// Appends the encoded `value`. If serde refuses it (a map of unknown length), `out` does not change.
-    pub fn encode<T: Serialize>(value: &T, out: &mut Vec<u8>) {
-        let start = out.len();
-        let mut writer = VecWriter(out);
-        if let Err(error) = bincode::serde::encode_into_writer(value, &mut writer, config()) {
-            tracing::error!(%error, kind = std::any::type_name::<T>(), "a message cannot be encoded");
-            out.truncate(start);
-        }
-    }
-
-    /// Decodes a message from this or another version of its type. Fields that are missing at the end become zero,
-    /// empty or `None`. Additional bytes at the end are ignored.
-    ///
-    /// # Errors
-    /// If `body` is invalid, or ends in the middle of a field.
-    pub fn decode<T: DeserializeOwned>(name: &str, body: &[u8]) -> Result<T, DecodeError> {
-        let decoded = match bincode::serde::decode_from_slice(body, config()) {
-            Err(bincode::error::DecodeError::UnexpectedEnd { .. }) => {
-                bincode::serde::decode_from_reader(Shorter { body, absent: 0 }, config())
-            }
-            decoded => decoded.map(|(value, _)| value),
-        };
-        decoded.map_err(|error| DecodeError::new(name, error))
-    }
-
-    /// The most bytes that missing fields may take. Limits what a node allocates for a body that ends with the length
-    /// of a long list.
-    const ABSENT_MAX: usize = 64;
-
-    /// A body followed by zeros, which bincode reads as zero, empty or `None`.
-    struct Shorter<'a> {
-        body: &'a [u8],
-        absent: usize,
-    }
-
-    impl bincode::de::read::Reader for Shorter<'_> {
-        fn read(&mut self, out: &mut [u8]) -> Result<(), bincode::error::DecodeError> {
-            if let Some((field, rest)) = self.body.split_at_checked(out.len()) {
-                out.copy_from_slice(field);
-                self.body = rest;
-                return Ok(());
-            }
-            self.absent += out.len();
-            if !self.body.is_empty() || self.absent > ABSENT_MAX {
-                let additional = out.len() - self.body.len();
-                return Err(bincode::error::DecodeError::UnexpectedEnd { additional });
-            }
-            out.fill(0);
-            Ok(())
-        }
-    }
-
-    /// Appends an encoded value of one of this crate's types.
-    pub(crate) fn append<T: bincode::Encode>(value: &T, out: &mut Vec<u8>) {
-        // Cannot fail: the type is known and the vector grows.
-        let _ = bincode::encode_into_writer(value, VecWriter(out), config());
-    }
-
-    /// Decodes a value that borrows from `bytes`. Also returns the number of bytes read.
-    pub(crate) fn borrow<'a, T: bincode::BorrowDecode<'a, ()>>(
-        bytes: &'a [u8],
-    ) -> Result<(T, usize), String> {
-        bincode::borrow_decode_from_slice(bytes, config()).map_err(|error| error.to_string())
-    }
-
-    struct VecWriter<'a>(&'a mut Vec<u8>);
-
-    impl bincode::enc::write::Writer for VecWriter<'_> {
-        fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
-            self.0.extend_from_slice(bytes);
-            Ok(())
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde::{Deserialize, Serialize};
-
-    use super::codec;
-
-    #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct Older {
-        name: String,
-        n: u64,
-    }
-
-    #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct Newer {
-        name: String,
-        n: u64,
-        list: Vec<u64>,
-        text: Option<String>,
-        share: f64,
-    }
-
-    fn encoded(value: &impl Serialize) -> Vec<u8> {
-        let mut out = Vec::new();
-        codec::encode(value, &mut out);
-        out
-    }
-
-    #[test]
-    fn fields_at_the_end_may_be_missing_or_unknown() {
-        let older = Older { name: "a".into(), n: 300 };
-        let newer = Newer { name: "a".into(), n: 300, list: vec![7], text: Some("b".into()), share: 0.5 };
-        assert_eq!(codec::decode::<Older>("Older", &encoded(&newer)).unwrap(), older);
-        let read: Newer = codec::decode("Newer", &encoded(&older)).unwrap();
-        assert_eq!(read, Newer { list: Vec::new(), text: None, share: 0.0, ..newer });
-    }
-
-    #[test]
-    fn a_message_that_ends_within_a_field_is_refused() {
-        let whole = encoded(&Older { name: "abc".into(), n: 300 });
-        for end in [2, 3, whole.len() - 1] {
-            assert!(codec::decode::<Older>("Older", &whole[..end]).is_err(), "{end} bytes");
-        }
-        // The length of a list, without the list.
-        let endless = encoded(&("a", 300u64, 50_000_000u64));
-        assert!(codec::decode::<Newer>("Newer", &endless).is_err());
     }
 }

@@ -1,14 +1,14 @@
-//! The limit of open files. Each connection needs a file descriptor.
+//! Manages `RLIMIT_NOFILE`, since each connection needs a file descriptor. See getrlimit(2).
 
 use std::sync::OnceLock;
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
 
-/// The limit before it was raised.
+/// The soft limit before it was raised.
 static ORIGINAL: OnceLock<Option<u64>> = OnceLock::new();
 
-/// Raises this program's limit of open files to the system's maximum. Call it when the program starts, because a node
-/// reads the limit when it starts.
+/// Raises the soft `RLIMIT_NOFILE` to the hard limit. Call this before starting a node, which reads the limit
+/// at startup.
 pub fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
@@ -17,8 +17,8 @@ pub fn raise_limit() {
     }
 }
 
-/// Gives a child process the limit that this program was started with. Some programs close every possible file
-/// descriptor one by one, others cannot use more than 1,024.
+/// Restores the original soft `RLIMIT_NOFILE` for the process with PID `child`. Some programs loop over every
+/// possible file descriptor, and others cannot handle more than 1,024.
 pub fn restore_limit_of(child: u32) {
     let pid = i32::try_from(child).ok().and_then(Pid::from_raw);
     if let (Some(pid), Some(current)) = (pid, ORIGINAL.get()) {

@@ -1,16 +1,57 @@
-//! Catches panics of user code, so that they end only their own process.
+//! Catches panics in user code, so that a panic terminates only its own process.
 
+use std::any::Any;
+use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Runs `step`. If it panics, returns the panic's text; its process must not run again.
-pub(crate) fn catch_panic<R>(step: impl FnOnce() -> R) -> Result<R, String> {
-    catch_unwind(AssertUnwindSafe(step)).map_err(|payload| {
-        payload
-            .downcast_ref::<&str>()
-            .map(|text| (*text).to_owned())
-            .or_else(|| payload.downcast_ref::<String>().cloned())
-            .unwrap_or_else(|| "a panic without text".to_owned())
-    })
+use crate::future::FutureError;
+
+/// The message of a caught panic.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Panic(pub(crate) String);
+
+impl Panic {
+    #[cold]
+    pub(crate) fn caught(payload: Box<dyn Any + Send>) -> Panic {
+        let text = payload.downcast_ref::<&str>().copied();
+        let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
+        let panic = Panic(text.unwrap_or("a panic without a message").to_owned());
+        let _ = FIRST_CAUGHT.try_with(|first| _ = first.borrow_mut().get_or_insert_with(|| panic.clone()));
+        panic
+    }
+
+    /// Logs a panic that terminates no process, because nobody may be waiting for its future.
+    pub(crate) fn logged(self) -> FutureError {
+        tracing::error!(panic = %self, "the computation of a future panicked");
+        self.into()
+    }
+
+    /// Continues to unwind, without calling the panic hook again.
+    pub(crate) fn resume(self) -> ! {
+        std::panic::resume_unwind(Box::new(self.0))
+    }
+}
+
+impl From<Panic> for FutureError {
+    fn from(panic: Panic) -> FutureError {
+        FutureError::Panicked(panic.0)
+    }
+}
+
+thread_local! {
+    static FIRST_CAUGHT: RefCell<Option<Panic>> = const { RefCell::new(None) };
+}
+
+/// Returns the first panic that was caught on this thread since the last call. A simulation runs all user code on
+/// its own thread, so no panic escapes it.
+pub(crate) fn take_caught() -> Option<Panic> {
+    FIRST_CAUGHT.take()
+}
+
+/// Runs `step`, and returns the panic message if it panics. The process that panicked must not run again.
+pub(crate) fn catch_panic<R>(step: impl FnOnce() -> R) -> Result<R, Panic> {
+    catch_unwind(AssertUnwindSafe(step)).map_err(Panic::caught)
 }
 
 /// Drops a value whose destructor may be user code and panic.

@@ -2,48 +2,64 @@
 
 use std::any::Any;
 
+use crate::activity::{self, HandlerId};
 use crate::context::Context;
 use crate::event::{Event, WireMessage};
+use crate::exit::ExitReason;
 use crate::handlers::Handlers;
-use crate::quoted::quoted;
+use crate::mailbox::Mailbox;
+use crate::node::NodeInner;
+use crate::panic::catch_panic;
+use crate::trace;
+use crate::undeliverable::{Header, Undeliverable};
 use crate::upid::Upid;
 
-/// An actor. It owns its state and handles one event at a time.
+/// An actor: it owns its state and handles one event at a time.
 ///
-/// A handler runs to completion and must not block. Slow work goes through the [`Context`], and its result comes back
-/// as another event. A handler that panics ends only its own process.
+/// Handlers run to completion and must not block. Offload slow work through the [`Context`], which delivers
+/// the result as another event. A panic in a handler terminates only that process.
+#[diagnostic::on_unimplemented(note = "add `impl libprocess::Process for {Self} {{}}`")]
 pub trait Process: Sized + Send + 'static {
+    /// The capacity of this process's mailbox.
+    const MAILBOX: Mailbox = Mailbox::Unbounded;
+
     /// Runs before the first event. Call `install` and `route` here.
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         let _ = ctx;
     }
 
-    /// Runs when the process is terminated, not when it panics.
+    /// Called when the process is terminated. Not called after a panic.
     fn finalize(&mut self, ctx: &mut Context<Self>) {
         let _ = ctx;
     }
 
-    /// A linked process has exited or does not exist, or its node refuses connections or has restarted. The link is
-    /// removed.
+    /// Called when a linked process has exited or does not exist, or its node refuses connections or has
+    /// restarted. The link is removed. Also called when a [child](Context::spawn_child) has exited.
+    /// [`Context::exit_reason`] says why.
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         let _ = (pid, ctx);
     }
 
-    /// The connection to the node of a linked process was closed, could not be opened in time, or was silent for 15
-    /// minutes. The link is removed, and messages may be lost. The process may still run: link again to find out. By
-    /// default this calls [`exited`](Self::exited).
+    /// Called when the connection to a linked process's node closes, times out while connecting, or is silent
+    /// for 15 minutes. The link is removed, and messages may have been lost. The process may still be
+    /// running; link again to find out.
+    ///
+    /// The default implementation calls [`exited`](Self::exited).
     fn connection_lost(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         self.exited(pid, ctx);
     }
 
-    /// Nothing has come from the node of a linked process for 4 s. It may be stalled, cut off or dead, so this is no
-    /// reason to give up work. The link and the connection stay, and messages are queued. Also called after
-    /// [`Context::link`] to a node that is unresponsive already.
+    /// Called when nothing has been received from a linked process's node for 4 s, and after
+    /// [`Context::link`] to a node that is already unresponsive.
+    ///
+    /// The node may be stalled, partitioned or dead, so this alone is no reason to abandon work. The link and
+    /// the connection are kept, and messages are queued.
     fn unresponsive(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         let _ = (pid, ctx);
     }
 
-    /// The node of a linked process was [`unresponsive`](Self::unresponsive), and answers again.
+    /// Called when the node of a linked process responds again after being
+    /// [`unresponsive`](Self::unresponsive).
     fn responsive(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         let _ = (pid, ctx);
     }
@@ -56,12 +72,13 @@ pub(crate) enum Flow {
     Terminate,
 }
 
-/// A process with its context and handlers. Its type is erased.
+/// A type-erased process with its context and handlers.
 pub(crate) trait AnyCell: Send {
     fn upid(&self) -> &Upid;
     fn initialize(&mut self) -> Flow;
     fn serve(&mut self, event: Event) -> Flow;
-    fn finalize(&mut self);
+    /// Returns why the process exits.
+    fn finalize(&mut self) -> ExitReason;
     /// The process itself, for tests that run a simulation.
     fn process(&mut self) -> &mut dyn Any;
 }
@@ -77,12 +94,54 @@ impl<P: Process> ProcessCell<P> {
         ProcessCell { process, ctx, handlers: Handlers::default() }
     }
 
+    fn handle(&mut self, event: Event) -> Flow {
+        self.ctx.upid().set_handler(HandlerId::DISPATCH);
+        match event {
+            Event::Message { from, message } => {
+                self.handlers.message(&mut self.process, from, message, &mut self.ctx);
+            }
+            Event::Wire(message) => {
+                let WireMessage { from, name, body, held } = *message;
+                if !self.ctx.accepts_from(&from) {
+                    let header = Header { from: &from, to: self.ctx.upid(), name: &name };
+                    self.ctx.node().undeliverable(Undeliverable::SenderRefused, header, None);
+                    return Flow::Continue;
+                }
+                self.handlers.wire(&mut self.process, from, &name, body, held, &mut self.ctx);
+            }
+            Event::Call(call) => {
+                let process: &mut dyn Any = &mut self.process;
+                call(process, &mut self.ctx);
+            }
+            Event::Names(answer) => answer.set(self.handlers.names()),
+            Event::Exited(pid, reason) => {
+                self.ctx.upid().set_handler(HandlerId::EXITED);
+                let notify =
+                    if *reason == ExitReason::ConnectionLost { P::connection_lost } else { P::exited };
+                self.ctx.exit_reason = Some(reason);
+                notify(&mut self.process, &pid, &mut self.ctx);
+                self.ctx.exit_reason = None;
+            }
+            Event::Unresponsive(pid) => self.process.unresponsive(&pid, &mut self.ctx),
+            Event::Responsive(pid) => self.process.responsive(&pid, &mut self.ctx),
+            #[cfg(feature = "http")]
+            Event::Http { request, route, answer } => {
+                self.ctx.upid().set_handler(HandlerId::HTTP);
+                self.handlers.http(&mut self.process, *request, &route, answer, &mut self.ctx);
+            }
+            // `observe` has unwrapped these.
+            Event::Traced(_) | Event::Mailbox => {}
+            Event::Terminate => return Flow::Terminate,
+        }
+        self.after_step()
+    }
+
     #[inline]
     fn after_step(&mut self) -> Flow {
         if let Some(installed) = self.ctx.take_installed() {
             self.handlers.extend(installed);
         }
-        if self.ctx.is_ending() { Flow::Terminate } else { Flow::Continue }
+        if self.ctx.ending.is_some() { Flow::Terminate } else { Flow::Continue }
     }
 }
 
@@ -97,41 +156,38 @@ impl<P: Process> AnyCell for ProcessCell<P> {
     }
 
     fn serve(&mut self, event: Event) -> Flow {
-        match event {
-            Event::Message { from, message } => {
-                self.handlers.message(&mut self.process, from, message, &mut self.ctx);
-            }
-            Event::Wire(message) => {
-                let WireMessage { from, name, body, held } = *message;
-                if !self.ctx.accepts_from(&from) {
-                    let (from, name) = (quoted(&from), quoted(&*name));
-                    tracing::warn!(process = %self.ctx.upid(), %from, message = %name, "the sender is not the expected one; message dropped");
-                    return Flow::Continue;
-                }
-                self.handlers.wire(&mut self.process, from, &name, body, held, &mut self.ctx);
-            }
-            Event::Call(call) => {
-                let process: &mut dyn Any = &mut self.process;
-                call(process, &mut self.ctx);
-            }
-            Event::Names(answer) => answer.set(self.handlers.names()),
-            Event::Exited(pid) => self.process.exited(&pid, &mut self.ctx),
-            Event::ConnectionLost(pid) => self.process.connection_lost(&pid, &mut self.ctx),
-            Event::Unresponsive(pid) => self.process.unresponsive(&pid, &mut self.ctx),
-            Event::Responsive(pid) => self.process.responsive(&pid, &mut self.ctx),
-            Event::Http { request, route, answer } => {
-                self.handlers.http(&mut self.process, *request, &route, answer, &mut self.ctx);
-            }
-            Event::Terminate => return Flow::Terminate,
+        let is_plain = !matches!(event, Event::Traced(_) | Event::Mailbox);
+        if is_plain && !trace::is_enabled() && !self.ctx.node().recorder.is_on() {
+            return self.handle(event);
         }
-        self.after_step()
+        let (node, upid) = (self.ctx.node().clone(), self.ctx.upid().clone());
+        observe(&node, &upid, event, &mut |event| self.handle(event))
     }
 
-    fn finalize(&mut self) {
-        self.process.finalize(&mut self.ctx);
+    fn finalize(&mut self) -> ExitReason {
+        self.ctx.upid().set_handler(HandlerId::FINALIZE);
+        // Set first, so that `fail` can still change the reason, but `terminate_self` cannot.
+        self.ctx.ending.get_or_insert_with(|| Box::new(ExitReason::Terminated));
+        match catch_panic(|| self.process.finalize(&mut self.ctx)) {
+            Ok(()) => self.ctx.ending.take().map_or(ExitReason::Terminated, |reason| *reason),
+            Err(panic) => panic.into(),
+        }
     }
 
     fn process(&mut self) -> &mut dyn Any {
         &mut self.process
     }
+}
+
+/// Handles an event that is traced or recorded, or that comes from a bounded mailbox.
+fn observe(node: &NodeInner, upid: &Upid, event: Event, handle: &mut dyn FnMut(Event) -> Flow) -> Flow {
+    let (parent, event) = upid.open(event).untraced();
+    let _scope = trace::Scope::enter(upid, &event, parent);
+    let recorded =
+        node.recorder.is_on().then(|| (activity::Flow::of(upid, &event), node.environment().now()));
+    let flow = handle(event);
+    if let Some((flow, started)) = recorded {
+        node.recorder.record(&flow, started, node.environment().now());
+    }
+    flow
 }

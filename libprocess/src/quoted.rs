@@ -1,13 +1,13 @@
-//! Shortens text from clients and peers for errors and log lines.
+//! Truncates untrusted text for error messages and logs.
 
 use std::fmt::{self, Display, Write};
 
-/// The most characters that [`quoted`] shows.
+/// Maximum number of characters that [`quoted`] displays.
 pub const QUOTED_MAX: usize = 200;
 
-/// The first [`QUOTED_MAX`] characters of a text, followed by `…` if there are more.
+/// Displays at most [`QUOTED_MAX`] characters of `text`, followed by `…` if it was truncated.
 ///
-/// Use it in errors and log lines for all text from clients and peers. Otherwise one long request could fill the log.
+/// Use it for all client and peer input in errors and logs, so that one long request cannot flood the log.
 ///
 /// ```
 /// use libprocess::quoted;
@@ -25,20 +25,20 @@ pub struct Quoted<'a, T: ?Sized>(&'a T);
 
 impl<T: Display + ?Sized> Display for Quoted<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut beginning = Beginning { out: f, left: QUOTED_MAX, is_cut: false };
+        let mut beginning = TruncatingWriter { out: f, left: QUOTED_MAX, is_cut: false };
         let written = write!(beginning, "{}", self.0);
         if beginning.is_cut { f.write_char('…') } else { written }
     }
 }
 
 /// Writes the first characters, then returns an error, so that the rest is not even formatted.
-struct Beginning<'a, 'b> {
+struct TruncatingWriter<'a, 'b> {
     out: &'a mut fmt::Formatter<'b>,
     left: usize,
     is_cut: bool,
 }
 
-impl Write for Beginning<'_, '_> {
+impl Write for TruncatingWriter<'_, '_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         match text.char_indices().nth(self.left) {
             Some((end, _)) => {

@@ -1,4 +1,4 @@
-//! Addresses about which something was found out lately.
+//! A bounded set of addresses with expiry.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -8,23 +8,23 @@ use tokio::time::Instant;
 
 use crate::upid::Address;
 
-/// The most addresses that are remembered. Limited, because any client can name addresses.
+/// Maximum number of entries. Bounded because clients control the addresses.
 const MAX_ADDRESSES: usize = 16 << 10;
 
-/// A set of addresses. Each leaves it after a time.
+/// A set of addresses, each with a time to live.
 #[derive(Debug, Default)]
 pub(crate) struct RecentAddresses(Mutex<HashMap<Address, Instant>>);
 
 impl RecentAddresses {
-    /// Adds an address. One that is there already does not stay longer.
-    pub(crate) fn add(&self, address: Address, stays: Duration) {
+    /// Adds an address, unless the set is full. Does not extend the TTL of an existing entry.
+    pub(crate) fn add(&self, address: Address, ttl: Duration) {
         let mut all = self.0.lock();
         let now = Instant::now();
         if all.len() >= MAX_ADDRESSES {
             all.retain(|_, until| *until > now);
         }
         if all.get(&address).is_none_or(|until| *until <= now) && all.len() < MAX_ADDRESSES {
-            all.insert(address, now + stays);
+            all.insert(address, now + ttl);
         }
     }
 

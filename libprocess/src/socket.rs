@@ -7,22 +7,22 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsStream;
-use tokio_rustls::rustls::pki_types::CertificateDer;
 
-/// A connection to another node or to a client.
+/// A connection to another node or a client.
 ///
-/// After writing, flush it: TLS keeps what the kernel does not take at once.
+/// Flush after writing, because TLS buffers whatever the kernel does not accept immediately.
 #[derive(Debug)]
 pub(crate) enum Socket {
     Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
+    #[cfg(feature = "tls")]
+    Tls(Box<tokio_rustls::TlsStream<TcpStream>>),
 }
 
 impl Socket {
     pub(crate) fn tcp(&self) -> &TcpStream {
         match self {
             Socket::Plain(stream) => stream,
+            #[cfg(feature = "tls")]
             Socket::Tls(stream) => stream.get_ref().0,
         }
     }
@@ -31,11 +31,12 @@ impl Socket {
         matches!(self, Socket::Plain(_))
     }
 
-    /// The certificate that the other end has shown. Only a node that checks certificates asks its clients for one.
-    pub(crate) fn certificate(&self) -> Option<&CertificateDer<'static>> {
+    /// Returns the peer's certificate. A node requests client certificates only if it verifies them.
+    pub(crate) fn certificate(&self) -> Option<&[u8]> {
         match self {
             Socket::Plain(_) => None,
-            Socket::Tls(stream) => stream.get_ref().1.peer_certificates()?.first(),
+            #[cfg(feature = "tls")]
+            Socket::Tls(stream) => stream.get_ref().1.peer_certificates()?.first().map(|der| &der[..]),
         }
     }
 }
@@ -44,9 +45,10 @@ impl AsyncRead for Socket {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Socket::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
+            #[cfg(feature = "tls")]
             Socket::Tls(stream) => match Pin::new(stream).poll_read(cx, buf) {
-                // The other end was killed, and has not ended TLS. Requests and frames have lengths, so what is
-                // incomplete is noticed without it.
+                // The peer closed without `close_notify`, for example because it was killed. Requests and
+                // frames are length-delimited, so truncation is detected anyway.
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     Poll::Ready(Ok(()))
                 }
@@ -60,6 +62,7 @@ impl AsyncWrite for Socket {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Socket::Plain(stream) => Pin::new(stream).poll_write(cx, buf),
+            #[cfg(feature = "tls")]
             Socket::Tls(stream) => Pin::new(stream).poll_write(cx, buf),
         }
     }
@@ -67,6 +70,7 @@ impl AsyncWrite for Socket {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Socket::Plain(stream) => Pin::new(stream).poll_flush(cx),
+            #[cfg(feature = "tls")]
             Socket::Tls(stream) => Pin::new(stream).poll_flush(cx),
         }
     }
@@ -74,12 +78,13 @@ impl AsyncWrite for Socket {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Socket::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
+            #[cfg(feature = "tls")]
             Socket::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }
 }
 
-/// The IP address of the other end of a connection, or a loopback address if it is on this machine.
+/// Returns the peer's IP address, or the loopback address if the peer is on this machine.
 pub(crate) fn client_ip(stream: &TcpStream) -> Option<IpAddr> {
     let (peer, own) =
         (stream.peer_addr().ok()?.ip().to_canonical(), stream.local_addr().ok()?.ip().to_canonical());

@@ -1,7 +1,9 @@
-//! Socket options that decide how long a TCP connection outlives a network outage, and how soon it recovers. See tcp(7).
+//! Socket options that control how long a TCP connection survives a network outage, and how soon it recovers.
+//! See tcp(7).
 //!
-//! The kernel doubles the retransmission timeout (RTO) after each loss. By default a connection that was cut for 52 s
-//! therefore recovers only after 102 s, when its peer has been given up. So the RTO is capped.
+//! The kernel doubles the retransmission timeout (RTO) after each loss. By default, a connection that was cut
+//! for 52 s therefore recovers only after 102 s, by which time its peer is considered lost. The RTO is capped
+//! to avoid this.
 
 use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
@@ -11,13 +13,13 @@ use tokio::net::TcpStream;
 
 /// From `linux/tcp.h`, since Linux 6.15.
 const TCP_RTO_MAX_MS: c_int = 44;
-/// The longest pause between two retransmissions. An outage of a minute is over before an agent's 75 s are.
+/// The RTO cap. It lets a connection recover from a one-minute outage within the 75 s agent timeout.
 const RTO_MAX: Duration = Duration::from_secs(10);
-/// The same for links, on kernels that have [`TCP_RTO_MAX_MS`].
+/// The RTO cap for links, on kernels that support [`TCP_RTO_MAX_MS`].
 const LINK_RTO_MAX: Duration = Duration::from_secs(2);
 
-/// For a connection without keepalives of its own: it is closed after about 90 s in which the peer's kernel does not
-/// answer. The kernel of a stalled process still does.
+/// Configures a connection that has no application-level keepalive. It closes once the peer's kernel has been
+/// silent for about 90 s. The kernel of a stalled process still responds.
 pub(crate) fn tolerate_outages(stream: &TcpStream) {
     let fd = stream.as_raw_fd();
     enable_keepalive(fd, 15, 5, 15);
@@ -25,7 +27,8 @@ pub(crate) fn tolerate_outages(stream: &TcpStream) {
     set_millis(fd, TCP_RTO_MAX_MS, RTO_MAX);
 }
 
-/// For a request that its client can repeat elsewhere: the connection is closed within 8 s of an outage.
+/// Configures a connection for a request that the client can retry elsewhere. It closes within 8 s of an
+/// outage.
 pub(crate) fn fail_fast(stream: &TcpStream) {
     let fd = stream.as_raw_fd();
     enable_keepalive(fd, 2, 1, 3);
@@ -40,17 +43,19 @@ pub(crate) struct LinkRetransmission {
 }
 
 impl LinkRetransmission {
-    /// Makes the kernel retransmit for `limit`.
+    /// Sets `TCP_USER_TIMEOUT` to `limit`, so that the kernel keeps retransmitting for that long. See tcp(7).
     pub(crate) fn new(stream: &TcpStream, limit: Duration) -> LinkRetransmission {
         let fd = stream.as_raw_fd();
         set_millis(fd, libc::TCP_USER_TIMEOUT, limit);
         LinkRetransmission { fd, limit, has_rto_max: set_millis(fd, TCP_RTO_MAX_MS, LINK_RTO_MAX) }
     }
 
-    /// Call this every second or more often while the peer is silent, and with `None` when it answers again.
+    /// Reports how long the peer has been silent. Call this at least once a second during the silence, and
+    /// with `None` when the peer responds again.
     ///
-    /// Older kernels have no option for the RTO, but never set their timer beyond `TCP_USER_TIMEOUT`
-    /// (`tcp_clamp_rto_to_user_timeout`, Linux 4.19). A timeout that stays [`RTO_MAX`] ahead is never reached, and caps the RTO.
+    /// Older kernels cannot cap the RTO, but never set the retransmission timer beyond `TCP_USER_TIMEOUT`
+    /// (`tcp_clamp_rto_to_user_timeout`, Linux 4.19). A timeout that is kept [`RTO_MAX`] ahead never expires,
+    /// and so acts as a cap.
     pub(crate) fn set_silence(&self, silence: Option<Duration>) {
         if !self.has_rto_max {
             set_millis(self.fd, libc::TCP_USER_TIMEOUT, silence.map_or(self.limit, |it| it + RTO_MAX));
@@ -69,7 +74,7 @@ fn set_millis(fd: RawFd, option: c_int, time: Duration) -> bool {
     set(fd, libc::IPPROTO_TCP, option, c_int::try_from(time.as_millis()).unwrap_or(c_int::MAX))
 }
 
-/// False if the kernel refuses the option. The connection works without it.
+/// Calls setsockopt(2). Returns false if the kernel rejects the option, which is not fatal.
 fn set(fd: RawFd, level: c_int, option: c_int, value: c_int) -> bool {
     let size = size_of::<c_int>() as libc::socklen_t;
     // SAFETY: the kernel only reads `size` bytes from `value`, which lives until the call returns.

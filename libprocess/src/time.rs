@@ -48,7 +48,7 @@ impl Time {
 
 impl Add<Duration> for Time {
     type Output = Time;
-    /// Stops at the last possible time, because `Duration::MAX` is a valid timeout.
+    /// Saturates, because `Duration::MAX` is a valid timeout.
     fn add(self, after: Duration) -> Time {
         Time(self.0.saturating_add(after.as_nanos().min(u128::from(u64::MAX)) as u64))
     }

@@ -1,8 +1,8 @@
-//! Counts the messages of each connection that no process has handled yet.
+//! Per-connection backpressure, based on the messages that no process has handled yet.
 //!
-//! A process's queue has no limit. So that a peer cannot fill it without end, a connection is not read while too many
-//! of its messages wait; then the peer's own buffers fill. While all connections together have too many, the limit
-//! for each is lower. Messages within a node are not counted.
+//! Process queues are unbounded. To stop a peer from filling one indefinitely, reading from a connection
+//! pauses while too many of its messages are pending, so that the peer's own buffers fill up. The
+//! per-connection limit is lower while the shared budget is exceeded. Local messages are not counted.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -16,15 +16,15 @@ use tokio::net::TcpStream;
 
 use crate::budget::{MESSAGES, STEP};
 
-/// A connection is not read while its unhandled messages take more bytes than this. The last frame or request read
-/// may exceed the limit.
+/// Reading pauses while a connection's unhandled messages exceed this many bytes. The last frame or request
+/// read may overshoot the limit.
 const MAX: usize = 64 << 20;
-/// The limit while all connections together have too much.
-const MAX_WHEN_SHORT: usize = STEP;
-/// Reading continues at half the limit, so that it does not stop and start for every message.
+/// The reduced limit that applies while the shared budget is exceeded.
+const MAX_OVER_BUDGET: usize = STEP;
+/// Reading resumes at half the limit. The hysteresis avoids pausing and resuming for every message.
 const RESUME: usize = MAX / 2;
-const RESUME_WHEN_SHORT: usize = MAX_WHEN_SHORT / 2;
-/// Memory that a message takes besides its body.
+const RESUME_OVER_BUDGET: usize = MAX_OVER_BUDGET / 2;
+/// Per-message overhead in bytes, in addition to the body.
 const OVERHEAD: usize = 256;
 /// The longest time that the response to a connection's first message waits for its [`Delivery`] to be dropped.
 const INSPECTION_MAX: Duration = Duration::from_secs(3);
@@ -40,9 +40,9 @@ pub struct Origin {
     pub local: SocketAddr,
 }
 
-/// A message that still counts as unhandled, so that backpressure applies while a process keeps it in a queue of its
-/// own. See [`Context::take_delivery`](crate::Context::take_delivery).
-pub struct Delivery(pub(crate) Held);
+/// A guard that keeps a message counted as unhandled, so that backpressure still applies while a process
+/// holds it in its own queue. See [`Context::take_delivery`](crate::Context::take_delivery).
+pub struct Delivery(pub(crate) BackpressureGuard);
 
 impl Delivery {
     /// The message's connection. `None` if it was reset before its addresses could be read.
@@ -97,20 +97,21 @@ impl Unhandled {
     }
 
     /// Counts a message with a body of `body` bytes until the returned value is dropped.
-    pub(crate) fn hold(self: &Arc<Self>, body: usize) -> Held {
+    pub(crate) fn hold(self: &Arc<Self>, body: usize) -> BackpressureGuard {
         let size = body + OVERHEAD;
         let before = self.bytes.fetch_add(size, Ordering::Relaxed);
         MESSAGES.change(before, before + size);
-        Held { of: self.clone(), size }
+        BackpressureGuard { of: self.clone(), size }
     }
 
-    /// Whether to stop reading the connection for now.
+    /// Returns whether reading from the connection must pause.
     pub(crate) fn is_full(&self) -> bool {
         let bytes = self.bytes.load(Ordering::Relaxed);
-        bytes > MAX || bytes > MAX_WHEN_SHORT && MESSAGES.is_over()
+        bytes > MAX || bytes > MAX_OVER_BUDGET && MESSAGES.is_exceeded()
     }
 
-    /// If it is full, waits until it is half empty. Only the connection's reader may wait.
+    /// If the connection is over its limit, waits until it is down to half. Only the connection's reader may
+    /// wait.
     pub(crate) async fn wait_for_room(&self) {
         if !self.is_full() {
             return;
@@ -119,25 +120,25 @@ impl Unhandled {
             // Registered before the check, so that no wake-up is missed.
             self.reader.register(cx.waker());
             let bytes = self.bytes.load(Ordering::Relaxed);
-            let room = bytes <= RESUME_WHEN_SHORT || bytes <= RESUME && !MESSAGES.is_over();
+            let room = bytes <= RESUME_OVER_BUDGET || bytes <= RESUME && !MESSAGES.is_exceeded();
             if room { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
     }
 }
 
-/// A counted message. Dropped when the message is handled, or with the queue it waits in.
-pub(crate) struct Held {
+/// Counts one message as unhandled. Dropped when the message is handled or its queue is dropped.
+pub(crate) struct BackpressureGuard {
     of: Arc<Unhandled>,
     size: usize,
 }
 
-impl Drop for Held {
+impl Drop for BackpressureGuard {
     fn drop(&mut self) {
         let before = self.of.bytes.fetch_sub(self.size, Ordering::Relaxed);
         let after = before - self.size;
         MESSAGES.change(before, after);
-        let has_room = [RESUME, RESUME_WHEN_SHORT].iter().any(|resume| before > *resume && after <= *resume);
+        let has_room = [RESUME, RESUME_OVER_BUDGET].iter().any(|resume| before > *resume && after <= *resume);
         if has_room || after == 0 && self.of.is_inspected.load(Ordering::SeqCst) {
             self.of.reader.wake();
         }
@@ -173,8 +174,8 @@ mod tests {
         });
         assert_eq!(unhandled.bytes.load(Ordering::Relaxed), 0);
 
-        // The limit is lower while all connections together have too much.
-        let few = unhandled.hold(MAX_WHEN_SHORT);
+        // The limit is lower while the shared budget is exceeded.
+        let few = unhandled.hold(MAX_OVER_BUDGET);
         assert!(!unhandled.is_full());
         let others: Vec<_> = (0..20).map(|_| Arc::new(Unhandled::default()).hold(MAX)).collect();
         assert!(unhandled.is_full());

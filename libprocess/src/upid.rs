@@ -3,33 +3,44 @@
 use std::borrow::Borrow;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
-use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher, RandomState};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::marker::PhantomData;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::str::FromStr;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, OnceLock, Weak};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::activity::HandlerId;
 use crate::context::Context;
-use crate::event::Event;
+use crate::event::{Event, QueueContents};
+use crate::exit::ExitReason;
 use crate::future::{Future, Promise};
 use crate::host::Arena;
+use crate::mailbox::{BoundedMailbox, Mailbox};
 use crate::node::{NodeInner, SpawnError};
+use crate::panic::{catch_panic, discard};
 use crate::process::Process;
+use crate::undeliverable::Undeliverable;
 
 /// The address at which other nodes reach a node.
 pub type Address = SocketAddr;
 
-/// The address in a reference to no process.
+/// The placeholder address of an anonymous `Upid`.
 pub(crate) const NOWHERE: Address = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
-/// A reference to a process on any node, by id and address. Its text form is `id@ip:port`.
+/// An untyped PID: a reference to a process on any node, written `id@ip:port`. Corresponds to `process::UPID`
+/// in Apache's libprocess.
 ///
-/// Cloning is cheap. Two references are equal if id and address are equal. A sender that only
-/// [claims](Upid::claimed_from) to be a process never equals that process, so comparing a sender with the expected
-/// process is a security check. A reference may outlive its process. Messages to it are then dropped.
+/// Cloning is cheap. Two PIDs are equal if their IDs and addresses are equal, except that a merely
+/// [claimed](Upid::claimed_from) sender never equals the real process. Comparing a sender with the expected
+/// PID is therefore a security check.
+///
+/// A PID is a name. `send`, `ask`, `link` and `wait` refer to whichever process currently has that name, so a PID
+/// reaches a restarted process, on its own node as on another one. Only `dispatch` and `terminate`, which are local,
+/// stay bound to the instance that `spawn` returned.
 #[derive(Clone)]
 pub struct Upid(Arc<Inner>);
 
@@ -45,49 +56,86 @@ struct Inner {
     resolved: OnceLock<Weak<Inner>>,
 }
 
-/// Where a process of this node has its queue, and how far it has ended.
+/// The queue location and lifecycle state of a local process.
 pub(crate) struct Local {
     pub(crate) node: Weak<NodeInner>,
     pub(crate) arena: Arc<dyn Arena>,
     pub(crate) key: u64,
-    /// Set when the process must end before its next event.
+    /// Set when the process must terminate before its next event.
     pub(crate) terminating: AtomicBool,
     /// Set when the process handles no more events.
-    pub(crate) ended: AtomicBool,
-    /// Set later, when linked processes are notified and the id is free.
+    pub(crate) exited: AtomicBool,
+    /// Set after `exited`, once linked processes are notified and the ID is released.
     pub(crate) gone: AtomicBool,
-    /// Whether this process has routes or metrics in the node's tables.
+    /// Whether this process has routes, metrics, groups or children in the node's tables.
     pub(crate) listed: AtomicBool,
     /// See [`Context::inspect_connections`].
     inspects: AtomicBool,
+    /// The [`HandlerId`] of the latest handler.
+    handler: AtomicU32,
+    n_drops: AtomicU64,
+    mailbox: Option<Box<BoundedMailbox>>,
+    pub(crate) parent: Option<Parent>,
+}
+
+/// The process whose exit terminates a child.
+pub(crate) struct Parent {
+    pub(crate) upid: Upid,
+    /// Whether the parent's `exited` is called when the child exits.
+    pub(crate) is_notified: bool,
 }
 
 impl Local {
-    pub(crate) fn new(node: Weak<NodeInner>, arena: Arc<dyn Arena>, key: u64) -> Local {
+    pub(crate) fn new(
+        node: Weak<NodeInner>,
+        arena: Arc<dyn Arena>,
+        mailbox: Mailbox,
+        parent: Option<Parent>,
+    ) -> Local {
         let no = || AtomicBool::new(false);
-        Local { node, arena, key, terminating: no(), ended: no(), gone: no(), listed: no(), inspects: no() }
+        Local {
+            node,
+            key: arena.reserve(),
+            arena,
+            terminating: no(),
+            exited: no(),
+            gone: no(),
+            listed: no(),
+            inspects: no(),
+            handler: AtomicU32::new(0),
+            n_drops: AtomicU64::new(0),
+            mailbox: BoundedMailbox::new(mailbox),
+            parent,
+        }
     }
 }
 
 impl Upid {
     /// A reference to the process `id` at `address`, which need not exist.
     pub fn new(id: impl Into<Box<str>>, address: Address) -> Upid {
-        Upid::made(id.into(), address, None, None)
+        Upid::from_parts(id.into(), address, None, None)
     }
 
-    /// The sender that a message over an unproven connection from `ip` claims to have.
+    /// Creates the claimed sender of a message that arrived over an unverified connection from `ip`.
     pub(crate) fn claimed(id: impl Into<Box<str>>, address: Address, ip: IpAddr) -> Upid {
-        Upid::made(id.into(), address, Some(ip), None)
+        Upid::from_parts(id.into(), address, Some(ip), None)
     }
 
-    fn made(id: Box<str>, address: Address, claimed_from: Option<IpAddr>, local: Option<Local>) -> Upid {
-        // A random seed, because a peer could choose ids and addresses with equal hashes.
-        static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-        let hash = SEED.hash_one((&id, address, claimed_from));
+    fn from_parts(
+        id: Box<str>,
+        address: Address,
+        claimed_from: Option<IpAddr>,
+        local: Option<Local>,
+    ) -> Upid {
+        // The same in every run, so that a map with a fixed hasher iterates in the same order. A map that peers
+        // fill must use a random hasher, as `HashMap` does by default.
+        let mut hasher = DefaultHasher::new();
+        (&id, address, claimed_from).hash(&mut hasher);
+        let hash = hasher.finish();
         Upid(Arc::new(Inner { id, address, claimed_from, hash, local, resolved: OnceLock::new() }))
     }
 
-    /// The sender of messages that no process sent. It refers to no process.
+    /// Returns the sender of messages sent from outside any process. It refers to no process.
     pub fn anonymous() -> Upid {
         static ANONYMOUS: OnceLock<Upid> = OnceLock::new();
         ANONYMOUS.get_or_init(|| Upid::new("", NOWHERE)).clone()
@@ -104,7 +152,7 @@ impl Upid {
     }
 
     pub(crate) fn spawned(id: String, address: Address, local: Local) -> Upid {
-        Upid::made(id.into(), address, None, Some(local))
+        Upid::from_parts(id.into(), address, None, Some(local))
     }
 
     /// The process's id on its node, for example `slave(1)`.
@@ -112,20 +160,20 @@ impl Upid {
         &self.0.id
     }
 
-    /// The address of its node.
+    /// The address of the process's node.
     pub fn address(&self) -> Address {
         self.0.address
     }
 
-    /// For the sender of a message over Apache's wire protocol, which proves nothing: the IP address of its
-    /// connection, or a loopback address if that is this machine. `None` for every other reference.
+    /// Returns the source IP of the connection if this is the unverified sender of a message in Apache's wire
+    /// protocol, with loopback standing for any local client. Returns `None` for verified and local PIDs.
     pub fn claimed_from(&self) -> Option<IpAddr> {
         self.0.claimed_from
     }
 
-    /// The process `id` on the same node. If this reference is only claimed, so is that one.
-    pub fn beside(&self, id: &str) -> Upid {
-        Upid::made(id.into(), self.0.address, self.0.claimed_from, None)
+    /// Returns the PID of the process `id` on the same node. If this PID is only claimed, so is the result.
+    pub fn sibling(&self, id: &str) -> Upid {
+        Upid::from_parts(id.into(), self.0.address, self.0.claimed_from, None)
     }
 
     /// Whether both processes are on the same node.
@@ -139,23 +187,23 @@ impl Upid {
 
     /// The reference that `spawn` returned, remembered after the first lookup by id.
     pub(crate) fn resolved(&self) -> Option<Upid> {
-        self.0.resolved.get()?.upgrade().map(Upid).filter(|upid| !upid.has_ended())
+        self.0.resolved.get()?.upgrade().map(Upid).filter(|upid| !upid.has_exited())
     }
 
     pub(crate) fn remember(&self, resolved: &Upid) {
-        // Set only once. If the process has ended, a later process with its id is looked up each time.
+        // Set only once. After that process exits, a successor with the same ID is looked up on every use.
         let _ = self.0.resolved.set(Arc::downgrade(&resolved.0));
     }
 
-    pub(crate) fn has_ended(&self) -> bool {
-        self.0.local.as_ref().is_some_and(|local| local.ended.load(Ordering::Acquire))
+    pub(crate) fn has_exited(&self) -> bool {
+        self.0.local.as_ref().is_some_and(|local| local.exited.load(Ordering::Acquire))
     }
 
-    /// Appends an event to a local process's queue. False if it has ended or is not local.
+    /// Appends an event to a local process's queue. Returns false if the process has exited or is not local.
     #[inline]
     pub(crate) fn post(&self, event: Event) -> bool {
         match &self.0.local {
-            Some(local) if !local.ended.load(Ordering::Relaxed) => {
+            Some(local) if !local.exited.load(Ordering::Relaxed) => {
                 local.arena.post(local.key, event);
                 true
             }
@@ -163,9 +211,97 @@ impl Upid {
         }
     }
 
-    pub(crate) fn mark_ended(&self) {
+    /// Like [`post`](Self::post), for a message, which the process's mailbox may drop. Returns the message if the
+    /// process has exited or is not local.
+    #[inline]
+    pub(crate) fn post_message(&self, message: Event) -> Result<(), Event> {
+        match &self.0.local {
+            Some(local) if !local.exited.load(Ordering::Relaxed) => {
+                match &local.mailbox {
+                    None => local.arena.post(local.key, message),
+                    Some(mailbox) => self.post_bounded(local, mailbox, message),
+                }
+                Ok(())
+            }
+            _ => Err(message),
+        }
+    }
+
+    #[inline(never)]
+    fn post_bounded(&self, local: &Local, mailbox: &BoundedMailbox, message: Event) {
+        if let Some(dropped) = mailbox.push(message, || local.arena.post(local.key, Event::Mailbox)) {
+            self.drop_undelivered(Undeliverable::MailboxFull, dropped);
+        }
+    }
+
+    pub(crate) fn drop_undelivered(&self, reason: Undeliverable, event: Event) {
+        match self.node() {
+            Some(node) => node.undeliverable_event(reason, self, event),
+            None => discard(event),
+        }
+    }
+
+    fn node(&self) -> Option<Arc<NodeInner>> {
+        self.local()?.node.upgrade()
+    }
+
+    pub(crate) fn mailbox(&self) -> Option<&BoundedMailbox> {
+        self.local()?.mailbox.as_deref()
+    }
+
+    /// Replaces the placeholder of a bounded mailbox by its message. Returns other events unchanged.
+    pub(crate) fn open(&self, event: Event) -> Event {
+        match event {
+            Event::Mailbox => self.mailbox().and_then(BoundedMailbox::pop).unwrap_or(Event::Mailbox),
+            event => event,
+        }
+    }
+
+    /// Reads the queue of a local process. The future is abandoned for other processes.
+    pub(crate) fn queue_contents(&self, n_listed: usize) -> Future<QueueContents> {
+        let (promise, future) = Promise::new();
+        if let Some(local) = self.local() {
+            let upid = self.clone();
+            let read = move |queue: &mut dyn Iterator<Item = &Event>| {
+                let contents = QueueContents::of(&upid, queue, n_listed);
+                Box::new(move || promise.set(contents)) as Box<dyn FnOnce()>
+            };
+            local.arena.read_queue(local.key, Box::new(read));
+        }
+        future
+    }
+
+    #[inline]
+    pub(crate) fn set_handler(&self, handler: HandlerId) {
+        if let Some(local) = self.local() {
+            local.handler.store(handler.0, Ordering::Relaxed);
+        }
+    }
+
+    /// If a handler of this local process is running, returns its name and the age of its time slice.
+    pub(crate) fn running_handler(&self) -> Option<(&'static str, Duration)> {
+        let local = self.local().filter(|_| !self.has_exited())?;
+        let elapsed = local.arena.running_for(local.key)?;
+        Some((HandlerId(local.handler.load(Ordering::Relaxed)).name(), elapsed))
+    }
+
+    pub(crate) fn runs_on(&self, arena: &dyn Arena) -> bool {
+        self.local().is_some_and(|local| std::ptr::addr_eq(&*local.arena, arena))
+    }
+
+    pub(crate) fn count_drop(&self) {
+        if let Some(local) = self.local() {
+            local.n_drops.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn n_drops(&self) -> u64 {
+        self.local().map_or(0, |local| local.n_drops.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn mark_exited(&self) {
         if let Some(local) = &self.0.local {
-            local.ended.store(true, Ordering::Release);
+            local.exited.store(true, Ordering::Release);
         }
     }
 
@@ -195,10 +331,20 @@ impl Upid {
         self.0.local.as_ref().is_some_and(|local| local.listed.load(Ordering::Acquire))
     }
 
-    /// Tells the node that this process has ended.
-    pub(crate) fn ended(&self, panic: Option<String>) {
-        if let Some(node) = self.0.local.as_ref().and_then(|local| local.node.upgrade()) {
-            node.process_ended(self, panic);
+    /// Drops an exited process and the rest of its queue, and notifies the node. Called by the host.
+    pub(crate) fn clean_up(
+        &self,
+        process: impl Sized,
+        queue: impl Iterator<Item = Event>,
+        reason: ExitReason,
+    ) {
+        self.mark_exited();
+        // Queued events are dropped first, so that their promises are abandoned before linked processes are notified.
+        let bounded = std::iter::from_fn(|| self.mailbox()?.pop());
+        queue.chain(bounded).for_each(|event| self.drop_undelivered(Undeliverable::NoProcess, event));
+        discard(process);
+        if let Some(node) = self.node() {
+            node.process_exited(self, reason);
         }
     }
 
@@ -259,7 +405,7 @@ impl fmt::Debug for Upid {
     }
 }
 
-/// Text that is not a reference to a process.
+/// An error from parsing a `Upid`.
 #[derive(Debug, thiserror::Error)]
 #[error("`{text}` does not name a process: {reason}; expected `id@ip:port`")]
 pub struct ParseUpidError {
@@ -303,7 +449,7 @@ impl<'de> Deserialize<'de> for Upid {
 }
 
 impl Upid {
-    /// Parses `id@ip:port` without DNS.
+    /// Parses `id@ip:port` without a DNS lookup. Returns `None` for hostnames and invalid input.
     pub fn parse_ip(text: &str) -> Option<Upid> {
         let (id, at) = text.trim().split_once('@')?;
         Some(Upid::new(id, at.parse().ok()?))
@@ -326,19 +472,26 @@ impl<P: Process> Pid<P> {
         &self.upid
     }
 
-    /// Runs `f` on the process, as one event. The future is abandoned if the process ends first.
+    /// Runs `f` on the process, as one event. The future is abandoned if the process exits first. A panic in `f`
+    /// terminates the process, and fails the future with the panic's message.
     pub fn dispatch<R: Send + 'static>(
         &self,
         f: impl FnOnce(&mut P, &mut Context<P>) -> R + Send + 'static,
     ) -> Future<R> {
         let (promise, future) = Promise::new();
-        self.call(move |process, ctx| promise.set(f(process, ctx)));
+        self.call(move |process, ctx| match catch_panic(|| f(process, ctx)) {
+            Ok(value) => promise.set(value),
+            Err(panic) => {
+                promise.settle(Err(panic.clone().into()));
+                panic.resume()
+            }
+        });
         future
     }
 
     /// Like [`dispatch`](Self::dispatch), without a result.
     pub fn call(&self, f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static) {
-        self.upid.post(Event::call(f));
+        self.upid.post(Event::call(f).in_current_trace());
     }
 }
 
@@ -371,7 +524,7 @@ impl<P> fmt::Display for Pid<P> {
 pub enum Id {
     /// Exactly this id.
     Fixed(String),
-    /// `prefix(N)`. Each node counts N from 1 for each prefix.
+    /// A generated ID, `prefix(N)`. Each node counts N from 1 for each prefix.
     Prefix(String),
 }
 
@@ -381,14 +534,14 @@ impl Id {
         Id::Prefix(prefix.into())
     }
 
-    /// Refuses invalid and reserved ids.
+    /// Rejects invalid and reserved IDs.
     pub(crate) fn checked(self) -> Result<Id, SpawnError> {
         const RESERVED: [&str; 6] = ["help", "metrics", "logging", "profiler", "memory-profiler", "system"];
         let (text, fixed) = match &self {
             Id::Fixed(id) => (id, true),
             Id::Prefix(prefix) => (prefix, false),
         };
-        // `@` ends the id in a reference, `/` in a path, and white space in a line of text.
+        // `@` delimits the ID in a PID, `/` in a path, and whitespace in a line of text.
         let separates = |c: char| matches!(c, '@' | '/') || c.is_whitespace() || c.is_control();
         if fixed && text.is_empty() || text.contains(separates) {
             return Err(SpawnError::IdInvalid(text.clone()));
@@ -412,26 +565,8 @@ impl From<String> for Id {
     }
 }
 
-/// For tables with [`Upid`] keys, which store their own hash.
-#[derive(Default)]
-pub(crate) struct UpidHasher(u64);
-
-impl Hasher for UpidHasher {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-    fn write(&mut self, bytes: &[u8]) {
-        for &byte in bytes {
-            self.0 = self.0.rotate_left(8) ^ u64::from(byte);
-        }
-    }
-    fn write_u64(&mut self, hash: u64) {
-        self.0 = hash;
-    }
-}
-
-pub(crate) type UpidMap<V> = HashMap<Upid, V, BuildHasherDefault<UpidHasher>>;
-pub(crate) type UpidSet = HashSet<Upid, BuildHasherDefault<UpidHasher>>;
+pub(crate) type UpidMap<V> = HashMap<Upid, V>;
+pub(crate) type UpidSet = HashSet<Upid>;
 
 /// A process that is compared and hashed by its id alone.
 pub(crate) struct ById(pub(crate) Upid);

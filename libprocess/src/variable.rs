@@ -1,4 +1,4 @@
-//! The error for an environment variable, of a node or of its TLS.
+//! The error type for invalid `LIBPROCESS_*` environment variables.
 
 /// An environment variable with an invalid value.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! A busy worker shares its time with the connections and timers of its thread.
+//! A busy worker yields to the connections and timers on its thread.
 
 #![allow(clippy::unwrap_used, reason = "a test says what is wrong by failing")]
 #![allow(clippy::disallowed_methods, reason = "a test waits with a deadline")]
@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// How long an event of the busy process takes, how many are queued, and after how many of them others must have run.
+/// The duration of one busy event, the number of events queued, and the number after which other work must
+/// have run.
 const EVENT: Duration = Duration::from_millis(1);
 const N_EVENTS: usize = 3_000;
 const FEW: usize = 2_000;
@@ -40,12 +41,12 @@ fn work(served: &AtomicUsize) {
 /// Reports how many events had been handled when it got a message.
 struct Listener {
     served: Arc<AtomicUsize>,
-    heard: Sender<(&'static str, usize)>,
+    received: Sender<(&'static str, usize)>,
 }
 
 impl Listener {
     fn note(&mut self, what: &'static str) {
-        self.heard.send((what, self.served.load(Ordering::Relaxed))).unwrap();
+        self.received.send((what, self.served.load(Ordering::Relaxed))).unwrap();
     }
 
     fn hello(&mut self, _: Hello, ctx: &mut Context<Self>) {
@@ -64,12 +65,12 @@ impl Process for Listener {
 struct Caller {
     listener: Upid,
     served: Arc<AtomicUsize>,
-    heard: Sender<(&'static str, usize)>,
+    received: Sender<(&'static str, usize)>,
 }
 
 impl Caller {
     fn welcome(&mut self, _: Welcome, _: &mut Context<Self>) {
-        self.heard.send(("answer", self.served.load(Ordering::Relaxed))).unwrap();
+        self.received.send(("answer", self.served.load(Ordering::Relaxed))).unwrap();
     }
 }
 
@@ -82,10 +83,10 @@ impl Process for Caller {
 
 #[test]
 fn messages_from_other_nodes_and_timers_do_not_wait_for_all_that_is_queued() {
-    let (heard, hears) = mpsc::channel();
+    let (received, hears) = mpsc::channel();
     let served = Arc::new(AtomicUsize::new(0));
     let busy_node = Node::builder().listen("127.0.0.1:0").runtime(Runtime::new(1).unwrap()).start().unwrap();
-    let listener = Listener { served: served.clone(), heard: heard.clone() };
+    let listener = Listener { served: served.clone(), received: received.clone() };
     let listener = busy_node.spawn("listener", listener).unwrap();
     let busy = busy_node.spawn("busy", Busy).unwrap();
 
@@ -94,7 +95,7 @@ fn messages_from_other_nodes_and_timers_do_not_wait_for_all_that_is_queued() {
     let caller = || Caller {
         listener: Upid::new("listener", busy_node.address()),
         served: served.clone(),
-        heard: heard.clone(),
+        received: received.clone(),
     };
     other.spawn("first", caller()).unwrap();
     for what in ["message", "answer"] {

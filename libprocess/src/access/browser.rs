@@ -1,4 +1,4 @@
-//! Refuses what a web page of another site makes its visitor's browser send: cross-site requests, and DNS rebinding.
+//! Protection against cross-site request forgery (CSRF) and DNS rebinding.
 
 use std::net::IpAddr;
 
@@ -10,8 +10,8 @@ use crate::quoted::quoted;
 const PRIVATE_DOMAINS: [&str; 3] = ["localhost", "internal", "mesos"];
 
 impl AccessPolicy {
-    /// Checks the `Host` header. The owner of a public name can point it at this node. A browser then takes the node for a part
-    /// of that owner's site, and only this header shows it.
+    /// Checks the `Host` header against DNS rebinding. An attacker can point a public name at this node, so
+    /// that browsers treat the node as part of the attacker's origin. Only this header reveals that.
     pub(crate) fn check_host(&self, headers: &HeaderMap) -> Result<(), Denied> {
         // Browsers always send the header.
         let (Some(known), Some(authority)) = (&self.hosts, headers.get(header::HOST)) else { return Ok(()) };
@@ -30,8 +30,8 @@ impl AccessPolicy {
         }
     }
 
-    /// Checks that no page of another site has caused the request, by `Origin` (RFC 6454) and the Fetch Metadata headers. Another
-    /// port is another site, because tasks serve pages on the same machines.
+    /// Rejects cross-site requests, based on `Origin` (RFC 6454) and the Fetch Metadata headers. A different
+    /// port counts as a different site, because tasks serve pages on the same machines.
     pub(crate) fn check_origin(&self, headers: &HeaderMap) -> Result<(), Denied> {
         let text = |name: &str| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
         let Some(origin) = text("origin") else {
@@ -53,15 +53,16 @@ impl AccessPolicy {
         }
     }
 
-    /// Whether a response needs `Cross-Origin-Resource-Policy`. Over plain HTTP, browsers send no Fetch Metadata to other
-    /// machines, so only that header keeps a page from loading a file of a sandbox as a script.
+    /// Returns whether a response needs `Cross-Origin-Resource-Policy`. Browsers send no Fetch Metadata to
+    /// remote hosts over plain HTTP, so only that header stops a page from loading a sandbox file as a
+    /// script.
     pub(crate) fn forbids_embedding(&self, headers: &HeaderMap) -> bool {
         !self.jsonp
             && headers.get(header::USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"Mozilla/"))
     }
 }
 
-/// The host of `host`, `host:port` or `[address]:port`, without the dot that may end a fully qualified name.
+/// Extracts the host from `host`, `host:port` or `[address]:port`, and strips the trailing dot of an FQDN.
 fn host_of(authority: &str) -> &str {
     let host = match authority.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((address, _)) => address,
@@ -92,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_public_name_in_host_must_be_known() {
+    fn unknown_public_host_header_is_rejected() {
         for (host, allowed) in [
             ("127.0.0.1:5050", true),
             ("[::1]:5050", true),

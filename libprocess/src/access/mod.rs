@@ -1,7 +1,7 @@
-//! Which peers a node serves without authentication, and which web pages may use it.
+//! Access control: which peers a node serves without authentication, and which web origins may use it.
 //!
-//! The [`AccessPolicy`] is checked in one place for each way into a node: HTTP requests, links, and messages in Apache's wire
-//! protocol. Routes and handlers do not repeat these checks.
+//! The [`AccessPolicy`] is enforced once at each entry point of a node: HTTP requests, links, and messages in
+//! Apache's wire protocol. Routes and handlers do not repeat these checks.
 //!
 //! ```
 //! use libprocess::Node;
@@ -18,47 +18,52 @@ mod peer_uid;
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::http::{Response, StatusCode};
 pub use network::{InvalidNetwork, Network};
 pub use peer_uid::peer_inode;
 
-/// The peers and web pages that a node trusts. The default trusts every peer under every host name, but no page of another site.
+use crate::http::{Response, StatusCode};
+
+/// The peers and web origins that a node trusts. The default trusts every peer and every `Host`, but rejects
+/// cross-origin requests.
 ///
-/// An HTTP request from an untrusted peer gets a 403, unless the node has a [`Guard`](crate::http::Guard). Then the guard
-/// decides: see [`Visitor::untrusted`](crate::http::Visitor::untrusted).
+/// An HTTP request from an untrusted peer gets a 403, unless the node has a [`Guard`](crate::http::Guard),
+/// which then decides. See [`RequestInfo::untrusted`](crate::http::RequestInfo::untrusted).
 #[derive(Clone, Debug)]
 pub struct AccessPolicy {
-    /// Trusted networks. The node's own machine is trusted without an entry.
+    /// Trusted networks. The local machine is trusted implicitly.
     pub networks: Vec<Network>,
-    /// If set, only this uid and root are trusted on the node's own machine, unless `networks` has the peer's address.
+    /// If set, local peers are trusted only if they run as this UID or as root, or if their address is in
+    /// `networks`.
     pub only_uid: Option<u32>,
     /// Which untrusted peers may still send messages.
     pub senders: Senders,
-    /// The DNS names that a client may put into the `Host` header, against DNS rebinding. `None` allows every name. IP addresses
-    /// and names that cannot exist in the public DNS are always allowed.
+    /// DNS names allowed in the `Host` header, to prevent DNS rebinding. `None` allows every name. IP
+    /// addresses and names that cannot exist in public DNS are always allowed.
     pub hosts: Option<Vec<String>>,
-    /// Other sites whose pages may send requests, as `host` or `host:port`. They are allowed in `Host`, too.
+    /// Origins allowed to send cross-origin requests, as `host` or `host:port`. They are also allowed in
+    /// `Host`.
     pub origins: Vec<String>,
-    /// The same for the other nodes of a group: see [`Context::set_group_origins`](crate::Context::set_group_origins).
+    /// Like `origins`, for the other nodes of a group. See
+    /// [`Context::set_group_origins`](crate::Context::set_group_origins).
     pub group_origins: Vec<String>,
-    /// Whether `?jsonp=` is answered. It lets every web page read what its visitor's machine may read.
+    /// Enables `?jsonp=`. This lets any web page read whatever its visitor's machine is allowed to read.
     pub jsonp: bool,
-    /// Returns the sentence that follows a refusal: how the operator of this program allows such a request.
+    /// Returns a hint that is appended to a denial, telling the operator how to allow such requests.
     pub advice: fn(&Denied) -> String,
 }
 
 /// Which untrusted peers may send messages, and use [self-authenticating](crate::http::RouteOptions::self_authenticating) routes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Senders {
-    /// None.
+    /// No untrusted peers.
     Trusted,
-    /// Every user of this machine, and the nodes that this node has contacted first.
+    /// Any local user, and any node that this node contacted first.
     Related,
-    /// All. The processes of the node must authenticate their senders.
+    /// Any peer. The node's processes must authenticate senders themselves.
     Anyone,
 }
 
-/// Why a node does not trust a request.
+/// The reason a request was denied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// The peer is on another machine, outside the trusted networks.
@@ -69,7 +74,7 @@ pub enum Denied {
         /// The address that the peer connected to.
         server: SocketAddr,
     },
-    /// The peer is another user of this machine, or its uid is unknown.
+    /// The peer is a different local user, or its UID is unknown.
     #[error("This server serves only root and the user who started it.")]
     User,
     /// The `Host` header has an unknown name.
@@ -77,11 +82,11 @@ pub enum Denied {
         "'{0}' is not a known name of this server, so the request may come from a web page (DNS rebinding)."
     )]
     Host(String),
-    /// A page of another site has made a browser send the request.
+    /// The request is a cross-origin request from a browser.
     #[error("Requests from web pages of other sites are refused ({0}).")]
     Origin(String),
     /// The request asks for JSONP.
-    #[error("JSONP is disabled, because it lets any web page read the answer.")]
+    #[error("JSONP is disabled, because it lets any web page read the response.")]
     Jsonp,
 }
 
@@ -92,7 +97,7 @@ impl Default for AccessPolicy {
 }
 
 impl AccessPolicy {
-    /// Trusts only the node's own machine.
+    /// Returns a policy that trusts only the local machine.
     pub fn this_machine() -> AccessPolicy {
         AccessPolicy {
             networks: Vec::new(),
@@ -106,7 +111,7 @@ impl AccessPolicy {
         }
     }
 
-    /// Checks the peer of an accepted connection. `local` is the node's end.
+    /// Checks the peer of an accepted connection. `local` is the socket's local address.
     pub(crate) fn check_peer(&self, peer: SocketAddr, local: SocketAddr) -> Result<(), Denied> {
         let ip = peer.ip().to_canonical();
         if self.networks.iter().any(|network| network.contains(ip)) {
@@ -123,7 +128,8 @@ impl AccessPolicy {
         }
     }
 
-    /// [`check_peer`](Self::check_peer) for a socket. A socket that has lost its addresses is not trusted.
+    /// Calls [`check_peer`](Self::check_peer) with a socket's addresses. Denies the peer if they are no
+    /// longer available.
     pub(crate) fn check_socket(&self, socket: &tokio::net::TcpStream) -> Result<(), Denied> {
         match (socket.peer_addr(), socket.local_addr()) {
             (Ok(peer), Ok(local)) => self.check_peer(peer, local),
@@ -131,8 +137,8 @@ impl AccessPolicy {
         }
     }
 
-    /// Checks a sender of messages. `peer` is the result of [`check_peer`](Self::check_peer). `is_contacted` says whether this node
-    /// has contacted the sender's node first.
+    /// Checks whether a peer may send messages. `peer` is the result of [`check_peer`](Self::check_peer), and
+    /// `is_contacted` returns whether this node contacted the peer first.
     pub(crate) fn check_sender(
         &self,
         peer: &Result<(), Denied>,
@@ -145,7 +151,7 @@ impl AccessPolicy {
         }
     }
 
-    /// The reason and the advice, in one line.
+    /// Formats the denial reason and the hint as one line.
     pub(crate) fn explain(&self, denied: &Denied) -> String {
         format!("{denied} {}", (self.advice)(denied)).trim_end().to_owned()
     }
@@ -155,7 +161,8 @@ impl AccessPolicy {
     }
 }
 
-/// The answer to an untrusted client: a 403 with this text. It closes the connection, so that untrusted clients hold none.
+/// Returns a 403 response with `text`. It closes the connection, so that untrusted clients cannot hold
+/// connections open.
 pub fn refusal(text: &str) -> Response {
     Response::text(StatusCode::FORBIDDEN, format!("{text}\n")).header("Connection", "close")
 }

@@ -4,19 +4,19 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-/// A network. An address without a length is a network of one.
+/// An IP network in CIDR notation. An address without a prefix length matches only itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Network {
     ip: IpAddr,
     n_bits: u32,
 }
 
-/// A text that is not a [`Network`].
+/// An error from parsing a [`Network`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a network; write for example 10.1.0.0/16 or 10.1.2.3")]
 pub struct InvalidNetwork(String);
 
-/// The bits of an address, and their number.
+/// Returns the address as an integer, and its width in bits.
 fn bits(ip: IpAddr) -> (u128, u32) {
     match ip {
         IpAddr::V4(ip) => (u32::from(ip).into(), 32),
@@ -31,10 +31,10 @@ impl Network {
         Network { ip: IpAddr::V6(Ipv6Addr::UNSPECIFIED), n_bits: 0 },
     ];
 
-    /// Whether the address is in this network.
+    /// Returns whether `ip` is in this network. IPv4-mapped IPv6 addresses are treated as IPv4.
     pub fn contains(&self, ip: IpAddr) -> bool {
         let ((own, n), (other, n_other)) = (bits(self.ip), bits(ip.to_canonical()));
-        // `None` is a shift by all bits: a network of length 0 contains every address.
+        // `checked_shr` returns `None` for a shift by the full width: a `/0` prefix matches every address.
         n == n_other && (own ^ other).checked_shr(n - self.n_bits).unwrap_or(0) == 0
     }
 }
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_bits_decide() {
+    fn contains_matches_the_prefix() {
         for (network, inside, outside) in [
             ("10.1.0.0/16", "10.1.255.7", "10.2.0.1"),
             ("10.1.2.3", "10.1.2.3", "10.1.2.4"),

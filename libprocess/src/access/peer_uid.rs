@@ -1,4 +1,4 @@
-//! Finds the user at the other end of a TCP connection within this machine. `SO_PEERCRED` works only for Unix sockets.
+//! Looks up the UID of the peer of a local TCP connection. `SO_PEERCRED` works only for Unix domain sockets.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -11,24 +11,26 @@ const TCP_LISTEN: u8 = 10;
 /// The sizes of `nlmsghdr` and `inet_diag_req_v2`.
 const REQUEST_LEN: u32 = 16 + 56;
 
-/// A socket as the kernel reports it.
+/// The owner UID and inode of a socket.
 #[derive(Debug, PartialEq)]
 struct Owner {
     uid: u32,
     inode: u64,
 }
 
-/// The uid that created the socket from `peer` to `local`. `None` if this network namespace has no such socket.
+/// Returns the UID that created the socket from `peer` to `local`, or `None` if this network namespace has no
+/// such socket.
 pub(super) fn of(peer: SocketAddr, local: SocketAddr) -> Option<u32> {
     let (peer, local) = (canonical(peer), canonical(local));
-    // Some sandboxes, such as gVisor, lack sock_diag. The table is slower, because it lists every socket.
+    // Some sandboxes, such as gVisor, lack sock_diag. The `/proc` fallback is slower, because it lists every
+    // socket.
     let owner = by_netlink(peer, local).or_else(|| by_table(peer, local))?;
     // The kernel reports uid 0 for a closed socket, so a client could become root by closing right after its request.
     (owner.inode != 0 || owner.uid != 0).then_some(owner.uid)
 }
 
-/// The inode of the open socket from `peer` to `local`, as in the links of `/proc/PID/fd`. Takes constant time. `None` if this
-/// network namespace has no such socket, or the kernel lacks sock_diag(7).
+/// Returns the inode of the open socket from `peer` to `local`, as shown in `/proc/PID/fd`. Runs in constant
+/// time. Returns `None` if this network namespace has no such socket, or the kernel lacks sock_diag(7).
 pub fn peer_inode(peer: SocketAddr, local: SocketAddr) -> Option<u64> {
     by_netlink(canonical(peer), canonical(local)).map(|owner| owner.inode).filter(|inode| *inode != 0)
 }
@@ -58,7 +60,7 @@ fn by_netlink(peer: SocketAddr, local: SocketAddr) -> Option<Owner> {
         rustix::net::socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol)
             .ok()?;
     rustix::net::send(&socket, &request, SendFlags::empty()).ok()?;
-    // The kernel has answered when `send` returns: a `nlmsghdr`, then an `inet_diag_msg`.
+    // The reply is ready when `send` returns: an `nlmsghdr` followed by an `inet_diag_msg`.
     let mut answer = [0; 512];
     let (len, _) = rustix::net::recv(&socket, &mut answer, RecvFlags::DONTWAIT).ok()?;
     let answer = answer.get(..len)?;
@@ -98,7 +100,9 @@ fn octets(ip: IpAddr) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use std::net::{TcpListener, TcpStream};
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use mesos_testkit::eventually;
 
     use super::*;
 
@@ -109,27 +113,25 @@ mod tests {
         let (accepted, peer) = listener.accept().unwrap();
         let local = accepted.local_addr().unwrap();
         assert_eq!(of(peer, local), Some(nix::unistd::geteuid().as_raw()));
-        // The kernel may skip a row of the table while other sockets come and go.
+        // The kernel may skip a row of `/proc/net/tcp` while other sockets open and close.
         assert_eq!(by_netlink(peer, local), (0..100).find_map(|_| by_table(peer, local)));
     }
 
     #[test]
-    fn a_listener_is_not_taken_for_a_connection() {
+    fn listener_is_not_mistaken_for_a_connection() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         assert_eq!(of(listener.local_addr().unwrap(), "127.0.0.1:9".parse().unwrap()), None);
     }
 
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "a test waits with a deadline")]
-    fn a_closed_socket_is_not_taken_for_root() {
+    fn closed_socket_is_not_attributed_to_root() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (accepted, peer) = listener.accept().unwrap();
         drop(client);
         // A child of another test holds the socket between its fork and its exec.
-        let deadline = Instant::now() + Duration::from_secs(20);
-        while of(peer, accepted.local_addr().unwrap()) == Some(0) {
-            assert!(Instant::now() < deadline, "the closed socket still counts as root's");
-        }
+        eventually(Duration::from_secs(20), "the closed socket no longer counts as root's", || {
+            of(peer, accepted.local_addr().unwrap()) != Some(0)
+        });
     }
 }

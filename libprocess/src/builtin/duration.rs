@@ -2,33 +2,24 @@
 
 use std::time::Duration;
 
+use crate::duration::{self, DurationError};
 use crate::quoted::quoted;
 
-const UNITS: [(&str, f64); 9] = [
-    ("ns", 1e-9),
-    ("us", 1e-6),
-    ("ms", 1e-3),
-    ("secs", 1.0),
-    ("mins", 60.0),
-    ("hrs", 3600.0),
-    ("days", 86_400.0),
-    ("weeks", 604_800.0),
-    ("sec", 1.0),
-];
+/// A text that is not a duration.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("`{}` is not a duration: expected a number and ns, us, ms, secs, mins, hrs, days or weeks", quoted(.0))]
+pub(crate) struct InvalidDuration(String);
 
-/// Parses `5secs`, `1.5mins` and the like. The error says what is expected.
-pub(super) fn parse(text: &str) -> Result<Duration, String> {
-    let wrong = || {
-        let text = quoted(text);
-        format!(
-            "`{text}` is not a duration: expected a number and ns, us, ms, secs, mins, hrs, days or weeks"
-        )
-    };
-    let split = text.find(|c: char| c.is_ascii_alphabetic()).ok_or_else(wrong)?;
-    let (number, unit) = text.split_at(split);
-    let (_, secs) = UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(wrong)?;
-    let number: f64 = number.parse().map_err(|_| wrong())?;
-    Duration::try_from_secs_f64(number * secs).map_err(|_| wrong())
+/// Parses a duration such as `5secs` or `1.5mins`.
+pub(super) fn parse(text: &str) -> Result<Duration, InvalidDuration> {
+    // Queries and environment variables may also have a plus sign, the unit `sec`, and more than 292 years.
+    let unsigned = text.strip_prefix('+').unwrap_or(text);
+    let plural = if unsigned.ends_with("sec") { "s" } else { "" };
+    match duration::parse(&format!("{unsigned}{plural}")) {
+        Ok(duration) => Ok(duration),
+        Err(DurationError::TooLong(_)) => Ok(Duration::from_nanos(i64::MAX.unsigned_abs())),
+        Err(DurationError::Form(_)) => Err(InvalidDuration(text.to_owned())),
+    }
 }
 
 #[cfg(test)]
@@ -40,6 +31,8 @@ mod tests {
         assert_eq!(parse("5secs"), Ok(Duration::from_secs(5)));
         assert_eq!(parse("1.5mins"), Ok(Duration::from_secs(90)));
         assert_eq!(parse("250ms"), Ok(Duration::from_millis(250)));
+        assert_eq!(parse("+1sec"), Ok(Duration::from_secs(1)));
+        assert!(parse("1000000weeks").is_ok());
         for wrong in ["", "5", "secs", "-1secs", "5 parsecs", "infsecs", "1e999weeks"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }

@@ -135,7 +135,7 @@ fn html(text: &str) -> String {
     page
 }
 
-/// The parts of `- [label](target)rest`.
+/// Splits `- [label](target)rest` into its three parts.
 fn link(line: &str) -> Option<(&str, &str, &str)> {
     let (label, rest) = line.strip_prefix("- [")?.split_once("](")?;
     // Ids can contain parentheses: `slave(1)`. So the target's length is taken from the label, which it repeats.

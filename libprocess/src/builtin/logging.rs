@@ -1,4 +1,4 @@
-//! `/logging/toggle`: changes the log's verbosity for a limited time.
+//! `/logging/toggle`: temporarily changes the log verbosity.
 
 use std::sync::OnceLock;
 
@@ -14,29 +14,30 @@ type Toggler = Box<dyn Fn(u32) + Send + Sync>;
 
 static TOGGLER: OnceLock<Toggler> = OnceLock::new();
 
-/// Sets the function that changes this program's log verbosity for `/logging/toggle`. Level 0 is the verbosity at the
-/// start of the program, 1 is more, 2 is everything. Only the first call counts. Without it, the endpoint answers
-/// 501.
+/// Registers the function that `/logging/toggle` calls to change the log verbosity. Level 0 is the startup
+/// verbosity, 1 is more verbose, and 2 logs everything.
+///
+/// Only the first call has an effect. Until then, the endpoint responds with 501.
 pub fn set_toggler(toggler: impl Fn(u32) + Send + Sync + 'static) {
     let _ = TOGGLER.set(Box::new(toggler));
 }
 
-/// The level, and how often it was changed.
-static NOW: Mutex<(u32, u64)> = Mutex::new((0, 0));
+/// The current level, and a counter of changes.
+static CURRENT: Mutex<(u32, u64)> = Mutex::new((0, 0));
 
-/// The verbosity of the log, as in [`set_log_toggler`](set_toggler).
+/// Returns the current log verbosity level. See [`set_log_toggler`](set_toggler).
 pub fn level() -> u32 {
-    NOW.lock().0
+    CURRENT.lock().0
 }
 
-/// A change of the log's verbosity.
+/// A handle for undoing a change of the log verbosity.
 #[derive(Debug)]
 pub struct LogChange(u64);
 
 impl LogChange {
-    /// Returns to the verbosity at the start of the program, unless it was changed again meanwhile.
+    /// Restores the startup verbosity, unless the level has changed again since.
     pub fn undo(&self) {
-        let mut now = NOW.lock();
+        let mut now = CURRENT.lock();
         if now.1 == self.0
             && let Some(toggler) = TOGGLER.get()
         {
@@ -46,10 +47,10 @@ impl LogChange {
     }
 }
 
-/// Changes the verbosity of the log; `None` if this program cannot do that.
+/// Sets the log verbosity level. Returns `None` if no toggler is registered.
 pub fn set_level(level: u32) -> Option<LogChange> {
     let toggler = TOGGLER.get()?;
-    let mut now = NOW.lock();
+    let mut now = CURRENT.lock();
     toggler(level);
     *now = (level, now.1 + 1);
     Some(LogChange(now.1))
@@ -62,7 +63,7 @@ impl Logging {
         let bad = |text: String| Response::text(StatusCode::BAD_REQUEST, text);
         let (level, for_) = match (request.query.get("level"), request.query.get("duration")) {
             (None, None) => return Response::text(StatusCode::OK, format!("{}\n", self::level())),
-            (Some(_), Some(_)) if is_from_page(&request) => {
+            (Some(_), Some(_)) if is_from_browser(&request) => {
                 let text = "Browsers cannot change the log, because any page could make them do it. Use a program such as curl.\n";
                 return Response::text(StatusCode::FORBIDDEN, text);
             }
@@ -90,9 +91,9 @@ impl Logging {
     }
 }
 
-/// Whether a browser sends the request. Any page can make the browsers of its visitors send a GET, and need not say who it is. But it
-/// cannot change the name of the browser, which has begun like this for thirty years.
-fn is_from_page(request: &Request) -> bool {
+/// Returns whether the request comes from a browser. Any page can trigger a cross-site GET without an
+/// `Origin` header, but it cannot change the `User-Agent`, which begins with `Mozilla/` in every browser.
+fn is_from_browser(request: &Request) -> bool {
     request.header("Origin").is_some()
         || request.header("User-Agent").is_some_and(|name| name.starts_with("Mozilla/"))
 }

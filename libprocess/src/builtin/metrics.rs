@@ -11,9 +11,10 @@ use crate::metrics::Snapshot;
 use crate::process::Process;
 
 const RATE_LIMIT: &str = "LIBPROCESS_METRICS_SNAPSHOT_ENDPOINT_RATE_LIMIT";
-/// The longest wait for the rate limit. Requests that would wait longer are refused, because each one takes memory.
+/// Maximum wait for the rate limiter. Requests that would wait longer are rejected, because each waiting
+/// request holds memory.
 const MAX_WAIT: Duration = Duration::from_secs(60);
-/// Prometheus's default timeout, because its requests do not name one.
+/// Prometheus's default scrape timeout, used because scrapes have no `timeout` parameter.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct MetricsEndpoint {
@@ -75,15 +76,26 @@ impl MetricsEndpoint {
     }
 }
 
+/// Why a rate limit could not be parsed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RateLimitError {
+    #[error("`{0}` is not a rate: expected a number, `/` and a duration, as in `2/1secs`")]
+    Syntax(String),
+    /// The duration after the `/` is invalid.
+    #[error(transparent)]
+    Period(duration::InvalidDuration),
+}
+
 /// Parses a rate like `2/1secs`. Empty text means no limit.
-pub(super) fn rate_limit(text: &str) -> Result<Option<Limiter>, String> {
+pub(super) fn rate_limit(text: &str) -> Result<Option<Limiter>, RateLimitError> {
     if text.is_empty() {
         return Ok(None);
     }
-    let wrong = || format!("`{text}` is not a rate: expected a number, `/` and a duration, as in `2/1secs`");
+    let wrong = || RateLimitError::Syntax(text.to_owned());
     let (permits, per) = text.split_once('/').ok_or_else(wrong)?;
     let permits: u32 = permits.parse().ok().filter(|permits| *permits > 0).ok_or_else(wrong)?;
-    Ok(Some(Limiter::new(permits, duration::parse(per)?)))
+    let per = duration::parse(per).map_err(RateLimitError::Period)?;
+    Ok(Some(Limiter::new(permits, per)))
 }
 
 impl Process for MetricsEndpoint {

@@ -16,7 +16,7 @@ use crate::http::{Method, Request, Response, RouteOptions};
 use crate::node::{NodeInner, SpawnError};
 use crate::process::Process;
 
-/// Starts the built-in processes. If the program already uses one of their ids, its process stays.
+/// Spawns the built-in processes, skipping any whose ID the program already uses.
 pub(crate) fn start(node: &Arc<NodeInner>) {
     let started = [
         node.spawn("help".into(), help::Help).map(drop),
@@ -39,28 +39,29 @@ pub(crate) fn is_rate_limit(text: &str) -> bool {
     metrics::rate_limit(text).is_ok()
 }
 
-/// The options of a route that only shows something.
+/// Returns the options for a GET-only route without a request body.
 fn read_only(summary: &str) -> RouteOptions {
     RouteOptions { methods: vec![Method::GET], max_body: 0, ..RouteOptions::help(summary) }
 }
 
-/// Answers `/health` with 200, which shows that the node serves requests.
+/// Serves `/health`, which returns 200 while the node handles requests.
 struct Health;
 
 impl Process for Health {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.route_shared("/", read_only("Answers 200 while the node serves requests."), |_| {
+        ctx.route_shared("/", read_only("Returns 200 while the node serves requests."), |_| {
             Response::ok().into()
         });
     }
 }
 
-/// Answers `/version` with a JSON document: `node.spawn("version", Version::new(document))`.
+/// A process that serves a fixed JSON document, typically at `/version`: `node.spawn("version",
+/// Version::new(document))`.
 #[derive(Debug)]
 pub struct Version(Bytes);
 
 impl Version {
-    /// Serves this document, which must be JSON.
+    /// Creates the process. `document` must be valid JSON; it is not checked.
     pub fn new(document: impl Into<Bytes>) -> Version {
         Version(document.into())
     }

@@ -1,4 +1,4 @@
-//! `/system/stats.json` and the metrics under `system/`: load, processors and memory of the machine.
+//! `/system/stats.json` and the `system/` metrics: the machine's load average, CPUs and memory.
 
 use nix::sys::sysinfo::sysinfo;
 
@@ -9,7 +9,7 @@ use crate::process::Process;
 
 pub(super) struct System;
 
-/// Load, processors and memory at one moment.
+/// A sample of load average, CPU count and memory.
 struct Stats {
     load: [f64; 3],
     cpus: f64,
@@ -54,7 +54,11 @@ impl System {
 
 impl Process for System {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.route_with("/stats.json", read_only("Load, processors and memory of this machine."), Self::stats);
+        ctx.route_with(
+            "/stats.json",
+            read_only("Load average, CPUs and memory of this machine."),
+            Self::stats,
+        );
         let mut gauge = |name: &str, read: fn(Stats) -> f64| {
             // A value that cannot be read is NaN, which JSON snapshots omit.
             ctx.pull_gauge(&format!("system/{name}"), move |_| Stats::read().map_or(f64::NAN, read));

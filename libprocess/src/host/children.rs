@@ -1,4 +1,4 @@
-//! Waits for child processes to end.
+//! Reaps child processes.
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
@@ -13,19 +13,19 @@ use tokio::io::unix::AsyncFd;
 
 use crate::future::Promise;
 
-/// How often a process is polled if the kernel cannot report its end. Apache Mesos polls as often.
-const POLL_EVERY: Duration = Duration::from_millis(100);
+/// Poll interval when no pidfd is available. Matches Apache Mesos.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The promises that wait for the end of each process. Common to all nodes, because children belong to the whole
+/// The promises waiting for each PID to exit. Shared by all nodes, because children belong to the whole
 /// program.
 ///
-/// Locked while a status is collected. A call before that gets the same status. A call after that waits anew, because
-/// the kernel may have given the number to another process.
+/// Locked while a status is collected. Earlier callers all get that status. A later caller starts a new wait,
+/// because the kernel may have reused the PID.
 static WAITING: Mutex<BTreeMap<u32, Vec<Promise<Option<i32>>>>> = Mutex::new(BTreeMap::new());
 
-/// Settles `promise` with the raw wait status of `os_pid` when it has ended, or with `None` if it is not a child of
-/// this program. The first call for a process passes a `Watch` to `spawn`, which must run it. It settles all
-/// promises.
+/// Sets `promise` to the raw wait status of `os_pid` once it exits, or to `None` if it is not a child of this
+/// program. The first call for a PID passes a `Watch` to `spawn`, which must run it. That `Watch` settles all
+/// promises for the PID.
 pub(crate) fn reap(os_pid: u32, promise: Promise<Option<i32>>, spawn: impl FnOnce(Watch)) {
     let is_first = {
         let mut waiting = WAITING.lock();
@@ -45,8 +45,8 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
-    /// Waits on a pidfd, which reports the end at once. Without one, for example because no file descriptor is left,
-    /// polls the process.
+    /// Waits on a pidfd, which reports the exit immediately; see pidfd_open(2). Falls back to polling if none
+    /// can be opened, for example when out of file descriptors.
     pub(crate) async fn run(mut self) {
         let Some((raw, pid)) =
             i32::try_from(self.os_pid).ok().and_then(|raw| Some((raw, rustix::process::Pid::from_raw(raw)?)))
@@ -54,13 +54,13 @@ impl Watch {
             return self.settle(|| Some(None));
         };
         let told = match rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::NONBLOCK) {
-            Ok(fd) => ended(fd).await,
+            Ok(fd) => wait_for_exit(fd).await,
             Err(rustix::io::Errno::SRCH) => Ok(()),
             Err(error) => Err(error.into()),
         };
         let pid = Pid::from_raw(raw);
         if let Err(error) = told {
-            tracing::warn!(os_pid = raw, %error, "no pidfd; polling the process until it ends");
+            tracing::warn!(os_pid = raw, %error, "no pidfd; polling the process until it exits");
             return self.poll(pid).await;
         }
         self.settle(|| Some(status(pid).ok().flatten()));
@@ -77,7 +77,7 @@ impl Watch {
             if self.done {
                 return;
             }
-            tokio::time::sleep(POLL_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -89,7 +89,7 @@ impl Watch {
             self.done = true;
             (status, waiting.remove(&self.os_pid).unwrap_or_default())
         };
-        // Unlocked, because a callback may wait for another process.
+        // Outside the lock, because a callback may reap another process.
         for promise in promises {
             promise.set(status);
         }
@@ -97,7 +97,8 @@ impl Watch {
 }
 
 impl Drop for Watch {
-    /// The runtime has ended before the process. Abandons the promises; the next call watches anew.
+    /// If the runtime shuts down before the process exits, abandons the promises. The next call starts a new
+    /// watch.
     fn drop(&mut self) {
         if !self.done {
             let promises = WAITING.lock().remove(&self.os_pid);
@@ -106,13 +107,19 @@ impl Drop for Watch {
     }
 }
 
-async fn ended(fd: OwnedFd) -> std::io::Result<()> {
+/// Waits until a child has exited, and leaves it a zombie.
+pub(crate) async fn wait_without_reaping(os_pid: u32) -> std::io::Result<()> {
+    let pid = rustix::process::Pid::from_raw(os_pid.cast_signed()).ok_or(std::io::ErrorKind::InvalidInput)?;
+    wait_for_exit(rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::NONBLOCK)?).await
+}
+
+async fn wait_for_exit(fd: OwnedFd) -> std::io::Result<()> {
     // SAFETY: an `OwnedFd` names the same open file for as long as it lives, and the `AsyncFd` owns it.
     let watched = unsafe { AsyncFd::register_with_interest(fd, tokio::io::Interest::READABLE)? };
     watched.readable().await.map(|_| ())
 }
 
-/// Collects the status of a child if it has ended. Fails if it is not a child of this program.
+/// Reaps the child if it has exited, and returns its status. Fails if it is not a child of this program.
 fn status(pid: Pid) -> Result<Option<i32>, Errno> {
     loop {
         match waitpid(pid, Some(WaitPidFlag::WNOHANG)) {
@@ -123,7 +130,7 @@ fn status(pid: Pid) -> Result<Option<i32>, Errno> {
     }
 }
 
-/// The status as C's `wait` returns it: exit code in the second byte, signal in the first.
+/// Encodes the status as wait(2) does: exit code in the second byte, signal in the first.
 fn raw(status: nix::sys::wait::WaitStatus) -> Option<i32> {
     use nix::sys::wait::WaitStatus;
     const CORE_DUMPED: libc::c_int = 0x80;
@@ -141,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn polling_reports_the_end_of_a_process_and_not_before() {
+    fn polling_reports_exit_only_after_the_process_exits() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let mut child = Command::new("/bin/cat").stdin(Stdio::piped()).spawn().unwrap();
         let os_pid = child.id();
@@ -156,29 +163,29 @@ mod tests {
         let mut watch = watch.expect("the first call watches");
         assert!(none.is_none(), "the second call does not");
         let early =
-            runtime.block_on(async { tokio::time::timeout(3 * POLL_EVERY / 2, watch.poll(pid)).await });
+            runtime.block_on(async { tokio::time::timeout(3 * POLL_INTERVAL / 2, watch.poll(pid)).await });
         assert!(early.is_err(), "it still runs");
         drop(child.stdin.take());
         runtime.block_on(watch.poll(pid));
         for told in [first, second] {
-            assert_eq!(told.wait(POLL_EVERY), Ok(Some(0)));
+            assert_eq!(told.wait(POLL_INTERVAL), Ok(Some(0)));
         }
         let (late, watch) = ask();
         runtime.block_on(watch.expect("asked anew").poll(pid));
-        assert_eq!(late.wait(POLL_EVERY), Ok(None), "no longer a child");
+        assert_eq!(late.wait(POLL_INTERVAL), Ok(None), "no longer a child");
         let _ = child.wait();
     }
 
     #[test]
     fn a_dropped_watch_abandons_its_promises_and_the_next_call_watches_anew() {
-        // No process can have this number.
+        // No process can have this PID.
         let unused_pid = u32::MAX;
         let (promise, told) = Promise::new();
         reap(unused_pid, promise, drop);
-        assert_eq!(told.wait(POLL_EVERY), Err(crate::future::WaitError::Abandoned));
+        assert_eq!(told.wait(POLL_INTERVAL), Err(crate::future::FutureError::Abandoned));
         let (promise, told) = Promise::new();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         reap(unused_pid, promise, |watch| runtime.block_on(watch.run()));
-        assert_eq!(told.wait(POLL_EVERY), Ok(None));
+        assert_eq!(told.wait(POLL_INTERVAL), Ok(None));
     }
 }

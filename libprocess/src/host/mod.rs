@@ -1,9 +1,10 @@
-//! What runs processes: the actix host in production, the simulation host in tests.
+//! Hosts run processes: the actix host in production, and the simulation host in tests.
 //!
-//! Both hosts keep processes in [`Arena`]s and give them an [`Environment`]. All other code is the same.
+//! Both hosts store processes in [`Arena`]s and provide an [`Environment`]. All other code is shared.
 
 pub(crate) mod children;
 pub(crate) mod runtime;
+mod watchdog;
 pub(crate) mod worker;
 
 use std::sync::Arc;
@@ -11,15 +12,30 @@ use std::time::Duration;
 
 use crate::clock::{Owner, Stalls, Timer};
 use crate::event::Event;
-use crate::future::Promise;
-use crate::http::{Outgoing, Response, StatusCode};
+use crate::exit::ExitReason;
+use crate::future::{Future, Promise};
 use crate::message::AnyMessage;
 use crate::process::AnyCell;
+use crate::subprocess::Subprocess;
+use crate::tasks::Task;
 use crate::time::Time;
-use crate::transport::TcpTransport;
-use crate::upid::{Address, Upid};
+use crate::trace::TraceContext;
+use crate::undeliverable::{Header, Undeliverable};
+use crate::upid::Upid;
+#[cfg(feature = "http")]
+use crate::{
+    http::{Outgoing, Response, StatusCode},
+    transport::TcpTransport,
+    upid::Address,
+};
 
-/// Keeps processes with their queues and runs them. Each process handles one event at a time.
+/// Reads the events in a queue. It returns the work to do once the queue is no longer borrowed.
+pub(crate) type QueueReader = Box<dyn FnOnce(&mut dyn Iterator<Item = &Event>) -> Box<dyn FnOnce()> + Send>;
+
+pub(crate) type SubprocessRun =
+    std::pin::Pin<Box<dyn std::future::Future<Output = std::io::Result<std::process::Output>> + Send>>;
+
+/// Owns processes and their queues, and runs them. Each process handles one event at a time.
 pub(crate) trait Arena: Send + Sync {
     /// Reserves a key for a new process. Events may be posted to it before the process is adopted.
     fn reserve(&self) -> u64;
@@ -27,24 +43,33 @@ pub(crate) trait Arena: Send + Sync {
     /// Adds a process. It is initialized before its first event.
     fn adopt(&self, key: u64, cell: Box<dyn AnyCell>);
 
-    /// Appends an event to a process's queue, or drops it if the process has ended.
+    /// Appends an event to a process's queue, or drops the event if the process has exited.
     fn post(&self, key: u64, event: Event);
 
-    /// The kinds of events in a process's queue. A future, because only the arena's own thread can read the queue.
-    fn queued(&self, key: u64, answer: Promise<Vec<&'static str>>);
+    /// Calls `read` with a process's queue. Asynchronous, because only the arena's own thread can read the queue.
+    fn read_queue(&self, key: u64, read: QueueReader);
+
+    /// If the process is running now, returns how long ago its time slice began.
+    fn running_for(&self, _key: u64) -> Option<Duration> {
+        None
+    }
 }
 
 /// What differs between a real host and a simulation: time, randomness, blocking work and child processes.
 pub(crate) trait Environment: Send + Sync {
     fn now(&self) -> Time;
     fn stalls(&self) -> Stalls;
-    /// Runs `thunk` after `after`, unless this timer or all timers of the owner are cancelled.
+    /// Runs `thunk` once `after` has elapsed, unless the timer or all of its owner's timers are cancelled.
     fn schedule(&self, after: Duration, owner: Option<Owner>, thunk: Box<dyn FnOnce() + Send>) -> Timer;
-    /// The seed of a process's random numbers.
+    /// Returns the seed for a process's RNG.
     fn seed(&self, upid: &Upid) -> u64;
     fn blocking(&self, work: Box<dyn FnOnce() + Send>);
     fn reap(&self, os_pid: u32, promise: Promise<Option<i32>>);
-    /// The arena of the dedicated thread with this name. `None` on a host that has only one thread.
+    fn spawn_task(&self, task: Task);
+    fn subprocess(&self, subprocess: Subprocess) -> SubprocessRun;
+    /// Adds a line to the log of a simulation.
+    fn record(&self, _line: std::fmt::Arguments<'_>) {}
+    /// Returns the arena of the named dedicated thread, or `None` on a single-threaded host.
     fn dedicated_arena(&self, _name: &'static str) -> Result<Option<Arc<dyn Arena>>, runtime::RuntimeError> {
         Ok(None)
     }
@@ -52,30 +77,29 @@ pub(crate) trait Environment: Send + Sync {
 
 /// Carries messages to other nodes.
 pub(crate) trait Transport: Send + Sync {
-    /// Sends or drops a message. Never waits.
-    fn send(&self, from: &Upid, to: &Upid, name: &str, body: Vec<u8>);
+    /// Queues a message. Never blocks.
+    fn send(&self, header: Header<'_>, body: &[u8], trace: Option<TraceContext>)
+    -> Result<(), Undeliverable>;
 
-    /// Like [`send`](Self::send). `encode` appends the body to a buffer of the transport.
-    fn send_with(&self, from: &Upid, to: &Upid, name: &str, encode: &mut dyn FnMut(&mut Vec<u8>)) {
-        let mut body = Vec::new();
-        encode(&mut body);
-        self.send(from, to, name, body);
-    }
-
-    /// Whether messages are to be given to [`send_value`](Self::send_value).
+    /// Returns whether messages should be passed unencoded to [`send_value`](Self::send_value).
     fn takes_values(&self) -> bool {
         false
     }
 
     /// Like [`send`](Self::send), for a message that is not encoded yet.
-    fn send_value(&self, from: &Upid, to: &Upid, message: Box<dyn AnyMessage>) {
-        self.send_with(from, to, message.wire_name(), &mut |out| message.encode_into(out));
+    fn send_value(
+        &self,
+        _from: &Upid,
+        _to: &Upid,
+        _message: Box<dyn AnyMessage>,
+        _trace: Option<TraceContext>,
+    ) {
     }
 
-    /// Ensures that there is a connection to `to`'s node, a new one if `reconnect`. Later calls
-    /// [`NodeInner::connection_lost`](crate::node::NodeInner::connection_lost) if the connection is lost, or
-    /// [`NodeInner::remote_exited`](crate::node::NodeInner::remote_exited) if the peer reports that the process has
-    /// ended.
+    /// Ensures that there is a connection to `to`'s node; `reconnect` forces a new one. Later calls
+    /// [`NodeInner::connection_lost`](crate::node::NodeInner::connection_lost) if the connection breaks, or
+    /// [`NodeInner::remote_exited`](crate::node::NodeInner::remote_exited) if the peer reports that the
+    /// process has exited.
     fn link(&self, to: &Upid, reconnect: bool);
 
     /// See [`Context::is_same_process`](crate::Context::is_same_process). Only called if the two references differ.
@@ -83,18 +107,25 @@ pub(crate) trait Transport: Send + Sync {
         false
     }
 
-    /// A process of this node has ended. Notifies peers that linked to it.
-    fn local_exited(&self, upid: &Upid);
+    /// Notifies linked peers that a local process has exited.
+    fn local_exited(&self, upid: &Upid, reason: &ExitReason);
 
-    /// Sends an HTTP request to another node. A simulated network carries none.
+    /// Sends an HTTP request to another node. The simulated network does not support this.
+    #[cfg(feature = "http")]
     fn forward(&self, _to: Address, _request: Outgoing, answer: Promise<Response>) {
         answer.set(Response::new(StatusCode::NOT_IMPLEMENTED));
     }
 
-    /// Closes all connections. Sets `done` when all queued messages are sent.
+    /// Resolves when no message waits for a connection that is likely to be established soon.
+    fn finish_connecting(&self) -> Future<()> {
+        Future::ready(())
+    }
+
+    /// Closes all connections. Sets `done` once all queued messages are flushed.
     fn close(&self, done: Promise<()>);
 
-    /// This transport, if it is the one over TCP. It serves the links that arrive at the node's port.
+    /// Downcasts to the TCP transport, which serves the links that arrive on the node's port.
+    #[cfg(feature = "http")]
     fn as_tcp(self: Arc<Self>) -> Option<Arc<TcpTransport>> {
         None
     }

@@ -2,24 +2,29 @@
 
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
-use std::sync::{Arc, OnceLock, mpsc};
+use std::sync::{Arc, OnceLock, Weak, mpsc};
 
 use actix_rt::{Arbiter, ArbiterHandle, System, SystemRunner};
 use parking_lot::Mutex;
 
+use super::watchdog;
 use super::worker::{Worker, WorkerShared};
-use crate::future::{Abandoned, Future};
+use crate::future::{Future, FutureError};
+use crate::node::NodeInner;
 
-/// A set of arbiters. Each is a thread with an event loop and one worker. All nodes can share one runtime, and most
+/// A pool of arbiters, each a thread with an event loop and one worker. Nodes can share a runtime, and most
 /// programs use only the [global](Runtime::global) one.
 #[derive(Clone)]
 pub struct Runtime(Arc<Inner>);
 
 struct Inner {
     arbiters: Vec<ArbiterHandle>,
+    /// Fires timers and accepts connections. It runs no process, so a slow handler cannot block it.
+    control: ArbiterHandle,
+    nodes: Mutex<Vec<Weak<NodeInner>>>,
     workers: Vec<Arc<WorkerShared>>,
     blocking: tokio::runtime::Handle,
-    /// Workers that run only the processes that ask for them, by name.
+    /// Dedicated workers by name. They run only the processes explicitly spawned on them.
     dedicated: Mutex<BTreeMap<&'static str, Arc<WorkerShared>>>,
 }
 
@@ -29,45 +34,73 @@ struct Inner {
 pub struct RuntimeError(#[from] std::io::Error);
 
 impl Runtime {
-    /// A runtime with `n_workers` workers, at least one.
+    /// Creates a runtime with `n_workers` workers, clamped to between 1 and 1024.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the first thread cannot be started.
     pub fn new(n_workers: usize) -> Result<Runtime, RuntimeError> {
-        Runtime::start("libprocess-0", n_workers.clamp(1, 1024))
+        let runtime = Runtime::start("libprocess-0", n_workers.clamp(1, 1024), true)?;
+        let watched = runtime.clone();
+        runtime.control().spawn_fn(|| drop(actix_rt::spawn(watchdog::watch(watched))));
+        Ok(runtime)
     }
 
-    fn start(first_thread: &str, n_workers: usize) -> Result<Runtime, RuntimeError> {
+    fn start(
+        first_thread: &str,
+        n_workers: usize,
+        has_control_thread: bool,
+    ) -> Result<Runtime, RuntimeError> {
         let (sender, receiver) = mpsc::channel();
         std::thread::Builder::new().name(first_thread.to_owned()).spawn(move || {
             let system = System::new();
-            if sender.send(Runtime::of(&system, n_workers)).is_ok() {
-                // Runs until the program ends, because processes may use the arbiters until then.
+            if sender.send(Runtime::of(&system, n_workers, has_control_thread)).is_ok() {
+                // Runs until the program exits, because processes may use the arbiters until then.
                 let _ = system.run();
             }
         })?;
         receiver
             .recv()
-            .map_err(|_| RuntimeError(std::io::Error::other("the first thread ended during its start")))
+            .map_err(|_| RuntimeError(std::io::Error::other("the first thread exited during startup")))
     }
 
-    /// Runs processes on this thread, until the future that `start` returns is settled. For small programs that run many
-    /// times: every other thread costs time and memory.
+    /// Runs a single-worker runtime on the current thread until the future returned by `start` is settled.
+    /// Intended for small programs with many instances, where each extra thread costs time and memory. A slow handler
+    /// delays everything there, including timers, and is not reported.
+    ///
+    /// # Errors
+    ///
+    /// The outer error is the one returned by `start`. The inner error is that of its future.
     pub fn on_this_thread<T, E>(
         start: impl FnOnce(Runtime) -> Result<Future<T>, E>,
-    ) -> Result<Result<T, Abandoned>, E> {
+    ) -> Result<Result<T, FutureError>, E> {
         // Dropping it would wait for blocking work.
         let system = ManuallyDrop::new(System::new());
-        Ok(system.block_on(start(Runtime::of(&system, 1))?))
+        Ok(system.block_on(start(Runtime::of(&system, 1, false))?))
     }
 
-    fn of(system: &SystemRunner, n_workers: usize) -> Runtime {
+    fn of(system: &SystemRunner, n_workers: usize, has_control_thread: bool) -> Runtime {
         let mut arbiters = vec![System::current().arbiter().clone()];
         arbiters.extend((1..n_workers).map(|_| Arbiter::new().handle()));
         let workers = arbiters.iter().map(Worker::start_on).collect();
         let blocking = system.runtime().tokio_runtime().handle().clone();
-        Runtime(Arc::new(Inner { arbiters, workers, blocking, dedicated: Mutex::default() }))
+        let control = if has_control_thread { Arbiter::new().handle() } else { arbiters[0].clone() };
+        Runtime(Arc::new(Inner {
+            arbiters,
+            control,
+            nodes: Mutex::default(),
+            workers,
+            blocking,
+            dedicated: Mutex::default(),
+        }))
     }
 
-    /// The runtime that all nodes of this program share by default. It has one worker per core, or as many as
-    /// `LIBPROCESS_NUM_WORKER_THREADS` says (1 to 1024).
+    /// Returns the runtime that all nodes of this program share by default, starting it on first use. It has
+    /// one worker per CPU, unless `LIBPROCESS_NUM_WORKER_THREADS` (1 to 1024) overrides that.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the first thread cannot be started.
     pub fn global() -> Result<Runtime, RuntimeError> {
         static GLOBAL: OnceLock<Runtime> = OnceLock::new();
         if let Some(runtime) = GLOBAL.get() {
@@ -99,13 +132,13 @@ impl Runtime {
         &self.0.workers
     }
 
-    /// The worker with this name. Its thread starts at the first call, and runs until the program exits.
+    /// Returns the named dedicated worker. Its thread starts on first use and runs until the program exits.
     pub(crate) fn dedicated_worker(&self, name: &'static str) -> Result<Arc<WorkerShared>, RuntimeError> {
         let mut dedicated = self.0.dedicated.lock();
         if let Some(worker) = dedicated.get(name) {
             return Ok(worker.clone());
         }
-        let worker = Runtime::start(name, 1)?.workers()[0].clone();
+        let worker = Runtime::start(name, 1, false)?.workers()[0].clone();
         dedicated.insert(name, worker.clone());
         Ok(worker)
     }
@@ -117,6 +150,29 @@ impl Runtime {
 
     pub(crate) fn arbiter(&self, index: usize) -> &ArbiterHandle {
         &self.0.arbiters[index % self.0.arbiters.len()]
+    }
+
+    pub(crate) fn control(&self) -> &ArbiterHandle {
+        &self.0.control
+    }
+
+    /// Like [`arbiter`](Self::arbiter), but skips blocked workers, unless all are blocked. Returns the index.
+    pub(crate) fn responsive_worker(&self, first: usize) -> usize {
+        let workers = self.workers();
+        let mut indices = (0..workers.len()).map(|n| first.wrapping_add(n) % workers.len());
+        indices.find(|&index| !workers[index].is_blocked()).unwrap_or(first % workers.len())
+    }
+
+    pub(crate) fn add_node(&self, node: &Arc<NodeInner>) {
+        let mut nodes = self.0.nodes.lock();
+        if nodes.len() == nodes.capacity() {
+            nodes.retain(|node| node.strong_count() > 0);
+        }
+        nodes.push(node.weak());
+    }
+
+    pub(super) fn nodes(&self) -> Vec<Arc<NodeInner>> {
+        self.0.nodes.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
     pub(crate) fn blocking(&self, work: Box<dyn FnOnce() + Send>) {

@@ -1,8 +1,8 @@
-//! A worker: the actix actor that runs all processes of one arbiter, in turn.
+//! A worker: the actix actor that schedules all processes of one arbiter round-robin.
 //!
-//! A process stays on its worker. A message between two processes of one worker goes from queue to queue without a
-//! lock or an atomic operation. A message from another thread goes through the worker's inbox, which is emptied in
-//! one sweep.
+//! A process is pinned to its worker. A message between two processes on the same worker goes from queue to
+//! queue without a lock or an atomic operation. A message from another thread goes through the worker's
+//! inbox, which is drained in batches.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -10,7 +10,7 @@ use std::future::Future as _;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering, fence};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock, Weak};
 use std::task::{Context as TaskContext, Poll};
 use std::time::{Duration, Instant};
 
@@ -19,21 +19,25 @@ use actix_rt::ArbiterHandle;
 use crossbeam_queue::SegQueue;
 use futures_util::task::AtomicWaker;
 
-use super::Arena;
+use super::{Arena, QueueReader};
+use crate::clock::STALL_MIN;
 use crate::event::Event;
-use crate::future::Promise;
+use crate::exit::ExitReason;
 use crate::panic::{catch_panic, discard};
 use crate::process::{AnyCell, Flow};
+use crate::undeliverable::Undeliverable;
 use crate::upid::Upid;
 
-/// Events in one turn. Then the arbiter's connections and timers run.
-const TURN: usize = 1024;
-/// The longest duration of a turn.
-const TURN_TIME: Duration = Duration::from_millis(5);
+/// Maximum events per time slice, after which the worker yields to the arbiter's connections and timers.
+const SLICE_EVENTS_MAX: usize = 1024;
+/// Maximum duration of a time slice.
+const SLICE_DURATION_MAX: Duration = Duration::from_millis(5);
 /// Events between two reads of the clock. A read costs about as much as the smallest event.
 const EVENTS_PER_CLOCK_READ: usize = 16;
-/// After events that take longer than this, the clock is read every time.
+/// If events take longer than this on average, the clock is read after every event.
 const LONG_EVENT: Duration = Duration::from_micros(20);
+/// New connections avoid a worker whose time slice has lasted this long.
+const BLOCKED_AFTER: Duration = Duration::from_millis(100);
 /// The largest capacity of a queue that is kept for reuse. Larger queues are freed after a burst.
 const MAX_SPARE_CAPACITY: usize = 4096;
 
@@ -44,23 +48,40 @@ pub(crate) struct WorkerShared {
     inbox: SegQueue<(u64, InboxItem)>,
     /// Whether the worker will read its inbox without being woken.
     awake: AtomicBool,
-    /// Wakes the worker. An actix message would cost an allocation each time, and a fast worker is woken for every
-    /// event.
+    /// Wakes the worker. An actix message would allocate on every wake-up, and a fast worker is woken for
+    /// every event.
     waker: AtomicWaker,
     /// Keeps the actor alive.
     address: OnceLock<Addr<Worker>>,
-    /// Free slots, and the first slot that was never used. A key is the index of a slot and its generation, so that
-    /// an event for an ended process cannot reach the next process in the slot.
+    /// Keys of free slots; `next_slot` is the first slot never used. A key combines a slot's index and
+    /// generation, so that an event for an exited process cannot reach the slot's next process.
     free_keys: SegQueue<u64>,
     next_slot: AtomicU32,
-    /// The number of turns so far, for `ClockHandle::settle`.
-    turns: AtomicU64,
+    /// The number of time slices so far, for `ClockHandle::settle`.
+    n_slices: AtomicU64,
+    progress: Progress,
+}
+
+/// What a worker is running. It has its own cache line, because it changes often and senders do not read it.
+#[derive(Default)]
+#[repr(align(128))]
+struct Progress {
+    /// The [`timestamp`] of the start of the current time slice, or 0 between time slices.
+    busy_since: AtomicU64,
+    /// The key of the process that ran last.
+    key: AtomicU64,
+}
+
+/// Converts an instant to nanoseconds since the first call, which are never 0.
+fn timestamp(instant: Instant) -> u64 {
+    static FIRST: LazyLock<Instant> = LazyLock::new(now);
+    instant.saturating_duration_since(*FIRST).as_nanos() as u64 + 1
 }
 
 enum InboxItem {
     Event(Event),
     Adopt(Box<dyn AnyCell>),
-    Queued(Promise<Vec<&'static str>>),
+    ReadQueue(QueueReader),
 }
 
 fn index_and_generation(key: u64) -> (usize, u32) {
@@ -72,21 +93,52 @@ struct Slot {
     generation: u32,
     queue: VecDeque<Event>,
     cell: Option<Box<dyn AnyCell>>,
-    /// In the run queue.
+    /// Whether the slot is in the run queue.
     scheduled: bool,
     initialized: bool,
     /// The process is running, so `cell` is empty.
     running: bool,
+    /// The process that had this slot before. Messages that were in the inbox when it exited are reported for it.
+    previous: Option<Upid>,
 }
 
 #[derive(Default)]
 struct WorkerLocal {
+    shared: Weak<WorkerShared>,
     slots: RefCell<Vec<Slot>>,
     runnable: RefCell<VecDeque<usize>>,
-    /// An empty queue for reuse. It replaces a process's queue while that is handled.
+    /// A reusable empty queue, swapped in while a process's queue is being handled.
     spare: Cell<VecDeque<Event>>,
-    /// Whether a turn is running or coming. Then a local event needs no wake-up.
+    /// Whether a time slice is running or scheduled, in which case a local event needs no wake-up.
     awake: Cell<bool>,
+    /// The start of the current time slice.
+    slice_started: Cell<Option<Instant>>,
+    /// The earlier time slices that were long enough to be stalls.
+    blocked: Cell<Blocked>,
+}
+
+/// How slow handlers have stalled a worker.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Blocked {
+    pub(crate) total: Duration,
+    pub(crate) last_end: Option<Instant>,
+}
+
+impl WorkerLocal {
+    fn blocked(&self) -> Blocked {
+        let (before, now) = (self.blocked.get(), now());
+        match self.slice_started.get().map(|started| now - started) {
+            Some(elapsed) if elapsed >= STALL_MIN => {
+                Blocked { total: before.total + elapsed, last_end: Some(now) }
+            }
+            _ => before,
+        }
+    }
+}
+
+/// Returns how slow handlers have stalled the worker of this thread.
+pub(crate) fn blocked() -> Blocked {
+    LOCAL.with_borrow(|local| local.as_deref().map(WorkerLocal::blocked).unwrap_or_default())
 }
 
 thread_local! {
@@ -94,38 +146,37 @@ thread_local! {
     static LOCAL: RefCell<Option<Rc<WorkerLocal>>> = const { RefCell::new(None) };
 }
 
-/// One turn of a worker: how many events it has handled, and whether it is over.
-struct Turn {
+/// Tracks how much of a worker's time slice has been used.
+struct TimeSlice {
     started: Instant,
     n_served: usize,
-    /// Whether events take long, so that the clock is read after each one.
+    /// Whether events are slow, so that the clock is read after each one.
     slow: bool,
-    over: bool,
+    expired: bool,
 }
 
-impl Turn {
+impl TimeSlice {
     fn start() -> Self {
-        Turn { started: now(), n_served: 0, slow: false, over: false }
+        TimeSlice { started: now(), n_served: 0, slow: false, expired: false }
     }
 
-    /// Counts an event.
     fn count_event(&mut self) {
         self.n_served += 1;
         let n = self.n_served;
-        // Also read after the second and fourth event, to notice early that events take long.
+        // Also check after the second and fourth event, to detect slow events early.
         if self.slow || n.is_multiple_of(EVENTS_PER_CLOCK_READ) || n == 2 || n == 4 {
             let took = self.started.elapsed();
             self.slow = took > LONG_EVENT.saturating_mul(u32::try_from(n).unwrap_or(u32::MAX));
-            self.over = n >= TURN || took >= TURN_TIME;
+            self.expired = n >= SLICE_EVENTS_MAX || took >= SLICE_DURATION_MAX;
         }
     }
 
-    fn is_over(&self) -> bool {
-        self.over
+    fn is_expired(&self) -> bool {
+        self.expired
     }
 }
 
-/// The real clock. It limits the duration of turns.
+/// Reads the real clock, which bounds time slices.
 #[allow(clippy::disallowed_methods)]
 fn now() -> Instant {
     Instant::now()
@@ -147,11 +198,12 @@ impl Worker {
             address: OnceLock::new(),
             free_keys: SegQueue::new(),
             next_slot: AtomicU32::new(0),
-            turns: AtomicU64::new(0),
+            n_slices: AtomicU64::new(0),
+            progress: Progress::default(),
         });
         let mine = shared.clone();
         let address = Worker::start_in_arbiter(arbiter, move |_| {
-            let local = Rc::new(WorkerLocal::default());
+            let local = Rc::new(WorkerLocal { shared: Arc::downgrade(&mine), ..WorkerLocal::default() });
             CURRENT.set(mine.id);
             LOCAL.with(|slot| *slot.borrow_mut() = Some(local.clone()));
             Worker { shared: mine, local }
@@ -160,33 +212,45 @@ impl Worker {
         shared
     }
 
-    /// Handles events until there are none or the turn is over. True if there are more.
-    fn turn(&mut self) -> bool {
-        let mut turn = Turn::start();
-        while !turn.is_over() {
-            self.empty_inbox();
+    /// Handles events until none are left or the time slice is used up. Returns true if more may be pending.
+    fn time_slice(&mut self) -> bool {
+        let mut time_slice = TimeSlice::start();
+        self.local.slice_started.set(Some(time_slice.started));
+        self.shared.progress.busy_since.store(timestamp(time_slice.started), Ordering::Relaxed);
+        let has_more = self.run_until_expired(&mut time_slice);
+        self.shared.progress.busy_since.store(0, Ordering::Relaxed);
+        self.local.blocked.set(self.local.blocked());
+        self.local.slice_started.set(None);
+        has_more
+    }
+
+    fn run_until_expired(&mut self, time_slice: &mut TimeSlice) -> bool {
+        while !time_slice.is_expired() {
+            self.shared.drain_inbox(&self.local);
             let Some(index) = self.local.runnable.borrow_mut().pop_front() else {
                 if self.fall_asleep() {
                     return false;
                 }
-                // Counted as well, otherwise events for ended processes could extend a turn without end.
-                turn.count_event();
+                // Count this iteration too, or events for exited processes could extend the slice
+                // indefinitely.
+                time_slice.count_event();
                 continue;
             };
-            if self.run(index, &mut turn) == 0 {
-                turn.count_event();
+            if self.run(index, time_slice) == 0 {
+                time_slice.count_event();
             }
         }
         true
     }
 
-    /// Marks the worker as asleep, so that the next event wakes it. False if an event has arrived meanwhile.
+    /// Marks the worker as asleep, so that the next event wakes it. Returns false if an event has arrived
+    /// meanwhile.
     fn fall_asleep(&self) -> bool {
         if !self.shared.inbox.is_empty() {
             return false;
         }
         // Counted before the worker can appear idle.
-        self.shared.turns.fetch_add(1, Ordering::SeqCst);
+        self.shared.n_slices.fetch_add(1, Ordering::SeqCst);
         self.shared.awake.store(false, Ordering::SeqCst);
         // A sender fills the inbox and then reads `awake`. The worker clears `awake` and then reads the inbox. So at
         // least one of them notices the other.
@@ -198,49 +262,42 @@ impl Worker {
         true
     }
 
-    fn empty_inbox(&mut self) {
-        // Only the events that are there now. Otherwise one busy sender could keep the processes from running.
-        for _ in 0..self.shared.inbox.len() {
-            let Some((key, item)) = self.shared.inbox.pop() else { break };
-            match item {
-                InboxItem::Event(event) => self.local.post(key, event),
-                InboxItem::Adopt(cell) => self.local.adopt(key, cell),
-                InboxItem::Queued(answer) => answer.set(self.local.queued(key)),
-            }
-        }
-    }
-
-    /// Lets the process in a slot handle the events that wait for it now, or as many as fit into the turn. Returns how many it
-    /// handled. With a smaller batch, a sender on this thread would outrun it.
-    fn run(&mut self, index: usize, turn: &mut Turn) -> usize {
+    /// Runs the process in slot `index` on its currently queued events, or on as many as fit in the time
+    /// slice. Returns the number handled. With a smaller batch, a sender on this thread would outrun the
+    /// process.
+    fn run(&mut self, index: usize, time_slice: &mut TimeSlice) -> usize {
         let (mut cell, mut batch, initialized) = {
             let mut slots = self.local.slots.borrow_mut();
             let slot = &mut slots[index];
             slot.scheduled = false;
             let Some(cell) = slot.cell.take() else { return 0 };
             slot.running = true;
+            self.shared
+                .progress
+                .key
+                .store(u64::from(slot.generation) << 32 | index as u64, Ordering::Relaxed);
             let batch = std::mem::replace(&mut slot.queue, self.local.spare.take());
             (cell, batch, std::mem::replace(&mut slot.initialized, true))
         };
         let upid = cell.upid().clone();
-        let (mut served, began_turn) = (0, turn.n_served == 0);
-        // One guard for the whole batch, because a process ends when it panics.
+        let (mut served, began_slice) = (0, time_slice.n_served == 0);
+        // One panic guard covers the whole batch, because a panic terminates the process.
         let outcome = catch_panic(|| {
-            // Initialized even if it must end at once, because it will be finalized too.
+            // Initialize even if the process is already terminating, because it will be finalized too.
             if !initialized {
                 served += 1;
-                turn.count_event();
+                time_slice.count_event();
                 if cell.initialize() == Flow::Terminate {
                     return Flow::Terminate;
                 }
             }
-            while !turn.is_over() {
+            while !time_slice.is_expired() {
                 if upid.is_terminating() {
                     return Flow::Terminate;
                 }
                 let Some(event) = batch.pop_front() else { return Flow::Continue };
                 served += 1;
-                turn.count_event();
+                time_slice.count_event();
                 if cell.serve(event) == Flow::Terminate {
                     return Flow::Terminate;
                 }
@@ -248,38 +305,35 @@ impl Worker {
             Flow::Continue
         });
         match outcome {
-            Ok(Flow::Continue) => self.local.put_back(index, cell, batch, began_turn),
+            Ok(Flow::Continue) => self.local.put_back(index, cell, batch, began_slice),
             Ok(Flow::Terminate) => {
-                let reason = catch_panic(|| cell.finalize()).err();
-                self.end(index, cell, batch, &upid, reason);
+                let reason = cell.finalize();
+                self.clean_up_process(index, cell, batch, &upid, reason);
             }
-            Err(panic) => self.end(index, cell, batch, &upid, Some(panic)),
+            Err(panic) => self.clean_up_process(index, cell, batch, &upid, panic.into()),
         }
         served
     }
 
-    fn end(
+    fn clean_up_process(
         &mut self,
         index: usize,
         cell: Box<dyn AnyCell>,
         mut batch: VecDeque<Event>,
         upid: &Upid,
-        panic: Option<String>,
+        reason: ExitReason,
     ) {
         let queue = {
             let mut slots = self.local.slots.borrow_mut();
             let slot = &mut slots[index];
             slot.generation = slot.generation.wrapping_add(1);
             slot.running = false;
+            slot.previous = Some(upid.clone());
             self.shared.free_keys.push(u64::from(slot.generation) << 32 | index as u64);
             std::mem::take(&mut slot.queue)
         };
-        upid.mark_ended();
-        // Queued events are dropped first, so that their promises are abandoned before linked processes are notified.
-        batch.drain(..).chain(queue).for_each(discard);
+        upid.clean_up(cell, batch.drain(..).chain(queue), reason);
         self.local.keep(batch);
-        discard(cell);
-        upid.ended(panic);
     }
 }
 
@@ -293,10 +347,10 @@ impl WorkerLocal {
             slots.resize_with(index + 1, Slot::default);
         }
         let Some(slot) = slots.get_mut(index).filter(|slot| slot.generation == generation) else {
-            // Unlocked, because dropping the event abandons its promises, and that can post new events.
+            // Release the borrow first: dropping the event abandons its promises, which can post new events.
+            let previous = slots[index].previous.clone();
             drop(slots);
-            discard(event);
-            return;
+            return drop_stale(previous, key, event);
         };
         slot.queue.push_back(event);
         self.schedule(slot, index);
@@ -322,8 +376,8 @@ impl WorkerLocal {
         self.schedule(slot, index);
     }
 
-    /// Returns a process to its slot. The rest of its batch goes before newer events.
-    fn put_back(&self, index: usize, cell: Box<dyn AnyCell>, mut batch: VecDeque<Event>, began_turn: bool) {
+    /// Returns a process to its slot. The rest of its batch stays ahead of newer events.
+    fn put_back(&self, index: usize, cell: Box<dyn AnyCell>, mut batch: VecDeque<Event>, began_slice: bool) {
         let mut slots = self.slots.borrow_mut();
         let slot = &mut slots[index];
         slot.running = false;
@@ -333,8 +387,8 @@ impl WorkerLocal {
         } else {
             batch.append(&mut slot.queue);
             slot.queue = batch;
-            // It begins the next turn. Otherwise it could get only the ends of turns, again and again.
-            if !began_turn {
+            // Run it first in the next time slice. Otherwise it might only ever get the tail of a slice.
+            if !began_slice {
                 slot.scheduled = true;
                 self.runnable.borrow_mut().push_front(index);
             }
@@ -351,11 +405,19 @@ impl WorkerLocal {
         }
     }
 
-    fn queued(&self, key: u64) -> Vec<&'static str> {
+    fn read_queue(&self, key: u64, read: QueueReader) -> Box<dyn FnOnce()> {
         let (index, generation) = index_and_generation(key);
         let slots = self.slots.borrow();
         let slot = slots.get(index).filter(|slot| slot.generation == generation);
-        slot.map_or_else(Vec::new, |slot| slot.queue.iter().map(Event::kind).collect())
+        read(&mut slot.into_iter().flat_map(|slot| &slot.queue))
+    }
+}
+
+#[cold]
+fn drop_stale(previous: Option<Upid>, key: u64, event: Event) {
+    match previous.filter(|upid| upid.local().is_some_and(|local| local.key == key)) {
+        Some(upid) => upid.drop_undelivered(Undeliverable::NoProcess, event),
+        None => discard(event),
     }
 }
 
@@ -373,11 +435,23 @@ impl WorkerShared {
         }
     }
 
-    /// An event was posted on the worker's own thread. If the worker is asleep, a connection or timer posted it, and
-    /// the worker must be woken.
+    /// Wakes the worker after an event was posted on its own thread. It is asleep if a connection or timer
+    /// posted the event.
     fn wake_if_asleep(&self, local: &WorkerLocal) {
         if !local.awake.replace(true) {
             self.wake();
+        }
+    }
+
+    fn drain_inbox(&self, local: &WorkerLocal) {
+        // Drain only the events present now, or one busy sender could starve the processes.
+        for _ in 0..self.inbox.len() {
+            let Some((key, item)) = self.inbox.pop() else { break };
+            match item {
+                InboxItem::Event(event) => local.post(key, event),
+                InboxItem::Adopt(cell) => local.adopt(key, cell),
+                InboxItem::ReadQueue(read) => local.read_queue(key, read)(),
+            }
         }
     }
 
@@ -389,8 +463,22 @@ impl WorkerShared {
         LOCAL.with(|local| local.borrow().as_deref().map(f))
     }
 
-    pub(crate) fn n_turns(&self) -> u64 {
-        self.turns.load(Ordering::SeqCst)
+    /// Identifies the current time slice. 0 if none is running.
+    pub(super) fn busy_since(&self) -> u64 {
+        self.progress.busy_since.load(Ordering::Relaxed)
+    }
+
+    fn busy_for(&self) -> Option<Duration> {
+        let since = Some(self.busy_since()).filter(|since| *since != 0)?;
+        Some(Duration::from_nanos(timestamp(now()).saturating_sub(since)))
+    }
+
+    pub(super) fn is_blocked(&self) -> bool {
+        self.busy_for().is_some_and(|elapsed| elapsed >= BLOCKED_AFTER)
+    }
+
+    pub(crate) fn n_time_slices(&self) -> u64 {
+        self.n_slices.load(Ordering::SeqCst)
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -398,7 +486,20 @@ impl WorkerShared {
     }
 }
 
-/// Whether this thread runs processes.
+/// Moves the events that other threads have posted to this thread's worker into their queues. An event that is posted
+/// on this thread bypasses the inbox, so call this first if it must not overtake them.
+pub(crate) fn flush_inbox() {
+    LOCAL.with_borrow(|local| {
+        if let Some((local, shared)) =
+            local.as_deref().and_then(|local| Some((local, local.shared.upgrade()?)))
+        {
+            shared.drain_inbox(local);
+            shared.wake_if_asleep(local);
+        }
+    });
+}
+
+/// Returns whether the current thread is a worker thread.
 pub(crate) fn is_worker_thread() -> bool {
     CURRENT.get() != 0
 }
@@ -434,8 +535,12 @@ impl Arena for WorkerShared {
         }
     }
 
-    fn queued(&self, key: u64, answer: Promise<Vec<&'static str>>) {
-        self.deliver(key, InboxItem::Queued(answer));
+    fn read_queue(&self, key: u64, read: QueueReader) {
+        self.deliver(key, InboxItem::ReadQueue(read));
+    }
+
+    fn running_for(&self, key: u64) -> Option<Duration> {
+        self.busy_for().filter(|_| self.progress.key.load(Ordering::Relaxed) == key)
     }
 }
 
@@ -443,14 +548,14 @@ impl Actor for Worker {
     type Context = ActixContext<Self>;
 
     fn started(&mut self, ctx: &mut ActixContext<Self>) {
-        ctx.spawn(Turns);
+        ctx.spawn(WorkerLoop);
     }
 }
 
-/// The worker's turns, one after the other, for as long as the program runs.
-struct Turns;
+/// A future that runs the worker's time slices until the program exits.
+struct WorkerLoop;
 
-impl ActorFuture<Worker> for Turns {
+impl ActorFuture<Worker> for WorkerLoop {
     type Output = ();
 
     fn poll(
@@ -464,10 +569,10 @@ impl ActorFuture<Worker> for Turns {
         // Actix can poll the actor when no sender has woken it.
         worker.shared.awake.store(true, Ordering::SeqCst);
         worker.local.awake.set(true);
-        if worker.turn() {
-            worker.shared.turns.fetch_add(1, Ordering::SeqCst);
-            // Continues after the arbiter has served its connections and timers. A plain wake-up would put this
-            // worker before all tasks that other threads have woken.
+        if worker.time_slice() {
+            worker.shared.n_slices.fetch_add(1, Ordering::SeqCst);
+            // Yield, so that the arbiter serves its connections and timers. A plain wake-up would put this
+            // worker ahead of all tasks that other threads have woken.
             let _pending = pin!(tokio::task::yield_now()).poll(task);
         }
         Poll::Pending

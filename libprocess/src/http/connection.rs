@@ -1,4 +1,4 @@
-//! The state and the time limits of an HTTP connection.
+//! The state and timeouts of an HTTP connection.
 
 mod socket;
 
@@ -8,32 +8,33 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::task::Waker;
 
+pub(super) use socket::Connection;
+
 use super::connection_limit::ConnectionPermit;
 use super::framing::Framing;
 use super::request_body::BodyMemory;
 use super::response_stream::Watch;
 use crate::access::Denied;
-use crate::socket::Socket;
-use crate::socket::client_ip;
-use crate::tls::Owner;
+use crate::socket::{Socket, client_ip};
+use crate::tls::CertificateSubject;
 use crate::unhandled::Unhandled;
-pub(super) use socket::Connection;
 
-/// Seconds for a request's head, from its first byte. The silence before it has no limit, because a framework may
-/// have nothing to send for as long as its tasks run.
+/// Timeout for a request head, in seconds from its first byte. There is no idle timeout, because a framework
+/// may have nothing to send for as long as its tasks run.
 const HEAD_SECS: u32 = 15;
-/// The first head has no time limit up to this size, because its connection can be closed when the node has too many.
+/// A connection's first head has no timeout up to this many bytes, because the connection can still be
+/// evicted.
 const SHORT_HEAD: usize = 8 << 10;
-/// Seconds for a body, plus one for each [`BODY_RATE`] bytes.
+/// Base timeout for a request body, in seconds. Each [`BODY_RATE`] bytes received add one second.
 const BODY_SECS: u32 = 60;
-/// The lowest accepted rate of a body, in bytes per second.
+/// Minimum transfer rate of a request body, in bytes per second.
 const BODY_RATE: u64 = 16 << 10;
-/// Seconds that a client may leave sent bytes unread.
+/// Write timeout, in seconds.
 const WRITE_SECS: u32 = 60;
-/// The most bytes of a refused request that are read and dropped, so that the client can read the refusal.
+/// Maximum bytes of a rejected request to read and discard, so that the client can read the error response.
 const MAX_DISCARDED: usize = 4 << 20;
 
-/// Counts seconds for the connections of one arbiter.
+/// A coarse one-second clock for the timeouts of one arbiter's connections.
 #[derive(Default)]
 pub(crate) struct Ticker {
     now: Cell<u32>,
@@ -41,7 +42,7 @@ pub(crate) struct Ticker {
 }
 
 impl Ticker {
-    /// One second has passed. Ends connections that are past their time limit.
+    /// Advances the clock by one second, and aborts connections that have timed out.
     pub(crate) fn tick(&self) {
         let now = self.now.get().saturating_add(1);
         self.now.set(now);
@@ -59,7 +60,7 @@ impl Ticker {
         }
     }
 
-    /// The node is shutting down. Ends idle connections now, and the others after their answer.
+    /// Starts a graceful shutdown: closes idle connections now, and the others after their current response.
     pub(crate) fn close_idle(&self) {
         let connections: Vec<_> = self.connections.borrow().iter().filter_map(Weak::upgrade).collect();
         for connection in connections {
@@ -77,31 +78,31 @@ pub(crate) struct State {
     pub(crate) client_ip: IpAddr,
     /// Whether the node trusts the peer of this connection.
     pub(crate) trust: Result<(), Denied>,
-    /// Whether the connection is without TLS.
+    /// Whether the connection is plaintext rather than TLS.
     pub(crate) is_plain: bool,
     /// The name in the client's certificate.
     pub(crate) certificate: Option<String>,
     ticker: Rc<Ticker>,
     framing: Cell<Framing>,
-    /// Whether bytes of a later request, or the end of the stream, have already been read.
+    /// Whether bytes of a pipelined request, or EOF, have already been read.
     waiting: Cell<bool>,
-    /// Whether a request is being answered. New bytes belong to a later request.
+    /// Whether a request is being served. If so, new bytes belong to a later request.
     serving: Cell<bool>,
     read_by: Cell<u32>,
-    /// Bytes of the head that is being read.
+    /// Bytes of the current request head read so far.
     head_read: Cell<usize>,
     write_by: Cell<u32>,
     body_since: Cell<u32>,
     body_read: Cell<u64>,
-    /// How many more bytes of an unread body may be dropped.
+    /// How many more bytes of an unread body may be discarded.
     discard: Cell<Option<usize>>,
-    /// The memory of a large request body.
+    /// The memory accounting for a large request body.
     body_memory: RefCell<Option<Arc<BodyMemory>>>,
     /// The response body that is being streamed.
     stream: RefCell<Option<Watch>>,
-    /// Whether the connection must end at once.
+    /// Whether the connection must be reset immediately.
     aborted: Cell<bool>,
-    /// Whether the connection must end when no request is being answered.
+    /// Whether the connection must close once it is idle.
     closing: Cell<bool>,
     /// Unhandled messages in Apache's wire protocol. Other requests are handled one at a time.
     pub(crate) unhandled: Arc<Unhandled>,
@@ -116,7 +117,7 @@ impl State {
         ticker: Rc<Ticker>,
         permit: ConnectionPermit,
     ) -> Rc<State> {
-        let owner = socket.certificate().and_then(|certificate| Owner::of(certificate));
+        let owner = socket.certificate().and_then(CertificateSubject::of);
         let state = Rc::new(State {
             // If the connection is already closed, it has no address and no request.
             client_ip: client_ip(socket.tcp()).unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
@@ -155,7 +156,7 @@ impl State {
         self.ticker.now.get().saturating_add(secs)
     }
 
-    /// A request's head was read. `body` says how its body is delimited.
+    /// Starts a request after its head was read. `body` is the body's framing.
     pub(crate) fn begin(&self, body: Framing) {
         self.serving.set(true);
         self.head_read.set(0);
@@ -172,18 +173,19 @@ impl State {
         }
     }
 
-    /// The connection becomes a WebSocket. Its client may be silent for any time.
-    pub(crate) fn become_socket(&self) {
+    /// Upgrades the connection to a WebSocket, which has no read timeout.
+    pub(crate) fn upgrade_to_websocket(&self) {
         self.framing.set(Framing::Socket);
         self.wake();
     }
 
-    /// The last frame is sent. Nothing more is read, so that the connection closes at once.
+    /// Returns whether the WebSocket's last frame was sent. Nothing more is read then, so that the connection
+    /// closes immediately.
     fn socket_ended(&self) -> bool {
         self.framing.get() == Framing::Socket && self.discard.get().is_some()
     }
 
-    /// `n` more bytes of a head have arrived.
+    /// Records `n` more bytes of the head, and arms the head timeout if it applies.
     fn head_progress(&self, n: usize) {
         let read = self.head_read.get() + n;
         self.head_read.set(read);
@@ -192,7 +194,7 @@ impl State {
         }
     }
 
-    /// `n` more bytes of the body have arrived.
+    /// Records `n` more bytes of the body, and extends the read deadline.
     pub(crate) fn body_progress(&self, n: usize) {
         let read = self.body_read.get() + n as u64;
         self.body_read.set(read);
@@ -203,7 +205,7 @@ impl State {
         self.read_by.set(self.body_since.get().saturating_add(BODY_SECS).saturating_add(earned));
     }
 
-    /// The whole body has arrived, or the rest of a refused one.
+    /// Called when the whole body has arrived, including the remainder of a rejected one.
     fn body_complete(&self) {
         self.permit.keep();
         let is_to_end = self.serving.get() && self.discard.get().is_some();
@@ -212,31 +214,31 @@ impl State {
         }
     }
 
-    /// The body was read. Its memory counts until [`body_done`](Self::body_done).
+    /// Keeps the body's memory charged until [`body_done`](Self::body_done).
     pub(crate) fn hold(&self, body_memory: Option<Arc<BodyMemory>>) {
         *self.body_memory.borrow_mut() = body_memory;
     }
 
-    /// The body is no longer needed, or will not be read.
+    /// Releases the body's memory and clears the read deadline.
     pub(crate) fn body_done(&self) {
         self.read_by.set(NEVER);
         self.body_memory.borrow_mut().take();
     }
 
-    /// A streamed response begins.
+    /// Starts a streaming response.
     pub(crate) fn stream(&self, watch: Watch) {
         *self.stream.borrow_mut() = Some(watch);
         self.wake();
     }
 
-    /// The streamed body was cut off, so the connection must end.
+    /// Aborts the connection because its streaming body was cut off.
     pub(crate) fn abort(&self) {
         self.aborted.set(true);
         self.wake();
     }
 
-    /// The request is answered. If it was not the `last`, the next one may be read. The parser drops the rest of an
-    /// unread body.
+    /// Finishes the current request. Unless it was the `last`, the next request may be read. The parser
+    /// discards the rest of an unread body.
     pub(crate) fn finish(&self, last: bool) {
         self.serving.set(last);
         self.stream.borrow_mut().take();
@@ -248,7 +250,7 @@ impl State {
         }
     }
 
-    /// Whether the current request has been read to its end.
+    /// Returns whether the current request has been read completely.
     pub(crate) fn is_read(&self) -> bool {
         self.framing.get() == Framing::Done
     }

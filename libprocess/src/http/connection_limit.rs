@@ -1,8 +1,8 @@
-//! Limits the number of a node's HTTP connections, and closes unused ones when there are too many.
+//! Limits the number of a node's HTTP connections, and evicts unused ones at the limit.
 //!
-//! A connection that has completed a request may belong to a framework. Apache's drivers take its end for the loss of
-//! the master, so it is never closed here. Above the limit, the oldest connection without a completed request is closed.
-//! If there is none, the new connection is refused, because its client can try again.
+//! A connection that has completed a request may belong to a framework. Apache's drivers treat its closing as
+//! the loss of the master, so it is never evicted. At the limit, the oldest connection without a completed
+//! request is evicted. If there is none, the new connection is refused, because its client can retry.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -12,21 +12,21 @@ use nix::sys::resource::{Resource, getrlimit};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// One in this many files that the program may open is reserved for other uses than accepted connections.
+/// `1 / RESERVED` of `RLIMIT_NOFILE` is reserved for file descriptors other than accepted connections.
 const RESERVED: u64 = 4;
-/// The highest limit, even if more files may be open, because each connection takes some memory. It leaves room for
-/// clients beside the links of 200,000 agents.
-const AT_MOST: u64 = 250_000;
-/// How many connections are closed at once when the system has no file descriptor left.
-const AT_ONCE: usize = 64;
+/// Upper bound on the limit regardless of `RLIMIT_NOFILE`, because each connection costs memory. Leaves room
+/// for clients alongside the links of 200,000 agents.
+const CONNECTIONS_MAX: u64 = 250_000;
+/// Number of connections to evict when the system runs out of file descriptors.
+const EVICTION_BATCH: usize = 64;
 
-/// One more connection in this many may be open while evicted ones end.
-const ENDING: usize = 16;
+/// The limit may be exceeded by this fraction (1/N) while evicted connections are closing.
+const CLOSING_SLACK_DIVISOR: usize = 16;
 
-/// The connections of one node, and their highest number.
+/// Tracks a node's connections against its limit.
 pub(super) struct ConnectionLimit {
     max: usize,
-    /// Has a permit for each open connection, evicted or not.
+    /// Each open socket holds a permit, even after its connection is evicted.
     sockets: Arc<Semaphore>,
     open: Mutex<Open>,
 }
@@ -34,31 +34,32 @@ pub(super) struct ConnectionLimit {
 #[derive(Default)]
 struct Open {
     next: u64,
-    /// Connections without a completed request, the oldest first, and what tells them to end.
+    /// Connections without a completed request, oldest first, with their eviction signals.
     evictable: BTreeMap<u64, Arc<Notify>>,
     n_kept: usize,
 }
 
 impl ConnectionLimit {
-    /// A limit that depends on how many files the program may open.
+    /// Creates a limit derived from `RLIMIT_NOFILE`.
     pub(super) fn new() -> Arc<ConnectionLimit> {
         let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(1024, |(soft, _)| soft);
-        ConnectionLimit::of((files - files / RESERVED).clamp(1, AT_MOST) as usize)
+        ConnectionLimit::of((files - files / RESERVED).clamp(1, CONNECTIONS_MAX) as usize)
     }
 
     pub(super) fn of(max: usize) -> Arc<ConnectionLimit> {
-        let sockets = Arc::new(Semaphore::new(max + max.div_ceil(ENDING)));
+        let sockets = Arc::new(Semaphore::new(max + max.div_ceil(CLOSING_SLACK_DIVISOR)));
         Arc::new(ConnectionLimit { max, sockets, open: Mutex::default() })
     }
 
-    /// Waits while too many evicted connections have not ended yet. Without this, a burst of clients would use up the
-    /// files that are reserved for other purposes.
+    /// Waits while too many evicted connections are still open. Otherwise a burst of clients would use up the
+    /// reserved file descriptors.
     pub(super) async fn room(&self) {
         // Fails only if the semaphore is closed, which it never is.
         let _ = self.sockets.acquire().await;
     }
 
-    /// A permit for a new connection. May close another one. `None` if there are too many and none can be closed.
+    /// Admits a new connection, evicting another if necessary. Returns `None` if the limit is reached and
+    /// none is evictable.
     pub(super) fn admit(self: &Arc<Self>) -> Option<ConnectionPermit> {
         let mut open = self.open.lock();
         if open.evictable.len() + open.n_kept >= self.max && !open.evict_oldest() {
@@ -71,10 +72,10 @@ impl ConnectionLimit {
         Some(ConnectionPermit { of: self.clone(), key, evict, kept: Cell::new(false), _socket: socket })
     }
 
-    /// Closes some connections, because the system has no file descriptor for a new one.
+    /// Evicts a batch of connections. Called when the system runs out of file descriptors.
     pub(super) fn evict_some(&self) {
         let mut open = self.open.lock();
-        for _ in 0..AT_ONCE {
+        for _ in 0..EVICTION_BATCH {
             if !open.evict_oldest() {
                 return;
             }
@@ -92,7 +93,7 @@ impl Open {
     }
 }
 
-/// Counts one connection until this is dropped.
+/// Counts one connection against the limit until dropped.
 pub(super) struct ConnectionPermit {
     of: Arc<ConnectionLimit>,
     key: u64,
@@ -102,7 +103,7 @@ pub(super) struct ConnectionPermit {
 }
 
 impl ConnectionPermit {
-    /// Completes when the connection must end to make room for others.
+    /// Completes when the connection is evicted.
     pub(super) fn evicted(&self) -> impl Future<Output = ()> + use<> {
         let evict = self.evict.clone();
         async move { evict.notified().await }
@@ -112,11 +113,11 @@ impl ConnectionPermit {
         self.kept.get()
     }
 
-    /// The connection has completed a request, so it will not be closed for others.
+    /// Exempts the connection from eviction, once it has completed a request.
     pub(super) fn keep(&self) {
         if !self.kept.get() {
             let mut open = self.of.open.lock();
-            // If it was already told to end, it still ends.
+            // An eviction that was already signalled still takes effect.
             if open.evictable.remove(&self.key).is_some() {
                 open.n_kept += 1;
                 self.kept.set(true);

@@ -1,16 +1,16 @@
-//! Finds the process that answers an HTTP request, and asks it.
+//! Routes an HTTP request to its process and calls the handler.
 
 use std::sync::Arc;
 
 use actix_web::dev::{Payload, RequestHead};
 use bytes::Bytes;
 
-use super::arriving::arriving;
 use super::connection::State;
 use super::encoding::{percent_decoded, query};
 use super::framing::Framing;
+use super::incoming::incoming;
 use super::request_body::{drain, too_large, whole_body};
-use super::{Answer, Body, HeaderMap, Method, Request, Response, Route, StatusCode, Visitor, header};
+use super::{Answer, HeaderMap, Method, Request, RequestInfo, Response, Route, StatusCode, header};
 use crate::access::Denied;
 use crate::event::Event;
 use crate::future::{Future, Promise};
@@ -19,7 +19,7 @@ use crate::panic::catch_panic;
 use crate::transport;
 use crate::upid::Upid;
 
-/// Built-in processes that give way to a route of the delegate with the same name.
+/// Built-in processes that a delegate's route of the same name overrides.
 const REPLACEABLE: [&str; 4] = ["health", "version", "metrics", "logging"];
 
 /// The largest body of a message in Apache's wire format.
@@ -36,20 +36,21 @@ struct Target {
 }
 
 impl Target {
-    /// The path of the route, with the id of the process in front. It is the same however the client writes its path.
+    /// Returns the route's canonical path, prefixed with the process ID, however the client spelled it.
     fn endpoint(&self) -> String {
         format!("/{}/{}", self.upid.id(), self.name).trim_end_matches('/').to_owned()
     }
 }
 
-/// The process and the route for an undecoded path.
+/// Resolves a percent-encoded path to a process and route.
 fn target(node: &NodeInner, raw: &str) -> Option<Target> {
     let rest = raw.trim_start_matches('/');
     let (first, below) = rest.split_once('/').unwrap_or((rest, ""));
     let id = percent_decoded(first, true);
     let delegate = || node.delegate().and_then(|id| node.find(id));
     if let Some(upid) = node.find(&id) {
-        // Some built-in processes give way to a route of the delegate. They keep their paths below it, such as `/metrics/snapshot`.
+        // The delegate's routes override some built-in processes, except for their subpaths such as
+        // `/metrics/snapshot`.
         let yields = REPLACEABLE.contains(&&*id)
             && node.find_route(&upid, below).is_none_or(|(name, _)| name.is_empty());
         if yields && let Some(target) = delegate().and_then(|upid| below_process(node, upid, raw, true)) {
@@ -73,7 +74,7 @@ async fn find(node: &NodeInner, raw: &str) -> Result<Target, Response> {
         let _ = served.await;
     }
     target(node, raw).ok_or_else(|| {
-        // The delegate may have the route, but it is not running: it has not started yet, or is being replaced.
+        // The route may belong to the delegate, which has not started yet or is being replaced.
         let absent = |id: &str| node.find(id).is_none();
         let id = percent_decoded(first, true);
         let for_delegate = node.delegate().is_some_and(|delegate| absent(delegate) && absent(&id));
@@ -81,10 +82,10 @@ async fn find(node: &NodeInner, raw: &str) -> Result<Target, Response> {
     })
 }
 
-/// The route of a process for the path `below` it.
+/// Resolves the subpath `below` to a route of the process `upid`.
 fn below_process(node: &NodeInner, upid: Upid, below: &str, prefix: bool) -> Option<Target> {
     let below = below.trim_matches('/');
-    // Tools of Mesos's early years ask for `/state.json` and `/stats.json`. The guard sees the route that answers.
+    // Legacy Mesos tools request `/state.json` and `/stats.json`. The guard sees the resolved route.
     let is_route = |path: &str| node.find_route(&upid, path).is_some_and(|(name, _)| name == path);
     let below = match below.strip_suffix(".json").filter(|plain| !plain.is_empty() && !is_route(below)) {
         Some(plain) if is_route(plain) => plain,
@@ -108,7 +109,7 @@ fn decoded(path: &str) -> String {
     percent_decoded(path, false).into_owned()
 }
 
-/// Answers one request.
+/// Serves one request.
 pub(crate) async fn answer(
     node: Arc<NodeInner>,
     state: &State,
@@ -131,13 +132,12 @@ pub(crate) async fn answer(
         }
     };
     state.body_done();
-    match response.body {
-        Body::Socket(socket) => {
-            state.become_socket();
-            Response { body: Body::Stream(socket.start(payload)), ..response }
-        }
-        body => Response { body, ..response },
+    #[cfg(feature = "websocket")]
+    if let super::Body::Socket(socket) = response.body {
+        state.upgrade_to_websocket();
+        return Response { body: super::Body::Stream(socket.start(payload)), ..response };
     }
+    response
 }
 
 async fn answer_with_body(
@@ -161,7 +161,7 @@ async fn answer_with_body(
         state.body_done();
         // Dropped, because a waiting connection must not keep its node alive.
         drop((node, body));
-        // The answer waits, because the client's next request is read after it.
+        // Delay the response for backpressure: the client's next request is read only after it.
         state.unhandled.wait_for_room().await;
         state.unhandled.wait_for_inspection().await;
         return Ok(response);
@@ -178,7 +178,7 @@ async fn answer_with_body(
         (Err(_), Some(why)) if !node.has_guard() => return Err(crate::access::refusal(why)),
         (target, _) => target?,
     };
-    let principal = node.identify(&Visitor {
+    let principal = node.identify(&RequestInfo {
         realm: target.route.options.realm,
         method: &head.method,
         path: &target.endpoint(),
@@ -195,18 +195,18 @@ async fn answer_with_body(
     let content_type = head.headers.get(header::CONTENT_TYPE).map(|it| it.as_bytes());
     let is_streamed = target.route.options.streamed.is_some_and(|it| content_type == Some(it.as_bytes()));
     if is_streamed && !head.headers.contains_key(header::CONTENT_ENCODING) {
-        // It may stay open for any time.
+        // A streaming body has no timeout.
         state.body_done();
-        let (body, asked) = arriving();
+        let (body, asked) = incoming();
         let request = Request {
-            arriving: Some(body),
+            incoming: Some(body),
             principal,
             ..request(head, target.path, target.rest, Bytes::new())
         };
         let mut response = std::pin::pin!(call(target.upid, target.name, target.route, request));
         return Ok(tokio::select! {
             response = &mut response => response,
-            () = asked.pass_on(payload) => response.await,
+            () = asked.forward(payload) => response.await,
         });
     }
     let body = match length {
@@ -217,7 +217,7 @@ async fn answer_with_body(
     Ok(call(target.upid, target.name, target.route, request).await)
 }
 
-/// Answers a request to a simulated node. The request is complete and has no connection.
+/// Serves a request to a simulated node. The request is fully buffered and has no connection.
 pub(crate) async fn answer_simulated(
     node: &NodeInner,
     method: Method,
@@ -229,7 +229,7 @@ pub(crate) async fn answer_simulated(
     let answered = async {
         check_path(raw)?;
         let target = find(node, raw).await?;
-        let principal = node.identify(&Visitor {
+        let principal = node.identify(&RequestInfo {
             realm: target.route.options.realm,
             method: &method,
             path: &target.endpoint(),
@@ -252,7 +252,7 @@ pub(crate) async fn answer_simulated(
             query,
             headers,
             body,
-            arriving: None,
+            incoming: None,
             peer: None,
             principal,
         };
@@ -295,7 +295,7 @@ fn request(head: &mut RequestHead, path: String, rest: Vec<String>, body: Bytes)
         query_string,
         headers: std::mem::take(&mut head.headers),
         body,
-        arriving: None,
+        incoming: None,
         peer: head.peer_addr,
         principal: None,
     }
@@ -319,7 +319,8 @@ async fn call(upid: Upid, name: String, route: Route, request: Request) -> Respo
             future
         }
     };
-    // Abandoned: the process has ended or did not answer. If it was terminated, another process may replace it.
+    // The future is abandoned if the process exited or dropped the promise. A terminated process may be
+    // replaced, hence 503.
     let status = || match upid.is_terminating() {
         true => StatusCode::SERVICE_UNAVAILABLE,
         false => StatusCode::INTERNAL_SERVER_ERROR,

@@ -1,8 +1,8 @@
-//! Finds the end of a request in a stream of bytes.
+//! Finds request boundaries in a byte stream (RFC 9112, sections 6 and 7).
 //!
-//! The HTTP parser reads ahead: it decodes later requests while one is being answered, and then answers that one as
-//! the latest request wants (`HEAD`, `Connection: close`). So it is given the bytes of one request at a time, and
-//! this module counts them. Whether a request is valid is left to the parser.
+//! The HTTP parser reads ahead: it decodes pipelined requests while one is being served, and then applies the
+//! latest request's `HEAD` or `Connection: close` to the current response. It is therefore fed one request at
+//! a time, using the boundaries found here. Validation is left to the parser.
 
 /// The part of a request that the next bytes belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,9 +29,9 @@ pub(crate) enum Framing {
 pub(crate) enum Chunked {
     /// The line with a chunk's size. Text after a `;` is ignored.
     Size { size: u64, extension: bool },
-    /// A chunk with this many bytes left, including its line end.
+    /// Chunk data with this many bytes left, including the trailing CRLF.
     Data(u64),
-    /// The lines after the last chunk. An empty one ends the body.
+    /// The trailer section after the last chunk, terminated by an empty line.
     Trailer { at_line_start: bool },
 }
 
@@ -41,7 +41,8 @@ impl Framing {
     /// The state before a chunked body.
     pub(crate) const CHUNKED: Framing = Framing::Chunked(Chunked::Size { size: 0, extension: false });
 
-    /// Returns how many of these bytes belong to the current part. At its end, the state becomes `Done`.
+    /// Consumes `bytes` up to the end of the current head or body, and returns the number consumed. At that
+    /// end, the state becomes `Done`.
     pub(crate) fn take(&mut self, bytes: &[u8]) -> usize {
         match self {
             Framing::Head { begun, at_line_start } => {
@@ -138,7 +139,7 @@ mod tests {
 
     use super::*;
 
-    /// How many of `bytes` are taken when they come in pieces of this size.
+    /// Returns how many of `bytes` are consumed when fed `piece` bytes at a time.
     fn taken(mut framing: Framing, bytes: &[u8], piece: usize) -> (usize, Framing) {
         let mut total = 0;
         for piece in bytes.chunks(piece) {
@@ -189,7 +190,7 @@ mod tests {
     proptest! {
         /// The result does not depend on how the bytes are split.
         #[test]
-        fn pieces_do_not_matter(
+        fn framing_is_independent_of_read_boundaries(
             bytes in prop::collection::vec(prop::sample::select(b"\r\n0a;:fx ".to_vec()), 0..200),
             piece in 1usize..20,
             start in prop::sample::select(vec![Framing::START, Framing::CHUNKED, Framing::Length(50)]),

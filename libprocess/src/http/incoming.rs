@@ -1,4 +1,4 @@
-//! Bodies that a process reads while they arrive, because they may have no end for a long time.
+//! Streaming request bodies, for requests that may stay open indefinitely.
 
 use actix_web::dev::Payload;
 use bytes::Bytes;
@@ -7,36 +7,38 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::future::{Future, Promise};
 
-/// The body of a request, piece by piece. The client is held back while nobody asks for the next piece.
+/// A streaming request body. Applies backpressure: the connection reads only when the next chunk is
+/// requested.
 #[derive(Debug)]
-pub struct ArrivingBody(UnboundedSender<Promise<Option<Bytes>>>);
+pub struct IncomingBody(UnboundedSender<Promise<Option<Bytes>>>);
 
-impl ArrivingBody {
-    /// The next piece, or `None` at the end. Abandoned if the client disconnects.
+impl IncomingBody {
+    /// Requests the next chunk. The future resolves to `None` at the end of the body, and is abandoned if the
+    /// client disconnects.
     pub fn next(&self) -> Future<Option<Bytes>> {
         let (promise, next) = Promise::new();
-        // If it fails, the request is over, and the promise is dropped.
+        // If the request has finished, the send fails and abandons the promise.
         let _ = self.0.send(promise);
         next
     }
 }
 
-/// The connection's end of an [`ArrivingBody`].
-pub(super) struct Asked(UnboundedReceiver<Promise<Option<Bytes>>>);
+/// The connection's half of an [`IncomingBody`].
+pub(super) struct ChunkRequests(UnboundedReceiver<Promise<Option<Bytes>>>);
 
-pub(super) fn arriving() -> (ArrivingBody, Asked) {
+pub(super) fn incoming() -> (IncomingBody, ChunkRequests) {
     let (ask, asked) = unbounded_channel();
-    (ArrivingBody(ask), Asked(asked))
+    (IncomingBody(ask), ChunkRequests(asked))
 }
 
-impl Asked {
-    /// Passes the body on until its end, or until the process has enough of it.
-    pub(super) async fn pass_on(mut self, payload: &mut Payload) {
+impl ChunkRequests {
+    /// Serves chunk requests from `payload` until the process drops the body or a read fails.
+    pub(super) async fn forward(mut self, payload: &mut Payload) {
         while let Some(next) = self.0.recv().await {
             match payload.next().await {
                 Some(Ok(piece)) => next.set(Some(piece)),
                 None => next.set(None),
-                // The promise is dropped: this is not the end of the body.
+                // Abandon the promise, so that a read error is not mistaken for the end of the body.
                 Some(Err(_)) => return,
             }
         }

@@ -1,36 +1,41 @@
 //! HTTP for processes: requests, responses, routes and streamed bodies.
 
-mod arriving;
 mod connection;
 mod connection_limit;
 mod dispatch;
 mod encoding;
 mod framing;
 mod guard;
+#[cfg(feature = "gzip")]
+mod gzip;
+mod incoming;
+mod mount;
 mod outgoing;
 mod request_body;
 mod respond;
 mod response_stream;
 mod server;
 mod types;
+#[cfg(feature = "websocket")]
 mod web_socket;
 
 pub use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 pub use actix_web::http::{Method, StatusCode};
-pub use arriving::ArrivingBody;
+#[cfg(feature = "sim")]
 pub(crate) use dispatch::answer_simulated;
-pub use guard::{Guard, Visitor};
+pub use guard::{Guard, RequestInfo};
+pub use incoming::IncomingBody;
 pub use outgoing::Outgoing;
 pub(crate) use response_stream::BodyReader;
 pub use response_stream::{BodyWriter, WriteError};
-pub(crate) use server::{Serving, serve};
+pub(crate) use server::{ServerHandle, serve};
 pub use types::{Answer, Body, Principal, Realm, Request, Response, RouteOptions};
 pub(crate) use types::{Route, normalized};
+#[cfg(feature = "websocket")]
 pub use web_socket::{SocketBody, WebSocket};
 
 /// The decoders for [`crate::fuzzing`].
 pub(crate) mod fuzzing {
-    use super::encoding::{gunzip, query};
     use super::framing::Framing;
 
     pub(crate) fn framing(stream: &[u8], size: usize) -> (usize, usize) {
@@ -49,8 +54,9 @@ pub(crate) mod fuzzing {
         (taken(Framing::START), taken(Framing::CHUNKED))
     }
 
+    #[cfg(feature = "gzip")]
     pub(crate) fn decoding(input: &[u8], limit: usize) -> (usize, Option<usize>) {
-        let values = query(&String::from_utf8_lossy(input)).len();
-        (values, gunzip(input, limit).ok().map(|body| body.len()))
+        let values = super::encoding::query(&String::from_utf8_lossy(input)).len();
+        (values, super::gzip::gunzip(input, limit).ok().map(|body| body.len()))
     }
 }

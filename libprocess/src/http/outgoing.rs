@@ -7,30 +7,31 @@ use super::{HeaderMap, Method};
 /// A request to another node, for [`Context::forward`](crate::Context::forward).
 #[derive(Clone, Debug)]
 pub struct Outgoing {
-    /// The method.
+    /// The request method.
     pub method: Method,
-    /// The encoded path, with the query.
+    /// The percent-encoded path and query.
     pub path: String,
-    /// The headers, without those that describe the connection or the body's length.
+    /// The request headers, excluding hop-by-hop and body length headers.
     pub headers: HeaderMap,
-    /// The body.
+    /// The request body.
     pub body: Bytes,
-    /// An answer up to this length arrives as a whole: [`Body::Bytes`](super::Body::Bytes). A longer one is streamed.
+    /// Responses up to this many bytes are buffered as [`Body::Bytes`](super::Body::Bytes). Larger responses
+    /// are streamed.
     pub whole_max: usize,
 }
 
-/// Such answers can be compressed.
-const SHORT: usize = 256 << 10;
+/// Default for `whole_max`. Buffered responses can be compressed.
+const DEFAULT_BUFFERED_MAX: usize = 256 << 10;
 
 impl Outgoing {
-    /// A request without headers and body.
+    /// Creates a `GET` request with no headers or body, and a `whole_max` of 256 KiB.
     pub fn get(path: impl Into<String>) -> Outgoing {
         Outgoing {
             method: Method::GET,
             path: path.into(),
             headers: HeaderMap::new(),
             body: Bytes::new(),
-            whole_max: SHORT,
+            whole_max: DEFAULT_BUFFERED_MAX,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the body of a request, within the memory that all bodies may take together.
+//! Reads request bodies within the shared memory budget.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,24 +11,20 @@ use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 
 use super::connection::State;
-use super::encoding::{GunzipError, gunzip};
+#[cfg(feature = "gzip")]
+use super::gzip::{GunzipError, decompress_request};
 use super::{Response, StatusCode, header};
 use crate::budget::{BODIES, Holder, STEP, Share};
 
-/// The most bytes that are read of an unneeded body, to keep the connection.
+/// Maximum bytes of an unneeded body to drain in order to keep the connection alive.
 const MAX_DRAINED: usize = 256 << 10;
-/// Compressed bodies up to this size are decompressed on this thread.
-const SMALL: usize = 4 << 10;
-/// Only so many larger bodies are decompressed at a time, because their size is unknown until the end.
-static UNPACKING: Semaphore = Semaphore::const_new(4);
 
-/// The memory of a large request body. It is counted until the request is answered.
+/// A large request body's share of the memory budget, held until the response is ready.
 pub(crate) struct BodyMemory {
     share: Mutex<Share>,
-    given_back: AtomicBool,
+    evicted: AtomicBool,
     reader: AtomicWaker,
 }
 
@@ -36,15 +32,15 @@ impl BodyMemory {
     fn new() -> Arc<BodyMemory> {
         Arc::new(BodyMemory {
             share: Mutex::new(Share::of(&BODIES)),
-            given_back: AtomicBool::new(false),
+            evicted: AtomicBool::new(false),
             reader: AtomicWaker::new(),
         })
     }
 
-    /// Counts `bytes`. Fails if there is no memory for them, or if the memory was already given back.
+    /// Charges `bytes` to the budget. Fails if the body is or was evicted.
     fn hold(self: &Arc<Self>, bytes: usize) -> Result<(), BodyError> {
-        if self.given_back.load(Ordering::Acquire) {
-            return Err(BodyError::NoRoom);
+        if self.evicted.load(Ordering::Acquire) {
+            return Err(BodyError::OverBudget);
         }
         let short = self.share.lock().set(bytes, || {
             let memory: Weak<BodyMemory> = Arc::downgrade(self);
@@ -53,14 +49,14 @@ impl BodyMemory {
         if short {
             BODIES.make_room();
         }
-        if self.given_back.load(Ordering::Acquire) { Err(BodyError::NoRoom) } else { Ok(()) }
+        if self.evicted.load(Ordering::Acquire) { Err(BodyError::OverBudget) } else { Ok(()) }
     }
 
-    /// The body is complete and goes to a process. From now on its memory cannot be given back.
+    /// Makes the complete body non-evictable before it is passed to a process.
     fn keep(&self, bytes: usize) -> Result<(), BodyError> {
         let mut share = self.share.lock();
-        if self.given_back.load(Ordering::Acquire) {
-            return Err(BodyError::NoRoom);
+        if self.evicted.load(Ordering::Acquire) {
+            return Err(BodyError::OverBudget);
         }
         share.keep(bytes);
         Ok(())
@@ -68,20 +64,21 @@ impl BodyMemory {
 }
 
 impl Holder for BodyMemory {
-    fn give_back(&self) {
+    fn evict(&self) {
         let mut share = self.share.lock();
         share.keep(0);
-        self.given_back.store(true, Ordering::Release);
+        self.evicted.store(true, Ordering::Release);
         drop(share);
         self.reader.wake();
     }
 }
 
-/// Why a body was not read to its end.
+/// An error from reading a request body.
 enum BodyError {
     TooLarge,
-    NoRoom,
+    OverBudget,
     Broken(PayloadError),
+    #[cfg(feature = "gzip")]
     NotGzip,
 }
 
@@ -89,13 +86,14 @@ impl BodyError {
     fn answer(self, limit: usize) -> Response {
         let (status, text) = match self {
             BodyError::TooLarge => return too_large(limit),
-            BodyError::NoRoom => {
+            BodyError::OverBudget => {
                 let text = "This node has no memory left for the body of this request. Try again later.";
                 (StatusCode::SERVICE_UNAVAILABLE, text.to_owned())
             }
             BodyError::Broken(error) => {
                 (StatusCode::BAD_REQUEST, format!("The body of this request is broken: {error}."))
             }
+            #[cfg(feature = "gzip")]
             BodyError::NotGzip => {
                 (StatusCode::BAD_REQUEST, "The body of this request is not valid gzip data.".to_owned())
             }
@@ -109,7 +107,7 @@ pub(super) fn too_large(limit: usize) -> Response {
     Response::text(StatusCode::PAYLOAD_TOO_LARGE, text)
 }
 
-/// Reads a body and decompresses it. It may have at most `limit` bytes.
+/// Reads and decompresses a body of at most `limit` bytes.
 pub(super) async fn whole_body(
     state: &State,
     head: &RequestHead,
@@ -120,9 +118,14 @@ pub(super) async fn whole_body(
     let encoding = head.headers.get(header::CONTENT_ENCODING).map(|value| value.as_bytes().trim_ascii());
     let gzipped = match encoding {
         None | Some(b"" | b"identity") => false,
-        Some(b"gzip" | b"x-gzip") => true,
+        Some(b"gzip" | b"x-gzip") if cfg!(feature = "gzip") => true,
         Some(_) => {
-            let text = "The only `Content-Encoding` understood is `gzip`.";
+            let text = match cfg!(feature = "gzip") {
+                true => "The only `Content-Encoding` understood is `gzip`.",
+                false => {
+                    "Send the body without `Content-Encoding`: this node was built without the `gzip` feature."
+                }
+            };
             return Err(Response::text(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
         }
     };
@@ -130,18 +133,23 @@ pub(super) async fn whole_body(
         return Err(too_large(limit));
     }
     let body = read(state, payload, limit, gzipped).await;
-    if matches!(body, Err(BodyError::NoRoom)) {
+    if matches!(body, Err(BodyError::OverBudget)) {
         // Does not wait for the rest, which may never come.
         *payload = Payload::None;
     }
     body.map_err(|why| why.answer(limit))
 }
 
+#[cfg_attr(not(feature = "gzip"), allow(unused_mut, unused_variables))]
 async fn read(state: &State, payload: &mut Payload, limit: usize, gzipped: bool) -> Result<Bytes, BodyError> {
     let mut memory = None;
     let mut body = arriving(state, payload, limit, &mut memory).await?;
+    #[cfg(feature = "gzip")]
     if gzipped && !body.is_empty() {
-        body = unpacked(body, limit).await?;
+        body = decompress_request(body, limit).await.map_err(|error| match error {
+            GunzipError::TooLarge => BodyError::TooLarge,
+            GunzipError::Corrupt => BodyError::NotGzip,
+        })?;
         count(&mut memory, body.len())?;
     }
     if let Some(memory) = &memory {
@@ -151,7 +159,7 @@ async fn read(state: &State, payload: &mut Payload, limit: usize, gzipped: bool)
     Ok(body)
 }
 
-/// Counts the memory of a body, unless it is small.
+/// Charges a body to the budget, unless it is small.
 fn count(memory: &mut Option<Arc<BodyMemory>>, bytes: usize) -> Result<(), BodyError> {
     if memory.is_none() && bytes < STEP {
         return Ok(());
@@ -175,7 +183,7 @@ async fn arriving(
         }
         count(memory, size)?;
         if joined.is_empty() && whole.is_empty() {
-            // The common case: the body comes in one piece and is not copied.
+            // Common case: the body arrives in one chunk and is not copied.
             whole = chunk;
         } else {
             joined.extend_from_slice(&std::mem::take(&mut whole));
@@ -185,13 +193,13 @@ async fn arriving(
     Ok(if joined.is_empty() { whole } else { joined.freeze() })
 }
 
-/// The next piece of a body. Fails if the body's memory was given back.
+/// Returns the next chunk of a body. Fails if the body was evicted.
 async fn next(payload: &mut Payload, memory: Option<&BodyMemory>) -> Result<Option<Bytes>, BodyError> {
     poll_fn(|cx| {
         if let Some(memory) = memory {
             memory.reader.register(cx.waker());
-            if memory.given_back.load(Ordering::Acquire) {
-                return Poll::Ready(Err(BodyError::NoRoom));
+            if memory.evicted.load(Ordering::Acquire) {
+                return Poll::Ready(Err(BodyError::OverBudget));
             }
         }
         payload.poll_next_unpin(cx).map(|chunk| chunk.transpose().map_err(BodyError::Broken))
@@ -199,22 +207,7 @@ async fn next(payload: &mut Payload, memory: Option<&BodyMemory>) -> Result<Opti
     .await
 }
 
-async fn unpacked(body: Bytes, limit: usize) -> Result<Bytes, BodyError> {
-    let unpacked = if body.len() <= SMALL {
-        gunzip(&body, limit)
-    } else {
-        // Always succeeds, because the semaphore is never closed.
-        let _permit = UNPACKING.acquire().await;
-        let work = tokio::task::spawn_blocking(move || gunzip(&body, limit));
-        work.await.unwrap_or(Err(GunzipError::Corrupt))
-    };
-    unpacked.map_err(|error| match error {
-        GunzipError::TooLarge => BodyError::TooLarge,
-        GunzipError::Corrupt => BodyError::NotGzip,
-    })
-}
-
-/// Reads and drops a short body, so that the connection can be used for the next request.
+/// Reads and discards a short body, so that the connection can be reused.
 pub(super) async fn drain(state: &State, payload: &mut Payload, length: Option<u64>) {
     let mut left = MAX_DRAINED;
     if state.is_read() || length.is_some_and(|length| length > left as u64) {

@@ -10,20 +10,18 @@ use actix_web::http::{ConnectionType, Version};
 use bytes::Bytes;
 
 use super::connection::State;
-use super::encoding::{accepts_gzip, gzip};
-use super::response_stream::PIECE;
-use super::{Body, BodyReader, HeaderValue, Method, Response, SocketBody, StatusCode, header};
+#[cfg(feature = "gzip")]
+use super::gzip::{accepts_gzip, compress_response};
+use super::response_stream::CHUNK_SIZE;
+use super::{Body, BodyReader, HeaderValue, Method, Response, StatusCode, header};
 
-/// Bodies from this size on are compressed if the client accepts it.
-const WORTH_COMPRESSING: usize = 1024;
-/// Bodies up to this size are compressed on this thread.
-const SMALL: usize = 32 << 10;
-/// Bytes of one body that are sent before other tasks of the arbiter run.
-const TURN: usize = 4 * PIECE;
+/// Bytes of one body to send before yielding to the arbiter's other tasks.
+const BYTES_PER_YIELD: usize = 4 * CHUNK_SIZE;
 
-/// The properties of a request that decide the form of its response.
+/// The request properties that determine how the response is encoded.
 pub(crate) struct ResponseForm {
     pub(crate) head_only: bool,
+    #[cfg(feature = "gzip")]
     pub(crate) gzip: bool,
     pub(crate) keep_alive: bool,
     pub(crate) version: Version,
@@ -31,10 +29,13 @@ pub(crate) struct ResponseForm {
 
 impl ResponseForm {
     pub(crate) fn of(head: &actix_web::dev::RequestHead) -> ResponseForm {
-        let accepted = head.headers.get(header::ACCEPT_ENCODING);
         ResponseForm {
             head_only: head.method == Method::HEAD,
-            gzip: accepted.and_then(|accepted| accepted.to_str().ok()).is_some_and(accepts_gzip),
+            #[cfg(feature = "gzip")]
+            gzip: head
+                .headers
+                .get(header::ACCEPT_ENCODING)
+                .is_some_and(|it| it.to_str().is_ok_and(accepts_gzip)),
             keep_alive: head.connection_type() == ConnectionType::KeepAlive,
             version: head.version,
         }
@@ -78,29 +79,17 @@ pub(crate) async fn respond(state: &Rc<State>, response: Response, form: Respons
     let body = match body {
         Body::Empty => BoxBody::new(()),
         Body::Bytes(body) => {
-            let compress = form.gzip
-                && body.len() >= WORTH_COMPRESSING
-                && !headers.contains_key(header::CONTENT_ENCODING);
-            let packed = match compress {
-                true if body.len() <= SMALL => gzip(&body),
-                true => {
-                    let body = body.clone();
-                    tokio::task::spawn_blocking(move || gzip(&body)).await.ok().flatten()
-                }
-                false => None,
-            };
-            match packed {
-                Some(packed) => {
-                    headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-                    BoxBody::new(Pieces::of(Bytes::from(packed)))
-                }
-                None if body.len() > PIECE => BoxBody::new(Pieces::of(body)),
-                None => BoxBody::new(body),
-            }
+            #[cfg(feature = "gzip")]
+            let body = if form.gzip { compress_response(body, &mut headers).await } else { body };
+            if body.len() > CHUNK_SIZE { BoxBody::new(YieldingBody::of(body)) } else { BoxBody::new(body) }
         }
-        Body::Stream(_) | Body::Socket(_) if form.head_only => BoxBody::new(NoStream),
-        Body::Stream(reader) | Body::Socket(SocketBody { reader, .. }) => {
-            // HTTP/1.0 has no chunks. Only the end of the connection can end a body of unknown length.
+        Body::Stream(_) if form.head_only => BoxBody::new(NoStream),
+        // `dispatch::answer` has replaced a WebSocket by its outgoing stream.
+        #[cfg(feature = "websocket")]
+        Body::Socket(_) => BoxBody::new(()),
+        Body::Stream(reader) => {
+            // HTTP/1.0 has no chunked encoding, so a body of unknown length is delimited by closing the
+            // connection.
             unchunked = form.version < Version::HTTP_11;
             state.stream(reader.watch());
             let last = close || unchunked;
@@ -148,23 +137,23 @@ impl MessageBody for NoStream {
     }
 }
 
-/// A large body, sent in pieces. The HTTP library would copy a whole body before it writes the first byte, and a fast
-/// client would occupy the arbiter until the last byte.
-struct Pieces {
+/// A large body, sent in chunks. Otherwise the HTTP library would copy the whole body before writing the
+/// first byte, and a fast client would monopolize the arbiter.
+struct YieldingBody {
     rest: Bytes,
-    /// Bytes that may still be sent in this turn.
+    /// Bytes left to send before yielding.
     turn: usize,
-    /// Set at the end of a turn. Completes after the arbiter's other tasks have run.
+    /// The pending yield, which completes after the arbiter's other tasks have run.
     others: Option<Pin<Box<dyn Future<Output = ()>>>>,
 }
 
-impl Pieces {
-    fn of(body: Bytes) -> Pieces {
-        Pieces { rest: body, turn: TURN, others: None }
+impl YieldingBody {
+    fn of(body: Bytes) -> YieldingBody {
+        YieldingBody { rest: body, turn: BYTES_PER_YIELD, others: None }
     }
 }
 
-impl MessageBody for Pieces {
+impl MessageBody for YieldingBody {
     type Error = std::convert::Infallible;
 
     fn size(&self) -> BodySize {
@@ -180,10 +169,10 @@ impl MessageBody for Pieces {
             let others = this.others.get_or_insert_with(|| Box::pin(tokio::task::yield_now()));
             ready!(others.as_mut().poll(cx));
             this.others = None;
-            this.turn = TURN;
+            this.turn = BYTES_PER_YIELD;
         }
-        let piece = this.rest.split_to(PIECE.min(this.rest.len()));
-        this.turn = this.turn.saturating_sub(PIECE);
+        let piece = this.rest.split_to(CHUNK_SIZE.min(this.rest.len()));
+        this.turn = this.turn.saturating_sub(CHUNK_SIZE);
         Poll::Ready(Some(Ok(piece)))
     }
 }
@@ -206,7 +195,7 @@ impl MessageBody for Streaming {
         match self.reader.poll_chunk(cx) {
             Poll::Ready(Some(Ok(chunk))) => Poll::Ready(Some(Ok(chunk))),
             Poll::Ready(Some(Err(_))) => {
-                // Ends the connection instead of the body, because the client would take the body for complete.
+                // Abort the connection, because a normal end of stream would make the body look complete.
                 self.state.abort();
                 Poll::Pending
             }

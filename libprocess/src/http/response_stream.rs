@@ -11,21 +11,21 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::budget::{BODIES, Holder, Share};
 use crate::future::{Future, Promise};
 
-/// Larger bodies are sent in pieces of this size.
-pub(super) const PIECE: usize = 64 << 10;
+/// Maximum chunk size in bytes; larger bodies are split.
+pub(super) const CHUNK_SIZE: usize = 64 << 10;
 
-/// The most bytes that may wait for one client. A client that reads more slowly is cut off. Otherwise the memory
-/// would have no limit, or the process would have to wait for its slowest client. While too much waits for all
-/// clients together, those that have lagged the longest are cut off too.
+/// Maximum bytes buffered for one client. A slower client is disconnected; otherwise memory would be
+/// unbounded or the process would have to wait for its slowest client. When the shared budget is exceeded,
+/// the clients that have lagged longest are disconnected too.
 const CAPACITY: usize = 8 << 20;
 
-/// Why nothing more can be written.
+/// An error from writing to a streaming response body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
     /// The client has disconnected.
     #[error("the client has disconnected")]
     Closed,
-    /// The client reads too slowly and was cut off.
+    /// The client read too slowly, so the buffer overflowed and the connection was aborted.
     #[error("the client reads too slowly and was cut off")]
     Full,
 }
@@ -34,7 +34,7 @@ struct Pipe {
     chunks: VecDeque<Bytes>,
     waiting: usize,
     share: Share,
-    /// Nothing more is written.
+    /// Whether the writer has finished.
     writer_gone: bool,
     reader_gone: bool,
     cut_off: bool,
@@ -42,11 +42,11 @@ struct Pipe {
     closed: Vec<Promise<()>>,
 }
 
-/// The end that a process writes to. Dropping it ends the body.
+/// The writing half of a streaming response body. Dropping it completes the body.
 #[derive(Debug)]
 pub struct BodyWriter(Arc<Mutex<Pipe>>);
 
-/// The end that the connection reads from.
+/// The reading half of a streaming response body, polled by the connection.
 #[derive(Debug)]
 pub struct BodyReader(Arc<Mutex<Pipe>>);
 
@@ -57,16 +57,17 @@ impl std::fmt::Debug for Pipe {
 }
 
 impl Pipe {
-    /// Takes out the next chunk, or a piece of a long one. What is taken out is copied, and no longer counted.
+    /// Pops the next chunk, splitting it if it is large. The connection copies popped bytes, so they no
+    /// longer count as buffered.
     fn next_piece(&mut self) -> Option<Bytes> {
         match self.chunks.front_mut()? {
-            long if long.len() > PIECE => Some(long.split_to(PIECE)),
+            long if long.len() > CHUNK_SIZE => Some(long.split_to(CHUNK_SIZE)),
             _ => self.chunks.pop_front(),
         }
     }
 }
 
-/// Drops the waiting bytes and tells both ends that the body is cut off.
+/// Discards the buffered bytes and notifies both halves that the body is cut off.
 fn cut_off(mut pipe: MutexGuard<'_, Pipe>) {
     pipe.cut_off = true;
     pipe.chunks.clear();
@@ -78,12 +79,12 @@ fn cut_off(mut pipe: MutexGuard<'_, Pipe>) {
 }
 
 impl Holder for Mutex<Pipe> {
-    fn give_back(&self) {
+    fn evict(&self) {
         cut_off(self.lock());
     }
 }
 
-/// Counts the waiting bytes in the budget of all bodies. True if others may have to give memory back.
+/// Charges the buffered bytes to the shared budget. Returns true if holders may have to be evicted.
 fn count(of: &Arc<Mutex<Pipe>>, pipe: &mut Pipe) -> bool {
     let waiting = pipe.waiting;
     pipe.share.set(waiting, || {
@@ -107,17 +108,22 @@ impl BodyWriter {
         (BodyWriter(pipe.clone()), BodyReader(pipe))
     }
 
-    /// Writes one chunk. After an error, every further write fails too.
+    /// Queues one chunk without blocking.
+    ///
+    /// # Errors
+    ///
+    /// `Closed` if the client has disconnected. `Full` if it was cut off for lagging more than 8 MiB behind
+    /// or to free memory. After an error, every further write fails too.
     pub fn write(&self, chunk: impl Into<Bytes>) -> Result<(), WriteError> {
         write(&self.0, chunk.into())
     }
 
-    /// Bytes that the client has not read yet.
+    /// Returns the number of buffered bytes not yet sent to the client.
     pub fn n_waiting(&self) -> usize {
         self.0.lock().waiting
     }
 
-    /// Settled when the client has disconnected or was cut off.
+    /// Returns a future that resolves when the client disconnects or is cut off.
     pub fn closed(&self) -> Future<()> {
         let (promise, future) = Promise::new();
         let mut pipe = self.0.lock();
@@ -130,8 +136,9 @@ impl BodyWriter {
         future
     }
 
-    /// Ends the connection instead of the body, because the body cannot be completed.
-    pub fn break_off(self) {
+    /// Aborts the connection, so that the client sees an incomplete body. Use this when the body cannot be
+    /// completed.
+    pub fn abort(self) {
         cut_off(self.0.lock());
     }
 
@@ -153,7 +160,7 @@ fn write(to: &Arc<Mutex<Pipe>>, chunk: Bytes) -> Result<(), WriteError> {
     if chunk.is_empty() {
         return Ok(());
     }
-    // A chunk above the capacity is accepted if nothing waits, because there is no other way to send it.
+    // An oversized chunk is accepted if the buffer is empty, because there is no other way to send it.
     if pipe.waiting > 0 && pipe.waiting + chunk.len() > CAPACITY {
         cut_off(pipe);
         return Err(WriteError::Full);
@@ -165,7 +172,7 @@ fn write(to: &Arc<Mutex<Pipe>>, chunk: Bytes) -> Result<(), WriteError> {
     drop(pipe);
     wake(waker, Vec::new());
     if short {
-        // This can cut off this very body. Then the next write fails.
+        // This may evict this body too, in which case the next write fails.
         BODIES.make_room();
     }
     Ok(())
@@ -190,22 +197,22 @@ impl Drop for BodyWriter {
     }
 }
 
-/// The body was cut off in the middle, so the connection must not end it as if it were complete.
+/// The body was truncated, so the connection must be aborted rather than finished normally.
 #[derive(Debug, thiserror::Error)]
 #[error("the body was cut off because the client reads too slowly")]
 pub struct CutOff;
 
-/// The connection's view of a body that it streams.
+/// The connection's handle to a streaming body.
 #[derive(Debug)]
 pub(crate) struct Watch(Arc<Mutex<Pipe>>);
 
 impl Watch {
-    /// Adds to the body, as the process does.
+    /// Appends a chunk, like `BodyWriter::write`.
     pub(crate) fn write(&self, chunk: Bytes) -> Result<(), WriteError> {
         write(&self.0, chunk)
     }
 
-    /// Ends the body after `last`. The process is told that the client has disconnected.
+    /// Completes the body after `last`. The process sees this as a client disconnect.
     pub(crate) fn end(&self, last: Bytes) {
         let _ = write(&self.0, last);
         let mut pipe = self.0.lock();
@@ -275,11 +282,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_that_lag_the_longest_are_cut_off_when_all_together_take_too_much() {
+    fn longest_lagging_clients_are_evicted_when_over_budget() {
         const LAG: usize = 7 << 20;
-        // The common limit on the largest machine.
+        // The maximum size of the shared budget.
         const ALL: usize = 512 << 20;
-        // All bodies share the same bytes, but each one counts them.
+        // The bodies share one allocation, but each is charged for it.
         let news = Bytes::from(vec![b'x'; LAG]);
         let (to_reader, mut reader) = BodyWriter::new();
         let lagging: Vec<_> = (0..2 * ALL / LAG)

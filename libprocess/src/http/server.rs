@@ -6,8 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_http::HttpService;
-use actix_http::KeepAlive;
+use actix_http::{HttpService, KeepAlive};
 use actix_service::{Service, ServiceFactory, fn_service, map_config};
 use actix_web::App;
 use actix_web::dev::{AppConfig, ServiceRequest};
@@ -26,33 +25,33 @@ use crate::future::{Future, Promise};
 use crate::host::runtime::Runtime;
 use crate::node::NodeInner;
 use crate::socket::Socket;
-use crate::tls::Secure;
+use crate::tls::TlsContext;
 use crate::transport::{self, TcpTransport};
 
-/// The length of the kernel's queue of new connections.
+/// The listen backlog. See listen(2).
 const BACKLOG: i32 = 4096;
-/// The first bytes of a link.
+/// The prefix that identifies a connection as a link.
 const LINK: &[u8] = b"GET /__link__ ";
-/// The answer to a new connection when there are too many.
+/// The response sent to a new connection at the connection limit.
 const REFUSAL: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Type: text/plain\r\n\
     Content-Length: 52\r\n\r\nThis node has too many connections. Try again later.";
-/// Time for a client to read an answer that was sent before its request was complete.
+/// How long a client has to read a response that was sent before its request was complete.
 const LINGER: Duration = Duration::from_secs(5);
-/// Time for unfinished answers when the node shuts down.
+/// Grace period for in-flight responses at shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
-/// The pause after a failed accept. The usual cause is a lack of file descriptors, and an immediate retry would fail
-/// as well.
+/// Backoff after a failed accept. The usual cause is running out of file descriptors, so an immediate retry
+/// would fail too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Stops a node's HTTP server.
-pub(crate) struct Serving {
+/// A handle for stopping a node's HTTP server.
+pub(crate) struct ServerHandle {
     stop: watch::Sender<bool>,
     stopped: Option<Future<()>>,
 }
 
-impl Serving {
-    /// Closes the port and the connections; settled when the port is free.
+impl ServerHandle {
+    /// Closes the listener and its connections. The future resolves once the port is released.
     pub(crate) fn stop(mut self) -> Future<()> {
         self.stop.send_replace(true);
         self.stopped.take().unwrap_or_else(|| Future::ready(()))
@@ -60,32 +59,34 @@ impl Serving {
 }
 
 /// Accepts connections for a node, spread over the arbiters of its runtime.
-pub(crate) fn serve(node: &Arc<NodeInner>, runtime: &Runtime, listener: TcpListener) -> Serving {
+pub(crate) fn serve(node: &Arc<NodeInner>, runtime: &Runtime, listener: TcpListener) -> ServerHandle {
     let (stop, stopping) = watch::channel(false);
     let (promise, stopped) = Promise::new();
     if let Err(error) = Backlog::new(BACKLOG).and_then(|backlog| listen(&listener, backlog)) {
-        tracing::debug!(%error, "could not lengthen the queue of new connections");
+        tracing::debug!(%error, "could not increase the listen backlog");
     }
     let mut arbiters = Vec::new();
     for index in 0..runtime.n_workers() {
         let (sender, accepted) = mpsc::unbounded_channel();
         let (node, stopping) = (node.clone(), stopping.clone());
         runtime.arbiter(index).spawn_fn(move || {
-            actix_rt::spawn(serve_here(node, accepted, stopping));
+            actix_rt::spawn(serve_on_arbiter(node, accepted, stopping));
         });
         arbiters.push(sender);
     }
-    runtime.arbiter(0).spawn(async move {
-        accept(listener, arbiters, stopping).await;
+    let workers = runtime.clone();
+    runtime.control().spawn(async move {
+        accept(listener, &workers, arbiters, stopping).await;
         promise.set(());
     });
-    Serving { stop, stopped: Some(stopped) }
+    ServerHandle { stop, stopped: Some(stopped) }
 }
 
 type Accepted = (std::net::TcpStream, SocketAddr, ConnectionPermit);
 
 async fn accept(
     listener: TcpListener,
+    runtime: &Runtime,
     arbiters: Vec<mpsc::UnboundedSender<Accepted>>,
     mut stopping: watch::Receiver<bool>,
 ) {
@@ -112,8 +113,8 @@ async fn accept(
         });
         match accepted {
             Ok((stream, peer)) => match limit.admit() {
-                // Fails only if the arbiter has ended, and with it the program.
-                Some(permit) => drop(arbiters[next % arbiters.len()].send((stream, peer, permit))),
+                // Fails only if the arbiter has stopped, which means that the program is exiting.
+                Some(permit) => drop(arbiters[runtime.responsive_worker(next)].send((stream, peer, permit))),
                 None => refuse(stream, peer),
             },
             Err(error) => {
@@ -128,10 +129,10 @@ async fn accept(
     }
 }
 
-/// Neither call waits, because the socket does not block.
+/// Rejects a connection with a 503. Never blocks, because the socket is non-blocking.
 fn refuse(mut stream: std::net::TcpStream, peer: SocketAddr) {
     tracing::warn!(%peer, "too many connections; a new one was refused");
-    // If its request stayed unread, the client would see a reset instead of the answer.
+    // Read the request first: closing with unread data sends a reset, which would hide the response.
     let _ = stream.read(&mut [0; 4096]);
     let _ = stream.write(REFUSAL);
 }
@@ -139,12 +140,12 @@ fn refuse(mut stream: std::net::TcpStream, peer: SocketAddr) {
 /// Sets socket options. Errors are ignored, because the connection works without them.
 fn prepare(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
-    // Keepalive probes notice a lost client even if a stream has nothing to send.
+    // TCP keepalive detects a dead client even if a stream is idle.
     crate::tcp_options::tolerate_outages(stream);
 }
 
 /// Serves the connections of one arbiter.
-async fn serve_here(
+async fn serve_on_arbiter(
     node: Arc<NodeInner>,
     mut accepted: mpsc::UnboundedReceiver<Accepted>,
     stopping: watch::Receiver<bool>,
@@ -197,7 +198,7 @@ async fn serve_here(
         let (node, http, ticker, mut stopping) =
             (node.clone(), http.clone(), ticker.clone(), stopping.clone());
         let secure = secure.clone();
-        // Checked at once, because the uid of a client is unknown after it has closed its socket.
+        // Check immediately, because a client's UID cannot be looked up once it closes its socket.
         let trust = node.access().check_socket(&stream);
         actix_rt::spawn(async move {
             let opened = tokio::select! {
@@ -213,7 +214,8 @@ async fn serve_here(
                     };
                     permit.keep();
                     if let Some(link) = link.filter(|_| permit.is_kept()) {
-                        // In a new task, because this one takes four times the memory that a link needs.
+                        // Move the link to a new task, because this task uses four times the memory that a
+                        // link needs.
                         actix_rt::spawn(async move {
                             link.await;
                             drop(permit);
@@ -241,8 +243,8 @@ async fn serve_here(
     }
 }
 
-/// Reads the first bytes of a connection, as many as are needed to tell a link from HTTP.
-async fn open(stream: TcpStream, secure: Option<&Secure>) -> std::io::Result<(Socket, BytesMut)> {
+/// Performs the TLS handshake, if any, and reads just enough bytes to distinguish a link from HTTP.
+async fn open(stream: TcpStream, secure: Option<&TlsContext>) -> std::io::Result<(Socket, BytesMut)> {
     let mut stream = match secure {
         Some(secure) => secure.accept(stream).await?,
         None => Socket::Plain(stream),

@@ -6,38 +6,36 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{
-    ArrivingBody, BodyReader, BodyWriter, HeaderMap, HeaderName, HeaderValue, Method, SocketBody, StatusCode,
-};
+use super::{BodyReader, BodyWriter, HeaderMap, HeaderName, HeaderValue, IncomingBody, Method, StatusCode};
 use crate::future::Future;
 use crate::quoted::quoted;
 
 /// An HTTP request.
 #[derive(Debug)]
 pub struct Request {
-    /// The method.
+    /// The request method. `HEAD` is presented as `GET`.
     pub method: Method,
-    /// The whole path, decoded, without the query: `/master/state`.
+    /// The full percent-decoded path without the query, such as `/master/state`.
     pub path: String,
-    /// The decoded parts of the path below the route. For `/quota/a%2Fb`, the route `/quota` gets `["a/b"]`.
+    /// The decoded path segments after the route. For `/quota/a%2Fb`, the route `/quota` gets `["a/b"]`.
     pub rest: Vec<String>,
     /// The query string as received, without its `?`.
     pub query_string: String,
-    /// The decoded query. If a name appears twice, its last value counts.
+    /// The decoded query parameters. For a repeated name, the last value wins.
     pub query: BTreeMap<String, String>,
-    /// The headers.
+    /// The request headers.
     pub headers: HeaderMap,
-    /// The body, decompressed. Empty if it is `arriving`.
+    /// The decompressed body. Empty if the body is streamed through `incoming`.
     pub body: Bytes,
-    /// The body, if it is of the type in [`RouteOptions::streamed`].
-    pub arriving: Option<ArrivingBody>,
+    /// The streaming body, if its content type matches [`RouteOptions::streamed`].
+    pub incoming: Option<IncomingBody>,
     /// The client's address. `None` in a simulation.
     pub peer: Option<SocketAddr>,
     /// The authenticated client, if the route has a realm.
     pub principal: Option<Principal>,
 }
 
-/// An authenticated client: a name, or claims of a token, or both.
+/// An authenticated client, identified by a name, token claims, or both.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Principal {
     /// The name of the account.
@@ -47,28 +45,30 @@ pub struct Principal {
 }
 
 impl Request {
-    /// The value of a header, if it exists and is ASCII text.
+    /// Returns a header's value, if it is present and ASCII.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// The fields of a form in the body, decoded. If a name appears twice, its last value counts.
+    /// Decodes the body as `application/x-www-form-urlencoded`. For a repeated name, the last value wins.
     pub fn form(&self) -> BTreeMap<String, String> {
         super::encoding::query(&String::from_utf8_lossy(&self.body))
     }
 
-    /// A JSON response, or JSONP if the request has `?jsonp=function`. Such a request gets here only if the node
-    /// [allows JSONP](crate::access::AccessPolicy::jsonp). An authenticated client gets a 403: any page can load a script, and
-    /// the browser adds its user's credentials.
+    /// Builds a JSON response, or a JSONP response if the request has `?jsonp=function`.
+    ///
+    /// JSONP requests reach a handler only if the node [allows JSONP](crate::access::AccessPolicy::jsonp).
+    /// They get a 403 if authenticated, because any page can load a script and the browser would attach the
+    /// user's credentials. An invalid function name gets a 400.
     pub fn json(&self, document: impl Into<Bytes>) -> Response {
         let Some(function) = self.query.get("jsonp") else { return Response::json(document) };
         if self.principal.is_some() {
-            let why = "`jsonp` is not for accounts: any web page could read this in your name.";
+            let why = "`jsonp` is not allowed with authentication: any web page could read the response with your credentials.";
             return Response::text(StatusCode::FORBIDDEN, why);
         }
         let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '$' | '.' | '[' | ']');
         if function.is_empty() || !function.chars().all(is_name) {
-            // Any other text would run as a script in the client's browser.
+            // Anything else would allow script injection.
             return Response::text(StatusCode::BAD_REQUEST, "`jsonp` has to be the name of a function.");
         }
         let document = document.into();
@@ -81,7 +81,7 @@ impl Request {
     }
 }
 
-/// What a response carries.
+/// A response body.
 #[derive(Debug)]
 pub enum Body {
     /// No body: `Content-Length: 0`.
@@ -90,18 +90,19 @@ pub enum Body {
     Bytes(Bytes),
     /// A streamed body.
     Stream(BodyReader),
-    /// The connection becomes a WebSocket.
-    Socket(SocketBody),
+    /// Upgrades the connection to a WebSocket.
+    #[cfg(feature = "websocket")]
+    Socket(super::SocketBody),
 }
 
-/// A response.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Response {
-    /// The status.
+    /// The status code.
     pub status: StatusCode,
-    /// The headers, without those that describe the connection or the body's length.
+    /// The response headers, excluding hop-by-hop and body length headers.
     pub headers: HeaderMap,
-    /// The body.
+    /// The response body.
     pub body: Body,
 }
 
@@ -116,8 +117,8 @@ impl Response {
         Response::new(StatusCode::OK)
     }
 
-    /// A plain-text response. Its content type keeps browsers from showing text that quotes the request as a web
-    /// page.
+    /// Creates a `text/plain` response. The explicit content type stops browsers from rendering echoed
+    /// request data as HTML.
     pub fn text(status: StatusCode, text: impl Into<String>) -> Response {
         Response::new(status).header("Content-Type", "text/plain; charset=utf-8").body(text.into())
     }
@@ -135,7 +136,7 @@ impl Response {
         Response::ok().header("Content-Type", "application/json").body(document)
     }
 
-    /// `200 OK` with a streamed body.
+    /// Creates a `200 OK` response with a streaming body, and the writer for that body.
     pub fn stream(content_type: &str) -> (Response, BodyWriter) {
         let (writer, reader) = BodyWriter::new();
         let mut response = Response::ok().header("Content-Type", content_type);
@@ -143,7 +144,7 @@ impl Response {
         (response, writer)
     }
 
-    /// Adds a header. An invalid one is omitted, and logged as an error.
+    /// Sets a header, replacing any previous value. An invalid header is skipped and logged as an error.
     pub fn header(mut self, name: &str, value: &str) -> Response {
         match (HeaderName::try_from(name), HeaderValue::try_from(value)) {
             (Ok(name), Ok(value)) => {
@@ -162,11 +163,12 @@ impl Response {
     }
 }
 
-/// A response, now or later.
+/// A route handler's result: an immediate or deferred response.
 pub enum Answer {
-    /// The response.
+    /// An immediate response.
     Now(Response),
-    /// A future response. If it is abandoned, the client gets a 500, or a 503 if the process was terminated.
+    /// A deferred response. If the future is abandoned, the client gets a 500, or a 503 if the process was
+    /// terminated.
     Later(Future<Response>),
 }
 
@@ -182,19 +184,19 @@ impl From<Future<Response>> for Answer {
     }
 }
 
-/// A group of routes that share their authentication.
+/// An authentication realm: a group of routes with the same authentication settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Realm {
-    /// Routes that only read.
+    /// Read-only routes.
     ReadOnly,
-    /// Routes that change something.
+    /// Routes that modify state.
     ReadWrite,
     /// Routes of one kind of client, such as `scheduler`.
     Of(&'static str),
 }
 
 impl Realm {
-    /// Its name within a node.
+    /// Returns the realm's name, such as `readonly`.
     pub fn name(self) -> &'static str {
         match self {
             Realm::ReadOnly => "readonly",
@@ -207,18 +209,19 @@ impl Realm {
 /// What a route accepts, and how `/help` describes it.
 #[derive(Clone, Debug)]
 pub struct RouteOptions {
-    /// The largest body in bytes, after decompression; beyond it the client gets a 413.
+    /// Maximum body size in bytes, after decompression. Larger bodies get a 413. Defaults to 8 MiB.
     pub max_body: usize,
-    /// The content type of bodies that the handler reads while they arrive. All others are complete when it is called.
+    /// The content type of request bodies that are streamed to the handler. All other bodies are fully
+    /// buffered before it is called.
     pub streamed: Option<&'static str>,
     /// The accepted methods; empty for all. `GET` includes `HEAD`.
     pub methods: Vec<Method>,
-    /// Only for the route `/`: whether it also answers longer paths that no other route of the process matches.
+    /// For the route `/` only: whether it also serves subpaths that no other route of the process matches.
     pub catch_all: bool,
-    /// The realm that authenticates clients. A route without a realm is open to all.
+    /// The authentication realm. A route without a realm is public.
     pub realm: Option<Realm>,
-    /// Whether the handler authenticates its client. The route then serves every peer that may send messages to the node: see
-    /// [`Senders`](crate::access::Senders).
+    /// Whether the handler authenticates clients itself. The route then serves every peer that may send
+    /// messages to the node. See [`Senders`](crate::access::Senders).
     pub self_authenticating: bool,
     /// One line for the index of `/help`.
     pub summary: String,
@@ -265,7 +268,7 @@ impl RouteOptions {
 
 type Shared = Arc<dyn Fn(Request) -> Answer + Send + Sync>;
 
-/// A route as its node knows it.
+/// An entry in a node's route table.
 #[derive(Clone)]
 pub(crate) struct Route {
     pub(crate) options: RouteOptions,
@@ -273,7 +276,7 @@ pub(crate) struct Route {
     pub(crate) shared: Option<Shared>,
 }
 
-/// A route's path as it is stored: without slashes at its ends.
+/// Strips leading and trailing slashes from a route's path.
 pub(crate) fn normalized(path: &str) -> String {
     path.trim_matches('/').to_owned()
 }

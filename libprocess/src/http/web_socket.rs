@@ -1,4 +1,4 @@
-//! WebSockets: a process sends texts to a web page, and gets those of the page one at a time.
+//! Server-side WebSockets (RFC 6455). Only text messages are supported.
 
 use actix_http::ws::{CloseCode, CloseReason, Codec, Frame, Item, Message, hash_key};
 use actix_web::dev::Payload;
@@ -10,21 +10,24 @@ use super::response_stream::Watch;
 use super::{Body, BodyReader, BodyWriter, HeaderMap, Request, Response, StatusCode, WriteError};
 use crate::future::Future;
 
-/// The longest text that a client may send, in bytes.
+/// Maximum size of an incoming message, in bytes.
 const MAX_TEXT: usize = 64 << 10;
 
-/// A process's end of a WebSocket. Dropping it closes the connection.
+/// A process's handle to a WebSocket. Dropping it closes the connection.
 ///
-/// What waits for a client counts like any streamed body: a client that does not read is cut off.
+/// Outgoing messages are buffered like any streaming body, so a client that does not read is disconnected.
 #[derive(Debug)]
 pub struct WebSocket(BodyWriter);
 
 impl WebSocket {
-    /// Accepts a request for a WebSocket. `receive` gets each text of the client. The next one is read when its future is
-    /// settled, so a client cannot fill the memory of a process.
+    /// Accepts a WebSocket upgrade request. The handler must return the resulting response.
+    ///
+    /// `receive` is called with each text message. The next message is read only once its future is settled,
+    /// which applies backpressure to the client.
     ///
     /// # Errors
-    /// The response, if the request does not ask for a WebSocket.
+    ///
+    /// Returns a 426 response if the request is not a WebSocket upgrade.
     pub fn accept(
         request: &Request,
         receive: impl FnMut(String) -> Future<()> + Send + 'static,
@@ -32,7 +35,7 @@ impl WebSocket {
         WebSocket::accept_with(&request.headers, receive)
     }
 
-    /// Like [`accept`](Self::accept), by the headers of the request.
+    /// Like [`accept`](Self::accept), given only the request headers.
     pub(crate) fn accept_with(
         headers: &HeaderMap,
         receive: impl FnMut(String) -> Future<()> + Send + 'static,
@@ -54,28 +57,29 @@ impl WebSocket {
         Ok((response, WebSocket(writer)))
     }
 
-    /// Sends a text.
+    /// Sends a text message.
     ///
     /// # Errors
-    /// The client has disconnected, or reads too slowly.
+    ///
+    /// `Closed` if the client has disconnected, or `Full` if it reads too slowly.
     pub fn send(&self, text: impl Into<String>) -> Result<(), WriteError> {
         self.0.write(encoded(Message::Text(text.into().into())))
     }
 
-    /// Bytes that the client has not read yet.
+    /// Returns the number of buffered bytes not yet sent to the client.
     pub fn n_waiting(&self) -> usize {
         self.0.n_waiting()
     }
 
-    /// Settled when the client has disconnected or was cut off.
+    /// Returns a future that resolves when the client disconnects or is cut off.
     pub fn closed(&self) -> Future<()> {
         self.0.closed()
     }
 }
 
-/// The connection's end of a WebSocket.
+/// The connection's half of a WebSocket.
 pub struct SocketBody {
-    pub(super) reader: BodyReader,
+    reader: BodyReader,
     receive: Box<dyn FnMut(String) -> Future<()> + Send>,
 }
 
@@ -86,7 +90,7 @@ impl std::fmt::Debug for SocketBody {
 }
 
 impl SocketBody {
-    /// Reads the client's frames from now on. Gives the body to send.
+    /// Spawns a task that reads the client's frames, and returns the outgoing body.
     pub(super) fn start(self, payload: Payload) -> BodyReader {
         let SocketBody { reader, mut receive } = self;
         let answers = reader.watch();
@@ -98,7 +102,7 @@ impl SocketBody {
     }
 }
 
-/// Reads until the connection ends, or until it has to be closed for a reason.
+/// Reads frames until the connection closes, or returns the reason to close it with.
 async fn read(
     mut payload: Payload,
     receive: &mut (dyn FnMut(String) -> Future<()> + Send),
@@ -130,18 +134,18 @@ async fn read(
             }
             Frame::Pong(_) => continue,
             Frame::Binary(_) | Frame::Continuation(Item::FirstBinary(_)) => {
-                return Some((CloseCode::Unsupported, "only texts are understood").into());
+                return Some((CloseCode::Unsupported, "only text messages are supported").into());
             }
             Frame::Close(_) => return Some(CloseCode::Normal.into()),
         };
         if text.len() > MAX_TEXT {
-            return Some((CloseCode::Size, format!("a text may have {MAX_TEXT} bytes")).into());
+            return Some((CloseCode::Size, format!("a message may have at most {MAX_TEXT} bytes")).into());
         }
         if complete {
             let Ok(text) = String::from_utf8(text.split().to_vec()) else {
-                return Some((CloseCode::Invalid, "a text has to be UTF-8").into());
+                return Some((CloseCode::Invalid, "a text message must be UTF-8").into());
             };
-            // Abandoned if the process has ended. Then it has dropped its end, too.
+            // Abandoned if the process has exited, in which case it has dropped its `WebSocket` too.
             let _ = receive(text).await;
         }
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::time::Time;
 
-/// The most values kept. Above it, the older half is thinned out, so that a busy metric keeps values from the whole
-/// window.
+/// Maximum number of values. Beyond it, the older half is downsampled, so that a busy metric still covers the
+/// whole window.
 const CAPACITY: usize = 1000;
 
 pub(super) struct History {

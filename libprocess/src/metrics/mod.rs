@@ -1,9 +1,9 @@
 //! Metrics: counters, gauges and timers with names like `master/tasks_running`.
 //!
-//! A metric belongs to the process that made it ([`Context::metrics`](crate::Context::metrics)) and is removed when
-//! that process ends. A metric made through [`Node::metrics`](crate::Node::metrics) stays. The same name always gives
-//! the same metric, so that counts are never split. If a name is used for another kind of metric, it changes its kind
-//! and a warning is logged.
+//! A metric created through [`Context::metrics`](crate::Context::metrics) is owned by that process and
+//! removed when it exits. A metric created through [`Node::metrics`](crate::Node::metrics) lives as long as
+//! the node. The same name always returns the same metric, so counts are never split. Reusing a name for a
+//! different kind replaces the metric and logs a warning.
 
 mod history;
 mod snapshot;
@@ -14,14 +14,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use history::History;
 use parking_lot::{Mutex, RwLock};
+pub use snapshot::{Kind, Sample, Snapshot};
 
+use crate::event::{EventKind, QueueContents};
 use crate::future::Future;
 use crate::host::Environment;
 use crate::time::Time;
 use crate::upid::Upid;
-use history::History;
-pub use snapshot::{Kind, Sample, Snapshot};
 
 /// Computes a gauge's value from its process, which is passed as `Any`.
 pub(crate) type Pull = Arc<dyn Fn(&dyn Any) -> f64 + Send + Sync>;
@@ -48,13 +49,12 @@ pub enum Queued {
 
 impl Queued {
     /// The number of events of this kind.
-    fn count(self, events: &[&'static str]) -> usize {
-        let kind = match self {
-            Queued::Messages => "MESSAGE",
-            Queued::Dispatches => "DISPATCH",
-            Queued::Requests => "HTTP",
-        };
-        events.iter().filter(|event| **event == kind).count()
+    fn count(self, queue: &QueueContents) -> usize {
+        queue.count(match self {
+            Queued::Messages => EventKind::Message,
+            Queued::Dispatches => EventKind::Dispatch,
+            Queued::Requests => EventKind::Http,
+        })
     }
 }
 
@@ -74,7 +74,7 @@ impl MetricTable {
         Arc::new(MetricTable { environment, entries: RwLock::default() })
     }
 
-    /// A process has ended. Removes its metrics.
+    /// Removes the metrics of an exited process.
     pub(crate) fn remove_all_of(&self, owner: &Upid) {
         // Checked first with a read lock: most processes have no metrics, and a node may have thousands.
         let any = self.entries.read().values().any(|entry| entry.owner.as_ref() == Some(owner));
@@ -95,7 +95,7 @@ impl MetricTable {
         self.entries.write().insert(name.into(), Entry { metric, owner: Some(owner.clone()) });
     }
 
-    /// The metric with this name if `existing` accepts its kind, otherwise a new one from `make`.
+    /// Returns the named metric if `existing` accepts its kind, otherwise creates it with `make`.
     fn obtain<M: Clone>(
         &self,
         name: &str,
@@ -108,7 +108,8 @@ impl MetricTable {
             if let Some(metric) = existing(&entry.metric) {
                 let metric = metric.clone();
                 if entry.owner.is_some() {
-                    // The last process that asks becomes the owner, because the previous one may be about to end.
+                    // Ownership passes to the latest requester, because the previous owner may be about to
+                    // exit.
                     entry.owner = owner.cloned();
                 }
                 return metric;
@@ -121,7 +122,7 @@ impl MetricTable {
     }
 }
 
-/// Access to a node's metrics, for one process or for the whole program. Cloning is cheap.
+/// A handle to a node's metrics, scoped to one process or to the whole node. Cheap to clone.
 #[derive(Clone)]
 pub struct Metrics {
     table: Arc<MetricTable>,
@@ -133,13 +134,13 @@ impl Metrics {
         Metrics { table, owner }
     }
 
-    /// The counter with this name.
+    /// Returns the named counter, creating it if needed.
     pub fn counter(&self, name: &str) -> Counter {
         self.counter_with(name, None)
     }
 
-    /// The counter with this name. Snapshots also show the count, extremes and percentiles of its values in the last
-    /// `window`.
+    /// Like `counter`, but snapshots also include the count, minimum, maximum and percentiles of its values
+    /// over the last `window`.
     pub fn counter_with_window(&self, name: &str, window: Duration) -> Counter {
         self.counter_with(name, Some(window))
     }
@@ -157,7 +158,7 @@ impl Metrics {
         )
     }
 
-    /// The gauge with this name.
+    /// Returns the named gauge, creating it if needed.
     pub fn gauge(&self, name: &str) -> Gauge {
         self.table.obtain(
             name,
@@ -170,8 +171,8 @@ impl Metrics {
         )
     }
 
-    /// The timer with this name. It appears as `<name>_ms`, in milliseconds. With a window, snapshots also show the
-    /// count, extremes and percentiles of the values in it.
+    /// Returns the named timer, creating it if needed. It is reported in milliseconds as `<name>_ms`. With a
+    /// `window`, snapshots also include the count, minimum, maximum and percentiles over that window.
     pub fn timer(&self, name: &str, window: impl Into<Option<Duration>>) -> TimerMetric {
         let window = window.into();
         self.table.obtain(
@@ -186,14 +187,14 @@ impl Metrics {
         )
     }
 
-    /// Removes a metric. False if there is none. Its handles still work, but snapshots omit it. A timer's name
-    /// includes `_ms` here.
+    /// Removes a metric, and returns whether it existed. Its handles keep working, but snapshots omit it. For
+    /// a timer, `name` must include the `_ms` suffix.
     pub fn remove(&self, name: &str) -> bool {
         self.table.entries.write().remove(name).is_some()
     }
 
-    /// All values, sorted by name. Omits the values of processes that do not answer within `timeout`. Without a
-    /// timeout, waits for every process.
+    /// Takes a snapshot of all metrics. Omits the gauges of processes that do not respond within `timeout`.
+    /// Without a timeout, waits for every process.
     pub fn snapshot(&self, timeout: Option<Duration>) -> Future<Snapshot> {
         snapshot::take(&self.table, timeout)
     }
@@ -227,7 +228,7 @@ struct CounterInner {
     history: Option<Recorder>,
 }
 
-/// A whole number that mostly grows.
+/// An integer counter, normally only incremented.
 #[derive(Clone)]
 pub struct Counter(Arc<CounterInner>);
 
@@ -245,7 +246,7 @@ impl Counter {
         }
     }
 
-    /// Sets it to zero.
+    /// Resets the counter to zero.
     pub fn reset(&self) {
         self.0.value.store(0, Ordering::Relaxed);
         if let Some(history) = &self.0.history {
@@ -253,7 +254,7 @@ impl Counter {
         }
     }
 
-    /// Its value.
+    /// Returns the current value.
     pub fn get(&self) -> i64 {
         self.0.value.load(Ordering::Relaxed)
     }
@@ -270,7 +271,7 @@ impl std::fmt::Debug for Counter {
 pub struct Gauge(Arc<AtomicU64>);
 
 impl Gauge {
-    /// Sets it.
+    /// Sets the value.
     pub fn set(&self, value: f64) {
         self.0.store(value.to_bits(), Ordering::Relaxed);
     }
@@ -282,7 +283,7 @@ impl Gauge {
         let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 
-    /// Its value.
+    /// Returns the current value.
     pub fn get(&self) -> f64 {
         f64::from_bits(self.0.load(Ordering::Relaxed))
     }
@@ -309,7 +310,7 @@ impl TimerMetric {
         self.0.recorder.record(took.as_secs_f64() * 1e3);
     }
 
-    /// Starts a measurement by the node's clock; it is recorded by [`Stopwatch::stop`].
+    /// Starts a measurement on the node's clock. [`Stopwatch::stop`] records it.
     pub fn start(&self) -> Stopwatch {
         Stopwatch { timer: self.clone(), since: self.0.recorder.environment.now() }
     }

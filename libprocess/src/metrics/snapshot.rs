@@ -13,12 +13,12 @@ use crate::event::Event;
 use crate::future::{Future, Promise};
 use crate::upid::Upid;
 
-/// The kind of a value, as Prometheus distinguishes it.
+/// The Prometheus metric type of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// It only grows, except when it is reset.
+    /// A value that only increases, except when reset.
     Counter,
-    /// It goes up and down.
+    /// A value that can increase and decrease.
     Gauge,
 }
 
@@ -27,9 +27,9 @@ pub enum Kind {
 pub struct Sample {
     /// The metric's name, for example `master/tasks_running`.
     pub name: Arc<str>,
-    /// Whether it is a counter or a gauge.
+    /// Whether the metric is a counter or a gauge.
     pub kind: Kind,
-    /// Its value.
+    /// The sampled value.
     pub value: f64,
 }
 
@@ -38,7 +38,7 @@ pub struct Sample {
 pub struct Snapshot(Vec<Sample>);
 
 impl Snapshot {
-    /// The value with this name.
+    /// Returns the value of the named metric.
     pub fn get(&self, name: &str) -> Option<f64> {
         let index = self.0.binary_search_by(|sample| (*sample.name).cmp(name)).ok()?;
         Some(self.0[index].value)
@@ -49,14 +49,16 @@ impl Snapshot {
         &self.0
     }
 
-    /// As a JSON object. Infinity and NaN are omitted, because JSON has no form for them.
+    /// Serializes the snapshot as a JSON object. Infinity and NaN are omitted, because JSON cannot represent
+    /// them.
+    #[cfg(feature = "http")]
     pub fn to_json(&self) -> Vec<u8> {
         // Cannot fail for a map of strings to finite numbers.
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    /// In Prometheus's text format. Characters that it does not allow in names become `_`. If two names become equal,
-    /// each value has its original name as a label.
+    /// Renders the snapshot in the Prometheus text exposition format. Invalid characters in names become `_`.
+    /// If names collide as a result, each sample gets its original name as a `name` label.
     pub fn to_prometheus(&self) -> String {
         let mut spelled: Vec<(String, &Sample)> =
             self.0.iter().map(|sample| (prometheus_name(&sample.name), sample)).collect();
@@ -119,15 +121,15 @@ fn escaped(label: &str) -> String {
     label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
-/// A snapshot that waits for answers of processes.
+/// A snapshot that is waiting for processes to report their gauges.
 struct Pending {
     samples: Vec<Sample>,
-    /// The number of processes that have not answered.
+    /// The number of processes that have not reported yet.
     n_missing: usize,
     promise: Option<Promise<Snapshot>>,
 }
 
-/// One process's part of a snapshot. Dropping it counts the process as answered.
+/// One process's share of a snapshot. Dropping it marks the process as done.
 struct Part(Arc<Mutex<Pending>>);
 
 impl Drop for Part {
@@ -137,7 +139,7 @@ impl Drop for Part {
     }
 }
 
-/// Returns the snapshot if all processes have answered, or if time is up.
+/// Completes the snapshot if all processes have reported or the timeout has expired.
 fn finish(pending: &Mutex<Pending>, time_is_up: bool) {
     let mut pending = pending.lock();
     if pending.n_missing > 0 && !time_is_up {
@@ -146,19 +148,19 @@ fn finish(pending: &Mutex<Pending>, time_is_up: bool) {
     let Some(promise) = pending.promise.take() else { return };
     let mut samples = std::mem::take(&mut pending.samples);
     drop(pending);
-    // Nearly sorted: only the answers of processes are out of order.
+    // Nearly sorted: only the samples reported by processes are out of order.
     samples.sort_by(|a, b| a.name.cmp(&b.name));
     promise.set(Snapshot(samples));
 }
 
 /// The gauges whose values one process must provide.
 #[derive(Default)]
-struct Asked {
+struct ProcessGauges {
     pulls: Vec<(Arc<str>, Pull)>,
     queues: Vec<(Arc<str>, Queued)>,
 }
 
-/// Lets a process compute its gauges.
+/// Evaluates pull gauges on their owning process.
 fn pull_all(upid: &Upid, pulls: Vec<(Arc<str>, Pull)>, part: Part) {
     if pulls.is_empty() {
         return;
@@ -177,7 +179,7 @@ pub(super) fn take(table: &MetricTable, timeout: Option<Duration>) -> Future<Sna
     let now = table.environment.now();
     let mut samples = Vec::new();
     // One call per process, for all its gauges.
-    let mut asked: BTreeMap<Upid, Asked> = BTreeMap::new();
+    let mut asked: BTreeMap<Upid, ProcessGauges> = BTreeMap::new();
     {
         let entries = table.entries.read();
         samples.reserve(entries.len());
@@ -219,16 +221,15 @@ pub(super) fn take(table: &MetricTable, timeout: Option<Duration>) -> Future<Sna
     let (promise, future) = Promise::new();
     let pending =
         Arc::new(Mutex::new(Pending { samples, n_missing: asked.len() + 1, promise: Some(promise) }));
-    // Kept until all calls are sent, so that the first answer does not complete the snapshot.
+    // Held until all calls are posted, so that an early reply cannot complete the snapshot.
     let all_asked = Part(pending.clone());
-    for (upid, Asked { pulls, queues }) in asked {
+    for (upid, ProcessGauges { pulls, queues }) in asked {
         let part = Part(pending.clone());
         match upid.local().filter(|_| !queues.is_empty()) {
             None => pull_all(&upid, pulls, part),
             // The queue is read first, otherwise the call would count itself.
-            Some(local) => {
-                let (promise, waiting) = Promise::new();
-                local.arena.queued(local.key, promise);
+            Some(_) => {
+                let waiting = upid.queue_contents(0);
                 let upid = upid.clone();
                 waiting.settled(move |events| {
                     if let Ok(events) = events {
@@ -262,6 +263,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(feature = "http")]
     fn json_numbers_have_a_fraction_and_nan_is_omitted() {
         let snapshot = Snapshot(vec![
             sample("a/count", Kind::Counter, 3.0),

@@ -1,43 +1,53 @@
 //! `NodeBuilder`: configures and starts a node on the real host.
 
-use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rand::Rng as _;
+#[cfg(feature = "http")]
+use {
+    crate::access::AccessPolicy,
+    crate::tls::{Tls, TlsContext, TlsError},
+    crate::transport::TcpTransport,
+    std::net::{TcpListener, ToSocketAddrs},
+};
+
 use super::{Node, NodeInner};
-use crate::access::AccessPolicy;
 use crate::clock::{ClockInner, Owner, Timer};
+use crate::entropy::os_rng;
 use crate::future::Promise;
 use crate::host::runtime::{Runtime, RuntimeError};
-use crate::host::{Arena, Environment, children};
+use crate::host::{Arena, Environment, SubprocessRun, children, worker};
+use crate::subprocess::{self, Subprocess};
+use crate::tasks::Task;
 use crate::time::Time;
-use crate::tls::{Secure, Tls, TlsError};
-use crate::transport::TcpTransport;
 use crate::upid::{Address, Upid};
 
-/// Why a node did not start.
+/// An error from starting a node.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// See [`RuntimeError`].
     #[error(transparent)]
     Runtime(#[from] RuntimeError),
-    /// The address cannot be listened on.
+    /// The listen address could not be resolved or bound.
     #[error("could not listen on `{address}`")]
     Listen {
         /// The address as configured.
         address: String,
-        /// The cause.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The node listens on all interfaces, and the machine's name has no IPv4 address to advertise.
-    #[error("could not find an address at which others reach this node; advertise one")]
+    /// The node listens on all interfaces, and the hostname does not resolve to an IPv4 address to advertise.
+    #[error("could not determine a routable address for this node; set an advertised address")]
     NoAddress(#[source] std::io::Error),
     /// See [`TlsError`].
+    #[cfg(feature = "http")]
     #[error(transparent)]
     Tls(#[from] TlsError),
 }
 
-/// The configuration of a node that is not started yet.
+/// Configures and starts a `Node`.
 #[derive(Clone, Debug, Default)]
 pub struct NodeBuilder {
     listen: Option<String>,
@@ -46,7 +56,9 @@ pub struct NodeBuilder {
     delegate: Option<String>,
     runtime: Option<RuntimeChoice>,
     pub(super) require_ip_match: bool,
+    #[cfg(feature = "http")]
     pub(super) tls: Option<Tls>,
+    #[cfg(feature = "http")]
     access: AccessPolicy,
 }
 
@@ -59,6 +71,7 @@ impl std::fmt::Debug for RuntimeChoice {
     }
 }
 
+#[cfg(feature = "http")]
 impl NodeBuilder {
     /// Listens on `host:port`, for other nodes and for HTTP. Port 0 selects a free port. Without this call the node
     /// has no network.
@@ -67,84 +80,103 @@ impl NodeBuilder {
         self
     }
 
-    /// The address at which others reach this node, if it is not the one it listens on.
+    /// Sets the address at which peers reach this node, if it differs from the listen address.
     pub fn advertise(mut self, address: Address) -> NodeBuilder {
         self.advertise_ip = Some(address.ip());
         self.advertise_port = Some(address.port());
         self
     }
 
-    /// The process that gets HTTP requests whose path names no process.
+    /// Sets the process that receives HTTP requests whose path does not begin with a process ID.
     pub fn delegate(mut self, id: impl Into<String>) -> NodeBuilder {
         self.delegate = Some(id.into());
         self
     }
 
-    /// Whether to refuse messages and links from senders that claim another IP address than the one they connect
-    /// from.
+    /// Sets whether to reject messages and links whose claimed sender IP differs from the connection's source
+    /// IP.
     pub fn require_peer_address_ip_match(mut self, require: bool) -> NodeBuilder {
         self.require_ip_match = require;
         self
     }
 
-    /// Uses TLS for all that goes over the network: HTTP, links, and the messages of Apache's wire. `None` for no TLS.
+    /// Enables TLS for all traffic: HTTP, links, and Apache's wire protocol. `None` disables TLS.
     pub fn tls(mut self, tls: impl Into<Option<Tls>>) -> NodeBuilder {
         self.tls = tls.into();
         self
     }
 
-    /// Limits whom the node serves, from its first connection on. By default it serves every peer.
+    /// Sets the access policy, which applies from the first connection. By default every peer is served.
     pub fn access(mut self, policy: AccessPolicy) -> NodeBuilder {
         self.access = policy;
         self
     }
 
-    /// Runs on these arbiters instead of the [global](Runtime::global) ones.
+    fn start_listening(self, address: String, runtime: Runtime) -> Result<Node, StartError> {
+        let listener = listen(&address).map_err(|source| StartError::Listen { address, source })?;
+        let secure = self.tls.map(|tls| TlsContext::start(tls, &runtime)).transpose()?;
+        let address = match (self.advertise_ip, self.advertise_port) {
+            (Some(ip), Some(port)) => SocketAddr::new(ip, port),
+            (ip, port) => advertised_address(&listener, ip, port).map_err(StartError::NoAddress)?,
+        };
+        let (inner, clock) = new_node(address, self.delegate, &runtime);
+        inner.change_access(|access| *access = self.access);
+        inner.set_transport(TcpTransport::new(&inner, runtime.clone(), self.require_ip_match, secure));
+        let node = Node::new(inner, clock, runtime);
+        node.serve(listener);
+        Ok(node)
+    }
+}
+
+impl NodeBuilder {
+    /// Runs the node on `runtime` instead of the [global](Runtime::global) runtime.
     pub fn runtime(mut self, runtime: Runtime) -> NodeBuilder {
         self.runtime = Some(RuntimeChoice(runtime));
         self
     }
 
     /// Starts the node.
-    pub fn start(self) -> Result<Node, StartError> {
-        let runtime = match self.runtime {
+    ///
+    /// # Errors
+    ///
+    /// Fails if the runtime cannot start, the address cannot be bound, the TLS configuration is invalid, or
+    /// there is no address to advertise.
+    pub fn start(mut self) -> Result<Node, StartError> {
+        let runtime = match self.runtime.take() {
             Some(RuntimeChoice(runtime)) => runtime,
             None => Runtime::global()?,
         };
-        let listener = match &self.listen {
-            Some(address) => Some(
-                listen(address).map_err(|source| StartError::Listen { address: address.clone(), source })?,
-            ),
-            None => None,
-        };
-        let secure = match self.tls {
-            Some(tls) if listener.is_some() => Some(Secure::start(tls, &runtime)?),
-            _ => None,
-        };
-        let address = match (self.advertise_ip, self.advertise_port, &listener) {
-            (Some(ip), Some(port), _) => SocketAddr::new(ip, port),
-            (ip, port, Some(listener)) => reachable(listener, ip, port).map_err(StartError::NoAddress)?,
+        #[cfg(feature = "http")]
+        if let Some(address) = self.listen.take() {
+            return self.start_listening(address, runtime);
+        }
+        let address = match (self.advertise_ip, self.advertise_port) {
+            (Some(ip), Some(port)) => SocketAddr::new(ip, port),
             // Unique in this program, even without a network.
-            (_, _, None) => unroutable_address(),
+            _ => unroutable_address(),
         };
-        let clock = ClockInner::new();
-        let driven = Arc::downgrade(&clock);
-        runtime.arbiter(0).spawn(ClockInner::drive(driven));
-        let environment = Arc::new(RealEnvironment { clock: clock.clone(), runtime: runtime.clone() });
-        let arenas = runtime.workers().iter().map(|worker| worker.clone() as Arc<dyn Arena>).collect();
-        let inner = NodeInner::new(address, self.delegate, environment, arenas);
-        inner.change_access(|access| *access = self.access);
-        if listener.is_some() {
-            inner.set_transport(TcpTransport::new(&inner, runtime.clone(), self.require_ip_match, secure));
-        }
-        let node = Node::new(inner, clock, runtime);
-        if let Some(listener) = listener {
-            node.serve(listener);
-        }
-        Ok(node)
+        let (inner, clock) = new_node(address, self.delegate, &runtime);
+        Ok(Node::new(inner, clock, runtime))
     }
 }
 
+/// Creates the state of a node that has no transport yet, and starts its clock.
+fn new_node(
+    address: Address,
+    delegate: Option<String>,
+    runtime: &Runtime,
+) -> (Arc<NodeInner>, Arc<ClockInner>) {
+    let clock = ClockInner::new();
+    let driven = Arc::downgrade(&clock);
+    runtime.control().spawn(ClockInner::drive(driven));
+    let environment = Arc::new(RealEnvironment { clock: clock.clone(), runtime: runtime.clone() });
+    let arenas = runtime.workers().iter().map(|worker| worker.clone() as Arc<dyn Arena>).collect();
+    let node = NodeInner::new(address, delegate, environment, arenas);
+    runtime.add_node(&node);
+    (node, clock)
+}
+
+#[cfg(feature = "http")]
 fn listen(address: &str) -> std::io::Result<TcpListener> {
     let addresses: Vec<SocketAddr> = address.to_socket_addrs()?.collect();
     let listener = TcpListener::bind(addresses.as_slice())?;
@@ -152,8 +184,13 @@ fn listen(address: &str) -> std::io::Result<TcpListener> {
     Ok(listener)
 }
 
-/// The address to advertise. Parts that are not configured come from the listener or the machine's name.
-fn reachable(listener: &TcpListener, ip: Option<IpAddr>, port: Option<u16>) -> std::io::Result<Address> {
+/// Returns the address to advertise. An unconfigured IP or port comes from the listener or the hostname.
+#[cfg(feature = "http")]
+fn advertised_address(
+    listener: &TcpListener,
+    ip: Option<IpAddr>,
+    port: Option<u16>,
+) -> std::io::Result<Address> {
     let bound = listener.local_addr()?;
     let port = port.unwrap_or(bound.port());
     match ip {
@@ -187,7 +224,10 @@ impl Environment for RealEnvironment {
     }
 
     fn stalls(&self) -> crate::Stalls {
-        self.clock.stalls()
+        // A blocked worker has not read its connections either.
+        let (stalls, blocked) = (self.clock.stalls(), worker::blocked());
+        let unblocked = blocked.last_end.map(|end| self.clock.time_at(end));
+        crate::Stalls { total: stalls.total + blocked.total, last_end: stalls.last_end.max(unblocked) }
     }
 
     fn schedule(&self, after: Duration, owner: Option<Owner>, thunk: Box<dyn FnOnce() + Send>) -> Timer {
@@ -196,11 +236,20 @@ impl Environment for RealEnvironment {
 
     #[allow(clippy::disallowed_methods)]
     fn seed(&self, _: &Upid) -> u64 {
-        rand::random()
+        os_rng().random()
     }
 
     fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
         self.runtime.blocking(work);
+    }
+
+    fn spawn_task(&self, task: Task) {
+        // Only handlers start tasks, and they run on an arbiter.
+        drop(tokio::spawn(task));
+    }
+
+    fn subprocess(&self, subprocess: Subprocess) -> SubprocessRun {
+        Box::pin(subprocess::run(subprocess))
     }
 
     fn dedicated_arena(&self, name: &'static str) -> Result<Option<Arc<dyn Arena>>, RuntimeError> {
@@ -209,7 +258,7 @@ impl Environment for RealEnvironment {
 
     fn reap(&self, os_pid: u32, promise: Promise<Option<i32>>) {
         children::reap(os_pid, promise, |watch| {
-            self.runtime.arbiter(0).spawn(watch.run());
+            self.runtime.control().spawn(watch.run());
         });
     }
 }

@@ -10,26 +10,28 @@ use crate::variable::EnvironmentError;
 const PREFIX: &str = "LIBPROCESS_";
 
 impl NodeBuilder {
-    /// Configures a node from these environment variables:
+    /// Creates a builder from the following environment variables. Later calls on the builder override them.
     ///
-    /// | variable | meaning | without it |
+    /// | variable | meaning | default |
     /// | --- | --- | --- |
-    /// | `LIBPROCESS_IP` | IPv4 address to listen on | all |
-    /// | `LIBPROCESS_PORT` | port to listen on; 0 takes a free one | 0 |
-    /// | `LIBPROCESS_ADVERTISE_IP` | IPv4 address others reach the node at | the one listened on |
-    /// | `LIBPROCESS_ADVERTISE_PORT` | port others reach it at | the one listened on |
+    /// | `LIBPROCESS_IP` | IPv4 address to listen on | all interfaces |
+    /// | `LIBPROCESS_PORT` | port to listen on; 0 picks a free port | 0 |
+    /// | `LIBPROCESS_ADVERTISE_IP` | IPv4 address advertised to peers | the listen address |
+    /// | `LIBPROCESS_ADVERTISE_PORT` | port advertised to peers | the listen port |
     /// | `LIBPROCESS_REQUIRE_PEER_ADDRESS_IP_MATCH` | see [`require_peer_address_ip_match`](Self::require_peer_address_ip_match) | `false` |
-    /// | `LIBPROCESS_METRICS_SNAPSHOT_ENDPOINT_RATE_LIMIT` | how often `/metrics/snapshot` may be asked; empty for no limit | `2/1secs` |
-    /// | `LIBPROCESS_SSL_ENABLED` | use TLS, see [`tls`](Self::tls) | `false` |
-    /// | `LIBPROCESS_SSL_CERT_FILE`, `_KEY_FILE` | the certificate and its key | |
-    /// | `LIBPROCESS_SSL_CA_FILE`, `_CA_DIR` | the authorities whose certificates are accepted | those of the system |
-    /// | `LIBPROCESS_SSL_VERIFY_SERVER_CERT` | check the certificates of others | `false` |
-    /// | `LIBPROCESS_SSL_REQUIRE_CLIENT_CERT` | accept only clients and nodes that have a certificate | `false` |
-    /// | `LIBPROCESS_SSL_SUPPORT_DOWNGRADE` | also speak with those that have no TLS | `false` |
-    /// | `LIBPROCESS_SSL_CIPHERS` | the ciphers of TLS 1.2, by their names in OpenSSL | all secure ones |
-    /// | `LIBPROCESS_SSL_ENABLE_TLS_V1_2`, `_V1_3` | the versions of TLS | `true` |
+    /// | `LIBPROCESS_METRICS_SNAPSHOT_ENDPOINT_RATE_LIMIT` | rate limit for `/metrics/snapshot`; empty for no limit | `2/1secs` |
+    /// | `LIBPROCESS_SSL_ENABLED` | enable TLS, see [`tls`](Self::tls) | `false` |
+    /// | `LIBPROCESS_SSL_CERT_FILE`, `_KEY_FILE` | the certificate and its private key | |
+    /// | `LIBPROCESS_SSL_CA_FILE`, `_CA_DIR` | the trusted CA certificates | the system's CAs |
+    /// | `LIBPROCESS_SSL_VERIFY_SERVER_CERT` | verify server certificates | `false` |
+    /// | `LIBPROCESS_SSL_REQUIRE_CLIENT_CERT` | require a client certificate (mutual TLS) | `false` |
+    /// | `LIBPROCESS_SSL_SUPPORT_DOWNGRADE` | also allow plaintext peers | `false` |
+    /// | `LIBPROCESS_SSL_CIPHERS` | TLS 1.2 cipher suites, by OpenSSL name | all secure suites |
+    /// | `LIBPROCESS_SSL_ENABLE_TLS_V1_2`, `_V1_3` | enable that TLS version | `true` |
     ///
-    /// Later calls on the builder override them.
+    /// # Errors
+    ///
+    /// Fails if a variable has an invalid value.
     pub fn from_env() -> Result<NodeBuilder, EnvironmentError> {
         let text = |os: std::ffi::OsString| os.to_string_lossy().into_owned();
         NodeBuilder::from_vars(std::env::vars_os().map(|(name, value)| (text(name), text(value))))
@@ -39,9 +41,9 @@ impl NodeBuilder {
         let mut ip = Ipv4Addr::UNSPECIFIED;
         let mut port = 0_u16;
         let mut builder = NodeBuilder::default();
-        let mut of_tls = Variables::default();
+        let mut tls_variables = Variables::default();
         for (variable, value) in vars {
-            of_tls.add(&variable, &value);
+            tls_variables.add(&variable, &value);
             let Some(name) = variable
                 .split_at_checked(PREFIX.len())
                 .filter(|(prefix, _)| prefix.eq_ignore_ascii_case(PREFIX))
@@ -85,7 +87,7 @@ impl NodeBuilder {
                 return Err(EnvironmentError::new(&variable, &value, expected));
             }
         }
-        builder.tls = of_tls.tls()?;
+        builder.tls = tls_variables.tls()?;
         Ok(builder.listen(format!("{ip}:{port}")))
     }
 }

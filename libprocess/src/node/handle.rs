@@ -1,24 +1,27 @@
 //! `Node`: a handle to a running node, and to its clock.
 
-use std::net::TcpListener;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{NodeBuilder, NodeInner, SpawnError};
-use crate::builtin;
 use crate::clock::ClockInner;
 use crate::event::Event;
 use crate::future::{Future, Promise};
 use crate::host::runtime::Runtime;
 use crate::host::worker;
-use crate::http;
-use crate::message::Message;
+use crate::message::{Ask, Message};
 use crate::metrics::Metrics;
 use crate::process::Process;
+use crate::supervision::{RestartPolicy, Supervised};
 use crate::time::Time;
+use crate::undeliverable::Undeliverable;
 use crate::upid::{Address, Id, Pid, Upid};
+#[cfg(feature = "http")]
+use crate::{builtin, http};
 
-/// A handle to a running node. Dropping the last handle does not end the node; [`shutdown`](Self::shutdown) does.
+/// A handle to a running node. Dropping the last handle does not stop the node; use
+/// [`shutdown`](Self::shutdown).
 #[derive(Clone)]
 pub struct Node {
     inner: Arc<NodeInner>,
@@ -27,12 +30,16 @@ pub struct Node {
 }
 
 impl Node {
-    /// Configures a new node.
+    /// Returns a builder for a new node.
     pub fn builder() -> NodeBuilder {
         NodeBuilder::default()
     }
 
-    /// A node without a network.
+    /// Starts a node without networking.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the global runtime cannot be started.
     pub fn local() -> Result<Node, super::StartError> {
         Node::builder().start()
     }
@@ -41,47 +48,89 @@ impl Node {
         Node { inner, clock, runtime }
     }
 
-    pub(super) fn serve(&self, listener: TcpListener) {
+    #[cfg(feature = "http")]
+    pub(super) fn serve(&self, listener: std::net::TcpListener) {
         self.inner.set_serving(http::serve(&self.inner, &self.runtime, listener));
         builtin::start(&self.inner);
     }
 
-    /// The address this node advertises.
+    /// Returns this node's advertised address.
     pub fn address(&self) -> Address {
         self.inner.address()
     }
 
-    /// This node's metrics. A metric added here belongs to no process and stays.
+    /// Returns this node's metrics. Metrics added through this handle have no owning process and live as long
+    /// as the node.
     pub fn metrics(&self) -> Metrics {
         Metrics::new(self.inner.metrics().clone(), None)
     }
 
-    /// Asks `guard` from now on who sends each request, and whether it may. Only the first guard of a node counts.
+    /// Installs the guard that authenticates and admits each HTTP request. Only the first call has an effect.
+    #[cfg(feature = "http")]
     pub fn set_guard(&self, guard: http::Guard) {
         self.inner.set_guard(guard);
     }
 
-    /// Starts a process.
+    /// Spawns a process. Workers are assigned round-robin.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the ID is invalid, reserved or in use, or if the node is shutting down.
     pub fn spawn<P: Process>(&self, id: impl Into<Id>, process: P) -> Result<Pid<P>, SpawnError> {
-        self.inner.spawn(id.into().checked()?, process)
+        self.running()?.spawn(id.into().checked()?, process)
     }
 
-    /// Starts the processes with the reserved ids `profiler` and `memory-profiler`. The program brings them, because only it
-    /// knows its allocator.
+    fn running(&self) -> Result<&Arc<NodeInner>, SpawnError> {
+        if self.inner.draining.load(Ordering::Acquire) {
+            Err(SpawnError::ShuttingDown)
+        } else {
+            Ok(&self.inner)
+        }
+    }
+
+    pub(crate) fn next_arbiter(&self) -> &actix_rt::ArbiterHandle {
+        self.runtime.arbiter(self.inner.next_arena.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Spawns a process that is replaced by a new result of `create` when it panics or fails. If it exceeds the
+    /// policy's limit, its [supervisor](Supervised::supervisor) logs an error and exits.
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as `spawn`.
+    pub fn supervise<P: Process>(
+        &self,
+        id: impl Into<Id>,
+        policy: RestartPolicy,
+        create: impl FnMut() -> P + Send + 'static,
+    ) -> Result<Supervised, SpawnError> {
+        self.running()?.supervise(None, id.into(), policy, create)
+    }
+
+    /// Spawns the processes with the reserved IDs `profiler` and `memory-profiler`. The program supplies
+    /// them, because only it knows its memory allocator.
+    ///
+    /// # Errors
+    ///
+    /// Fails if they are already running, or if the node is shutting down.
     pub fn spawn_profilers(&self, cpu: impl Process, memory: impl Process) -> Result<(), SpawnError> {
         self.inner.spawn("profiler".into(), cpu)?;
         self.inner.spawn("memory-profiler".into(), memory).map(drop)
     }
 
-    /// Starts a process on the worker with this index (modulo the number of workers). Processes on one worker
-    /// exchange messages faster.
+    /// Spawns a process on the worker with index `worker`, modulo the number of workers. Processes on the
+    /// same worker exchange messages faster.
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as `spawn`.
     pub fn spawn_on<P: Process>(
         &self,
         worker: usize,
         id: impl Into<Id>,
         process: P,
     ) -> Result<Pid<P>, SpawnError> {
-        self.inner.spawn_in(worker, id.into().checked()?, process)
+        self.running()?.spawn_in(worker, id.into().checked()?, process)
     }
 
     /// Sends a message from outside any process. Its sender is [anonymous](Upid::anonymous).
@@ -89,7 +138,22 @@ impl Node {
         self.inner.send(&Upid::anonymous(), to.as_ref(), message);
     }
 
-    /// The process with this id on this node.
+    /// Sends a request from outside any process. See [`Context::ask`](crate::Context::ask).
+    pub fn ask<M: Ask>(&self, to: impl AsRef<Upid>, request: M, timeout: Duration) -> Future<M::Reply> {
+        self.inner.ask(to.as_ref(), request, timeout)
+    }
+
+    /// Returns the members of a group. See [`Context::join`](crate::Context::join).
+    pub fn members(&self, group: &str) -> Vec<Upid> {
+        self.inner.group_members(group)
+    }
+
+    /// Returns how many messages this node has dropped for `reason`.
+    pub fn n_undeliverable(&self, reason: Undeliverable) -> u64 {
+        self.inner.n_undeliverable(reason)
+    }
+
+    /// Looks up a local process by ID.
     pub fn find(&self, id: &str) -> Option<Upid> {
         self.inner.find(id)
     }
@@ -106,23 +170,24 @@ impl Node {
         future
     }
 
-    /// Ends a process before its next event.
+    /// Terminates a process before its next event, skipping its queue.
     pub fn terminate(&self, upid: impl AsRef<Upid>) {
         self.inner.terminate(upid.as_ref(), true);
     }
 
-    /// Ends a process after the events that are in its queue now.
+    /// Terminates a process after it has handled the events already in its queue.
     pub fn terminate_after_queued(&self, upid: impl AsRef<Upid>) {
         self.inner.terminate(upid.as_ref(), false);
     }
 
-    /// For tests: calls [`Process::exited`] on `to` as if `from` had ended. Links do not change. False if `to` is not
-    /// a process of this node.
+    /// For tests: calls [`Process::exited`] on `to` as if `from` had exited. Links are unaffected. Returns
+    /// false if `to` is not a process of this node.
     pub fn inject_exited(&self, from: impl AsRef<Upid>, to: impl AsRef<Upid>) -> bool {
         self.inner.inject_exited(from.as_ref(), to.as_ref())
     }
 
-    /// Settled when the process has ended.
+    /// Returns a future that resolves when a local or remote process has exited or does not exist, or its node refuses
+    /// connections. A lost connection is not an exit: the wait continues over a new one.
     pub fn wait(&self, upid: impl AsRef<Upid>) -> Future<()> {
         self.inner.wait(upid.as_ref())
     }
@@ -132,10 +197,20 @@ impl Node {
         ClockHandle { clock: self.clock.clone(), runtime: self.runtime.clone() }
     }
 
-    /// Ends all processes, then the connections.
+    /// Shuts the node down. The future resolves when that is complete.
+    ///
+    /// Messages that were sent before are delivered, whether their receiver is local or remote:
+    ///
+    /// 1. Processes handle the events that are already queued, for at most 2 s.
+    /// 2. All timers are cancelled, and all processes terminated.
+    /// 3. Connections that are being opened get 3 s to complete. All connections are then flushed and closed.
     pub fn shutdown(&self) -> Future<()> {
-        self.clock.stop();
-        self.inner.shut_down()
+        let (inner, clock) = (self.inner.clone(), self.clock.clone());
+        let terminate = move |_| {
+            clock.stop();
+            inner.shut_down()
+        };
+        self.inner.drain().outcome().map(terminate).flatten()
     }
 }
 
@@ -158,12 +233,12 @@ impl ClockHandle {
         self.clock.now()
     }
 
-    /// Stops the clock. Timers wait for [`advance`](Self::advance).
+    /// Pauses the clock. Timers then fire only through [`advance`](Self::advance).
     pub fn pause(&self) {
         self.clock.pause();
     }
 
-    /// Whether the clock is stopped.
+    /// Returns whether the clock is paused.
     pub fn is_paused(&self) -> bool {
         self.clock.is_paused()
     }
@@ -173,10 +248,13 @@ impl ClockHandle {
         self.clock.advance(by);
     }
 
-    /// Blocks until no process on this node's runtime has an event and no timer is due. Does not wait for
-    /// connections, child processes or blocking work. If timers keep the processes busy, pause the clock first.
+    /// Blocks until no process on this node's runtime has a pending event and no timer is due. Does not wait
+    /// for connections, child processes or blocking work. If timers keep the processes busy, pause the clock
+    /// first.
     ///
-    /// # Panics On a thread that runs processes, because it would wait for itself.
+    /// # Panics
+    ///
+    /// Panics if called on a worker thread, where it would deadlock.
     pub fn settle(&self) {
         assert!(
             !worker::is_worker_thread(),
@@ -187,17 +265,17 @@ impl ClockHandle {
             self.clock.fire();
             let workers = self.runtime.all_workers();
             let idle = workers.iter().all(|worker| worker.is_idle());
-            let turns: Vec<u64> = workers.iter().map(|worker| worker.n_turns()).collect();
-            // Idle twice without a turn in between: no event was on its way between workers.
-            if idle && before.as_ref() == Some(&turns) {
+            let n_slices: Vec<u64> = workers.iter().map(|worker| worker.n_time_slices()).collect();
+            // Idle twice with no time slice in between means that no event was in flight between workers.
+            if idle && before.as_ref() == Some(&n_slices) {
                 return;
             }
-            before = idle.then_some(turns);
+            before = idle.then_some(n_slices);
             std::thread::yield_now();
         }
     }
 
-    /// Lets the clock continue from the time it shows.
+    /// Resumes a paused clock.
     pub fn resume(&self) {
         self.clock.resume();
     }

@@ -1,14 +1,19 @@
 //! The simulation's `Arena` and `Environment`: one node's processes, and its clock, timers and work.
 
+use std::io;
 use std::sync::Weak;
+use std::task::Wake;
 use std::time::Duration;
 
+use super::tasks::SimTask;
 use super::world::World;
 use crate::clock::{Owner, Stalls, Timer};
 use crate::event::Event;
 use crate::future::Promise;
-use crate::host::{Arena, Environment};
+use crate::host::{Arena, Environment, QueueReader, SubprocessRun};
 use crate::process::AnyCell;
+use crate::subprocess::Subprocess;
+use crate::tasks::Task;
 use crate::time::Time;
 use crate::upid::Upid;
 
@@ -35,19 +40,19 @@ impl Arena for SimArena {
         }
     }
 
-    fn queued(&self, key: u64, answer: Promise<Vec<&'static str>>) {
+    fn read_queue(&self, key: u64, read: QueueReader) {
         if let Some(world) = self.world.upgrade() {
-            answer.set(world.queued(key));
+            world.read_queue(key, read)();
         }
     }
 }
 
-/// What a simulated node can do between one start and the next crash. Work that was pending at the crash is never
-/// done.
+/// The environment of one incarnation of a simulated node, from start to crash. Work pending at the crash
+/// never runs.
 pub(super) struct SimEnvironment {
     pub(super) world: Weak<World>,
     pub(super) node: usize,
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
 }
 
 impl Environment for SimEnvironment {
@@ -61,22 +66,43 @@ impl Environment for SimEnvironment {
 
     fn schedule(&self, after: Duration, owner: Option<Owner>, thunk: Box<dyn FnOnce() + Send>) -> Timer {
         let Some(world) = self.world.upgrade() else { return Timer::never() };
-        let (weak, node, life) = (self.world.clone(), self.node, self.life);
+        let (weak, node, incarnation) = (self.world.clone(), self.node, self.incarnation);
         let due = move || {
             if let Some(world) = weak.upgrade() {
-                world.on_node(node, life, thunk);
+                world.on_node(node, incarnation, thunk);
             }
         };
         world.schedule_for(owner, world.world_duration(node, after), Box::new(due))
     }
 
     fn seed(&self, upid: &Upid) -> u64 {
-        self.world.upgrade().map_or(0, |world| world.process_seed(self.life, upid))
+        self.world.upgrade().map_or(0, |world| world.process_seed(self.incarnation, upid))
     }
 
     fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
         if let Some(world) = self.world.upgrade() {
-            world.blocking(self.node, self.life, work);
+            world.blocking(self.node, self.incarnation, work);
+        }
+    }
+
+    fn spawn_task(&self, task: Task) {
+        SimTask::new(self.world.clone(), self.node, self.incarnation, task).wake();
+    }
+
+    fn subprocess(&self, subprocess: Subprocess) -> SubprocessRun {
+        let (promise, output) = Promise::new();
+        let run = self.world.upgrade().and_then(|world| world.state.lock().subprocesses.clone());
+        self.blocking(Box::new(move || {
+            let unsupported = "a simulation runs no programs; call `Simulation::set_subprocesses`";
+            let unsupported = || Err(io::Error::new(io::ErrorKind::Unsupported, unsupported));
+            promise.set(run.map_or_else(unsupported, |run| run(&subprocess)));
+        }));
+        Box::pin(async { output.await.map_err(io::Error::other)? })
+    }
+
+    fn record(&self, line: std::fmt::Arguments<'_>) {
+        if let Some(world) = self.world.upgrade() {
+            world.state.lock().note(line);
         }
     }
 

@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::world::{State, World};
-use crate::links::Loss;
-use crate::transport::SILENCE_LIMIT;
+use crate::links::{Loss, SILENCE_LIMIT};
 use crate::upid::{Address, Upid};
 
-/// How often a connection checks the peer.
-const PROBE_EVERY: Duration = Duration::from_secs(1);
-/// After so many failed probes the peer is unresponsive, or an attempt to connect has failed. A real link does the same.
+/// Interval between liveness probes.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Failed probes after which the peer is unresponsive or a connection attempt times out. Matches real links.
 const MAX_FAILED_PROBES: u32 = 4;
 
-/// How long a crashed node takes to refuse a connection. Its operating system does that.
+/// How long a crashed node's operating system takes to refuse a connection.
 const REFUSED_AFTER: Duration = Duration::from_millis(1);
 
 /// The links and connections between all nodes.
@@ -22,17 +21,17 @@ const REFUSED_AFTER: Duration = Duration::from_millis(1);
 pub(super) struct Links {
     /// For each process, the nodes that have processes linked to it.
     pub(super) to_process: BTreeMap<Upid, BTreeSet<usize>>,
-    /// The connection of a node to its peer.
+    /// Connections by (node, peer).
     connected: BTreeMap<(usize, usize), Connection>,
     n_connections: u64,
 }
 
 #[derive(Clone, Copy)]
 struct Connection {
-    /// Probes of an earlier connection are ignored.
+    /// Identifies the connection, so that probes of an earlier one are ignored.
     number: u64,
-    /// The start of the peer that it leads to.
-    peer_life: u64,
+    /// The peer incarnation that the connection leads to.
+    peer_incarnation: u64,
     /// False until the peer has answered the handshake.
     is_established: bool,
 }
@@ -48,7 +47,7 @@ impl Links {
         self.connected.get(&(node, peer)).is_some_and(|connection| !connection.is_established)
     }
 
-    /// A node has crashed. Removes the links to it and from it.
+    /// Removes all links to and from a crashed node.
     pub(super) fn forget(&mut self, node: usize, address: Address) {
         self.to_process.retain(|upid, linkers| {
             linkers.remove(&node);
@@ -58,29 +57,36 @@ impl Links {
     }
 }
 
-/// A connection that a node checks, and the start of that node.
+/// Identifies a connection to probe, and the incarnation of the probing node.
 #[derive(Clone, Copy)]
 struct Probe {
     node: usize,
-    life: u64,
+    incarnation: u64,
     peer: usize,
     number: u64,
 }
 
 impl State {
-    /// Whether `peer` answers `node` now.
+    /// Returns whether `peer` would currently respond to `node`.
     fn answers(&self, node: usize, peer: usize) -> bool {
         self.reaches(node, peer) && self.reaches(peer, node) && !self.is_stopped(peer)
     }
 }
 
 impl World {
-    /// Opens a connection from `node` to a peer, if there is none or if `reconnect`. Then checks it regularly.
-    pub(super) fn connect(self: &Arc<Self>, node: usize, life: u64, address: Address, reconnect: bool) {
+    /// Connects `node` to a peer, unless already connected and `reconnect` is false, and starts probing the
+    /// peer.
+    pub(super) fn connect(
+        self: &Arc<Self>,
+        node: usize,
+        incarnation: u64,
+        address: Address,
+        reconnect: bool,
+    ) {
         let mut state = self.state.lock();
         let Some(peer) = state.node_at(address) else {
             drop(state);
-            self.give_up_soon(node, life, address, Loss::Node);
+            self.schedule_loss(node, incarnation, address, Loss::Node);
             return;
         };
         if state.links.connected.contains_key(&(node, peer)) && !reconnect {
@@ -90,26 +96,27 @@ impl World {
         if state.nodes[peer].inner.is_none() && !is_cut {
             state.links.connected.remove(&(node, peer));
             drop(state);
-            self.give_up_soon(node, life, address, Loss::Node);
+            self.schedule_loss(node, incarnation, address, Loss::Node);
             return;
         }
         state.links.n_connections += 1;
         let number = state.links.n_connections;
         // A connection that the peer has opened serves both directions.
         let incoming = state.links.connected.get(&(peer, node));
-        let has_incoming = !reconnect && incoming.is_some_and(|it| it.is_established && it.peer_life == life);
+        let has_incoming =
+            !reconnect && incoming.is_some_and(|it| it.is_established && it.peer_incarnation == incarnation);
         let is_established = has_incoming || state.answers(node, peer);
-        let peer_life = state.nodes[peer].life;
-        state.links.connected.insert((node, peer), Connection { number, peer_life, is_established });
+        let peer_incarnation = state.nodes[peer].incarnation;
+        state.links.connected.insert((node, peer), Connection { number, peer_incarnation, is_established });
         drop(state);
-        self.probe(Probe { node, life, peer, number }, 0);
+        self.probe(Probe { node, incarnation, peer, number }, 0);
     }
 
-    fn give_up_soon(self: &Arc<Self>, node: usize, life: u64, address: Address, loss: Loss) {
+    fn schedule_loss(self: &Arc<Self>, node: usize, incarnation: u64, address: Address, loss: Loss) {
         let world = Arc::downgrade(self);
         let refused = move || {
             if let Some(world) = world.upgrade() {
-                world.give_up(node, life, address, loss);
+                world.report_loss(node, incarnation, address, loss);
             }
         };
         self.schedule(REFUSED_AFTER, Box::new(refused));
@@ -122,11 +129,11 @@ impl World {
                 world.check(probe, n_failed);
             }
         };
-        self.schedule(PROBE_EVERY, Box::new(next));
+        self.schedule(PROBE_INTERVAL, Box::new(next));
     }
 
     fn check(self: &Arc<Self>, probe: Probe, n_failed: u32) {
-        let Probe { node, life, peer, number } = probe;
+        let Probe { node, incarnation, peer, number } = probe;
         let mut state = self.state.lock();
         let current = state.links.connected.get(&(node, peer)).filter(|it| it.number == number);
         let Some(mut connection) = current.copied() else { return };
@@ -138,19 +145,19 @@ impl World {
         let (answers, address) = (state.answers(node, peer), state.nodes[peer].address);
         let n_failed = if answers { 0 } else { n_failed + 1 };
         // A restarted peer answers, but does not know the connection.
-        let is_reset = answers && state.nodes[peer].life != connection.peer_life;
+        let is_reset = answers && state.nodes[peer].incarnation != connection.peer_incarnation;
         if is_reset || !connection.is_established && n_failed >= MAX_FAILED_PROBES {
             state.links.connected.remove(&(node, peer));
-            let dropped = state.network.take_unsent(node, peer);
+            let dropped = state.lose_unsent(node, peer);
             drop(state);
             drop(dropped);
-            return self.give_up(node, life, address, Loss::Connection);
+            return self.report_loss(node, incarnation, address, Loss::Connection);
         }
         connection.is_established |= answers;
         state.links.connected.insert((node, peer), connection);
         let inner = state.nodes[node].inner.clone();
         drop(state);
-        if PROBE_EVERY * n_failed >= SILENCE_LIMIT {
+        if PROBE_INTERVAL * n_failed >= SILENCE_LIMIT {
             return self.reset(node, peer);
         }
         if let Some(inner) = inner.filter(|_| answers || n_failed >= MAX_FAILED_PROBES) {
@@ -159,34 +166,34 @@ impl World {
         self.probe(probe, n_failed);
     }
 
-    /// A packet from the start `life` of `peer` arrives at `node`. Closes the connection to an earlier start first, as a
-    /// real node does when it accepts the new connection.
-    pub(super) fn notice_restart(self: &Arc<Self>, node: usize, peer: usize, life: u64) {
+    /// Handles a packet from incarnation `incarnation` of `peer`: closes any connection from `node` to an
+    /// earlier incarnation, as a real node does when it accepts the new connection.
+    pub(super) fn notice_restart(self: &Arc<Self>, node: usize, peer: usize, incarnation: u64) {
         let mut state = self.state.lock();
-        if state.links.connected.get(&(node, peer)).is_some_and(|it| it.peer_life < life) {
+        if state.links.connected.get(&(node, peer)).is_some_and(|it| it.peer_incarnation < incarnation) {
             state.links.connected.remove(&(node, peer));
-            let (own_life, address) = (state.nodes[node].life, state.nodes[peer].address);
+            let (own_incarnation, address) = (state.nodes[node].incarnation, state.nodes[peer].address);
             drop(state);
-            self.give_up(node, own_life, address, Loss::Node);
+            self.report_loss(node, own_incarnation, address, Loss::Node);
         }
     }
 
-    /// Closes the connection between two nodes at both ends. What was not delivered is lost.
+    /// Closes the connection between two nodes at both ends, dropping undelivered packets.
     pub(super) fn reset(self: &Arc<Self>, one: usize, other: usize) {
         for (node, peer) in [(one, other), (other, one)] {
             let mut state = self.state.lock();
             let was_connected = state.links.connected.remove(&(node, peer)).is_some();
-            let dropped = state.network.take_unsent(node, peer);
-            let (life, address) = (state.nodes[node].life, state.nodes[peer].address);
+            let dropped = state.lose_unsent(node, peer);
+            let (incarnation, address) = (state.nodes[node].incarnation, state.nodes[peer].address);
             drop(state);
             drop(dropped);
             if was_connected {
-                self.give_up(node, life, address, Loss::Connection);
+                self.report_loss(node, incarnation, address, Loss::Connection);
             }
         }
     }
 
-    fn give_up(self: &Arc<Self>, node: usize, life: u64, peer: Address, loss: Loss) {
+    fn report_loss(self: &Arc<Self>, node: usize, incarnation: u64, peer: Address, loss: Loss) {
         let world = Arc::downgrade(self);
         let told = move || {
             let Some(world) = world.upgrade() else { return };
@@ -198,10 +205,11 @@ impl World {
             }
             inner.connection_lost(peer, loss);
         };
-        self.on_node(node, life, Box::new(told));
+        self.on_node(node, incarnation, Box::new(told));
     }
 
-    /// A node has crashed. Its system closes the connections, so its peers notice within a round trip.
+    /// Closes a crashed node's connections, as its operating system would, so that peers notice within a
+    /// round trip.
     pub(super) fn peer_lost(self: &Arc<Self>, node: usize) {
         let (watchers, address, dropped) = {
             let mut state = self.state.lock();
@@ -212,18 +220,17 @@ impl World {
                 .connected
                 .keys()
                 .filter(|(watcher, peer)| *peer == node && !state.network.is_cut(node, *watcher))
-                .map(|(watcher, _)| (*watcher, state.nodes[*watcher].life))
+                .map(|(watcher, _)| (*watcher, state.nodes[*watcher].incarnation))
                 .collect();
             for (watcher, _) in &watchers {
                 state.links.connected.remove(&(*watcher, node));
             }
-            let dropped: Vec<_> =
-                (0..state.nodes.len()).map(|peer| state.network.take_unsent(node, peer)).collect();
+            let dropped: Vec<_> = (0..state.nodes.len()).map(|peer| state.lose_unsent(node, peer)).collect();
             (watchers, address, dropped)
         };
         drop(dropped);
-        for (watcher, life) in watchers {
-            self.give_up_soon(watcher, life, address, Loss::Connection);
+        for (watcher, incarnation) in watchers {
+            self.schedule_loss(watcher, incarnation, address, Loss::Connection);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Links between simulated nodes that fail and recover again and again.
+//! Flapping network links between simulated nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -9,13 +9,13 @@ use rand::Rng as _;
 
 use super::world::World;
 
-/// Two nodes. The one that was added first comes first.
+/// Two node indices, lower first.
 type Pair = (usize, usize);
 
 /// Which links flap, and which of them are down.
 #[derive(Default)]
 pub(super) struct Flapping {
-    /// With a number, so that events for an earlier flapping of the same link are ignored.
+    /// Flapping links, each with a generation number so that stale toggle events are ignored.
     links: BTreeMap<Pair, u64>,
     n_links: u64,
     down: BTreeSet<Pair>,

@@ -2,8 +2,11 @@
 
 use std::fmt::Write;
 
+use super::diagram::{Diagram, Step};
 use crate::event::Event;
+use crate::exit::ExitReason;
 use crate::time::Time;
+use crate::undeliverable::Header;
 use crate::upid::Upid;
 
 /// One line per event, and a digest of all lines.
@@ -12,12 +15,20 @@ pub(super) struct Log {
     digest: u64,
     line: String,
     is_off: bool,
+    /// Recorded as long as the text is kept.
+    pub(super) diagram: Diagram,
 }
 
 impl Log {
     pub(super) fn new() -> Log {
         // FNV-1a's offset basis.
-        Log { text: Some(String::new()), digest: 0xcbf2_9ce4_8422_2325, line: String::new(), is_off: false }
+        Log {
+            text: Some(String::new()),
+            digest: 0xcbf2_9ce4_8422_2325,
+            line: String::new(),
+            is_off: false,
+            diagram: Diagram::default(),
+        }
     }
 
     pub(super) fn keep_no_text(&mut self) {
@@ -41,27 +52,67 @@ impl Log {
         if self.is_off {
             return;
         }
-        let _ = match event {
+        if let Some((from, name)) = event.message() {
+            self.draw(at, || Step::Message {
+                from: from.clone(),
+                to: upid.clone(),
+                name: name.to_owned(),
+                is_lost: false,
+            });
+        }
+        let _ = match event.content() {
             Event::Message { from, message } => {
                 write!(self.line, "{at:?} {upid} message {} from {from}", message.wire_name())
             }
             Event::Wire(message) => {
                 write!(self.line, "{at:?} {upid} message {} from {}", message.name, message.from)
             }
-            Event::Exited(pid) => write!(self.line, "{at:?} {upid} exited {pid}"),
-            Event::ConnectionLost(pid) => write!(self.line, "{at:?} {upid} connection lost {pid}"),
+            Event::Exited(pid, reason) => match **reason {
+                ExitReason::ConnectionLost => write!(self.line, "{at:?} {upid} connection lost {pid}"),
+                _ => write!(self.line, "{at:?} {upid} exited {pid}"),
+            },
             Event::Unresponsive(pid) => write!(self.line, "{at:?} {upid} unresponsive {pid}"),
             Event::Responsive(pid) => write!(self.line, "{at:?} {upid} responsive {pid}"),
+            #[cfg(feature = "http")]
             Event::Http { request, .. } => {
                 write!(self.line, "{at:?} {upid} http {} {}", request.method, request.path)
             }
-            Event::Call(_) | Event::Names(_) => write!(self.line, "{at:?} {upid} dispatch"),
+            Event::Call(_) | Event::Names(_) | Event::Mailbox | Event::Traced(_) => {
+                write!(self.line, "{at:?} {upid} dispatch")
+            }
             Event::Terminate => write!(self.line, "{at:?} {upid} terminate"),
         };
         self.end_line();
     }
 
+    pub(super) fn lost(&mut self, at: Time, Header { from, to, name }: Header<'_>, why: &str) {
+        self.draw(at, || Step::Message {
+            from: from.clone(),
+            to: to.clone(),
+            name: name.to_owned(),
+            is_lost: true,
+        });
+        self.write(at, format_args!("lost {name} from {from} to {to}: {why}"));
+    }
+
+    pub(super) fn exit(&mut self, at: Time, upid: &Upid, reason: &ExitReason) {
+        self.draw(at, || Step::Note(Some(upid.clone()), reason.truncated().to_string()));
+        self.write(at, format_args!("{upid} {reason}"));
+    }
+
+    /// Adds a line that is also a note in the diagram.
     pub(super) fn note(&mut self, at: Time, what: std::fmt::Arguments<'_>) {
+        self.draw(at, || Step::Note(None, what.to_string()));
+        self.write(at, what);
+    }
+
+    fn draw(&mut self, at: Time, step: impl FnOnce() -> Step) {
+        if self.text.is_some() {
+            self.diagram.add(at, step());
+        }
+    }
+
+    pub(super) fn write(&mut self, at: Time, what: std::fmt::Arguments<'_>) {
         if self.is_off {
             return;
         }

@@ -1,4 +1,4 @@
-//! The machine of a simulated node: its clock, how long blocking work takes, and whether it is stopped.
+//! The machine of a simulated node: its clock, the latency of blocking work, and whether it is stopped.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,18 +13,18 @@ use crate::time::Time;
 
 type Thunk = Box<dyn FnOnce() + Send>;
 
-/// The rate of an exact clock. Rates are integers in billionths, so that a run replays exactly.
-const WHOLE: u128 = 1_000_000_000;
+/// The rate of an exact clock. Rates are integers in parts per billion, so that runs replay exactly.
+const UNIT_RATE: u128 = 1_000_000_000;
 
-/// The state of a node's machine. Crashes do not change it.
+/// The state of a node's machine, which survives crashes.
 pub(super) struct Machine {
     /// When the clock was last changed, by the world's clock.
     since: Time,
-    /// What the clock showed then.
+    /// The clock's reading at `since`.
     reading: Time,
-    /// Its speed since then, in billionths of the world's.
+    /// The clock's rate relative to the world's clock, in parts per billion.
     rate: u128,
-    /// The latest time that it showed. After it is set back, it stands still until it reaches this time again.
+    /// The highest reading so far. A clock that was set back stands still until it reaches this time again.
     last_reading: Time,
     /// How long blocking work takes.
     blocking: Range<Duration>,
@@ -32,7 +32,7 @@ pub(super) struct Machine {
     stalls: Stalls,
 }
 
-/// What waits until a stopped node continues.
+/// The work deferred until a stopped node resumes.
 pub(super) struct Stopped {
     /// When it was stopped, by the world's clock.
     since: Time,
@@ -46,12 +46,20 @@ impl Machine {
     pub(super) fn new(now: Time) -> Machine {
         let blocking = Duration::from_micros(50)..Duration::from_micros(2_000);
         let stalls = Stalls::default();
-        Machine { since: now, reading: now, rate: WHOLE, last_reading: now, blocking, stopped: None, stalls }
+        Machine {
+            since: now,
+            reading: now,
+            rate: UNIT_RATE,
+            last_reading: now,
+            blocking,
+            stopped: None,
+            stalls,
+        }
     }
 
     fn clock(&self, now: Time) -> Time {
         let passed = u128::from(now.as_nanos().saturating_sub(self.since.as_nanos()));
-        let passed = u64::try_from(passed * self.rate / WHOLE).unwrap_or(u64::MAX);
+        let passed = u64::try_from(passed * self.rate / UNIT_RATE).unwrap_or(u64::MAX);
         self.reading + Duration::from_nanos(passed)
     }
 
@@ -60,12 +68,12 @@ impl Machine {
         self.last_reading
     }
 
-    /// How long this duration of the node's clock takes in the world, rounded up.
+    /// Converts a duration on the node's clock to world time, rounding up.
     fn world_duration(&self, span: Duration) -> Duration {
-        if self.rate == WHOLE {
+        if self.rate == UNIT_RATE {
             return span;
         }
-        let nanos = (span.as_nanos().min(u128::from(u64::MAX)) * WHOLE).div_ceil(self.rate) + 1;
+        let nanos = (span.as_nanos().min(u128::from(u64::MAX)) * UNIT_RATE).div_ceil(self.rate) + 1;
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 }
@@ -82,26 +90,27 @@ impl<'a> Clock<'a> {
         Clock { world, node: node.0 }
     }
 
-    /// Sets the speed, relative to the world's clock: with 1.01 it is one percent fast. Timers that already wait do
-    /// not change.
+    /// Sets the clock's rate relative to the world's clock: 1.01 runs one percent fast. Pending timers are
+    /// unaffected.
     ///
     /// # Panics
     ///
-    /// If the rate is not between 0.001 and 1000.
+    /// Panics if `rate` is not between 0.001 and 1000.
     pub fn rate(&mut self, rate: f64) -> &mut Self {
         assert!((0.001..=1000.0).contains(&rate), "a clock cannot run at the rate {rate}");
         self.change(|machine, clock| {
             machine.reading = clock;
-            machine.rate = (rate * WHOLE as f64) as u128;
+            machine.rate = (rate * UNIT_RATE as f64) as u128;
         })
     }
 
-    /// Sets the clock forward. Timers that already wait do not change.
+    /// Steps the clock forward. Pending timers are unaffected.
     pub fn forward(&mut self, by: Duration) -> &mut Self {
         self.change(|machine, clock| machine.reading = clock + by)
     }
 
-    /// Sets the clock back. Time never runs backwards for processes: it stands still until the clock has caught up.
+    /// Steps the clock back. Processes never see time run backwards: it stands still until the clock catches
+    /// up.
     pub fn back(&mut self, by: Duration) -> &mut Self {
         let nanos = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
         self.change(|machine, clock| {
@@ -116,7 +125,7 @@ impl<'a> Clock<'a> {
         let clock = node.machine.clock(now);
         node.machine.since = now;
         f(&mut node.machine, clock);
-        let (address, rate) = (node.address, node.machine.rate as f64 / WHOLE as f64);
+        let (address, rate) = (node.address, node.machine.rate as f64 / UNIT_RATE as f64);
         let says = node.machine.clock(now);
         state.log.note(now, format_args!("clock of {address} says {says:?} and runs at {rate}"));
         self
@@ -136,7 +145,7 @@ impl State {
         }
     }
 
-    /// Draws how long blocking work takes this time.
+    /// Samples a latency for blocking work.
     fn blocking_takes(&mut self, node: usize) -> Duration {
         let range = &self.nodes[node].machine.blocking;
         let nanos = range.start.as_nanos() as u64..range.end.as_nanos() as u64;
@@ -156,7 +165,7 @@ impl World {
         self.state.lock().nodes[node].machine.stalls
     }
 
-    /// How long this duration of a node's clock takes in the world.
+    /// Converts a duration on a node's clock to world time.
     pub(super) fn world_duration(&self, node: usize, span: Duration) -> Duration {
         self.state.lock().nodes[node].machine.world_duration(span)
     }
@@ -166,12 +175,13 @@ impl World {
         self.state.lock().nodes[node].machine.blocking = range;
     }
 
-    /// Runs `thunk` on a node: now, or when a stopped node continues. Drops it if the node has crashed.
-    pub(super) fn on_node(&self, node: usize, life: u64, thunk: Thunk) {
+    /// Runs `thunk` on a node immediately, or when it resumes if it is stopped. Drops `thunk` if the node has
+    /// crashed.
+    pub(super) fn on_node(&self, node: usize, incarnation: u64, thunk: Thunk) {
         let mut state = self.state.lock();
         let it = &mut state.nodes[node];
-        if it.life != life || it.inner.is_none() {
-            // Unlocked, because dropping the closure may use the world.
+        if it.incarnation != incarnation || it.inner.is_none() {
+            // Release the lock first, because dropping the closure may use the world.
             drop(state);
             return;
         }
@@ -206,25 +216,25 @@ impl World {
             let machine = &mut state.nodes[node].machine;
             let reading = machine.read(now);
             machine.stalls.record(now - stopped.since, reading);
-            state.log.note(now, format_args!("node {address} goes on"));
+            state.log.note(now, format_args!("node {address} resumed"));
             stopped.held
         };
         held.into_iter().for_each(clock::run);
     }
 
-    /// Removes what waits at a crashed node. Drop it after unlocking the world.
+    /// Removes the deferred work of a crashed node. Drop it only after unlocking the world.
     #[must_use]
     pub(super) fn forget_stopped(state: &mut State, node: usize) -> Option<Stopped> {
         state.nodes[node].machine.stopped.take()
     }
 
     /// Runs blocking work after a random time. If the node crashes first, the work is never done.
-    pub(super) fn blocking(self: &Arc<Self>, node: usize, life: u64, work: Thunk) {
+    pub(super) fn blocking(self: &Arc<Self>, node: usize, incarnation: u64, work: Thunk) {
         let takes = self.state.lock().blocking_takes(node);
         let world = Arc::downgrade(self);
         let done = move || {
             if let Some(world) = world.upgrade() {
-                world.on_node(node, life, work);
+                world.on_node(node, incarnation, work);
             }
         };
         self.schedule(takes, Box::new(done));

@@ -1,17 +1,25 @@
-//! The simulation host: runs many nodes on one thread, in virtual time, from a seed.
+//! Deterministic simulation: runs many nodes on one thread, in virtual time, from a seed.
 //!
-//! Nothing runs concurrently. In each step, a seeded generator picks one process that has events, and the process
-//! handles one of them. If no process has events, the clock jumps to the next timer. The network delays, loses and
-//! duplicates messages, and links can be cut or flap. Nodes can crash or stop, and can have inexact clocks and slow
-//! disks. Every event is logged: the same seed gives the same log, byte for byte.
+//! Nothing runs concurrently. In each step, a seeded RNG picks one runnable process, which handles one event.
+//! If no process is runnable, the clock jumps to the next timer. The network can delay, drop and duplicate
+//! messages, and links can be cut or flap. Nodes can crash or stop, and can have clock skew and slow disks.
+//! Every event is logged, and the same seed produces the same log, byte for byte.
+//!
+//! A panic in a process, in its blocking work or in a callback fails the run. [`check`] runs a scenario with many
+//! seeds, and reduces a failure to the faults that cause it.
 
 mod arena;
+mod check;
 mod connections;
+mod diagram;
+mod faults;
 mod flapping;
 mod log;
 mod machine;
 mod network;
+#[cfg(feature = "http")]
 mod requests;
+mod tasks;
 mod transport;
 mod world;
 
@@ -19,33 +27,51 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use rand::Rng as _;
 
-use crate::context::Context;
-use crate::future::Future;
-use crate::http::{HeaderMap, Method, Response};
-use crate::message::Message;
-use crate::node::SpawnError;
-use crate::process::Process;
-use crate::time::Time;
-use crate::upid::{Address, Id, Pid, Upid};
-
+pub use check::{Failure, check, try_check};
+pub use faults::Fault;
 pub use machine::Clock;
 pub use network::Network;
 use world::World;
 
-/// The seed of a simulation. It decides everything that is random.
+use crate::context::Context;
+use crate::entropy::os_rng;
+use crate::future::{Future, FutureError};
+#[cfg(feature = "http")]
+use crate::http::{HeaderMap, Method, Response};
+use crate::message::{Ask, Message};
+use crate::node::SpawnError;
+use crate::panic::take_caught;
+use crate::process::Process;
+use crate::subprocess::Subprocess;
+use crate::supervision::{RestartPolicy, Supervised};
+use crate::time::Time;
+use crate::upid::{Address, Id, Pid, Upid};
+
+/// The seed that determines all randomness in a simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seed(pub u64);
 
 impl Seed {
-    /// The seed in `LIBPROCESS_SEED`, to replay a run, or a random one. Prints it to stderr.
+    /// Reads the seed from `LIBPROCESS_SEED` to replay a run, or picks a random one. Prints the seed to
+    /// stderr.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the variable is not a number.
     #[allow(clippy::disallowed_methods)]
     pub fn from_env() -> Seed {
-        let given = std::env::var("LIBPROCESS_SEED").ok().and_then(|text| text.parse().ok());
-        let seed = Seed(given.unwrap_or_else(rand::random));
+        let seed = Seed::given().unwrap_or_else(|| Seed(os_rng().random()));
         eprintln!("simulation seed: {} (replay with LIBPROCESS_SEED={})", seed.0, seed.0);
         seed
+    }
+
+    fn given() -> Option<Seed> {
+        let text = std::env::var("LIBPROCESS_SEED").ok().filter(|text| !text.is_empty())?;
+        Some(Seed(
+            text.parse().unwrap_or_else(|_| panic!("LIBPROCESS_SEED is `{text}`; it must be a number")),
+        ))
     }
 }
 
@@ -56,7 +82,7 @@ pub struct SimNode(usize);
 /// The condition of [`Simulation::run_until`] did not become true in time.
 #[derive(Debug, thiserror::Error)]
 #[error("the simulation with seed {seed} did not reach its condition within {limit:?} of virtual time")]
-pub struct NotReached {
+pub struct ConditionTimeout {
     seed: u64,
     limit: Duration,
 }
@@ -73,12 +99,39 @@ pub struct NotReached {
 pub struct Simulation {
     world: Arc<World>,
     seed: Seed,
+    expects_panics: bool,
 }
 
 impl Simulation {
-    /// A simulation without nodes. Time begins at the same instant in every run.
+    /// Creates a simulation with no nodes. Virtual time starts at the same instant in every run.
     pub fn new(seed: Seed) -> Simulation {
-        Simulation { world: World::new(seed.0), seed }
+        take_caught();
+        Simulation { world: World::new(seed.0), seed, expects_panics: false }
+    }
+
+    /// Lets the run continue after a panic in a process, as a real node does. Use it to test supervision. By default,
+    /// the method that runs the simulation panics too.
+    pub fn expect_panics(&mut self) {
+        self.expects_panics = true;
+    }
+
+    /// Sets the function that stands in for the programs of [`Context::subprocess`]. It takes as long as
+    /// [blocking work](Self::blocking_takes).
+    pub fn set_subprocesses(
+        &mut self,
+        run: impl Fn(&Subprocess) -> std::io::Result<std::process::Output> + Send + Sync + 'static,
+    ) {
+        self.world.state.lock().subprocesses = Some(Arc::new(run));
+    }
+
+    fn step(&mut self, end: Time) -> bool {
+        let has_stepped = self.world.step(end);
+        if let Some(panic) = take_caught().filter(|_| !self.expects_panics) {
+            panic!(
+                "a simulated process panicked: {panic}\nIf that is intended, call `Simulation::expect_panics`."
+            );
+        }
+        has_stepped
     }
 
     /// The seed of this run.
@@ -86,7 +139,11 @@ impl Simulation {
         self.seed
     }
 
-    /// Adds a node. No other node may have its address.
+    /// Adds a running node.
+    ///
+    /// # Panics
+    ///
+    /// Panics if another node has this address.
     pub fn node(&mut self, address: Address) -> SimNode {
         SimNode(self.world.add_node(address, None))
     }
@@ -101,7 +158,11 @@ impl Simulation {
         self.world.address(node.0)
     }
 
-    /// Starts a process on a running node.
+    /// Spawns a process on a node.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the ID is invalid, reserved or in use, or with `ShuttingDown` if the node has crashed.
     pub fn spawn<P: Process>(
         &mut self,
         node: SimNode,
@@ -112,6 +173,49 @@ impl Simulation {
             Some(inner) => inner.spawn(id.into().checked()?, process),
             None => Err(SpawnError::ShuttingDown),
         }
+    }
+
+    /// Like [`Node::supervise`](crate::Node::supervise).
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as [`spawn`](Self::spawn).
+    pub fn supervise<P: Process>(
+        &mut self,
+        node: SimNode,
+        id: impl Into<Id>,
+        policy: RestartPolicy,
+        create: impl FnMut() -> P + Send + 'static,
+    ) -> Result<Supervised, SpawnError> {
+        self.world.inner(node.0).ok_or(SpawnError::ShuttingDown)?.supervise(None, id.into(), policy, create)
+    }
+
+    /// Sends a request from `node`, and runs the simulation until its reply arrives.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Context::ask`], or with `Abandoned` if `node` is down.
+    pub fn ask<M: Ask>(
+        &mut self,
+        node: SimNode,
+        to: impl AsRef<Upid>,
+        request: M,
+        timeout: Duration,
+    ) -> Result<M::Reply, FutureError> {
+        let reply =
+            self.world.inner(node.0).ok_or(FutureError::Abandoned)?.ask(to.as_ref(), request, timeout);
+        self.wait(reply, timeout)
+    }
+
+    /// Runs the simulation until `future` is settled.
+    ///
+    /// # Errors
+    ///
+    /// `TimedOut` if `limit` of virtual time passes first, or the future's own error.
+    pub fn wait<T: Send + 'static>(&mut self, future: Future<T>, limit: Duration) -> Result<T, FutureError> {
+        let state = future.discarder();
+        self.run_until(limit, |_| !state.is_pending()).map_err(|_| FutureError::TimedOut(limit))?;
+        future.wait(Duration::ZERO)
     }
 
     /// The node at this address.
@@ -131,7 +235,7 @@ impl Simulation {
         }
     }
 
-    /// Ends a process before its next event.
+    /// Terminates a process before its next event.
     pub fn terminate(&mut self, upid: impl AsRef<Upid>) {
         let upid = upid.as_ref();
         if let Some(inner) = self.world.node_at(upid.address()).and_then(|node| self.world.inner(node)) {
@@ -139,14 +243,15 @@ impl Simulation {
         }
     }
 
-    /// Calls [`Process::exited`] on `to` as if `from` had ended. Links do not change. False if `to` does not exist.
+    /// Calls [`Process::exited`] on `to` as if `from` had exited. Links are unaffected. Returns false if `to`
+    /// does not exist.
     pub fn inject_exited(&mut self, from: impl AsRef<Upid>, to: impl AsRef<Upid>) -> bool {
         let (from, to) = (from.as_ref(), to.as_ref());
         let node = self.world.node_at(to.address()).and_then(|node| self.world.inner(node));
         node.is_some_and(|node| node.inject_exited(from, to))
     }
 
-    /// Reads or changes a process without an event. `None` if it has ended.
+    /// Runs `f` directly on a process's state, without an event. Returns `None` if the process has exited.
     pub fn with<P: Process, R>(&mut self, pid: &Pid<P>, f: impl FnOnce(&mut P) -> R) -> Option<R> {
         self.world.with(pid.upid(), f)
     }
@@ -162,52 +267,64 @@ impl Simulation {
 
     /// Sends an HTTP request to a node, like a client outside the simulation. `path` may have a query. The future is
     /// abandoned if the node is down, or crashes before it answers.
+    #[cfg(feature = "http")]
     pub fn request(
         &mut self,
         node: SimNode,
         method: Method,
         path: &str,
-        body: impl Into<Bytes>,
+        body: impl Into<bytes::Bytes>,
     ) -> Future<Response> {
         self.request_with(node, method, path, HeaderMap::new(), body)
     }
 
     /// Like [`request`](Self::request), with headers.
+    #[cfg(feature = "http")]
     pub fn request_with(
         &mut self,
         node: SimNode,
         method: Method,
         path: &str,
         headers: HeaderMap,
-        body: impl Into<Bytes>,
+        body: impl Into<bytes::Bytes>,
     ) -> Future<Response> {
         self.world.request(node.0, method, path, headers, body.into())
     }
 
-    /// The network between the nodes.
+    /// Returns a handle for injecting network faults.
     pub fn network(&mut self) -> Network<'_> {
         Network::new(&self.world)
     }
 
-    /// Crashes a node. Its processes end without `finalize`, and their pending work is lost.
+    /// Crashes a node. Its processes are dropped without `finalize`, and their pending work is lost.
     pub fn crash(&mut self, node: SimNode) {
-        self.world.crash(node.0);
+        if self.injects("crash", node) {
+            self.world.crash(node.0);
+        }
     }
 
-    /// Starts a crashed node again at its old address, without processes.
+    fn injects(&self, action: &str, node: SimNode) -> bool {
+        let address = self.address(node);
+        self.world.state.lock().injects(true, format_args!("{action} {address}"))
+    }
+
+    /// Restarts a crashed node at the same address, with no processes.
     pub fn restart(&mut self, node: SimNode) {
         self.world.restart(node.0);
     }
 
-    /// Stops a node as SIGSTOP stops a process: it handles no events and no timer fires. Messages still arrive and
-    /// wait, and its clock runs on. Its connections stay open, and it is
-    /// [unresponsive](Process::unresponsive) for other nodes after 4 s. New connections to it time out.
+    /// Pauses a node, like `SIGSTOP`: it handles no events and fires no timers.
+    ///
+    /// Incoming messages are queued, and its clock keeps running. Its connections stay open, and other nodes
+    /// see it as [unresponsive](Process::unresponsive) after 4 s. New connections to it time out.
     pub fn stop(&mut self, node: SimNode) {
-        self.world.stop(node.0);
+        if self.injects("stop", node) {
+            self.world.stop(node.0);
+        }
     }
 
-    /// Continues a stopped node, as SIGCONT does. Everything that waited is handled now, in order. Does nothing to
-    /// other nodes.
+    /// Resumes a stopped node, like `SIGCONT`, and handles the deferred timers and messages in order. Does
+    /// nothing if the node is not stopped.
     pub fn resume(&mut self, node: SimNode) {
         self.world.resume(node.0);
     }
@@ -217,7 +334,7 @@ impl Simulation {
         self.world.state.lock().is_stopped(node.0)
     }
 
-    /// Changes a node's clock: its time and its speed. The clock keeps them when the node crashes.
+    /// Returns a handle for changing the offset and rate of a node's clock. The changes survive crashes.
     pub fn clock(&mut self, node: SimNode) -> Clock<'_> {
         Clock::new(&self.world, node)
     }
@@ -227,8 +344,12 @@ impl Simulation {
         self.world.clock(node.0)
     }
 
-    /// Sets how long blocking work ([`Context::blocking`]) such as disk access takes on a node. Each time is drawn
-    /// from this range, by the world's clock. The default is 50 µs to 2 ms.
+    /// Sets the latency of blocking work ([`Context::blocking`]), such as disk I/O, on a node. Each latency
+    /// is sampled from `range`, in world time. The default is 50 µs to 2 ms.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `range` is empty.
     pub fn blocking_takes(&mut self, node: SimNode, range: Range<Duration>) {
         self.world.set_blocking(node.0, range);
     }
@@ -243,30 +364,34 @@ impl Simulation {
         self.world.now()
     }
 
-    /// Runs for this much virtual time.
+    /// Runs the simulation for `span` of virtual time.
     pub fn run_for(&mut self, span: Duration) {
         let end = self.now() + span;
-        while self.world.step(end) {}
+        while self.step(end) {}
     }
 
-    /// Runs until no process has events. Timers that are not due still wait.
+    /// Runs until no process has pending events, without advancing time.
     pub fn settle(&mut self) {
         self.run_for(Duration::ZERO);
     }
 
-    /// Runs until `reached` returns true. Calls it before every step.
+    /// Runs until `reached` returns true, checking it before every step.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `limit` of virtual time passes first.
     pub fn run_until(
         &mut self,
         limit: Duration,
         mut reached: impl FnMut(&mut Simulation) -> bool,
-    ) -> Result<(), NotReached> {
+    ) -> Result<(), ConditionTimeout> {
         let end = self.now() + limit;
         loop {
             if reached(self) {
                 return Ok(());
             }
-            if !self.world.step(end) {
-                return Err(NotReached { seed: self.seed.0, limit });
+            if !self.step(end) {
+                return Err(ConditionTimeout { seed: self.seed.0, limit });
             }
         }
     }
@@ -276,12 +401,19 @@ impl Simulation {
         self.world.log_text()
     }
 
-    /// A digest of the log. It does not need the log's text.
+    /// Draws the last 200 messages, losses, exits and faults as a
+    /// [Mermaid sequence diagram](https://mermaid.js.org/syntax/sequenceDiagram.html), which GitHub and most editors
+    /// render. Steps are recorded only while the log's text is kept.
+    pub fn sequence_diagram(&self) -> String {
+        self.world.state.lock().log.diagram.to_mermaid()
+    }
+
+    /// Returns a digest of the log. Works even if the log's text is not kept.
     pub fn digest(&self) -> u64 {
         self.world.log_digest()
     }
 
-    /// Stops the log, digest included, to save time in long runs.
+    /// Disables the log and its digest, to speed up long runs.
     pub fn log_nothing(&mut self) {
         self.world.turn_log_off();
     }

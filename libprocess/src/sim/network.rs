@@ -1,8 +1,8 @@
 //! The network between simulated nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use rand::Rng as _;
@@ -10,33 +10,38 @@ use rand::Rng as _;
 use super::SimNode;
 use super::flapping::Flapping;
 use super::world::{State, World};
-use crate::event::Event;
+use crate::event::{Event, WireMessage};
+use crate::exit::ExitReason;
 use crate::message::{AnyMessage, Message};
 use crate::node::NodeInner;
 use crate::time::Time;
+use crate::trace::TraceContext;
+use crate::undeliverable::{Header, Undeliverable};
 use crate::upid::{Address, Upid};
 
-/// How often a connection retransmits what has not arrived, as TCP does.
-const RETRY_EVERY: Duration = Duration::from_millis(200);
+/// Interval at which a connection retransmits undelivered packets, modelling TCP.
+const RETRANSMIT_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) struct NetworkState {
     latency: Range<Duration>,
-    /// From one node to another, if it differs from `latency`.
+    /// Overrides of `latency`, by (from, to).
     latency_between: BTreeMap<(usize, usize), Range<Duration>>,
     loss: f64,
     duplication: f64,
     pub(super) moves_values: bool,
     /// Pairs of nodes on one machine, in both orders.
     local: BTreeSet<(usize, usize)>,
-    /// Pairs of nodes: the first one's packets do not reach the second.
+    /// The (from, to) directions that are cut.
     cut: BTreeSet<(usize, usize)>,
     pub(super) flapping: Flapping,
-    /// Wire names, and how many of their next messages will be lost.
+    /// How many upcoming messages to drop, by wire name.
     drop_next: BTreeMap<String, u32>,
-    /// When the last packet from one node to another arrives, because a connection keeps its order.
+    /// The arrival time of the latest packet in each direction, used to preserve ordering.
     last_arrival: BTreeMap<(usize, usize), Time>,
-    /// What a connection could not deliver yet, in order.
+    /// Packets awaiting retransmission, in order.
     unsent: BTreeMap<(usize, usize), Vec<InFlight>>,
+    /// The directions that are held, with the packets that have arrived meanwhile.
+    held: BTreeMap<(usize, usize), VecDeque<InFlight>>,
 }
 
 impl Default for NetworkState {
@@ -53,6 +58,7 @@ impl Default for NetworkState {
             drop_next: BTreeMap::new(),
             last_arrival: BTreeMap::new(),
             unsent: BTreeMap::new(),
+            held: BTreeMap::new(),
         }
     }
 }
@@ -62,12 +68,6 @@ impl NetworkState {
         self.cut.contains(&(from, to)) || self.flapping.is_down(from, to)
     }
 
-    /// Removes what waits for retransmission. Drop it after unlocking the world.
-    #[must_use]
-    pub(super) fn take_unsent(&mut self, from: usize, to: usize) -> Vec<InFlight> {
-        self.unsent.remove(&(from, to)).unwrap_or_default()
-    }
-
     fn latency(&self, from: usize, to: usize) -> Range<Duration> {
         self.latency_between.get(&(from, to)).unwrap_or(&self.latency).clone()
     }
@@ -75,19 +75,48 @@ impl NetworkState {
 
 /// What a node sends to another one.
 pub(super) enum Packet {
-    Message { from: Upid, to: Upid, body: Body },
+    Message { from: Upid, to: Upid, body: Body, trace: Option<TraceContext> },
     Link { linkee: Upid },
-    Exited { linkee: Upid },
+    Exited { linkee: Upid, reason: ExitReason },
 }
 
-/// A packet, and the starts of its sender and its receiver when it was sent.
+impl Packet {
+    fn header(&self) -> Option<Header<'_>> {
+        match self {
+            Packet::Message { from, to, body, .. } => Some(Header { from, to, name: body.name() }),
+            Packet::Link { .. } | Packet::Exited { .. } => None,
+        }
+    }
+}
+
+/// A packet, with the incarnations of its sender and receiver at the time it was sent.
 pub(super) struct InFlight {
     packet: Packet,
-    from_life: u64,
-    to_life: u64,
+    from_incarnation: u64,
+    to_incarnation: u64,
 }
 
-/// A message on its way.
+/// A packet that waits for a stopped node. It is logged as lost if that node crashes.
+struct Arrived {
+    world: Weak<World>,
+    packet: Option<Packet>,
+}
+
+impl Arrived {
+    fn take(&mut self) -> Option<(Arc<World>, Packet)> {
+        self.world.upgrade().zip(self.packet.take())
+    }
+}
+
+impl Drop for Arrived {
+    fn drop(&mut self) {
+        if let Some((world, packet)) = self.take() {
+            world.state.lock().log_lost(&packet, "the receiver's node has crashed");
+        }
+    }
+}
+
+/// The payload of a message in flight.
 pub(super) enum Body {
     Encoded { name: String, bytes: Vec<u8> },
     Value(Box<dyn AnyMessage>),
@@ -101,18 +130,18 @@ impl Body {
         }
     }
 
-    /// Encoded, because a message need not be `Clone`.
-    fn duplicate(&self) -> Body {
+    /// Copies the message by encoding it, because messages need not be `Clone`.
+    fn duplicate(&self) -> Option<Body> {
         let mut copy = Vec::new();
         match self {
             Body::Encoded { bytes, .. } => copy.clone_from(bytes),
-            Body::Value(message) => message.encode_into(&mut copy),
+            Body::Value(message) => message.encode_into(&mut copy).ok()?,
         }
-        Body::Encoded { name: self.name().to_owned(), bytes: copy }
+        Some(Body::Encoded { name: self.name().to_owned(), bytes: copy })
     }
 }
 
-/// Changes the network between the nodes.
+/// Configures the simulated network and injects faults.
 pub struct Network<'a> {
     world: &'a Arc<World>,
 }
@@ -122,7 +151,11 @@ impl<'a> Network<'a> {
         Network { world }
     }
 
-    /// Sets the latency. Each packet's is drawn from this range. Packets between two nodes keep their order.
+    /// Sets the range from which each packet's latency is sampled. Packets between two nodes stay in order.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `range` is empty.
     pub fn latency(&mut self, range: Range<Duration>) -> &mut Self {
         assert!(range.start < range.end, "an empty range of latencies: {range:?}");
         self.world.state.lock().network.latency = range;
@@ -148,20 +181,20 @@ impl<'a> Network<'a> {
         self
     }
 
-    /// Moves messages between nodes as they are, without encoding and decoding them. The run is the same, and faster,
-    /// but it does not find a message that its codec changes or refuses.
+    /// Passes messages between nodes by value, skipping encoding and decoding. The run is identical and
+    /// faster, but cannot detect codec bugs.
     pub fn move_values(&mut self) -> &mut Self {
         self.world.state.lock().network.moves_values = true;
         self
     }
 
-    /// Puts two nodes on one machine: nothing is lost or sent twice between them.
+    /// Places two nodes on the same machine, which exempts their messages from random loss and duplication.
     pub fn local(&mut self, one: SimNode, other: SimNode) -> &mut Self {
         self.world.state.lock().network.local.extend([(one.0, other.0), (other.0, one.0)]);
         self
     }
 
-    /// Loses the next message of this type.
+    /// Drops the next message of type `M`.
     pub fn drop_next<M: Message>(&mut self) -> &mut Self {
         *self.world.state.lock().network.drop_next.entry(M::name().to_owned()).or_default() += 1;
         self
@@ -169,13 +202,18 @@ impl<'a> Network<'a> {
 
     /// Closes the connection between two nodes, as a firewall does with a TCP reset. Both nodes keep running.
     pub fn reset(&mut self, one: SimNode, other: SimNode) -> &mut Self {
-        self.world.reset(one.0, other.0);
+        if self.injects("reset the connection between", one, other) {
+            self.world.reset(one.0, other.0);
+        }
         self
     }
 
-    /// Cuts one direction: nothing that `from` sends reaches `to`. If a process of one node is linked to the other
-    /// node, their connection delivers it after [`heal`](Self::heal), as TCP does. Otherwise it is lost.
+    /// Cuts one direction, so that nothing from `from` reaches `to`. If the nodes are connected by a link,
+    /// the packets are retransmitted after [`heal`](Self::heal), as with TCP. Otherwise they are lost.
     pub fn cut(&mut self, from: SimNode, to: SimNode) -> &mut Self {
+        if !self.injects("cut the direction between", from, to) {
+            return self;
+        }
         let mut state = self.world.state.lock();
         state.network.cut.insert((from.0, to.0));
         let (now, from, to) = (state.now(), state.nodes[from.0].address, state.nodes[to.0].address);
@@ -196,11 +234,54 @@ impl<'a> Network<'a> {
     /// Makes a link flap until [`heal`](Self::heal): it is down for a time drawn from `down`, then up for a time
     /// drawn from `up`, and so on.
     pub fn flap(&mut self, a: SimNode, b: SimNode, down: Range<Duration>, up: Range<Duration>) -> &mut Self {
-        self.world.flap(a.0, b.0, down, up);
+        if self.injects("flap the link between", a, b) {
+            self.world.flap(a.0, b.0, down, up);
+        }
         self
     }
 
-    /// Ends all cuts and all flapping. Loss and latency stay as they are.
+    fn injects(&self, action: &str, one: SimNode, other: SimNode) -> bool {
+        let mut state = self.world.state.lock();
+        let (one, other) = (state.nodes[one.0].address, state.nodes[other.0].address);
+        state.injects(true, format_args!("{action} {one} and {other}"))
+    }
+
+    /// Holds back everything that arrives at `to` from `from`, until it is released. Use it to force a race. Unlike
+    /// with a [cut](Self::cut), nothing is lost, and neither node becomes unresponsive.
+    pub fn hold(&mut self, from: SimNode, to: SimNode) -> &mut Self {
+        self.world.state.lock().network.held.entry((from.0, to.0)).or_default();
+        self
+    }
+
+    /// Returns the wire names of the messages that are [held](Self::hold), oldest first.
+    pub fn held(&self, from: SimNode, to: SimNode) -> Vec<String> {
+        let state = self.world.state.lock();
+        let held = state.network.held.get(&(from.0, to.0)).into_iter().flatten();
+        held.filter_map(|held| Some(held.packet.header()?.name.to_owned())).collect()
+    }
+
+    /// Delivers the oldest [held](Self::hold) message, and keeps holding the others. Returns false if none is held.
+    pub fn release_next(&mut self, from: SimNode, to: SimNode) -> bool {
+        loop {
+            let next =
+                self.world.state.lock().network.held.get_mut(&(from.0, to.0)).and_then(VecDeque::pop_front);
+            let Some(next) = next else { return false };
+            let is_message = next.packet.header().is_some();
+            self.world.pass(from.0, to.0, next);
+            if is_message {
+                return true;
+            }
+        }
+    }
+
+    /// Delivers all [held](Self::hold) messages in order, and stops holding.
+    pub fn release(&mut self, from: SimNode, to: SimNode) -> &mut Self {
+        while self.release_next(from, to) {}
+        self.world.state.lock().network.held.remove(&(from.0, to.0));
+        self
+    }
+
+    /// Removes all cuts and flapping. Loss and latency settings are unchanged.
     pub fn heal(&mut self) -> &mut Self {
         let mut state = self.world.state.lock();
         state.network.cut.clear();
@@ -212,6 +293,31 @@ impl<'a> Network<'a> {
 }
 
 impl State {
+    fn log_lost(&mut self, packet: &Packet, why: &str) {
+        if let Some(header) = packet.header() {
+            let now = self.now();
+            self.log.lost(now, header, why);
+        }
+    }
+
+    /// Removes the packets of a closed connection that await retransmission. Drop them only after unlocking the world.
+    #[must_use]
+    pub(super) fn lose_unsent(&mut self, from: usize, to: usize) -> Vec<InFlight> {
+        let unsent = self.network.unsent.remove(&(from, to)).unwrap_or_default();
+        unsent.iter().for_each(|lost| self.log_lost(&lost.packet, "the connection was closed"));
+        unsent
+    }
+
+    /// Decides whether a random fault with this probability hits a message.
+    fn hits(&mut self, probability: f64, action: &str, header: Header<'_>) -> bool {
+        probability > 0.0 && {
+            let is_chosen = self.rng.random_bool(probability.min(1.0));
+            // Without the IDs of the processes, because a reply address differs from run to run.
+            let (name, from, to) = (header.name, header.from.address(), header.to.address());
+            self.injects(is_chosen, format_args!("{action} {name} from {from} to {to}"))
+        }
+    }
+
     pub(super) fn reaches(&self, from: usize, to: usize) -> bool {
         self.nodes[to].inner.is_some() && !self.network.is_cut(from, to)
     }
@@ -225,36 +331,30 @@ impl World {
     /// Sends a packet. Without a connection it is lost if the direction is cut now, or when it arrives.
     pub(super) fn transmit(self: &Arc<Self>, from: usize, to: Address, packet: Packet) {
         let mut state = self.state.lock();
-        let Some(to) = state.node_at(to) else { return };
-        let (from_life, to_life) = (state.nodes[from].life, state.nodes[to].life);
+        let Some(to) = state.node_at(to) else {
+            state.log_lost(&packet, "there is no such node");
+            return drop(state);
+        };
+        let (from_incarnation, to_incarnation) = (state.nodes[from].incarnation, state.nodes[to].incarnation);
         if state.network.is_cut(from, to) && !state.links.are_connected(from, to) {
-            drop(state);
-            return;
+            state.log_lost(&packet, "the network is cut");
+            return drop(state);
         }
         let mut again = None;
-        if let Packet::Message { from: sender, to: receiver, body } = &packet {
-            let name = body.name();
-            let is_local = state.network.local.contains(&(from, to));
-            let mut lost = state.network.loss > 0.0 && !is_local && {
-                let loss = state.network.loss;
-                state.rng.random_bool(loss.clamp(0.0, 1.0))
-            };
-            if let Some(n) = state.network.drop_next.get_mut(name).filter(|n| **n > 0) {
-                *n -= 1;
-                lost = true;
+        if let Packet::Message { from: sender, to: receiver, body, trace } = &packet {
+            let header = Header { from: sender, to: receiver, name: body.name() };
+            let network = &mut state.network;
+            let is_local = network.local.contains(&(from, to));
+            let (loss, duplication) = if is_local { (0.0, 0.0) } else { (network.loss, network.duplication) };
+            let is_dropped =
+                network.drop_next.get_mut(header.name).filter(|n| **n > 0).map(|n| *n -= 1).is_some();
+            if state.hits(loss, "lose", header) || is_dropped {
+                state.log_lost(&packet, "injected loss");
+                return drop(state);
             }
-            if lost {
-                let now = state.now();
-                state.log.note(now, format_args!("lost {name} from {sender} to {receiver}"));
-                return;
-            }
-            let duplication = if is_local { 0.0 } else { state.network.duplication };
-            if duplication > 0.0 && state.rng.random_bool(duplication.clamp(0.0, 1.0)) {
-                again = Some(Packet::Message {
-                    from: sender.clone(),
-                    to: receiver.clone(),
-                    body: body.duplicate(),
-                });
+            if state.hits(duplication, "duplicate", header) {
+                let (from, to) = (sender.clone(), receiver.clone());
+                again = body.duplicate().map(|body| Packet::Message { from, to, body, trace: *trace });
             }
         }
         for packet in [packet].into_iter().chain(again) {
@@ -272,7 +372,7 @@ impl World {
                 after,
                 Box::new(move || {
                     if let Some(world) = world.upgrade() {
-                        world.arrive(from, to, InFlight { packet, from_life, to_life });
+                        world.arrive(from, to, InFlight { packet, from_incarnation, to_incarnation });
                     }
                 }),
             );
@@ -280,8 +380,15 @@ impl World {
         }
     }
 
-    /// Delivers a packet, or keeps it for retransmission.
     fn arrive(self: &Arc<Self>, from: usize, to: usize, in_flight: InFlight) {
+        if let Some(held) = self.state.lock().network.held.get_mut(&(from, to)) {
+            return held.push_back(in_flight);
+        }
+        self.pass(from, to, in_flight);
+    }
+
+    /// Delivers a packet, or keeps it for retransmission.
+    fn pass(self: &Arc<Self>, from: usize, to: usize, in_flight: InFlight) {
         let mut state = self.state.lock();
         if let Some(unsent) = state.network.unsent.get_mut(&(from, to)) {
             return unsent.push(in_flight);
@@ -293,58 +400,69 @@ impl World {
             state.network.unsent.insert((from, to), vec![in_flight]);
             drop(state);
             self.retransmit_later(from, to);
+        } else {
+            state.log_lost(&in_flight.packet, "the receiver's node is down or cut off");
         }
     }
 
-    /// If the node is stopped, the packet waits there.
+    /// Delivers a packet. If the node is stopped, delivery is deferred until it resumes.
     fn deliver(self: &Arc<Self>, from: usize, to: usize, in_flight: InFlight) {
-        let InFlight { packet, from_life, to_life: life } = in_flight;
+        let InFlight { packet, from_incarnation, to_incarnation: incarnation } = in_flight;
         let (inner, sender) = {
             let state = self.state.lock();
             (
-                state.nodes[to].inner.clone().filter(|_| state.nodes[to].life == life),
+                state.nodes[to].inner.clone().filter(|_| state.nodes[to].incarnation == incarnation),
                 state.nodes[from].address,
             )
         };
-        let Some(inner) = inner else { return };
-        self.notice_restart(to, from, from_life);
+        let Some(inner) = inner else {
+            return self.state.lock().log_lost(&packet, "the receiver's node has crashed");
+        };
+        self.notice_restart(to, from, from_incarnation);
         let world = Arc::downgrade(self);
+        let mut arrived = Arrived { world, packet: Some(packet) };
         let taken = move || {
-            if let Some(world) = world.upgrade() {
+            if let Some((world, packet)) = arrived.take() {
                 world.take(&inner, from, sender, to, packet);
             }
         };
-        self.on_node(to, life, Box::new(taken));
+        self.on_node(to, incarnation, Box::new(taken));
     }
 
     fn take(self: &Arc<Self>, inner: &NodeInner, from: usize, sender: Address, to: usize, packet: Packet) {
         match packet {
-            Packet::Message { from, to, body } => {
-                // As over TCP, a node can only send in the name of its own processes.
-                let from = match from.is_anonymous() {
-                    true => Upid::anonymous_at(sender.ip()),
-                    false if from.address() == sender => from,
-                    false => return,
+            Packet::Message { from, to, body, trace } => {
+                // As over TCP, a node can send only on behalf of its own processes.
+                let is_accepted = from.is_anonymous() || from.address() == sender;
+                let from = if from.is_anonymous() { Upid::anonymous_at(sender.ip()) } else { from };
+                let message = match body {
+                    Body::Encoded { name, bytes } => Event::Wire(Box::new(WireMessage {
+                        from,
+                        name: name.into(),
+                        body: bytes.into(),
+                        held: None,
+                    })),
+                    Body::Value(message) => Event::Message { from, message },
                 };
-                match body {
-                    Body::Encoded { name, bytes } => inner.deliver(to.id(), from, &name, bytes.into(), None),
-                    Body::Value(message) => {
-                        inner.find(to.id()).is_some_and(|to| to.post(Event::Message { from, message }))
-                    }
-                };
+                if is_accepted {
+                    inner.deliver(to.id(), message.traced(trace));
+                } else {
+                    inner.undeliverable_event(Undeliverable::SenderRefused, &to, message);
+                }
             }
             Packet::Link { linkee } => {
                 if inner.find(linkee.id()).is_some() {
                     self.state.lock().links.to_process.entry(linkee).or_default().insert(from);
                 } else {
-                    self.transmit(to, sender, Packet::Exited { linkee });
+                    self.transmit(to, sender, Packet::Exited { linkee, reason: ExitReason::NoProcess });
                 }
             }
-            Packet::Exited { linkee } => inner.remote_exited(&linkee),
+            Packet::Exited { linkee, reason } => inner.remote_exited(&linkee, &reason),
         }
     }
 
-    /// Delivers what waits as soon as that is possible. Drops it if the connection is closed first.
+    /// Retransmits pending packets as soon as the peer is reachable. Drops them if the connection closes
+    /// first.
     fn retransmit_later(self: &Arc<Self>, from: usize, to: usize) {
         let world = Arc::downgrade(self);
         let again = move || {
@@ -356,12 +474,15 @@ impl World {
                 drop(state);
                 return world.retransmit_later(from, to);
             }
-            let unsent = state.network.take_unsent(from, to);
+            let unsent = match is_connected {
+                true => state.network.unsent.remove(&(from, to)).unwrap_or_default(),
+                false => state.lose_unsent(from, to),
+            };
             drop(state);
             if is_connected {
                 unsent.into_iter().for_each(|in_flight| world.deliver(from, to, in_flight));
             }
         };
-        self.schedule(RETRY_EVERY, Box::new(again));
+        self.schedule(RETRANSMIT_INTERVAL, Box::new(again));
     }
 }

@@ -4,50 +4,60 @@ use std::sync::Weak;
 
 use super::network::{Body, Packet};
 use super::world::World;
+use crate::exit::ExitReason;
 use crate::future::Promise;
 use crate::host::Transport;
 use crate::message::AnyMessage;
+use crate::trace::TraceContext;
+use crate::undeliverable::{Header, Undeliverable};
 use crate::upid::Upid;
 
 pub(super) struct SimTransport {
     pub(super) world: Weak<World>,
     pub(super) node: usize,
-    pub(super) life: u64,
+    pub(super) incarnation: u64,
 }
 
 impl SimTransport {
-    fn transmit(&self, from: &Upid, to: &Upid, body: Body) {
+    fn transmit(&self, from: &Upid, to: &Upid, body: Body, trace: Option<TraceContext>) {
         if let Some(world) = self.world.upgrade() {
             world.transmit(
                 self.node,
                 to.address(),
-                Packet::Message { from: from.clone(), to: to.clone(), body },
+                Packet::Message { from: from.clone(), to: to.clone(), body, trace },
             );
         }
     }
 }
 
 impl Transport for SimTransport {
-    fn send(&self, from: &Upid, to: &Upid, name: &str, body: Vec<u8>) {
-        self.transmit(from, to, Body::Encoded { name: name.to_owned(), bytes: body });
+    fn send(
+        &self,
+        header: Header<'_>,
+        body: &[u8],
+        trace: Option<TraceContext>,
+    ) -> Result<(), Undeliverable> {
+        let body = Body::Encoded { name: header.name.to_owned(), bytes: body.to_vec() };
+        self.transmit(header.from, header.to, body, trace);
+        Ok(())
     }
 
     fn takes_values(&self) -> bool {
         self.world.upgrade().is_some_and(|world| world.state.lock().network.moves_values)
     }
 
-    fn send_value(&self, from: &Upid, to: &Upid, message: Box<dyn AnyMessage>) {
-        self.transmit(from, to, Body::Value(message));
+    fn send_value(&self, from: &Upid, to: &Upid, message: Box<dyn AnyMessage>, trace: Option<TraceContext>) {
+        self.transmit(from, to, Body::Value(message), trace);
     }
 
     fn link(&self, to: &Upid, reconnect: bool) {
         if let Some(world) = self.world.upgrade() {
-            world.connect(self.node, self.life, to.address(), reconnect);
+            world.connect(self.node, self.incarnation, to.address(), reconnect);
             world.transmit(self.node, to.address(), Packet::Link { linkee: to.clone() });
         }
     }
 
-    fn local_exited(&self, upid: &Upid) {
+    fn local_exited(&self, upid: &Upid, reason: &ExitReason) {
         let Some(world) = self.world.upgrade() else { return };
         let peers = {
             let mut state = world.state.lock();
@@ -55,7 +65,11 @@ impl Transport for SimTransport {
             peers.into_iter().map(|peer| state.nodes[peer].address).collect::<Vec<_>>()
         };
         for peer in peers {
-            world.transmit(self.node, peer, Packet::Exited { linkee: upid.clone() });
+            world.transmit(
+                self.node,
+                peer,
+                Packet::Exited { linkee: upid.clone(), reason: reason.truncated() },
+            );
         }
     }
 

@@ -10,6 +10,7 @@ use rand::{Rng as _, SeedableRng};
 
 use super::arena::{SimArena, SimEnvironment};
 use super::connections::Links;
+use super::faults::Faults;
 use super::log::Log;
 use super::machine::Machine;
 use super::network::NetworkState;
@@ -17,16 +18,20 @@ use super::transport::SimTransport;
 use crate::clock::{self, Owner, Timer, TimerTable};
 use crate::context::Rng;
 use crate::event::Event;
+use crate::exit::ExitReason;
+use crate::host::QueueReader;
 use crate::node::NodeInner;
 use crate::panic::{catch_panic, discard};
 use crate::process::{AnyCell, Flow, Process};
+use crate::subprocess::Subprocess;
 use crate::time::Time;
+use crate::undeliverable::Header;
 use crate::upid::{Address, Upid};
 
-/// The start of every simulation. It is always the same, so that logs can be compared.
-const BEGINNING: Time = Time::from_nanos(1_700_000_000_000_000_000);
+/// The start time of every simulation, fixed so that logs are comparable.
+pub(super) const START_TIME: Time = Time::from_nanos(1_700_000_000_000_000_000);
 
-/// The most events at one instant. A run that reaches it would never end.
+/// Maximum events without time advancing. Reaching it indicates a livelock.
 const STEPS_AT_ONE_INSTANT: u64 = 10_000_000;
 
 pub(super) struct World {
@@ -46,13 +51,18 @@ pub(super) struct State {
     pub(super) network: NetworkState,
     pub(super) links: Links,
     pub(super) log: Log,
+    /// Set while `check` runs the simulation.
+    pub(super) faults: Option<Faults>,
+    pub(super) subprocesses: Option<Arc<FakeSubprocess>>,
 }
+
+pub(super) type FakeSubprocess = dyn Fn(&Subprocess) -> std::io::Result<std::process::Output> + Send + Sync;
 
 pub(super) struct NodeState {
     pub(super) address: Address,
     delegate: Option<String>,
-    /// The number of starts so far.
-    pub(super) life: u64,
+    /// The number of times the node has started.
+    pub(super) incarnation: u64,
     /// `None` while it is down.
     pub(super) inner: Option<Arc<NodeInner>>,
     pub(super) machine: Machine,
@@ -72,7 +82,7 @@ impl World {
         Arc::new(World {
             seed,
             state: Mutex::new(State {
-                now: BEGINNING,
+                now: START_TIME,
                 steps_here: 0,
                 rng: Rng::seed_from_u64(seed),
                 nodes: Vec::new(),
@@ -82,6 +92,8 @@ impl World {
                 network: NetworkState::default(),
                 links: Links::default(),
                 log: Log::new(),
+                faults: None,
+                subprocesses: None,
             }),
             timers: Arc::default(),
         })
@@ -95,7 +107,7 @@ impl World {
                 "two nodes cannot share the address {address}"
             );
             let machine = Machine::new(state.now);
-            state.nodes.push(NodeState { address, delegate, life: 0, inner: None, machine });
+            state.nodes.push(NodeState { address, delegate, incarnation: 0, inner: None, machine });
             state.nodes.len() - 1
         };
         self.restart(index);
@@ -103,24 +115,24 @@ impl World {
     }
 
     pub(super) fn restart(self: &Arc<Self>, node: usize) {
-        let (address, delegate, life) = {
+        let (address, delegate, incarnation) = {
             let mut state = self.state.lock();
             let node = &mut state.nodes[node];
             if node.inner.is_some() {
                 return;
             }
-            node.life += 1;
-            (node.address, node.delegate.clone(), node.life)
+            node.incarnation += 1;
+            (node.address, node.delegate.clone(), node.incarnation)
         };
         let world = Arc::downgrade(self);
-        let environment = Arc::new(SimEnvironment { world: world.clone(), node, life });
+        let environment = Arc::new(SimEnvironment { world: world.clone(), node, incarnation });
         let arena = Arc::new(SimArena { world: world.clone(), node });
         let inner = NodeInner::new(address, delegate, environment, vec![arena]);
-        inner.set_transport(Arc::new(SimTransport { world, node, life }));
+        inner.set_transport(Arc::new(SimTransport { world, node, incarnation }));
         let mut state = self.state.lock();
         state.nodes[node].inner = Some(inner);
         let now = state.now;
-        state.log.note(now, format_args!("node {address} up, life {life}"));
+        state.log.note(now, format_args!("node {address} up, life {incarnation}"));
     }
 
     pub(super) fn crash(self: &Arc<Self>, node: usize) {
@@ -139,11 +151,18 @@ impl World {
             state.runnable = runnable;
             let (now, address) = (state.now, state.nodes[node].address);
             state.log.note(now, format_args!("node {address} crashed"));
+            for slot in &mut gone {
+                let Some(to) = &slot.upid else { continue };
+                slot.queue = slot.queue.drain(..).map(|event| to.open(event)).collect();
+                for (from, name) in slot.queue.iter().filter_map(Event::message) {
+                    state.log.lost(now, Header { from, to, name }, "the receiver's node has crashed");
+                }
+            }
             (inner, stopped)
         };
         for slot in &gone {
             if let Some(upid) = &slot.upid {
-                upid.mark_ended();
+                upid.mark_exited();
             }
         }
         // Dropped without the lock, because abandoned promises may post events.
@@ -164,7 +183,7 @@ impl World {
         };
         for slot in processes.values() {
             if let Some(upid) = &slot.upid {
-                upid.mark_ended();
+                upid.mark_exited();
             }
         }
         let timers = self.timers.lock().take();
@@ -178,10 +197,10 @@ impl World {
         self.state.lock().nodes[node].inner.clone()
     }
 
-    /// The number of starts of a node; `None` while it is down.
-    pub(super) fn life(&self, node: usize) -> Option<u64> {
+    /// Returns a node's incarnation number, or `None` while it is down.
+    pub(super) fn incarnation(&self, node: usize) -> Option<u64> {
         let state = self.state.lock();
-        state.nodes[node].inner.as_ref().map(|_| state.nodes[node].life)
+        state.nodes[node].inner.as_ref().map(|_| state.nodes[node].incarnation)
     }
 
     pub(super) fn address(&self, node: usize) -> Address {
@@ -245,9 +264,9 @@ impl World {
         }
     }
 
-    pub(super) fn queued(&self, key: u64) -> Vec<&'static str> {
+    pub(super) fn read_queue(&self, key: u64, read: QueueReader) -> Box<dyn FnOnce()> {
         let state = self.state.lock();
-        state.processes.get(&key).map_or_else(Vec::new, |slot| slot.queue.iter().map(Event::kind).collect())
+        read(&mut state.processes.get(&key).into_iter().flat_map(|slot| &slot.queue))
     }
 
     pub(super) fn schedule(&self, after: Duration, thunk: Box<dyn FnOnce() + Send>) -> Timer {
@@ -265,19 +284,19 @@ impl World {
         Timer::new(&self.timers, key)
     }
 
-    /// The seed of a process's random numbers. It depends only on the run's seed, the node's life and the process's
-    /// name, so that processes do not change each other's numbers.
-    pub(super) fn process_seed(&self, life: u64, upid: &Upid) -> u64 {
-        let mut hash = self.seed ^ life.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    /// Derives a process's RNG seed from only the run's seed, the node's incarnation and the PID, so that
+    /// processes do not affect each other's random numbers.
+    pub(super) fn process_seed(&self, incarnation: u64, upid: &Upid) -> u64 {
+        let mut hash = self.seed ^ incarnation.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         for byte in upid.to_string().bytes() {
             hash = (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }
         hash
     }
 
-    pub(super) fn is_alive(&self, node: usize, life: u64) -> bool {
+    pub(super) fn is_alive(&self, node: usize, incarnation: u64) -> bool {
         let state = self.state.lock();
-        state.nodes[node].life == life && state.nodes[node].inner.is_some()
+        state.nodes[node].incarnation == incarnation && state.nodes[node].inner.is_some()
     }
 
     pub(super) fn with<P: Process, R>(&self, upid: &Upid, f: impl FnOnce(&mut P) -> R) -> Option<R> {
@@ -296,8 +315,8 @@ impl World {
         result
     }
 
-    /// Handles one event, or moves the time to the next timer and fires it. False if nothing is left to do until
-    /// `end`.
+    /// Handles one event, or advances to the next timer and fires it. Returns false if nothing remains to do
+    /// before `end`.
     pub(super) fn step(&self, end: Time) -> bool {
         if self.serve_one() {
             return true;
@@ -351,18 +370,22 @@ impl World {
             slot.runnable = false;
             let Some(cell) = slot.cell.take() else { return true };
             let upid = cell.upid().clone();
-            let event = if slot.initialized { slot.queue.pop_front() } else { None };
+            let event = match slot.initialized {
+                // The queue is left as it is, so that its messages are reported as undeliverable.
+                true if upid.is_terminating() => Some(Event::Terminate),
+                true => slot.queue.pop_front().map(|event| upid.open(event)),
+                false => None,
+            };
             match &event {
                 Some(event) => log.event(now, &upid, event),
-                None => log.note(now, format_args!("{upid} initialize")),
+                None => log.write(now, format_args!("{upid} initialize")),
             }
             slot.initialized = true;
             (key, cell, event, upid)
         };
         let outcome = catch_panic(|| match event {
-            // Initialized even if it must end at once, because it will be finalized too.
+            // Initialize even if the process is already terminating, because it will be finalized too.
             None => cell.initialize(),
-            Some(_) if upid.is_terminating() => Flow::Terminate,
             Some(event) => cell.serve(event),
         });
         match outcome {
@@ -382,35 +405,32 @@ impl World {
                 }
             }
             Ok(Flow::Terminate) => {
-                let panic = catch_panic(|| cell.finalize()).err();
-                self.end(key, cell, &upid, panic);
+                let reason = cell.finalize();
+                self.clean_up_process(key, cell, &upid, reason);
             }
-            Err(panic) => self.end(key, cell, &upid, Some(panic)),
+            Err(panic) => self.clean_up_process(key, cell, &upid, panic.into()),
         }
         true
     }
 
-    fn end(&self, key: u64, cell: Box<dyn AnyCell>, upid: &Upid, panic: Option<String>) {
+    fn clean_up_process(&self, key: u64, cell: Box<dyn AnyCell>, upid: &Upid, reason: ExitReason) {
         let slot = {
             let mut state = self.state.lock();
             let now = state.now;
-            match &panic {
-                Some(panic) => state.log.note(now, format_args!("{upid} panicked: {panic}")),
-                None => state.log.note(now, format_args!("{upid} ended")),
-            }
+            state.log.exit(now, upid, &reason);
             state.processes.remove(&key)
         };
-        upid.mark_ended();
-        // Queued events are dropped first, so that their promises are abandoned before linked processes are notified.
-        slot.into_iter().flat_map(|slot| slot.queue).for_each(discard);
-        discard(cell);
-        upid.ended(panic);
+        upid.clean_up(cell, slot.into_iter().flat_map(|slot| slot.queue), reason);
     }
 }
 
 impl State {
     pub(super) fn now(&self) -> Time {
         self.now
+    }
+
+    pub(super) fn note(&mut self, what: std::fmt::Arguments<'_>) {
+        self.log.note(self.now, what);
     }
 
     fn make_runnable(&mut self, key: u64) {

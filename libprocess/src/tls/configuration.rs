@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
-use tokio_rustls::rustls::crypto::CryptoProvider;
-use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
@@ -16,9 +15,9 @@ use tokio_rustls::rustls::{
 };
 
 use super::verifier::PeerVerifier;
-use super::{Owner, Tls};
+use super::{CertificateSubject, Tls};
 
-/// Why a node cannot use TLS.
+/// An error in the TLS configuration.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs)] // The texts describe it.
 pub enum TlsError {
@@ -28,85 +27,86 @@ pub enum TlsError {
     Missing { path: PathBuf, what: &'static str },
     #[error("the certificate in `{certificate}` cannot be used with the key in `{key}`")]
     Unusable { certificate: PathBuf, key: PathBuf, source: Error },
-    #[error("the authorities in `{path}` cannot be used")]
-    Authority { path: PathBuf, source: VerifierBuilderError },
+    #[error("the CA certificates in `{path}` cannot be used")]
+    InvalidCa { path: PathBuf, source: VerifierBuilderError },
     #[error(
         "none of the ciphers `{0}` is secure enough; use ECDHE-RSA-AES128-GCM-SHA256, or \
-         ECDHE-ECDSA-AES128-GCM-SHA256 if the key is one of an elliptic curve"
+         ECDHE-ECDSA-AES128-GCM-SHA256 for an elliptic-curve key"
     )]
     Ciphers(String),
-    #[error(
-        "client certificates need an authority of your own: name its certificate (LIBPROCESS_SSL_CA_FILE)"
-    )]
-    NoAuthority,
-    #[error("TLS 1.2 and TLS 1.3 are both switched off, and older versions are not secure")]
+    #[error("client certificates require your own CA: specify its certificate (LIBPROCESS_SSL_CA_FILE)")]
+    MissingCa,
+    #[error("TLS 1.2 and TLS 1.3 are both disabled, and older versions are not secure")]
     Versions,
 }
 
-/// What connections need, as read from the files.
-pub(super) struct Loaded {
+/// The rustls configurations built from the certificate files.
+pub(super) struct TlsConfigs {
     pub(super) server: Arc<ServerConfig>,
-    /// For connections to other nodes. Does not check which machine a certificate names: see [`Owner::is_at`].
+    /// For connections to other nodes. Skips hostname verification, which
+    /// `CertificateSubject::matches_address` does separately.
     pub(super) client: Arc<ClientConfig>,
-    pub(super) own: Option<Owner>,
+    pub(super) own: Option<CertificateSubject>,
 }
 
 impl Tls {
-    /// Reads all files.
-    pub(super) fn load(&self) -> Result<Loaded, TlsError> {
+    /// Loads the certificate, key and CA files.
+    pub(super) fn load(&self) -> Result<TlsConfigs, TlsError> {
         let provider = self.provider()?;
         let chain = certificates(&self.certificate)?;
-        let own = chain.first().and_then(|own| Owner::of(own));
-        let authorities = self.authorities()?;
+        let own = chain.first().and_then(|own| CertificateSubject::of(own));
+        let roots = self.root_store()?;
         let server = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&self.versions())
             .map_err(|_| TlsError::Versions)?;
-        let server = match &authorities {
-            // The name in a certificate counts as that of a client, so the authorities of the system do not do.
-            _ if self.authority.is_none() && self.require_client_certificate => {
-                return Err(TlsError::NoAuthority);
+        let server = match &roots {
+            // A client certificate's name authenticates the client, so the system's CAs must not be trusted
+            // for this.
+            _ if self.ca.is_none() && self.require_client_certificate => {
+                return Err(TlsError::MissingCa);
             }
-            Some(authorities) if self.authority.is_some() => {
-                let clients =
-                    WebPkiClientVerifier::builder_with_provider(authorities.clone(), provider.clone());
+            Some(roots) if self.ca.is_some() => {
+                let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
                 let clients = match self.require_client_certificate {
                     true => clients,
                     false => clients.allow_unauthenticated(),
                 };
-                server.with_client_cert_verifier(clients.build().map_err(|error| self.no_authority(error))?)
+                server.with_client_cert_verifier(clients.build().map_err(|error| self.invalid_ca(error))?)
             }
             _ => server.with_no_client_auth(),
         };
         let server =
             server.with_single_cert(chain, self.private_key()?).map_err(|error| self.unusable(error))?;
-        let client = self.client(provider, authorities, false)?;
-        Ok(Loaded { server: Arc::new(server), client: Arc::new(client), own })
+        let client = self.client(provider, roots, false)?;
+        Ok(TlsConfigs { server: Arc::new(server), client: Arc::new(client), own })
     }
 
-    /// For HTTP clients. A server must have a certificate with the name by which it is called.
+    /// Builds a rustls configuration for HTTP clients. If verification is enabled, it includes hostname
+    /// verification.
     ///
     /// # Errors
-    /// Names the file that cannot be used.
+    ///
+    /// Fails if a certificate, key or CA file is unusable, or if no cipher or TLS version is enabled.
     pub fn http_client(&self) -> Result<Arc<ClientConfig>, TlsError> {
-        Ok(Arc::new(self.client(self.provider()?, self.authorities()?, true)?))
+        Ok(Arc::new(self.client(self.provider()?, self.root_store()?, true)?))
     }
 
     fn client(
         &self,
         provider: Arc<CryptoProvider>,
-        authorities: Option<Arc<RootCertStore>>,
+        roots: Option<Arc<RootCertStore>>,
         checks_names: bool,
     ) -> Result<ClientConfig, TlsError> {
-        let authority = authorities
-            .map(|them| WebPkiServerVerifier::builder_with_provider(them, provider.clone()).build())
+        let webpki = roots
+            .map(|roots| WebPkiServerVerifier::builder_with_provider(roots, provider.clone()).build())
             .transpose()
-            .map_err(|error| self.no_authority(error))?;
+            .map_err(|error| self.invalid_ca(error))?;
         let algorithms = provider.signature_verification_algorithms;
         ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&self.versions())
             .map_err(|_| TlsError::Versions)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(PeerVerifier { authority, algorithms, checks_names }))
+            .with_custom_certificate_verifier(Arc::new(PeerVerifier { webpki, algorithms, checks_names }))
             .with_client_auth_cert(certificates(&self.certificate)?, self.private_key()?)
             .map_err(|error| self.unusable(error))
     }
@@ -115,21 +115,21 @@ impl Tls {
         TlsError::Unusable { certificate: self.certificate.clone(), key: self.key.clone(), source }
     }
 
-    fn no_authority(&self, source: VerifierBuilderError) -> TlsError {
-        TlsError::Authority { path: self.authority.clone().unwrap_or_default(), source }
+    fn invalid_ca(&self, source: VerifierBuilderError) -> TlsError {
+        TlsError::InvalidCa { path: self.ca.clone().unwrap_or_default(), source }
     }
 
     fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
         PrivateKeyDer::from_pem_file(&self.key).map_err(|error| unreadable(&self.key, "key", error))
     }
 
-    /// The authorities whose certificates count. `None` if no certificate is checked.
-    fn authorities(&self) -> Result<Option<Arc<RootCertStore>>, TlsError> {
+    /// Loads the trusted CA certificates. Returns `None` if verification is disabled.
+    fn root_store(&self) -> Result<Option<Arc<RootCertStore>>, TlsError> {
         if !self.verifies() {
             return Ok(None);
         }
         let mut store = RootCertStore::empty();
-        store.add_parsable_certificates(match &self.authority {
+        store.add_parsable_certificates(match &self.ca {
             Some(path) if path.is_dir() => in_directory(path)?,
             Some(path) => certificates(path)?,
             None => rustls_native_certs::load_native_certs().certs,
@@ -157,7 +157,7 @@ impl Tls {
     }
 }
 
-/// The cipher with this name in OpenSSL, if it is secure.
+/// Maps an OpenSSL cipher name to a cipher suite. Returns `None` for unsupported or insecure ciphers.
 fn cipher(name: &str) -> Option<CipherSuite> {
     Some(match name.trim() {
         "ECDHE-ECDSA-AES128-GCM-SHA256" => CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
@@ -185,16 +185,18 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     }
 }
 
-/// The names and addresses of the machines for which a certificate is valid.
+/// Returns the DNS names and IP addresses for which the certificate file is valid.
 ///
 /// # Errors
-/// If there is no certificate at that path.
-pub fn machines(certificate: &Path) -> Result<Vec<String>, TlsError> {
-    let owner = certificates(certificate)?.first().and_then(|certificate| Owner::of(certificate));
-    Ok(owner.map(|owner| owner.machines()).unwrap_or_default())
+///
+/// Fails if the file is unreadable or contains no certificate.
+pub fn subject_alt_names(certificate: &Path) -> Result<Vec<String>, TlsError> {
+    let owner =
+        certificates(certificate)?.first().and_then(|certificate| CertificateSubject::of(certificate));
+    Ok(owner.map(|owner| owner.alt_names()).unwrap_or_default())
 }
 
-/// The certificates in all files of a directory that have any.
+/// Loads all certificates in a directory, skipping files that contain none.
 fn in_directory(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let files =
         std::fs::read_dir(path).map_err(|error| unreadable(path, "certificate", pem::Error::Io(error)))?;

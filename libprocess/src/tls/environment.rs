@@ -1,4 +1,4 @@
-//! Reads the variables `LIBPROCESS_SSL_*`, which Apache Mesos has defined.
+//! Reads the `LIBPROCESS_SSL_*` environment variables defined by Apache Mesos.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -7,22 +7,25 @@ use super::Tls;
 use crate::variable::EnvironmentError;
 
 const PREFIX: &str = "LIBPROCESS_SSL_";
-/// The prefix of old versions.
+/// The legacy prefix.
 const OLD_PREFIX: &str = "SSL_";
 
-/// Settings that have another effect here than in Apache Mesos, or none, and why.
-const WITHOUT_EFFECT: [(&str, &str); 8] = [
+/// Apache Mesos settings that are ignored here, with the reason.
+const IGNORED_VARIABLES: [(&str, &str); 8] = [
     ("ENABLE_SSL_V3", "it is not secure"),
     ("ENABLE_TLS_V1_0", "it is not secure"),
     ("ENABLE_TLS_V1_1", "it is not secure"),
-    ("ECDH_CURVES", "the best curve that both sides have is used"),
+    ("ECDH_CURVES", "the best mutually supported curve is used"),
     ("VERIFICATION_DEPTH", "the length of a chain has a fixed limit"),
     ("VERIFY_DEPTH", "the length of a chain has a fixed limit"),
-    ("VERIFY_IPADD", "addresses in certificates always count"),
-    ("HOSTNAME_VALIDATION_SCHEME", "a certificate has to name the address, or a host that has it"),
+    ("VERIFY_IPADD", "IP addresses in certificates are always checked"),
+    (
+        "HOSTNAME_VALIDATION_SCHEME",
+        "a certificate must list the IP address, or a hostname that resolves to it",
+    ),
 ];
 
-/// The variables of TLS, by their names without the prefix.
+/// The TLS environment variables, keyed by name without the prefix.
 #[derive(Default)]
 pub(crate) struct Variables(BTreeMap<String, Variable>);
 
@@ -33,14 +36,14 @@ struct Variable {
 }
 
 impl Variables {
-    pub(crate) fn of_this_program() -> Variables {
+    pub(crate) fn from_process_env() -> Variables {
         let text = |os: std::ffi::OsString| os.to_string_lossy().into_owned();
         let mut variables = Variables::default();
         std::env::vars_os().for_each(|(name, value)| variables.add(&text(name), &text(value)));
         variables
     }
 
-    /// Keeps a variable if it is one of TLS.
+    /// Records a variable if it has a TLS prefix.
     pub(crate) fn add(&mut self, name: &str, value: &str) {
         let after = |prefix: &str| {
             let (start, rest) = name.split_at_checked(prefix.len())?;
@@ -63,7 +66,7 @@ impl Variables {
         self.0.get(short).map(|variable| variable.value.as_str()).filter(|value| !value.is_empty())
     }
 
-    /// A boolean, by the first of its names that is set.
+    /// Parses the first of `names` that is set as a boolean.
     fn switch(&self, names: &[&str]) -> Result<Option<bool>, EnvironmentError> {
         let Some(variable) = names.iter().find_map(|name| self.0.get(*name)) else { return Ok(None) };
         match variable.value.as_str() {
@@ -89,7 +92,7 @@ impl Variables {
         self.change(Tls::unverified(self.path("CERT_FILE")?, self.path("KEY_FILE")?)).map(Some)
     }
 
-    /// Changes the settings as the variables say. The certificate, its key and the authority stay if there are any.
+    /// Applies the variables to `tls`. An already configured certificate, key or CA is kept.
     fn change(&self, mut tls: Tls) -> Result<Tls, EnvironmentError> {
         let switches = [
             (&mut tls.verify, &["VERIFY_SERVER_CERT", "VERIFY_CERT"][..]),
@@ -103,15 +106,15 @@ impl Variables {
                 *setting = value;
             }
         }
-        if tls.authority.is_none() {
-            tls.authority = self.text("CA_FILE").or_else(|| self.text("CA_DIR")).map(PathBuf::from);
+        if tls.ca.is_none() {
+            tls.ca = self.text("CA_FILE").or_else(|| self.text("CA_DIR")).map(PathBuf::from);
         }
         if let Some(ciphers) = self.text("CIPHERS") {
             tls.ciphers = Some(ciphers.to_owned());
         }
-        for (name, why) in WITHOUT_EFFECT {
+        for (name, why) in IGNORED_VARIABLES {
             if let Some(variable) = self.0.get(name).filter(|it| !it.is_old && !is_default(&it.value)) {
-                tracing::warn!(variable = variable.name, why, "a variable has no effect");
+                tracing::warn!(variable = variable.name, why, "ignoring an environment variable");
             }
         }
         Ok(tls)
@@ -123,21 +126,24 @@ fn is_default(value: &str) -> bool {
 }
 
 impl Tls {
-    /// Reads the variables `LIBPROCESS_SSL_*` of this program. `None` unless `LIBPROCESS_SSL_ENABLED` is true. See
-    /// [`NodeBuilder::from_env`](crate::NodeBuilder::from_env).
+    /// Reads the `LIBPROCESS_SSL_*` environment variables. Returns `None` unless `LIBPROCESS_SSL_ENABLED` is
+    /// true. See [`NodeBuilder::from_env`](crate::NodeBuilder::from_env).
     ///
     /// # Errors
-    /// Names the invalid variable.
+    ///
+    /// Fails if a variable is invalid, or if the certificate or key variable is missing.
     pub fn from_env() -> Result<Option<Tls>, EnvironmentError> {
-        Variables::of_this_program().tls()
+        Variables::from_process_env().tls()
     }
 
-    /// Changes these settings as the variables say, except for the files that they name already.
+    /// Overrides these settings from the `LIBPROCESS_SSL_*` variables, except for files that are already
+    /// configured.
     ///
     /// # Errors
-    /// Names the invalid variable.
+    ///
+    /// Fails if a variable is invalid.
     pub fn with_env(self) -> Result<Tls, EnvironmentError> {
-        Variables::of_this_program().change(self)
+        Variables::from_process_env().change(self)
     }
 }
 
@@ -145,10 +151,10 @@ impl Tls {
 mod tests {
     use super::*;
 
-    fn tls(variables: &[(&str, &str)]) -> Result<Option<Tls>, String> {
+    fn tls(variables: &[(&str, &str)]) -> Result<Option<Tls>, EnvironmentError> {
         let mut all = Variables::default();
         variables.iter().for_each(|(name, value)| all.add(name, value));
-        all.tls().map_err(|error| error.to_string())
+        all.tls()
     }
 
     #[test]
@@ -166,8 +172,11 @@ mod tests {
     #[test]
     fn an_error_names_the_variable() {
         let enabled = ("LIBPROCESS_SSL_ENABLED", "true");
-        assert!(tls(&[enabled]).unwrap_err().starts_with("LIBPROCESS_SSL_CERT_FILE"));
+        assert!(tls(&[enabled]).unwrap_err().to_string().starts_with("LIBPROCESS_SSL_CERT_FILE"));
         let wrong = [("LIBPROCESS_SSL_ENABLED", "on")];
-        assert_eq!(tls(&wrong).unwrap_err(), "LIBPROCESS_SSL_ENABLED is `on`; it must be `true` or `false`");
+        assert_eq!(
+            tls(&wrong).unwrap_err().to_string(),
+            "LIBPROCESS_SSL_ENABLED is `on`; it must be `true` or `false`"
+        );
     }
 }

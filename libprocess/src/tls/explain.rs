@@ -1,21 +1,19 @@
-//! Says in plain words why a secure connection failed.
+//! User-facing explanations of TLS handshake failures.
 
 use std::io;
 
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
 
-const NO_CIPHER: &str = "the two sides have no cipher in common. The default ciphers of Apache Mesos are not secure any more: set \
-     LIBPROCESS_SSL_CIPHERS=ECDHE-RSA-AES128-GCM-SHA256:ECDHE-ECDSA-AES128-GCM-SHA256 there";
+const NO_CIPHER: &str = "no cipher in common with the peer. The default ciphers of Apache Mesos are insecure: set \
+     LIBPROCESS_SSL_CIPHERS=ECDHE-RSA-AES128-GCM-SHA256:ECDHE-ECDSA-AES128-GCM-SHA256 on the peer";
 
-/// Why a secure connection failed, and what helps.
+/// Returns a user-facing explanation of a TLS failure, with a remedy where one is known.
 pub fn explain(error: &io::Error) -> String {
-    let Some(cause) = of_tls(error) else {
+    let Some(cause) = tls_error(error) else {
         return match error.kind() {
-            io::ErrorKind::UnexpectedEof => {
-                "the other side closed the connection; it may not speak TLS".to_owned()
-            }
+            io::ErrorKind::UnexpectedEof => "the peer closed the connection; it may not speak TLS".to_owned(),
             io::ErrorKind::TimedOut => {
-                "the other side did not answer in time; it may not speak TLS".to_owned()
+                "the peer did not respond in time; it may be stalled, or not use TLS".to_owned()
             }
             _ => error.to_string(),
         };
@@ -34,45 +32,46 @@ pub fn explain(error: &io::Error) -> String {
             | PeerIncompatible::SupportedVersionsExtensionRequired,
         )
         | Error::AlertReceived(AlertDescription::ProtocolVersion) => {
-            "the two sides have no version of TLS in common; 1.2 and 1.3 are possible"
+            "no TLS version in common with the peer; 1.2 and 1.3 are supported"
         }
-        Error::InvalidMessage(_) => "the other side does not speak TLS",
-        Error::NoCertificatesPresented => "the other side has no certificate, and needs one here",
+        Error::InvalidMessage(_) => "the peer does not speak TLS",
+        Error::NoCertificatesPresented => "the peer presented no certificate, but one is required",
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
-            "the other side wants a certificate, and this one has none"
+            "the peer requires a client certificate, but none was presented"
         }
         Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
-            "the other side does not accept the authority of this side's certificate"
+            "the peer does not trust the CA of the local certificate"
         }
-        Error::AlertReceived(AlertDescription::CertificateExpired) => "this side's certificate has expired",
+        Error::AlertReceived(AlertDescription::CertificateExpired) => "the local certificate has expired",
         Error::AlertReceived(AlertDescription::BadCertificate | AlertDescription::CertificateUnknown) => {
-            "the other side does not accept this side's certificate"
+            "the peer rejected the local certificate"
         }
-        // Of another authority with the same name.
+        // A bad signature indicates a different CA with the same name.
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "the other side's certificate is of another authority"
+            "the peer's certificate is signed by an unknown CA"
         }
         Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
-            "the other side's certificate has expired"
+            "the peer's certificate has expired"
         }
         other => return other.to_string(),
     };
     text.to_owned()
 }
 
-/// Whether the error is one of TLS, and not of the connection.
-pub(crate) fn is_error_of_tls(error: &io::Error) -> bool {
-    of_tls(error).is_some()
+/// Returns whether `error` is a TLS error rather than a transport error.
+pub(crate) fn is_tls_error(error: &io::Error) -> bool {
+    tls_error(error).is_some()
 }
 
-/// The error of TLS behind an error of the connection.
-fn of_tls(error: &io::Error) -> Option<&Error> {
+/// Extracts the rustls error wrapped in an I/O error.
+fn tls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }
 
-/// Whether the other side seems to speak no TLS. It may close the connection, or wait for more.
+/// Returns whether the failure suggests a plaintext peer, which may close the connection or wait for more
+/// data.
 pub(super) fn is_without_tls(error: &io::Error) -> bool {
-    match of_tls(error) {
+    match tls_error(error) {
         Some(cause) => matches!(cause, Error::InvalidMessage(_)),
         None => {
             use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof};

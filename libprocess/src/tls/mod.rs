@@ -1,76 +1,69 @@
-//! TLS: the certificate of a node, and which certificates it accepts.
+//! TLS configuration: a node's certificate and the CAs it trusts.
 //!
-//! [`Tls`] is for [`NodeBuilder::tls`](crate::NodeBuilder::tls), or comes from the variables `LIBPROCESS_SSL_*`.
+//! Pass a [`Tls`] to [`NodeBuilder::tls`](crate::NodeBuilder::tls), or configure it with the
+//! `LIBPROCESS_SSL_*` environment variables.
 
 mod configuration;
 mod environment;
 mod explain;
-mod owner;
 mod secure;
+mod subject;
 mod verifier;
 
 use std::path::PathBuf;
 
-pub use configuration::{TlsError, machines};
+pub use configuration::{TlsError, subject_alt_names};
 pub(crate) use environment::Variables;
 pub use explain::explain;
-pub(crate) use explain::is_error_of_tls;
-pub(crate) use owner::Owner;
-pub(crate) use secure::Secure;
+pub(crate) use explain::is_tls_error;
+pub(crate) use secure::TlsContext;
+pub(crate) use subject::CertificateSubject;
 
-/// How a node uses TLS. All files are in PEM form, and are read again when they change.
+/// A node's TLS settings. All files are PEM-encoded and are reloaded when they change.
 ///
-/// The same certificate serves for connections in both directions.
+/// The same certificate is used as both server and client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tls {
-    /// The node's certificate, followed by those between it and its authority.
+    /// The certificate chain: the node's certificate, followed by any intermediates.
     pub certificate: PathBuf,
-    /// The key of the certificate.
+    /// The certificate's private key.
     pub key: PathBuf,
-    /// The authorities whose certificates are accepted: a file, or a directory of files. By default those that the system
-    /// trusts.
-    pub authority: Option<PathBuf>,
-    /// Accept only certificates of these authorities, and only from the machines that they name. A certificate that names
-    /// no machine is accepted from all of them: a driver may run anywhere.
+    /// The trusted CA certificates, as a file or a directory. Defaults to the system's trust store.
+    pub ca: Option<PathBuf>,
+    /// Verify that a peer's certificate is signed by a trusted CA and that its subject alternative names
+    /// match the peer's address. A certificate with no DNS or IP names is accepted from any address, because
+    /// a driver may run anywhere.
     pub verify: bool,
-    /// Accept only clients and nodes that have a certificate. Implies `verify`.
+    /// Require a client certificate (mutual TLS). Implies `verify`.
     pub require_client_certificate: bool,
-    /// Also accept connections without TLS, on the same port, and connect without it to nodes that have none.
+    /// Also accept plaintext connections on the same port, and fall back to plaintext for nodes without TLS.
     pub support_downgrade: bool,
-    /// The same, but only within this machine.
-    pub plain_on_this_machine: bool,
-    /// The ciphers of TLS 1.2, by their names in OpenSSL, separated by colons. By default all that are secure.
+    /// Like `support_downgrade`, but only for connections within this machine.
+    pub allow_local_plaintext: bool,
+    /// The TLS 1.2 cipher suites, as colon-separated OpenSSL names. Defaults to all secure suites.
     pub ciphers: Option<String>,
-    /// Whether TLS 1.2 is possible.
+    /// Whether TLS 1.2 is enabled.
     pub tls_1_2: bool,
-    /// Whether TLS 1.3 is possible.
+    /// Whether TLS 1.3 is enabled.
     pub tls_1_3: bool,
 }
 
 impl Tls {
-    /// TLS with this certificate. Others need one of this authority.
-    pub fn new(
-        certificate: impl Into<PathBuf>,
-        key: impl Into<PathBuf>,
-        authority: impl Into<PathBuf>,
-    ) -> Tls {
-        Tls {
-            authority: Some(authority.into()),
-            verify: true,
-            ..Tls::unverified(certificate.into(), key.into())
-        }
+    /// Creates settings that present `certificate` and verify peer certificates against the CAs in `ca`.
+    pub fn new(certificate: impl Into<PathBuf>, key: impl Into<PathBuf>, ca: impl Into<PathBuf>) -> Tls {
+        Tls { ca: Some(ca.into()), verify: true, ..Tls::unverified(certificate.into(), key.into()) }
     }
 
-    /// TLS that checks no certificates, as Apache Mesos does by default.
+    /// Creates settings without certificate verification, which is Apache Mesos's default.
     fn unverified(certificate: PathBuf, key: PathBuf) -> Tls {
         Tls {
             certificate,
             key,
-            authority: None,
+            ca: None,
             verify: false,
             require_client_certificate: false,
             support_downgrade: false,
-            plain_on_this_machine: false,
+            allow_local_plaintext: false,
             ciphers: None,
             tls_1_2: true,
             tls_1_3: true,

@@ -1,4 +1,4 @@
-//! What a certificate says about its owner.
+//! The subject of an X.509 certificate, and verification of its names against a peer's address.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -9,26 +9,28 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use x509_parser::extensions::GeneralName;
 
-/// How many host names of a certificate are looked up at the same time. All machines of a cluster may share one certificate.
-const LOOKUPS: usize = 32;
+/// Maximum concurrent DNS lookups per certificate. All machines of a cluster may share one certificate with
+/// many names.
+const CONCURRENT_LOOKUPS: usize = 32;
 
-/// How long a machine keeps the name by which it was found. After a failover all agents link at once, and name servers may fail.
-const FOUND_FOR: Duration = Duration::from_secs(24 * 3600);
-/// The most machines that are remembered.
-const MAX_FOUND: usize = 1 << 17;
+/// How long a resolved hostname is cached. After a failover all agents link at once, which can overload DNS
+/// servers.
+const CACHE_TTL: Duration = Duration::from_secs(24 * 3600);
+/// Maximum number of cached addresses.
+const CACHE_CAPACITY: usize = 1 << 17;
 
-/// The names by which machines were found, of all that their certificates have.
+/// For each peer address, the certificate hostname that resolved to it.
 #[derive(Default)]
-pub(super) struct Found(Mutex<HashMap<IpAddr, (String, Instant)>>);
+pub(super) struct HostnameCache(Mutex<HashMap<IpAddr, (String, Instant)>>);
 
-impl Found {
+impl HostnameCache {
     fn add(&self, ip: IpAddr, host: String) {
         let (mut all, now) = (self.0.lock(), Instant::now());
-        if all.len() >= MAX_FOUND {
+        if all.len() >= CACHE_CAPACITY {
             all.retain(|_, (_, until)| *until > now);
         }
-        if all.len() < MAX_FOUND || all.contains_key(&ip) {
-            all.insert(ip, (host, now + FOUND_FOR));
+        if all.len() < CACHE_CAPACITY || all.contains_key(&ip) {
+            all.insert(ip, (host, now + CACHE_TTL));
         }
     }
 
@@ -38,25 +40,27 @@ impl Found {
     }
 }
 
-/// The owner of a certificate.
+/// The names and expiry time of a certificate.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Owner {
-    /// The common name; without one, the first host name.
+pub(crate) struct CertificateSubject {
+    /// The common name, or else the first DNS name.
     pub(crate) name: Option<String>,
     hosts: Vec<String>,
     addresses: Vec<IpAddr>,
-    /// Seconds since 1970.
+    /// The `notAfter` time, in seconds since the Unix epoch.
     pub(super) expires_at: i64,
 }
 
-impl Owner {
-    /// Reads a certificate. `None` if it is malformed.
-    pub(crate) fn of(certificate: &[u8]) -> Option<Owner> {
+impl CertificateSubject {
+    /// Parses a DER-encoded certificate. Returns `None` if it is malformed.
+    pub(crate) fn of(certificate: &[u8]) -> Option<CertificateSubject> {
         let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
         let common_name = certificate.subject().iter_common_name().next();
         let common_name = common_name.and_then(|name| name.as_str().ok()).filter(|name| !name.is_empty());
-        let mut owner =
-            Owner { expires_at: certificate.validity().not_after.timestamp(), ..Owner::default() };
+        let mut owner = CertificateSubject {
+            expires_at: certificate.validity().not_after.timestamp(),
+            ..CertificateSubject::default()
+        };
         let names = certificate.subject_alternative_name().ok()?;
         for name in names.iter().flat_map(|names| &names.value.general_names) {
             match name {
@@ -69,14 +73,14 @@ impl Owner {
         Some(owner)
     }
 
-    /// Whether the certificate is valid for a machine with this address: it names the address, or a host that has it, or no
-    /// machine at all.
-    pub(super) async fn is_at(&self, ip: IpAddr, found: &Found) -> bool {
+    /// Returns whether the certificate is valid for `ip`: it lists the address, lists a hostname that
+    /// resolves to it, or lists no DNS or IP names at all.
+    pub(super) async fn matches_address(&self, ip: IpAddr, found: &HostnameCache) -> bool {
         let is_driver = self.addresses.is_empty() && self.hosts.is_empty();
         if is_driver || self.addresses.contains(&ip) || found.is_one_of(ip, &self.hosts) {
             return true;
         }
-        for hosts in self.hosts.chunks(LOOKUPS) {
+        for hosts in self.hosts.chunks(CONCURRENT_LOOKUPS) {
             let mut lookups = JoinSet::new();
             for host in hosts {
                 lookups.spawn(has_address(host.clone(), ip));
@@ -91,13 +95,13 @@ impl Owner {
         false
     }
 
-    /// The names and addresses of the machines that the certificate is for.
-    pub(super) fn machines(&self) -> Vec<String> {
+    /// Returns the DNS names and IP addresses among the subject alternative names.
+    pub(super) fn alt_names(&self) -> Vec<String> {
         self.hosts.iter().cloned().chain(self.addresses.iter().map(IpAddr::to_string)).collect()
     }
 }
 
-/// The host, if it has this address.
+/// Returns `host` if it resolves to `ip`.
 async fn has_address(host: String, ip: IpAddr) -> Option<String> {
     let mut addresses = tokio::net::lookup_host((host.as_str(), 0)).await.ok()?;
     let is_there = addresses.any(|address| address.ip().to_canonical() == ip);
@@ -117,34 +121,35 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_certificate_is_valid_where_it_says() {
+    async fn certificate_matches_only_its_listed_addresses() {
         let owner = |machines: &[&str]| {
             let machines: Vec<String> = machines.iter().map(|&machine| machine.to_owned()).collect();
             let certificate = CertificateParams::new(machines).unwrap();
-            Owner::of(certificate.self_signed(&KeyPair::generate().unwrap()).unwrap().der()).unwrap()
+            CertificateSubject::of(certificate.self_signed(&KeyPair::generate().unwrap()).unwrap().der())
+                .unwrap()
         };
         let (here, elsewhere) = (IpAddr::from([127, 0, 0, 1]), IpAddr::from([10, 0, 0, 1]));
-        let found = Found::default();
+        let found = HostnameCache::default();
         for (machines, valid) in [
             (&["127.0.0.1"][..], [true, false]),
             (&["10.0.0.1", "::1"], [false, true]),
-            // Looked up.
+            // Resolved through DNS.
             (&["localhost"], [true, false]),
-            // A driver's.
+            // A driver's certificate lists no names.
             (&[], [true, true]),
         ] {
             let owner = owner(machines);
             assert_eq!(
-                [owner.is_at(here, &found).await, owner.is_at(elsewhere, &found).await],
+                [owner.matches_address(here, &found).await, owner.matches_address(elsewhere, &found).await],
                 valid,
                 "{machines:?}"
             );
-            assert_eq!(owner.machines().len(), machines.len());
+            assert_eq!(owner.alt_names().len(), machines.len());
         }
-        // Once found, a machine needs no name server.
+        // A cached name needs no DNS lookup.
         let agent = owner(&["agent.invalid"]);
-        assert!(!agent.is_at(elsewhere, &found).await);
+        assert!(!agent.matches_address(elsewhere, &found).await);
         found.add(elsewhere, "agent.invalid".to_owned());
-        assert!(agent.is_at(elsewhere, &found).await && !agent.is_at(here, &found).await);
+        assert!(agent.matches_address(elsewhere, &found).await && !agent.matches_address(here, &found).await);
     }
 }

@@ -13,10 +13,10 @@ use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error, Signa
 #[derive(Debug)]
 pub(super) struct PeerVerifier {
     /// `None` if every certificate is accepted.
-    pub(super) authority: Option<Arc<WebPkiServerVerifier>>,
+    pub(super) webpki: Option<Arc<WebPkiServerVerifier>>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
-    /// Whether the certificate must have the name by which the server is called. Nodes call each other by address, and
-    /// check it after the handshake.
+    /// Whether to verify the server name. Nodes connect by IP address and verify it after the handshake
+    /// instead.
     pub(super) checks_names: bool,
 }
 
@@ -29,9 +29,9 @@ impl ServerCertVerifier for PeerVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(authority) = &self.authority else { return Ok(ServerCertVerified::assertion()) };
-        match authority.verify_server_cert(certificate, intermediates, name, ocsp, now) {
-            // The name is checked last, so all else is right.
+        let Some(webpki) = &self.webpki else { return Ok(ServerCertVerified::assertion()) };
+        match webpki.verify_server_cert(certificate, intermediates, name, ocsp, now) {
+            // The name is checked last, so all other checks have passed.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) if !self.checks_names => Ok(ServerCertVerified::assertion()),

@@ -9,23 +9,23 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::connection::Ended;
-use super::outbox::{Outbox, Refused};
+use super::connection::CloseReason;
+use super::outbox::Outbox;
 use super::write_all;
 use crate::socket::Socket;
 use crate::tcp_options::tolerate_outages;
-use crate::upid::{Address, Upid};
+use crate::undeliverable::{Header, Undeliverable};
+use crate::upid::Upid;
 
 const TICK: Duration = Duration::from_secs(1);
-/// How long an idle connection stays open if no link keeps it.
+/// Idle timeout, in ticks, for a connection that no link keeps open.
 const IDLE_TICKS: u32 = 5;
 
-/// The answer of a node that accepts this node's messages only over links.
+/// The response prefix from a node that accepts this node's messages only over links.
 const UPGRADE: &[u8] = b"HTTP/1.1 426 ";
 
 /// A connection to a node that speaks Apache's wire protocol.
 pub(crate) struct ApacheConnection {
-    address: Address,
     /// The peer's IP address, or a loopback address if the peer is on this machine.
     pub(crate) ip: IpAddr,
     outbox: Outbox<()>,
@@ -53,29 +53,30 @@ fn append_request(out: &mut Vec<u8>, from: &Upid, to: &Upid, name: &str, body: &
     out.extend_from_slice(b"\r\n0\r\n\r\n");
 }
 
-/// Whether a text can be part of a request line or header without ending it.
+/// Returns whether `text` can be embedded in a request line or header without allowing injection.
 fn is_safe(text: &str) -> bool {
     !text.bytes().any(|byte| byte.is_ascii_control() || byte == b' ')
 }
 
 impl ApacheConnection {
-    pub(crate) fn new(address: Address, ip: IpAddr, persistent: bool) -> Arc<ApacheConnection> {
+    pub(crate) fn new(ip: IpAddr, persistent: bool) -> Arc<ApacheConnection> {
         let persistent = AtomicBool::new(persistent);
-        Arc::new(ApacheConnection { address, ip, outbox: Outbox::new(()), persistent })
+        Arc::new(ApacheConnection { ip, outbox: Outbox::new(()), persistent })
     }
 
-    /// Queues a message. False if the connection is ending and a new one is needed.
-    pub(crate) fn send(&self, from: &Upid, to: &Upid, name: &str, body: &[u8]) -> bool {
+    /// Queues a message. Fails with `Unreachable` if the connection is closing and a new one is needed.
+    pub(crate) fn send(
+        &self,
+        Header { from, to, name }: Header<'_>,
+        body: &[u8],
+    ) -> Result<(), Undeliverable> {
         if !is_safe(to.id()) || !is_safe(from.id()) || !is_safe(name) {
-            tracing::warn!(%to, message = name, "ids and names with spaces or control characters cannot be sent over HTTP; dropped");
-            return true;
+            return Err(Undeliverable::Unencodable);
         }
-        let sent = self.outbox.append(body.len() + 512, |out, ()| append_request(out, from, to, name, body));
-        // The outbox counts messages that it drops. They are logged once a second.
-        sent != Err(Refused::Closed)
+        Ok(self.outbox.append(body.len() + 512, |out, ()| append_request(out, from, to, name, body))?)
     }
 
-    /// Keeps the connection open for a link. False if it is ending and a new one is needed.
+    /// Keeps the connection open for a link. Returns false if it is closing and a new one is needed.
     pub(crate) fn persist(&self) -> bool {
         self.persistent.store(true, Ordering::Release);
         self.outbox.append(0, |_, ()| ()).is_ok()
@@ -85,19 +86,19 @@ impl ApacheConnection {
         self.outbox.finish();
     }
 
-    /// Serves the connection until it ends.
-    pub(crate) async fn run(&self, stream: Socket) -> Ended {
+    /// Serves the connection until it closes.
+    pub(crate) async fn run(&self, stream: Socket) -> CloseReason {
         tolerate_outages(stream.tcp());
         let (mut read, mut write) = tokio::io::split(stream);
         let reader = async {
             let mut answers = vec![0; 16 << 10];
             loop {
                 match read.read(&mut answers).await {
-                    Ok(0) => return Ended::ByPeer,
-                    // Only the first answer can be this one, and it comes alone.
-                    Ok(n) if answers[..n].starts_with(UPGRADE) => return Ended::MakesLinks,
+                    Ok(0) => return CloseReason::ByPeer,
+                    // A 426 can only be the first response, and it arrives on its own.
+                    Ok(n) if answers[..n].starts_with(UPGRADE) => return CloseReason::MakesLinks,
                     Ok(_) => {}
-                    Err(error) => return Ended::Broken(error),
+                    Err(error) => return CloseReason::Broken(error),
                 }
             }
         };
@@ -105,14 +106,14 @@ impl ApacheConnection {
             let mut written = Vec::new();
             while let Some(next) = self.outbox.take(written).await {
                 if let Err(error) = write_all(&mut write, &next).await {
-                    return Ended::Broken(error);
+                    return CloseReason::Broken(error);
                 }
                 written = next;
             }
-            // Gives the peer time to read. Closing a connection with unread answers would reset it.
+            // Give the peer time to read. Closing with unread responses would reset the connection.
             let _ = write.shutdown().await;
             tokio::time::sleep(TICK).await;
-            Ended::ByUs
+            CloseReason::ByUs
         };
         let ticker = async {
             let mut ticks = interval(TICK);
@@ -120,18 +121,14 @@ impl ApacheConnection {
             let (mut idle, mut ending) = (0, 0);
             loop {
                 ticks.tick().await;
-                // A peer that does not read must not keep an ending connection open.
-                ending += u32::from(self.outbox.is_ending());
+                // A peer that does not read must not keep a closing connection open.
+                ending += u32::from(self.outbox.is_closing());
                 if ending > IDLE_TICKS {
-                    return Ended::ByUs;
+                    return CloseReason::ByUs;
                 }
                 idle = if self.outbox.was_used() { 0 } else { idle + 1 };
                 if idle >= IDLE_TICKS && !self.persistent.load(Ordering::Acquire) {
                     self.outbox.finish_if_unused();
-                }
-                let n_dropped = self.outbox.take_dropped();
-                if n_dropped > 0 {
-                    tracing::warn!(peer = %self.address, n_dropped, "the peer does not read; messages dropped");
                 }
             }
         };

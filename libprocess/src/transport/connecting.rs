@@ -1,4 +1,4 @@
-//! Connects to a peer: with a link if the peer makes links, otherwise with Apache's wire protocol.
+//! Connects to a peer, over a link if it supports links and otherwise with Apache's wire protocol.
 
 use std::io::ErrorKind;
 use std::net::IpAddr;
@@ -7,25 +7,25 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::TcpTransport;
-use super::connection::{Connection, Ended};
+use super::connection::{CloseReason, Connection};
 use super::dial::dial;
 use super::handshake::{self, ConnectError, Refusal};
 use super::peer::Peer;
 use crate::links::Loss;
 use crate::quoted::quoted;
-use crate::socket::Socket;
-use crate::socket::client_ip;
+use crate::socket::{Socket, client_ip};
 use crate::upid::Address;
 
-/// How long a peer that answered in HTTP is treated as one of Apache's.
-pub(super) const APACHE_FOR: Duration = Duration::from_secs(600);
-/// The same for a peer that did not answer or closed the connection.
-const FOREIGN_FOR: Duration = Duration::from_secs(10);
+/// How long a peer that responded in plain HTTP is treated as an Apache libprocess node.
+pub(super) const APACHE_TTL: Duration = Duration::from_secs(600);
+/// Like `APACHE_TTL`, for a peer that did not respond or closed the connection.
+const FOREIGN_TTL: Duration = Duration::from_secs(10);
 
 impl TcpTransport {
-    /// Checks whether a message over Apache's wire protocol may claim a sender at `address`. It may not if that node
-    /// makes links. Such a node sends its messages over links, so no other program can send in its name or receive
-    /// its answers. An address that answers but makes no links is remembered as one of Apache's.
+    /// Checks whether a message in Apache's wire protocol may claim a sender at `address`. The claim is
+    /// rejected if that node supports links: such a node always uses them, so no other program can spoof it
+    /// or receive its replies. An address that responds but does not support links is cached as an Apache
+    /// node.
     pub(super) async fn admit_claim(&self, address: Address, client_ip: IpAddr) -> Result<(), Refusal> {
         let is_linked = || self.peers.read().known.get(&address).is_some_and(|peer| peer.is_linked());
         if address == self.own || is_linked() {
@@ -34,24 +34,24 @@ impl TcpTransport {
         if self.apache.contains(address) {
             return Ok(());
         }
-        let _question = self.proofs.question(client_ip)?;
+        let _permit = self.proofs.acquire_challenge_permit(client_ip)?;
         let makes_links = handshake::makes_links(address, self.secure.as_deref()).await;
         if matches!(makes_links, Ok(true)) || is_linked() {
             return Err(Refusal::makes_links(address));
         }
-        // Not remembered if it does not answer, because a node may be about to start there.
+        // Do not cache an unresponsive address, because a node may be about to start there.
         if makes_links.is_ok() {
-            self.apache.add(address, APACHE_FOR);
+            self.apache.add(address, APACHE_TTL);
         }
         Ok(())
     }
 
-    /// Starts an attempt to connect, after `delay`.
+    /// Starts a connection attempt after `delay`.
     pub(super) fn start_connecting(&self, peer: &Arc<Peer>, attempt: u64, delay: Duration) {
         let Some(me) = self.me.upgrade() else { return };
         let peer = peer.clone();
         let next = self.next_arbiter.fetch_add(1, Ordering::Relaxed);
-        self.runtime.arbiter(next).spawn(async move {
+        self.runtime.arbiter(self.runtime.responsive_worker(next)).spawn(async move {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
@@ -85,20 +85,20 @@ impl TcpTransport {
             Some(ConnectError::Unreachable(_)) => {}
             Some(ConnectError::Http(_)) => {
                 peer.set_not_native();
-                self.apache.add(address, APACHE_FOR);
+                self.apache.add(address, APACHE_TTL);
             }
             Some(ConnectError::Foreign(_)) if peer.is_native() => {}
-            Some(ConnectError::Foreign(_)) => self.apache.add(address, FOREIGN_FOR),
+            Some(ConnectError::Foreign(_)) => self.apache.add(address, FOREIGN_TTL),
             Some(ConnectError::Refused(why)) => {
-                tracing::error!(peer = %address, own = %self.own, why = %quoted(why), "the peer refuses the link");
+                tracing::error!(peer = %address, own = %self.own, why = %quoted(why), "the peer refused the link");
             }
             Some(ConnectError::Insecure(why)) => {
-                tracing::warn!(peer = %address, why, "no secure connection");
+                tracing::warn!(peer = %address, why, "TLS handshake failed");
             }
             Some(ConnectError::Greeting(error)) => {
                 peer.set_not_native();
                 tracing::warn!(peer = %address, %error, "no link; using Apache's wire protocol");
-                self.apache.add(address, APACHE_FOR);
+                self.apache.add(address, APACHE_TTL);
             }
             None => {}
         }
@@ -117,6 +117,7 @@ impl TcpTransport {
         };
         if let Some(n_dropped) = peer.failed(attempt, self.own) {
             tracing::debug!(peer = %address, %error, n_dropped, "could not connect; queued messages dropped");
+            self.node().inspect(|node| node.undeliverable_to_node(address, n_dropped, &error));
             let is_refused = matches!(&error, ConnectError::Unreachable(why) if why.kind() == ErrorKind::ConnectionRefused);
             self.lost(address, if is_refused { Loss::Node } else { Loss::Connection });
         }
@@ -127,8 +128,8 @@ impl TcpTransport {
         let Some(connection) = peer.connected_apache(attempt, ip) else { return };
         tracing::debug!(peer = %peer.address, "connected with Apache's wire protocol");
         let why = connection.run(stream).await;
-        tracing::debug!(peer = %peer.address, %why, "the connection has ended");
-        if matches!(why, Ended::MakesLinks) {
+        tracing::debug!(peer = %peer.address, %why, "the connection closed");
+        if matches!(why, CloseReason::MakesLinks) {
             self.apache.remove(peer.address);
         }
         if peer.lost_apache(&connection) {

@@ -14,26 +14,34 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::frame::{self, Frame, FrameError, Name, ReceivedNames, SentNames};
-use super::handshake::Opened;
-use super::outbox::{Outbox, Refused};
-use super::pace::{Due, Pace, Pulse, SILENCE_LIMIT, SILENT_TICKS, TICK, Traffic};
-use super::reading::{Found, read_more};
+use super::frame::{self, EXTENSION, Extension, Frame, FrameError, Name, ReceivedNames, SentNames};
+use super::handshake::Handshake;
+use super::keepalive::{KeepaliveAction, KeepaliveConfig, KeepaliveState, SILENT_TICKS, TICK, Traffic};
+use super::order::{Epoch, next_epoch};
+use super::outbox::Outbox;
+use super::peer::Peer;
+use super::reading::{ReadOutcome, read_more};
 use super::{TcpTransport, write_all, yield_to_worker};
 use crate::budget::{BODIES, Holder, STEP, Share};
 use crate::event::{Event, WireMessage};
+use crate::exit::ExitReason;
+use crate::host::worker;
+use crate::links::SILENCE_LIMIT;
 use crate::node::NodeInner;
-use crate::socket::Socket;
-use crate::socket::client_ip;
+use crate::socket::{Socket, client_ip};
 use crate::tcp_options::LinkRetransmission;
+use crate::trace::TraceContext;
+use crate::undeliverable::{Header, Undeliverable};
 use crate::unhandled::Unhandled;
 use crate::upid::{Address, NOWHERE, Upid};
 
 /// Ticks before a replaced connection is closed.
 const RETIRED_TICKS: u32 = 4;
+/// How long an `ask` waits after its receiver's exit, if the reply may be arriving over another link.
+const REPLY_GRACE: Duration = Duration::from_secs(1);
 /// Bodies up to this size are copied, so that a process that keeps one does not keep the whole read buffer.
 const COPIED: usize = 256;
-/// So are all bodies from a read up to this size, because other links fill the rest of that buffer.
+/// Bodies from a read of up to this size are also copied, because other links share the rest of that buffer.
 const SHORT_READ: usize = 16 << 10;
 
 /// One end of a link.
@@ -45,34 +53,34 @@ pub(crate) struct Connection {
     pub(crate) incarnation: u64,
     /// Whether the peer opened the connection.
     pub(crate) accepted: bool,
-    pace: Pace,
+    pace: KeepaliveConfig,
     outbox: Outbox<SentNames>,
     ended: Notify,
-    /// Replaced by another connection, and closed after a while.
+    /// Whether the connection was superseded and will be closed shortly.
     retired: AtomicBool,
-    /// The ids of this node's processes whose end must be reported to the peer.
+    /// The IDs of local processes whose exit must be reported to the peer.
     watched: Mutex<BTreeSet<Box<str>>>,
-    /// The memory of an incomplete frame.
+    /// The budget share of a partially received frame.
     half_read: Mutex<Share>,
 }
 
 impl Holder for Connection {
-    fn give_back(&self) {
+    fn evict(&self) {
         self.half_read.lock().keep(0);
         self.close();
     }
 }
 
-/// Why a link ended.
+/// The reason that a connection closed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Ended {
+pub(crate) enum CloseReason {
     #[error("the peer closed the connection")]
     ByPeer,
     #[error("this side closed the connection")]
     ByUs,
-    #[error("nothing came from the peer for {} s", .0.as_secs())]
+    #[error("no data received from the peer for {} s", .0.as_secs())]
     Silent(Duration),
-    #[error("the connection broke: {0}")]
+    #[error("the connection failed: {0}")]
     Broken(#[from] std::io::Error),
     #[error("the peer sent {0}")]
     Garbage(#[from] FrameError),
@@ -81,7 +89,7 @@ pub(crate) enum Ended {
 }
 
 impl Connection {
-    pub(crate) fn new(address: Address, opened: &Opened, accepted: bool) -> Arc<Connection> {
+    pub(crate) fn new(address: Address, opened: &Handshake, accepted: bool) -> Arc<Connection> {
         Arc::new(Connection {
             address,
             advertised: opened.greeting.address,
@@ -96,30 +104,46 @@ impl Connection {
         })
     }
 
-    /// Queues a message.
-    pub(crate) fn send(&self, own: Address, from: &Upid, to: &Upid, name: &str, body: &[u8]) {
-        let address = (from.address() != own).then(|| from.address());
-        let sent = self.outbox.append(body.len() + 64, |out, sent_names| {
-            sent_names.append_message(out, to.id(), (from.id(), address), name, body)
-        });
-        match sent {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::error!(%to, message = name, %error, "message dropped"),
-            // The outbox counts messages that it drops. They are logged once a second.
-            Err(Refused::Full) => {}
-            Err(Refused::Closed) => tracing::debug!(%to, message = name, "the connection is lost; dropped"),
-        }
+    /// Marks the start of this link's use for sending. See `order`.
+    pub(crate) fn begin_epoch(&self) {
+        let _ =
+            self.outbox.append(40, |out, _| Extension::BeginEpoch(self.address, next_epoch()).append(out));
     }
 
-    /// Asks the peer to report the end of its process `id`.
+    /// Queues a message.
+    pub(crate) fn send(
+        &self,
+        own: Address,
+        Header { from, to, name }: Header<'_>,
+        body: &[u8],
+        trace: Option<TraceContext>,
+    ) -> Result<(), Undeliverable> {
+        let address = (from.address() != own).then(|| from.address());
+        let sent = self.outbox.append(body.len() + 64, |out, sent_names| {
+            let start = out.len();
+            trace.inspect(|trace| Extension::Trace(trace.trace_id, trace.span_id).append(out));
+            sent_names
+                .append_message(out, to.id(), (from.id(), address), name, body)
+                .inspect_err(|_| out.truncate(start))
+        });
+        sent?.map_err(|_| Undeliverable::Unencodable)
+    }
+
+    /// Asks the peer to report when its process `id` exits.
     pub(crate) fn link(&self, id: &str) {
         let _ = self.outbox.append(id.len() + 16, |out, _| frame::append(&Frame::Link(id), out));
     }
 
-    /// Tells the peer that the process `id` of this node has ended.
-    pub(crate) fn exited(&self, id: &str) {
+    /// Tells the peer that the local process `id` has exited.
+    pub(crate) fn exited(&self, id: &str, reason: &ExitReason) {
         if self.watched.lock().remove(id) {
-            let _ = self.outbox.append(id.len() + 16, |out, _| frame::append(&Frame::Exited(id), out));
+            let mut encoded = Vec::new();
+            // Without a reason, the peer reports an unknown one.
+            let _ = crate::codec::encode(&reason.truncated(), &mut encoded);
+            let _ = self.outbox.append(id.len() + encoded.len() + 48, |out, _| {
+                Extension::ExitReason(&encoded).append(out);
+                frame::append(&Frame::Exited(id), out);
+            });
         }
     }
 
@@ -127,18 +151,19 @@ impl Connection {
         !self.outbox.is_closed()
     }
 
-    /// Sends what is queued, then closes.
+    /// Closes the connection gracefully, after flushing the queue.
     pub(crate) fn finish(&self) {
         self.outbox.finish();
     }
 
-    /// Closes the connection after a while. If it ended at once, the peer could take this node for lost, because it
-    /// may not know the new connection yet.
+    /// Closes the connection after a grace period. The peer may not know the replacement connection yet, and
+    /// would treat an immediate close as the loss of this node.
     pub(crate) fn retire(&self) {
+        let _ = self.outbox.append(32, |out, _| Extension::EndEpoch.append(out));
         self.retired.store(true, Ordering::Relaxed);
     }
 
-    /// Closes at once.
+    /// Closes the connection immediately.
     pub(crate) fn close(&self) {
         self.outbox.close();
         self.ended.notify_one();
@@ -148,8 +173,7 @@ impl Connection {
         std::mem::take(&mut *self.watched.lock())
     }
 
-    /// Counts the memory of an incomplete frame. If all incomplete frames together take too much, closes the
-    /// connections that have waited the longest.
+    /// Charges a partial frame to the shared budget. If the budget is exceeded, evicts its oldest holders.
     fn count_half_read(self: &Arc<Self>, bytes: usize) {
         let holder = || {
             let weak = Arc::downgrade(self);
@@ -162,16 +186,17 @@ impl Connection {
         }
     }
 
-    /// Serves the connection until it ends. `arrived` are bytes that were already read.
+    /// Serves the connection until it closes. `arrived` holds bytes that were already read.
     pub(crate) async fn run(
         self: &Arc<Self>,
         transport: &Arc<TcpTransport>,
+        peer: &Arc<Peer>,
         stream: Socket,
         arrived: BytesMut,
-    ) -> Ended {
+    ) -> CloseReason {
         let unhandled = Unhandled::of(stream.tcp());
         let peer_ip = client_ip(stream.tcp()).unwrap_or(self.address.ip());
-        let heard = Heard::default();
+        let activity = ReadActivity::default();
         let retransmission = LinkRetransmission::new(stream.tcp(), SILENCE_LIMIT);
         let (mut read, mut write) = tokio::io::split(stream);
         let mut receiver = Receiver {
@@ -180,6 +205,12 @@ impl Connection {
             peer_ip,
             names: ReceivedNames::default(),
             unhandled,
+            peer: peer.clone(),
+            epoch: None,
+            next_epoch: None,
+            unread: Bytes::new(),
+            exit_reason: None,
+            trace: None,
         };
         let reader = async {
             let mut bytes = arrived;
@@ -187,8 +218,20 @@ impl Connection {
             loop {
                 match receiver.receive(&mut bytes) {
                     Ok(false) if bytes.is_empty() => {}
-                    Ok(_) => heard.message.store(true, Ordering::Relaxed),
-                    Err(error) => return Ended::from(error),
+                    Ok(_) => activity.message.store(true, Ordering::Relaxed),
+                    Err(error) => return CloseReason::from(error),
+                }
+                if let Some(epoch) = receiver.next_epoch.take() {
+                    receiver.epoch = None;
+                    activity.paused.store(true, Ordering::Relaxed);
+                    epoch.begin().await;
+                    // The previous link may have been served by another thread.
+                    worker::flush_inbox();
+                    activity.paused.store(false, Ordering::Relaxed);
+                    receiver.epoch = Some(epoch);
+                    // A peer could send nothing but new epochs.
+                    yield_to_worker().await;
+                    continue;
                 }
                 if counted || bytes.len() >= STEP {
                     counted = bytes.len() >= STEP;
@@ -196,18 +239,21 @@ impl Connection {
                 }
                 if receiver.unhandled.is_full() {
                     tracing::debug!(peer = %self.address, "too many unhandled messages; reading is paused");
-                    heard.paused.store(true, Ordering::Relaxed);
+                    activity.paused.store(true, Ordering::Relaxed);
+                    receiver.record_progress(true);
                     receiver.unhandled.wait_for_room().await;
-                    heard.bytes.store(true, Ordering::Relaxed);
-                    heard.paused.store(false, Ordering::Relaxed);
+                    receiver.record_progress(false);
+                    activity.bytes.store(true, Ordering::Relaxed);
+                    activity.paused.store(false, Ordering::Relaxed);
                 }
                 let found = match read_more(&mut read, &mut bytes).await {
-                    Ok(Found::End) => return Ended::ByPeer,
+                    Ok(ReadOutcome::Eof) => return CloseReason::ByPeer,
                     Ok(found) => found,
-                    Err(error) => return Ended::Broken(error),
+                    Err(error) => return CloseReason::Broken(error),
                 };
-                heard.bytes.store(true, Ordering::Relaxed);
-                if found == Found::Much {
+                activity.bytes.store(true, Ordering::Relaxed);
+                receiver.record_progress(false);
+                if found == ReadOutcome::Much {
                     yield_to_worker().await;
                 }
             }
@@ -216,20 +262,21 @@ impl Connection {
             let mut written = Vec::new();
             while let Some(next) = self.outbox.take(written).await {
                 if let Err(error) = write_all(&mut write, &next).await {
-                    // The last messages of a peer that has exited may be unread. The reader ends the link after them.
+                    // The peer may have exited with its last messages still unread. Let the reader deliver
+                    // them and close the link.
                     sleep(TICK).await;
-                    return Ended::Broken(error);
+                    return CloseReason::Broken(error);
                 }
                 written = next;
             }
-            // The peer reads to the end and closes its side, which the reader notices.
+            // The peer reads to EOF and closes its side, which the reader detects.
             let _ = write.shutdown().await;
             sleep(TICK * 2).await;
-            Ended::ByUs
+            CloseReason::ByUs
         };
         let ended = async {
             self.ended.notified().await;
-            Ended::ByUs
+            CloseReason::ByUs
         };
         // Polled in this order, so that received bytes are noticed before silence.
         let why = tokio::select! {
@@ -237,63 +284,64 @@ impl Connection {
             why = reader => why,
             why = writer => why,
             why = ended => why,
-            why = self.keep_alive(transport, &heard, &retransmission) => why,
+            why = self.keep_alive(transport, &activity, &retransmission) => why,
         };
         self.outbox.close();
         self.half_read.lock().keep(0);
         why
     }
 
-    /// Sends keepalives, reports silence, and returns when the link has to end. Must be polled after the reader and the writer, in their task:
-    /// nothing else wakes it when a message is sent or received.
+    /// Sends keepalives, reports an unresponsive peer, and returns when the link must close. Must be polled
+    /// after the reader and writer, in the same task, because nothing else wakes it when a message is sent or
+    /// received.
     async fn keep_alive(
         self: &Arc<Self>,
         transport: &TcpTransport,
-        heard: &Heard,
+        activity: &ReadActivity,
         retransmission: &LinkRetransmission,
-    ) -> Ended {
-        let (mut last_heard, mut was_unresponsive) = (Instant::now(), false);
-        let (mut pulse, mut retired, mut ending) = (Pulse::new(self.pace), 0, 0);
+    ) -> CloseReason {
+        let (mut last_received, mut was_unresponsive) = (Instant::now(), false);
+        let (mut keepalive_state, mut retired, mut ending) = (KeepaliveState::new(self.pace), 0, 0);
         loop {
-            let mut n_ticks = if retired > 0 { 1 } else { pulse.ticks_to_wait() };
-            let is_in_use = || heard.is_asked() || self.outbox.is_in_use();
+            let mut n_ticks = if retired > 0 { 1 } else { keepalive_state.ticks_to_wait() };
+            let is_in_use = || activity.is_asked() || self.outbox.is_in_use();
             let in_use = poll_fn(|_| if is_in_use() { Poll::Ready(()) } else { Poll::Pending });
             if n_ticks > 1 && timeout(TICK * n_ticks, in_use).await.is_ok() {
                 n_ticks = 1;
-                // What came before is no answer to a message that is sent now.
-                if heard.bytes.swap(false, Ordering::Relaxed) {
-                    pulse.reset_silence();
-                    last_heard = Instant::now();
+                // Bytes received earlier are not a response to the message being sent now.
+                if activity.bytes.swap(false, Ordering::Relaxed) {
+                    keepalive_state.reset_silence();
+                    last_received = Instant::now();
                 }
             }
             if n_ticks == 1 {
                 sleep(TICK).await;
             }
-            let traffic = heard.take(self.outbox.was_used());
+            let traffic = activity.take(self.outbox.was_used());
             if traffic.received {
-                last_heard = Instant::now();
+                last_received = Instant::now();
             }
-            match pulse.check(n_ticks, traffic) {
-                Due::Nothing => {}
-                Due::Keepalive => {
+            match keepalive_state.check(n_ticks, traffic) {
+                KeepaliveAction::Nothing => {}
+                KeepaliveAction::Keepalive => {
                     let _ = self.outbox.append(8, |out, _| frame::append(&Frame::Keepalive, out));
                     self.outbox.was_used();
                 }
-                Due::End(silent) => return Ended::Silent(silent),
+                KeepaliveAction::Close(silent) => return CloseReason::Silent(silent),
             }
-            let is_unresponsive = pulse.is_unresponsive();
+            let is_unresponsive = keepalive_state.is_unresponsive();
             if is_unresponsive != was_unresponsive {
                 let state = if is_unresponsive { "unresponsive" } else { "responsive again" };
                 tracing::info!(peer = %self.address, "the peer is {state}");
             }
             if std::mem::replace(&mut was_unresponsive, is_unresponsive) || is_unresponsive {
-                retransmission.set_silence(is_unresponsive.then(|| last_heard.elapsed()));
+                retransmission.set_silence(is_unresponsive.then(|| last_received.elapsed()));
                 transport.set_responsive(self, !is_unresponsive);
             }
-            // A peer that does not read must not keep an ending connection open.
-            ending += u32::from(self.outbox.is_ending());
+            // A peer that does not read must not keep a closing connection open.
+            ending += u32::from(self.outbox.is_closing());
             if ending > SILENT_TICKS {
-                return Ended::ByUs;
+                return CloseReason::ByUs;
             }
             if self.retired.load(Ordering::Relaxed) {
                 retired += 1;
@@ -301,25 +349,22 @@ impl Connection {
                     self.outbox.finish();
                 }
             }
-            let n_dropped = self.outbox.take_dropped();
-            if n_dropped > 0 {
-                tracing::warn!(peer = %self.address, n_dropped, "the peer does not read; messages dropped");
-            }
         }
     }
 }
 
-/// What the reader of a link has noticed since the last check.
+/// The reader's activity since the last keepalive check.
 #[derive(Default)]
-struct Heard {
+struct ReadActivity {
     bytes: AtomicBool,
-    /// More than keepalives.
+    /// Whether anything other than keepalives was received.
     message: AtomicBool,
-    /// Set while the connection is not read. Then silence is no sign of a lost peer, and messages may be waiting.
+    /// Set while reading is paused for backpressure. Silence then says nothing about the peer, and messages
+    /// may be waiting.
     paused: AtomicBool,
 }
 
-impl Heard {
+impl ReadActivity {
     fn is_asked(&self) -> bool {
         self.message.load(Ordering::Relaxed) || self.paused.load(Ordering::Relaxed)
     }
@@ -338,9 +383,19 @@ struct Receiver {
     peer_ip: IpAddr,
     names: ReceivedNames<ResolvedName>,
     unhandled: Arc<Unhandled>,
+    peer: Arc<Peer>,
+    /// `None` if the peer is too old to send epochs.
+    epoch: Option<Epoch>,
+    /// An epoch that must begin before the next frame is handled.
+    next_epoch: Option<Epoch>,
+    /// The complete frames after the start of that epoch.
+    unread: Bytes,
+    /// What extensions have said about the next frame.
+    exit_reason: Option<ExitReason>,
+    trace: Option<TraceContext>,
 }
 
-/// A name that the peer has numbered, and the processes that it was resolved to.
+/// A name interned by the peer, with its cached PIDs.
 struct ResolvedName {
     text: Arc<str>,
     /// The process of this node with this id.
@@ -350,28 +405,67 @@ struct ResolvedName {
 }
 
 impl Receiver {
-    /// Handles all whole frames in `bytes` and leaves the rest. True if they were more than keepalives.
+    /// Handles all complete frames in `bytes` and leaves the rest, or stops after the start of an epoch. Returns true if any was not a keepalive.
     fn receive(&mut self, bytes: &mut BytesMut) -> Result<bool, FrameError> {
         let mut asked = false;
         loop {
-            let end = frame::whole(bytes)?;
-            if end == 0 {
-                return Ok(asked);
-            }
-            let chunk = bytes.split_to(end).freeze();
-            // If the node has ended, its messages are dropped.
+            let chunk = match std::mem::take(&mut self.unread) {
+                unread if !unread.is_empty() => unread,
+                _ => match frame::whole(bytes)? {
+                    0 => return Ok(asked),
+                    end => bytes.split_to(end).freeze(),
+                },
+            };
+            // If the node has shut down, drop the messages.
             let Some(node) = self.transport.node() else { return Ok(asked) };
             let mut rest = &chunk[..];
             while let Some(frame) = frame::next(&mut rest)? {
                 asked |= !matches!(frame, Frame::Keepalive);
                 match frame {
+                    Frame::Message(envelope) if envelope.to == EXTENSION => {
+                        self.extension(envelope.body);
+                        if self.next_epoch.is_some() {
+                            self.unread = chunk.slice_ref(rest);
+                            return Ok(asked);
+                        }
+                    }
                     Frame::Message(envelope) => self.message(&node, &chunk, &envelope)?,
                     Frame::Keepalive => {}
                     Frame::Forget => self.names.forget(),
                     Frame::Link(id) => self.link(&node, id),
-                    Frame::Exited(id) => self.transport.remote_exited(&node, &self.connection, id),
+                    Frame::Exited(id) => {
+                        let reason = self.exit_reason.take().unwrap_or(ExitReason::Unknown);
+                        if self.peer.has_two_links() {
+                            node.fail_asks_after(REPLY_GRACE, &Upid::new(id, self.peer.address), &reason);
+                        }
+                        self.transport.remote_exited(&node, &self.connection, id, &reason);
+                    }
                 }
             }
+        }
+    }
+
+    fn extension(&mut self, body: &[u8]) {
+        match Extension::decode(body) {
+            Some(Extension::BeginEpoch(address, number)) => {
+                self.next_epoch =
+                    Some(self.peer.inbound.epoch((self.connection.incarnation, address), number));
+            }
+            Some(Extension::EndEpoch) => self.epoch.iter().for_each(Epoch::end),
+            Some(Extension::ExitReason(encoded)) => {
+                let reason = crate::codec::decode("ExitReason", encoded).ok();
+                self.exit_reason = reason.as_ref().map(ExitReason::truncated);
+            }
+            Some(Extension::Trace(trace_id, span_id)) => {
+                self.trace = Some(TraceContext { trace_id, span_id })
+            }
+            None => {}
+        }
+    }
+
+    fn record_progress(&self, is_paused: bool) {
+        if let Some(epoch) = &self.epoch {
+            epoch.record_progress(is_paused);
         }
     }
 
@@ -381,28 +475,22 @@ impl Receiver {
         chunk: &Bytes,
         envelope: &frame::Envelope<'_>,
     ) -> Result<(), FrameError> {
-        // All three names are read before a message is dropped. Otherwise the two sides would number names
-        // differently.
+        // Intern all three names before dropping a message, or the two sides' name tables would diverge.
         let to = self.learn(envelope.to)?;
         let from = self.learn(envelope.from)?;
         let name = self.learn(envelope.name)?;
-        let from = match envelope.from_address {
-            None => self.remote(from, envelope.from),
-            Some(NOWHERE) => Upid::anonymous_at(self.peer_ip),
+        let trace = self.trace.take();
+        let (from, is_refused) = match envelope.from_address {
+            None => (self.remote(from, envelope.from), false),
+            Some(NOWHERE) => (Upid::anonymous_at(self.peer_ip), false),
             Some(address) => {
-                let peer = self.connection.address;
-                let id = self.text(from, envelope.from);
-                tracing::debug!(%peer, id, %address, "the sender is not a process of the peer; message dropped");
-                return Ok(());
+                let peer_ip = self.peer_ip;
+                (Upid::claimed(self.text(from, envelope.from), address, peer_ip), true)
             }
         };
         let name = match name {
             Some(number) => self.names.get_mut(number).text.clone(),
             None => self.text(None, envelope.name).into(),
-        };
-        let Some(to) = self.local(node, to, envelope.to) else {
-            tracing::debug!(to = %self.text(to, envelope.to), message = %name, %from, "no such process; dropped");
-            return Ok(());
         };
         let body = match envelope.body.len() {
             0 => Bytes::new(),
@@ -410,7 +498,20 @@ impl Receiver {
             _ => chunk.slice_ref(envelope.body),
         };
         let held = Some(self.unhandled.hold(body.len()));
-        to.post(Event::Wire(Box::new(WireMessage { from, name, body, held })));
+        let message = Event::Wire(Box::new(WireMessage { from, name, body, held })).traced(trace);
+        let process = self.local(node, to, envelope.to);
+        let Receiver { names, epoch, .. } = self;
+        let id = text(names, to, envelope.to);
+        // The reply to an `ask` has no process and no order, and runs user code, so it takes no lock.
+        let order = epoch.as_ref().filter(|_| process.is_some()).map(Epoch::lock_unless_superseded);
+        let is_overtaken = matches!(order, Some(None));
+        if is_refused || is_overtaken {
+            drop(order);
+            let reason = if is_refused { Undeliverable::SenderRefused } else { Undeliverable::Overtaken };
+            node.undeliverable_event(reason, &Upid::new(id, node.address()), message);
+        } else {
+            node.post_to(process.as_ref(), id, message);
+        }
         Ok(())
     }
 
@@ -419,12 +520,7 @@ impl Receiver {
     }
 
     fn text<'a>(&'a mut self, number: Option<usize>, name: Name<'a>) -> &'a str {
-        match (number, name) {
-            (Some(number), _) => &self.names.get_mut(number).text,
-            (None, Name::Once(text) | Name::New(text)) => text,
-            // Cannot happen: a known name has a number.
-            (None, Name::Known(_)) => "",
-        }
+        text(&mut self.names, number, name)
     }
 
     fn remote(&mut self, number: Option<usize>, name: Name<'_>) -> Upid {
@@ -441,7 +537,7 @@ impl Receiver {
     fn local(&mut self, node: &NodeInner, number: Option<usize>, name: Name<'_>) -> Option<Upid> {
         let Some(number) = number else { return node.find(self.text(None, name)) };
         let known = self.names.get_mut(number);
-        if known.local.as_ref().is_none_or(Upid::has_ended) {
+        if known.local.as_ref().is_none_or(Upid::has_exited) {
             known.local = node.find(&known.text);
         }
         known.local.clone()
@@ -450,9 +546,18 @@ impl Receiver {
     fn link(&self, node: &NodeInner, id: &str) {
         self.connection.watched.lock().insert(id.into());
         self.transport.watch(id, &self.connection);
-        // Checked after `watch`, so that an end in between is not missed.
+        // Check after `watch`, so that an exit in between is not missed.
         if node.find(id).is_none() {
-            self.transport.report_exited(id);
+            self.transport.report_exited(id, &ExitReason::NoProcess);
         }
+    }
+}
+
+fn text<'a>(names: &'a mut ReceivedNames<ResolvedName>, number: Option<usize>, name: Name<'a>) -> &'a str {
+    match (number, name) {
+        (Some(number), _) => &names.get_mut(number).text,
+        (None, Name::Once(text) | Name::New(text)) => text,
+        // Cannot happen: a known name has a number.
+        (None, Name::Known(_)) => "",
     }
 }

@@ -7,12 +7,12 @@ use tokio::time::timeout;
 
 use super::handshake::ConnectError;
 use crate::socket::Socket;
-use crate::tls::{Secure, explain};
+use crate::tls::{TlsContext, explain};
 use crate::upid::Address;
 
-const CONNECT_WITHIN: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) async fn dial(to: Address, secure: Option<&Secure>) -> Result<Socket, ConnectError> {
+pub(super) async fn dial(to: Address, secure: Option<&TlsContext>) -> Result<Socket, ConnectError> {
     let stream = tcp(to).await?;
     let Some(secure) = secure else { return Ok(Socket::Plain(stream)) };
     match secure.connect(stream, to).await {
@@ -24,12 +24,12 @@ pub(super) async fn dial(to: Address, secure: Option<&Secure>) -> Result<Socket,
 
 /// Opens a TCP connection.
 async fn tcp(to: Address) -> Result<TcpStream, ConnectError> {
-    let stream = match timeout(CONNECT_WITHIN, TcpStream::connect(to)).await {
+    let stream = match timeout(CONNECT_TIMEOUT, TcpStream::connect(to)).await {
         Ok(stream) => stream.map_err(ConnectError::Unreachable)?,
         Err(_) => return Err(ConnectError::Unreachable(std::io::ErrorKind::TimedOut.into())),
     };
-    // The system may choose the target port as the source port if no program listens there. Then the socket is
-    // connected to itself.
+    // Detect a TCP self-connect: if nothing listens on a local target port, the kernel may pick it as the
+    // source port.
     if stream.local_addr().ok() == Some(to) {
         return Err(ConnectError::Unreachable(std::io::ErrorKind::ConnectionRefused.into()));
     }

@@ -1,4 +1,4 @@
-//! Passes HTTP requests on to other nodes, and their answers back, for clients that cannot reach these nodes.
+//! Proxies HTTP requests to other nodes, for clients that cannot reach those nodes directly.
 
 use std::io;
 use std::sync::Arc;
@@ -7,71 +7,67 @@ use std::time::Duration;
 use actix_http::body::BodySize;
 use actix_http::error::{ParseError, PayloadError};
 use actix_http::h1::{ClientCodec, ClientPayloadCodec, Message, MessageType};
-use actix_http::{ConnectionType, RequestHead, Uri, ws};
+use actix_http::{ConnectionType, RequestHead, Uri};
 use bytes::{Bytes, BytesMut};
 use tokio::io::AsyncReadExt;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{sleep, timeout};
 use tokio_util::codec::{Decoder, Encoder};
 
 use super::dial::dial;
 use super::handshake::ConnectError;
 use super::write_all;
-use crate::future::Promise;
-use crate::http::{Body, BodyWriter, HeaderValue, Outgoing, Response, StatusCode, WebSocket, header};
+use crate::http::{Body, BodyWriter, HeaderValue, Outgoing, Response, StatusCode, header};
 use crate::socket::Socket;
 use crate::tcp_options::{fail_fast, tolerate_outages};
-use crate::tls::Secure;
+use crate::tls::TlsContext;
 use crate::upid::Address;
 
-/// The time for a connection, and for the beginning of the answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// The most bytes that wait for a slow client. After that, the other node waits.
-const WAITING_MAX: usize = 1 << 20;
-const PAUSE: Duration = Duration::from_millis(10);
-/// The longest text that the other node may send through a WebSocket.
-const TEXT_MAX: usize = 1 << 20;
+/// Timeout for connecting and receiving the start of the response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum bytes buffered for a slow client before backpressure is applied to the upstream node.
+pub(super) const WAITING_MAX: usize = 1 << 20;
+pub(super) const PAUSE: Duration = Duration::from_millis(10);
 
-/// Why there is no answer.
+/// An error from proxying a request.
 #[derive(Debug, thiserror::Error)]
 enum ForwardError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("it closed the connection too early")]
+    #[error("it closed the connection unexpectedly")]
     Closed,
-    #[error("the answer is not HTTP: {0}")]
+    #[error("the response is not HTTP: {0}")]
     Head(#[from] ParseError),
-    #[error("the answer is not HTTP: {0}")]
+    #[error("the response is not HTTP: {0}")]
     Body(#[from] PayloadError),
     #[error("the path of the request is invalid: {0}")]
     Path(#[from] actix_http::uri::InvalidUri),
 }
 
-/// Answers with what the other node answers. The permit is given back at the end of the answer.
+/// Proxies `request` to `to` and returns the response. Holds `permit` until the response body is complete.
 pub(super) async fn forward(
     to: Address,
     request: Outgoing,
     permit: OwnedSemaphorePermit,
-    secure: Option<Arc<Secure>>,
+    secure: Option<Arc<TlsContext>>,
 ) -> Response {
-    match timeout(ANSWER_WITHIN, ask(to, request, permit, secure.as_deref())).await {
+    match timeout(RESPONSE_TIMEOUT, send_request(to, request, permit, secure.as_deref())).await {
         Ok(Ok(response)) => response,
         Ok(Err(error)) => Response::text(StatusCode::BAD_GATEWAY, format!("No answer from {to}: {error}")),
         Err(_) => {
-            let why = format!("No answer from {to} within {} s", ANSWER_WITHIN.as_secs());
+            let why = format!("No answer from {to} within {} s", RESPONSE_TIMEOUT.as_secs());
             Response::text(StatusCode::GATEWAY_TIMEOUT, why)
         }
     }
 }
 
-async fn ask(
+async fn send_request(
     to: Address,
     request: Outgoing,
     permit: OwnedSemaphorePermit,
-    secure: Option<&Secure>,
+    secure: Option<&TlsContext>,
 ) -> Result<Response, ForwardError> {
     let mut stream = dial(to, secure).await?;
     fail_fast(stream.tcp());
@@ -93,28 +89,35 @@ async fn ask(
             return Err(ForwardError::Closed);
         }
     };
-    // What follows may be a session, whose command is killed when the connection closes.
+    // Tolerate outages from here on: this may be a session whose command is killed when the connection
+    // closes.
     tolerate_outages(stream.tcp());
     if head.status == StatusCode::SWITCHING_PROTOCOLS {
-        return Ok(join(&request, stream, bytes, permit));
+        #[cfg(feature = "websocket")]
+        return Ok(super::forward_web_socket::proxy_websocket(&request, stream, bytes, permit));
+        #[cfg(not(feature = "websocket"))]
+        return Ok(Response::text(
+            StatusCode::NOT_IMPLEMENTED,
+            "This node was built without the `websocket` feature.",
+        ));
     }
     let mut response = Response::new(head.status);
-    // A body in chunks may have any length, whatever else the other node says about it.
+    // With chunked encoding, `Content-Length` cannot be trusted.
     let length = head.headers.get(header::CONTENT_LENGTH);
     let length = length.filter(|_| !head.headers.contains_key(header::TRANSFER_ENCODING));
     let length = length.and_then(|it| it.to_str().ok()?.parse().ok());
     response.headers = head.headers;
-    // These describe the connection to the other node.
+    // These headers apply only to the upstream connection.
     for name in [header::CONNECTION, header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::DATE] {
         response.headers.remove(name);
     }
     if codec.message_type() == MessageType::None {
         return Ok(response);
     }
-    let mut arriving = Arriving { stream, bytes, codec: codec.into_payload_codec() };
+    let mut upstream = UpstreamBody { stream, bytes, codec: codec.into_payload_codec() };
     if length.is_some_and(|length: usize| length <= request.whole_max) {
         let mut body = BytesMut::new();
-        while let Some(piece) = arriving.next().await? {
+        while let Some(piece) = upstream.next().await? {
             body.extend_from_slice(&piece);
         }
         return Ok(response.body(body));
@@ -122,7 +125,7 @@ async fn ask(
     let (writer, reader) = BodyWriter::new();
     response.body = Body::Stream(reader);
     actix_rt::spawn(async move {
-        arriving.pass_on(writer).await;
+        upstream.copy_to(writer).await;
         drop(permit);
     });
     Ok(response)
@@ -143,15 +146,15 @@ fn head(to: Address, request: &Outgoing) -> Result<RequestHead, ForwardError> {
     Ok(head)
 }
 
-/// The body of an answer.
-struct Arriving {
+/// The body of an upstream response.
+struct UpstreamBody {
     stream: Socket,
     bytes: BytesMut,
     codec: ClientPayloadCodec,
 }
 
-impl Arriving {
-    /// The next piece; `None` at the end.
+impl UpstreamBody {
+    /// Returns the next chunk, or `None` at the end of the body.
     async fn next(&mut self) -> Result<Option<Bytes>, ForwardError> {
         loop {
             if let Some(piece) = self.codec.decode(&mut self.bytes)? {
@@ -163,8 +166,8 @@ impl Arriving {
         }
     }
 
-    /// Writes the body as fast as the client reads, until either end leaves.
-    async fn pass_on(mut self, to: BodyWriter) {
+    /// Copies the body at the client's pace, until it is complete or either side disconnects.
+    async fn copy_to(mut self, to: BodyWriter) {
         let mut left = to.closed();
         loop {
             while to.n_waiting() > WAITING_MAX {
@@ -182,79 +185,10 @@ impl Arriving {
                 }
                 Ok(None) => return,
                 Err(error) => {
-                    tracing::debug!(%error, "the answer of another node is incomplete");
-                    return to.break_off();
+                    tracing::debug!(%error, "the upstream response is incomplete");
+                    return to.abort();
                 }
             }
         }
-    }
-}
-
-/// Joins the client's WebSocket to that of the other node.
-fn join(request: &Outgoing, stream: Socket, bytes: BytesMut, permit: OwnedSemaphorePermit) -> Response {
-    let (say, said) = unbounded_channel();
-    let receive = move |text: String| {
-        let (promise, passed) = Promise::new();
-        // If it fails, the connection ends.
-        let _ = say.send((text, promise));
-        passed
-    };
-    match WebSocket::accept_with(&request.headers, receive) {
-        Ok((response, socket)) => {
-            actix_rt::spawn(async move {
-                talk(stream, bytes, socket, said).await;
-                drop(permit);
-            });
-            response
-        }
-        Err(refused) => refused,
-    }
-}
-
-/// Passes texts on in both directions, until either end leaves.
-async fn talk(
-    stream: Socket,
-    mut bytes: BytesMut,
-    client: WebSocket,
-    mut said: UnboundedReceiver<(String, Promise<()>)>,
-) {
-    let (mut from, mut to) = tokio::io::split(stream);
-    let there = async {
-        let mut frame = BytesMut::new();
-        while let Some((text, passed)) = said.recv().await {
-            // Fails for continuations only.
-            let _ = ws::Codec::new().client_mode().encode(ws::Message::Text(text.into()), &mut frame);
-            if write_all(&mut to, &frame).await.is_err() {
-                return;
-            }
-            frame.clear();
-            passed.set(());
-        }
-    };
-    let back = async {
-        let mut codec = ws::Codec::new().client_mode().max_size(TEXT_MAX);
-        loop {
-            match codec.decode(&mut bytes) {
-                Ok(Some(ws::Frame::Text(text))) => {
-                    if client.send(String::from_utf8_lossy(&text)).is_err() {
-                        return;
-                    }
-                    while client.n_waiting() > WAITING_MAX {
-                        sleep(PAUSE).await;
-                    }
-                }
-                Ok(None) => match from.read_buf(&mut bytes).await {
-                    Ok(1..) => {}
-                    _ => return,
-                },
-                // Nodes send whole texts only.
-                Ok(Some(_)) | Err(_) => return,
-            }
-        }
-    };
-    tokio::select! {
-        () = there => {}
-        () = back => {}
-        _ = client.closed() => {}
     }
 }

@@ -1,22 +1,22 @@
-//! The frames of a link: a length and a bincode value.
+//! Link framing: each frame is a little-endian `u32` length followed by a bincode value.
 //!
-//! The same few ids and message names repeat, and can be longer than the body. So each direction of a connection
-//! sends a name once, and then its number.
+//! The same few process IDs and message names recur, and can be longer than the body. Each direction of a
+//! connection therefore interns them: a name is sent once, and by number afterwards.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
 use bincode::{BorrowDecode, Encode};
 
-use crate::message::codec;
+use crate::codec::bincode as codec;
 
 /// The largest frame accepted or sent, in bytes, without its length field.
 pub(crate) const MAX_FRAME: usize = 64 << 20;
-/// The largest part of a frame for ids and the message's name.
+/// Maximum bytes of a frame for the IDs and the message name.
 const MAX_ENVELOPE: usize = 64 << 10;
-/// The most numbered names per connection and direction. Then both sides start over.
+/// Maximum interned names per connection and direction. At the limit, both sides reset their tables.
 const MAX_NAMES: usize = 4096;
-/// Longer names get no number, so that the tables stay small.
+/// Longer names are not interned, so that the tables stay small.
 const MAX_NUMBERED: usize = 256;
 
 /// One frame.
@@ -26,11 +26,11 @@ pub(crate) enum Frame<'a> {
     Keepalive,
     /// A message.
     Message(Envelope<'a>),
-    /// Asks the peer to report the end of its process with this id.
+    /// Asks the peer to report when its process with this ID exits.
     Link(&'a str),
-    /// The process with this id has ended or does not exist.
+    /// The process with this ID has exited or does not exist.
     Exited(&'a str),
-    /// Both sides forget all numbers and start over.
+    /// Resets the table of interned names.
     Forget,
 }
 
@@ -45,27 +45,65 @@ pub(crate) struct Envelope<'a> {
     pub(crate) body: &'a [u8],
 }
 
+/// The receiver of the messages that carry an [`Extension`].
+pub(crate) const EXTENSION: Name<'static> = Name::Once("__link__");
+
+/// An addition to version 2 of the protocol. It is sent as a message to a process that cannot exist, so older nodes
+/// drop it. A node ignores extensions that it cannot decode.
+#[derive(Debug, PartialEq, Encode, BorrowDecode)]
+pub(crate) enum Extension<'a> {
+    /// The following messages belong to this epoch. The address is the receiver's, as the sender knows it. See `order`.
+    BeginEpoch(SocketAddr, u64),
+    /// The sender has moved to another link.
+    EndEpoch,
+    /// The encoded reason for the next [`Frame::Exited`].
+    ExitReason(&'a [u8]),
+    /// The trace ID and the parent span ID of the next message.
+    Trace([u8; 16], u64),
+}
+
+impl Extension<'_> {
+    pub(crate) fn append(&self, out: &mut Vec<u8>) {
+        let (mut body, empty) = (Vec::new(), Name::Once(""));
+        codec::append(self, &mut body);
+        append(
+            &Frame::Message(Envelope {
+                to: EXTENSION,
+                from: empty,
+                from_address: None,
+                name: empty,
+                body: &body,
+            }),
+            out,
+        );
+    }
+
+    pub(crate) fn decode(body: &[u8]) -> Option<Extension<'_>> {
+        codec::borrow(body).ok().map(|(extension, _)| extension)
+    }
+}
+
 /// An id or a message's name.
 #[derive(Debug, Clone, Copy, PartialEq, Encode, BorrowDecode)]
 pub(crate) enum Name<'a> {
-    /// A name that has a number.
+    /// An interned name, by number.
     Known(u32),
-    /// A new name. It gets the next number.
+    /// A name to intern under the next number.
     New(&'a str),
-    /// A name that gets no number.
+    /// A name that is not interned.
     Once(&'a str),
 }
 
-/// Why bytes from a peer are not valid frames.
-#[derive(Debug, PartialEq, thiserror::Error)]
+/// An error from decoding a peer's frames.
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
     #[error("a frame of {0} bytes; at most {MAX_FRAME} are accepted")]
     TooLong(usize),
     #[error("an undecodable frame: {0}")]
-    Undecodable(String),
+    Undecodable(bincode::error::DecodeError),
     #[error("a frame with {0} bytes after its content")]
     LeftOver(usize),
-    #[error("the unknown name number {0}")]
+    #[error("an unknown name index {0}")]
     UnknownName(u32),
     #[error("more than {MAX_NAMES} names")]
     TooManyNames,
@@ -76,6 +114,15 @@ pub(crate) enum FrameError {
 #[error("a message of {0} bytes does not fit into a frame of at most {MAX_FRAME}")]
 pub(crate) struct TooLarge(pub(crate) usize);
 
+/// Checks that a message fits into a frame.
+pub(crate) fn check_size(to: &str, from: &str, name: &str, body: &[u8]) -> Result<(), TooLarge> {
+    let envelope = to.len() + from.len() + name.len() + 64;
+    if envelope > MAX_ENVELOPE || body.len() > MAX_FRAME - MAX_ENVELOPE {
+        return Err(TooLarge(envelope + body.len()));
+    }
+    Ok(())
+}
+
 /// Appends one frame.
 pub(crate) fn append(frame: &Frame<'_>, out: &mut Vec<u8>) {
     let start = out.len();
@@ -85,7 +132,8 @@ pub(crate) fn append(frame: &Frame<'_>, out: &mut Vec<u8>) {
     out[start..start + 4].copy_from_slice(&length.to_le_bytes());
 }
 
-/// The length of the whole frames at the start of `bytes`. Reports an error only if there are none before it.
+/// Returns the total length of the complete frames at the start of `bytes`. Reports an oversized frame only
+/// once it is first.
 pub(crate) fn whole(bytes: &[u8]) -> Result<usize, FrameError> {
     let mut end = 0;
     while let Some(length) = bytes[end..].first_chunk::<4>() {
@@ -104,7 +152,7 @@ pub(crate) fn whole(bytes: &[u8]) -> Result<usize, FrameError> {
     Ok(end)
 }
 
-/// Takes the next frame off `bytes`, which must contain only whole frames.
+/// Decodes and consumes the next frame of `bytes`, which must contain only complete frames.
 pub(crate) fn next<'a>(bytes: &mut &'a [u8]) -> Result<Option<Frame<'a>>, FrameError> {
     let Some((length, rest)) = bytes.split_first_chunk::<4>() else { return Ok(None) };
     let length = u32::from_le_bytes(*length) as usize;
@@ -117,12 +165,12 @@ pub(crate) fn next<'a>(bytes: &mut &'a [u8]) -> Result<Option<Frame<'a>>, FrameE
     Ok(Some(frame))
 }
 
-/// The sender's table of numbered names.
+/// The sender's table of interned names.
 pub(crate) struct SentNames {
     numbers: HashMap<Box<str>, u32>,
     texts: Vec<Box<str>>,
-    /// The numbers used last, by the memory address of the name's text, because the same few names repeat. An entry
-    /// is compared before use, because memory may be reused.
+    /// A cache of name numbers, indexed by the string's memory address, because the same few names recur. A
+    /// hit is verified by comparing the text, because memory may be reused.
     recent: Box<[u32; RECENT]>,
 }
 
@@ -135,7 +183,7 @@ impl Default for SentNames {
 }
 
 impl SentNames {
-    /// Starts over if there is no room for the names of one more message.
+    /// Resets the table if it has no room for the names of one more message.
     fn make_room(&mut self, out: &mut Vec<u8>) {
         if self.texts.len() + 3 > MAX_NAMES {
             self.numbers.clear();
@@ -151,7 +199,8 @@ impl SentNames {
         if self.texts.get(recent as usize).is_some_and(|known| **known == *text) {
             return Name::Known(recent);
         }
-        if text.len() > MAX_NUMBERED {
+        // The reply address of an `ask` is used only once.
+        if text.len() > MAX_NUMBERED || text.starts_with(crate::ask::PREFIX) {
             return Name::Once(text);
         }
         if let Some(&number) = self.numbers.get(text) {
@@ -174,10 +223,7 @@ impl SentNames {
         name: &str,
         body: &[u8],
     ) -> Result<(), TooLarge> {
-        let envelope = to.len() + from.0.len() + name.len() + 64;
-        if envelope > MAX_ENVELOPE || body.len() > MAX_FRAME - MAX_ENVELOPE {
-            return Err(TooLarge(envelope + body.len()));
-        }
+        check_size(to, from.0, name, body)?;
         self.make_room(out);
         // Numbered in the order in which the receiver reads them.
         let (to, sender, name) = (self.number(to), self.number(from.0), self.number(name));
@@ -186,7 +232,7 @@ impl SentNames {
     }
 }
 
-/// The receiver's table of numbered names, with a value for each.
+/// The receiver's table of interned names, with a value for each.
 pub(crate) struct ReceivedNames<T>(Vec<T>);
 
 impl<T> Default for ReceivedNames<T> {
@@ -200,7 +246,7 @@ impl<T> ReceivedNames<T> {
         self.0.clear();
     }
 
-    /// The number of a name. A new name gets the next number. `None` for a name without a number.
+    /// Returns a name's number, interning a new name first. Returns `None` for a name that is not interned.
     pub(crate) fn learn(
         &mut self,
         name: Name<'_>,
@@ -223,8 +269,8 @@ impl<T> ReceivedNames<T> {
     }
 }
 
-/// For fuzzing: decodes `stream` like a connection, in pieces of `size` bytes, without delivery. Returns the number
-/// of frames before the end or the first error.
+/// For fuzzing: decodes `stream` as a connection would, `size` bytes at a time, without delivering messages.
+/// Returns the number of frames before the end or the first error.
 pub(crate) fn read_all(stream: &[u8], size: usize) -> usize {
     let mut received_names: ReceivedNames<()> = ReceivedNames::default();
     let mut bytes = Vec::new();
@@ -261,8 +307,16 @@ pub(crate) fn read_all(stream: &[u8], size: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
+
+    /// Not derived, because bincode's error does not implement `PartialEq`.
+    impl PartialEq for FrameError {
+        fn eq(&self, other: &FrameError) -> bool {
+            format!("{self:?}") == format!("{other:?}")
+        }
+    }
 
     fn frames(bytes: &[u8]) -> Result<Vec<Frame<'_>>, FrameError> {
         let mut bytes = &bytes[..whole(bytes)?];
@@ -283,7 +337,8 @@ mod tests {
         assert_eq!(read[1], envelope(Name::Known(0), Name::Known(1), Name::Known(2)));
     }
 
-    /// Links join nodes of different versions, so a change of these bytes needs a new version of the link protocol.
+    /// Links connect nodes of different versions, so changing these bytes requires a new link protocol
+    /// version.
     #[test]
     fn frames_of_the_first_version_are_read_and_written() {
         let envelope = Envelope {
@@ -359,7 +414,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(
+        fn frames_round_trip(
             messages in prop::collection::vec(
                 (".{0,300}", "[a-z]{0,4}", any::<Option<(std::net::IpAddr, u16)>>(), "[a-c]", any::<Vec<u8>>()),
                 0..20,
@@ -392,7 +447,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_the_decoder_panic(bytes: Vec<u8>, cut in 0usize..64) {
+        fn decoder_never_panics(bytes: Vec<u8>, cut in 0usize..64) {
             prop_assert_eq!(read_all(&bytes, bytes.len()), read_all(&bytes, cut));
             let _ = frames(&bytes);
             // The same bytes as the content of a frame with the right length.

@@ -1,7 +1,7 @@
-//! How a link begins: an HTTP upgrade, then a greeting from each side.
+//! The link handshake: an HTTP upgrade, followed by a greeting from each side.
 //!
-//! The upgrade lets links share the port with HTTP, and a peer of another kind can answer it. Before the accepting
-//! node answers, it verifies the address that the other node announces: see `proof`.
+//! The upgrade lets links share a port with HTTP, and lets other HTTP servers decline. Before responding, the
+//! accepting node verifies the address that the connecting node announces; see `proof`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -11,14 +11,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::dial::dial;
-use super::pace::Pace;
-use super::proof;
-use super::{TcpTransport, write_all};
+use super::keepalive::KeepaliveConfig;
+use super::{TcpTransport, proof, write_all};
 use crate::http::{Response, StatusCode};
 use crate::quoted::quoted;
-use crate::socket::Socket;
-use crate::socket::client_ip;
-use crate::tls::{Secure, explain, is_error_of_tls};
+use crate::socket::{Socket, client_ip};
+use crate::tls::{TlsContext, explain, is_tls_error};
 use crate::upid::Address;
 
 /// The version of the link protocol: its frames and its greeting.
@@ -27,53 +25,54 @@ const PACE: &str = "libprocess-pace";
 const MAGIC: [u8; 8] = *b"lp\x00link\n";
 /// The largest HTTP head in a handshake.
 const MAX_HEAD: usize = 8 << 10;
-/// Time for each step of a handshake. A peer of another kind may never answer.
-const STEP_WITHIN: Duration = Duration::from_secs(2);
-/// Time for the answer to the upgrade. The peer verifies this node's address first.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2).saturating_add(proof::WITHIN);
+/// Timeout for each step of a handshake. A peer that speaks another protocol may never respond.
+const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for the upgrade response, including the time for the peer to verify this node's address.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(2).saturating_add(proof::VERIFY_TIMEOUT);
 
-/// The introduction of a node at the beginning of a link.
+/// The identity that a node sends at the start of a link.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Greeting {
     pub(crate) address: Address,
-    /// A random number from the start of the node. It shows whether a node has restarted.
+    /// A random number chosen at node start, used to detect restarts.
     pub(crate) incarnation: u64,
 }
 
-/// The result of a handshake.
-pub(crate) struct Opened {
-    /// The peer's.
+/// The result of a successful handshake.
+pub(crate) struct Handshake {
+    /// The peer's greeting.
     pub(crate) greeting: Greeting,
-    pub(crate) pace: Pace,
+    pub(crate) pace: KeepaliveConfig,
     /// The bytes that arrived after the greeting.
     pub(crate) arrived: BytesMut,
 }
 
-/// Why an attempt to connect did not lead to a link.
+/// The reason that a connection attempt did not establish a link.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectError {
     #[error("no connection: {0}")]
     Unreachable(#[source] std::io::Error),
-    /// The two sides do not agree about TLS.
-    #[error("no secure connection: {0}")]
+    /// The TLS handshake failed.
+    #[error("TLS handshake failed: {0}")]
     Insecure(String),
     /// The peer does not speak this protocol.
     #[error("connected, but {0}")]
     Foreign(String),
-    /// The peer answered in HTTP, but not with 101. It will probably always do so.
-    #[error("the peer speaks HTTP but makes no links: `{0}`")]
+    /// The peer responded in HTTP, but not with 101. It will probably always do so.
+    #[error("the peer speaks HTTP but does not support links: `{0}`")]
     Http(String),
-    /// The peer makes links, but refuses this node.
-    #[error("the peer refuses the link: {0}")]
+    /// The peer supports links, but rejects this node.
+    #[error("the peer refused the link: {0}")]
     Refused(String),
     #[error(transparent)]
     Greeting(#[from] GreetingError),
 }
 
 impl ConnectError {
-    /// The connection broke during the handshake. Over TLS 1.3 a node learns only now that its certificate is refused.
+    /// Classifies an I/O error during the handshake. With TLS 1.3, a client learns only at this point that
+    /// its certificate was rejected.
     pub(super) fn broken(error: std::io::Error) -> ConnectError {
-        match is_error_of_tls(&error) {
+        match is_tls_error(&error) {
             true => ConnectError::Insecure(explain(&error)),
             false => ConnectError::Foreign(error.to_string()),
         }
@@ -83,11 +82,11 @@ impl ConnectError {
 /// Why a greeting is invalid.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(crate) enum GreetingError {
-    #[error("the peer did not send the greeting of a link")]
+    #[error("the peer did not send a link handshake")]
     NoGreeting,
     #[error("the peer speaks version {0} of the link, this node version {VERSION}")]
     Version(u16),
-    #[error("the peer's greeting has no valid address `ip:port`")]
+    #[error("the peer's handshake has no valid address `ip:port`")]
     Address,
 }
 
@@ -101,7 +100,7 @@ impl Greeting {
         out.extend_from_slice(address.as_bytes());
     }
 
-    /// Takes a greeting off the front of `bytes`. `None` if more bytes are needed.
+    /// Parses and consumes a greeting at the start of `bytes`. Returns `None` if more bytes are needed.
     fn parse(bytes: &mut BytesMut) -> Result<Option<Greeting>, GreetingError> {
         let n = bytes.len().min(MAGIC.len());
         if bytes[..n] != MAGIC[..n] {
@@ -126,11 +125,14 @@ impl Greeting {
 }
 
 /// Connects to `to` and upgrades to a link.
-pub(crate) async fn connect(to: Address, transport: &TcpTransport) -> Result<(Socket, Opened), ConnectError> {
+pub(crate) async fn connect(
+    to: Address,
+    transport: &TcpTransport,
+) -> Result<(Socket, Handshake), ConnectError> {
     let own = transport.greeting();
     let mut stream = dial(to, transport.secure.as_deref()).await?;
     let mut out = Vec::new();
-    // The address that the connection really leads to, because `to` may be 0.0.0.0.
+    // Use the connection's actual peer address, because `to` may be 0.0.0.0.
     let attempt = transport.proofs.begin(stream.tcp().peer_addr().map_err(ConnectError::broken)?);
     let pace = transport.wanted_pace();
     let request = format!(
@@ -141,7 +143,7 @@ pub(crate) async fn connect(to: Address, transport: &TcpTransport) -> Result<(So
     );
     write_all(&mut stream, request.as_bytes()).await.map_err(ConnectError::broken)?;
     let mut bytes = BytesMut::new();
-    let head = read_head(&mut stream, &mut bytes, ANSWER_WITHIN).await.map_err(ConnectError::broken)?;
+    let head = read_head(&mut stream, &mut bytes, UPGRADE_TIMEOUT).await.map_err(ConnectError::broken)?;
     let status = head.lines().next().unwrap_or_default();
     if !status.starts_with("HTTP/1.") {
         return Err(ConnectError::Foreign("the answer is not HTTP".to_owned()));
@@ -153,7 +155,7 @@ pub(crate) async fn connect(to: Address, transport: &TcpTransport) -> Result<(So
         }
         Some("426") if wants_tls(&head) => {
             if let Some(secure) = &transport.secure {
-                secure.speaks_tls(to);
+                secure.record_tls_peer(to);
             }
             return Err(ConnectError::Refused("it speaks TLS only, and this node did not".to_owned()));
         }
@@ -168,7 +170,7 @@ pub(crate) async fn connect(to: Address, transport: &TcpTransport) -> Result<(So
     own.append(&mut out);
     write_all(&mut stream, &out).await.map_err(ConnectError::broken)?;
     let greeting = read_greeting(&mut stream, &mut bytes).await?;
-    Ok((stream, Opened { greeting, pace: pace.agreed(header(&head, PACE)), arrived: bytes }))
+    Ok((stream, Handshake { greeting, pace: pace.agreed(header(&head, PACE)), arrived: bytes }))
 }
 
 /// Why an incoming link was refused.
@@ -182,30 +184,30 @@ pub(crate) enum AcceptError {
     Greeting(#[from] GreetingError),
 }
 
-/// Answers a request for a link, or a question for a proof (then returns `None`). `bytes` are those of the request that
-/// were read already. `require_ip` is the IP address that the peer must announce.
+/// Serves a link request, or an address verification request, for which it returns `None`. `bytes` holds the
+/// part of the request that was already read. `require_ip` is the IP address that the peer must announce.
 pub(crate) async fn accept(
     stream: &mut Socket,
     mut bytes: BytesMut,
     require_ip: Option<IpAddr>,
     transport: &TcpTransport,
-) -> Result<Option<Opened>, AcceptError> {
+) -> Result<Option<Handshake>, AcceptError> {
     stream.tcp().set_nodelay(true)?;
     let own = transport.greeting();
-    let head = read_head(stream, &mut bytes, STEP_WITHIN).await?;
-    if let Some(question) = proof::Question::parse(&head) {
-        let status = if transport.proofs.confirm(&question) { "204 No Content" } else { "404 Not Found" };
-        answer(stream, status, "").await?;
+    let head = read_head(stream, &mut bytes, STEP_TIMEOUT).await?;
+    if let Some(challenge) = proof::Challenge::parse(&head) {
+        let status = if transport.proofs.confirm(&challenge) { "204 No Content" } else { "404 Not Found" };
+        write_response(stream, status, "").await?;
         return Ok(None);
     }
     let announced = match announced(&head, require_ip) {
-        Ok(address) => proved(stream, &head, address, transport).await.map(|()| address),
+        Ok(address) => verify_peer(stream, &head, address, transport).await.map(|()| address),
         refused => refused,
     };
     let announced = match announced {
         Ok(address) => address,
         Err(refusal) => {
-            answer(stream, refusal.status, &refusal.text).await?;
+            write_response(stream, refusal.status, &refusal.text).await?;
             return Err(AcceptError::Refused(refusal.text));
         }
     };
@@ -224,10 +226,10 @@ pub(crate) async fn accept(
             greeting.address
         )));
     }
-    Ok(Some(Opened { greeting, pace: pace.agreed(header(&head, PACE)), arrived: bytes }))
+    Ok(Some(Handshake { greeting, pace: pace.agreed(header(&head, PACE)), arrived: bytes }))
 }
 
-async fn answer(stream: &mut Socket, status: &str, text: &str) -> std::io::Result<()> {
+async fn write_response(stream: &mut Socket, status: &str, text: &str) -> std::io::Result<()> {
     let response = format!(
         "HTTP/1.1 {status}\r\nUpgrade: libprocess-link/{VERSION}\r\nConnection: close\r\n\
          Content-Type: text/plain\r\nContent-Length: {}\r\n\r\n{text}",
@@ -238,7 +240,7 @@ async fn answer(stream: &mut Socket, status: &str, text: &str) -> std::io::Resul
 }
 
 /// Applies the access policy, then asks the node at `announced` whether it opened this connection.
-async fn proved(
+async fn verify_peer(
     stream: &Socket,
     head: &str,
     announced: Address,
@@ -258,10 +260,10 @@ async fn proved(
     let admitted = access.check_sender(&access.check_socket(stream.tcp()), || transport.knows(announced));
     admitted.map_err(|denied| refuse(access.explain(&denied)))?;
     let client_ip = client_ip(stream.tcp()).unwrap_or(announced.ip());
-    let _question = transport.proofs.question(client_ip)?;
+    let _permit = transport.proofs.acquire_challenge_permit(client_ip)?;
     let secure = transport.secure.as_deref();
     if let Some(secure) = secure.filter(|_| stream.is_plain()) {
-        secure.speaks_plain(announced, client_ip);
+        secure.record_plaintext_peer(announced, client_ip);
     }
     match proof::ask(announced, token, [own, reached], secure).await {
         Ok(true) => Ok(()),
@@ -281,7 +283,7 @@ async fn proved(
     }
 }
 
-/// Why a node is refused, as an HTTP answer.
+/// An HTTP error response that rejects a peer.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     pub(super) status: &'static str,
@@ -289,7 +291,7 @@ pub(crate) struct Refusal {
 }
 
 impl Refusal {
-    /// For a message over Apache's wire protocol whose claimed sender is on a node that makes links.
+    /// Rejects a message in Apache's wire protocol whose claimed sender is on a node that supports links.
     pub(super) fn makes_links(address: Address) -> Refusal {
         let text = format!("426 Upgrade Required.\nThe node at {address} sends messages over links only.");
         Refusal { status: "426 Upgrade Required", text }
@@ -370,35 +372,36 @@ pub(super) async fn read_head(
         .unwrap_or_else(|_| Err(std::io::Error::other("the peer did not answer in time")))
 }
 
-/// The text of a refusal, as far as it arrives in time.
+/// Reads as much of an error response's body as arrives before the timeout.
 async fn read_text(stream: &mut Socket, mut bytes: BytesMut) -> String {
     let read =
         async { while bytes.len() < MAX_HEAD && matches!(stream.read_buf(&mut bytes).await, Ok(1..)) {} };
-    let _ = timeout(STEP_WITHIN, read).await;
+    let _ = timeout(STEP_TIMEOUT, read).await;
     String::from_utf8_lossy(&bytes).trim().to_owned()
 }
 
-/// Whether the node at `address` makes links of this version, or at least speaks TLS only: then it has not sent a message
-/// without. Fails if it does not answer.
-pub(crate) async fn makes_links(address: Address, secure: Option<&Secure>) -> Result<bool, ConnectError> {
+/// Returns whether the node at `address` supports this link version or requires TLS. In the latter case it
+/// cannot have sent a plaintext message. Fails if the node does not respond.
+pub(crate) async fn makes_links(address: Address, secure: Option<&TlsContext>) -> Result<bool, ConnectError> {
     let mut stream = dial(address, secure).await?;
     let request = format!(
         "GET /__link__ HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\nUpgrade: libprocess-link/{VERSION}\r\n\r\n"
     );
     write_all(&mut stream, request.as_bytes()).await.map_err(ConnectError::broken)?;
-    // The request names no address. So a node that makes links refuses it, and names its link version.
+    // The request announces no address, so a node that supports links rejects it and reports its link
+    // version.
     let head =
-        read_head(&mut stream, &mut BytesMut::new(), STEP_WITHIN).await.map_err(ConnectError::broken)?;
+        read_head(&mut stream, &mut BytesMut::new(), STEP_TIMEOUT).await.map_err(ConnectError::broken)?;
     if wants_tls(&head) {
         if let Some(secure) = secure {
-            secure.speaks_tls(address);
+            secure.record_tls_peer(address);
         }
         return Ok(true);
     }
     Ok(other_version(&head) == Some(VERSION))
 }
 
-/// Whether a peer refuses to speak without TLS.
+/// Returns whether the response says that the peer requires TLS.
 fn wants_tls(head: &str) -> bool {
     header(head, "upgrade").is_some_and(|protocols| protocols.starts_with("TLS/"))
 }
@@ -415,7 +418,7 @@ async fn read_greeting(stream: &mut Socket, bytes: &mut BytesMut) -> Result<Gree
             }
         }
     };
-    timeout(STEP_WITHIN, read).await.unwrap_or(Err(GreetingError::NoGreeting))
+    timeout(STEP_TIMEOUT, read).await.unwrap_or(Err(GreetingError::NoGreeting))
 }
 
 /// For fuzzing: whether `bytes` are a greeting or the head of an upgrade request.
@@ -427,8 +430,9 @@ pub(crate) fn read_any(bytes: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn greeting() -> Greeting {
         Greeting { address: "10.0.0.1:5050".parse().unwrap(), incarnation: 7 }
@@ -452,7 +456,7 @@ mod tests {
         greeting().append(&mut out);
         out[8] = 9;
         let error = Greeting::parse(&mut BytesMut::from(&out[..])).unwrap_err();
-        assert_eq!(error.to_string(), "the peer speaks version 9 of the link, this node version 2");
+        assert!(matches!(error, GreetingError::Version(9)), "{error}");
     }
 
     #[test]
@@ -472,7 +476,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_the_parser_of_greetings_panic(bytes: Vec<u8>) {
+        fn greeting_parser_never_panics(bytes: Vec<u8>) {
             let mut with_magic = MAGIC.to_vec();
             with_magic.extend(VERSION.to_le_bytes());
             with_magic.extend(&bytes);

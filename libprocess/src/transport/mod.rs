@@ -1,36 +1,48 @@
-//! Messages between nodes over TCP.
+//! The TCP transport for messages between nodes.
 //!
-//! Two nodes of this library have one long-lived connection, a link. It begins as an HTTP upgrade and carries frames
-//! in both directions. A node of Apache's libprocess does not accept the upgrade, or has sent a message first. It
-//! gets each message as an HTTP request. Both kinds of connections arrive at the node's one port. Its server passes
-//! them to [`accept_native`] and [`deliver_wire_message`].
+//! Two nodes of this library share one long-lived connection, a link, which begins as an HTTP upgrade and
+//! carries frames in both directions. An Apache libprocess node is recognized because it declines the upgrade
+//! or sends a message first, and receives each message as an HTTP request. Both kinds of connection arrive on
+//! the node's single port, whose server passes them to [`accept_native`] and [`deliver_wire_message`].
 
 mod apache;
 mod connecting;
 mod connection;
 mod dial;
 mod forward;
+#[cfg(feature = "websocket")]
+mod forward_web_socket;
 mod frame;
 mod handshake;
+mod keepalive;
+mod order;
 mod outbox;
-mod pace;
 mod peer;
 mod proof;
 mod reading;
 mod wire;
 
-use std::cell::Cell;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::BytesMut;
+use connection::{CloseReason, Connection};
+use handshake::{Greeting, Handshake};
+use keepalive::KeepaliveConfig;
 use parking_lot::{Mutex, RwLock};
+use peer::Peer;
+use proof::Proofs;
+use rand::Rng as _;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
+pub(crate) use wire::{admit_wire_sender, deliver_wire_message, is_wire_message, wire_sender};
 
-use crate::future::Promise;
+use crate::entropy::os_rng;
+use crate::exit::ExitReason;
+use crate::future::{Future, Promise};
 use crate::host::Transport;
 use crate::host::runtime::Runtime;
 use crate::http::{Outgoing, Response, StatusCode};
@@ -38,31 +50,29 @@ use crate::links::Loss;
 use crate::node::NodeInner;
 use crate::recent::RecentAddresses;
 use crate::socket::Socket;
-use crate::tls::Secure;
+use crate::tls::TlsContext;
+use crate::trace::TraceContext;
+use crate::undeliverable::{Header, Undeliverable};
 use crate::upid::{Address, Upid};
-use connection::{Connection, Ended};
-use handshake::{Greeting, Opened};
-use pace::Pace;
-pub(crate) use pace::SILENCE_LIMIT;
-use peer::Peer;
-use proof::Proofs;
-pub(crate) use wire::{admit_wire_sender, deliver_wire_message, is_wire_message, wire_sender};
 
-/// The most attempts to connect at the same time; further ones wait. Any client can make this node connect to
-/// addresses that never answer, and each attempt takes a file descriptor.
+/// Maximum concurrent connection attempts; further attempts wait. Any client can make this node connect to
+/// addresses that never respond, and each attempt holds a file descriptor.
 const MAX_ATTEMPTS: usize = 512;
-/// The most requests that are passed on to other nodes at the same time. Each takes two file descriptors.
+/// Maximum concurrent proxied requests. Each holds two file descriptors.
 const MAX_FORWARDED: usize = 512;
-/// With at least this many peers, unused ones are removed.
+/// How long a shutdown waits for connections that have messages to send.
+const CONNECT_GRACE: Duration = Duration::from_secs(3);
+const CONNECT_POLL: Duration = Duration::from_millis(2);
+/// Minimum table size at which unused peers are pruned.
 const MANY_PEERS: usize = 1024;
 
-/// Accepts a connection whose first bytes, `arrived`, are `GET /__link__ `. If it becomes a link, the returned future
-/// serves it until it ends.
+/// Accepts a connection whose first bytes, `arrived`, are `GET /__link__ `. If the handshake establishes a
+/// link, the returned future serves it until it closes.
 pub(crate) async fn accept_native(
     node: Arc<NodeInner>,
     mut stream: Socket,
     arrived: BytesMut,
-) -> Option<impl Future<Output = ()>> {
+) -> Option<impl std::future::Future<Output = ()>> {
     let transport = TcpTransport::of(&node)?;
     // Dropped, because a connection must not keep its node alive.
     drop(node);
@@ -79,7 +89,7 @@ pub(crate) async fn accept_native(
 /// The nodes that this node has exchanged messages with.
 struct Peers {
     known: HashMap<Address, Arc<Peer>>,
-    /// With this many peers, unused ones are removed.
+    /// The table size that triggers the next pruning.
     cleanup_at: usize,
 }
 
@@ -94,8 +104,8 @@ impl Peers {
         if self.known.len() >= self.cleanup_at {
             // A peer with another reference may be about to be used.
             self.known.retain(|_, peer| Arc::strong_count(peer) > 1 || !peer.is_forgettable());
-            // The next search comes at twice this number. Otherwise a cluster of thousands would be searched for each
-            // new node.
+            // Double the threshold to amortize the cost. Otherwise each new node would trigger a scan of
+            // thousands of peers.
             self.cleanup_at = (self.known.len() * 2).max(MANY_PEERS);
         }
         self.known.entry(address).or_insert_with(|| Peer::new(address)).clone()
@@ -136,17 +146,17 @@ pub(crate) struct TcpTransport {
     peers: RwLock<Peers>,
     /// All links, including those that only receive messages.
     links: Mutex<Connections>,
-    /// The peers that asked for the end of a process of this node, by the process's id.
+    /// The connections to notify when a local process exits, by process ID.
     watchers: Mutex<HashMap<Box<str>, Connections>>,
-    /// The peers that are treated as Apache's.
+    /// The peers treated as Apache libprocess nodes.
     apache: RecentAddresses,
     attempts: Semaphore,
     forwarded: Arc<Semaphore>,
     proofs: Proofs,
     /// Set if this node uses TLS.
-    secure: Option<Arc<Secure>>,
+    secure: Option<Arc<TlsContext>>,
     closed: AtomicBool,
-    /// Settled when the last link has sent its queue and ended.
+    /// Fulfilled once the last link has flushed its queue and closed.
     closing: Mutex<Option<Promise<()>>>,
 }
 
@@ -156,13 +166,13 @@ impl TcpTransport {
         node: &Arc<NodeInner>,
         runtime: Runtime,
         require_ip_match: bool,
-        secure: Option<Arc<Secure>>,
+        secure: Option<Arc<TlsContext>>,
     ) -> Arc<TcpTransport> {
         Arc::new_cyclic(|me| TcpTransport {
             me: me.clone(),
             node: node.weak(),
             own: node.address(),
-            incarnation: rand::random(),
+            incarnation: os_rng().random(),
             runtime,
             next_arbiter: AtomicUsize::new(0),
             require_ip_match,
@@ -184,8 +194,8 @@ impl TcpTransport {
         node.transport()?.clone().as_tcp()
     }
 
-    /// What secures the connections of this node, if it uses TLS.
-    pub(crate) fn secure(&self) -> Option<&Arc<Secure>> {
+    /// Returns the node's TLS context, if it uses TLS.
+    pub(crate) fn secure(&self) -> Option<&Arc<TlsContext>> {
         self.secure.as_ref()
     }
 
@@ -197,8 +207,8 @@ impl TcpTransport {
         Greeting { address: self.own, incarnation: self.incarnation }
     }
 
-    fn wanted_pace(&self) -> Pace {
-        Pace::wanted(self.links.lock().0.len())
+    fn wanted_pace(&self) -> KeepaliveConfig {
+        KeepaliveConfig::wanted(self.links.lock().0.len())
     }
 
     /// The only IP address that a peer at `ip` may claim. `None` if it may claim any.
@@ -218,8 +228,8 @@ impl TcpTransport {
         self.peers.write().add(address)
     }
 
-    /// A peer has connected and sent its greeting.
-    async fn accepted(self: &Arc<Self>, opened: Opened, stream: Socket) {
+    /// Serves an incoming link after its handshake.
+    async fn accepted(self: &Arc<Self>, opened: Handshake, stream: Socket) {
         let greeting = opened.greeting;
         let peer = self.peer(greeting.address);
         let connection = Connection::new(greeting.address, &opened, true);
@@ -244,9 +254,11 @@ impl TcpTransport {
     ) {
         // It may replace a silent connection.
         self.set_responsive(connection, true);
-        let why = connection.run(self, stream, arrived).await;
+        let why = connection.run(self, peer, stream, arrived).await;
         match why {
-            Ended::ByPeer | Ended::ByUs => tracing::debug!(peer = %peer.address, %why, "the link has ended"),
+            CloseReason::ByPeer | CloseReason::ByUs => {
+                tracing::debug!(peer = %peer.address, %why, "the link closed")
+            }
             _ => tracing::info!(peer = %peer.address, %why, "the link is lost"),
         }
         self.unregister(connection);
@@ -262,7 +274,7 @@ impl TcpTransport {
         }
     }
 
-    /// Notifies linked processes whether the peer answers, if `connection` is the one in use.
+    /// Reports the peer's responsiveness to linked processes, if `connection` is the active one.
     fn set_responsive(&self, connection: &Arc<Connection>, is_responsive: bool) {
         if self.peer(connection.address).uses(connection)
             && let Some(node) = self.node()
@@ -304,56 +316,42 @@ impl TcpTransport {
         }
     }
 
-    /// `connection` asked to report the end of the process `id`.
+    /// Subscribes `connection` to the exit of the local process `id`.
     fn watch(&self, id: &str, connection: &Arc<Connection>) {
         self.watchers.lock().entry(id.into()).or_default().insert(connection);
     }
 
-    fn report_exited(&self, id: &str) {
+    fn report_exited(&self, id: &str, reason: &ExitReason) {
         let connections = self.watchers.lock().remove(id).unwrap_or_default();
         for connection in connections.iter() {
-            connection.exited(id);
+            connection.exited(id, reason);
         }
     }
 
-    /// The peer reports that its process `id` has ended.
-    fn remote_exited(&self, node: &NodeInner, connection: &Connection, id: &str) {
+    /// Handles a peer's report that its process `id` has exited.
+    fn remote_exited(&self, node: &NodeInner, connection: &Connection, id: &str, reason: &ExitReason) {
         self.peer(connection.address).forget_link(id);
-        node.remote_exited(&Upid::new(id, connection.address));
-    }
-
-    fn send_body(&self, from: &Upid, to: &Upid, name: &str, body: &[u8]) {
-        if self.closed.load(Ordering::Relaxed) {
-            return;
-        }
-        let peer = self.peer(to.address());
-        if let Some((attempt, delay)) = peer.send(self.own, from, to, name, body) {
-            self.start_connecting(&peer, attempt, delay);
-        }
+        node.remote_exited(&Upid::new(id, connection.address), reason);
     }
 }
-
-thread_local! {
-    /// The buffer in which bodies are encoded, before they are copied to a connection's buffer. Encoding is user
-    /// code, which must not run under a lock.
-    static BODY: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
-}
-/// A buffer that grew beyond this is not kept.
-const MAX_KEPT: usize = 1 << 20;
 
 impl Transport for TcpTransport {
-    fn send(&self, from: &Upid, to: &Upid, name: &str, body: Vec<u8>) {
-        self.send_body(from, to, name, &body);
-    }
-
-    fn send_with(&self, from: &Upid, to: &Upid, name: &str, encode: &mut dyn FnMut(&mut Vec<u8>)) {
-        let mut body = BODY.take();
-        encode(&mut body);
-        self.send_body(from, to, name, &body);
-        if body.capacity() <= MAX_KEPT {
-            body.clear();
-            BODY.set(body);
+    fn send(
+        &self,
+        header: Header<'_>,
+        body: &[u8],
+        trace: Option<TraceContext>,
+    ) -> Result<(), Undeliverable> {
+        if self.closed.load(Ordering::Relaxed) {
+            return Err(Undeliverable::Unreachable);
         }
+        frame::check_size(header.to.id(), header.from.id(), header.name, body)
+            .map_err(|_| Undeliverable::Unencodable)?;
+        let peer = self.peer(header.to.address());
+        if let Some((attempt, delay)) = peer.send(self.own, header, body, trace)? {
+            self.start_connecting(&peer, attempt, delay);
+        }
+        Ok(())
     }
 
     fn link(&self, to: &Upid, reconnect: bool) {
@@ -388,17 +386,36 @@ impl Transport for TcpTransport {
             && (there.is_some() || self.apache.contains(at))
     }
 
-    fn local_exited(&self, upid: &Upid) {
-        self.report_exited(upid.id());
+    fn local_exited(&self, upid: &Upid, reason: &ExitReason) {
+        self.report_exited(upid.id(), reason);
+    }
+
+    fn finish_connecting(&self) -> Future<()> {
+        let peers: Vec<_> =
+            self.peers.read().known.values().filter(|peer| peer.expects_connection()).cloned().collect();
+        if peers.is_empty() {
+            return Future::ready(());
+        }
+        let (promise, future) = Promise::new();
+        let connected = async move {
+            while peers.iter().any(|peer| peer.expects_connection()) {
+                tokio::time::sleep(CONNECT_POLL).await;
+            }
+        };
+        self.runtime.control().spawn(async move {
+            let _ = tokio::time::timeout(CONNECT_GRACE, connected).await;
+            promise.set(());
+        });
+        future
     }
 
     fn forward(&self, to: Address, request: Outgoing, answer: Promise<Response>) {
         let Ok(permit) = self.forwarded.clone().try_acquire_owned() else {
-            let why = format!("This node passes on {MAX_FORWARDED} requests at a time, and no more.");
+            let why = format!("This node proxies at most {MAX_FORWARDED} requests at a time.");
             return answer.set(Response::text(StatusCode::SERVICE_UNAVAILABLE, why));
         };
         let (next, secure) = (self.next_arbiter.fetch_add(1, Ordering::Relaxed), self.secure.clone());
-        self.runtime.arbiter(next).spawn_fn(move || {
+        self.runtime.arbiter(self.runtime.responsive_worker(next)).spawn_fn(move || {
             actix_rt::spawn(async move { answer.set(forward::forward(to, request, permit, secure).await) });
         });
     }
@@ -412,8 +429,12 @@ impl Transport for TcpTransport {
                 connection.finish();
             }
         }
-        for peer in self.peers.read().known.values() {
-            peer.close();
+        let peers: Vec<_> = self.peers.read().known.values().cloned().collect();
+        for peer in peers {
+            let n_dropped = peer.close();
+            self.node().inspect(|node| {
+                node.undeliverable_to_node(peer.address, n_dropped, &"this node has shut down")
+            });
         }
         self.settle_if_closed();
     }
@@ -423,7 +444,7 @@ impl Transport for TcpTransport {
     }
 }
 
-/// Writes all of `bytes`. With TLS a part could otherwise wait for the next write.
+/// Writes all of `bytes` and flushes, because TLS could otherwise buffer the tail until the next write.
 async fn write_all(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> std::io::Result<()> {
     to.write_all(bytes).await?;
     to.flush().await
@@ -444,7 +465,7 @@ async fn yield_to_worker() {
 
 #[cfg(test)]
 mod tests {
-    use super::connecting::APACHE_FOR;
+    use super::connecting::APACHE_TTL;
     use super::*;
 
     #[test]
@@ -457,14 +478,14 @@ mod tests {
         let master = at("master", [10, 0, 0, 1]);
         let is_master = |from: Upid| transport.is_same_process(&from, &master);
         assert!(!is_master(from(&master, [10, 0, 0, 1])), "not known as one of Apache's");
-        transport.apache.add(master.address(), APACHE_FOR);
+        transport.apache.add(master.address(), APACHE_TTL);
         assert!(is_master(from(&master, [10, 0, 0, 1])));
         assert!(!is_master(from(&master, [10, 0, 0, 2])), "from another IP address");
         assert!(!is_master(from(&at("slave", [10, 0, 0, 1]), [10, 0, 0, 1])));
         assert!(!is_master(at("master", [10, 0, 0, 2])));
         // Reached at a loopback address, but advertises another one.
         let local = at("master", [127, 0, 0, 1]);
-        transport.apache.add(local.address(), APACHE_FOR);
+        transport.apache.add(local.address(), APACHE_TTL);
         assert!(transport.is_same_process(&from(&master, [127, 0, 0, 1]), &local));
         assert!(!transport.is_same_process(&from(&master, [10, 0, 0, 1]), &local));
     }

@@ -1,4 +1,4 @@
-//! The buffer of bytes that wait to be written to a socket.
+//! A connection's write buffer.
 
 use std::future::poll_fn;
 use std::ops::RangeInclusive;
@@ -7,17 +7,18 @@ use std::task::{Poll, Waker};
 use parking_lot::Mutex;
 
 use crate::budget::MESSAGES;
+use crate::undeliverable::Undeliverable;
 
-/// The most bytes that wait for a peer. Further messages are dropped.
+/// Maximum bytes queued for a peer. Further messages are dropped.
 pub(crate) const MAX_QUEUED: usize = 64 << 20;
-/// The limit while all connections together have too much.
-const MAX_QUEUED_WHEN_SHORT: usize = 1 << 20;
-/// The sizes of buffers that are kept for the next write. Smaller ones are cheap to make, and would add up over many quiet
-/// connections.
-const KEPT: RangeInclusive<usize> = (16 << 10)..=(1 << 20);
+/// The reduced limit that applies while the shared budget is exceeded.
+const MAX_QUEUED_OVER_BUDGET: usize = 1 << 20;
+/// The capacities of buffers that are reused for the next write. Smaller buffers are cheap to allocate, and
+/// would add up over many idle connections.
+const REUSED_CAPACITY: RangeInclusive<usize> = (16 << 10)..=(1 << 20);
 
-/// Bytes that wait to be written. Senders append to the buffer, and the connection's task writes all of it at once.
-/// `T` is the state that encoding needs.
+/// A write buffer. Senders append to it, and the connection's task writes it out in batches. `T` is the
+/// encoder state.
 pub(crate) struct Outbox<T>(Mutex<Inner<T>>);
 
 struct Inner<T> {
@@ -25,31 +26,39 @@ struct Inner<T> {
     encoder: T,
     /// Bytes that are being written.
     in_flight: usize,
-    /// Bytes of both that are counted in the common budget.
+    /// The bytes of `buffer` and `in_flight` that are charged to the shared budget.
     counted: usize,
     /// Set while the writer waits.
     waker: Option<Waker>,
-    end: End,
+    state: OutboxState,
     /// Whether anything was appended since the last `was_used`.
     used: bool,
-    dropped: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum End {
+enum OutboxState {
     Open,
-    /// Accepts nothing more, but writes what is queued.
+    /// Rejects new messages, but flushes the queued ones.
     Finishing,
     Closed,
 }
 
 /// Why a message was not queued.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Refused {
+pub(crate) enum EnqueueError {
     /// The peer does not read fast enough.
     Full,
-    /// The connection has ended.
+    /// The connection is closing or closed.
     Closed,
+}
+
+impl From<EnqueueError> for Undeliverable {
+    fn from(error: EnqueueError) -> Undeliverable {
+        match error {
+            EnqueueError::Full => Undeliverable::SendQueueFull,
+            EnqueueError::Closed => Undeliverable::Unreachable,
+        }
+    }
 }
 
 impl<T> Inner<T> {
@@ -78,9 +87,8 @@ impl<T> Outbox<T> {
             in_flight: 0,
             counted: 0,
             waker: None,
-            end: End::Open,
+            state: OutboxState::Open,
             used: false,
-            dropped: 0,
         }))
     }
 
@@ -89,16 +97,15 @@ impl<T> Outbox<T> {
         &self,
         size: usize,
         encode: impl FnOnce(&mut Vec<u8>, &mut T) -> R,
-    ) -> Result<R, Refused> {
+    ) -> Result<R, EnqueueError> {
         let mut inner = self.0.lock();
         let inner = &mut *inner;
-        if inner.end != End::Open {
-            return Err(Refused::Closed);
+        if inner.state != OutboxState::Open {
+            return Err(EnqueueError::Closed);
         }
         let queued = inner.queued();
-        if queued + size > MAX_QUEUED || queued > MAX_QUEUED_WHEN_SHORT && MESSAGES.is_over() {
-            inner.dropped += 1;
-            return Err(Refused::Full);
+        if queued + size > MAX_QUEUED || queued > MAX_QUEUED_OVER_BUDGET && MESSAGES.is_exceeded() {
+            return Err(EnqueueError::Full);
         }
         inner.buffer.reserve(size);
         let result = encode(&mut inner.buffer, &mut inner.encoder);
@@ -110,21 +117,22 @@ impl<T> Outbox<T> {
         Ok(result)
     }
 
-    /// Waits for bytes and takes them all. Reuses `written` as the next buffer. `None` if there will be no more.
+    /// Waits for queued bytes and takes them all. Reuses `written` as the next buffer. Returns `None` once
+    /// the outbox is closed, or finished and drained.
     pub(crate) async fn take(&self, mut written: Vec<u8>) -> Option<Vec<u8>> {
         written.clear();
-        if !KEPT.contains(&written.capacity()) {
+        if !REUSED_CAPACITY.contains(&written.capacity()) {
             written = Vec::new();
         }
         poll_fn(|cx| {
             let mut inner = self.0.lock();
             inner.in_flight = 0;
             inner.count();
-            if inner.end == End::Closed {
+            if inner.state == OutboxState::Closed {
                 return Poll::Ready(None);
             }
             if inner.buffer.is_empty() {
-                if inner.end == End::Finishing {
+                if inner.state == OutboxState::Finishing {
                     return Poll::Ready(None);
                 }
                 if !inner.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
@@ -139,22 +147,22 @@ impl<T> Outbox<T> {
         .await
     }
 
-    /// Accepts nothing more, but writes what is queued.
+    /// Rejects new messages, but flushes the queued ones.
     pub(crate) fn finish(&self) {
-        self.end(End::Finishing);
+        self.set_state(OutboxState::Finishing);
     }
 
-    /// Accepts nothing more and drops what is queued.
+    /// Rejects new messages and drops the queued ones.
     pub(crate) fn close(&self) {
-        self.end(End::Closed);
+        self.set_state(OutboxState::Closed);
     }
 
-    fn end(&self, end: End) {
+    fn set_state(&self, state: OutboxState) {
         let mut inner = self.0.lock();
-        if inner.end != End::Closed {
-            inner.end = end;
+        if inner.state != OutboxState::Closed {
+            inner.state = state;
         }
-        if end == End::Closed {
+        if state == OutboxState::Closed {
             inner.buffer = Vec::new();
             inner.count();
         }
@@ -163,26 +171,27 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// Whether it accepts nothing more.
-    pub(crate) fn is_ending(&self) -> bool {
-        self.0.lock().end != End::Open
+    /// Returns whether the outbox rejects new messages.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.0.lock().state != OutboxState::Open
     }
 
-    /// Whether it is ending, or anything was appended since the last `was_used`.
+    /// Returns whether the outbox is closing, or anything was appended since the last `was_used`.
     pub(crate) fn is_in_use(&self) -> bool {
         let inner = self.0.lock();
-        inner.used || inner.end != End::Open
+        inner.used || inner.state != OutboxState::Open
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.0.lock().end == End::Closed
+        self.0.lock().state == OutboxState::Closed
     }
 
-    /// Ends it if it is empty and nothing was appended since the last `was_used`.
+    /// Finishes the outbox if it is empty and nothing was appended since the last `was_used`.
     pub(crate) fn finish_if_unused(&self) {
         let mut inner = self.0.lock();
-        if inner.end == End::Open && inner.buffer.is_empty() && inner.in_flight == 0 && !inner.used {
-            inner.end = End::Finishing;
+        if inner.state == OutboxState::Open && inner.buffer.is_empty() && inner.in_flight == 0 && !inner.used
+        {
+            inner.state = OutboxState::Finishing;
             if let Some(waker) = inner.waker.take() {
                 waker.wake();
             }
@@ -192,10 +201,5 @@ impl<T> Outbox<T> {
     /// Whether anything was appended since the last call.
     pub(crate) fn was_used(&self) -> bool {
         std::mem::take(&mut self.0.lock().used)
-    }
-
-    /// The number of messages that were dropped since the last call.
-    pub(crate) fn take_dropped(&self) -> u64 {
-        std::mem::take(&mut self.0.lock().dropped)
     }
 }

@@ -1,4 +1,4 @@
-//! Another node: the connection to it, and the messages that wait for one.
+//! The state of a remote node: its connection, and the messages queued while connecting.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -6,34 +6,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rand::Rng as _;
 use tokio::time::Instant;
 
 use super::apache::ApacheConnection;
 use super::connection::Connection;
+use super::order::InboundStreams;
 use super::outbox::MAX_QUEUED;
+use crate::entropy::os_rng;
+use crate::trace::TraceContext;
+use crate::undeliverable::{Header, Undeliverable};
 use crate::upid::{Address, Upid};
 
 const BACK_OFF_MIN: Duration = Duration::from_millis(100);
-/// The longest pause between attempts to connect, so that a restarted peer is found soon.
+/// Maximum reconnect backoff, kept short so that a restarted peer is found quickly.
 const BACK_OFF_MAX: Duration = Duration::from_secs(1);
 
 /// The node at one address.
 pub(crate) struct Peer {
     pub(crate) address: Address,
     state: Mutex<State>,
+    pub(super) inbound: InboundStreams,
 }
 
 struct State {
     mode: Mode,
-    /// The number of the latest attempt to connect. Results of earlier ones are ignored.
+    /// The number of the latest connection attempt. Results of earlier attempts are ignored.
     attempt: u64,
-    /// The processes of the peer that processes here are linked to. Every new connection sends them to the peer.
+    /// The peer's processes that local processes are linked to. These links are re-sent on every new
+    /// connection.
     linked: BTreeSet<Box<str>>,
     /// The latest link that the peer opened. It is used for sending if there is no other.
     incoming: Option<Arc<Connection>>,
     failures: u32,
     not_before: Option<Instant>,
-    /// Whether the peer makes links, as far as it has shown.
+    /// Whether the peer is known to support links.
     native: bool,
 }
 
@@ -49,7 +56,6 @@ enum Mode {
 struct Queue {
     messages: VecDeque<Waiting>,
     n_bytes: usize,
-    n_dropped: usize,
 }
 
 struct Waiting {
@@ -57,46 +63,60 @@ struct Waiting {
     to: Upid,
     name: Box<str>,
     body: Box<[u8]>,
+    trace: Option<TraceContext>,
 }
 
-/// An attempt to start: its number, and how long to wait before it.
+impl Waiting {
+    fn header(&self) -> Header<'_> {
+        Header { from: &self.from, to: &self.to, name: &self.name }
+    }
+}
+
+/// A connection attempt to start: its number and its delay.
 type Attempt = (u64, Duration);
 
 impl Queue {
-    fn push(&mut self, from: &Upid, to: &Upid, name: &str, body: &[u8]) {
+    fn push(
+        &mut self,
+        Header { from, to, name }: Header<'_>,
+        body: &[u8],
+        trace: Option<TraceContext>,
+    ) -> Result<(), Undeliverable> {
         let size = body.len() + name.len() + std::mem::size_of::<Waiting>();
         if self.n_bytes + size > MAX_QUEUED {
-            self.n_dropped += 1;
-            return;
+            return Err(Undeliverable::SendQueueFull);
         }
         self.n_bytes += size;
-        let message = Waiting { from: from.clone(), to: to.clone(), name: name.into(), body: body.into() };
+        let message =
+            Waiting { from: from.clone(), to: to.clone(), name: name.into(), body: body.into(), trace };
         self.messages.push_back(message);
+        Ok(())
     }
 
-    fn flush(self, address: Address, mut send: impl FnMut(&Waiting)) {
-        if self.n_dropped > 0 {
-            let n_dropped = self.n_dropped;
-            tracing::warn!(peer = %address, n_dropped, "too many messages while connecting; some were dropped");
-        }
-        for message in &self.messages {
-            send(message);
+    fn flush(self, mut send: impl FnMut(&Waiting) -> Result<(), Undeliverable>) {
+        let mut failures =
+            self.messages.iter().filter_map(|message| Some((message.header(), send(message).err()?)));
+        // The peer's lock is held, so these cannot be reported to the node, which may run user code.
+        if let Some((first, reason)) = failures.next() {
+            let n = 1 + failures.count();
+            tracing::warn!(n, %first, %reason, "messages that waited for a connection were dropped");
         }
     }
 }
 
 impl State {
-    /// Changes to this link. Sends the linked processes to the peer, then the waiting messages.
-    fn adopt(&mut self, address: Address, own: Address, connection: &Arc<Connection>) {
+    /// Makes `connection` the active link. Re-sends the process links, and then flushes the queued messages.
+    fn adopt(&mut self, own: Address, connection: &Arc<Connection>) {
         self.attempt += 1;
         self.failures = 0;
         self.not_before = None;
         self.native = true;
+        connection.begin_epoch();
         for id in &self.linked {
             connection.link(id);
         }
         if let Mode::Connecting(queue) = std::mem::replace(&mut self.mode, Mode::Native(connection.clone())) {
-            queue.flush(address, |m| connection.send(own, &m.from, &m.to, &m.name, &m.body));
+            queue.flush(|message| connection.send(own, message.header(), &message.body, message.trace));
         }
     }
 
@@ -122,7 +142,7 @@ impl Peer {
             not_before: None,
             native: false,
         };
-        Arc::new(Peer { address, state: Mutex::new(state) })
+        Arc::new(Peer { address, state: Mutex::new(state), inbound: InboundStreams::default() })
     }
 
     /// Whether the peer can be removed without losing anything.
@@ -133,9 +153,22 @@ impl Peer {
             && state.not_before.is_none_or(|then| then < Instant::now())
     }
 
-    /// Whether the peer is known to make links. Then silence means a problem, not another protocol.
+    /// Returns whether the peer is known to support links. If so, silence indicates a failure rather than
+    /// another protocol.
     pub(super) fn is_native(&self) -> bool {
         self.state.lock().native
+    }
+
+    /// Whether messages wait for a connection, and the last attempt, if any, has succeeded.
+    pub(super) fn expects_connection(&self) -> bool {
+        let state = self.state.lock();
+        state.failures == 0 && matches!(&state.mode, Mode::Connecting(queue) if !queue.messages.is_empty())
+    }
+
+    /// Whether the peer may send over another link than this node does, as after a simultaneous open.
+    pub(super) fn has_two_links(&self) -> bool {
+        let state = self.state.lock();
+        matches!((&state.mode, state.live_incoming()), (Mode::Native(own), Some(other)) if !Arc::ptr_eq(own, &other))
     }
 
     /// Whether there is a link to the peer.
@@ -166,7 +199,7 @@ impl Peer {
         }
     }
 
-    /// The peer did not accept an upgrade.
+    /// Records that the peer declined the upgrade.
     pub(super) fn set_not_native(&self) {
         self.state.lock().native = false;
     }
@@ -175,39 +208,31 @@ impl Peer {
     pub(super) fn send(
         &self,
         own: Address,
-        from: &Upid,
-        to: &Upid,
-        name: &str,
+        header: Header<'_>,
         body: &[u8],
-    ) -> Option<Attempt> {
+        trace: Option<TraceContext>,
+    ) -> Result<Option<Attempt>, Undeliverable> {
         let mut state = self.state.lock();
-        match &mut state.mode {
-            Mode::Native(connection) => {
-                connection.send(own, from, to, name, body);
-                return None;
-            }
-            Mode::Connecting(queue) => {
-                queue.push(from, to, name, body);
-                return None;
-            }
-            Mode::Apache(connection) => {
-                // A connection that a link keeps has ended only if it was lost. Linked processes are about to be
-                // notified.
-                if connection.send(from, to, name, body) || !state.linked.is_empty() {
-                    return None;
-                }
-            }
+        let State { mode, linked, .. } = &mut *state;
+        match mode {
+            Mode::Native(connection) => return connection.send(own, header, body, trace).map(|()| None),
+            Mode::Connecting(queue) => return queue.push(header, body, trace).map(|()| None),
+            Mode::Apache(connection) => match connection.send(header, body) {
+                // An idle connection has closed. One that a link keeps open closes only if it was lost, and the linked
+                // processes are about to be notified.
+                Err(Undeliverable::Unreachable) if linked.is_empty() => {}
+                sent => return sent.map(|()| None),
+            },
             Mode::Idle => {}
         }
         if let Some(connection) = state.live_incoming() {
-            state.adopt(self.address, own, &connection);
-            connection.send(own, from, to, name, body);
-            return None;
+            state.adopt(own, &connection);
+            return connection.send(own, header, body, trace).map(|()| None);
         }
         let mut queue = Queue::default();
-        queue.push(from, to, name, body);
+        queue.push(header, body, trace)?;
         state.mode = Mode::Connecting(queue);
-        Some(state.start_attempt())
+        Ok(Some(state.start_attempt()))
     }
 
     /// Links to the peer's process `id`. Returns the attempt to start, if one is needed.
@@ -221,14 +246,15 @@ impl Peer {
                 connection.link(id);
                 return None;
             }
-            // A connection that a link kept has ended, so it was lost. This process will be notified with the others.
+            // If a connection kept open by a link has closed, it was lost. This process will be notified with
+            // the others.
             Mode::Apache(connection) if !reconnect && (connection.persist() || kept) => return None,
-            // Replaced: sends what is queued, and notifies no process when it ends.
+            // Replace the connection. The old one flushes its queue, and notifies no process when it closes.
             Mode::Native(connection) => connection.retire(),
             Mode::Apache(connection) => connection.finish(),
             Mode::Idle => {
                 if let Some(connection) = state.live_incoming().filter(|_| !reconnect) {
-                    state.adopt(self.address, own, &connection);
+                    state.adopt(own, &connection);
                     return None;
                 }
             }
@@ -237,7 +263,7 @@ impl Peer {
         Some(state.start_attempt())
     }
 
-    /// Sends all linked processes to the peer again.
+    /// Re-sends all process links to the peer.
     pub(super) fn relink(&self) {
         let state = self.state.lock();
         if let Mode::Native(connection) = &state.mode {
@@ -249,17 +275,18 @@ impl Peer {
         self.state.lock().linked.remove(id);
     }
 
-    /// An attempt has led to a link. False if the link is no longer needed.
+    /// Handles an attempt that established a link. Returns false if the attempt was superseded.
     pub(super) fn connected(&self, attempt: u64, connection: &Arc<Connection>, own: Address) -> bool {
         let mut state = self.state.lock();
         let wanted = state.attempt == attempt;
         if wanted {
-            state.adopt(self.address, own, connection);
+            state.adopt(own, connection);
         }
         wanted
     }
 
-    /// An attempt has led to a connection with Apache's wire protocol. Returns it, if it is still needed.
+    /// Handles an attempt that connected with Apache's wire protocol. Returns the connection, unless the
+    /// attempt was superseded.
     pub(super) fn connected_apache(&self, attempt: u64, ip: IpAddr) -> Option<Arc<ApacheConnection>> {
         let mut state = self.state.lock();
         if state.attempt != attempt {
@@ -267,18 +294,16 @@ impl Peer {
         }
         state.failures = 0;
         state.not_before = None;
-        let connection = ApacheConnection::new(self.address, ip, !state.linked.is_empty());
+        let connection = ApacheConnection::new(ip, !state.linked.is_empty());
         if let Mode::Connecting(queue) = std::mem::replace(&mut state.mode, Mode::Apache(connection.clone()))
         {
-            queue.flush(self.address, |m| {
-                connection.send(&m.from, &m.to, &m.name, &m.body);
-            });
+            queue.flush(|message| connection.send(message.header(), &message.body));
         }
         Some(connection)
     }
 
-    /// An attempt has failed. If the peer is lost, returns the number of dropped messages. `None` if a later attempt
-    /// has started, or a link from the peer can be used.
+    /// Handles a failed attempt. If the peer is lost, returns the number of dropped messages. Returns `None`
+    /// if the attempt was superseded or an incoming link can be used instead.
     pub(super) fn failed(&self, attempt: u64, own: Address) -> Option<usize> {
         let mut state = self.state.lock();
         if state.attempt != attempt {
@@ -288,29 +313,30 @@ impl Peer {
         let back_off = BACK_OFF_MIN.saturating_mul(1 << state.failures.min(10) >> 1).min(BACK_OFF_MAX);
         state.not_before = Some(Instant::now() + jittered(back_off));
         if let Some(connection) = state.live_incoming() {
-            state.adopt(self.address, own, &connection);
+            state.adopt(own, &connection);
             return None;
         }
         state.linked.clear();
         match std::mem::replace(&mut state.mode, Mode::Idle) {
-            Mode::Connecting(queue) => Some(queue.messages.len() + queue.n_dropped),
+            Mode::Connecting(queue) => Some(queue.messages.len()),
             _ => Some(0),
         }
     }
 
-    /// The peer has opened a link. True if the peer has restarted since the last connection.
+    /// Handles an incoming link. Returns true if the peer has restarted since the last connection.
     pub(super) fn accepted(&self, connection: &Arc<Connection>, own: Address) -> bool {
         let mut state = self.state.lock();
         state.incoming = Some(connection.clone());
         match &state.mode {
             Mode::Idle => {}
-            // Both sides connect at the same time. Both keep the connection from the node with the lower address.
+            // On a simultaneous open, both sides keep the connection opened by the node with the lower
+            // address.
             Mode::Connecting(_) if self.address < own => {}
             Mode::Connecting(_) => return false,
             Mode::Native(old) if old.incarnation != connection.incarnation => {
                 old.close();
                 state.linked.clear();
-                state.adopt(self.address, own, connection);
+                state.adopt(own, connection);
                 return true;
             }
             // The peer opened a new link because the previous one may be dead.
@@ -318,11 +344,11 @@ impl Peer {
             Mode::Native(_) => return false,
             Mode::Apache(old) => old.finish(),
         }
-        state.adopt(self.address, own, connection);
+        state.adopt(own, connection);
         false
     }
 
-    /// A link has ended. True if the peer is lost.
+    /// Handles a closed link. Returns true if it was the active one, so that the peer is lost.
     pub(super) fn lost(&self, connection: &Arc<Connection>) -> bool {
         let mut state = self.state.lock();
         if state.incoming.as_ref().is_some_and(|incoming| Arc::ptr_eq(incoming, connection)) {
@@ -336,7 +362,7 @@ impl Peer {
         lost
     }
 
-    /// A connection with Apache's wire protocol has ended. True if the peer is lost.
+    /// Like `lost`, for a connection with Apache's wire protocol.
     pub(super) fn lost_apache(&self, connection: &Arc<ApacheConnection>) -> bool {
         let mut state = self.state.lock();
         let current = matches!(&state.mode, Mode::Apache(current) if Arc::ptr_eq(current, connection));
@@ -347,18 +373,22 @@ impl Peer {
         current
     }
 
-    /// Ends all connections to the peer.
-    pub(super) fn close(&self) {
+    /// Cancels any connection attempt and finishes any Apache connection. The transport closes links itself.
+    /// Returns the number of messages that still waited for a connection.
+    pub(super) fn close(&self) -> usize {
         let mut state = self.state.lock();
         state.attempt += 1;
-        if let Mode::Apache(connection) = std::mem::replace(&mut state.mode, Mode::Idle) {
-            connection.finish();
+        match std::mem::replace(&mut state.mode, Mode::Idle) {
+            Mode::Connecting(queue) => return queue.messages.len(),
+            Mode::Apache(connection) => connection.finish(),
+            Mode::Idle | Mode::Native(_) => {}
         }
+        0
     }
 }
 
-/// Changes `duration` by up to a quarter, so that many nodes do not reconnect at the same time.
+/// Applies ±25% jitter, so that nodes do not all reconnect at once.
 #[allow(clippy::disallowed_methods)]
 fn jittered(duration: Duration) -> Duration {
-    duration.mul_f64(rand::random_range(0.75..1.25))
+    duration.mul_f64(os_rng().random_range(0.75..1.25))
 }

@@ -1,18 +1,18 @@
-//! Verifies that a node is at the address that it announces.
+//! Verifies by callback that a node owns the address it announces.
 //!
-//! A connecting node announces an address. Without a check, any program could announce the address of another node,
-//! to receive its messages or to send in its name. So the accepting node connects to the announced address and asks
-//! whether the connection comes from there.
+//! Without this check, any program could announce another node's address to intercept or spoof its messages.
+//! The accepting node therefore connects to the announced address and asks it to confirm the connection's
+//! token.
 //!
 //! ```text
-//!  a ──── GET /__link__, I am a, token 7f.. ───► b
-//!  a ◄─── GET /__link__, did a connect to b with 7f..? ──── b
-//!  a ──── 204 ───► b
-//!  a ◄─── 101, the link stands ──── b
+//! a ──── GET /__link__, I am a, token 7f.. ───► b
+//! a ◄─── GET /__link__, did a connect to b with 7f..? ──── b
+//! a ──── 204 ───► b
+//! a ◄─── 101, link established ──── b
 //! ```
 //!
-//! A token is valid for one connection to one address. Otherwise the accepting node could pass it on, and link to a
-//! third node in the name of the connecting one.
+//! A token is valid for one connection to one address. Otherwise the accepting node could relay it, and link
+//! to a third node as the connecting node.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -20,45 +20,47 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
+use rand::Rng as _;
 use tokio::time::timeout;
 
 use super::dial::dial;
 use super::handshake::{ConnectError, Refusal, VERSION, header, read_head};
 use super::write_all;
-use crate::tls::Secure;
+use crate::entropy::os_rng;
+use crate::tls::TlsContext;
 use crate::upid::Address;
 
-/// Time for the whole proof.
-pub(super) const WITHIN: Duration = Duration::from_secs(3);
+/// Timeout for the whole verification.
+pub(super) const VERIFY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How many addresses one machine can make this node ask at the same time. Each question takes a file descriptor
-/// until the address answers.
-const QUESTIONS: usize = 256;
+/// Maximum concurrent challenges that one client IP can cause. Each holds a file descriptor until the
+/// challenged address responds.
+const CHALLENGES_MAX: usize = 256;
 
-/// The proofs that this node gives and asks for.
+/// This node's outstanding tokens and challenges.
 #[derive(Default)]
 pub(crate) struct Proofs {
-    /// This node's attempts to make a link: the token of each, and the address it connected to.
+    /// This node's outgoing link attempts: each token, with the address it was sent to.
     attempts: Mutex<HashMap<String, SocketAddr>>,
-    /// The number of open questions for each machine that caused them.
-    questions: Mutex<HashMap<IpAddr, usize>>,
+    /// The number of pending challenges per client IP.
+    challenges: Mutex<HashMap<IpAddr, usize>>,
 }
 
-/// An attempt of this node to make a link. It ends when this is dropped.
+/// An outgoing link attempt. Dropping it invalidates its token.
 pub(super) struct Attempt<'a> {
     of: &'a Proofs,
     token: String,
 }
 
-/// Counts an open question until it is dropped.
-pub(super) struct OpenQuestion<'a> {
+/// Counts a pending challenge until dropped.
+pub(super) struct ChallengePermit<'a> {
     of: &'a Proofs,
     client_ip: IpAddr,
 }
 
-/// The question "did you connect with this token to one of these addresses?".
+/// A request to confirm that this node sent `token` to one of the `reached_at` addresses.
 #[derive(Debug, PartialEq)]
-pub(super) struct Question {
+pub(super) struct Challenge {
     token: String,
     reached_at: Vec<SocketAddr>,
 }
@@ -66,33 +68,33 @@ pub(super) struct Question {
 impl Proofs {
     #[allow(clippy::disallowed_methods)]
     pub(super) fn begin(&self, to: SocketAddr) -> Attempt<'_> {
-        let token = format!("{:032x}", rand::random::<u128>());
+        let token = format!("{:032x}", os_rng().random::<u128>());
         self.attempts.lock().insert(token.clone(), canonical(to));
         Attempt { of: self, token }
     }
 
-    /// Allows one question to an address that a client has announced.
-    pub(super) fn question(&self, client_ip: IpAddr) -> Result<OpenQuestion<'_>, Refusal> {
-        let mut questions = self.questions.lock();
-        let n = questions.entry(client_ip).or_insert(0);
-        // No limit for programs on this machine: they could use up its files in other ways.
-        if *n >= QUESTIONS && !client_ip.is_loopback() {
+    /// Acquires a permit to challenge an address announced by `client_ip`.
+    pub(super) fn acquire_challenge_permit(&self, client_ip: IpAddr) -> Result<ChallengePermit<'_>, Refusal> {
+        let mut challenges = self.challenges.lock();
+        let n = challenges.entry(client_ip).or_insert(0);
+        // Local clients are exempt, since they could exhaust file descriptors in other ways.
+        if *n >= CHALLENGES_MAX && !client_ip.is_loopback() {
             let text = format!(
-                "{QUESTIONS} addresses that {client_ip} announced have not answered yet; try again later\n"
+                "{CHALLENGES_MAX} addresses that {client_ip} announced have not answered yet; try again later\n"
             );
             return Err(Refusal { status: "503 Service Unavailable", text });
         }
         *n += 1;
-        Ok(OpenQuestion { of: self, client_ip })
+        Ok(ChallengePermit { of: self, client_ip })
     }
 
-    /// Answers a question. A token is confirmed only once.
-    pub(super) fn confirm(&self, question: &Question) -> bool {
+    /// Returns whether the challenge matches an attempt. A token is confirmed only once.
+    pub(super) fn confirm(&self, challenge: &Challenge) -> bool {
         let mut attempts = self.attempts.lock();
-        let to = attempts.get(&question.token);
-        let confirmed = to.is_some_and(|to| question.reached_at.contains(to));
+        let to = attempts.get(&challenge.token);
+        let confirmed = to.is_some_and(|to| challenge.reached_at.contains(to));
         if confirmed {
-            attempts.remove(&question.token);
+            attempts.remove(&challenge.token);
         }
         confirmed
     }
@@ -110,24 +112,24 @@ impl Drop for Attempt<'_> {
     }
 }
 
-impl Drop for OpenQuestion<'_> {
+impl Drop for ChallengePermit<'_> {
     fn drop(&mut self) {
-        let mut questions = self.of.questions.lock();
-        if let Some(n) = questions.get_mut(&self.client_ip) {
+        let mut challenges = self.of.challenges.lock();
+        if let Some(n) = challenges.get_mut(&self.client_ip) {
             *n -= 1;
             if *n == 0 {
-                questions.remove(&self.client_ip);
+                challenges.remove(&self.client_ip);
             }
         }
     }
 }
 
-impl Question {
-    /// Parses a question from the head of a request for a link. `None` if it is another request.
-    pub(super) fn parse(head: &str) -> Option<Question> {
+impl Challenge {
+    /// Parses a challenge from the head of a link request. Returns `None` for other requests.
+    pub(super) fn parse(head: &str) -> Option<Challenge> {
         let reached_at = header(head, "libprocess-reached-at")?.split(',');
         let reached_at = reached_at.filter_map(|at| at.trim().parse().ok()).map(canonical).collect();
-        Some(Question { token: header(head, "libprocess-token")?.to_owned(), reached_at })
+        Some(Challenge { token: header(head, "libprocess-token")?.to_owned(), reached_at })
     }
 }
 
@@ -136,7 +138,7 @@ pub(super) async fn ask(
     announced: Address,
     token: String,
     reached_at: [SocketAddr; 2],
-    secure: Option<&Secure>,
+    secure: Option<&TlsContext>,
 ) -> Result<bool, ConnectError> {
     let [own, reached] = reached_at;
     let asked = async {
@@ -147,12 +149,12 @@ pub(super) async fn ask(
              Libprocess-Reached-At: {own}, {reached}\r\n\r\n"
         );
         write_all(&mut stream, request.as_bytes()).await.map_err(ConnectError::broken)?;
-        let head = read_head(&mut stream, &mut BytesMut::new(), WITHIN).await;
+        let head = read_head(&mut stream, &mut BytesMut::new(), VERIFY_TIMEOUT).await;
         let head = head.map_err(ConnectError::broken)?;
         Ok(head.split(' ').nth(1) == Some("204"))
     };
     let late = |_| Err(ConnectError::Unreachable(std::io::ErrorKind::TimedOut.into()));
-    timeout(WITHIN, asked).await.unwrap_or_else(late)
+    timeout(VERIFY_TIMEOUT, asked).await.unwrap_or_else(late)
 }
 
 /// Converts an IPv4 address in IPv6 form to IPv4, so that equal addresses compare equal.
@@ -164,11 +166,11 @@ fn canonical(address: SocketAddr) -> SocketAddr {
 mod tests {
     use super::*;
 
-    fn question(token: &str, reached_at: &str) -> Question {
+    fn challenge(token: &str, reached_at: &str) -> Challenge {
         let head = format!(
             "GET /__link__ HTTP/1.1\r\nLibprocess-Token: {token}\r\nLibprocess-Reached-At: {reached_at}\r\n\r\n"
         );
-        Question::parse(&head).unwrap()
+        Challenge::parse(&head).unwrap()
     }
 
     #[test]
@@ -176,26 +178,29 @@ mod tests {
         let attempts = Proofs::default();
         let attempt = attempts.begin("10.0.0.2:5050".parse().unwrap());
         let token = attempt.token().to_owned();
-        // Passed on by the node that received it.
-        assert!(!attempts.confirm(&question(&token, "10.0.0.3:5050, 10.0.0.3:5050")));
-        assert!(!attempts.confirm(&question("0", "10.0.0.2:5050")));
+        // The receiving node relays the token to a third node.
+        assert!(!attempts.confirm(&challenge(&token, "10.0.0.3:5050, 10.0.0.3:5050")));
+        assert!(!attempts.confirm(&challenge("0", "10.0.0.2:5050")));
         assert!(
-            attempts
-                .confirm(&question(&token, "192.168.0.1:5050, ::ffff:10.0.0.2:5050, [::ffff:10.0.0.2]:5050"))
+            attempts.confirm(&challenge(
+                &token,
+                "192.168.0.1:5050, ::ffff:10.0.0.2:5050, [::ffff:10.0.0.2]:5050"
+            ))
         );
-        assert!(!attempts.confirm(&question(&token, "10.0.0.2:5050")), "a second time");
+        assert!(!attempts.confirm(&challenge(&token, "10.0.0.2:5050")), "a second time");
         let late = attempts.begin("10.0.0.2:5050".parse().unwrap()).token().to_owned();
-        assert!(!attempts.confirm(&question(&late, "10.0.0.2:5050")), "the attempt has ended");
+        assert!(!attempts.confirm(&challenge(&late, "10.0.0.2:5050")), "the attempt has ended");
     }
 
     #[test]
-    fn open_questions_are_limited_for_each_machine() {
+    fn pending_challenges_are_limited_per_client_ip() {
         let proofs = Proofs::default();
         let (one, other) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
-        let mut open: Vec<_> = (0..QUESTIONS).map(|_| proofs.question(one).ok().unwrap()).collect();
-        assert!(proofs.question(one).err().unwrap().text.contains("10.0.0.1"));
-        assert!(proofs.question(other).is_ok());
+        let mut open: Vec<_> =
+            (0..CHALLENGES_MAX).map(|_| proofs.acquire_challenge_permit(one).ok().unwrap()).collect();
+        assert!(proofs.acquire_challenge_permit(one).err().unwrap().text.contains("10.0.0.1"));
+        assert!(proofs.acquire_challenge_permit(other).is_ok());
         open.pop();
-        assert!(proofs.question(one).is_ok());
+        assert!(proofs.acquire_challenge_permit(one).is_ok());
     }
 }

@@ -13,18 +13,18 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 const READ: usize = 64 << 10;
 
 thread_local! {
-    /// The buffer of all links on this thread that have no incomplete frame.
+    /// The read buffer shared by all links on this thread that have no partial frame.
     static COMMON: RefCell<BytesMut> = RefCell::default();
 }
 
-/// What a read found.
+/// The outcome of a read.
 #[derive(Debug, PartialEq)]
-pub(super) enum Found {
+pub(super) enum ReadOutcome {
     /// The peer has closed the connection.
-    End,
-    /// Less than there was space for.
+    Eof,
+    /// The read did not fill the buffer.
     Little,
-    /// As much as there was space for, so more is likely to wait.
+    /// The read filled the buffer, so more data is probably pending.
     Much,
 }
 
@@ -32,7 +32,7 @@ pub(super) enum Found {
 pub(super) async fn read_more(
     from: &mut (impl AsyncRead + Unpin),
     bytes: &mut BytesMut,
-) -> io::Result<Found> {
+) -> io::Result<ReadOutcome> {
     if !bytes.is_empty() {
         return poll_fn(|cx| poll_into(from, bytes, cx)).await;
     }
@@ -51,15 +51,15 @@ fn poll_into(
     from: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,
     cx: &mut Context<'_>,
-) -> Poll<io::Result<Found>> {
+) -> Poll<io::Result<ReadOutcome>> {
     if buffer.capacity() - buffer.len() < READ / 4 {
         buffer.reserve(READ);
     }
     let n = ready!(pin!(from.read_buf(buffer)).poll(cx))?;
     Poll::Ready(Ok(match n {
-        0 => Found::End,
-        _ if buffer.len() == buffer.capacity() => Found::Much,
-        _ => Found::Little,
+        0 => ReadOutcome::Eof,
+        _ if buffer.len() == buffer.capacity() => ReadOutcome::Much,
+        _ => ReadOutcome::Little,
     }))
 }
 
@@ -76,7 +76,7 @@ mod tests {
         for (link, text) in [(0, "a"), (1, "x"), (0, "b"), (1, "y")] {
             let ((near, far), bytes) = &mut links[link];
             far.write_all(text.as_bytes()).now_or_never().unwrap().unwrap();
-            assert_eq!(read_more(near, bytes).now_or_never().unwrap().unwrap(), Found::Little);
+            assert_eq!(read_more(near, bytes).now_or_never().unwrap().unwrap(), ReadOutcome::Little);
         }
         assert_eq!([&links[0].1, &links[1].1], ["ab", "xy"]);
         let [((mut near, far), mut bytes), _] = links;
@@ -84,6 +84,6 @@ mod tests {
         assert!(read_more(&mut near, &mut bytes).now_or_never().is_none());
         assert_eq!(bytes.capacity(), 0);
         drop(far);
-        assert_eq!(read_more(&mut near, &mut bytes).now_or_never().unwrap().unwrap(), Found::End);
+        assert_eq!(read_more(&mut near, &mut bytes).now_or_never().unwrap().unwrap(), ReadOutcome::Eof);
     }
 }

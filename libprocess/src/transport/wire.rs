@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::TcpTransport;
 use super::handshake::Refusal;
 use crate::access::Denied;
+use crate::event::{Event, WireMessage};
 use crate::http::{HeaderMap, Method, Response, StatusCode, header};
 use crate::node::NodeInner;
 use crate::unhandled::Unhandled;
@@ -25,7 +26,7 @@ fn agent(headers: &HeaderMap) -> Option<&str> {
     headers.get(header::USER_AGENT)?.to_str().ok()?.strip_prefix("libprocess/")
 }
 
-/// Applies the node's access policy to a message. `trust` is its verdict on the connection.
+/// Applies the node's access policy to a message. `trust` is the policy's result for the connection.
 pub(crate) fn admit_wire_sender(
     node: &NodeInner,
     headers: &HeaderMap,
@@ -33,7 +34,7 @@ pub(crate) fn admit_wire_sender(
     trust: &Result<(), Denied>,
 ) -> Result<(), Response> {
     let access = node.access();
-    // A page whose name was rebound to this node can set `Libprocess-From`. Browsers add `Origin` to every POST.
+    // A page can set `Libprocess-From` after DNS rebinding, but browsers add `Origin` to every POST.
     if headers.contains_key(header::ORIGIN) {
         return Err(access.refuse(&Denied::Origin("a message".to_owned())));
     }
@@ -42,15 +43,15 @@ pub(crate) fn admit_wire_sender(
         claimed.ip() == client_ip && TcpTransport::of(node).is_some_and(|it| it.knows(claimed))
     };
     access.check_sender(trust, is_contacted).map_err(|denied| {
-        // Apache's daemons and drivers do not read the answer, so only this log shows the cause.
+        // Apache's daemons and drivers ignore the response, so only this log line shows the cause.
         tracing::warn!(why = access.explain(&denied), "a message was refused");
         access.refuse(&denied)
     })
 }
 
-/// The sender that a message claims, or the refusal of the message. Called before the body is read, because it may
-/// take a while. `client_ip` is the IP address of `peer`, or a loopback address if the client is on this machine.
-/// `is_plain` says that the message came without TLS.
+/// Returns a message's claimed sender, or a response that rejects the message. Called before the body is
+/// read, because it may take a while. `client_ip` is the IP address of `peer`, or loopback for a local
+/// client. `is_plain` is true if the message came without TLS.
 pub(crate) async fn wire_sender(
     node: &NodeInner,
     headers: &HeaderMap,
@@ -61,11 +62,12 @@ pub(crate) async fn wire_sender(
     let sender = claimed_sender(headers, client_ip);
     if let Some(transport) = TcpTransport::of(node) {
         if transport.require_ip_match {
-            check_ip(&sender, peer).map_err(|why| Response::text(StatusCode::BAD_REQUEST, why))?;
+            check_ip(&sender, peer)
+                .map_err(|error| Response::text(StatusCode::BAD_REQUEST, error.to_string()))?;
         }
         if sender.address() != NOWHERE {
             if let Some(secure) = transport.secure().filter(|_| is_plain) {
-                secure.speaks_plain(sender.address(), client_ip);
+                secure.record_plaintext_peer(sender.address(), client_ip);
             }
             transport.admit_claim(sender.address(), client_ip).await.map_err(Refusal::response)?;
         }
@@ -84,15 +86,15 @@ pub(crate) fn deliver_wire_message(
     let Some((id, name)) = target(path) else {
         return Response::text(StatusCode::BAD_REQUEST, "400 Bad Request.\nThe path has to begin with `/`.");
     };
-    // In encoded ids, `+` means a space.
     let deliver = |id: &str| {
         if node.find(id).is_some_and(|to| to.inspects_connections()) {
             unhandled.begin_inspection();
         }
         let held = Some(unhandled.hold(body.len()));
-        node.deliver(id, sender.clone(), name, body.clone(), held)
+        let message = WireMessage { from: sender.clone(), name: name.into(), body: body.clone(), held };
+        node.deliver(id, Event::Wire(Box::new(message)))
     };
-    if deliver(id) || (id.contains('+') && deliver(&id.replace('+', " "))) {
+    if deliver(id) {
         Response::new(StatusCode::ACCEPTED)
     } else {
         Response::text(StatusCode::NOT_FOUND, "404 Not Found.")
@@ -109,18 +111,25 @@ fn claimed_sender(headers: &HeaderMap, client_ip: IpAddr) -> Upid {
     )
 }
 
-fn check_ip(sender: &Upid, peer: Option<SocketAddr>) -> Result<(), String> {
+/// Why the sender's IP address failed the check against the peer's. The text is the body of the response.
+#[derive(Debug, thiserror::Error)]
+enum SenderIpError {
+    #[error("400 Bad Request.\nThe sender claims the address {claimed} and connects from {peer}.")]
+    Mismatch { claimed: IpAddr, peer: IpAddr },
+    #[error("400 Bad Request.\nThe sender's address cannot be checked.")]
+    UnknownPeer,
+}
+
+fn check_ip(sender: &Upid, peer: Option<SocketAddr>) -> Result<(), SenderIpError> {
     let claimed = sender.address().ip().to_canonical();
     match peer.map(|peer| peer.ip().to_canonical()) {
         Some(peer) if peer == claimed => Ok(()),
-        Some(peer) => Err(format!(
-            "400 Bad Request.\nThe sender claims the address {claimed} and connects from {peer}."
-        )),
-        None => Err("400 Bad Request.\nThe sender's address cannot be checked.".to_owned()),
+        Some(peer) => Err(SenderIpError::Mismatch { claimed, peer }),
+        None => Err(SenderIpError::UnknownPeer),
     }
 }
 
-/// The process's id, and the message's name: everything after the second slash.
+/// Splits a path into the process ID and the message name, which is everything after the second slash.
 fn target(path: &str) -> Option<(&str, &str)> {
     let path = path.strip_prefix('/')?;
     Some(path.split_once('/').unwrap_or((path, "")))
@@ -165,22 +174,22 @@ mod tests {
     }
 
     /// Reports the sender and body of messages named `b`.
-    struct Shower(std::sync::mpsc::Sender<(Upid, Vec<u8>)>);
+    struct Reporter(std::sync::mpsc::Sender<(Upid, Vec<u8>)>);
 
-    impl crate::Process for Shower {
+    impl crate::Process for Reporter {
         fn initialize(&mut self, ctx: &mut crate::Context<Self>) {
-            ctx.install_raw("b", |shower: &mut Shower, from, _, body, _| {
+            ctx.install_raw("b", |shower: &mut Reporter, from, _, body, _| {
                 let _ = shower.0.send((from.clone(), body.to_vec()));
             });
         }
     }
 
     #[test]
-    fn the_answer_says_whether_a_message_was_delivered() {
+    fn response_reports_whether_message_was_delivered() {
         let builder = crate::Node::builder().listen("127.0.0.1:0").require_peer_address_ip_match(true);
         let node = builder.start().unwrap();
         let (show, shown) = std::sync::mpsc::channel();
-        let pid = node.spawn("a", Shower(show)).unwrap();
+        let pid = node.spawn("a", Reporter(show)).unwrap();
         let inner = pid.upid().local().unwrap().node.upgrade().unwrap();
         // No program listens there.
         let from = [("Libprocess-From", "x@127.0.0.9:1")];

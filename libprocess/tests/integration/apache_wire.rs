@@ -3,10 +3,11 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use libprocess::{Context, Node, Process, Runtime, Upid};
+use mesos_testkit::eventually_some;
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -27,8 +28,9 @@ impl libprocess::Message for Pong {
     fn name() -> &'static str {
         "pong"
     }
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Vec<u8>) -> Result<(), libprocess::EncodeError> {
         out.extend_from_slice(&self.0);
+        Ok(())
     }
     fn decode(body: &[u8]) -> Result<Pong, libprocess::DecodeError> {
         Ok(Pong(body.to_vec()))
@@ -59,7 +61,7 @@ fn read_to(stream: &mut TcpStream, end: &str) -> String {
     String::from_utf8(text).unwrap()
 }
 
-/// Sends one request and reads the status and body of its answer.
+/// Sends one request, and returns the response's status and body.
 fn ask(stream: &mut TcpStream, request: &str) -> (u16, String) {
     stream.write_all(request.as_bytes()).unwrap();
     let head = read_to(stream, "\r\n\r\n");
@@ -79,7 +81,7 @@ fn messages_go_both_ways() {
     let me = TcpListener::bind("127.0.0.1:0").unwrap();
     let from = format!("driver@{}", me.local_addr().unwrap());
     let mut stream = connect(node.address());
-    // The node asks once whether the peer makes links. If it did, its messages would have to come over one.
+    // The node probes once whether the peer supports links. If it did, its messages would have to use one.
     let asked = std::thread::spawn(move || {
         let (mut asked, _) = me.accept().unwrap();
         assert!(read_to(&mut asked, "\r\n\r\n").starts_with("GET /__link__ HTTP/1.1\r\n"));
@@ -127,7 +129,7 @@ fn messages_go_both_ways() {
 }
 
 #[test]
-fn the_answer_names_the_reason_for_a_refusal() {
+fn response_gives_the_reason_for_rejection() {
     let node = echo(false);
     let mut stream = connect(node.address());
     let mut status = |request: &str| ask(&mut stream, request).0;
@@ -154,7 +156,8 @@ fn a_sender_that_claims_another_address_is_refused_if_configured() {
     assert_eq!(send("x@127.0.0.1:1").0, 202);
     let (status, text) = send("x@10.0.0.1:1");
     assert_eq!(status, 400);
-    assert!(text.contains("10.0.0.1") && text.contains("127.0.0.1"), "{text}");
+    assert!(text.contains("10.0.0.1"), "{text}");
+    assert!(text.contains("127.0.0.1"), "{text}");
     // The same rule holds for links.
     let mut stream = connect(node.address());
     let upgrade = "GET /__link__ HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: libprocess-link/2\r\n\
@@ -165,7 +168,7 @@ fn a_sender_that_claims_another_address_is_refused_if_configured() {
 }
 
 #[test]
-fn a_message_cannot_claim_a_sender_on_a_node_that_makes_links() {
+fn message_cannot_spoof_a_node_that_supports_links() {
     let (node, other) = (echo(false), echo(false));
     let mut stream = connect(node.address());
     for claimed in [other.address(), node.address()] {
@@ -173,12 +176,13 @@ fn a_message_cannot_claim_a_sender_on_a_node_that_makes_links() {
             "POST /echo(1)/ping HTTP/1.1\r\nHost: x\r\nLibprocess-From: echo(1)@{claimed}\r\nContent-Length: 0\r\n\r\n"
         );
         let (status, text) = ask(&mut stream, &request);
-        assert!(status == 426 && text.contains(&claimed.to_string()), "{status} {text}");
+        assert_eq!(status, 426, "{status} {text}");
+        assert!(text.contains(&claimed.to_string()), "{status} {text}");
     }
 }
 
 #[test]
-fn a_message_is_answered_once_there_is_room_for_the_next() {
+fn response_is_delayed_for_backpressure() {
     let node = Node::builder().listen("127.0.0.1:0").runtime(Runtime::new(2).unwrap()).start().unwrap();
     let flooded = node.spawn_on(1, "flooded", Echo).unwrap();
     let (open, gate) = mpsc::channel::<()>();
@@ -195,14 +199,9 @@ fn a_message_is_answered_once_there_is_room_for_the_next() {
         stream.write_all(post("missing/x", "").as_bytes()).unwrap();
         stream.set_nonblocking(true).unwrap();
     }
-    let deadline = Instant::now() + SOON;
-    let answered = loop {
-        if let Some(n) = connections.iter().position(|stream| stream.peek(&mut [0]).is_ok()) {
-            break n;
-        }
-        assert!(Instant::now() < deadline, "none of the connections is served");
-        std::thread::sleep(Duration::from_millis(5));
-    };
+    let answered = eventually_some(SOON, "a connection is served", || {
+        connections.iter().position(|stream| stream.peek(&mut [0]).is_ok())
+    });
     let mut stream = connections.swap_remove(answered);
     stream.set_nonblocking(false).unwrap();
     assert!(read_to(&mut stream, "\r\n\r\n").starts_with("HTTP/1.1 404"));

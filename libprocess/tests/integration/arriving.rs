@@ -1,21 +1,21 @@
-//! Bodies that a process reads while they arrive.
+//! Streaming request bodies.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use libprocess::http::{Answer, ArrivingBody, Request, Response, RouteOptions, StatusCode};
+use libprocess::http::{Answer, IncomingBody, Request, Response, RouteOptions, StatusCode};
 use libprocess::{Context, Node, Process, Promise};
 
 const SOON: Duration = Duration::from_secs(20);
 
-/// Tells each piece that it reads, and the end.
+/// Reports each chunk that it reads, and the end of the body.
 struct Reader(mpsc::Sender<Option<String>>);
 
 impl Reader {
     fn receive(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
-        let Some(body) = request.arriving else { return Response::text(StatusCode::OK, "complete").into() };
+        let Some(body) = request.incoming else { return Response::text(StatusCode::OK, "complete").into() };
         if request.query.contains_key("refuse") {
             return Response::text(StatusCode::FORBIDDEN, "no").into();
         }
@@ -24,7 +24,7 @@ impl Reader {
         answer.into()
     }
 
-    fn read(&mut self, body: ArrivingBody, answer: Promise<Response>, ctx: &mut Context<Self>) {
+    fn read(&mut self, body: IncomingBody, answer: Promise<Response>, ctx: &mut Context<Self>) {
         let piece = body.next();
         ctx.then(piece, |reader, piece, ctx| {
             let piece = piece.unwrap_or_else(|_| Some("the client has left".into()));
@@ -74,7 +74,7 @@ fn a_process_reads_a_body_before_its_end() {
         assert_eq!(told.recv_timeout(SOON).unwrap().as_deref(), Some("two"));
         write!(stream, "0\r\n\r\n").unwrap();
         assert_eq!((told.recv_timeout(SOON).unwrap(), &*answer(&mut stream)), (None, "HTTP/1.1 200 OK"));
-        // The connection goes on.
+        // The connection is reusable.
         write!(
             stream,
             "POST / HTTP/1.1\r\nHost: x\r\nContent-Type: text/x-log\r\nContent-Length: 6\r\n\r\none"
@@ -86,10 +86,10 @@ fn a_process_reads_a_body_before_its_end() {
         assert_eq!((told.recv_timeout(SOON).unwrap(), &*answer(&mut stream)), (None, "HTTP/1.1 200 OK"));
         stream = connect("/");
     }
-    // A client that leaves has not reached the end.
+    // A client disconnect is not reported as the end of the body.
     assert_eq!(told.recv_timeout(SOON).unwrap().as_deref(), Some("one"));
     drop(stream);
     assert_eq!(told.recv_timeout(SOON).unwrap().as_deref(), Some("the client has left"));
-    // The answer may come before the end.
+    // The response may be sent before the body is complete.
     assert_eq!(answer(&mut connect("/?refuse=1")), "HTTP/1.1 403 Forbidden");
 }

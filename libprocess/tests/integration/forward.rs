@@ -1,4 +1,4 @@
-//! Requests that a node passes on to another one.
+//! Proxying requests to another node.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -9,10 +9,10 @@ use libprocess::{Context, Future, Node, Process};
 
 const SOON: Duration = Duration::from_secs(20);
 
-/// Passes requests on to another node.
-pub(crate) struct Gate(pub(crate) SocketAddr);
+/// Proxies requests to another node.
+pub(crate) struct ProxyProcess(pub(crate) SocketAddr);
 
-impl Gate {
+impl ProxyProcess {
     fn pass(&mut self, request: Request, ctx: &mut Context<Self>) -> Future<Response> {
         let path = format!("/{}?{}", request.rest.join("/"), request.query_string);
         let Request { method, headers, body, .. } = request;
@@ -20,7 +20,7 @@ impl Gate {
     }
 }
 
-impl Process for Gate {
+impl Process for ProxyProcess {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.route("/to", Self::pass);
     }
@@ -45,17 +45,17 @@ fn ask(node: &Node, request: &str) -> String {
     stream.set_read_timeout(Some(SOON)).unwrap();
     write!(stream, "{request}").unwrap();
     let mut answer = Vec::new();
-    // Fails if the answer is broken off.
+    // Fails if the response is aborted.
     let _ = stream.read_to_end(&mut answer);
     String::from_utf8(answer).unwrap()
 }
 
 #[test]
-fn an_answer_passes_through_another_node() {
+fn response_is_proxied() {
     let start = || Node::builder().listen("127.0.0.1:0").start().unwrap();
     let (there, here) = (start(), start());
     there.spawn("desk", Desk).unwrap();
-    here.spawn("gate", Gate(there.address())).unwrap();
+    here.spawn("gate", ProxyProcess(there.address())).unwrap();
     let answer = ask(
         &here,
         "POST /gate/to/desk/echo?a=%20b HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 2\r\n\r\nhi",
@@ -73,10 +73,10 @@ fn an_answer_passes_through_another_node() {
 }
 
 #[test]
-fn an_incomplete_answer_does_not_look_complete() {
+fn truncated_response_does_not_look_complete() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let here = Node::builder().listen("127.0.0.1:0").start().unwrap();
-    here.spawn("gate", Gate(listener.local_addr().unwrap())).unwrap();
+    here.spawn("gate", ProxyProcess(listener.local_addr().unwrap())).unwrap();
     let serves = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
         let _ = stream.read(&mut [0; 4096]);

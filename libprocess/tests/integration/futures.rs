@@ -3,7 +3,7 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use libprocess::{Abandoned, Context, Future, Node, Process, Promise, WaitError};
+use libprocess::{Context, Future, FutureError, Node, Process, Promise};
 
 const SOON: Duration = Duration::from_secs(10);
 
@@ -21,22 +21,22 @@ fn dropping_a_promise_abandons_all_futures_derived_from_it() {
     let (told, outcome) = Promise::new();
     told.follow(future.map(|n| n + 1).outcome());
     drop(promise);
-    assert_eq!(outcome.wait(SOON), Ok(Err(Abandoned)));
+    assert_eq!(outcome.wait(SOON), Ok(Err(FutureError::Abandoned)));
 }
 
 #[test]
-fn waiting_ends_at_the_timeout_or_when_the_future_is_abandoned() {
+fn wait_returns_on_timeout_or_abandoned_future() {
     let (promise, future) = Promise::<()>::new();
     let brief = Duration::from_millis(1);
-    assert_eq!(future.wait(brief), Err(WaitError::TimedOut(brief)));
+    assert_eq!(future.wait(brief), Err(FutureError::TimedOut(brief)));
     drop(promise);
     let (promise, future) = Promise::<()>::new();
     drop(promise);
-    assert_eq!(future.wait(SOON), Err(WaitError::Abandoned));
+    assert_eq!(future.wait(SOON), Err(FutureError::Abandoned));
 }
 
 #[test]
-fn a_promise_is_wanted_while_its_future_or_a_callback_exists() {
+fn promise_is_not_cancelled_while_its_future_or_callback_exists() {
     let (promise, future) = Promise::new();
     assert!(!promise.is_cancelled());
     let (tell, told) = mpsc::channel();
@@ -67,13 +67,13 @@ fn one_abandoned_future_abandons_all_at_once_but_not_their_outcomes() {
     let (dropped, lost) = Promise::new();
     let all = Future::all([pending, lost]);
     drop(dropped);
-    assert_eq!(all.wait(SOON), Err(WaitError::Abandoned));
+    assert_eq!(all.wait(SOON), Err(FutureError::Abandoned));
     drop(kept);
 
     let (dropped, lost) = Promise::<u64>::new();
     let outcomes = Future::all([Future::ready(1).outcome(), lost.outcome()]);
     drop(dropped);
-    assert_eq!(outcomes.wait(SOON), Ok(vec![Ok(1), Err(Abandoned)]));
+    assert_eq!(outcomes.wait(SOON), Ok(vec![Ok(1), Err(FutureError::Abandoned)]));
 }
 
 #[test]
@@ -91,7 +91,7 @@ struct Giver {
 impl Process for Giver {}
 
 #[test]
-fn a_panic_in_a_callback_does_not_end_the_process_that_set_the_value() {
+fn callback_panic_does_not_terminate_the_setter() {
     let node = Node::local().unwrap();
     let giver = node.spawn("giver", Giver { given: 0 }).unwrap();
     let (open, gate) = mpsc::channel::<()>();
@@ -102,6 +102,6 @@ fn a_panic_in_a_callback_does_not_end_the_process_that_set_the_value() {
     });
     let spoilt = value.map(|_| -> u64 { panic!("as asked") });
     open.send(()).unwrap();
-    assert_eq!(spoilt.wait(SOON), Err(WaitError::Abandoned));
+    assert_eq!(spoilt.wait(SOON), Err(FutureError::Panicked("as asked".to_owned())));
     assert_eq!(giver.dispatch(|giver, _| giver.given).wait(SOON), Ok(1), "the giver lives");
 }

@@ -27,39 +27,39 @@ struct Install;
 
 #[derive(Default)]
 struct Clerk {
-    heard: Vec<String>,
+    received: Vec<String>,
 }
 
 impl Process for Clerk {}
 
 impl Clerk {
     fn note(&mut self, note: Note, _: &mut Context<Self>) {
-        self.heard.push(format!("note {}", note.0));
+        self.received.push(format!("note {}", note.0));
     }
     fn newer_note(&mut self, from: &Upid, note: Note, _: &mut Context<Self>) {
-        self.heard.push(format!("newer note {} from {}", note.0, from.id()));
+        self.received.push(format!("newer note {} from {}", note.0, from.id()));
     }
     fn memo(&mut self, memo: Memo, _: &mut Context<Self>) {
-        self.heard.push(format!("memo {}", memo.0));
+        self.received.push(format!("memo {}", memo.0));
     }
     fn raw(&mut self, from: &Upid, name: &str, body: Bytes, _: &mut Context<Self>) {
         let note = Note::decode(&body).unwrap();
-        self.heard.push(format!("raw {name} {} from {}", note.0, from.id()));
+        self.received.push(format!("raw {name} {} from {}", note.0, from.id()));
     }
     fn install(&mut self, _: Install, ctx: &mut Context<Self>) {
         ctx.install(Self::note);
     }
 }
 
-/// Spawns a clerk and lets it install.
+/// Spawns a `Clerk` and runs `install` on it.
 fn clerk(node: &Node, install: impl FnOnce(&mut Context<Clerk>) + Send + 'static) -> Pid<Clerk> {
     let pid = node.spawn(Id::prefix("clerk"), Clerk::default()).unwrap();
     pid.dispatch(move |_, ctx| install(ctx)).wait(SOON).unwrap();
     pid
 }
 
-fn heard(pid: &Pid<Clerk>) -> Vec<String> {
-    pid.dispatch(|clerk, _| clerk.heard.clone()).wait(SOON).unwrap()
+fn received(pid: &Pid<Clerk>) -> Vec<String> {
+    pid.dispatch(|clerk, _| clerk.received.clone()).wait(SOON).unwrap()
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn a_handler_installed_by_a_handler_serves_the_very_next_message() {
     node.send(&clerk, Note(1));
     node.send(&clerk, Install);
     node.send(&clerk, Note(2));
-    assert_eq!(heard(&clerk), ["note 2"]);
+    assert_eq!(received(&clerk), ["note 2"]);
 }
 
 #[test]
@@ -80,21 +80,25 @@ fn a_later_handler_replaces_the_earlier_one() {
         ctx.install(Clerk::newer_note);
     });
     node.send(&clerk, Note(1));
-    assert_eq!(heard(&clerk), ["newer note 1 from "]);
+    assert_eq!(received(&clerk), ["newer note 1 from "]);
 }
 
 #[test]
-fn two_types_with_one_wire_name_are_distinguished_on_the_same_node() {
+fn a_second_type_with_the_same_wire_name_is_refused() {
     let node = Node::local().unwrap();
     let clerk = clerk(&node, |ctx| {
         ctx.install(Clerk::note);
         ctx.install(Clerk::memo);
     });
-    node.send(&clerk, Note(1));
-    node.send(&clerk, Memo(2));
-    // From another node only the name is known: the type installed last gets it.
+    assert_eq!(node.wait(&clerk).wait(SOON), Ok(()));
+}
+
+#[test]
+fn another_version_of_a_local_message_is_decoded_like_a_remote_one() {
+    let node = Node::local().unwrap();
+    let clerk = clerk(&node, |ctx| ctx.install(Clerk::memo));
     node.send(&clerk, Slip(3));
-    assert_eq!(heard(&clerk), ["note 1", "memo 2", "memo 3"]);
+    assert_eq!(received(&clerk), ["memo 3"]);
 }
 
 #[test]
@@ -111,7 +115,7 @@ fn typed_handlers_come_before_raw_ones_and_raw_ones_before_delegates() {
     };
     send(1);
     assert_eq!(
-        heard(&last),
+        received(&last),
         [format!("newer note 1 from {}", boss.upid().id())],
         "delegated, from its sender"
     );
@@ -120,21 +124,21 @@ fn typed_handlers_come_before_raw_ones_and_raw_ones_before_delegates() {
     first.dispatch(|_, ctx| ctx.install(Clerk::note)).wait(SOON).unwrap();
     send(3);
     let raw = format!("raw test.Note 2 from {}", boss.upid().id());
-    assert_eq!(heard(&first), [raw, "note 3".to_owned()]);
-    assert_eq!(heard(&last).len(), 1);
+    assert_eq!(received(&first), [raw, "note 3".to_owned()]);
+    assert_eq!(received(&last).len(), 1);
 }
 
 #[test]
-fn deferred_calls_keep_their_order_and_report_an_ended_process() {
+fn deferred_calls_keep_their_order_and_report_an_exited_process() {
     let node = Node::local().unwrap();
     let pid = clerk(&node, |_| ());
     let deferred: Deferred<u64> = pid
-        .dispatch(|_, ctx| ctx.defer(|clerk: &mut Clerk, n: u64, _| clerk.heard.push(n.to_string())))
+        .dispatch(|_, ctx| ctx.defer(|clerk: &mut Clerk, n: u64, _| clerk.received.push(n.to_string())))
         .wait(SOON)
         .unwrap();
     let elsewhere = deferred.clone();
     std::thread::spawn(move || (0..3).for_each(|n| assert!(elsewhere.call(n)))).join().unwrap();
-    assert_eq!(heard(&pid), ["0", "1", "2"]);
+    assert_eq!(received(&pid), ["0", "1", "2"]);
     node.terminate(&pid);
     node.wait(&pid).wait(SOON).unwrap();
     assert!(!deferred.call(3));

@@ -1,4 +1,4 @@
-//! HTTP answers of a node, over real sockets.
+//! A node's HTTP server, over real sockets.
 
 mod bodies;
 mod built_in;
@@ -7,30 +7,31 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use libprocess::http::{Answer, BodyWriter, Method, Request, Response, RouteOptions, StatusCode, WriteError};
 use libprocess::{Context, Future, Node, Pid, Process};
+use mesos_testkit::eventually_is;
 
 const SOON: Duration = Duration::from_secs(20);
 
-/// The length of an answer that is sent in many pieces, the last one shorter.
+/// The length of a response that is sent in many chunks, the last one partial.
 const LONG: usize = (3 << 20) + 7;
 
 fn long() -> Vec<u8> {
     (0..LONG).map(|n| (n % 251) as u8).collect()
 }
 
-/// Answers requests in every possible way.
+/// Serves every kind of response.
 #[derive(Default)]
-struct Desk {
+struct TestServer {
     /// The streams it has opened.
     streams: Vec<BodyWriter>,
     left: Option<mpsc::Sender<()>>,
     held: Vec<libprocess::Promise<Response>>,
 }
 
-impl Desk {
+impl TestServer {
     fn echo(&mut self, request: Request, _: &mut Context<Self>) -> Response {
         let text = format!(
             "{} {} {:?} {:?} {}",
@@ -77,20 +78,22 @@ impl Desk {
     }
 }
 
-impl Process for Desk {
+impl Process for TestServer {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.route("/", Self::echo);
         ctx.route("/echo", Self::echo);
-        ctx.route("/echo/deeper", |_: &mut Desk, _, _: &mut Context<Desk>| {
+        ctx.route("/echo/deeper", |_: &mut TestServer, _, _: &mut Context<TestServer>| {
             Response::text(StatusCode::OK, "deeper")
         });
         ctx.route("/big", Self::big);
         ctx.route("/huge", Self::huge);
-        ctx.route("/long", |_: &mut Desk, _, _: &mut Context<Desk>| Response::ok().body(long()));
+        ctx.route("/long", |_: &mut TestServer, _, _: &mut Context<TestServer>| Response::ok().body(long()));
         ctx.route("/later", Self::later);
         ctx.route("/forget", Self::forget);
         ctx.route("/stream", Self::stream);
-        ctx.route("/panic", |_: &mut Desk, _, _: &mut Context<Desk>| -> Response { panic!("as asked") });
+        ctx.route("/panic", |_: &mut TestServer, _, _: &mut Context<TestServer>| -> Response {
+            panic!("as asked")
+        });
         let options =
             RouteOptions { max_body: 1000, methods: vec![Method::GET, Method::POST], ..Default::default() };
         ctx.route_with("/small", options, Self::echo);
@@ -98,17 +101,19 @@ impl Process for Desk {
             Response::json(format!("{:?}", request.path)).into()
         });
         ctx.route_shared("/shared-panic", RouteOptions::default(), |_| panic!("as asked"));
-        ctx.route("/jsonp", |_: &mut Desk, request: Request, _: &mut Context<Desk>| request.json("{}"));
-        ctx.route("/empty", |_: &mut Desk, request: Request, _: &mut Context<Desk>| {
+        ctx.route("/jsonp", |_: &mut TestServer, request: Request, _: &mut Context<TestServer>| {
+            request.json("{}")
+        });
+        ctx.route("/empty", |_: &mut TestServer, request: Request, _: &mut Context<TestServer>| {
             let code = request.query["code"].parse().unwrap();
             Response::new(StatusCode::from_u16(code).unwrap())
         });
     }
 }
 
-fn node() -> (Node, Pid<Desk>) {
+fn node() -> (Node, Pid<TestServer>) {
     let node = Node::builder().listen("127.0.0.1:0").delegate("desk(1)").start().unwrap();
-    let pid = node.spawn("desk(1)", Desk::default()).unwrap();
+    let pid = node.spawn("desk(1)", TestServer::default()).unwrap();
     pid.dispatch(|_, _| ()).wait(SOON).unwrap();
     (node, pid)
 }
@@ -120,13 +125,13 @@ struct Client {
 }
 
 #[derive(Debug)]
-struct Got {
+struct ReceivedResponse {
     status: u16,
     headers: BTreeMap<String, String>,
     body: Vec<u8>,
 }
 
-impl Got {
+impl ReceivedResponse {
     fn text(&self) -> &str {
         std::str::from_utf8(&self.body).unwrap()
     }
@@ -145,11 +150,11 @@ impl Client {
         self
     }
 
-    fn get(&mut self, path: &str) -> Got {
+    fn get(&mut self, path: &str) -> ReceivedResponse {
         self.send(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n")).receive()
     }
 
-    /// Reads more; false at the end.
+    /// Reads more data. Returns false at EOF.
     fn fill(&mut self) -> bool {
         let mut bytes = [0; 65536];
         let n = self.stream.read(&mut bytes).unwrap();
@@ -157,7 +162,7 @@ impl Client {
         n > 0
     }
 
-    fn head(&mut self) -> Got {
+    fn head(&mut self) -> ReceivedResponse {
         let end = loop {
             if let Some(end) = self.buffer.windows(4).position(|window| window == b"\r\n\r\n") {
                 break end;
@@ -173,7 +178,7 @@ impl Client {
         let status = lines.next().unwrap().split(' ').nth(1).unwrap().parse().unwrap();
         let headers = lines.map(|line| line.split_once(": ").unwrap());
         let headers = headers.map(|(name, value)| (name.to_lowercase(), value.to_owned())).collect();
-        Got { status, headers, body: Vec::new() }
+        ReceivedResponse { status, headers, body: Vec::new() }
     }
 
     fn exactly(&mut self, n: usize) -> Vec<u8> {
@@ -197,7 +202,7 @@ impl Client {
         chunk
     }
 
-    fn receive(&mut self) -> Got {
+    fn receive(&mut self) -> ReceivedResponse {
         let mut got = self.head();
         if let Some(length) = got.headers.get("content-length") {
             got.body = self.exactly(length.parse().unwrap());
@@ -226,14 +231,6 @@ impl Client {
     }
 }
 
-fn eventually(mut what: impl FnMut() -> bool) {
-    let deadline = Instant::now() + SOON;
-    while !what() {
-        assert!(Instant::now() < deadline, "the condition did not become true in time");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
 #[test]
 fn a_path_finds_its_process_and_its_longest_route() {
     let (node, _) = node();
@@ -253,7 +250,8 @@ fn a_path_finds_its_process_and_its_longest_route() {
     ] {
         let got = client.get(path);
         assert_eq!((got.status, got.text()), (200, text), "{path}");
-        assert!(got.headers.contains_key("date") && !got.headers.contains_key("server"));
+        assert!(got.headers.contains_key("date"), "{:?}", got.headers);
+        assert!(!got.headers.contains_key("server"), "{:?}", got.headers);
     }
     for path in
         ["/nothing", "/desk(1)/nothing", "/desk(2)/echo", "/echo/../echo", "/echo/%2e%2e", "/metrics/x"]
@@ -267,7 +265,7 @@ fn a_path_finds_its_process_and_its_longest_route() {
 #[test]
 fn without_a_delegate_a_path_must_begin_with_an_id() {
     let node = Node::builder().listen("127.0.0.1:0").start().unwrap();
-    node.spawn("desk", Desk::default()).unwrap().dispatch(|_, _| ()).wait(SOON).unwrap();
+    node.spawn("desk", TestServer::default()).unwrap().dispatch(|_, _| ()).wait(SOON).unwrap();
     let mut client = Client::new(&node);
     assert_eq!(client.get("/desk/echo").status, 200);
     assert_eq!(client.get("/echo").status, 404);
@@ -278,7 +276,7 @@ fn without_a_delegate_a_path_must_begin_with_an_id() {
 fn head_is_get_without_its_body() {
     let (node, _) = node();
     let mut client = Client::new(&node);
-    // Sent together, because one response could take its form from the next request.
+    // Pipelined, because a response could wrongly take its form from the next request.
     client.send("HEAD /big HTTP/1.1\r\nHost: x\r\n\r\nGET /echo HTTP/1.1\r\nHost: x\r\n\r\nHEAD /stream HTTP/1.1\r\nHost: x\r\n\r\nGET /echo HTTP/1.1\r\nHost: x\r\n\r\n");
     let head = client.head();
     assert_eq!((head.status, head.headers["content-length"].as_str()), (200, "4096"));
@@ -300,7 +298,7 @@ fn an_error_names_the_refused_method_and_the_accepted_ones() {
 }
 
 #[test]
-fn answers_keep_the_order_of_the_requests() {
+fn pipelined_responses_keep_request_order() {
     let (node, pid) = node();
     let mut client = Client::new(&node);
     let mut requests = "GET /later HTTP/1.1\r\nHost: x\r\n\r\n".to_owned();
@@ -308,7 +306,7 @@ fn answers_keep_the_order_of_the_requests() {
         requests += &format!("GET /echo?n={n} HTTP/1.1\r\nHost: x\r\n\r\n");
     }
     client.send(requests);
-    eventually(|| pid.dispatch(|desk, _| desk.held.len()).wait(SOON) == Ok(1));
+    eventually_is(SOON, "the request is held", Ok(1), || pid.dispatch(|desk, _| desk.held.len()).wait(SOON));
     pid.call(|desk, _| desk.release());
     assert_eq!(client.receive().text(), "released");
     for n in 0..500 {
@@ -317,12 +315,12 @@ fn answers_keep_the_order_of_the_requests() {
 }
 
 #[test]
-fn a_client_that_closed_its_sending_half_gets_its_answer() {
+fn half_closed_client_gets_its_response() {
     let (node, pid) = node();
     let mut client = Client::new(&node);
     client.send("GET /later HTTP/1.1\r\nHost: x\r\n\r\n");
     client.stream.shutdown(Shutdown::Write).unwrap();
-    eventually(|| pid.dispatch(|desk, _| desk.held.len()).wait(SOON) == Ok(1));
+    eventually_is(SOON, "the request is held", Ok(1), || pid.dispatch(|desk, _| desk.held.len()).wait(SOON));
     pid.call(|desk, _| desk.release());
     assert_eq!(client.receive().text(), "released");
     assert!(client.is_closed());
@@ -370,7 +368,8 @@ fn the_client_decides_whether_its_connection_stays_open() {
     );
     let got = client.receive();
     assert_eq!(got.headers["connection"], "close");
-    assert!(client.buffer.is_empty() && client.is_closed(), "nothing is answered after the last request");
+    assert!(client.buffer.is_empty(), "nothing is answered after the last request");
+    assert!(client.is_closed(), "nothing is answered after the last request");
     let mut client = Client::new(&node);
     assert_eq!(client.send("GET /echo HTTP/1.0\r\n\r\n").receive().status, 200);
     assert!(client.is_closed());
@@ -407,12 +406,12 @@ fn invalid_http_gets_an_error_and_closes_the_connection() {
 }
 
 #[test]
-fn jsonp_is_json_in_a_call_if_the_node_allows_it() {
+fn jsonp_is_served_only_if_enabled() {
     let (node, _) = node();
     assert_eq!(Client::new(&node).get("/jsonp?json%70=a").status, 403);
     let policy = libprocess::access::AccessPolicy { jsonp: true, ..Default::default() };
     let node = Node::builder().listen("127.0.0.1:0").delegate("desk").access(policy).start().unwrap();
-    node.spawn("desk", Desk::default()).unwrap();
+    node.spawn("desk", TestServer::default()).unwrap();
     let mut client = Client::new(&node);
     let got = client.get("/jsonp");
     assert_eq!((got.text(), got.headers["content-type"].as_str()), ("{}", "application/json"));
@@ -422,13 +421,13 @@ fn jsonp_is_json_in_a_call_if_the_node_allows_it() {
 }
 
 #[test]
-fn a_long_answer_is_whole_and_the_connection_goes_on() {
+fn large_response_is_complete_and_connection_is_reusable() {
     let (node, _) = node();
     let mut client = Client::new(&node);
     client.send("HEAD /long HTTP/1.1\r\nHost: x\r\n\r\n");
     assert_eq!(client.head().headers["content-length"], LONG.to_string());
     for _ in 0..2 {
-        // Sent together, so that a mistake in the body would spoil the next answer.
+        // Pipelined, so that a framing error in the body would corrupt the next response.
         client.send("GET /long HTTP/1.1\r\nHost: x\r\n\r\nGET /echo HTTP/1.1\r\nHost: x\r\n\r\n");
         assert!(client.receive().body == long(), "not the body that was given");
         assert_eq!(client.receive().text(), "GET /desk(1)/echo [] {} ");
@@ -436,7 +435,7 @@ fn a_long_answer_is_whole_and_the_connection_goes_on() {
 }
 
 #[test]
-fn a_huge_answer_does_not_hold_up_the_others() {
+fn huge_response_does_not_block_other_requests() {
     let (node, _) = node();
     let mut slow = Client::new(&node);
     slow.send("GET /huge HTTP/1.1\r\nHost: x\r\n\r\n").head();

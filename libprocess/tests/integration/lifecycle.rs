@@ -1,4 +1,4 @@
-//! Ids, ends, links and timers of processes on one node.
+//! IDs, termination, links and timers of processes on one node.
 
 mod timers;
 
@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use libprocess::{Context, Id, Message, Node, Pid, Process, Promise, Runtime, SpawnError, Upid, WaitError};
+use libprocess::{Context, FutureError, Id, Message, Node, Pid, Process, Promise, Runtime, SpawnError, Upid};
+use mesos_testkit::eventually;
 use serde::{Deserialize, Serialize};
 
 const SOON: Duration = Duration::from_secs(30);
@@ -15,7 +16,7 @@ struct Idle;
 
 impl Process for Idle {}
 
-/// Reports the ends that it is notified of.
+/// Reports the exits that it is notified of.
 struct Watcher(mpsc::Sender<Upid>);
 
 impl Process for Watcher {
@@ -40,7 +41,7 @@ fn end(node: &Node, pid: impl AsRef<Upid>) {
 }
 
 /// A node on one worker that no other test uses.
-fn lonely_node() -> Node {
+fn isolated_node() -> Node {
     Node::builder().runtime(Runtime::new(1).unwrap()).start().unwrap()
 }
 
@@ -76,22 +77,25 @@ fn generated_ids_may_have_no_prefix_and_skip_used_ones() {
 }
 
 #[test]
-fn a_reference_to_an_ended_process_does_not_reach_the_next_with_its_id() {
+fn an_old_pid_links_to_its_successor_but_does_not_terminate_it() {
     let node = Node::local().unwrap();
     let old = node.spawn("x", Idle).unwrap();
     end(&node, &old);
     let new = node.spawn("x", Idle).unwrap();
-
-    node.terminate(&old);
-    node.wait(&old).wait(SOON).unwrap();
-    assert_eq!(new.dispatch(|_, _| 1).wait(SOON), Ok(1), "still there");
     let (watcher, exits) = watcher(&node);
     link(&watcher, &old);
-    assert_eq!(exits.recv_timeout(SOON).as_ref(), Ok(old.upid()), "a link to an ended process exits at once");
+
+    node.terminate(&old);
+    assert_eq!(old.dispatch(|_, _| 1).wait(SOON), Err(FutureError::Abandoned));
+    assert_eq!(new.dispatch(|_, _| 1).wait(SOON), Ok(1), "still there");
+    watcher.dispatch(|_, _| ()).wait(SOON).unwrap();
+    assert!(exits.try_recv().is_err());
+    end(&node, &new);
+    assert_eq!(exits.recv_timeout(SOON).as_ref(), Ok(old.upid()));
 }
 
 #[test]
-fn an_injected_end_is_reported_and_changes_no_link() {
+fn injected_exit_is_reported_and_changes_no_link() {
     let node = Node::local().unwrap();
     let (watcher, exits) = watcher(&node);
     let alive = node.spawn("alive", Idle).unwrap();
@@ -147,15 +151,6 @@ fn a_parsed_reference_reaches_the_current_process_with_the_id() {
     last.call(move |_, ctx| ctx.send(&to_itself, Count));
     last.dispatch(|_, _| ()).wait(SOON).unwrap();
     assert_eq!(last.dispatch(|counter, _| counter.0).wait(SOON), Ok(1));
-}
-
-#[test]
-fn waiting_for_a_process_of_another_node_ends_at_once() {
-    let node = Node::local().unwrap();
-    let here = node.spawn("x", Idle).unwrap();
-    let elsewhere = Upid::new("x", "10.0.0.1:5050".parse().unwrap());
-    assert_eq!(node.wait(&elsewhere).wait(SOON), Ok(()));
-    end(&node, &here);
 }
 
 #[test]
@@ -226,13 +221,13 @@ impl Drop for Bomb {
 }
 
 #[test]
-fn a_panic_anywhere_ends_one_process_and_notifies_its_linkers() {
-    let node = lonely_node();
+fn panic_anywhere_terminates_one_process_and_notifies_linkers() {
+    let node = isolated_node();
     let neighbour = node.spawn("neighbour", Idle).unwrap();
     for fuse in [Fuse::Initialize, Fuse::Finalize, Fuse::Exited, Fuse::Drop] {
         let (watcher, exits) = watcher(&node);
         let to_link = Upid::new("no-such-process", node.address());
-        // Blocked, so that the link is made before the bomb's first turn.
+        // Spawn and link in one event, so that the link exists before the bomb first runs.
         let spawned = watcher.dispatch(move |_, ctx| {
             let pid = ctx.spawn(Id::prefix("bomb"), Bomb { fuse, to_link }).unwrap();
             ctx.link(&pid);
@@ -256,7 +251,7 @@ impl Drop for Explosive {
 
 #[test]
 fn what_was_queued_may_panic_when_it_is_dropped() {
-    let node = lonely_node();
+    let node = isolated_node();
     let (watcher, exits) = watcher(&node);
     let victim = node.spawn("victim", Idle).unwrap();
     link(&watcher, &victim);
@@ -268,9 +263,9 @@ fn what_was_queued_may_panic_when_it_is_dropped() {
     let waits = victim.dispatch(|_, _| ());
     node.terminate(&victim);
     open.send(()).unwrap();
-    assert_eq!(waits.wait(SOON), Err(WaitError::Abandoned));
+    assert_eq!(waits.wait(SOON), Err(FutureError::Abandoned));
     assert_eq!(exits.recv_timeout(SOON).as_ref(), Ok(victim.upid()));
-    // The same for an event on its way to an ended process.
+    // Likewise for an event in flight to an exited process.
     let neighbour = node.spawn("neighbour", Idle).unwrap();
     assert_eq!(neighbour.dispatch(|_, _| 1).wait(SOON), Ok(1), "the worker lives");
 }
@@ -288,8 +283,8 @@ impl Process for Recorder {
 }
 
 #[test]
-fn a_process_that_ends_before_its_first_turn_is_initialized_and_finalized() {
-    let node = lonely_node();
+fn process_terminated_before_running_is_initialized_and_finalized() {
+    let node = isolated_node();
     let parent = node.spawn("parent", Idle).unwrap();
     let (tell, told) = mpsc::channel();
     parent.call(move |_, ctx| {
@@ -336,12 +331,12 @@ fn a_process_must_not_call_settle() {
     let node = Node::local().unwrap();
     let pid = node.spawn("x", Idle).unwrap();
     let clock = node.clock();
-    assert_eq!(pid.dispatch(move |_, _| clock.settle()).wait(SOON), Err(WaitError::Abandoned));
+    assert!(matches!(pid.dispatch(move |_, _| clock.settle()).wait(SOON), Err(FutureError::Panicked(_))));
 }
 
-/// Threads post, dispatch, link and end while processes of a few ids come and go.
+/// Threads post, dispatch, link and terminate while a few IDs are reused by new processes.
 #[test]
-fn processes_start_and_end_while_many_threads_use_them() {
+fn concurrent_spawn_and_terminate() {
     let node = Node::builder().runtime(Runtime::new(2).unwrap()).start().unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let answered = Arc::new(AtomicU64::new(0));
@@ -368,7 +363,7 @@ fn processes_start_and_end_while_many_threads_use_them() {
                         }
                         5 => match node.spawn(Id::prefix("y"), Counter(0)) {
                             Ok(pid) => {
-                                // Two events from one sender, in order, then its end.
+                                // Two events from one sender arrive in order, before the process terminates.
                                 node.send(&pid, Count);
                                 let count = pid.dispatch(|counter, _| counter.0);
                                 node.terminate_after_queued(&pid);
@@ -392,7 +387,8 @@ fn processes_start_and_end_while_many_threads_use_them() {
     for talker in talkers {
         talker.join().unwrap();
     }
-    assert!(answered.load(Ordering::Relaxed) > 0 && n_exits > 0);
+    assert!(answered.load(Ordering::Relaxed) > 0);
+    assert!(n_exits > 0);
     node.shutdown().wait(SOON).unwrap();
     assert!((0..4).all(|n| node.find(&format!("x{n}")).is_none()));
 }
@@ -426,10 +422,9 @@ fn a_sender_does_not_outrun_a_receiver_on_its_thread() {
         let sender = Sender { to, n_sent: 0, n_handled: Arc::default(), longest_queue: 0 };
         let sender = node.spawn(Id::prefix("sender"), sender).unwrap();
         sender.call(move |sender, ctx| (0..n_under_way).for_each(|_| sender.send(burst, ctx)));
-        let start = Instant::now();
-        while sender.dispatch(|sender, _| sender.n_sent < N_EVENTS).wait(SOON).unwrap() {
-            assert!(start.elapsed() < SOON, "the sender does not end");
-        }
+        eventually(SOON, "the sender finishes", || {
+            sender.dispatch(|sender, _| sender.n_sent >= N_EVENTS).wait(SOON).unwrap()
+        });
         let longest = sender.dispatch(|sender, _| sender.longest_queue).wait(SOON).unwrap();
         assert!(longest < N_EVENTS / 4, "{longest} events waited, with bursts of {burst}");
     }

@@ -10,19 +10,20 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use libprocess::{Context, DecodeError, Message, Node, Pid, Process, Runtime, Upid};
+use mesos_testkit::eventually;
 use serde::{Deserialize, Serialize};
 
 const SOON: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Serialize, Deserialize, Message)]
-#[message(name = "test.Note")]
+#[message(name = "test.Note", codec = libprocess::codec::bincode)]
 struct Note(u64, Vec<u8>);
 
 #[derive(Debug, Serialize, Deserialize, Message)]
 #[message(name = "test.Echo")]
 struct Echo(u64, Vec<u8>);
 
-/// Keeps the notes it gets, and reports the ends that it is notified of.
+/// Records the notes it receives, and reports the exits that it is notified of.
 struct Peer {
     notes: Vec<(Upid, u64, usize)>,
     exited: mpsc::Sender<Upid>,
@@ -89,20 +90,7 @@ fn numbers(pid: &Pid<Peer>) -> Vec<u64> {
     notes(pid).into_iter().map(|(_, n, _)| n).collect()
 }
 
-/// Waits until `done`, for at most `limit`.
-fn until_within(limit: Duration, what: &str, mut done: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(start.elapsed() < limit, "not within {limit:?}: {what}");
-        std::thread::sleep(Duration::from_millis(2));
-    }
-}
-
-fn until(what: &str, done: impl FnMut() -> bool) {
-    until_within(SOON, what, done);
-}
-
-/// A reference as it comes from a message: it is not resolved yet.
+/// Returns an unresolved PID, as if decoded from a message.
 fn remote<P>(pid: &Pid<P>) -> Upid {
     pid.to_string().parse().unwrap()
 }
@@ -122,7 +110,7 @@ fn a_request_is_answered_over_the_link_it_came_on() {
     let (a, b) = (node(), node());
     let ((asker, _), (answerer, _)) = (peer(&a, "asker"), peer(&b, "answerer"));
     send(&asker, &remote(&answerer), Echo(7, vec![1, 2, 3]));
-    until("an answer", || numbers(&asker) == [7]);
+    eventually(SOON, "an answer", || numbers(&asker) == [7]);
     assert_eq!(notes(&asker)[0], (answerer.upid().clone(), 7, 3));
 }
 
@@ -139,7 +127,7 @@ fn messages_of_one_sender_keep_their_order_also_while_connecting() {
             }
         });
     }
-    until("all to arrive", || n_notes(&to) == 50_000);
+    eventually(SOON, "all to arrive", || n_notes(&to) == 50_000);
     assert_eq!(numbers(&to), (0..50_000).collect::<Vec<_>>());
 }
 
@@ -159,10 +147,11 @@ fn two_nodes_can_connect_to_each_other_at_the_same_time() {
             ctx.link(&target);
             (0..1000).for_each(|n| ctx.send(&target, Note(n, vec![])));
         });
-        until("all to arrive", || n_notes(&x) == 1000 && n_notes(&y) == 1000);
+        eventually(SOON, "all to arrive", || n_notes(&x) == 1000 && n_notes(&y) == 1000);
         assert_eq!(numbers(&x), (0..1000).collect::<Vec<_>>());
         assert_eq!(numbers(&y), (0..1000).collect::<Vec<_>>());
-        assert!(x_exits.try_recv().is_err() && y_exits.try_recv().is_err());
+        assert!(x_exits.try_recv().is_err());
+        assert!(y_exits.try_recv().is_err());
         a.terminate(&x);
         assert_eq!(y_exits.recv_timeout(SOON).unwrap(), to_x);
         b.shutdown().wait(SOON).unwrap();
@@ -171,7 +160,7 @@ fn two_nodes_can_connect_to_each_other_at_the_same_time() {
 }
 
 #[test]
-fn only_the_end_of_a_linked_process_is_reported() {
+fn only_the_exit_of_a_linked_process_is_reported() {
     let (a, b) = (node(), node());
     let ((linker, exits), (first, _), (second, _)) =
         (peer(&a, "linker"), peer(&b, "first"), peer(&b, "second"));
@@ -181,12 +170,12 @@ fn only_the_end_of_a_linked_process_is_reported() {
     assert_eq!(exits.recv_timeout(SOON).unwrap(), remote(&first));
     // The link between the nodes stays.
     send(&linker, &remote(&second), Echo(1, vec![]));
-    until("an answer", || numbers(&linker) == [1]);
+    eventually(SOON, "an answer", || numbers(&linker) == [1]);
     assert!(exits.try_recv().is_err());
 }
 
 #[test]
-fn a_link_to_a_process_that_is_not_there_ends_at_once() {
+fn link_to_missing_process_reports_exit_immediately() {
     let (a, b) = (node(), node());
     let (linker, exits) = peer(&a, "linker");
     let missing = Upid::new("missing", b.address());
@@ -195,7 +184,7 @@ fn a_link_to_a_process_that_is_not_there_ends_at_once() {
 }
 
 #[test]
-fn a_link_to_an_address_without_a_node_ends() {
+fn link_to_address_without_node_reports_exit() {
     let a = node();
     let (linker, exits) = peer(&a, "linker");
     // Not a port that was free a moment ago, because another test may use it now.
@@ -213,13 +202,13 @@ fn the_shutdown_of_a_node_is_reported_and_its_successor_is_found() {
     let to = remote(&to);
     link(&linker, &to);
     send(&linker, &to, Echo(1, vec![]));
-    until("an answer", || numbers(&linker) == [1]);
+    eventually(SOON, "an answer", || numbers(&linker) == [1]);
     b.shutdown().wait(SOON).unwrap();
     assert_eq!(exits.recv_timeout(SOON).unwrap(), to);
 }
 
-/// Forwards connections to a node that advertises the proxy's address. It can stop without closing them, or close
-/// all.
+/// A TCP proxy in front of a node that advertises the proxy's address. It can pause connections without
+/// closing them, or close them all.
 struct Proxy {
     address: SocketAddr,
     cut: Arc<AtomicBool>,
@@ -227,7 +216,7 @@ struct Proxy {
 }
 
 impl Proxy {
-    /// Starts a node and the proxy before it.
+    /// Starts a node and the proxy in front of it.
     fn before(runtime: Runtime) -> (Node, Proxy) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -253,7 +242,7 @@ impl Proxy {
                                 Ok(0) | Err(_) => break,
                                 Ok(n) => n,
                             };
-                            // TCP retransmits what a cut cable has lost.
+                            // Hold the data while cut, as TCP would retransmit it.
                             while stop.load(Ordering::SeqCst) {
                                 std::thread::sleep(Duration::from_millis(10));
                             }
@@ -283,28 +272,29 @@ impl Proxy {
 }
 
 #[test]
-fn a_cut_cable_is_noticed_within_seconds_and_loses_neither_link_nor_message() {
+fn partition_is_detected_quickly_and_loses_no_link_or_message() {
     let a = undisturbed_node();
     let (b, proxy) = Proxy::before(Runtime::new(1).unwrap());
     let ((linker, exits), _to) = (peer(&a, "linker"), peer(&b, "to"));
     let to = Upid::new("to", proxy.address);
     link(&linker, &to);
     send(&linker, &to, Echo(1, vec![]));
-    until("an answer", || numbers(&linker) == [1]);
+    eventually(SOON, "an answer", || numbers(&linker) == [1]);
     // A silent process does not break the link.
-    assert!(exits.recv_timeout(Duration::from_secs(5)).is_err() && !sees_silence(&linker));
+    assert!(exits.recv_timeout(Duration::from_secs(5)).is_err());
+    assert!(!sees_silence(&linker));
     proxy.cut();
     let start = Instant::now();
     send(&linker, &to, Echo(2, vec![]));
-    until("the peer is unresponsive", || sees_silence(&linker));
+    eventually(SOON, "the peer is unresponsive", || sees_silence(&linker));
     assert!(start.elapsed() > Duration::from_secs(2), "a short silence is tolerated: {:?}", start.elapsed());
     let (latecomer, _) = peer(&a, "latecomer");
     link(&latecomer, &to);
-    until("a later link is told, too", || sees_silence(&latecomer));
+    eventually(SOON, "a later link is told, too", || sees_silence(&latecomer));
     send(&linker, &to, Echo(3, vec![]));
     proxy.cut.store(false, Ordering::SeqCst);
-    until("all answers", || numbers(&linker) == [1, 2, 3]);
-    until("the peer is responsive", || !sees_silence(&linker) && !sees_silence(&latecomer));
+    eventually(SOON, "all answers", || numbers(&linker) == [1, 2, 3]);
+    eventually(SOON, "the peer is responsive", || !sees_silence(&linker) && !sees_silence(&latecomer));
     assert!(exits.try_recv().is_err());
 }
 
@@ -318,12 +308,12 @@ fn a_broken_connection_is_reported_to_every_linker_and_replaced() {
     link(&first, &to);
     link(&second, &to);
     send(&first, &to, Echo(1, vec![]));
-    until("an answer", || numbers(&first) == [1]);
+    eventually(SOON, "an answer", || numbers(&first) == [1]);
     proxy.close();
     assert_eq!(first_exits.recv_timeout(SOON).unwrap(), to);
     assert_eq!(second_exits.recv_timeout(SOON).unwrap(), to);
     send(&first, &to, Echo(2, vec![]));
-    until("an answer", || numbers(&first) == [1, 2]);
+    eventually(SOON, "an answer", || numbers(&first) == [1, 2]);
 }
 
 #[test]
@@ -334,18 +324,19 @@ fn a_link_over_a_new_connection_does_not_affect_other_linkers() {
     let target = remote(&to);
     link(&first, &target);
     send(&first, &target, Echo(1, vec![]));
-    until("an answer", || numbers(&first) == [1]);
+    eventually(SOON, "an answer", || numbers(&first) == [1]);
     // The other node has links over the same connection.
     link(&to, &remote(&first));
     let reconnected = target.clone();
     second.dispatch(move |_, ctx| ctx.link_reconnect(&reconnected)).wait(SOON).unwrap();
     send(&second, &target, Echo(2, vec![]));
-    until("an answer", || numbers(&second) == [2]);
+    eventually(SOON, "an answer", || numbers(&second) == [2]);
     send(&to, &remote(&first), Note(3, vec![]));
-    until("a message back", || numbers(&first) == [1, 3]);
-    // Long enough for the old connection to have ended.
+    eventually(SOON, "a message back", || numbers(&first) == [1, 3]);
+    // Wait long enough for the old connection to close.
     assert!(first_exits.recv_timeout(Duration::from_secs(2)).is_err());
-    assert!(second_exits.try_recv().is_err() && to_exits.try_recv().is_err());
+    assert!(second_exits.try_recv().is_err());
+    assert!(to_exits.try_recv().is_err());
     // All links use the new connection.
     a.terminate(&first);
     assert_eq!(to_exits.recv_timeout(SOON).unwrap(), remote(&first));
@@ -353,7 +344,7 @@ fn a_link_over_a_new_connection_does_not_affect_other_linkers() {
     assert_eq!(second_exits.recv_timeout(SOON).unwrap(), target);
 }
 
-/// Confirms every question for a proof.
+/// Starts a server that confirms every address challenge.
 fn confirmer() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -366,7 +357,7 @@ fn confirmer() -> SocketAddr {
     address
 }
 
-/// A connection to `node` that has asked for a link as the peer at `announced`, and the head of the answer.
+/// Requests a link from `node` as the peer at `announced`. Returns the connection and the response head.
 fn upgrade(node: &Node, version: u16, announced: SocketAddr) -> (TcpStream, String) {
     let mut stream = TcpStream::connect(node.address()).unwrap();
     stream.set_read_timeout(Some(SOON)).unwrap();
@@ -406,7 +397,7 @@ fn read_until(stream: &mut TcpStream, wanted: &[u8]) -> Vec<u8> {
 /// All bytes until the other side closes.
 fn rest(mut stream: TcpStream) -> Vec<u8> {
     let mut rest = Vec::new();
-    // A reset after the last byte also counts as the end.
+    // A reset after the last byte also counts as EOF.
     let _ = stream.read_to_end(&mut rest);
     rest
 }

@@ -13,7 +13,7 @@ struct Beat(u64);
 struct Beater {
     peer: Option<Upid>,
     beats: u64,
-    heard: Vec<(u64, Time)>,
+    received: Vec<(u64, Time)>,
     exits: usize,
     worked: Option<Duration>,
 }
@@ -27,8 +27,8 @@ impl Beater {
         }
     }
 
-    fn heard(&mut self, beat: Beat, ctx: &mut Context<Self>) {
-        self.heard.push((beat.0, ctx.now()));
+    fn received(&mut self, beat: Beat, ctx: &mut Context<Self>) {
+        self.received.push((beat.0, ctx.now()));
     }
 
     fn work(&mut self, ctx: &mut Context<Self>) {
@@ -40,7 +40,7 @@ impl Beater {
 
 impl Process for Beater {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::heard);
+        ctx.install(Self::received);
         if let Some(peer) = &self.peer {
             ctx.link(peer);
         }
@@ -73,18 +73,18 @@ impl Pair {
         let nodes = addresses.map(|address| sim.node(address.parse().unwrap()));
         let pids = [0, 1].map(|n| {
             let peer = format!("beater@{}", addresses[1 - n]).parse().ok();
-            let beater = Beater { peer, beats: 0, heard: vec![], exits: 0, worked: None };
+            let beater = Beater { peer, beats: 0, received: vec![], exits: 0, worked: None };
             sim.spawn(nodes[n], "beater", beater).unwrap()
         });
         Pair { sim, nodes, pids }
     }
 
-    fn look<R>(&mut self, n: usize, f: impl FnOnce(&mut Beater) -> R) -> R {
+    fn inspect<R>(&mut self, n: usize, f: impl FnOnce(&mut Beater) -> R) -> R {
         self.sim.with(&self.pids[n], f).unwrap()
     }
 
     fn beats(&mut self) -> [u64; 2] {
-        [0, 1].map(|n| self.look(n, |beater| beater.beats))
+        [0, 1].map(|n| self.inspect(n, |beater| beater.beats))
     }
 }
 
@@ -102,7 +102,7 @@ fn a_clock_runs_at_its_own_speed() {
     assert_eq!(passed, [millis(11_055), millis(5_025)]);
     assert_eq!(pair.sim.now() - began, millis(10_050));
 
-    // No process sees a timer end early.
+    // No timer fires early by its node's clock.
     pair.sim.clock(a).rate(1.037);
     let before = pair.sim.now_at(a);
     let waited = std::sync::Arc::new(std::sync::atomic::AtomicU64::new(0));
@@ -147,21 +147,21 @@ fn events_for_a_stopped_node_wait_until_it_continues() {
     assert!(pair.sim.is_stopped(b));
     pair.sim.run_for(secs(3));
     assert_eq!(pair.beats(), [4, 1]);
-    assert_eq!(pair.look(1, |beater| beater.heard.len()), 1);
+    assert_eq!(pair.inspect(1, |beater| beater.received.len()), 1);
     let now = pair.sim.now();
     pair.sim.resume(b);
     pair.sim.run_for(millis(100));
-    let heard = pair.look(1, |beater| beater.heard.clone());
-    assert_eq!(heard.iter().map(|(beat, _)| *beat).collect::<Vec<_>>(), [1, 2, 3, 4]);
-    assert!(heard[1..].iter().all(|(_, at)| *at == now), "{heard:?}");
+    let received = pair.inspect(1, |beater| beater.received.clone());
+    assert_eq!(received.iter().map(|(beat, _)| *beat).collect::<Vec<_>>(), [1, 2, 3, 4]);
+    assert!(received[1..].iter().all(|(_, at)| *at == now), "{received:?}");
     assert_eq!(pair.beats(), [4, 2], "a timer that was due ends once");
     assert!(!pair.sim.log().contains("unresponsive"), "three seconds are too short");
 
-    // Longer, and linked processes are notified. A crash ends a stop.
+    // A longer stop notifies linked processes. A crash clears the stop.
     pair.sim.stop(b);
     pair.sim.run_for(secs(60));
     assert_eq!(pair.sim.log().matches("unresponsive beater@10.0.0.2").count(), 1);
-    assert_eq!(pair.look(0, |beater| beater.exits), 0);
+    assert_eq!(pair.inspect(0, |beater| beater.exits), 0);
     pair.sim.crash(b);
     pair.sim.restart(b);
     assert!(!pair.sim.is_stopped(b));
@@ -179,10 +179,10 @@ fn a_timeout_does_not_count_a_stall_of_its_own_node() {
     pair.sim.run_for(secs(60));
     pair.sim.resume(a);
     pair.sim.run_for(secs(1));
-    assert_eq!(pair.look(0, |beater| beater.exits), 0);
+    assert_eq!(pair.inspect(0, |beater| beater.exits), 0);
     assert!(timers.wait(Duration::ZERO).unwrap()[1].cancel(), "an extended timeout can be cancelled");
     pair.sim.run_for(secs(5));
-    assert_eq!(pair.look(0, |beater| beater.exits), 1);
+    assert_eq!(pair.inspect(0, |beater| beater.exits), 1);
 }
 
 #[test]
@@ -194,9 +194,9 @@ fn a_flapping_link_delays_messages_but_loses_none() {
     pair.sim.run_for(secs(99));
     pair.sim.network().heal();
     pair.sim.run_for(millis(500));
-    let heard = pair.look(1, |beater| beater.heard.clone());
-    assert_eq!(heard.iter().map(|(beat, _)| *beat).collect::<Vec<_>>(), Vec::from_iter(1..=100));
-    assert!(heard.windows(2).any(|two| two[1].1 - two[0].1 > secs(4)), "{heard:?}");
+    let received = pair.inspect(1, |beater| beater.received.clone());
+    assert_eq!(received.iter().map(|(beat, _)| *beat).collect::<Vec<_>>(), Vec::from_iter(1..=100));
+    assert!(received.windows(2).any(|two| two[1].1 - two[0].1 > secs(4)), "{received:?}");
 }
 
 #[test]
@@ -208,8 +208,8 @@ fn a_reset_closes_both_ends_and_loses_what_was_not_delivered() {
     pair.sim.run_for(secs(2));
     pair.sim.network().reset(a, b).heal();
     pair.sim.run_for(secs(1));
-    assert_eq!([0, 1].map(|n| pair.look(n, |beater| beater.exits)), [1, 1]);
-    assert_eq!(pair.look(1, |beater| beater.heard.iter().map(|it| it.0).collect::<Vec<_>>()), [1, 4]);
+    assert_eq!([0, 1].map(|n| pair.inspect(n, |beater| beater.exits)), [1, 1]);
+    assert_eq!(pair.inspect(1, |beater| beater.received.iter().map(|it| it.0).collect::<Vec<_>>()), [1, 4]);
 }
 
 #[test]
@@ -224,10 +224,10 @@ fn a_link_can_have_its_own_latency_and_a_node_slow_work() {
         drop(pair.sim.dispatch(&pid, |beater, ctx| beater.work(ctx)));
     }
     pair.sim.run_for(secs(4));
-    let first = [0, 1].map(|n| pair.look(n, |beater| beater.heard[0].1) - began);
+    let first = [0, 1].map(|n| pair.inspect(n, |beater| beater.received[0].1) - began);
     assert!(first[0] < millis(1_010), "{first:?}");
     assert!((millis(1_300)..millis(1_400)).contains(&first[1]), "{first:?}");
-    let worked = [0, 1].map(|n| pair.look(n, |beater| beater.worked).unwrap());
+    let worked = [0, 1].map(|n| pair.inspect(n, |beater| beater.worked).unwrap());
     assert!(worked[0] < millis(2) && (secs(2)..secs(3)).contains(&worked[1]), "{worked:?}");
 }
 

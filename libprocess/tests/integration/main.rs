@@ -5,8 +5,15 @@
 
 mod apache_wire;
 mod arriving;
+mod ask;
+mod async_rust;
+mod check;
+mod codec;
+mod combinators;
+mod delivery;
 mod forward;
 mod futures;
+mod groups;
 mod handlers;
 mod http;
 mod lifecycle;
@@ -15,5 +22,8 @@ mod machines;
 mod metrics;
 mod processes;
 mod simulation;
+mod slow_handlers;
+mod supervision;
+mod support;
 mod tls;
 mod web_sockets;

@@ -56,7 +56,7 @@ fn the_uptime_of_an_idle_process_grows() {
 }
 
 #[test]
-fn metrics_are_removed_with_their_process_and_those_of_the_node_stay() {
+fn process_metrics_are_removed_on_exit_and_node_metrics_remain() {
     let node = Node::local().unwrap();
     node.metrics().gauge("stays").set(1.0);
     let clerk = node.spawn("clerk", Clerk { desks: 4.0 }).unwrap();

@@ -3,7 +3,8 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use libprocess::{Context, Id, Message, Node, Pid, Process, SpawnError, Upid, WaitError};
+use libprocess::{Context, FutureError, Id, Message, Node, Pid, Process, SpawnError, Upid};
+use mesos_testkit::eventually;
 use serde::{Deserialize, Serialize};
 
 const SOON: Duration = Duration::from_secs(30);
@@ -84,8 +85,7 @@ fn a_handler_with_a_sender_can_answer_it() {
     a.call(move |_, ctx| ctx.send(&to, Echo(7)));
     // When b has served this dispatch, it has sent its answer, because the request came first.
     b.dispatch(|_, _| ()).wait(SOON).unwrap();
-    let deadline = std::time::Instant::now() + SOON;
-    while notes(&a).is_empty() && std::time::Instant::now() < deadline {}
+    eventually(SOON, "the answer arrives", || !notes(&a).is_empty());
     assert_eq!(notes(&a), [7]);
 }
 
@@ -133,7 +133,7 @@ fn terminate_skips_the_queue_and_terminate_after_queued_does_not() {
 }
 
 #[test]
-fn a_panic_ends_one_process_and_notifies_only_its_linkers() {
+fn panic_terminates_one_process_and_notifies_only_its_linkers() {
     let node = Node::local().unwrap();
     let (process, exits, _ends) = recorder();
     let linker = node.spawn("linker", process).unwrap();
@@ -145,7 +145,7 @@ fn a_panic_ends_one_process_and_notifies_only_its_linkers() {
     node.send(&victim, Boom);
     let after = victim.dispatch(|_, _| ());
     assert_eq!(exits.recv_timeout(SOON).as_ref(), Ok(victim.upid()));
-    assert_eq!(after.wait(SOON), Err(WaitError::Abandoned));
+    assert_eq!(after.wait(SOON), Err(FutureError::Abandoned));
     assert!(notes(&neighbour).is_empty());
     assert!(ends.try_recv().is_err(), "a process that panicked must not be finalized");
     assert!(node.find("victim").is_none());
@@ -163,12 +163,12 @@ fn a_link_to_a_process_that_is_not_there_exits_at_once() {
 }
 
 #[test]
-fn a_dispatch_to_an_ended_process_is_abandoned() {
+fn dispatch_to_exited_process_is_abandoned() {
     let node = Node::local().unwrap();
     let to = node.spawn("recorder", recorder().0).unwrap();
     node.terminate(&to);
     node.wait(&to).wait(SOON).unwrap();
-    assert_eq!(to.dispatch(|_, _| ()).wait(SOON), Err(WaitError::Abandoned));
+    assert_eq!(to.dispatch(|_, _| ()).wait(SOON), Err(FutureError::Abandoned));
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn results_of_slow_work_come_back_as_events() {
 
 #[test]
 #[allow(clippy::zombie_processes)] // The node waits for it.
-fn the_end_of_a_child_process_is_reported_with_its_wait_status() {
+fn child_exit_is_reported_with_its_wait_status() {
     let node = Node::local().unwrap();
     let to = node.spawn("recorder", recorder().0).unwrap();
     let mut command = std::process::Command::new("/bin/sh");
@@ -239,7 +239,7 @@ fn the_end_of_a_child_process_is_reported_with_its_wait_status() {
 }
 
 #[test]
-fn a_thousand_processes_start_and_end() {
+fn thousand_processes_spawn_and_exit() {
     let node = Node::local().unwrap();
     let (process, exits, _ends) = recorder();
     let linker = node.spawn("linker", process).unwrap();

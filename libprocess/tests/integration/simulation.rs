@@ -111,7 +111,7 @@ fn processes_exchange_messages_between_nodes_in_virtual_time() {
 }
 
 #[test]
-fn an_injected_end_is_reported_in_a_simulation_too() {
+fn injected_exit_is_reported() {
     let mut sim = Simulation::new(Seed(1));
     let (_, b, pinger) = pair(&mut sim, 1);
     let ponger = sim.find(b, "ponger").unwrap();
@@ -124,7 +124,7 @@ fn an_injected_end_is_reported_in_a_simulation_too() {
 }
 
 #[test]
-fn an_ended_process_keeps_no_timers_in_a_simulation() {
+fn exited_process_keeps_no_timers() {
     let mut sim = Simulation::new(Seed(1));
     let node = sim.node("10.0.0.1:5050".parse().unwrap());
     let held = Arc::new(());
@@ -202,7 +202,7 @@ fn a_lost_message_is_repaired_by_the_retry() {
 }
 
 #[test]
-fn a_cut_cable_is_noticed_within_seconds_and_ends_the_link_after_15_minutes() {
+fn partition_is_detected_quickly_and_breaks_link_after_15_minutes() {
     let mut sim = Simulation::new(Seed(4));
     let (a, b, pinger) = pair(&mut sim, u64::MAX);
     sim.run_for(secs(1));
@@ -216,7 +216,7 @@ fn a_cut_cable_is_noticed_within_seconds_and_ends_the_link_after_15_minutes() {
 }
 
 #[test]
-fn a_crash_and_the_end_of_a_process_are_reported_at_once() {
+fn crash_and_exit_are_reported_immediately() {
     let mut sim = Simulation::new(Seed(5));
     let (_, b, pinger) = pair(&mut sim, u64::MAX);
     sim.run_for(secs(1));
@@ -259,8 +259,9 @@ fn pending_work_of_a_crashed_node_is_never_done() {
 }
 
 #[test]
-fn a_panic_ends_one_process_and_notifies_its_linkers() {
+fn panic_terminates_one_process_and_notifies_linkers() {
     let mut sim = Simulation::new(Seed(8));
+    sim.expect_panics();
     let (_, b, pinger) = pair(&mut sim, u64::MAX);
     struct Bomb;
     impl Process for Bomb {}
@@ -277,7 +278,7 @@ fn a_panic_ends_one_process_and_notifies_its_linkers() {
     assert!(answered(&mut sim, &pinger) > before, "the others go on");
 }
 
-/// Links to a peer again after each report of its end, and counts the reports.
+/// Counts exit notifications for a peer, and optionally relinks after each.
 struct Watcher {
     peer: Upid,
     relink: bool,
@@ -309,7 +310,7 @@ fn exits(sim: &mut Simulation, watcher: &Pid<Watcher>) -> u64 {
 }
 
 #[test]
-fn a_short_cut_hides_neither_a_link_nor_an_end() {
+fn short_partition_loses_neither_link_nor_exit() {
     let mut sim = Simulation::new(Seed(9));
     let (a, b, watcher, ponger) = watched(&mut sim, false);
     sim.network().partition(&[a], &[b]);
@@ -326,7 +327,7 @@ fn a_short_cut_hides_neither_a_link_nor_an_end() {
 }
 
 #[test]
-fn probes_of_an_old_connection_do_not_end_the_new_one() {
+fn stale_probes_do_not_close_the_new_connection() {
     let mut sim = Simulation::new(Seed(10));
     let (_, b, watcher, _) = watched(&mut sim, true);
     sim.run_for(Duration::from_millis(500));
@@ -351,7 +352,7 @@ fn a_node_that_is_down_refuses_a_link_at_once() {
 }
 
 #[test]
-fn reconnecting_reports_no_end_and_the_new_connection_is_watched() {
+fn reconnect_reports_no_exit_and_probes_the_new_connection() {
     let mut sim = Simulation::new(Seed(12));
     let (_, b, watcher, ponger) = watched(&mut sim, false);
     sim.run_for(secs(1));
@@ -428,11 +429,11 @@ fn a_simulated_node_answers_http_requests() {
     sim.crash(node);
     let down = sim.request(node, Method::GET, "/desk/now?q=d", "");
     sim.run_for(secs(1));
-    assert!(matches!(never.wait(at_once), Err(libprocess::WaitError::Abandoned)));
-    assert!(matches!(down.wait(at_once), Err(libprocess::WaitError::Abandoned)));
+    assert!(matches!(never.wait(at_once), Err(libprocess::FutureError::Abandoned)));
+    assert!(matches!(down.wait(at_once), Err(libprocess::FutureError::Abandoned)));
 }
 
-/// Not a test itself: the two processes below run it.
+/// Not a real test: the test below runs it in two subprocesses.
 #[test]
 fn print_the_digest_of_a_troubled_run() {
     let digest = troubled_run(7)
@@ -442,7 +443,7 @@ fn print_the_digest_of_a_troubled_run() {
     println!("digest={digest}.");
 }
 
-/// Two processes, because hash seeds and memory addresses differ between them.
+/// Uses two OS processes, because hash seeds and memory addresses differ between them.
 #[test]
 fn two_programs_with_the_same_seed_write_the_same_log() {
     let digest = || {

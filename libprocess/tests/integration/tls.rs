@@ -1,4 +1,4 @@
-//! TLS between nodes, and for clients, against other people's implementations where they matter.
+//! TLS between nodes and for HTTP clients, including interoperability with curl and OpenSSL.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -6,10 +6,11 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use libprocess::http::{Response, RouteOptions};
 use libprocess::{Context, Message, Node, Pid, Process, Tls, Upid};
+use mesos_testkit::eventually;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -20,7 +21,7 @@ const SOON: Duration = Duration::from_secs(30);
 #[message(name = "test.Count")]
 struct Count(u64, Vec<u8>);
 
-/// Sums up what it gets, answers even numbers, and reports ends.
+/// Sums the numbers it receives, replies to even ones, and reports exits.
 struct Counter {
     sum: u64,
     exited: mpsc::Sender<Upid>,
@@ -48,21 +49,21 @@ fn counter(node: &Node) -> (Pid<Counter>, mpsc::Receiver<Upid>) {
     (node.spawn("counter", Counter { sum: 0, exited }).unwrap(), exits)
 }
 
-/// An authority, and a directory with the certificates that it has signed.
-struct Authority {
+/// A test CA, and a directory of the certificates it has signed.
+struct TestCa {
     dir: TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
-impl Authority {
-    fn new() -> Authority {
+impl TestCa {
+    fn new() -> TestCa {
         let mut params = CertificateParams::new([]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.distinguished_name.push(DnType::CommonName, "authority of a test");
+        params.distinguished_name.push(DnType::CommonName, "test CA");
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let dir = tempfile::tempdir().unwrap();
-        fs::write(dir.path().join("authority.crt"), issuer.pem()).unwrap();
-        Authority { dir, issuer }
+        fs::write(dir.path().join("ca.crt"), issuer.pem()).unwrap();
+        TestCa { dir, issuer }
     }
 
     fn path(&self, file: &str) -> PathBuf {
@@ -81,16 +82,13 @@ impl Authority {
         for (file, text) in &files {
             fs::write(self.path(file), text).unwrap();
         }
-        Tls::new(self.path(&files[0].0), self.path(&files[1].0), self.path("authority.crt"))
+        Tls::new(self.path(&files[0].0), self.path(&files[1].0), self.path("ca.crt"))
     }
 
     fn curl(&self, url: &str, more: &[&str]) -> (bool, String) {
-        let authority = self.path("authority.crt");
-        let authority = authority.to_str().unwrap();
-        run(
-            "curl",
-            &[&["-sS", "--noproxy", "*", "--max-time", "10", "--cacert", authority, url], more].concat(),
-        )
+        let ca = self.path("ca.crt");
+        let ca = ca.to_str().unwrap();
+        run("curl", &[&["-sS", "--noproxy", "*", "--max-time", "10", "--cacert", ca, url], more].concat())
     }
 }
 
@@ -118,15 +116,7 @@ fn send(from: &Pid<Counter>, to: &Pid<Counter>, message: Count) {
     });
 }
 
-fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(start.elapsed() < SOON, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
-/// What a client without TLS gets.
+/// Returns the response that a plaintext client receives.
 fn plain(node: &Node, request: &str) -> String {
     let mut stream = TcpStream::connect(node.address()).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
@@ -139,38 +129,37 @@ const GET: &str = "GET /counter HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n
 
 #[test]
 fn nodes_exchange_messages_and_serve_https_on_one_port() {
-    let authority = Authority::new();
-    let tls = authority.sign("node", &["localhost", "127.0.0.1"]);
+    let ca = TestCa::new();
+    let tls = ca.sign("node", &["localhost", "127.0.0.1"]);
     let (a, b) = (node(tls.clone()), node(tls));
     let ((first, exits), (second, _)) = (counter(&a), counter(&b));
-    // More than the system takes at once.
+    // Larger than the socket's send buffer.
     send(&first, &second, Count(2, vec![7; 8 << 20]));
-    until("an answer", || sum(&first) == 3);
+    eventually(SOON, "an answer", || sum(&first) == 3);
     assert_eq!(sum(&second), 2);
-    let (ok, page) = authority.curl(&format!("https://{}/counter", b.address()), &[]);
-    assert!(ok && page == "counts", "{page}");
+    let (ok, page) = ca.curl(&format!("https://{}/counter", b.address()), &[]);
+    assert!(ok, "{page}");
+    assert_eq!(page, "counts", "{page}");
     let refused = plain(&b, GET);
-    assert!(
-        refused.starts_with("HTTP/1.1 426 ") && refused.ends_with("use https:// in front of it."),
-        "{refused}"
-    );
+    assert!(refused.starts_with("HTTP/1.1 426 "), "{refused}");
+    assert!(refused.ends_with("use https:// in front of it."), "{refused}");
     b.shutdown().wait(SOON).unwrap();
     assert_eq!(exits.recv_timeout(SOON).unwrap().id(), "counter");
 }
 
 #[test]
-fn a_node_without_tls_or_of_another_authority_is_refused_at_once() {
-    let (authority, other) = (Authority::new(), Authority::new());
-    let tls = || authority.sign("node", &["127.0.0.1"]);
+fn plaintext_node_or_unknown_ca_is_rejected_immediately() {
+    let (ca, other) = (TestCa::new(), TestCa::new());
+    let tls = || ca.sign("node", &["127.0.0.1"]);
     let target = node(tls());
     let (to, _) = counter(&target);
-    for stranger in [node(None), node(other.sign("node", &["127.0.0.1"]))] {
-        let (from, exits) = counter(&stranger);
+    for untrusted in [node(None), node(other.sign("node", &["127.0.0.1"]))] {
+        let (from, exits) = counter(&untrusted);
         send(&from, &to, Count(1, Vec::new()));
         assert_eq!(exits.recv_timeout(Duration::from_secs(10)).unwrap().to_string(), to.to_string());
     }
     assert_eq!(sum(&to), 0);
-    let without_key = Tls { key: authority.path("none"), ..tls() };
+    let without_key = Tls { key: ca.path("none"), ..tls() };
     let error = Node::builder().listen("127.0.0.1:0").tls(without_key).start().unwrap_err();
     assert!(error.to_string().contains("none`"), "{error}");
     let of_another = Tls { key: other.path("node.key"), ..tls() };
@@ -179,81 +168,83 @@ fn a_node_without_tls_or_of_another_authority_is_refused_at_once() {
 }
 
 #[test]
-fn with_a_downgrade_nodes_without_tls_take_part() {
-    let authority = Authority::new();
-    let both = Tls { plain_on_this_machine: true, ..authority.sign("node", &["127.0.0.1"]) };
+fn downgrade_allows_plaintext_nodes() {
+    let ca = TestCa::new();
+    let both = Tls { allow_local_plaintext: true, ..ca.sign("node", &["127.0.0.1"]) };
     let (secure, simple) = (node(both), node(None));
     let ((first, _), (second, _)) = (counter(&secure), counter(&simple));
     send(&first, &second, Count(2, Vec::new()));
-    until("an answer", || sum(&first) == 3);
+    eventually(SOON, "an answer", || sum(&first) == 3);
     let answer = plain(&secure, GET);
-    assert!(answer.starts_with("HTTP/1.1 200 ") && answer.ends_with("counts"), "{answer}");
+    assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+    assert!(answer.ends_with("counts"), "{answer}");
     // The other way round.
     let third = node(None);
     let (third, _) = counter(&third);
     send(&third, &first, Count(2, Vec::new()));
-    until("an answer", || sum(&third) == 3);
+    eventually(SOON, "an answer", || sum(&third) == 3);
 }
 
 #[test]
 fn the_name_in_a_clients_certificate_is_known_and_can_be_required() {
-    let authority = Authority::new();
-    let tls = Tls { require_client_certificate: true, ..authority.sign("node", &["127.0.0.1"]) };
-    authority.sign("alice", &[]);
+    let ca = TestCa::new();
+    let tls = Tls { require_client_certificate: true, ..ca.sign("node", &["127.0.0.1"]) };
+    ca.sign("alice", &[]);
     let seen = Arc::new(Mutex::new(Vec::new()));
     let node = node(tls);
     counter(&node);
     let noted = seen.clone();
-    node.set_guard(Arc::new(move |visitor| {
-        noted.lock().unwrap().push(visitor.certificate.map(str::to_owned));
+    node.set_guard(Arc::new(move |request| {
+        noted.lock().unwrap().push(request.certificate.map(str::to_owned));
         Ok(None)
     }));
     let url = format!("https://{}/counter", node.address());
-    let (certificate, key) = (authority.path("alice.crt"), authority.path("alice.key"));
+    let (certificate, key) = (ca.path("alice.crt"), ca.path("alice.key"));
     let files = ["--cert", certificate.to_str().unwrap(), "--key", key.to_str().unwrap()];
-    assert!(!authority.curl(&url, &[]).0);
-    assert!(authority.curl(&url, &files).0);
+    assert!(!ca.curl(&url, &[]).0);
+    assert!(ca.curl(&url, &files).0);
     assert_eq!(*seen.lock().unwrap(), [Some("alice".to_owned())]);
 }
 
 #[test]
 fn a_renewed_certificate_is_used_without_a_restart() {
-    let authority = Authority::new();
-    let node = node(authority.sign("node", &["127.0.0.1"]));
+    let ca = TestCa::new();
+    let node = node(ca.sign("node", &["127.0.0.1"]));
     counter(&node);
     let url = format!("https://localhost:{}/counter", node.address().port());
-    let (ok, why) = authority.curl(&url, &[]);
-    assert!(!ok && why.contains("localhost"), "the name is not in the certificate: {why}");
-    authority.sign("node", &["127.0.0.1", "localhost"]);
-    until("the new certificate is used", || authority.curl(&url, &[]).0);
-    // Something that is no certificate changes nothing.
-    fs::write(authority.path("node.crt"), "x").unwrap();
+    let (ok, why) = ca.curl(&url, &[]);
+    assert!(!ok, "the name is not in the certificate: {why}");
+    assert!(why.contains("localhost"), "the name is not in the certificate: {why}");
+    ca.sign("node", &["127.0.0.1", "localhost"]);
+    eventually(SOON, "the new certificate is used", || ca.curl(&url, &[]).0);
+    // An invalid certificate file is ignored.
+    fs::write(ca.path("node.crt"), "x").unwrap();
     std::thread::sleep(Duration::from_secs(3));
-    assert!(authority.curl(&url, &[]).0);
+    assert!(ca.curl(&url, &[]).0);
 }
 
 #[test]
-fn an_authority_that_is_replaced_within_a_directory_counts_without_a_restart() {
-    let (authority, next) = (Authority::new(), Authority::new());
-    let authorities = authority.path("authorities");
-    fs::create_dir(&authorities).unwrap();
-    fs::copy(authority.path("authority.crt"), authorities.join("1.crt")).unwrap();
-    let tls = authority.sign("node", &["127.0.0.1"]);
-    let tls = Tls { authority: Some(authorities.clone()), require_client_certificate: true, ..tls };
+fn replaced_ca_in_directory_is_reloaded() {
+    let (ca, next) = (TestCa::new(), TestCa::new());
+    let ca_dir = ca.path("cas");
+    fs::create_dir(&ca_dir).unwrap();
+    fs::copy(ca.path("ca.crt"), ca_dir.join("1.crt")).unwrap();
+    let tls = ca.sign("node", &["127.0.0.1"]);
+    let tls = Tls { ca: Some(ca_dir.clone()), require_client_certificate: true, ..tls };
     let node = node(tls);
     counter(&node);
     next.sign("alice", &[]);
     let (certificate, key) = (next.path("alice.crt"), next.path("alice.key"));
     let files = ["--cert", certificate.to_str().unwrap(), "--key", key.to_str().unwrap()];
-    let ask = || authority.curl(&format!("https://{}/counter", node.address()), &files).0;
+    let ask = || ca.curl(&format!("https://{}/counter", node.address()), &files).0;
     assert!(!ask());
-    fs::write(authorities.join("1.crt"), next.issuer.pem()).unwrap();
-    until("the new authority counts", ask);
+    fs::write(ca_dir.join("1.crt"), next.issuer.pem()).unwrap();
+    eventually(SOON, "the new CA is trusted", ask);
 }
 
-/// The ciphers to which Apache Mesos can be set are those of OpenSSL.
+/// Apache Mesos uses OpenSSL, so its configurable ciphers are OpenSSL's.
 #[test]
-fn openssl_agrees_on_a_cipher_of_tls_1_2_with_a_key_of_rsa() {
+fn openssl_negotiates_tls_1_2_cipher_with_rsa_key() {
     let dir = tempfile::tempdir().unwrap();
     let at = |file: &str| dir.path().join(file).to_str().unwrap().to_owned();
     let (certificate, key) = (at("node.crt"), at("node.key"));

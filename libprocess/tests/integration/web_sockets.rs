@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use libprocess::http::{Request, Response, WebSocket};
 use libprocess::{Context, Node, Pid, Process};
+use mesos_testkit::eventually;
 
-use crate::forward::Gate;
+use crate::forward::ProxyProcess;
 
 const SOON: Duration = Duration::from_secs(20);
 
-/// Sends each text back, and closes the socket after `bye`.
+/// Echoes each text message, and closes the socket after `bye`.
 #[derive(Default)]
 struct Echo {
     socket: Option<WebSocket>,
@@ -54,7 +55,7 @@ impl Client {
     fn open(node: &Node, path: &str) -> Client {
         let mut stream = TcpStream::connect(node.address()).unwrap();
         stream.set_read_timeout(Some(SOON)).unwrap();
-        // The key and its answer are those of RFC 6455.
+        // The key and accept value are the example from RFC 6455.
         write!(
             stream,
             "GET {path} HTTP/1.1\r\nHost: a\r\nConnection: keep-alive, Upgrade\r\nUpgrade: websocket\r\n\
@@ -114,13 +115,13 @@ const TEXT: u8 = 0x81;
 const CLOSE: u8 = 0x88;
 
 #[test]
-fn texts_go_to_the_process_and_back_until_either_closes() {
+fn messages_are_echoed_until_either_side_closes() {
     let node = Node::builder().listen("127.0.0.1:0").start().unwrap();
     let echo = node.spawn("echo", Echo::default()).unwrap();
     texts_pass(&node, "/echo/socket", &echo);
-    // Through another node it is the same.
+    // The same must hold through a proxying node.
     let gate = Node::builder().listen("127.0.0.1:0").start().unwrap();
-    gate.spawn("gate", Gate(node.address())).unwrap();
+    gate.spawn("gate", ProxyProcess(node.address())).unwrap();
     texts_pass(&gate, "/gate/to/echo/socket", &echo);
     gate.shutdown().wait(SOON).unwrap();
     node.shutdown().wait(SOON).unwrap();
@@ -130,16 +131,13 @@ fn texts_pass(node: &Node, path: &str, echo: &Pid<Echo>) {
     let n_closed = || echo.dispatch(|echo, _| echo.n_closed).wait(SOON).unwrap();
     let n_before = n_closed();
     let until_closed = |n: usize| {
-        let begin = std::time::Instant::now();
-        while n_closed() < n_before + n {
-            assert!(begin.elapsed() < SOON);
-        }
+        eventually(SOON, &format!("{n} sockets are closed"), || n_closed() >= n_before + n);
     };
 
     let mut client = Client::open(node, path);
     client.send(TEXT, b"hello");
     assert_eq!(client.receive(), (TEXT, b"5 bytes: hello".to_vec()));
-    // In two parts, with a ping between.
+    // A message in two fragments, with a ping in between.
     client.send(0x01, b"he");
     client.send(0x89, b"?");
     client.send(0x80, b"llo");
@@ -157,7 +155,7 @@ fn texts_pass(node: &Node, path: &str, echo: &Pid<Echo>) {
     assert_eq!(client.receive(), (TEXT, b"3 bytes: bye".to_vec()));
     assert!(client.is_closed(), "the process has dropped its end");
 
-    // A text that is too long, binary data, and no UTF-8.
+    // An oversized message, a binary message, and invalid UTF-8.
     for (first, data) in [(TEXT, vec![b'x'; 70_000]), (0x82, vec![1]), (TEXT, vec![0xff])] {
         let mut client = Client::open(node, path);
         client.send(first, &data);
@@ -165,19 +163,20 @@ fn texts_pass(node: &Node, path: &str, echo: &Pid<Echo>) {
         assert!(client.is_closed());
     }
 
-    // The client disappears.
+    // The client disconnects without a close frame.
     drop(Client::open(node, path));
     until_closed(6);
 }
 
 #[test]
-fn other_requests_are_told_what_this_address_is() {
+fn non_upgrade_request_is_rejected_with_explanation() {
     let node = Node::builder().listen("127.0.0.1:0").start().unwrap();
     node.spawn("echo", Echo::default()).unwrap();
     let mut stream = TcpStream::connect(node.address()).unwrap();
     stream.write_all(b"GET /echo/socket HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 426 ") && answer.contains("new WebSocket"), "{answer}");
+    assert!(answer.starts_with("HTTP/1.1 426 "), "{answer}");
+    assert!(answer.contains("new WebSocket"), "{answer}");
     node.shutdown().wait(SOON).unwrap();
 }

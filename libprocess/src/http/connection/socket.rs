@@ -1,7 +1,7 @@
-//! The socket of an HTTP connection: passes the parser one request at a time, and ends a connection that is too slow.
+//! A socket wrapper that feeds the HTTP parser one request at a time and enforces timeouts.
 //!
-//! The HTTP library has no time limit for a client that stops reading, or that stops in the middle of its second
-//! request, and it loops on a client that sends far ahead. This module handles these cases.
+//! The HTTP library has no timeout for a client that stops reading or stalls in its second request, and it
+//! loops on a client that pipelines far ahead. This module handles these cases.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -19,7 +19,7 @@ use crate::http::framing::Framing;
 use crate::http::response_stream::Watch;
 use crate::socket::Socket;
 
-/// The most bytes of later requests that are read while one is being answered.
+/// Maximum bytes of pipelined requests to buffer while a request is being served.
 const READ_AHEAD: usize = 16 << 10;
 
 /// A client's socket, read one request at a time.
@@ -48,10 +48,10 @@ impl Connection {
         &self.state
     }
 
-    /// Resets the connection, so that the client does not take a partial response for a complete one.
+    /// Resets the connection, so that the client does not mistake a partial response for a complete one.
     fn abort(&self, reason: &str) -> io::Error {
         tracing::debug!(peer = ?self.stream.tcp().peer_addr().ok(), reason, "connection cut off");
-        // Frees the bytes that the kernel still holds for this client.
+        // Discard the kernel's send buffer. See `SO_LINGER` in socket(7).
         let _ = self.stream.tcp().set_zero_linger();
         io::Error::new(io::ErrorKind::TimedOut, reason.to_owned())
     }
@@ -69,7 +69,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads ahead while a request is being answered, to notice when the client disconnects.
+    /// Reads ahead while a request is being served, to detect a client disconnect.
     fn poll_ahead(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         while !self.at_end && self.ahead.len() < READ_AHEAD {
             let mut bytes = [MaybeUninit::uninit(); 4096];
@@ -83,8 +83,7 @@ impl Connection {
         }
         self.state.waiting.set(self.at_end || !self.ahead.is_empty());
         if self.state.stream.borrow().is_some() && (self.at_end || self.ahead.len() >= READ_AHEAD) {
-            // Also ends the stream if the client has only closed its sending half, because its disconnection could
-            // not be noticed.
+            // A half-close also aborts the stream, because a later disconnect could not be detected.
             return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the client has left the stream"));
         }
         Ok(())
@@ -139,7 +138,7 @@ impl AsyncRead for Connection {
             Framing::Done if in_head => {
                 // Set before the parser reads the head, so that no byte after the head is read too early.
                 this.state.serving.set(true);
-                // `begin` changes this limit. It is not called if the parser refuses the head.
+                // `begin` replaces this deadline, but is not called if the parser rejects the head.
                 this.state.read_by.set(this.state.in_secs(HEAD_SECS));
             }
             Framing::Done => this.state.body_complete(),
@@ -166,7 +165,7 @@ impl AsyncRead for Connection {
 }
 
 impl Connection {
-    /// Starts the time limit when the client does not read, and stops it when it does.
+    /// Arms the write timeout when a write blocks, and clears it when a write completes.
     fn written<T>(&self, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         match &result {
             Poll::Pending if self.state.write_by.get() == NEVER => {
@@ -194,7 +193,7 @@ impl AsyncWrite for Connection {
         if this.state.aborted.get() {
             return Poll::Ready(Err(this.abort("the client took too long")));
         }
-        // TLS has taken more than the kernel.
+        // The TLS layer may hold data that the kernel has not accepted yet.
         let result = Pin::new(&mut this.stream).poll_flush(cx);
         this.written(result)
     }
@@ -225,7 +224,7 @@ mod tests {
         (client, connection, ticker)
     }
 
-    /// The result of one read, or `None` if it has to wait.
+    /// Polls one read. Returns `None` if it would block.
     async fn read(connection: &mut Connection) -> Option<io::Result<Vec<u8>>> {
         let mut bytes = [0; 65536];
         let mut buf = ReadBuf::new(&mut bytes);
@@ -258,7 +257,7 @@ mod tests {
     const AN_HOUR: u32 = 3600;
 
     #[actix_rt::test]
-    async fn an_incomplete_head_ends_the_connection() {
+    async fn incomplete_head_times_out() {
         let (mut client, mut connection, ticker) = pair().await;
         serve_one(&mut client, &mut connection).await;
         client.write_all(b"GET / HT").await.unwrap();
@@ -287,7 +286,7 @@ mod tests {
     }
 
     #[actix_rt::test]
-    async fn a_silent_handler_or_client_does_not_end_the_connection() {
+    async fn slow_handler_or_idle_client_does_not_time_out() {
         let (mut client, mut connection, ticker) = pair().await;
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
         read_some(&mut connection).await;
@@ -300,7 +299,7 @@ mod tests {
         assert!(read(&mut connection).await.is_none());
         wait();
         assert!(read(&mut connection).await.is_none());
-        // Some clients send an additional line end after a body.
+        // Some clients send an extra CRLF after a body.
         client.write_all(b"\r\n").await.unwrap();
         read_some(&mut connection).await;
         wait();
@@ -321,7 +320,7 @@ mod tests {
     }
 
     #[actix_rt::test]
-    async fn a_body_below_the_lowest_rate_ends_the_connection() {
+    async fn body_below_minimum_rate_times_out() {
         let (mut client, mut connection, ticker) = pair().await;
         client.write_all(b"POST / HTTP/1.1\r\n\r\n").await.unwrap();
         read_some(&mut connection).await;
@@ -346,7 +345,7 @@ mod tests {
         connection.state().begin(Framing::Done);
         let bytes = vec![0; 1 << 20];
         let mut n_pending = 0;
-        // Twice, since the kernel may have made room in between.
+        // Block twice, since the kernel may have freed buffer space in between.
         while n_pending < 2 {
             let written =
                 poll_fn(|cx| Poll::Ready(Pin::new(&mut connection).poll_write(cx, &bytes).is_pending()));

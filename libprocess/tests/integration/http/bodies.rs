@@ -1,5 +1,7 @@
 //! Bodies and streams, and their limits.
 
+use mesos_testkit::eventually;
+
 use super::*;
 
 #[test]
@@ -42,16 +44,16 @@ fn gzip(body: &[u8]) -> Vec<u8> {
 #[test]
 fn a_body_that_is_too_large_is_refused_before_it_is_read() {
     let (node, _) = node();
-    let too_large = |got: Got| {
+    let too_large = |got: ReceivedResponse| {
         assert_eq!((got.status, got.text()), (413, "The body of this request may have 1000 bytes at most."));
     };
-    // The length is announced.
+    // `Content-Length` is too large.
     too_large(
         Client::new(&node)
             .send("POST /small HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999\r\n\r\n")
             .receive(),
     );
-    // The length is found out while reading.
+    // A chunked body exceeds the limit while being read.
     let mut client = Client::new(&node);
     client.send("POST /small HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n");
     client.send(format!("400\r\n{}\r\n", "x".repeat(1024)));
@@ -134,7 +136,7 @@ fn a_stream_is_sent_in_chunks_as_it_is_written() {
 }
 
 #[test]
-fn a_stream_for_an_old_client_ends_with_its_connection() {
+fn http_1_0_stream_is_delimited_by_close() {
     let (node, pid) = node();
     let mut client = Client::new(&node);
     let got = client.send("GET /stream HTTP/1.0\r\n\r\n").head();
@@ -145,7 +147,7 @@ fn a_stream_for_an_old_client_ends_with_its_connection() {
 }
 
 #[test]
-fn a_streams_writer_notices_at_once_that_its_client_has_left() {
+fn stream_writer_detects_client_disconnect() {
     let (node, pid) = node();
     for half in [false, true] {
         let (left, leaves) = mpsc::channel();
@@ -170,14 +172,16 @@ fn a_client_that_never_reads_a_stream_is_cut_off() {
     let mut client = Client::new(&node);
     client.send("GET /stream HTTP/1.1\r\nHost: x\r\n\r\n").head();
     let mut written = 0;
-    eventually(|| {
+    eventually(SOON, "the stream buffer is full", || {
         let write = pid.dispatch(|desk, _| desk.streams[0].write(vec![b'x'; 1 << 20])).wait(SOON).unwrap();
         written += 1;
         write == Err(WriteError::Full)
     });
     assert!(written < 64, "{written} MiB were kept for a client that reads nothing");
-    eventually(|| pid.dispatch(|desk, _| desk.streams[0].is_closed()).wait(SOON).unwrap());
-    // Bytes on their way may still be read, but not a clean end.
+    eventually(SOON, "the stream is closed", || {
+        pid.dispatch(|desk, _| desk.streams[0].is_closed()).wait(SOON).unwrap()
+    });
+    // In-flight bytes may still arrive, but not the terminating chunk.
     let mut bytes = Vec::new();
     let result = client.stream.read_to_end(&mut bytes);
     assert!(result.is_err() || !bytes.ends_with(b"0\r\n\r\n"));

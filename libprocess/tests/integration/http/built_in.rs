@@ -19,7 +19,7 @@ fn metrics_are_served_as_json_and_for_prometheus() {
 }
 
 #[test]
-fn snapshots_beyond_the_rate_wait_for_their_turn() {
+fn snapshots_are_rate_limited() {
     let (node, _) = node();
     node.clock().pause();
     let mut client = Client::new(&node);
@@ -45,7 +45,7 @@ fn the_built_in_endpoints_describe_the_node() {
             .iter()
             .any(|process| process["id"] == "desk(1)" && process["events"].is_array())
     );
-    // A process is listed from its first turn on. This one has had it when it answers.
+    // A process is listed once it is initialized, which a response from it proves.
     assert_eq!(client.get("/metrics").status, 200);
     let all: serde_json::Value = serde_json::from_slice(&client.get("/help?format=json").body).unwrap();
     let ids: Vec<_> =
@@ -93,12 +93,12 @@ fn the_logs_verbosity_can_be_changed_for_a_limited_time() {
     assert_eq!(told.recv_timeout(SOON), Ok(0));
 }
 
-/// Answers `/health` itself.
-struct Proud;
+/// Serves its own `/health`.
+struct CustomHealth;
 
-impl Process for Proud {
+impl Process for CustomHealth {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.route("/health", |_: &mut Proud, _, _: &mut Context<Proud>| {
+        ctx.route("/health", |_: &mut CustomHealth, _, _: &mut Context<CustomHealth>| {
             Future::ready(Response::text(StatusCode::OK, "splendid"))
         });
     }
@@ -109,6 +109,6 @@ fn a_delegate_can_replace_the_nodes_health_endpoint() {
     let node = Node::builder().listen("127.0.0.1:0").delegate("proud").start().unwrap();
     let mut client = Client::new(&node);
     assert_eq!(client.get("/health").text(), "");
-    node.spawn("proud", Proud).unwrap().dispatch(|_, _| ()).wait(SOON).unwrap();
+    node.spawn("proud", CustomHealth).unwrap().dispatch(|_, _| ()).wait(SOON).unwrap();
     assert_eq!(client.get("/health").text(), "splendid");
 }

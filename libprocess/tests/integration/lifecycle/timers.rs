@@ -1,4 +1,4 @@
-//! Timers, and how they end with their process.
+//! Timers, and their cancellation when a process exits.
 
 use super::*;
 
@@ -24,7 +24,7 @@ fn timers_that_are_due_together_fire_in_the_order_they_were_started() {
 }
 
 #[test]
-fn the_longest_possible_delay_never_ends() {
+fn maximum_delay_never_fires() {
     let node = Node::local().unwrap();
     let clock = node.clock();
     clock.pause();
@@ -70,7 +70,7 @@ fn a_timer_that_panics_does_not_hold_up_the_others() {
 }
 
 #[test]
-fn an_ended_process_keeps_no_timers() {
+fn exited_process_keeps_no_timers() {
     let node = Node::local().unwrap();
     let hour = Duration::from_secs(3600);
     let held = Arc::new(());

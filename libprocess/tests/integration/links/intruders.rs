@@ -1,4 +1,6 @@
-//! Peers that lie, or send nonsense.
+//! Peers that spoof addresses or send malformed data.
+
+use mesos_testkit::eventually;
 
 use super::*;
 
@@ -27,14 +29,15 @@ fn a_program_cannot_announce_the_address_of_another_node() {
         let text = String::from_utf8(rest(stream)).unwrap();
         assert!(text.contains(&format!("the node at {} does not confirm", b.address())), "{text}");
         send(&asker, &remote(&answerer), Echo(n, vec![]));
-        until("an answer", || n_notes(&asker) == n as usize);
+        eventually(SOON, "an answer", || n_notes(&asker) == n as usize);
     }
     let nowhere = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     for (announced, why) in [(nowhere, "LIBPROCESS_ADVERTISE_IP"), (a.address(), "the address of this node")]
     {
         let (stream, head) = upgrade(&a, VERSION, announced);
         let text = String::from_utf8(rest(stream)).unwrap();
-        assert!(head.starts_with("HTTP/1.1 403 ") && text.contains(why), "{head}{text}");
+        assert!(head.starts_with("HTTP/1.1 403 "), "{head}{text}");
+        assert!(text.contains(why), "{head}{text}");
     }
     assert!(exits.try_recv().is_err());
 }
@@ -66,20 +69,22 @@ fn a_node_can_only_send_in_the_name_of_its_own_processes() {
         ctx.send(&to, Note(2, vec![]));
     });
     a.send(remote(&hearer), Note(3, vec![]));
-    until("what is true", || n_notes(&hearer) == 2);
+    eventually(SOON, "what is true", || n_notes(&hearer) == 2);
     let mut notes = notes(&hearer);
     notes.sort_by_key(|note| note.1);
     assert_eq!((&notes[0].0, notes[0].1), (&remote(&liar), 2));
     // The anonymous sender is the other program, not this one.
-    assert!(notes[1].1 == 3 && notes[1].0 != Upid::anonymous() && !notes[1].0.is_anonymous());
+    assert_eq!(notes[1].1, 3);
+    assert_ne!(notes[1].0, Upid::anonymous());
+    assert!(!notes[1].0.is_anonymous());
 }
 
 #[test]
-fn invalid_bytes_end_only_their_own_connection() {
+fn invalid_bytes_close_only_their_own_connection() {
     let (a, b) = (node(), node());
     let ((asker, exits), (answerer, _)) = (peer(&a, "asker"), peer(&b, "answerer"));
     link(&asker, &remote(&answerer));
-    let stranger = confirmer();
+    let peer_address = confirmer();
     let after_greeting: [&[u8]; 5] = [
         b"",
         // A length above the limit. It is refused before the rest arrives.
@@ -90,20 +95,20 @@ fn invalid_bytes_end_only_their_own_connection() {
         b"\x02\x00\x00\x00\x00\x00",
     ];
     for garbage in after_greeting {
-        let (mut stream, _) = upgrade(&b, VERSION, stranger);
-        stream.write_all(&greeting(VERSION, stranger)).unwrap();
+        let (mut stream, _) = upgrade(&b, VERSION, peer_address);
+        stream.write_all(&greeting(VERSION, peer_address)).unwrap();
         stream.write_all(garbage).unwrap();
         if garbage.is_empty() {
-            // Ends within a frame.
+            // EOF in the middle of a frame.
             stream.write_all(b"\x10\x00\x00\x00\x01").unwrap();
             stream.shutdown(Shutdown::Write).unwrap();
         }
         rest(stream);
     }
-    let (mut stream, _) = upgrade(&b, VERSION, stranger);
+    let (mut stream, _) = upgrade(&b, VERSION, peer_address);
     stream.write_all(b"not a greeting").unwrap();
     rest(stream);
     send(&asker, &remote(&answerer), Echo(1, vec![]));
-    until("an answer", || numbers(&asker) == [1]);
+    eventually(SOON, "an answer", || numbers(&asker) == [1]);
     assert!(exits.try_recv().is_err());
 }

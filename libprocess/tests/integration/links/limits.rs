@@ -1,4 +1,6 @@
-//! The memory that peers can take, and peers of another kind.
+//! Per-peer memory limits, and peers that do not support links.
+
+use mesos_testkit::eventually;
 
 use super::*;
 
@@ -27,7 +29,7 @@ fn a_peer_that_never_reads_takes_limited_memory_and_delays_no_other() {
     let grown = resident().saturating_sub(before);
     assert!(grown < 600 << 20, "grew by {} MiB", grown >> 20);
     send(&from, &remote(&to), Echo(1, vec![]));
-    until("an answer", || numbers(&from) == [1]);
+    eventually(SOON, "an answer", || numbers(&from) == [1]);
 }
 
 #[test]
@@ -49,12 +51,13 @@ fn a_peer_with_a_slow_pace_may_be_silent_until_it_is_sent_a_message() {
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     read_until(&mut stream, keepalive);
     assert!(
-        exits.recv_timeout(Duration::from_secs(5)).is_err() && !sees_silence(&linker),
+        exits.recv_timeout(Duration::from_secs(5)).is_err(),
         "4 s is the limit of the quickest pace only"
     );
+    assert!(!sees_silence(&linker), "4 s is the limit of the quickest pace only");
     send(&linker, &silent, Echo(1, vec![]));
     // An idle link would wait for a minute.
-    until("the peer is unresponsive", || sees_silence(&linker));
+    eventually(SOON, "the peer is unresponsive", || sees_silence(&linker));
 }
 
 /// A large message that is made quickly.
@@ -64,22 +67,24 @@ impl Message for Blob {
     fn name() -> &'static str {
         "test.Blob"
     }
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Vec<u8>) -> Result<(), libprocess::EncodeError> {
         out.resize(out.len() + (1 << 20), 7);
+        Ok(())
     }
     fn decode(_: &[u8]) -> Result<Blob, DecodeError> {
         Ok(Blob)
     }
 }
 
-/// The memory that this program uses, in bytes.
+/// Returns this program's resident set size in bytes.
 fn resident() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
     line.trim().trim_end_matches(" kB").parse::<usize>().unwrap() << 10
 }
 
-/// A hand-written node of another kind: answers the upgrade like a web server, then reports requests.
+/// A fake peer without link support: declines the upgrade like a web server, then reports the requests it
+/// receives.
 struct Foreign {
     address: SocketAddr,
     requests: mpsc::Receiver<String>,
@@ -128,7 +133,7 @@ fn request_end(text: &str) -> Option<usize> {
 }
 
 #[test]
-fn a_node_of_another_kind_gets_http_requests() {
+fn peer_without_link_support_gets_http_requests() {
     let a = node();
     let (from, exits) = peer(&a, "from");
     let foreign = foreign();
@@ -153,7 +158,8 @@ fn a_node_of_another_kind_gets_http_requests() {
     // One connection for the upgrade, and one for everything else, whose loss is reported.
     let _probe = foreign.streams.recv_timeout(SOON).unwrap();
     let stream = foreign.streams.recv_timeout(SOON).unwrap();
-    assert!(exits.try_recv().is_err() && foreign.streams.try_recv().is_err());
+    assert!(exits.try_recv().is_err());
+    assert!(foreign.streams.try_recv().is_err());
     stream.shutdown(Shutdown::Both).unwrap();
     assert_eq!(exits.recv_timeout(SOON).unwrap(), to);
     // The node remembers the kind of its peer.
@@ -168,8 +174,9 @@ impl Message for Bulk {
     fn name() -> &'static str {
         "test.Bulk"
     }
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Vec<u8>) -> Result<(), libprocess::EncodeError> {
         out.extend_from_slice(&self.0);
+        Ok(())
     }
     fn decode(body: &[u8]) -> Result<Bulk, DecodeError> {
         Ok(Bulk(body.to_vec()))
@@ -194,11 +201,11 @@ fn a_large_message_arrives_and_one_above_the_limit_is_dropped() {
     for size in [40 << 20, 65 << 20, 1] {
         send(&from, &target, Bulk(vec![0; size]));
         if size == 40 << 20 {
-            // When the first has left, there is room for the second. So it is refused for its size.
-            until("the large one", || sizes(&to) == [40 << 20]);
+            // Once the first message is sent, the queue has room, so the second is dropped only for its size.
+            eventually(SOON, "the large one", || sizes(&to) == [40 << 20]);
         }
     }
-    until("the small one", || sizes(&to) == [40 << 20, 1]);
+    eventually(SOON, "the small one", || sizes(&to) == [40 << 20, 1]);
     assert!(exits.try_recv().is_err());
 }
 
@@ -207,7 +214,7 @@ fn sizes(pid: &Pid<Sizes>) -> Vec<usize> {
 }
 
 #[test]
-fn apaches_protocol_is_tried_if_a_peer_closes_the_connection_unless_it_makes_links() {
+fn falls_back_to_apache_protocol_on_close_unless_peer_supports_links() {
     let a = node();
     let (from, exits) = peer(&a, "from");
     // Closes the first connection, then reports what comes on the second.
@@ -219,7 +226,7 @@ fn apaches_protocol_is_tried_if_a_peer_closes_the_connection_unless_it_makes_lin
     let mut start = [0; 9];
     second.read_exact(&mut start).unwrap();
     assert_eq!(&start, b"POST /to/");
-    // A node that is known to make links is expected to come back.
+    // A node known to support links is expected to come back.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let to = Upid::new("to", listener.local_addr().unwrap());
     link(&from, &to);
@@ -241,8 +248,9 @@ impl Message for Slab {
     fn name() -> &'static str {
         "test.Slab"
     }
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Vec<u8>) -> Result<(), libprocess::EncodeError> {
         out.resize(out.len() + (1 << 20), self.0);
+        Ok(())
     }
     fn decode(body: &[u8]) -> Result<Slab, DecodeError> {
         body.first().map(|first| Slab(*first)).ok_or_else(|| DecodeError::new("test.Slab", "it is empty"))
@@ -271,7 +279,7 @@ fn a_connection_is_not_read_while_it_has_too_many_unhandled_messages() {
         ctx.link(&to);
         ctx.send(&to, Echo(0, vec![]));
     });
-    until("the link stands", || n_notes(&other) == 1);
+    eventually(SOON, "the link stands", || n_notes(&other) == 1);
 
     let (open, gate) = mpsc::channel::<()>();
     flooded.call(move |_, _| gate.recv().unwrap());
@@ -286,7 +294,7 @@ fn a_connection_is_not_read_while_it_has_too_many_unhandled_messages() {
         });
     };
     flood(0..60);
-    until("what is within the bound has come", || numbers(&other) == [0, 60]);
+    eventually(SOON, "what is within the bound has come", || numbers(&other) == [0, 60]);
     flood(60..110);
     // Longer than a peer may be silent.
     let start = Instant::now();
@@ -295,7 +303,7 @@ fn a_connection_is_not_read_while_it_has_too_many_unhandled_messages() {
         std::thread::sleep(Duration::from_millis(50));
     }
     open.send(()).unwrap();
-    until("the rest is read", || numbers(&other) == [0, 60, 110]);
+    eventually(SOON, "the rest is read", || numbers(&other) == [0, 60, 110]);
     let got = flooded.dispatch(|flooded, _| flooded.0.clone()).wait(SOON).unwrap();
     assert_eq!(got, (0..110).collect::<Vec<u8>>());
     assert!(exits.try_recv().is_err(), "the link was never lost");
@@ -304,13 +312,13 @@ fn a_connection_is_not_read_while_it_has_too_many_unhandled_messages() {
 #[test]
 fn the_memory_of_incomplete_frames_is_limited() {
     let a = node();
-    let stranger = confirmer();
+    let peer_address = confirmer();
     let before = resident();
     // The machine has more memory than all incomplete frames may take.
     let mut streams: Vec<_> = (0..24)
         .map(|_| {
-            let (mut stream, _) = upgrade(&a, VERSION, stranger);
-            stream.write_all(&greeting(VERSION, stranger)).unwrap();
+            let (mut stream, _) = upgrade(&a, VERSION, peer_address);
+            stream.write_all(&greeting(VERSION, peer_address)).unwrap();
             stream.write_all(&(60u32 << 20).to_le_bytes()).unwrap();
             stream
         })

@@ -1,0 +1,143 @@
+//! What processes are doing: the handler that each one is running, and on demand the messages that each one handles.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock};
+
+use crate::event::{Event, EventKind};
+use crate::quoted::quoted;
+use crate::time::Time;
+use crate::upid::Upid;
+
+/// Identifies a kind of handler. It is a number so that a worker can publish it with one store for each event.
+#[derive(Clone, Copy)]
+pub(crate) struct HandlerId(pub(crate) u32);
+
+#[derive(Default)]
+struct HandlerNames {
+    names: Vec<&'static str>,
+    ids: HashMap<&'static str, HandlerId>,
+}
+
+static HANDLER_NAMES: LazyLock<RwLock<HandlerNames>> = LazyLock::new(RwLock::default);
+
+impl HandlerId {
+    const BUILT_IN: [&str; 6] =
+        ["(initialize)", "(finalize)", "(dispatch)", "(exited)", "(http)", "(raw message)"];
+    pub(crate) const FINALIZE: HandlerId = HandlerId(1);
+    pub(crate) const DISPATCH: HandlerId = HandlerId(2);
+    pub(crate) const EXITED: HandlerId = HandlerId(3);
+    pub(crate) const HTTP: HandlerId = HandlerId(4);
+    pub(crate) const RAW: HandlerId = HandlerId(5);
+
+    /// The ID for handlers of the message with this wire name.
+    pub(crate) fn of_message(name: &'static str) -> HandlerId {
+        if let Some(id) = HANDLER_NAMES.read().ids.get(name) {
+            return *id;
+        }
+        let HandlerNames { names, ids } = &mut *HANDLER_NAMES.write();
+        *ids.entry(name).or_insert_with(|| {
+            names.push(name);
+            HandlerId((Self::BUILT_IN.len() + names.len() - 1) as u32)
+        })
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match (self.0 as usize).checked_sub(Self::BUILT_IN.len()) {
+            None => Self::BUILT_IN[self.0 as usize],
+            Some(index) => HANDLER_NAMES.read().names[index],
+        }
+    }
+}
+
+/// The most flows in one recording. Peers choose names and senders, so further ones are only counted.
+const MAX_FLOWS: usize = 10_000;
+
+/// Events of one name, from one sender to one process.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Flow {
+    pub(crate) to: Upid,
+    pub(crate) name: String,
+    /// `None` for events other than messages.
+    pub(crate) from: Option<Upid>,
+}
+
+impl Flow {
+    pub(crate) fn of(to: &Upid, event: &Event) -> Flow {
+        let Some((from, name)) = event.message() else {
+            let handler = match event.kind() {
+                EventKind::Http => HandlerId::HTTP,
+                EventKind::Exited => HandlerId::EXITED,
+                _ => HandlerId::DISPATCH,
+            };
+            return Flow { to: to.clone(), name: handler.name().to_owned(), from: None };
+        };
+        // Every `ask` has its own sender.
+        let from =
+            if crate::ask::token(from.id()).is_some() { from.sibling("__ask__") } else { from.clone() };
+        Flow { to: to.clone(), name: quoted(name).to_string(), from: Some(from) }
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct FlowTotals {
+    pub(crate) n_events: u64,
+    pub(crate) handler_time: Duration,
+}
+
+#[derive(Default)]
+pub(crate) struct Recording {
+    pub(crate) flows: BTreeMap<Flow, FlowTotals>,
+    /// Events that did not fit into `flows`.
+    pub(crate) n_omitted: u64,
+}
+
+/// Records the events of a node while somebody watches. Otherwise it costs one atomic load for each event.
+#[derive(Default)]
+pub(crate) struct Recorder {
+    is_on: AtomicBool,
+    recordings: Mutex<(u64, BTreeMap<u64, Recording>)>,
+}
+
+impl Recorder {
+    /// The most recordings that run at once.
+    const MAX_RECORDINGS: usize = 8;
+
+    #[inline]
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on.load(Ordering::Relaxed)
+    }
+
+    /// Starts a recording and returns its key, unless too many are running.
+    pub(crate) fn start(&self) -> Option<u64> {
+        let (n_started, recordings) = &mut *self.recordings.lock();
+        (recordings.len() < Self::MAX_RECORDINGS).then(|| {
+            *n_started += 1;
+            recordings.insert(*n_started, Recording::default());
+            self.is_on.store(true, Ordering::Relaxed);
+            *n_started
+        })
+    }
+
+    pub(crate) fn finish(&self, key: u64) -> Recording {
+        let (_, recordings) = &mut *self.recordings.lock();
+        let recording = recordings.remove(&key).unwrap_or_default();
+        self.is_on.store(!recordings.is_empty(), Ordering::Relaxed);
+        recording
+    }
+
+    pub(crate) fn record(&self, flow: &Flow, started: Time, finished: Time) {
+        for recording in self.recordings.lock().1.values_mut() {
+            if recording.flows.len() >= MAX_FLOWS && !recording.flows.contains_key(flow) {
+                recording.n_omitted += 1;
+                continue;
+            }
+            let totals = recording.flows.entry(flow.clone()).or_default();
+            totals.n_events += 1;
+            totals.handler_time += finished.saturating_since(started);
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! `ask`: a request with a typed reply and a timeout.
+//!
+//! Each request is sent from a one-time address, `__ask__(token)`, so the receiver replies as to any other sender,
+//! and no wire format changes. No process has that address: a reply is picked up where other messages without a
+//! receiver are dropped.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::clock::Timer;
+use crate::context::Context;
+use crate::event::Event;
+use crate::exit::ExitReason;
+use crate::future::{Future, FutureError, Promise};
+use crate::message::{Ask, Message};
+use crate::node::NodeInner;
+use crate::panic::catch_panic;
+use crate::process::Process;
+use crate::undeliverable::{Header, Undeliverable};
+use crate::upid::{Address, NOWHERE, Upid};
+
+pub(crate) const PREFIX: &str = "__ask__(";
+
+/// Returns the token in the ID of a reply address.
+pub(crate) fn token(id: &str) -> Option<u64> {
+    u64::from_str_radix(id.strip_prefix(PREFIX)?.strip_suffix(')')?, 16).ok()
+}
+
+/// Sent to a reply address if the request or its reply was dropped, so that the asker need not wait for the timeout.
+#[derive(Serialize, Deserialize, crate::Message)]
+#[message(crate = crate, name = "libprocess.AskRejected")]
+enum Rejected {
+    Request(Undeliverable),
+    Reply(Undeliverable),
+}
+
+type Settle = Box<dyn FnOnce(Result<Event, FutureError>) + Send>;
+
+struct Pending {
+    receiver: Upid,
+    timer: Timer,
+    settle: Settle,
+}
+
+/// The requests of one node that wait for a reply.
+#[derive(Default)]
+pub(crate) struct Asks {
+    /// Makes tokens unpredictable, so that only the receiver can reply, and not to a request of an earlier run.
+    secret: Option<u64>,
+    n_started: u64,
+    pending: BTreeMap<u64, Pending>,
+    /// The pending tokens by receiver. A remote receiver stays here while its node is asked to report its exit.
+    by_receiver: BTreeMap<Upid, BTreeSet<u64>>,
+}
+
+impl<P: Process> Context<P> {
+    /// Sends a request to a local or remote process, and returns a future for its reply.
+    ///
+    /// The receiver replies from a handler installed with [`install_ask`](Self::install_ask), with
+    /// [`reply`](Self::reply), or later by sending to the request's sender. That sender is a one-time address on
+    /// this node, not this process. The request is sent once, and is never retried.
+    ///
+    /// # Errors
+    ///
+    /// The future fails with [`TimedOut`](FutureError::TimedOut) after `timeout`, or earlier with
+    /// [`Undeliverable`](FutureError::Undeliverable), [`NoReply`](FutureError::NoReply) or
+    /// [`InvalidReply`](FutureError::InvalidReply). Only `Undeliverable` means that the request was not handled,
+    /// except by a handler that forwarded it.
+    pub fn ask<M: Ask>(&mut self, to: impl AsRef<Upid>, request: M, timeout: Duration) -> Future<M::Reply> {
+        self.node().ask(to.as_ref(), request, timeout)
+    }
+
+    /// Like [`install`](Self::install), for a handler that returns the reply to its request.
+    pub fn install_ask<M: Ask>(
+        &mut self,
+        handler: impl Fn(&mut P, M, &mut Context<P>) -> M::Reply + Send + 'static,
+    ) {
+        self.install(move |process: &mut P, request: M, ctx: &mut Context<P>| {
+            let reply = handler(process, request, ctx);
+            ctx.reply(reply);
+        });
+    }
+}
+
+impl NodeInner {
+    pub(crate) fn ask<M: Ask>(
+        self: &Arc<Self>,
+        to: &Upid,
+        request: M,
+        timeout: Duration,
+    ) -> Future<M::Reply> {
+        let (promise, future) = Promise::new();
+        let token = self.next_ask_token();
+        let node = self.weak();
+        promise.on_discard(move || {
+            _ = node.upgrade().map(|node| node.finish_ask(token, Err(FutureError::Discarded)))
+        });
+        let settle = Box::new(move |reply: Result<Event, _>| promise.settle(reply.and_then(read_reply)));
+        let from = self.start_ask(token, to, timeout, settle);
+        self.send(&from, to, request);
+        future
+    }
+
+    fn next_ask_token(&self) -> u64 {
+        let mut asks = self.asks.lock();
+        let own = || self.environment().seed(&Upid::new(PREFIX, self.address()));
+        let secret = *asks.secret.get_or_insert_with(own);
+        asks.n_started += 1;
+        let mut hasher = DefaultHasher::new();
+        (secret, asks.n_started).hash(&mut hasher);
+        hasher.finish()
+    }
+
+    /// Registers a request, and returns its reply address.
+    fn start_ask(self: &Arc<Self>, token: u64, to: &Upid, timeout: Duration, settle: Settle) -> Upid {
+        let node = self.weak();
+        let expire = move || {
+            _ = node.upgrade().map(|node| node.finish_ask(token, Err(FutureError::TimedOut(timeout))))
+        };
+        let is_new_receiver = {
+            let mut asks = self.asks.lock();
+            let timer = self.environment().schedule(timeout, None, Box::new(expire));
+            asks.pending.insert(token, Pending { receiver: to.clone(), timer, settle });
+            let is_new = !asks.by_receiver.contains_key(to);
+            asks.by_receiver.entry(to.clone()).or_default().insert(token);
+            is_new
+        };
+        if is_new_receiver && let Some(transport) = self.transport().filter(|_| self.is_remote(to)) {
+            transport.link(to, false);
+        }
+        Upid::new(format!("{PREFIX}{token:x})"), self.address())
+    }
+
+    fn is_remote(&self, upid: &Upid) -> bool {
+        self.transport().is_some() && ![self.address(), NOWHERE].contains(&upid.address())
+    }
+
+    /// Settles a request. Returns `result` if the request is no longer pending.
+    pub(crate) fn finish_ask(
+        &self,
+        token: u64,
+        result: Result<Event, FutureError>,
+    ) -> Option<Result<Event, FutureError>> {
+        let mut asks = self.asks.lock();
+        let Some(Pending { receiver, timer, settle }) = asks.pending.remove(&token) else {
+            return Some(result);
+        };
+        if let Some(tokens) = asks.by_receiver.get_mut(&receiver) {
+            tokens.remove(&token);
+            if tokens.is_empty() && !self.is_remote(&receiver) {
+                asks.by_receiver.remove(&receiver);
+            }
+        }
+        drop(asks);
+        timer.cancel();
+        settle(result);
+        None
+    }
+
+    /// Fails the requests to a process that has exited.
+    pub(crate) fn fail_asks_to(&self, receiver: &Upid, reason: &ExitReason) {
+        self.fail_asks(self.take_asks_to(receiver, reason), reason);
+    }
+
+    /// Like [`fail_asks_to`](Self::fail_asks_to), for the requests that have no reply after `grace`.
+    pub(crate) fn fail_asks_after(self: &Arc<Self>, grace: Duration, receiver: &Upid, reason: &ExitReason) {
+        let (node, tokens, reason) = (self.weak(), self.take_asks_to(receiver, reason), reason.clone());
+        if !tokens.is_empty() {
+            let fail = move || _ = node.upgrade().map(|node| node.fail_asks(tokens, &reason));
+            self.environment().schedule(grace, None, Box::new(fail));
+        }
+    }
+
+    fn take_asks_to(&self, receiver: &Upid, reason: &ExitReason) -> BTreeSet<u64> {
+        let tokens = self.asks.lock().by_receiver.remove(receiver);
+        // A receiver that does not exist may be spawned before a request arrives. If not, its node rejects the request.
+        tokens.filter(|_| *reason != ExitReason::NoProcess).unwrap_or_default()
+    }
+
+    fn fail_asks(&self, tokens: BTreeSet<u64>, reason: &ExitReason) {
+        for token in tokens {
+            self.finish_ask(token, Err(FutureError::NoReply(reason.clone())));
+        }
+    }
+
+    /// Fails the requests to all processes of a node whose connection was lost.
+    pub(crate) fn fail_asks_at(&self, address: Address, reason: &ExitReason) {
+        let receivers: Vec<Upid> = {
+            let asks = self.asks.lock();
+            let from_first = asks.by_receiver.range(Upid::new("", address)..).map(|(receiver, _)| receiver);
+            from_first.take_while(|receiver| receiver.address() == address).cloned().collect()
+        };
+        receivers.iter().for_each(|receiver| self.fail_asks_to(receiver, reason));
+    }
+
+    /// Abandons all requests, because the node shuts down.
+    pub(crate) fn abandon_asks(&self) {
+        let pending = std::mem::take(&mut self.asks.lock().pending);
+        drop(pending);
+    }
+
+    /// Tells the asker that a dropped message was its request, or the reply to it.
+    pub(crate) fn reject_ask(&self, reason: Undeliverable, Header { from, to, name }: Header<'_>) {
+        let (asker, rejected) = match (token(from.id()), token(to.id())) {
+            (Some(_), None) => (from, Rejected::Request(reason)),
+            (None, Some(_)) if reason == Undeliverable::Unencodable => (to, Rejected::Reply(reason)),
+            _ => return,
+        };
+        // An unverified sender could make this node connect to any address.
+        if asker.claimed_from().is_none() && name != Rejected::name() {
+            self.send(&Upid::anonymous(), asker, rejected);
+        }
+    }
+}
+
+/// Runs on a connection's task or in the replying process, neither of which may be taken down by the reply's codec.
+fn read_reply<R: Message>(event: Event) -> Result<R, FutureError> {
+    if event.message().is_some_and(|(_, name)| name == Rejected::name()) {
+        return Err(match read::<Rejected>(event)? {
+            Rejected::Request(reason) => FutureError::Undeliverable(reason),
+            Rejected::Reply(reason) => FutureError::InvalidReply(reason.to_string()),
+        });
+    }
+    catch_panic(|| read(event)).unwrap_or_else(|panic| Err(panic.logged()))
+}
+
+fn read<M: Message>(event: Event) -> Result<M, FutureError> {
+    let invalid = |error: &dyn std::fmt::Display| FutureError::InvalidReply(crate::quoted(error).to_string());
+    let name = event.message().map_or("", |(_, name)| name);
+    if name != M::name() {
+        return Err(invalid(&format_args!("expected `{}`, but got `{name}`", M::name())));
+    }
+    let mut body = Vec::new();
+    match event.untraced().1 {
+        Event::Message { message, .. } if message.as_ref().type_id() == std::any::TypeId::of::<M>() => {
+            return message.into_any().downcast().map(|reply| *reply).map_err(|_| FutureError::Abandoned);
+        }
+        Event::Message { message, .. } => message.encode_into(&mut body).map_err(|error| invalid(&error))?,
+        Event::Wire(message) => return M::decode(&message.body).map_err(|error| invalid(&error)),
+        _ => {}
+    }
+    M::decode(&body).map_err(|error| invalid(&error))
+}

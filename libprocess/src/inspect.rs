@@ -1,0 +1,48 @@
+//! The JSON response of `GET /__processes__/activity?duration=1secs`, which records what a node's processes handle.
+
+use serde::{Deserialize, Serialize};
+
+use crate::upid::Address;
+
+/// What the processes of one node did during a recording.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Activity {
+    /// The node's advertised address.
+    pub address: Address,
+    /// The length of the recording.
+    pub seconds: f64,
+    /// The processes at the end of the recording, sorted by ID.
+    pub processes: Vec<ProcessActivity>,
+    /// The handled events, by receiver, name and sender. At most 10,000 entries.
+    pub flows: Vec<FlowActivity>,
+    /// The number of events that did not fit into `flows`.
+    pub omitted: u64,
+}
+
+/// The state of one process.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ProcessActivity {
+    /// The process's ID.
+    pub id: String,
+    /// The number of events in its queue. `None` if its worker is blocked.
+    pub queued: Option<usize>,
+    /// The messages to it that were [undeliverable](crate::Undeliverable) since it was spawned.
+    pub dropped: u64,
+    /// The handler that it has been running for more than a second, if any.
+    pub blocked_in: Option<String>,
+}
+
+/// The events of one name that one process handled from one sender.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct FlowActivity {
+    /// The sender of a message, as `id@ip:port`. `None` for other events.
+    pub from: Option<String>,
+    /// The ID of the process that handled the events.
+    pub to: String,
+    /// The wire name of a message, or `(dispatch)`, `(http)` or `(exited)`. Timers and futures are dispatches.
+    pub name: String,
+    /// The number of events.
+    pub count: u64,
+    /// The total time in their handlers.
+    pub handler_seconds: f64,
+}

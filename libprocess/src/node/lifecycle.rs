@@ -1,0 +1,289 @@
+//! Links, exits, waiting for an exit, and the shutdown of a node.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::NodeInner;
+use crate::backoff::Backoff;
+use crate::context::Context;
+use crate::event::Event;
+use crate::exit::ExitReason;
+use crate::future::{Future, Promise};
+use crate::links::Loss;
+use crate::process::Process;
+use crate::upid::{Address, Id, NOWHERE, Upid};
+
+/// How long a shutdown waits for processes to handle the events that are already queued.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl NodeInner {
+    /// Returns whether this instance is still registered. It stays registered after its last event, until its
+    /// linkers are notified.
+    fn is_instance_registered(&self, upid: &Upid) -> bool {
+        self.has_spawned(upid) && upid.local().is_some_and(|local| !local.gone.load(Ordering::Acquire))
+    }
+
+    fn is_name_registered(&self, upid: &Upid) -> bool {
+        self.is_instance_registered(upid) || self.processes.read().contains(upid.id())
+    }
+
+    /// Returns the instance that `spawn` returned. For a PID made from an ID and an address, returns the current one.
+    fn instance(&self, upid: &Upid) -> Option<Upid> {
+        match self.has_spawned(upid) {
+            true => Some(upid.clone()),
+            false => (upid.address() == self.address).then(|| self.resolve(upid)).flatten(),
+        }
+    }
+
+    pub(crate) fn link(&self, linker: &Upid, linkee: &Upid, reconnect: bool) {
+        if linkee.address() == NOWHERE {
+            return;
+        }
+        if linkee.address() == self.address {
+            let mut links = self.links.lock();
+            // Checked under the lock, so that the process cannot exit before the link is added.
+            if self.is_name_registered(linkee) {
+                links.add(linker, linkee, false);
+            } else {
+                drop(links);
+                linker.post(Event::exited(linkee, ExitReason::NoProcess));
+            }
+            return;
+        }
+        match self.transport.get() {
+            Some(transport) => {
+                let mut links = self.links.lock();
+                links.add(linker, linkee, true);
+                if !reconnect && links.is_unresponsive(linkee.address()) {
+                    linker.post(Event::Unresponsive(linkee.clone()));
+                }
+                drop(links);
+                transport.link(linkee, reconnect);
+            }
+            None => {
+                linker.post(Event::exited(linkee, ExitReason::NodeDown));
+            }
+        }
+    }
+
+    pub(crate) fn unlink(&self, linker: &Upid, linkee: &Upid) {
+        self.links.lock().remove(linker, linkee);
+    }
+
+    /// See [`Context::is_same_process`].
+    pub(crate) fn is_same_process(&self, from: &Upid, linked: &Upid) -> bool {
+        from == linked
+            || self.transport.get().is_some_and(|transport| transport.is_same_process(from, linked))
+    }
+
+    /// Notifies every process linked to the node at `address` that its connection was lost.
+    pub(crate) fn connection_lost(&self, address: Address, loss: Loss) {
+        // Remove all links first, so that a process that relinks when notified creates a new link.
+        let lost = self.links.lock().take_linkers_at(address);
+        self.fail_asks_at(address, &loss.into());
+        for (linkee, linkers) in lost {
+            for linker in linkers {
+                linker.post(Event::exited(&linkee, loss.into()));
+            }
+        }
+    }
+
+    /// Records whether a node is responsive. On a change, notifies every process linked to that node.
+    pub(crate) fn set_responsive(&self, address: Address, is_responsive: bool) {
+        // Posted under the lock, so that a linker gets the notifications in the order of the changes.
+        let mut links = self.links.lock();
+        for (linkee, linker) in links.set_responsive(address, is_responsive) {
+            linker.post(if is_responsive { Event::Responsive(linkee) } else { Event::Unresponsive(linkee) });
+        }
+    }
+
+    /// Notifies the linkers of a remote process that it has exited.
+    pub(crate) fn remote_exited(&self, linkee: &Upid, reason: &ExitReason) {
+        let linkers = self.links.lock().take_linkers(linkee);
+        self.fail_asks_to(linkee, reason);
+        for linker in linkers {
+            linker.post(Event::exited(linkee, reason.clone()));
+        }
+    }
+
+    /// For tests: notifies `to` that `from` has exited, even if it has not. Returns false if `to` is not a
+    /// live local process.
+    pub(crate) fn inject_exited(&self, from: &Upid, to: &Upid) -> bool {
+        self.instance(to).is_some_and(|to| to.post(Event::exited(from, ExitReason::Unknown)))
+    }
+
+    pub(crate) fn terminate(&self, upid: &Upid, skip_queue: bool) {
+        if let Some(upid) = self.instance(upid) {
+            if skip_queue {
+                upid.mark_terminating();
+            }
+            upid.post(Event::Terminate);
+        }
+    }
+
+    /// Terminates the children of an exited process, and then unregisters it.
+    pub(crate) fn process_exited(self: &Arc<Self>, upid: &Upid, reason: ExitReason) {
+        match &reason {
+            ExitReason::Panicked(panic) => {
+                tracing::error!(process = %upid, %panic, "a process panicked and was terminated")
+            }
+            ExitReason::Failed(error) => tracing::error!(process = %upid, %error, "a process failed"),
+            _ => tracing::trace!(process = %upid, "a process exited"),
+        }
+        // All this comes before releasing the ID, because the next process with that ID has its own entries.
+        self.fail_asks_to(upid, &reason);
+        if !upid.is_listed() {
+            return self.unregister(upid, reason);
+        }
+        #[cfg(feature = "http")]
+        self.remove_routes(upid);
+        self.metrics.remove_all_of(upid);
+        self.leave_all_groups(upid);
+        let children = self.children.lock().remove(upid).unwrap_or_default();
+        children.iter().for_each(|child| self.terminate(child, true));
+        let (node, upid) = (self.clone(), upid.clone());
+        // The children go first, so that a restarted parent can reuse their IDs.
+        self.wait_for_instances(&children).settled(move |result| {
+            if result.is_ok() {
+                node.unregister(&upid, reason);
+            }
+        });
+    }
+
+    /// Releases the ID of an exited process, and notifies its parent, linkers and waiters.
+    fn unregister(&self, upid: &Upid, reason: ExitReason) {
+        let parent = upid.local().and_then(|local| local.parent.as_ref());
+        let (mut linkers, waiting) = {
+            let mut links = self.links.lock();
+            let mut waiting = self.waiting.lock();
+            // Release the ID while holding the locks of these tables. They are keyed by ID, and entries for the next
+            // process with that ID must not be removed.
+            let mut processes = self.processes.write();
+            processes.remove(upid.id());
+            if let Some(parent) = parent {
+                self.children.lock().get_mut(&parent.upid).map(|siblings| siblings.remove(upid));
+            }
+            drop(processes);
+            upid.mark_gone();
+            links.forget_linker(upid);
+            (links.take_linkers(upid), waiting.remove(upid))
+        };
+        if let Some(parent) = parent.filter(|parent| parent.is_notified && !linkers.contains(&parent.upid)) {
+            linkers.push(parent.upid.clone());
+        }
+        // Other nodes are told first, so that the notice cannot follow a message of a process that was restarted.
+        if let Some(transport) = self.transport.get() {
+            transport.local_exited(upid, &reason);
+        }
+        for linker in linkers {
+            linker.post(Event::exited(upid, reason.clone()));
+        }
+        for promise in waiting.into_iter().flatten() {
+            promise.set(());
+        }
+    }
+
+    /// See [`Node::wait`](super::Node::wait).
+    pub(crate) fn wait(self: &Arc<Self>, upid: &Upid) -> Future<()> {
+        if [self.address, NOWHERE].contains(&upid.address()) {
+            return self.wait_while(upid, |node| upid.address() != NOWHERE && node.is_name_registered(upid));
+        }
+        let (promise, future) = Promise::new();
+        let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+        // If this node has no network or shuts down, the future is abandoned.
+        if self.transport().is_some() {
+            let _ = self.spawn(
+                Id::prefix("__waiter__"),
+                Waiter { remote: upid.clone(), promise: Some(promise), backoff },
+            );
+        }
+        future
+    }
+
+    fn wait_for_instances<'a>(&self, all: impl IntoIterator<Item = &'a Upid>) -> Future<Vec<()>> {
+        Future::all(
+            all.into_iter().map(|upid| self.wait_while(upid, |node| node.is_instance_registered(upid))),
+        )
+    }
+
+    fn wait_while(&self, upid: &Upid, is_registered: impl FnOnce(&Self) -> bool) -> Future<()> {
+        let (promise, future) = Promise::new();
+        let mut waiting = self.waiting.lock();
+        // Checked under the lock, because an exiting process is removed from both tables atomically.
+        if is_registered(self) {
+            waiting.entry(upid.clone()).or_default().push(promise);
+        } else {
+            drop(waiting);
+            promise.set(());
+        }
+        future
+    }
+
+    /// Begins a shutdown. Resolves when every process has handled the events that are in its queue now.
+    pub(super) fn drain(&self) -> Future<()> {
+        self.draining.store(true, Ordering::Release);
+        let barriers = self.processes().into_iter().map(|upid| {
+            let (promise, reached) = Promise::new();
+            upid.post(Event::Call(Box::new(move |_, _| promise.set(()))));
+            reached.outcome()
+        });
+        Future::select([Future::all(barriers).map(drop), self.sleep(DRAIN_TIMEOUT)]).map(drop)
+    }
+
+    /// Rejects new processes, terminates the existing ones, flushes the connections, and then stops listening.
+    pub(super) fn shut_down(self: Arc<Self>) -> Future<()> {
+        self.closing.store(true, Ordering::Release);
+        let processes = self.processes();
+        for upid in &processes {
+            self.terminate(upid, true);
+        }
+        let node = self.clone();
+        // A peer verifies a new link by connecting back, so the port stays open until the links are established.
+        let connected =
+            move |_| node.transport().map_or(Future::ready(()), |transport| transport.finish_connecting());
+        let connected = self.wait_for_instances(&processes).map(connected).flatten();
+        connected.outcome().map(move |_| self.close()).flatten()
+    }
+
+    fn close(&self) -> Future<()> {
+        self.abandon_asks();
+        let (done, flushed) = Promise::new();
+        match self.transport() {
+            Some(transport) => transport.close(done),
+            None => done.set(()),
+        }
+        #[cfg(feature = "http")]
+        if let Some(serving) = { self.http.serving.lock().take() } {
+            let served = serving.stop();
+            return flushed.map(move |()| served).flatten();
+        }
+        flushed
+    }
+}
+
+/// Waits for the exit of a remote process.
+struct Waiter {
+    remote: Upid,
+    promise: Option<Promise<()>>,
+    backoff: Backoff,
+}
+
+impl Process for Waiter {
+    fn initialize(&mut self, ctx: &mut Context<Self>) {
+        if let Some(promise) = &self.promise {
+            let pid = ctx.pid();
+            promise.on_discard(move || pid.call(|_, ctx| ctx.terminate_self()));
+        }
+        ctx.link(&self.remote);
+    }
+
+    fn exited(&mut self, _: &Upid, ctx: &mut Context<Self>) {
+        self.promise.take().into_iter().for_each(|promise| promise.set(()));
+        ctx.terminate_self();
+    }
+
+    fn connection_lost(&mut self, _: &Upid, ctx: &mut Context<Self>) {
+        ctx.delay(self.backoff.next_delay(), |waiter, ctx| ctx.link(&waiter.remote));
+    }
+}

@@ -1,0 +1,184 @@
+//! Child processes, and supervisors that restart them. Modelled on Erlang/OTP's `one_for_one` supervisor.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::backoff::Backoff;
+use crate::context::Context;
+use crate::event::Event;
+use crate::exit::ExitReason;
+use crate::node::{NodeInner, SpawnError};
+use crate::process::Process;
+use crate::time::Time;
+use crate::upid::{Id, Parent, Pid, Upid};
+
+/// When and how often a supervisor restarts its process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RestartPolicy {
+    /// Whether to restart after a [normal](ExitReason::is_normal) exit too. The default is false.
+    pub always: bool,
+    /// The delay before each restart. It is reset when no restart is left in `window`. The default doubles from
+    /// 10 ms to 10 s.
+    pub backoff: Backoff,
+    /// The supervisor gives up instead of exceeding this many restarts within `window`. The default is 5.
+    pub max_restarts: usize,
+    /// The default is one minute.
+    pub window: Duration,
+}
+
+impl Default for RestartPolicy {
+    fn default() -> RestartPolicy {
+        let backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(10));
+        RestartPolicy { always: false, backoff, max_restarts: 5, window: Duration::from_secs(60) }
+    }
+}
+
+/// A supervised process. Send to it, or link to it, like to a [`Upid`]: it keeps its ID across restarts.
+/// Messages that arrive between an exit and the restart are [undeliverable](crate::Undeliverable::NoProcess).
+#[derive(Clone, Debug)]
+pub struct Supervised {
+    process: Upid,
+    supervisor: Upid,
+}
+
+impl Supervised {
+    /// The supervised process.
+    pub fn upid(&self) -> &Upid {
+        &self.process
+    }
+
+    /// The supervisor. Terminate it to stop the process for good. It exits when the process will not be restarted.
+    pub fn supervisor(&self) -> &Upid {
+        &self.supervisor
+    }
+}
+
+impl AsRef<Upid> for Supervised {
+    fn as_ref(&self) -> &Upid {
+        &self.process
+    }
+}
+
+impl<P: Process> Context<P> {
+    /// Spawns a process that is terminated when this one exits, for whatever reason. This process counts as exited
+    /// only once its children have. When the child exits first, [`Process::exited`] is called.
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as [`spawn`](Self::spawn).
+    pub fn spawn_child<Q: Process>(&mut self, id: impl Into<Id>, process: Q) -> Result<Pid<Q>, SpawnError> {
+        let parent = Parent { upid: self.upid().clone(), is_notified: true };
+        self.node().spawn_child(Some(parent), id.into().checked()?, process)
+    }
+
+    /// Like [`spawn_child`](Self::spawn_child), for a child that is replaced by a new result of `create` when it
+    /// panics or [fails](Self::fail).
+    ///
+    /// If the child exceeds the policy's limit, this process fails too, so that its own supervisor can restart the
+    /// whole subtree. [`Process::exited`] is called only after a normal exit that is not followed by a restart.
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as [`spawn`](Self::spawn).
+    pub fn supervise<Q: Process>(
+        &mut self,
+        id: impl Into<Id>,
+        policy: RestartPolicy,
+        create: impl FnMut() -> Q + Send + 'static,
+    ) -> Result<Supervised, SpawnError> {
+        let pid = self.pid();
+        let escalate = Box::new(move |why: String| pid.call(move |_, ctx| ctx.fail(why)));
+        self.node().supervise(Some(Owner { upid: self.upid().clone(), escalate }), id.into(), policy, create)
+    }
+}
+
+/// The process that has started a supervisor.
+pub(crate) struct Owner {
+    upid: Upid,
+    escalate: Box<dyn Fn(String) + Send>,
+}
+
+/// Spawns a new instance with this ID, as a child of the given supervisor.
+type Respawn = Box<dyn FnMut(&Arc<NodeInner>, &Upid, Id) -> Result<Upid, SpawnError> + Send>;
+
+impl NodeInner {
+    pub(crate) fn supervise<P: Process>(
+        self: &Arc<Self>,
+        owner: Option<Owner>,
+        id: Id,
+        policy: RestartPolicy,
+        mut create: impl FnMut() -> P + Send + 'static,
+    ) -> Result<Supervised, SpawnError> {
+        let child_of = |supervisor: &Upid| Some(Parent { upid: supervisor.clone(), is_notified: true });
+        let (id, first) = (id.checked()?, create());
+        let respawn: Respawn = Box::new(move |node, supervisor, id| {
+            Ok(node.spawn_child(child_of(supervisor), id, create())?.upid().clone())
+        });
+        let parent = owner.as_ref().map(|owner| Parent { upid: owner.upid.clone(), is_notified: false });
+        let supervisor = Supervisor { owner, policy, respawn, restarts: VecDeque::new() };
+        let supervisor = self.spawn_child(parent, Id::prefix("__supervisor__"), supervisor)?.upid().clone();
+        let spawned = self.spawn_child(child_of(&supervisor), id, first);
+        let spawned = spawned.inspect_err(|_| self.terminate(&supervisor, true))?;
+        // Without its instance, so that `terminate` also finds a restarted process.
+        Ok(Supervised { process: spawned.upid().sibling(spawned.upid().id()), supervisor })
+    }
+}
+
+struct Supervisor {
+    owner: Option<Owner>,
+    policy: RestartPolicy,
+    respawn: Respawn,
+    /// The times of the restarts within the policy's window, oldest first.
+    restarts: VecDeque<Time>,
+}
+
+impl Supervisor {
+    fn restart_later(&mut self, child: Upid, reason: &ExitReason, ctx: &mut Context<Self>) {
+        let (now, RestartPolicy { max_restarts, window, .. }) = (ctx.now(), self.policy);
+        self.restarts.retain(|&restart| now.saturating_since(restart) < window);
+        if self.restarts.len() >= max_restarts {
+            let why = format!(
+                "{child} {reason}, and has reached its limit of {max_restarts} restarts in {window:?}"
+            );
+            return self.give_up(why, ctx);
+        }
+        if self.restarts.is_empty() {
+            self.policy.backoff.reset();
+        }
+        self.restarts.push_back(now);
+        let delay = self.policy.backoff.next_delay();
+        tracing::warn!(process = %child, ?delay, "restarting a process that {reason}");
+        ctx.delay(delay, move |supervisor, ctx| supervisor.restart(child, ctx));
+    }
+
+    fn restart(&mut self, child: Upid, ctx: &mut Context<Self>) {
+        let respawn = || (self.respawn)(ctx.node(), ctx.upid(), child.id().into());
+        match crate::panic::catch_panic(respawn) {
+            Ok(Ok(_)) => {}
+            Ok(Err(SpawnError::ShuttingDown)) => ctx.terminate_self(),
+            Ok(Err(error)) => self.give_up(format!("could not restart {child}: {error}"), ctx),
+            Err(panic) => self.restart_later(child, &panic.into(), ctx),
+        }
+    }
+
+    fn give_up(&mut self, why: String, ctx: &mut Context<Self>) {
+        if let Some(owner) = &self.owner {
+            (owner.escalate)(why.clone());
+        }
+        ctx.fail(why);
+    }
+}
+
+impl Process for Supervisor {
+    fn exited(&mut self, child: &Upid, ctx: &mut Context<Self>) {
+        let reason = ctx.exit_reason().cloned().unwrap_or(ExitReason::Unknown);
+        if self.policy.always || !reason.is_normal() {
+            return self.restart_later(child.clone(), &reason, ctx);
+        }
+        if let Some(owner) = &self.owner {
+            owner.upid.post(Event::exited(child, reason));
+        }
+        ctx.terminate_self();
+    }
+}

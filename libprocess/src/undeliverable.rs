@@ -1,0 +1,160 @@
+//! Counts and logs the messages that a node cannot deliver.
+
+use std::fmt::{self, Display};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::event::Event;
+use crate::metrics::{Counter, Metrics};
+use crate::node::NodeInner;
+use crate::quoted::quoted;
+use crate::time::Time;
+use crate::upid::{Address, Upid};
+
+/// A node logs at most this many undeliverable messages for each reason in each [`LOG_WINDOW`].
+const MAX_LOGGED: u32 = 5;
+const LOG_WINDOW: Duration = Duration::from_secs(60);
+
+/// Why a message did not reach a handler.
+///
+/// The node that drops a message counts it in the metric `libprocess/undeliverable/<reason>`, such as
+/// `libprocess/undeliverable/no_handler`, and logs up to five per reason and minute. Messages that are in transit
+/// when a connection breaks cannot be counted; linked processes get
+/// [`connection_lost`](crate::Process::connection_lost).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+pub enum Undeliverable {
+    /// The receiver does not exist, or exited with the message in its mailbox.
+    #[error("the receiver does not exist")]
+    NoProcess,
+    /// The receiver has installed no handler for the message.
+    #[error("the receiver has no handler for the message")]
+    NoHandler,
+    /// The receiver's [mailbox](crate::Mailbox) is full.
+    #[error("the receiver's mailbox is full")]
+    MailboxFull,
+    /// The receiver accepts messages [only from another sender](crate::Context::accept_only_from), or the peer sent
+    /// on behalf of a process that is not its own.
+    #[error("the sender is not accepted")]
+    SenderRefused,
+    /// [`Message::encode`](crate::Message::encode) failed, or the result exceeds 64 MiB.
+    #[error("the message cannot be encoded")]
+    Unencodable,
+    /// [`Message::decode`](crate::Message::decode) failed.
+    #[error("the message cannot be decoded")]
+    Undecodable,
+    /// There is no connection to the receiver's node.
+    #[error("the receiver's node is unreachable")]
+    Unreachable,
+    /// The receiver's node does not read, and 64 MiB are queued for it.
+    #[error("the send queue for the receiver's node is full")]
+    SendQueueFull,
+    /// A later message arrived first, over a new connection.
+    #[error("a later message arrived first")]
+    Overtaken,
+}
+
+impl Undeliverable {
+    fn metric(self) -> &'static str {
+        match self {
+            Undeliverable::NoProcess => "libprocess/undeliverable/no_process",
+            Undeliverable::NoHandler => "libprocess/undeliverable/no_handler",
+            Undeliverable::MailboxFull => "libprocess/undeliverable/mailbox_full",
+            Undeliverable::SenderRefused => "libprocess/undeliverable/sender_refused",
+            Undeliverable::Unencodable => "libprocess/undeliverable/unencodable",
+            Undeliverable::Undecodable => "libprocess/undeliverable/undecodable",
+            Undeliverable::Unreachable => "libprocess/undeliverable/unreachable",
+            Undeliverable::SendQueueFull => "libprocess/undeliverable/send_queue_full",
+            Undeliverable::Overtaken => "libprocess/undeliverable/overtaken",
+        }
+    }
+
+    /// Whether this happens in a healthy system, whenever a process exits or a node restarts.
+    fn is_routine(self) -> bool {
+        matches!(self, Undeliverable::NoProcess | Undeliverable::Unreachable | Undeliverable::Overtaken)
+    }
+}
+
+/// The counter and the log budget of one reason.
+pub(crate) struct Tally {
+    counter: Counter,
+    window_start: Time,
+    n_logged: u32,
+}
+
+/// The sender, receiver and wire name of a message.
+#[derive(Clone, Copy)]
+pub(crate) struct Header<'a> {
+    pub(crate) from: &'a Upid,
+    pub(crate) to: &'a Upid,
+    pub(crate) name: &'a str,
+}
+
+impl Display for Header<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} from {} to {}", quoted(self.name), quoted(self.from), quoted(self.to))
+    }
+}
+
+impl NodeInner {
+    /// Reports a dropped message, and fails the `ask` that it belongs to. May run user code, so no lock may be held.
+    #[cold]
+    pub(crate) fn undeliverable(
+        &self,
+        reason: Undeliverable,
+        header: Header<'_>,
+        cause: Option<&dyn Display>,
+    ) {
+        header.to.count_drop();
+        match cause {
+            Some(cause) => self.tally(reason, 1, format_args!("{header}: {reason}: {}", quoted(cause))),
+            None => self.tally(reason, 1, format_args!("{header}: {reason}")),
+        }
+        self.reject_ask(reason, header);
+    }
+
+    /// Like [`undeliverable`](Self::undeliverable), for an event. Events other than messages are just dropped.
+    #[cold]
+    pub(crate) fn undeliverable_event(&self, reason: Undeliverable, to: &Upid, event: Event) {
+        if let Some((from, name)) = event.message() {
+            self.undeliverable(reason, Header { from, to, name }, None);
+        }
+        crate::panic::discard(event);
+    }
+
+    /// Reports the messages that were queued for a node that could not be connected to.
+    pub(crate) fn undeliverable_to_node(&self, peer: Address, n: usize, cause: &dyn Display) {
+        if n > 0 {
+            self.tally(Undeliverable::Unreachable, n, format_args!("{n} queued for {peer}: {cause}"));
+        }
+    }
+
+    pub(crate) fn n_undeliverable(&self, reason: Undeliverable) -> u64 {
+        self.tallies.lock().get(&reason).map_or(0, |tally| tally.counter.get().unsigned_abs())
+    }
+
+    fn tally(&self, reason: Undeliverable, n: usize, what: fmt::Arguments<'_>) {
+        self.environment().record(format_args!("undeliverable {what}"));
+        let now = self.environment().now();
+        let (total, is_logged) = {
+            let mut tallies = self.tallies.lock();
+            let tally = tallies.entry(reason).or_insert_with(|| Tally {
+                counter: Metrics::new(self.metrics().clone(), None).counter(reason.metric()),
+                window_start: now,
+                n_logged: 0,
+            });
+            tally.counter.add(i64::try_from(n).unwrap_or(i64::MAX));
+            if now.saturating_since(tally.window_start) >= LOG_WINDOW {
+                (tally.window_start, tally.n_logged) = (now, 0);
+            }
+            tally.n_logged = tally.n_logged.saturating_add(1);
+            (tally.counter.get(), tally.n_logged <= MAX_LOGGED)
+        };
+        match (is_logged, reason.is_routine()) {
+            (false, _) => {}
+            (true, true) => tracing::info!(total, "undeliverable message: {what}"),
+            (true, false) => tracing::warn!(total, "undeliverable message: {what}"),
+        }
+    }
+}
