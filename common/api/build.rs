@@ -8,12 +8,13 @@ mod names;
 #[path = "build/schema.rs"]
 mod schema;
 
-use heck::ToUpperCamelCase;
 use std::fs::OpenOptions;
 use std::io::{Error, Result, Write};
 use std::path::{Path, PathBuf};
 
-/// Ids of one string each, written by hand in `src/ids/message.rs`: prost always uses `String`.
+use heck::ToUpperCamelCase;
+
+/// Single-string ID messages, implemented by hand in `src/ids/message.rs` because prost always uses `String`.
 const IDS: &[&str] =
     &["FrameworkID", "OfferID", "AgentID", "TaskID", "ExecutorID", "OperationID", "ResourceProviderID"];
 
@@ -33,20 +34,21 @@ fn main() -> Result<()> {
         config.extern_path(format!(".mesos.v1.{id}"), format!("crate::ids::{}", id.to_upper_camel_case()));
     }
     config.type_attribute(".mesos.v1.ContainerID", "#[derive(Eq, Hash, PartialOrd, Ord)]");
-    // A defined order, so that equal messages have equal bytes.
+    // Ordered maps make the encoding deterministic.
     config.btree_map(["."]);
-    // Large and rare. Inline they would make each resource four times as large, and each task twice.
+    // Box large, rarely set fields. Inline, they would quadruple the size of a resource and double the size
+    // of a task.
     config.boxed(".mesos.v1.Resource.disk");
     for field in ["container", "discovery", "health_check"] {
         config.boxed(format!(".mesos.v1.Task.{field}"));
     }
     config.include_file("packages.rs").compile_well_known_types().compile_fds(descriptors)?;
-    // The ids also belong to the module of their package, like all other messages.
+    // Re-export the IDs from their package's module, like all other messages.
     let mut package = OpenOptions::new().append(true).open(out.join("mesos.v1.rs"))?;
     IDS.iter().try_for_each(|id| writeln!(package, "pub use crate::ids::{};", id.to_upper_camel_case()))
 }
 
-/// All `.proto` files below a directory, in a fixed order.
+/// Returns all `.proto` files under a directory, in a deterministic order.
 fn protos(directory: &Path) -> Result<Vec<PathBuf>> {
     let mut entries =
         std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;

@@ -1,12 +1,15 @@
-//! Generates `serde::Serialize` for every message, by Mesos's rules. The conversions are in `api::json::output`.
+//! Generates `serde::Serialize` for every message, following Mesos's JSON mapping. The helpers are in
+//! `api::json::output`.
+
+use std::fmt::Write;
+
+use prost_types::FieldDescriptorProto;
+use prost_types::field_descriptor_proto::{Label, Type};
 
 use crate::names;
 use crate::schema::Messages;
-use prost_types::FieldDescriptorProto;
-use prost_types::field_descriptor_proto::{Label, Type};
-use std::fmt::Write;
 
-/// Mesos writes the lists of these messages even if they are empty. All others it omits then.
+/// Messages whose repeated fields Mesos writes even when empty. Other messages omit empty lists.
 const WITH_EMPTY_LISTS: [&str; 10] = [
     "agent.Response.GetExecutors",
     "agent.Response.GetFrameworks",
@@ -19,10 +22,10 @@ const WITH_EMPTY_LISTS: [&str; 10] = [
     "master.Response.GetOperations",
     "master.Response.GetTasks",
 ];
-/// Lists of the master that are never filled.
+/// Repeated fields that the master never populates.
 const NEVER_FILLED: [&str; 4] = ["pending_tasks", "orphan_tasks", "recovered_frameworks", "orphan_executors"];
 
-/// Rust source: an `impl Serialize` per message, with the fields in the order of declaration.
+/// Generates an `impl Serialize` per message, with fields in declaration order.
 pub(crate) fn serialize(all: &Messages) -> Result<String, std::fmt::Error> {
     let mut out = String::new();
     for (name, message) in &all.messages {
@@ -44,7 +47,7 @@ pub(crate) fn serialize(all: &Messages) -> Result<String, std::fmt::Error> {
     Ok(out)
 }
 
-/// The line that writes one field.
+/// Generates the statement that serializes one field.
 fn statement(all: &Messages, message: &str, field: &FieldDescriptorProto) -> String {
     let key = format!("{:?}", field.name());
     let name = names::field(field.name());

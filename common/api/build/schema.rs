@@ -1,9 +1,11 @@
-//! Generates the table of all messages. `api::json` reads JSON with it, and `api::wire` checks bytes.
+//! Generates the schema table of all messages, which `api::json` uses to parse JSON and `api::wire` to
+//! validate protobuf.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
 
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
-use std::collections::BTreeMap;
-use std::fmt::Write;
 
 /// All messages and enums, in an order that depends only on the files.
 pub(crate) struct Messages {
@@ -11,7 +13,7 @@ pub(crate) struct Messages {
     pub(crate) messages: Vec<(String, DescriptorProto)>,
     indices: BTreeMap<String, usize>,
     enums: BTreeMap<String, EnumDescriptorProto>,
-    /// The packages in proto3. There, a plain field with the value zero is unset.
+    /// The proto3 packages, in which a scalar field with the value zero counts as unset.
     proto3: Vec<String>,
 }
 
@@ -28,7 +30,7 @@ impl Messages {
     }
 }
 
-/// Collects all messages and enums, also nested ones.
+/// Collects all messages and enums, including nested ones.
 pub(crate) fn collect(descriptors: &FileDescriptorSet) -> Messages {
     let mut all = Messages {
         messages: Vec::new(),
@@ -63,8 +65,8 @@ fn add(all: &mut Messages, scope: &str, message: &DescriptorProto) {
     }
 }
 
-/// Rust source: the list of messages that travel between nodes under their own name. These are the outer messages of
-/// `mesos.internal`, and the call of a driver-based scheduler.
+/// Generates the list of messages sent between nodes under their own name: the top-level messages of
+/// `mesos.internal`, and the `Call` of driver-based schedulers.
 pub(crate) fn messages(all: &Messages) -> String {
     let travels = |name: &str| match name.strip_prefix(".mesos.internal.") {
         Some(rest) => !rest.contains('.'),
@@ -75,7 +77,7 @@ pub(crate) fn messages(all: &Messages) -> String {
     format!("messages! {{\n{}}}\n", paths.map(|path| format!("{path};\n")).collect::<String>())
 }
 
-/// Rust source: the statics `ENUMS` and `MESSAGES`, and `impl Described` for every message.
+/// Generates the statics `ENUMS` and `MESSAGES`, and an `impl Described` for every message.
 pub(crate) fn table(all: &Messages) -> Result<String, std::fmt::Error> {
     let mut out = String::new();
     let enum_indices: BTreeMap<&str, usize> =
@@ -91,7 +93,7 @@ pub(crate) fn table(all: &Messages) -> Result<String, std::fmt::Error> {
         let mut fields: Vec<_> = message.field.iter().collect();
         fields.sort_by_key(|field| field.number());
         assert!(fields.len() <= 64, "{name}: the seen fields of a message are kept in 64 bits");
-        // A map entry has no type of its own. Count its key here; its value is a message that is counted itself.
+        // A map entry has no Rust type. Count its key here; its value is a message and is counted separately.
         let kind = match all.map_entry(name) {
             Some(_) => "std::string::String".to_owned(),
             None => crate::names::type_path(name),

@@ -1,4 +1,4 @@
-//! Reads and shows the attributes of an agent, as in `--attributes`.
+//! Parses and formats agent attributes, as used by `--attributes`.
 
 use std::fmt;
 
@@ -7,8 +7,8 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 use crate::resources::{Ranges, Text, ValueError, read};
 use crate::v1::{Attribute, value};
 
-/// Why a text cannot be read as attributes.
-#[allow(missing_docs)] // The texts describe it.
+/// An error parsing attributes.
+#[allow(missing_docs)] // The error messages document the variants.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum AttributeError {
     #[error("'{0}': write key:value, neither of them empty")]
@@ -19,12 +19,14 @@ pub enum AttributeError {
     Value { item: String, reason: ValueError },
 }
 
-/// Reads `key:value` items separated by `;` or line breaks. A value is a number, ranges such as `[1000-1500]`, or text.
-/// Numbers that are negative, infinite or NaN are text too. Blanks in a value are dropped. Keys may repeat, and keep
-/// their order.
+/// Parses `key:value` items separated by `;` or newlines.
+///
+/// A value is a number, ranges such as `[1000-1500]`, or text. Negative, infinite and NaN numbers are treated
+/// as text. Whitespace in a value is removed. Keys may repeat, and their order is preserved.
 ///
 /// # Errors
-/// Names the item and what is wrong with it.
+///
+/// Fails if an item is not `key:value`, or if its value is malformed or a set. The error names the item.
 pub fn parse(text: &str) -> Result<Vec<Attribute>, AttributeError> {
     text.split([';', '\n']).map(str::trim).filter(|item| !item.is_empty()).map(parse_item).collect()
 }
@@ -56,12 +58,12 @@ fn parse_item(item: &str) -> Result<Attribute, AttributeError> {
     }
 }
 
-/// Shows attributes as text, `key:value;key:value`, which can be read again, and as the JSON object of `/state`. If a
-/// key repeats, the object has only the last one.
+/// Formats attributes as parseable text (`key:value;key:value`), or serializes them as the JSON object in
+/// `/state`. If a key repeats, the JSON object keeps only the last value.
 #[derive(Clone, Copy, Debug)]
-pub struct Shown<'a>(pub &'a [Attribute]);
+pub struct AttributesDisplay<'a>(pub &'a [Attribute]);
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for AttributesDisplay<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (i, attribute) in self.0.iter().enumerate() {
             let separator = if i == 0 { "" } else { ";" };
@@ -75,7 +77,7 @@ impl fmt::Display for Shown<'_> {
     }
 }
 
-impl Serialize for Shown<'_> {
+impl Serialize for AttributesDisplay<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         for (i, attribute) in self.0.iter().enumerate() {
@@ -91,10 +93,10 @@ impl Serialize for Shown<'_> {
     }
 }
 
-/// The text of an attribute that is not a number.
+/// Formats the value of a non-scalar attribute.
 fn value_text(attribute: &Attribute) -> String {
     if let Some(ranges) = &attribute.ranges {
-        // A message may have ranges in any order, and overlapping.
+        // Ranges in a message may be unsorted and may overlap.
         let pairs = ranges.range.iter().map(|range| (range.begin, range.end));
         return Ranges::coalesced(pairs).unwrap_or_default().to_string();
     }

@@ -1,10 +1,10 @@
-//! Sizes in bytes in Mesos's text form: `2GB`, in powers of 1024.
+//! Byte sizes in Mesos's text format, such as `2GB`. Units are powers of 1024.
 
 const UNITS: [(&str, u64); 5] =
     [("TB", 1 << 40), ("GB", 1 << 30), ("MB", 1 << 20), ("KB", 1 << 10), ("B", 1)];
 
-/// Why a text is not a size.
-#[allow(missing_docs)] // The texts describe it.
+/// An error parsing a byte size.
+#[allow(missing_docs)] // The error messages document the variants.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ByteSizeError {
     #[error("expected a size such as 512MB (a whole number and one of B, KB, MB, GB, TB), found '{0}'")]
@@ -13,7 +13,11 @@ pub enum ByteSizeError {
     TooLarge(String),
 }
 
-/// Reads `<whole number><unit>` into bytes.
+/// Parses `<integer><unit>` into bytes.
+///
+/// # Errors
+///
+/// Returns `Form` if the text is malformed, or `TooLarge` if the size overflows `u64`.
 pub fn parse(text: &str) -> Result<u64, ByteSizeError> {
     let quoted = || text.chars().take(64).collect();
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
@@ -25,7 +29,7 @@ pub fn parse(text: &str) -> Result<u64, ByteSizeError> {
     bytes.ok_or_else(|| ByteSizeError::TooLarge(quoted()))
 }
 
-/// Writes bytes in the largest unit that gives a whole number: `1536KB`, `0B`.
+/// Formats bytes in the largest unit that gives an integer: `1536KB`, `0B`.
 pub fn format(bytes: u64) -> String {
     let divides = |unit: &&(&str, u64)| bytes != 0 && bytes.is_multiple_of(unit.1);
     let (unit, size) = UNITS.iter().find(divides).unwrap_or(&("B", 1));

@@ -1,4 +1,4 @@
-//! Values of flags in Mesos's text form, and flags as `/flags` shows them.
+//! Flag value types in Mesos's text format, and the formatting of flags for `/flags`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -60,8 +60,8 @@ macro_rules! text {
 text!(Duration, std::time::Duration, DurationError, duration);
 text!(Bytes, u64, ByteSizeError, byte_size);
 
-/// The flags that have a value, as text. `flags` is a struct with a field for each flag. Lists are joined by commas,
-/// and messages are JSON.
+/// Returns the flags that are set, as text. `flags` is a struct with one field per flag. Lists are
+/// comma-separated, and messages are JSON.
 pub fn shown(flags: &impl Serialize) -> BTreeMap<String, String> {
     let Ok(Value::Object(flags)) = serde_json::to_value(flags) else { return BTreeMap::new() };
     let text = |value: Value| match value {
@@ -73,7 +73,8 @@ pub fn shown(flags: &impl Serialize) -> BTreeMap<String, String> {
     flags.into_iter().filter_map(|(name, value)| Some((name, text(value)?))).collect()
 }
 
-/// The flags that differ from their defaults, with these; `None` if they have none.
+/// Returns the flags that differ from their defaults, each mapped to its default, or to `None` if it has no
+/// default.
 pub fn changed(flags: &impl Serialize, defaults: &impl Serialize) -> BTreeMap<String, Option<String>> {
     let mut defaults = shown(defaults);
     let with_default = shown(flags).into_iter().map(|(name, value)| (defaults.remove(&name), name, value));

@@ -1,36 +1,41 @@
-//! Hooks: code of an operator that masters and agents call at fixed points.
+//! Hooks: operator-supplied callbacks that masters and agents invoke at fixed points.
 
 use std::sync::Arc;
 
-use crate::parts::Parts;
+use crate::parts::Extensions;
 use crate::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, Label, Task, TaskInfo};
 
-/// Code that masters and agents call at fixed points. A method that is left out does nothing.
+/// Callbacks that masters and agents invoke at fixed points. Every method defaults to a no-op.
 ///
-/// Master and agent wait for each call, so a method must return at once, without files or network. A panic is logged, and counts
-/// as an empty answer.
+/// Calls are synchronous, so a method must not block on file or network I/O. A panic is logged and treated as
+/// an empty result.
 pub trait Hook: Send + Sync + 'static {
-    /// An agent starts: adds resources, in the form of `--resources`. They replace those of the agent with the same name. This method
-    /// may take its time.
+    /// Called at agent startup. Returns additional resources in the format of `--resources`, which replace
+    /// the agent's resources of the same name. This method may block.
     fn agent_resources(&self, agent: &AgentInfo) -> String {
         let _ = agent;
         String::new()
     }
 
-    /// The same for attributes, in the form of `--attributes`.
+    /// Called at agent startup. Like `agent_resources`, but returns attributes in the format of
+    /// `--attributes`.
     fn agent_attributes(&self, agent: &AgentInfo) -> String {
         let _ = agent;
         String::new()
     }
 
-    /// A master launches this task: adds labels to it. They replace labels of the framework with the same key.
+    /// Called when the master launches a task. Returns labels to add, which replace the framework's labels
+    /// with the same key.
     fn task_labels(&self, task: &TaskInfo, framework: &FrameworkInfo, agent: &AgentInfo) -> Vec<Label> {
         let _ = (task, framework, agent);
         Vec::new()
     }
 
-    /// An agent starts this executor: adds variables to its environment, and so to that of its tasks. They replace the agent's variables
-    /// with the same name, but not those of the command. The executor of a task that is only a command has the labels of the task.
+    /// Called when an agent launches an executor. Returns environment variables for the executor, and
+    /// therefore for its tasks.
+    ///
+    /// They override the agent's variables of the same name, but not the variables in `CommandInfo`. The
+    /// executor of a command task has the task's labels.
     fn executor_environment(
         &self,
         executor: &ExecutorInfo,
@@ -40,29 +45,29 @@ pub trait Hook: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// The leading master knows that this task has ended or is lost. A task that ends while no master leads may be left out, and a lost
-    /// one may come back with its agent.
+    /// Called when the leading master learns that a task has terminated or is lost. A task that terminates
+    /// while there is no leader may be missed, and a lost task may reappear when its agent reregisters.
     fn task_ended(&self, task: &Task) {
         let _ = task;
     }
 }
 
-/// The hooks of a master or an agent, in the order in which they are called.
+/// The hooks of a master or agent, in call order.
 #[derive(Clone, Debug, Default)]
-pub struct Hooks(Parts<dyn Hook>);
+pub struct Hooks(Extensions<dyn Hook>);
 
 impl Hooks {
-    /// Adds a hook after the others.
+    /// Appends a hook.
     pub fn add(&mut self, hook: impl Hook) {
         self.0.add(Arc::new(hook));
     }
 
-    /// Whether there is none.
+    /// Returns true if there are no hooks.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Calls [`Hook::task_labels`], and labels the task. Of several labels with one key, that of the last hook stays.
+    /// Calls [`Hook::task_labels`] and adds the labels to the task. For duplicate keys, the last hook wins.
     pub fn label(&self, task: &mut TaskInfo, framework: &FrameworkInfo, agent: &AgentInfo) {
         let added: Vec<_> = self.0.ask(|hook| hook.task_labels(task, framework, agent)).flatten().collect();
         for added in added {
@@ -75,7 +80,7 @@ impl Hooks {
         }
     }
 
-    /// Calls [`Hook::executor_environment`]. Of several variables with one name, the last counts.
+    /// Calls [`Hook::executor_environment`]. For duplicate names, the last variable wins.
     pub fn environment(&self, executor: &ExecutorInfo, framework: &FrameworkInfo) -> Vec<(String, String)> {
         self.0.ask(|hook| hook.executor_environment(executor, framework)).flatten().flatten().collect()
     }
@@ -115,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_of_hooks_replace_those_of_frameworks_and_a_panic_is_left_out() {
+    fn hook_labels_override_framework_labels_and_panics_are_ignored() {
         let mut hooks = Hooks::default();
         for owner in ["a", "b", ""] {
             hooks.add(Owner(owner));

@@ -1,24 +1,25 @@
-//! Ids of frameworks, agents, tasks and so on: conversions, text and validation.
+//! Conversion, formatting and validation of framework, agent, task and other IDs.
 //!
-//! Ids become directory names on agents, so the rules keep out what a path cannot hold.
+//! IDs become directory names on agents, so validation rejects anything that is unsafe in a path.
 
 mod message;
 
-use crate::v1::ContainerId;
-use libprocess::quoted;
 use std::fmt;
 
 pub use ecow::EcoString;
+use libprocess::quoted;
 pub use message::{AgentId, ExecutorId, FrameworkId, OfferId, OperationId, ResourceProviderId, TaskId};
 
-/// The most bytes of an id.
+use crate::v1::ContainerId;
+
+/// Maximum length of an ID, in bytes.
 pub const ID_BYTES_MAX: usize = 255;
 
-/// The most bytes of one part of a container id: on disk it gets a prefix.
+/// Maximum length of one component of a container ID, in bytes. It leaves room for a prefix on disk.
 pub const CONTAINER_ID_BYTES_MAX: usize = 242;
 
-/// Why a text is not an id.
-#[allow(missing_docs)] // The texts describe it.
+/// The reason an ID is invalid.
+#[allow(missing_docs)] // The error messages document the variants.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
     #[error("ID must not be empty")]
@@ -31,8 +32,11 @@ pub enum IdError {
     Characters(String),
 }
 
-/// Checks the common rules (framework, agent, executor, task, operation and persistence ids): not empty, at
-/// most 255 bytes, not `.` or `..`, no control characters, no `/` and no `\`.
+/// Validates a framework, agent, executor, task, operation or persistence ID.
+///
+/// # Errors
+///
+/// Fails if the ID is empty, exceeds 255 bytes, is `.` or `..`, or contains a control character, `/` or `\`.
 pub fn validate(id: &str) -> Result<(), IdError> {
     if id.is_empty() {
         return Err(IdError::Empty);
@@ -50,16 +54,20 @@ fn without(id: &str, refused: impl Fn(char) -> bool) -> Result<(), IdError> {
     if id.contains(refused) { Err(IdError::Characters(id.to_string())) } else { Ok(()) }
 }
 
-/// Conversions and rules of an id that is one string.
+/// Implements conversions and validation for single-string IDs.
 macro_rules! id {
     ($($name:ident)*) => { $(
         impl $name {
-            /// Checks the rules for ids, see [`validate`].
+            /// Validates the ID.
+            ///
+            /// # Errors
+            ///
+            /// See [`validate`].
             pub fn validate(&self) -> Result<(), IdError> {
                 validate(&self.value)
             }
 
-            /// The id as text.
+            /// Returns the ID as a string slice.
             pub fn as_str(&self) -> &str {
                 &self.value
             }
@@ -112,12 +120,12 @@ impl From<String> for ContainerId {
 }
 
 impl ContainerId {
-    /// The id of a container nested in this one.
+    /// Returns the ID of a container nested in this one.
     pub fn child(&self, value: impl Into<String>) -> Self {
         ContainerId { value: value.into(), parent: Some(Box::new(self.clone())) }
     }
 
-    /// The outermost container around this one, or itself.
+    /// Returns the ID of the top-level container, which may be this one.
     pub fn root(&self) -> &ContainerId {
         let mut id = self;
         while let Some(parent) = &id.parent {
@@ -126,8 +134,12 @@ impl ContainerId {
         id
     }
 
-    /// Checks this id and all its parents: the rules of [`validate`], at most 242 bytes, no blank, and no `.`, which
-    /// joins the parts in the text form.
+    /// Validates this ID and all its ancestors.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a component violates the rules of [`validate`], exceeds 242 bytes, or contains a space or
+    /// `.`, the separator in the text format.
     pub fn validate(&self) -> Result<(), IdError> {
         let mut next = Some(self);
         while let Some(id) = next {

@@ -1,10 +1,12 @@
-//! Mesos's messages, their JSON form, RecordIO, ids and the arithmetic of resources.
+//! Mesos protobuf messages, their JSON mapping, RecordIO, IDs and resource arithmetic.
 //!
-//! There is one set of message types, that of `mesos.v1`. Apache's older `mesos` package has the same field numbers
+//! There is one set of message types, `mesos.v1`. Apache's older `mesos` package has the same field numbers
 //! under `Slave` names. So the messages between nodes ([`internal`]) use v1 types too, and nothing is converted.
 //!
 //! ```
-//! use api::{json, v1, wire};
+//! use mesos_api::json;
+//! use mesos_api::v1;
+//! use mesos_api::wire;
 //! use prost::Message;
 //!
 //! let filters: v1::Filters = json::from_slice(br#"{"refuse_seconds": "2.5"}"#)?;
@@ -19,12 +21,14 @@
 pub mod attributes;
 pub mod byte_size;
 pub mod duration;
+pub mod error;
 pub mod flag;
 pub mod hooks;
 pub mod ids;
 pub mod json;
 mod message;
 pub mod parts;
+#[cfg(feature = "pattern")]
 pub mod pattern;
 pub mod recordio;
 pub mod resources;
@@ -33,6 +37,9 @@ pub mod schema;
 pub mod secrets;
 pub mod store;
 mod task_state;
+#[cfg(feature = "timestamp")]
+mod timestamp;
+pub mod views;
 pub mod wire;
 
 #[allow(missing_docs, clippy::all, unreachable_pub)]
@@ -42,11 +49,13 @@ mod proto {
 
 pub use proto::google::protobuf;
 pub use proto::mesos::{internal, v1};
+#[cfg(feature = "timestamp")]
+pub use timestamp::Timestamp;
 
-/// The call of driver-based schedulers: the only message whose protobuf form differs from v1.
+/// The `Call` of driver-based schedulers, the only message whose protobuf encoding differs from v1.
 pub mod v0 {
     pub use super::proto::mesos::scheduler;
 }
 
-/// The resource providers that an agent keeps on disk.
+/// The agent's checkpointed registry of resource providers.
 pub use proto::mesos::resource_provider::registry as resource_provider_registry;

@@ -1,10 +1,12 @@
-//! Makes messages sendable between nodes, as protobuf under their protobuf names.
+//! Implements libprocess's `Message` for the protobuf messages that are sent between nodes.
+
+use libprocess::{DecodeError, EncodeError, Message};
 
 use crate::schema::Described;
 use crate::wire;
-use libprocess::{DecodeError, Message};
 
-/// Makes each a [`Message`] whose wire name is its full protobuf name: `mesos.internal.PingSlaveMessage`.
+/// Implements [`Message`] using the full protobuf name as the wire name, such as
+/// `mesos.internal.PingSlaveMessage`.
 macro_rules! messages {
     ($($message:path;)*) => { $(
         impl Message for $message {
@@ -12,11 +14,8 @@ macro_rules! messages {
                 Self::schema().name
             }
 
-            fn encode(&self, out: &mut Vec<u8>) {
-                // Only a buffer of fixed size can be too small.
-                if let Err(error) = prost::Message::encode(self, out) {
-                    unreachable!("a vector grows: {error}");
-                }
+            fn encode(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+                prost::Message::encode(self, out).map_err(EncodeError::new)
             }
 
             fn decode(body: &[u8]) -> Result<Self, DecodeError> {
@@ -38,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn wire_names_are_those_of_apache() {
+    fn wire_names_match_apache() {
         assert_eq!(name::<internal::RegisterSlaveMessage>(), "mesos.internal.RegisterSlaveMessage");
         assert_eq!(name::<internal::AuthenticateMessage>(), "mesos.internal.AuthenticateMessage");
         assert_eq!(name::<v0::scheduler::Call>(), "mesos.scheduler.Call");
@@ -48,7 +47,7 @@ mod tests {
     fn bodies_are_protobuf_and_checked() {
         let message = internal::UnregisterSlaveMessage { slave_id: v1::AgentId::from("a") };
         let mut body = vec![1];
-        Message::encode(&message, &mut body);
+        Message::encode(&message, &mut body).unwrap();
         assert_eq!(body, [1, 0x0a, 3, 0x0a, 1, b'a'], "appended to what was there");
         assert_eq!(<internal::UnregisterSlaveMessage as Message>::decode(&body[1..]).unwrap(), message);
         let error = <internal::UnregisterSlaveMessage as Message>::decode(&[]).unwrap_err();

@@ -1,61 +1,61 @@
-//! Parts that a program adds to Mesos: hooks, isolators and others.
+//! Extensions, such as hooks and isolators, that an embedding program adds to Mesos.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// Parts of one kind, in the order in which they are asked.
-pub struct Parts<T: ?Sized>(Vec<Arc<T>>);
+/// A list of extensions of one kind, in call order.
+pub struct Extensions<T: ?Sized>(Vec<Arc<T>>);
 
-impl<T: ?Sized> Parts<T> {
-    /// No parts.
-    pub const NONE: Parts<T> = Parts(Vec::new());
+impl<T: ?Sized> Extensions<T> {
+    /// The empty list.
+    pub const NONE: Extensions<T> = Extensions(Vec::new());
 
-    /// Adds one after the others.
+    /// Appends an extension.
     pub fn add(&mut self, part: Arc<T>) {
         self.0.push(part);
     }
 
-    /// Whether there is none.
+    /// Returns true if there are no extensions.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All of them.
+    /// Iterates over the extensions in call order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<T>> {
         self.0.iter()
     }
 
-    /// The answer of each. `None` for one that panics.
+    /// Calls `ask` on each extension and yields the results. A panic is logged and yields `None`.
     pub fn ask<A>(&self, ask: impl Fn(&T) -> A) -> impl Iterator<Item = Option<A>> {
         self.0.iter().map(move |part| {
             let answer = catch_unwind(AssertUnwindSafe(|| ask(part)));
-            answer.inspect_err(|_| tracing::error!("a part of this program panicked")).ok()
+            answer.inspect_err(|_| tracing::error!("an extension panicked")).ok()
         })
     }
 }
 
-impl<T: ?Sized> Default for Parts<T> {
+impl<T: ?Sized> Default for Extensions<T> {
     fn default() -> Self {
-        Parts::NONE
+        Extensions::NONE
     }
 }
 
-impl<T: ?Sized> Clone for Parts<T> {
+impl<T: ?Sized> Clone for Extensions<T> {
     fn clone(&self) -> Self {
-        Parts(self.0.clone())
+        Extensions(self.0.clone())
     }
 }
 
-impl<T: ?Sized> PartialEq for Parts<T> {
-    /// Whether these are the same parts, not others that do the same.
+impl<T: ?Sized> PartialEq for Extensions<T> {
+    /// Compares by pointer identity.
     fn eq(&self, other: &Self) -> bool {
         self.0.len() == other.0.len()
             && self.0.iter().zip(&other.0).all(|(one, other)| Arc::ptr_eq(one, other))
     }
 }
 
-impl<T: ?Sized> fmt::Debug for Parts<T> {
+impl<T: ?Sized> fmt::Debug for Extensions<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} parts", self.0.len())
     }

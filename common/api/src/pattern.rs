@@ -6,11 +6,11 @@
 //! An expression matches the whole value. As in RE2 and Java, `\d`, `\s` and `\w` match ASCII only.
 //!
 //! ```
-//! use api::pattern::Budget;
+//! use mesos_api::pattern::Budget;
 //!
 //! let pattern = Budget::new(1024).parse(r"rack-\d+")?.compile(4096)?;
 //! assert!(pattern.is_match("rack-12") && !pattern.is_match("rack-12b"));
-//! # Ok::<(), api::pattern::PatternError>(())
+//! # Ok::<(), mesos_api::pattern::PatternError>(())
 //! ```
 
 use std::cell::RefCell;
@@ -21,26 +21,26 @@ use regex_syntax::ast::{self, Ast, ClassSetItem, Flag};
 use regex_syntax::hir::translate::Translator;
 use regex_syntax::hir::{Hir, Look};
 
-/// The longest expression, in bytes.
+/// Maximum length of an expression, in bytes.
 pub const LENGTH_MAX: usize = 4096;
-/// What every expression costs of a [`Budget`] in addition to its length.
+/// The fixed cost that each expression charges to a [`Budget`], in addition to its length.
 const BASE_COST: usize = 128;
-/// What a Unicode class such as `\pL` costs of a [`Budget`]. It expands to hundreds of ranges.
+/// The cost that a Unicode class such as `\pL` charges to a [`Budget`]. It expands to hundreds of ranges.
 const UNICODE_CLASS_COST: usize = 1024;
-/// The most characters in a range of a case-insensitive expression.
+/// Maximum number of characters in a range of a case-insensitive expression.
 const FOLDED_RANGE_MAX: u32 = 256;
-/// The compiler recurses once for each level.
+/// Maximum nesting depth. The compiler recurses once per level.
 const NESTING_MAX: u32 = 32;
 /// Memory for the lazy DFA of one expression, in bytes.
 const CACHE_BYTES: usize = 64 << 10;
 
-/// Why an expression is refused.
+/// The reason an expression is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
-    /// See [`LENGTH_MAX`].
+    /// The expression exceeds [`LENGTH_MAX`].
     #[error("it is longer than {LENGTH_MAX} bytes")]
     TooLong,
-    /// The parser's message.
+    /// A syntax error, with the parser's message.
     #[error("{0}")]
     Syntax(String),
     /// Case folding would be slow.
@@ -49,23 +49,23 @@ pub enum PatternError {
     )]
     WideFolding,
     /// The compiled program exceeds this number of bytes.
-    #[error("its program takes more than {0} bytes")]
+    #[error("its compiled size exceeds {0} bytes")]
     TooLarge(usize),
-    /// The [`Budget`] of this size is used up.
+    /// The [`Budget`], whose size is given, is exhausted.
     #[error(
         "all regular expressions together exceed {0} bytes, where each counts as {BASE_COST} more than its length and each \\p as {UNICODE_CLASS_COST}"
     )]
     OverBudget(usize),
 }
 
-/// Limits the work for all expressions of one request or definition.
+/// Limits the total cost of all expressions in one request or definition.
 #[derive(Debug)]
 pub struct Budget {
     size: usize,
     used: usize,
 }
 
-/// An expression that is valid, and not compiled yet.
+/// A valid expression that has not been compiled yet.
 #[derive(Debug)]
 pub struct Parsed(Hir);
 
@@ -74,7 +74,7 @@ pub struct Parsed(Hir);
 pub struct Pattern(Regex);
 
 impl Budget {
-    /// A budget of `size` bytes. See [`PatternError::OverBudget`] for what counts.
+    /// Creates a budget of `size` bytes. See [`PatternError::OverBudget`] for how expressions are charged.
     pub fn new(size: usize) -> Budget {
         Budget { size, used: 0 }
     }
@@ -91,7 +91,7 @@ impl Budget {
         let text = ascii_classes(text);
         let tree = ast::parse::ParserBuilder::new().nest_limit(NESTING_MAX).build().parse(&text);
         let tree = tree.map_err(|error| PatternError::Syntax(error.kind().to_string()))?;
-        let Ok(survey) = ast::visit(&tree, Survey::default());
+        let Ok(survey) = ast::visit(&tree, CostVisitor::default());
         if survey.folds_case && (survey.has_wide_class || survey.n_unicode_classes > 0) {
             return Err(PatternError::WideFolding);
         }
@@ -107,10 +107,11 @@ impl Budget {
 }
 
 impl Parsed {
-    /// The number of instructions of its program. Much faster than [`compile`](Self::compile).
+    /// Returns the number of NFA states. Much faster than [`compile`](Self::compile).
     ///
     /// # Errors
-    /// `TooLarge` if the program takes more than `bytes_max`.
+    ///
+    /// Returns `TooLarge` if the NFA needs more than `bytes_max` bytes.
     pub fn measure(&self, bytes_max: usize) -> Result<usize, PatternError> {
         thread_local! {
             // A new compiler allocates tables that cost more than most expressions do.
@@ -123,13 +124,14 @@ impl Parsed {
         Ok(program.states().len())
     }
 
-    /// Compiles it to match whole values.
+    /// Compiles the expression, anchored at both ends.
     ///
     /// # Errors
-    /// As [`measure`](Self::measure).
+    ///
+    /// See [`measure`](Self::measure).
     pub fn compile(self, bytes_max: usize) -> Result<Pattern, PatternError> {
         self.measure(bytes_max)?;
-        // The anchors and the reverse program take more than what was measured.
+        // The anchors and the reverse NFA need more memory than was measured.
         let config = Regex::config()
             .nfa_size_limit(Some(bytes_max.saturating_mul(4).saturating_add(CACHE_BYTES)))
             .which_captures(WhichCaptures::Implicit)
@@ -145,25 +147,25 @@ impl Parsed {
 }
 
 impl Pattern {
-    /// Whether the whole value matches.
+    /// Returns true if the entire value matches.
     pub fn is_match(&self, value: &str) -> bool {
         self.0.is_match(value)
     }
 }
 
-/// The parts of a syntax tree that cost more than their length.
+/// Collects the features of a syntax tree that cost more than their length suggests.
 #[derive(Default)]
-struct Survey {
+struct CostVisitor {
     folds_case: bool,
     has_wide_class: bool,
     n_unicode_classes: usize,
 }
 
-impl ast::Visitor for Survey {
-    type Output = Survey;
+impl ast::Visitor for CostVisitor {
+    type Output = CostVisitor;
     type Err = std::convert::Infallible;
 
-    fn finish(self) -> Result<Survey, Self::Err> {
+    fn finish(self) -> Result<CostVisitor, Self::Err> {
         Ok(self)
     }
 
@@ -194,7 +196,8 @@ impl ast::Visitor for Survey {
     }
 }
 
-/// Rewrites `\d`, `\s`, `\w` and their opposites to ASCII classes. One Unicode `\w` would take hundreds of instructions.
+/// Rewrites `\d`, `\s`, `\w` and their negations as ASCII classes. A single Unicode `\w` would need hundreds
+/// of NFA states.
 fn ascii_classes(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars();

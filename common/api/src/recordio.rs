@@ -1,18 +1,18 @@
-//! RecordIO: splits a stream of bytes into records.
+//! RecordIO, the framing of Mesos's streaming HTTP APIs.
 //!
-//! A record is its length in decimal digits, a newline, then that many bytes. The chunks in which a stream arrives may
-//! split it anywhere.
+//! A record is its length in decimal digits, a newline, and then that many bytes. Chunk boundaries in the
+//! stream may fall anywhere.
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// The default limit of a record, in bytes.
+/// The default maximum record size, in bytes.
 pub const RECORD_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Digits of the largest 64-bit length.
 const DIGITS_MAX: usize = 20;
 
-/// Why a stream cannot be read any further: it is unknown where the next record begins.
-#[allow(missing_docs)] // The texts describe it.
+/// A framing error. It is fatal, because the start of the next record is unknown.
+#[allow(missing_docs)] // The error messages document the variants.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordIoError {
     #[error("expected the length of a record in decimal digits and a newline, found {0:?}")]
@@ -21,14 +21,14 @@ pub enum RecordIoError {
     TooLarge { length: u64, limit: usize },
 }
 
-/// A record with its length.
+/// Encodes a record with its length prefix.
 pub fn encode(record: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(record.len() + DIGITS_MAX + 1);
     encode_into(record, &mut out);
     out
 }
 
-/// Appends a record with its length.
+/// Appends a record with its length prefix to `out`.
 pub fn encode_into(record: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(record.len().to_string().as_bytes());
     out.push(b'\n');
@@ -38,7 +38,7 @@ pub fn encode_into(record: &[u8], out: &mut Vec<u8>) {
 /// Splits a stream into records as its bytes arrive.
 ///
 /// ```
-/// let mut decoder = api::recordio::Decoder::new(1024);
+/// let mut decoder = mesos_api::recordio::Decoder::new(1024);
 /// decoder.feed(b"5\nhello3\nbo");
 /// assert_eq!(decoder.next_record().unwrap().unwrap(), "hello");
 /// assert_eq!(decoder.next_record().unwrap(), None);
@@ -61,20 +61,24 @@ impl Default for Decoder {
 }
 
 impl Decoder {
-    /// A decoder that refuses records of more than `record_bytes_max` bytes.
+    /// Creates a decoder that rejects records larger than `record_bytes_max` bytes.
     pub fn new(record_bytes_max: usize) -> Self {
         Decoder { buffer: BytesMut::new(), length: None, record_bytes_max, failed: None }
     }
 
-    /// Adds received bytes. Before the next call, take all records with [`Decoder::next_record`]: so no more than one
-    /// record and one chunk are in memory.
+    /// Buffers received bytes. Drain [`Decoder::next_record`] before the next call, so that at most one
+    /// record and one chunk are held in memory.
     pub fn feed(&mut self, chunk: &[u8]) {
         if self.failed.is_none() {
             self.buffer.extend_from_slice(chunk);
         }
     }
 
-    /// The next complete record; `None` until more bytes arrive. After an error, each call returns it again.
+    /// Returns the next complete record, or `None` if more bytes are needed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the length prefix is malformed or exceeds the limit. Every later call returns the same error.
     pub fn next_record(&mut self) -> Result<Option<Bytes>, RecordIoError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
@@ -100,7 +104,7 @@ impl Decoder {
         Ok(Some(self.buffer.split_to(length).freeze()))
     }
 
-    /// Reads `digits \n`, or nothing while the newline has not arrived.
+    /// Consumes the length prefix. Returns `None` if its newline has not arrived yet.
     fn take_length(&mut self) -> Result<Option<usize>, RecordIoError> {
         let head = &self.buffer[..self.buffer.len().min(DIGITS_MAX + 1)];
         let n_digits = head.iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -123,8 +127,9 @@ impl Decoder {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn drain(decoder: &mut Decoder) -> Result<Vec<Vec<u8>>, RecordIoError> {
         let mut records = Vec::new();

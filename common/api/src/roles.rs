@@ -2,8 +2,8 @@
 
 use libprocess::quoted;
 
-/// Why a text is not a role.
-#[allow(missing_docs)] // The texts describe it.
+/// The reason a role name is invalid.
+#[allow(missing_docs)] // The error messages document the variants.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RoleError {
     #[error("Role name must not be empty")]
@@ -12,7 +12,7 @@ pub enum RoleError {
     Slashes { role: String, what: &'static str },
     #[error("Role '{}' must not have the component '{component}'", quoted(role))]
     Component { role: String, component: String },
-    /// It would look like a flag.
+    /// A component starts with a dash and could be mistaken for a flag.
     #[error("Role component '{}' is invalid because it starts with a dash", quoted(.0))]
     Minus(String),
     #[error(
@@ -23,18 +23,22 @@ pub enum RoleError {
     Character(String),
 }
 
-/// The most bytes a role name has.
+/// Maximum length of a role name, in bytes.
 pub const MAX_LENGTH: usize = 1024;
-/// The most components a role name has. Each allocation visits every level of the tree of roles.
+/// Maximum number of components in a role name. Each allocation visits every level of the role tree.
 pub const MAX_COMPONENTS: usize = 64;
 
-/// Whether a name keeps to [`MAX_LENGTH`] and [`MAX_COMPONENTS`].
+/// Returns true if the name is within [`MAX_LENGTH`] and [`MAX_COMPONENTS`].
 pub fn is_short(role: &str) -> bool {
     role.len() <= MAX_LENGTH && role.split('/').nth(MAX_COMPONENTS).is_none()
 }
 
-/// Checks a role name: `*`, or components joined by single slashes, none of them `.`, `..`, `*` or starting
-/// with `-`, and no blank, DEL or control character from tab to carriage return.
+/// Validates a role name, which is either `*` or components joined by single slashes.
+///
+/// # Errors
+///
+/// Fails if the name is empty or too long, or if a component is empty, is `.`, `..` or `*`, starts with `-`,
+/// or contains a space, DEL or a control character from tab to carriage return.
 pub fn validate(role: &str) -> Result<(), RoleError> {
     if role == "*" {
         return Ok(());
@@ -72,17 +76,17 @@ pub fn validate(role: &str) -> Result<(), RoleError> {
     Ok(())
 }
 
-/// Whether `role` lies strictly below `ancestor`: `a/b` below `a`.
+/// Returns true if `role` is a strict descendant of `ancestor`, as `a/b` is of `a`.
 pub fn is_below(role: &str, ancestor: &str) -> bool {
     role.strip_prefix(ancestor).is_some_and(|rest| rest.starts_with('/'))
 }
 
-/// The roles above one, nearest first: of `a/b/c`, `a/b` and `a`.
+/// Returns a role's ancestors, nearest first: `a/b/c` yields `a/b`, then `a`.
 pub fn ancestors(role: &str) -> impl Iterator<Item = &str> {
     role.rmatch_indices('/').map(|(at, _)| &role[..at])
 }
 
-/// The first component of a role's path: the role that quota is set for.
+/// Returns the first component of a role's path, which is the role that quota is set on.
 pub fn top_level(role: &str) -> &str {
     role.split_once('/').map_or(role, |(top_level, _)| top_level)
 }

@@ -1,32 +1,32 @@
-//! A table of all messages and their fields, generated from the `.proto` files.
+//! Runtime reflection: a table of all messages and their fields, generated from the `.proto` files.
 //!
-//! Reading JSON and finding missing required fields work the same for every message. So [`crate::json`] and
-//! [`crate::wire`] use this table, and need no generated code per message.
+//! Parsing JSON and finding missing required fields work the same way for every message, so [`crate::json`]
+//! and [`crate::wire`] use this table instead of per-message generated code.
 
 use Kind::{Bool, Bytes, Double, Int32, Int64, Message, String, Uint32, Uint64};
 use Label::{Map, Optional, Repeated, Required};
 
-/// A message of this crate: it has an entry in the table.
+/// A protobuf message that has an entry in the schema table.
 pub trait Described: prost::Message + Default + std::fmt::Debug {
-    /// Its entry.
+    /// Returns the message's schema.
     fn schema() -> &'static Schema;
 }
 
 /// A message's name and fields.
 #[derive(Debug)]
 pub struct Schema {
-    /// Full name, `mesos.v1.TaskInfo`.
+    /// The fully qualified name, such as `mesos.v1.TaskInfo`.
     pub name: &'static str,
-    /// By ascending number; at most 64.
+    /// The fields, sorted by number. There are at most 64.
     pub fields: &'static [Field],
-    /// The positions of those that are required, as bits.
+    /// A bit mask of the required fields' positions.
     required: u64,
-    /// Its size in memory, without texts and lists.
+    /// The size of the Rust struct in bytes, excluding heap allocations.
     size: usize,
 }
 
 impl Schema {
-    /// The message of that full name.
+    /// Looks up a message by its fully qualified name.
     pub fn find(name: &str) -> Option<&'static Schema> {
         MESSAGES.iter().find(|schema| schema.name == name)
     }
@@ -42,10 +42,10 @@ impl Schema {
         Schema { name, fields, required, size }
     }
 
-    /// The field with this number on the wire, and its position among the fields.
+    /// Returns the position and descriptor of the field with this number.
     #[inline]
     pub(crate) fn by_number(&self, number: u32) -> Option<(usize, &'static Field)> {
-        // Most messages number their fields without a gap.
+        // Most messages number their fields consecutively.
         let guess = (number as usize).wrapping_sub(1);
         if let Some(field) = self.fields.get(guess).filter(|field| field.number == number) {
             return Some((guess, field));
@@ -54,30 +54,30 @@ impl Schema {
         Some((position, &self.fields[position]))
     }
 
-    /// The field with this name, and its position among the fields.
+    /// Returns the position and descriptor of the field with this name.
     pub(crate) fn by_name(&self, name: &str) -> Option<(usize, &'static Field)> {
         self.fields.iter().enumerate().find(|(_, field)| field.name == name)
     }
 
-    /// Required fields whose position is not among the bits of `seen`.
+    /// Returns the required fields whose position is not set in the bit mask `seen`.
     pub(crate) fn missing(&self, seen: u64) -> impl Iterator<Item = &'static str> {
         let missing = self.required & !seen;
-        // Nearly always there are none.
+        // Fast path: usually no field is missing.
         let fields = if missing == 0 { &[] } else { self.fields };
         fields.iter().enumerate().filter(move |(i, _)| missing >> i & 1 == 1).map(|(_, field)| field.name)
     }
 }
 
-/// One field.
+/// A field descriptor.
 #[derive(Debug)]
 pub struct Field {
-    /// As in the `.proto` file and in JSON.
+    /// The name used in the `.proto` file and in JSON.
     pub name: &'static str,
-    /// On the wire.
+    /// The protobuf field number.
     pub number: u32,
-    /// How often it may occur.
+    /// The field's cardinality.
     pub label: Label,
-    /// What it holds.
+    /// The field's type.
     pub kind: Kind,
 }
 
@@ -85,7 +85,7 @@ const fn f(name: &'static str, number: u32, label: Label, kind: Kind) -> Field {
     Field { name, number, label, kind }
 }
 
-/// How often a field may occur.
+/// The cardinality of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Label {
     /// Exactly once.
@@ -98,7 +98,7 @@ pub enum Label {
     Map,
 }
 
-/// What a field holds.
+/// The type of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Kind {
@@ -110,19 +110,19 @@ pub enum Kind {
     Bool,
     String,
     Bytes,
-    /// By position in the table of enums.
+    /// An enum, given by its index in the enum table.
     Enum(usize),
-    /// By position in the table of messages.
+    /// A message, given by its index in the message table.
     Message(usize),
 }
 
 impl Kind {
-    /// The enum, for a field that holds one.
+    /// Returns the enum descriptor if this is an enum type.
     pub fn as_enum(self) -> Option<&'static Enum> {
         if let Kind::Enum(index) = self { Some(&ENUMS[index]) } else { None }
     }
 
-    /// The message, for a field that holds one.
+    /// Returns the message schema if this is a message type.
     pub fn as_message(self) -> Option<&'static Schema> {
         if let Message(index) = self { Some(&MESSAGES[index]) } else { None }
     }
@@ -131,14 +131,14 @@ impl Kind {
 /// The values of an enum.
 #[derive(Debug)]
 pub struct Enum {
-    /// Full name, `mesos.v1.TaskState`.
+    /// The fully qualified name, such as `mesos.v1.TaskState`.
     pub name: &'static str,
     /// Names and numbers, as declared.
     pub values: &'static [(&'static str, i32)],
 }
 
 impl Enum {
-    /// The number of a name.
+    /// Returns the number of the value with this name.
     pub(crate) fn number(&self, name: &str) -> Option<i32> {
         self.values.iter().find(|value| value.0 == name).map(|value| value.1)
     }
@@ -149,7 +149,8 @@ impl Enum {
     }
 }
 
-/// The path to a field, for errors. A linked list on the stack: it costs little as long as there is no error.
+/// The path to a field, for error messages. It is a linked list on the stack, so it is cheap unless an error
+/// occurs.
 #[derive(Clone, Copy)]
 pub(crate) struct Path<'a> {
     parent: Option<&'a Path<'a>>,
@@ -189,23 +190,24 @@ impl std::fmt::Display for Path<'_> {
             Step::Field(name) if self.parent.is_some() => write!(f, ".{name}"),
             Step::Field(name) => write!(f, "{name}"),
             Step::Element(index) => write!(f, "[{index}]"),
-            // A key is the sender's text and may be long.
+            // A key is untrusted input and may be long.
             Step::Key(key) => write!(f, "[{:?}]", key.chars().take(64).collect::<std::string::String>()),
         }
     }
 }
 
-/// The memory that a decoded message may take: this much, and this many times its length.
+/// A decoded message may use this many bytes, plus `MEMORY_PER_BYTE` times its encoded length.
 ///
-/// An empty element has two bytes on the wire and up to two thousand in memory, so eight megabytes of them would end a
-/// master. Ten thousand tasks in one call, and the offers of the largest cluster, stay below the bound.
-const MEMORY_FREE: usize = 128 << 20;
+/// An empty element takes 2 bytes encoded but up to 2,000 bytes in memory, so 8 MB of empty elements would
+/// exhaust a master's memory. A call with 10,000 tasks, and the offers of the largest cluster, stay below the
+/// limit.
+const MEMORY_BASE: usize = 128 << 20;
 const MEMORY_PER_BYTE: usize = 16;
 
-/// Sums over a whole message: the required fields that are missing, and the memory that it will take.
+/// Accumulates the missing required fields and the estimated memory use of a whole message.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
-    /// The first paths of missing fields.
+    /// The paths of the first missing fields.
     paths: Vec<std::string::String>,
     /// The number of missing fields that are not in `paths`.
     more: usize,
@@ -213,7 +215,7 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Further fields are only counted: a hostile message could lack a million.
+    /// Further fields are only counted, because a malicious message could lack a million.
     const LISTED: usize = 16;
 
     /// Adds a message with this `schema`, in which the fields `seen` occurred.
@@ -228,12 +230,12 @@ impl Tally {
         }
     }
 
-    /// Whether a message of this length takes too much memory.
+    /// Returns true if the message would use too much memory for its encoded `length`.
     pub(crate) fn is_bloated(&self, length: usize) -> bool {
-        self.memory > length.saturating_mul(MEMORY_PER_BYTE).saturating_add(MEMORY_FREE)
+        self.memory > length.saturating_mul(MEMORY_PER_BYTE).saturating_add(MEMORY_BASE)
     }
 
-    /// The missing fields, `a, b.c, d[3].e and 7 more`; nothing if nothing is missing.
+    /// Formats the missing fields as `a, b.c, d[3].e and 7 more`, or returns `None` if there are none.
     pub(crate) fn missing(&self) -> Option<std::string::String> {
         let listed = self.paths.join(", ");
         match (self.paths.is_empty(), self.more) {

@@ -1,13 +1,13 @@
-//! Descriptions without the values of secrets, for those who only look at what runs.
+//! Redacts secret values from messages shown to read-only clients.
 
 use crate::v1::{CommandInfo, ContainerInfo, Environment, ExecutorInfo, HealthCheck, Image, Secret};
 
-/// Something that may contain secrets.
+/// A message that may contain secrets.
 pub trait HideSecrets: Sized {
-    /// Removes their values. That there are secrets, and references to them, can still be seen.
+    /// Clears the secret values in place. The presence of secrets, and references to them, remain visible.
     fn hide_secrets(&mut self);
 
-    /// The same without their values.
+    /// Returns the message with its secret values cleared.
     fn without_secrets(mut self) -> Self {
         self.hide_secrets();
         self
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_go_and_references_stay() {
+    fn redacts_values_and_keeps_references() {
         let executor = r#"{ "executor_id": { "value": "e" },
             "command": { "environment": { "variables": [
                 { "name": "A", "type": "SECRET", "secret": { "type": "VALUE", "value": { "data": "aGlkZGVu" } } },

@@ -1,7 +1,8 @@
-//! The store of the masters: entries that frameworks keep there, such as the tasks that they want to have.
+//! The masters' key-value store, in which frameworks persist state such as their desired tasks.
 //!
-//! Each entry has a version, which changes with every write. A [`Change`] can depend on versions, so two schedulers never overwrite
-//! what the other one wrote. Masters answer `GET /store` with a [`List`], and take changes at `POST /store`.
+//! Each entry has a version that changes on every write. A [`Transaction`] can be conditional on versions
+//! (compare-and-set), so two schedulers never overwrite each other's writes. Masters serve a [`List`] at `GET
+//! /store` and accept transactions at `POST /store`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,20 +12,21 @@ use std::time::Duration;
 use libprocess::Future;
 use serde::{Deserialize, Serialize};
 
-/// The most bytes of one change.
+/// Maximum size of a transaction, in bytes.
 pub const CHANGE_MAX: usize = 4 << 20;
-/// The most bytes of the name of an entry.
+/// Maximum length of an entry's name, in bytes.
 pub const NAME_MAX: usize = 512;
-/// The longest wait for a change.
+/// Maximum duration of a long poll.
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The version of an entry, or of a list of entries. In JSON it is a text, which is empty for what does not exist.
+/// The version of an entry or of a list of entries. In JSON it is a string, which is empty for
+/// `Version::NONE`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Version(pub u64);
 
 impl Version {
-    /// The version of an entry that does not exist, and of a list without entries.
+    /// The version of a nonexistent entry or an empty list.
     pub const NONE: Version = Version(0);
 }
 
@@ -40,9 +42,9 @@ impl From<Version> for String {
     }
 }
 
-/// A text is no version.
+/// An error parsing a version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{}` is no version of an entry", libprocess::quoted(.0))]
+#[error("`{}` is not a valid entry version", libprocess::quoted(.0))]
 pub struct InvalidVersion(String);
 
 impl FromStr for Version {
@@ -66,28 +68,28 @@ impl TryFrom<String> for Version {
     }
 }
 
-/// An entry.
+/// A versioned value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// It changes with every write.
+    /// Changes on every write.
     pub version: Version,
-    /// Any text.
+    /// An arbitrary string.
     pub value: String,
 }
 
-/// Some entries at one moment.
+/// A snapshot of the entries that match a query.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct List {
-    /// It changes when one of them does, or when there are more or fewer.
+    /// Changes whenever a matching entry is written, added or deleted.
     pub version: Version,
-    /// By their names.
+    /// The entries, by name.
     pub entries: BTreeMap<String, Entry>,
-    /// How much more the account may store. `None` without limits.
+    /// The account's remaining storage quota. `None` if it is unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room: Option<Size>,
 }
 
-/// A number of entries, and the bytes of their names and values.
+/// A number of entries, and the total size of their names and values in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs)]
 pub struct Size {
@@ -98,20 +100,20 @@ pub struct Size {
 /// Which entries to list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query {
-    /// What their names begin with.
+    /// The name prefix to match.
     pub prefix: String,
-    /// Wait until the list has another version than this, at most so long.
+    /// Long poll: waits until the list's version differs from this version, or until the timeout expires.
     pub changed: Option<(Version, Duration)>,
 }
 
-/// Changes some entries: all of them, or none.
+/// An atomic, conditional write of several entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Change {
-    /// Only if these entries have these versions. They need not be among those that change.
+pub struct Transaction {
+    /// Preconditions: the versions that these entries must have. They need not be among the entries written.
     #[serde(default, rename = "if", skip_serializing_if = "BTreeMap::is_empty")]
     pub expected: BTreeMap<String, Version>,
-    /// New values.
+    /// Entries to create or overwrite.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub set: BTreeMap<String, String>,
     /// Entries to delete, if they exist.
@@ -119,34 +121,35 @@ pub struct Change {
     pub delete: BTreeSet<String>,
 }
 
-/// The answer to a [`Change`].
+/// The response to a successful [`Transaction`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Changed {
-    /// That of all entries that it has set.
+pub struct TransactionResponse {
+    /// The new version of every entry that was set.
     pub version: Version,
 }
 
-/// Why a request to the store had no effect.
+/// The reason a store request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// An entry has another version than expected.
+    /// An entry's version did not match the precondition.
     #[error("{0}")]
     Conflict(String),
-    /// It will never be accepted.
+    /// The request was rejected. Retrying will not help.
     #[error("{0}")]
     Refused(String),
-    /// No leading master has answered. A change may have taken effect nevertheless.
+    /// No leading master responded. The write may still have been applied.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// The entries of one framework.
+/// A client for one framework's entries.
 pub trait Store: Send + Sync {
-    /// Lists entries.
+    /// Lists the entries that match `query`.
     fn list(&self, query: Query) -> Future<Result<List, StoreError>>;
 
-    /// Changes entries. They are on the disks of a majority of the masters when the future is settled.
-    fn change(&self, change: Change) -> Future<Result<Version, StoreError>>;
+    /// Applies a transaction. When the future resolves successfully, the write is durable on a quorum of
+    /// masters.
+    fn change(&self, change: Transaction) -> Future<Result<Version, StoreError>>;
 }
 
 #[cfg(test)]
@@ -155,16 +158,16 @@ mod tests {
 
     #[test]
     fn a_change_is_short_in_json() {
-        let change = Change {
+        let change = Transaction {
             expected: [("a".to_owned(), Version::NONE), ("b".to_owned(), Version(0xab))].into(),
             set: [("a".to_owned(), "1".to_owned())].into(),
-            ..Change::default()
+            ..Transaction::default()
         };
         let text = r#"{"if":{"a":"","b":"00000000000000ab"},"set":{"a":"1"}}"#;
         assert_eq!(serde_json::to_string(&change).unwrap(), text);
-        assert_eq!(serde_json::from_str::<Change>(text).unwrap(), change);
-        let error = serde_json::from_str::<Change>(r#"{"if":{"a":"7"}}"#).unwrap_err().to_string();
-        assert!(error.starts_with("`7` is no version of an entry"), "{error}");
-        assert!(serde_json::from_str::<Change>(r#"{"sets":{}}"#).is_err());
+        assert_eq!(serde_json::from_str::<Transaction>(text).unwrap(), change);
+        let error = serde_json::from_str::<Transaction>(r#"{"if":{"a":"7"}}"#).unwrap_err().to_string();
+        assert!(error.starts_with("`7` is not a valid entry version"), "{error}");
+        assert!(serde_json::from_str::<Transaction>(r#"{"sets":{}}"#).is_err());
     }
 }

@@ -1,9 +1,9 @@
-//! Which task states are final.
+//! Classifies task states as terminal or not.
 
 use crate::v1::TaskState;
 
 impl TaskState {
-    /// Whether a task in this state has ended and will not change any more.
+    /// Returns true if a task in this state has terminated, so that its state will not change again.
     pub fn is_terminal(self) -> bool {
         use TaskState::*;
         matches!(

@@ -1,20 +1,20 @@
-//! Decodes protobuf messages from other nodes, and checks them first.
+//! Validates and decodes protobuf messages from other nodes.
 //!
-//! prost gives a missing required field its default and reports nothing: a scheduler that forgot its user would run
-//! as the user with an empty name. So [`decode`] first checks the bytes with the table of messages. It refuses
-//! missing required fields, by name, and values of the wrong type. Then prost builds the message. After [`check`]
-//! alone, a message or a part of it can stay bytes until it is needed.
+//! prost silently substitutes the default for a missing required field, so a scheduler that omits its user
+//! would run as the user with an empty name. [`decode`] therefore first checks the bytes against the message
+//! schema, rejecting missing required fields by name and values of the wrong type, and only then lets prost
+//! build the message. Calling [`check`] alone allows a message, or part of it, to be decoded lazily.
 
 use crate::schema::{Described, Kind, Label, Path, Schema, Tally};
 
-/// Messages may nest this deep, as in Apache's protobuf.
+/// Maximum nesting depth of messages, as in the protobuf library that Apache Mesos uses.
 pub const DEPTH_MAX: usize = 100;
 
-/// No message has more fields; see [`Schema::fields`].
+/// Maximum number of fields in a message; see [`Schema::fields`].
 const FIELDS_MAX: usize = 64;
 
-/// Why bytes are not a message.
-#[allow(missing_docs)] // The texts describe it.
+/// An error decoding a protobuf message.
+#[allow(missing_docs)] // The error messages document the variants.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     #[error("Missing required fields: {0}")]
@@ -24,30 +24,71 @@ pub enum DecodeError {
         message: &'static str,
         /// The path of the field; empty for the message itself.
         at: String,
-        reason: &'static str,
+        reason: WireError,
     },
-    /// Such a message would fill the memory.
+    /// The decoded message would use excessive memory.
     #[error("not a valid {0}: it has far too many elements without content")]
     Bloated(&'static str),
     #[error("not a valid {message}: {source}")]
     Value { message: &'static str, source: prost::DecodeError },
 }
 
-/// Decodes a message. Refuses missing required fields at any depth.
+/// A violation of the protobuf wire format; see <https://protobuf.dev/programming-guides/encoding/>.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum WireError {
+    #[error("unexpected end of input")]
+    Truncated,
+    #[error("messages nested deeper than 100")]
+    TooDeep,
+    #[error("wrong wire type")]
+    WrongType,
+    #[error("map entry is not a message")]
+    InvalidMapEntry,
+    #[error("invalid UTF-8")]
+    InvalidUtf8,
+    #[error("field number too large")]
+    FieldNumberTooLarge,
+    #[error("field number 0")]
+    FieldNumberZero,
+    #[error("unexpected end-group tag")]
+    UnexpectedEndGroup,
+    #[error("unknown wire type")]
+    UnknownWireType,
+    #[error("groups nested deeper than 100")]
+    GroupsTooDeep,
+    #[error("varint exceeds 64 bits")]
+    VarintOverflow,
+}
+
+/// Validates and decodes a message.
 ///
-/// A required enum with a number that the enum lacks counts as missing, as in Apache's protobuf. One difference: if a
-/// singular message occurs twice, each occurrence is checked, not only the merged one.
+/// As in Apache Mesos, a required enum with an unknown number counts as missing. Unlike there, if a singular
+/// message field occurs twice, each occurrence is checked rather than the merged result.
+///
+/// # Errors
+///
+/// Returns `Missing` if a required field is absent at any depth, `Malformed` for an invalid encoding, or
+/// `Bloated` if the message would use excessive memory.
 pub fn decode<M: Described>(body: &[u8]) -> Result<M, DecodeError> {
     check::<M>(body)?;
     decode_checked(body)
 }
 
-/// Decodes bytes that [`check`] accepted, or only some of their fields. Missing fields get a default.
+/// Decodes bytes that [`check`] accepted, or a subset of their fields. Missing fields get their defaults.
+///
+/// # Errors
+///
+/// Returns `Value` if prost rejects the bytes.
 pub fn decode_checked<M: Described>(body: &[u8]) -> Result<M, DecodeError> {
     M::decode(body).map_err(|source| DecodeError::Value { message: M::schema().name, source })
 }
 
-/// Only the checks of [`decode`]. prost can decode what they accept.
+/// Validates a message without decoding it. prost can decode any input that passes.
+///
+/// # Errors
+///
+/// See [`decode`].
 pub fn check<M: Described>(body: &[u8]) -> Result<(), DecodeError> {
     let mut tally = Tally::default();
     match walk(M::schema(), body, None, 0, &mut tally) {
@@ -57,7 +98,7 @@ pub fn check<M: Described>(body: &[u8]) -> Result<(), DecodeError> {
     }
 }
 
-type Malformed = (String, &'static str);
+type Malformed = (String, WireError);
 
 fn walk(
     schema: &'static Schema,
@@ -68,23 +109,24 @@ fn walk(
 ) -> Result<(), Malformed> {
     let here = || at.map(Path::to_string).unwrap_or_default();
     if depth > DEPTH_MAX {
-        return Err((here(), TOO_DEEP));
+        return Err((here(), WireError::TooDeep));
     }
-    // The fields that occurred, and for repeated messages how often.
+    // Track which fields occurred, and the element counts of repeated messages.
     let mut seen = 0u64;
     let mut counts: Option<[u32; FIELDS_MAX]> = None;
     while !bytes.is_empty() {
         let (number, value) = next(&mut bytes, depth).map_err(|reason| (here(), reason))?;
         let Some((position, field)) = schema.by_number(number) else {
             if depth == DEPTH_MAX {
-                return Err((here(), TOO_DEEP));
+                return Err((here(), WireError::TooDeep));
             }
             continue;
         };
         let wrong = |reason| (Path::field(at, field.name).to_string(), reason);
         match (field.kind, value) {
             (Kind::Enum(_), WireValue::Varint(value)) if field.label == Label::Required => {
-                // Negative numbers have 64 bits. If the field repeats, prost keeps the last.
+                // Negative numbers are sign-extended to 64 bits. If the field repeats, prost keeps the last
+                // value.
                 let known = i32::try_from(value.cast_signed())
                     .is_ok_and(|value| field.kind.as_enum().is_some_and(|it| it.has(value)));
                 seen = seen & !(1 << position) | u64::from(known) << position;
@@ -102,22 +144,22 @@ fn walk(
                     walk(message, inner, Some(&path), depth + 1, tally)?;
                 }
             }
-            // prost ignores the wire type of a map entry. It must not read what was not checked.
-            _ if field.label == Label::Map => return Err(wrong("an entry of a map that is not a message")),
+            // prost ignores the wire type of a map entry, so it would decode unchecked bytes.
+            _ if field.label == Label::Map => return Err(wrong(WireError::InvalidMapEntry)),
             (Kind::String, WireValue::Bytes(text)) => {
-                std::str::from_utf8(text).map_err(|_| wrong("a text that is not UTF-8"))?;
+                std::str::from_utf8(text).map_err(|_| wrong(WireError::InvalidUtf8))?;
             }
             (Kind::Bytes, WireValue::Bytes(_)) | (Kind::Double, WireValue::Fixed64(_)) => {}
             (
                 Kind::Enum(_) | Kind::Bool | Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64,
                 WireValue::Varint(_),
             ) => {}
-            (Kind::Message(_) | Kind::String | Kind::Bytes, _) => return Err(wrong(WRONG_TYPE)),
-            // Numbers may come packed.
+            (Kind::Message(_) | Kind::String | Kind::Bytes, _) => return Err(wrong(WireError::WrongType)),
+            // Repeated numeric fields may be packed.
             (kind, WireValue::Bytes(numbers)) if field.label == Label::Repeated => {
                 packed(kind, numbers).map_err(wrong)?;
             }
-            _ => return Err(wrong(WRONG_TYPE)),
+            _ => return Err(wrong(WireError::WrongType)),
         }
         seen |= 1 << position;
     }
@@ -125,10 +167,10 @@ fn walk(
     Ok(())
 }
 
-/// Numbers without keys, one after the other.
-fn packed(kind: Kind, mut numbers: &[u8]) -> Result<(), &'static str> {
+/// Validates a packed repeated field.
+fn packed(kind: Kind, mut numbers: &[u8]) -> Result<(), WireError> {
     if kind == Kind::Double {
-        return if numbers.len().is_multiple_of(8) { Ok(()) } else { Err(TRUNCATED) };
+        return if numbers.len().is_multiple_of(8) { Ok(()) } else { Err(WireError::Truncated) };
     }
     while !numbers.is_empty() {
         varint(&mut numbers)?;
@@ -136,25 +178,25 @@ fn packed(kind: Kind, mut numbers: &[u8]) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// One field of a message, as it is on the wire.
+/// One encoded field of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WireField<'a> {
-    /// Its number.
+    /// The field number.
     pub number: u32,
-    /// All its bytes, with the key.
+    /// The field's complete encoding, including its key.
     pub whole: &'a [u8],
-    /// What it holds.
+    /// The field's value.
     pub value: WireValue<'a>,
 }
 
 /// The value of a field, by wire type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WireValue<'a> {
-    /// A number of an integer type, a `bool`, or of an enum.
+    /// An integer, `bool` or enum value.
     Varint(u64),
     /// The bits of a `double`.
     Fixed64(u64),
-    /// A message, a text, bytes, or numbers packed.
+    /// A length-delimited value: a message, string, bytes or packed numbers.
     Bytes(&'a [u8]),
     /// Four bytes. Mesos's messages have no such field.
     Fixed32,
@@ -162,8 +204,8 @@ pub enum WireValue<'a> {
     Group,
 }
 
-/// The fields of a message in the order of its bytes, also unknown ones. Stops at the first that is invalid.
-/// [`check`] says whether their values are valid.
+/// Iterates over a message's fields in encoding order, including unknown fields. Stops at the first malformed
+/// field. Use [`check`] to validate the values.
 pub fn fields(mut bytes: &[u8]) -> impl Iterator<Item = WireField<'_>> {
     std::iter::from_fn(move || {
         let all = bytes;
@@ -172,13 +214,9 @@ pub fn fields(mut bytes: &[u8]) -> impl Iterator<Item = WireField<'_>> {
     })
 }
 
-const TRUNCATED: &str = "the bytes end too early";
-const TOO_DEEP: &str = "messages nested deeper than 100";
-const WRONG_TYPE: &str = "a value of the wrong wire type";
-
-/// Reads one field of a message that is nested `depth` deep: its number and value.
+/// Reads the number and value of one field of a message at nesting level `depth`.
 #[inline]
-fn next<'a>(bytes: &mut &'a [u8], depth: usize) -> Result<(u32, WireValue<'a>), &'static str> {
+fn next<'a>(bytes: &mut &'a [u8], depth: usize) -> Result<(u32, WireValue<'a>), WireError> {
     let (number, wire_type) = key(bytes)?;
     let value = match wire_type {
         3 => {
@@ -191,42 +229,42 @@ fn next<'a>(bytes: &mut &'a [u8], depth: usize) -> Result<(u32, WireValue<'a>), 
 }
 
 #[inline]
-fn key(bytes: &mut &[u8]) -> Result<(u32, u8), &'static str> {
-    let key = u32::try_from(varint(bytes)?).map_err(|_| "a field number above the limit")?;
+fn key(bytes: &mut &[u8]) -> Result<(u32, u8), WireError> {
+    let key = u32::try_from(varint(bytes)?).map_err(|_| WireError::FieldNumberTooLarge)?;
     if key >> 3 == 0 {
-        return Err("field number 0");
+        return Err(WireError::FieldNumberZero);
     }
-    // Three bits fit.
+    // The wire type has three bits, so the cast is lossless.
     Ok((key >> 3, (key & 7) as u8))
 }
 
 #[inline]
-fn scalar<'a>(bytes: &mut &'a [u8], wire_type: u8) -> Result<WireValue<'a>, &'static str> {
+fn scalar<'a>(bytes: &mut &'a [u8], wire_type: u8) -> Result<WireValue<'a>, WireError> {
     match wire_type {
         0 => varint(bytes).map(WireValue::Varint),
-        1 => bytes.split_first_chunk().map_or(Err(TRUNCATED), |(bits, rest)| {
+        1 => bytes.split_first_chunk().map_or(Err(WireError::Truncated), |(bits, rest)| {
             *bytes = rest;
             Ok(WireValue::Fixed64(u64::from_le_bytes(*bits)))
         }),
         2 => {
-            let length = usize::try_from(varint(bytes)?).map_err(|_| TRUNCATED)?;
+            let length = usize::try_from(varint(bytes)?).map_err(|_| WireError::Truncated)?;
             take(bytes, length).map(WireValue::Bytes)
         }
         5 => take(bytes, 4).map(|_| WireValue::Fixed32),
-        4 => Err("the end of a group that did not begin"),
-        _ => Err("an unknown wire type"),
+        4 => Err(WireError::UnexpectedEndGroup),
+        _ => Err(WireError::UnknownWireType),
     }
 }
 
-/// An unknown group is skipped like any field.
-fn skip_group(bytes: &mut &[u8], number: u32, depth: usize) -> Result<(), &'static str> {
+/// Skips a group, like any other unknown field.
+fn skip_group(bytes: &mut &[u8], number: u32, depth: usize) -> Result<(), WireError> {
     let mut open = vec![number];
     while let Some(&innermost) = open.last() {
         match key(bytes)? {
             (number, 3) if depth + open.len() < DEPTH_MAX => open.push(number),
-            (_, 3) => return Err("groups nested deeper than 100"),
+            (_, 3) => return Err(WireError::GroupsTooDeep),
             (number, 4) if number == innermost => drop(open.pop()),
-            _ if depth + open.len() >= DEPTH_MAX => return Err("groups nested deeper than 100"),
+            _ if depth + open.len() >= DEPTH_MAX => return Err(WireError::GroupsTooDeep),
             (_, wire_type) => {
                 scalar(bytes, wire_type)?;
             }
@@ -236,9 +274,9 @@ fn skip_group(bytes: &mut &[u8], number: u32, depth: usize) -> Result<(), &'stat
 }
 
 #[inline]
-fn varint(bytes: &mut &[u8]) -> Result<u64, &'static str> {
+fn varint(bytes: &mut &[u8]) -> Result<u64, WireError> {
     match **bytes {
-        // Nearly all numbers are keys, lengths, or of enums.
+        // Fast path: most varints are keys, lengths or enum values, which fit in one byte.
         [byte @ ..0x80, ref rest @ ..] => {
             *bytes = rest;
             Ok(u64::from(byte))
@@ -247,10 +285,10 @@ fn varint(bytes: &mut &[u8]) -> Result<u64, &'static str> {
     }
 }
 
-fn long_varint(bytes: &mut &[u8]) -> Result<u64, &'static str> {
+fn long_varint(bytes: &mut &[u8]) -> Result<u64, WireError> {
     let mut value = 0u64;
     for shift in (0..70).step_by(7) {
-        let (&byte, rest) = bytes.split_first().ok_or(TRUNCATED)?;
+        let (&byte, rest) = bytes.split_first().ok_or(WireError::Truncated)?;
         *bytes = rest;
         if shift == 63 && byte > 1 {
             break;
@@ -260,22 +298,23 @@ fn long_varint(bytes: &mut &[u8]) -> Result<u64, &'static str> {
             return Ok(value);
         }
     }
-    Err("a number of more than 64 bits")
+    Err(WireError::VarintOverflow)
 }
 
 #[inline]
-fn take<'a>(bytes: &mut &'a [u8], length: usize) -> Result<&'a [u8], &'static str> {
-    let (taken, rest) = bytes.split_at_checked(length).ok_or(TRUNCATED)?;
+fn take<'a>(bytes: &mut &'a [u8], length: usize) -> Result<&'a [u8], WireError> {
+    let (taken, rest) = bytes.split_at_checked(length).ok_or(WireError::Truncated)?;
     *bytes = rest;
     Ok(taken)
 }
 
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+
     use super::*;
     use crate::v1;
     use crate::v1::health_check::HttpCheckInfo;
-    use prost::Message;
 
     fn error<M: Described>(body: &[u8]) -> String {
         decode::<M>(body).unwrap_err().to_string()
@@ -329,11 +368,11 @@ mod tests {
 
     #[test]
     fn broken_bytes_are_refused_with_a_reason() {
-        assert!(error::<v1::TaskId>(&[0x0a, 5, b'x']).contains("the bytes end too early"));
+        assert!(error::<v1::TaskId>(&[0x0a, 5, b'x']).contains("unexpected end of input"));
         assert!(error::<v1::TaskId>(&[0x00]).contains("field number 0"));
-        assert!(error::<v1::TaskId>(&[0x0c]).contains("a group that did not begin"));
-        assert!(error::<v1::TaskId>(&[0x0f]).contains("an unknown wire type"));
-        assert!(error::<v1::TaskId>(&[0xff; 11]).contains("more than 64 bits"));
+        assert!(error::<v1::TaskId>(&[0x0c]).contains("unexpected end-group tag"));
+        assert!(error::<v1::TaskId>(&[0x0f]).contains("unknown wire type"));
+        assert!(error::<v1::TaskId>(&[0xff; 11]).contains("exceeds 64 bits"));
         assert!(error::<v1::TaskId>(&[0x0a, 1, 0xff]).contains("UTF-8"));
         let inside = error::<v1::scheduler::Call>(&[0x1a, 3, 0x0a, 1, 0x0a]);
         assert!(inside.contains("at `subscribe.framework_info`"), "{inside}");
@@ -342,23 +381,26 @@ mod tests {
     #[test]
     fn a_value_has_the_type_of_its_field() {
         let wrong = |bytes: &[u8]| error::<v1::TaskStatus>(bytes);
-        assert!(wrong(&[0x0a, 2, 0x08, 1]).contains("a value of the wrong wire type at `task_id.value`"));
-        assert!(wrong(&[0x08, 1]).contains("the wrong wire type at `task_id`")); // a number for a message
-        assert!(wrong(&[0x12, 0]).contains("the wrong wire type at `state`")); // a text for an enum
-        assert!(wrong(&[0x30, 1]).contains("the wrong wire type at `timestamp`")); // a number for a double
-        assert!(wrong(&[0x25, 0, 0, 0, 0]).contains("the wrong wire type at `message`")); // 32 bits for a text
-        assert!(wrong(&[0x0b, 0x0c]).contains("the wrong wire type at `task_id`")); // a group
-        assert!(wrong(&[0x22, 1, 0xff]).contains("a text that is not UTF-8 at `message`"));
+        assert!(wrong(&[0x0a, 2, 0x08, 1]).contains("wrong wire type at `task_id.value`"));
+        assert!(wrong(&[0x08, 1]).contains("wrong wire type at `task_id`")); // a number for a message
+        assert!(wrong(&[0x12, 0]).contains("wrong wire type at `state`")); // a text for an enum
+        assert!(wrong(&[0x30, 1]).contains("wrong wire type at `timestamp`")); // a number for a double
+        assert!(wrong(&[0x25, 0, 0, 0, 0]).contains("wrong wire type at `message`")); // 32 bits for a text
+        assert!(wrong(&[0x0b, 0x0c]).contains("wrong wire type at `task_id`")); // a group
+        assert!(wrong(&[0x22, 1, 0xff]).contains("invalid UTF-8 at `message`"));
         // A key has 32 bits.
-        assert!(wrong(&[0x80, 0x80, 0x80, 0x80, 0x10, 0]).contains("a field number above the limit"));
+        assert!(wrong(&[0x80, 0x80, 0x80, 0x80, 0x10, 0]).contains("field number too large"));
     }
 
     #[test]
     fn numbers_may_come_packed() {
         let statuses = |bytes: &[u8]| decode::<HttpCheckInfo>(bytes).map(|it| it.statuses);
         assert_eq!(statuses(&[0x08, 80, 0x22, 3, 0xc8, 0x01, 5, 0x20, 6]).unwrap(), [200, 5, 6]);
-        assert!(error::<HttpCheckInfo>(&[0x08, 80, 0x22, 1, 0xc8]).contains("end too early at `statuses`"));
-        assert!(error::<HttpCheckInfo>(&[0x0a, 1, 80]).contains("the wrong wire type at `port`"));
+        assert!(
+            error::<HttpCheckInfo>(&[0x08, 80, 0x22, 1, 0xc8])
+                .contains("unexpected end of input at `statuses`")
+        );
+        assert!(error::<HttpCheckInfo>(&[0x0a, 1, 80]).contains("wrong wire type at `port`"));
     }
 
     #[test]

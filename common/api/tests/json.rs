@@ -1,15 +1,16 @@
-//! Mesos's JSON rules: how messages are written and read, and which errors there are.
+//! Tests Mesos's JSON mapping: serialization, parsing and errors.
 
-use api::json::{from_slice, from_value, to_string, to_value};
-use api::v1::{self, scheduler};
 use expect_test::{Expect, expect};
+use mesos_api::json::{from_slice, from_value, to_string, to_value};
+use mesos_api::v1;
+use mesos_api::v1::scheduler;
 use serde_json::json;
 
-fn read<M: api::schema::Described>(text: &str) -> M {
+fn read<M: mesos_api::schema::Described>(text: &str) -> M {
     from_slice(text.as_bytes()).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
-fn refused<M: api::schema::Described>(text: &str, expected: Expect) {
+fn refused<M: mesos_api::schema::Described>(text: &str, expected: Expect) {
     expected.assert_eq(&from_slice::<M>(text.as_bytes()).expect_err(text).to_string());
 }
 
@@ -34,7 +35,7 @@ fn defaults_are_written_but_deprecated_ones_are_not() {
     expect![[r#"{"image":"i","network":"HOST","privileged":false}"#]].assert_eq(&to_string(&docker));
 
     let agent = v1::AgentInfo { hostname: "h".into(), ..Default::default() };
-    // As Apache's masters write it, though v1 has no such field.
+    // Apache Mesos masters write this field, although v1 does not have it.
     expect![[r#"{"hostname":"h","port":5051,"checkpoint":true}"#]].assert_eq(&to_string(&agent));
 }
 
@@ -71,7 +72,7 @@ fn a_status_update_event() {
     let text = to_string(&event);
     expect![[r#"{"type":"UPDATE","update":{"status":{"task_id":{"value":"t"},"state":"TASK_RUNNING","timestamp":1.0,"uuid":"AAECAwQFBgcICQoLDA0ODw=="}}}"#]].assert_eq(&text);
     let mut back: scheduler::Event = read(&text);
-    // A number that the enum does not have is not written.
+    // An unknown enum number is omitted.
     back.update.as_mut().unwrap().status.source = Some(99);
     assert_eq!(back, event);
     assert_eq!(to_value(&event)["update"]["status"]["state"], "TASK_RUNNING");
@@ -95,7 +96,7 @@ fn two_uuids_have_different_shapes() {
 fn a_drain_call_takes_protobufs_own_duration() {
     let drain: v1::master::call::DrainAgent =
         read(r#"{"agent_id": {"value": "a"}, "max_grace_period": {"seconds": 600}}"#);
-    assert_eq!(drain.max_grace_period, Some(api::protobuf::Duration { seconds: 600, nanos: 0 }));
+    assert_eq!(drain.max_grace_period, Some(mesos_api::protobuf::Duration { seconds: 600, nanos: 0 }));
     assert_eq!(
         to_string(&drain),
         r#"{"agent_id":{"value":"a"},"max_grace_period":{"seconds":600},"mark_gone":false}"#
@@ -139,7 +140,7 @@ fn reading_is_lenient() {
     assert_eq!(duration.nanoseconds, i64::MIN);
     let duration: v1::DurationInfo = read(r#"{"nanoseconds": "-1.5e3"}"#);
     assert_eq!(duration.nanoseconds, -1500);
-    // The last of several equal names counts.
+    // For duplicate keys, the last value wins.
     assert_eq!(read::<v1::TaskId>(r#"{"value": "a", "value": "b"}"#).value, "b");
 }
 
@@ -245,7 +246,7 @@ fn nesting_is_bounded() {
     assert!(from_slice::<v1::ContainerId>(containers(90).as_bytes()).is_ok());
     // JSON allows this depth, protobuf does not.
     assert!(from_slice::<v1::ContainerId>(containers(190).as_bytes()).is_err());
-    // A tree that did not come from text is bounded too.
+    // The depth limit also applies to values that were not parsed from text.
     let mut tree = json!({"value": "c"});
     for _ in 0..300 {
         tree = json!({"value": "c", "parent": tree});

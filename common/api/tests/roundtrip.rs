@@ -1,20 +1,20 @@
-//! Properties that hold for every message, over random messages made from the table of messages.
+//! Property tests over random messages of every type, generated from the schema table.
 
-use api::schema::{Described, Field, Kind, Label, Schema};
-use api::{internal, json, v0, v1, wire};
+use mesos_api::schema::{Described, Field, Kind, Label, Schema};
+use mesos_api::{internal, json, v0, v1, wire};
 use proptest::prelude::*;
 use prost::encoding::{WireType, encode_key, encode_varint};
 
-/// Makes a message from random bytes. When they run out, fields get the smallest values.
-struct Maker<'a> {
+/// Generates a message from random bytes. Once the bytes run out, fields get their smallest values.
+struct MessageGenerator<'a> {
     entropy: std::slice::Iter<'a, u8>,
     /// The index of the required field to leave out.
     leave_out: Option<usize>,
-    /// Where the field that was left out would be.
+    /// The path of the omitted field.
     left_out: Option<String>,
 }
 
-impl Maker<'_> {
+impl MessageGenerator<'_> {
     fn byte(&mut self) -> u8 {
         self.entropy.next().copied().unwrap_or(0)
     }
@@ -46,7 +46,7 @@ impl Maker<'_> {
                     self.leave_out = self.leave_out.map(|n| n - 1);
                     self.value(field, &path, depth, &mut out);
                 }
-                // Plain fields are always set: reading JSON sets those with a default.
+                // Always set scalar fields, because parsing JSON sets the fields that have a default.
                 Label::Optional if !nested => self.value(field, &path, depth, &mut out),
                 Label::Optional => {
                     if depth < 6 && self.byte() % 3 == 1 {
@@ -113,23 +113,23 @@ fn length_delimited(field: &Field, bytes: &[u8], out: &mut Vec<u8>) {
 }
 
 fn make<M: Described>(entropy: &[u8]) -> Vec<u8> {
-    let mut maker = Maker { entropy: entropy.iter(), leave_out: None, left_out: None };
+    let mut maker = MessageGenerator { entropy: entropy.iter(), leave_out: None, left_out: None };
     maker.message(M::schema(), "", 0)
 }
 
-/// All checks of a message, as most of the time goes into making it.
+/// Runs all checks on one message, because generating it takes most of the time.
 fn check<M: Described + PartialEq + serde::Serialize>(entropy: &[u8]) -> Result<(), TestCaseError> {
     let body = make::<M>(entropy);
     let message = wire::decode::<M>(&body).map_err(|error| TestCaseError::fail(error.to_string()))?;
 
-    // Bytes: what prost writes passes the check and gives the same message.
+    // Protobuf round trip: prost's encoding passes validation and decodes to the same message.
     let again = wire::decode::<M>(&message.encode_to_vec());
     prop_assert_eq!(
         again.map_err(|error| TestCaseError::fail(error.to_string()))?,
         M::decode(&body[..]).unwrap_or_default()
     );
 
-    // JSON: reads as it was written, from text and from a tree.
+    // JSON round trip, from text and from a value.
     let text = json::to_vec(&message);
     let read = json::from_slice::<M>(&text);
     prop_assert_eq!(&read.map_err(|error| TestCaseError::fail(error.to_string()))?, &message);
@@ -139,9 +139,9 @@ fn check<M: Described + PartialEq + serde::Serialize>(entropy: &[u8]) -> Result<
         &message
     );
 
-    // A required field left out somewhere is named.
+    // An omitted required field is named in the error.
     let leave_out = Some(entropy.iter().map(|byte| usize::from(byte % 4)).sum::<usize>() % 24);
-    let mut maker = Maker { entropy: entropy.iter(), leave_out, left_out: None };
+    let mut maker = MessageGenerator { entropy: entropy.iter(), leave_out, left_out: None };
     let body = maker.message(M::schema(), "", 0);
     let outcome = wire::decode::<M>(&body).map_err(|error| error.to_string());
     match maker.left_out {
@@ -151,7 +151,8 @@ fn check<M: Described + PartialEq + serde::Serialize>(entropy: &[u8]) -> Result<
     Ok(())
 }
 
-/// No bytes cause a panic. What passes the check can be decoded, and passes again when written.
+/// Checks that no input panics, and that input which passes validation decodes and passes again after
+/// re-encoding.
 fn survive<M: Described>(bytes: &[u8]) -> Result<(), TestCaseError> {
     drop(json::from_slice::<M>(bytes));
     if wire::check::<M>(bytes).is_ok() {
@@ -206,7 +207,7 @@ properties! {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Any JSON tree. It often has the names of real fields, to get deep into the messages.
+    /// The JSON values often use real field names, to reach deeply nested messages.
     #[test]
     fn any_json_is_read_without_a_panic(tree in tree()) {
         let text = tree.to_string();

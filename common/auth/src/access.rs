@@ -1,22 +1,24 @@
-//! Flags that say whom a daemon serves without authentication. libprocess enforces them: see [`AccessPolicy`].
+//! Flags that select the clients a daemon serves without authentication. libprocess enforces them: see
+//! [`AccessPolicy`].
 
 use clap::{ArgAction, Args};
 use libprocess::access::{AccessPolicy, Denied, Network, Senders};
 use serde::Serialize;
 
-/// The peers and web pages that a daemon trusts.
+/// The networks and web origins that a daemon trusts.
 #[derive(Clone, Debug, Default, Args, Serialize)]
 #[command(rename_all = "snake_case")]
 pub struct AccessFlags {
-    /// Serve these networks without authentication: 10.1.0.0/16,10.2.3.4. Anybody there can run commands on the cluster. By default
-    /// other machines must authenticate: see --keys.
+    /// Serve these networks without authentication, for example 10.1.0.0/16,10.2.3.4. Any host in them can
+    /// run commands on the cluster. By default, remote clients must authenticate (see --keys).
     #[arg(long, value_name = "CIDR,…", value_delimiter = ',', action = ArgAction::Set)]
     pub trusted_networks: Vec<Network>,
-    /// More DNS names under which clients without authentication reach this daemon, such as an alias or a reverse proxy:
-    /// mesos.example.org,proxy.example.org:8443. Web pages from these sites may send requests.
+    /// Additional DNS names at which unauthenticated clients reach this daemon, such as an alias or a reverse
+    /// proxy: mesos.example.org,proxy.example.org:8443. Requests from these web origins are accepted.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', action = ArgAction::Set, value_parser = site)]
     pub allowed_hosts: Vec<String>,
-    /// Answer ?jsonp=, as Apache Mesos does. Any web page can then read the state and the sandboxes through its visitor's browser.
+    /// Enable ?jsonp=, as in Apache Mesos. Any web page can then read cluster state and sandboxes through a
+    /// visitor's browser.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub jsonp: bool,
     /// Replaced by --trusted_networks.
@@ -46,7 +48,8 @@ fn replaced(_: &str) -> Result<String, InvalidValue> {
 }
 
 impl AccessFlags {
-    /// The policy for the daemon's nodes. `names` are the daemon's own DNS names from its other flags.
+    /// Builds the access policy for the daemon's libprocess nodes. `names` are the daemon's own DNS names,
+    /// taken from its other flags.
     pub fn policy(&self, senders: Senders, names: impl IntoIterator<Item = String>) -> AccessPolicy {
         AccessPolicy {
             networks: self.trusted_networks.clone(),
@@ -59,7 +62,8 @@ impl AccessFlags {
         }
     }
 
-    /// Logs who is served without authentication. `is_protected` says that every client must authenticate.
+    /// Logs which clients are served without authentication. `is_protected` is true if every client must
+    /// authenticate.
     pub fn log(&self, is_protected: bool) {
         let networks: Vec<_> = self.trusted_networks.iter().map(Network::to_string).collect();
         match (networks.join(", "), is_protected) {

@@ -1,28 +1,26 @@
-//! Accounts: names with their secrets.
+//! Accounts: principals and their secrets.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, fs};
 
-use api::v1::{Credential, Credentials};
 use libprocess::Time;
+use mesos_api::v1::{Credential, Credentials};
 use subtle::ConstantTimeEq;
 
-use crate::guesses::Guesses;
+use crate::throttle::LoginThrottle;
 
-/// Secrets with so many characters are not guessed.
-const LONG: usize = 32;
+/// Minimum length in bytes at which a secret is considered infeasible to brute-force.
+const STRONG_SECRET_LEN: usize = 32;
 
-/// What only the owner of an account knows. It is never printed.
+/// An account's secret. Redacted in `Debug` output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Its bytes, for a proof.
     pub(crate) fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
@@ -34,91 +32,113 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// One account, with which a program proves who it is.
+/// A principal and the secret it authenticates with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account {
-    /// The name.
+    /// The account name.
     pub principal: String,
-    /// The secret.
+    /// The shared secret, used for HTTP Basic and CRAM-MD5.
     pub secret: Secret,
 }
 
-/// A file with accounts cannot be used.
+/// An error loading a credentials file.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs)] // The texts describe it.
+#[allow(missing_docs)] // The error messages document the variants.
 pub enum InvalidAccounts {
     #[error("could not read the accounts in `{path}`")]
     Unreadable { path: PathBuf, source: std::io::Error },
-    #[error("`{path}` is not a file of accounts: {why}. Expected {expected}")]
-    Malformed { path: PathBuf, why: String, expected: &'static str },
+    #[error("`{path}` is not a valid credentials file: {reason}. Expected {expected}")]
+    Malformed { path: PathBuf, reason: CredentialError, expected: &'static str },
+}
+
+/// Why the content of a credentials file is invalid.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum CredentialError {
+    #[error("an account has no principal")]
+    MissingPrincipal,
+    #[error("the account `{principal}` has no secret")]
+    MissingSecret { principal: String },
+    #[error("it has no account")]
+    Empty,
+    #[error(transparent)]
+    Json(#[from] mesos_api::json::JsonError),
 }
 
 const ONE: &str = r#"{"principal":"NAME","secret":"SECRET"}"#;
 const SEVERAL: &str = r#"{"credentials":[{"principal":"NAME","secret":"SECRET"}]}"#;
 
 impl Account {
-    /// An account.
+    /// Creates an account. Neither value is validated.
     pub fn new(principal: impl Into<String>, secret: impl Into<String>) -> Account {
         Account { principal: principal.into(), secret: Secret(secret.into()) }
     }
 
-    /// The value of the header `Authorization` for HTTP Basic.
+    /// Returns the `Authorization` header value for HTTP Basic authentication (RFC 7617).
     pub fn basic(&self) -> String {
         use base64::Engine as _;
         let text = format!("{}:{}", self.principal, self.secret.0);
         format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(text))
     }
 
-    /// Reads the file of `--credential`.
+    /// Reads the `--credential` file.
     ///
     /// # Errors
-    /// Names the file and what is wrong with it.
+    ///
+    /// `Unreadable` on an I/O error. `Malformed` if the JSON is invalid, or the principal or secret is empty.
     pub fn read(path: &Path) -> Result<Account, InvalidAccounts> {
         let credential: Credential = parse(path, ONE)?;
-        account(credential).map_err(|why| malformed(path, why, ONE))
+        account(credential).map_err(|reason| malformed(path, reason, ONE))
     }
 }
 
-/// The accounts that a daemon knows. Cloning them is cheap.
+/// The accounts that a daemon accepts. Clones are cheap and share one login throttle.
 #[derive(Clone, Debug, Default)]
 pub struct Accounts {
     secrets: Arc<BTreeMap<String, Secret>>,
-    guesses: Arc<Guesses>,
+    throttle: Arc<LoginThrottle>,
 }
 
 impl Accounts {
-    /// Reads the file of `--credentials`.
+    /// Reads the `--credentials` file.
     ///
     /// # Errors
-    /// Names the file and what is wrong with it.
+    ///
+    /// `Unreadable` on an I/O error. `Malformed` if the JSON is invalid, lists no account, or has an empty
+    /// principal or secret.
     pub fn read(path: &Path) -> Result<Accounts, InvalidAccounts> {
         let all: Credentials = parse(path, SEVERAL)?;
         let accounts: Result<Vec<_>, _> = all.credentials.into_iter().map(account).collect();
-        let accounts = accounts.map_err(|why| malformed(path, why, SEVERAL))?;
+        let accounts = accounts.map_err(|reason| malformed(path, reason, SEVERAL))?;
         if accounts.is_empty() {
-            return Err(malformed(path, "it has no account".to_owned(), SEVERAL));
+            return Err(malformed(path, CredentialError::Empty, SEVERAL));
         }
         Ok(accounts.into_iter().collect())
     }
 
-    /// Whether there are none.
+    /// Returns true if no account is configured.
     pub fn is_empty(&self) -> bool {
         self.secrets.is_empty()
     }
 
-    /// The secret of an account.
+    /// Returns the secret of `principal`, or `None` if there is no such account.
     pub fn secret_of(&self, principal: &str) -> Option<&Secret> {
         self.secrets.get(principal)
     }
 
-    /// Whether this is the secret of that account. Takes as long for a wrong secret as for the right one.
-    pub fn know(&self, principal: &str, secret: &str) -> bool {
+    /// Returns true if `secret` is the secret of `principal`. Secrets of equal length are compared in
+    /// constant time.
+    pub fn verify(&self, principal: &str, secret: &str) -> bool {
         let known = self.secrets.get(principal).map_or(&[][..], Secret::as_bytes);
         bool::from(known.ct_eq(secret.as_bytes())) && self.secrets.contains_key(principal)
     }
 
-    /// Checks the proof of a client that it has an account. The error says how long it has to wait, because it has tried too many
-    /// wrong ones. A client without an address is in this program.
+    /// Runs the credential check `check` under the login throttle. `client` is `None` for in-process clients,
+    /// which are not throttled.
+    ///
+    /// # Errors
+    ///
+    /// Returns the time to wait if the client has failed too many attempts.
     pub(crate) fn admit<T>(
         &self,
         client: Option<IpAddr>,
@@ -126,13 +146,15 @@ impl Accounts {
         now: Time,
         check: impl FnOnce() -> Option<T>,
     ) -> Result<Option<T>, Duration> {
-        // Nobody guesses a secret as long as those of `mesos keys`. So who tries cannot keep others on his machine away.
-        let is_long = self.secret_of(principal).is_some_and(|secret| secret.as_bytes().len() >= LONG);
+        // Secrets as long as the ones from `mesos keys` cannot be brute-forced. Exempting them keeps an
+        // attacker from locking out other clients on the same host.
+        let is_long =
+            self.secret_of(principal).is_some_and(|secret| secret.as_bytes().len() >= STRONG_SECRET_LEN);
         let Some(client) = client.filter(|_| !is_long) else { return Ok(check()) };
-        self.guesses.admit(client, principal, now)?;
+        self.throttle.admit(client, principal, now)?;
         let found = check();
         if found.is_none() {
-            self.guesses.count(client, principal, proof, now);
+            self.throttle.count(client, principal, proof, now);
         }
         Ok(found)
     }
@@ -141,27 +163,27 @@ impl Accounts {
 impl FromIterator<Account> for Accounts {
     fn from_iter<T: IntoIterator<Item = Account>>(accounts: T) -> Accounts {
         let secrets = accounts.into_iter().map(|it| (it.principal, it.secret)).collect();
-        Accounts { secrets: Arc::new(secrets), guesses: Arc::default() }
+        Accounts { secrets: Arc::new(secrets), throttle: Arc::default() }
     }
 }
 
-fn account(credential: Credential) -> Result<Account, String> {
+fn account(credential: Credential) -> Result<Account, CredentialError> {
     let secret = credential.secret.unwrap_or_default();
-    match &credential.principal {
-        name if name.is_empty() => Err("an account has no principal".to_owned()),
-        _ if secret.is_empty() => Err(format!("the account `{}` has no secret", credential.principal)),
+    match credential.principal.as_str() {
+        "" => Err(CredentialError::MissingPrincipal),
+        _ if secret.is_empty() => Err(CredentialError::MissingSecret { principal: credential.principal }),
         _ => Ok(Account::new(credential.principal, secret)),
     }
 }
 
-fn malformed(path: &Path, why: String, expected: &'static str) -> InvalidAccounts {
-    InvalidAccounts::Malformed { path: path.to_owned(), why, expected }
+fn malformed(path: &Path, reason: CredentialError, expected: &'static str) -> InvalidAccounts {
+    InvalidAccounts::Malformed { path: path.to_owned(), reason, expected }
 }
 
-fn parse<M: api::schema::Described>(path: &Path, expected: &'static str) -> Result<M, InvalidAccounts> {
+fn parse<M: mesos_api::schema::Described>(path: &Path, expected: &'static str) -> Result<M, InvalidAccounts> {
     let text =
         fs::read(path).map_err(|source| InvalidAccounts::Unreadable { path: path.to_owned(), source })?;
-    api::json::from_slice(&text).map_err(|error| malformed(path, error.to_string(), expected))
+    mesos_api::json::from_slice(&text).map_err(|error| malformed(path, error.into(), expected))
 }
 
 #[cfg(test)]
@@ -177,20 +199,20 @@ mod tests {
             path
         };
         let accounts = Accounts::read(&file(r#"{"credentials":[{"principal":"a","secret":"s3"}]}"#)).unwrap();
-        assert!(accounts.know("a", "s3"));
+        assert!(accounts.verify("a", "s3"));
         for (principal, secret) in [("a", "s"), ("a", ""), ("b", "s3"), ("b", "")] {
-            assert!(!accounts.know(principal, secret), "{principal} {secret}");
+            assert!(!accounts.verify(principal, secret), "{principal} {secret}");
         }
         assert!(!format!("{accounts:?}").contains("s3"));
         let one = Account::read(&file(r#"{"principal":"a","secret":"s"}"#)).unwrap();
         assert_eq!(one, Account::new("a", "s"));
-        for (text, why) in [
+        for (text, reason) in [
             ("{}", "it has no account"),
             ("a s", "expected"),
             (r#"{"credentials":[{"principal":"a"}]}"#, "the account `a` has no secret"),
         ] {
             let error = Accounts::read(&file(text)).unwrap_err().to_string();
-            assert!(error.contains(why) && error.contains("Expected {"), "{error}");
+            assert!(error.contains(reason) && error.contains("Expected {"), "{error}");
         }
     }
 }

@@ -1,70 +1,71 @@
-//! CRAM-MD5, with which agents and drivers prove who they are: in messages, as in Mesos.
+//! CRAM-MD5 authentication (RFC 2195) of agents and scheduler drivers, over libprocess messages as in Apache
+//! Mesos.
 //!
 //! ```text
-//! client    AuthenticateMessage                     -> master
-//! client <- AuthenticationMechanismsMessage            a session of the master
-//! client    AuthenticationStartMessage              ->
-//! client <- AuthenticationStepMessage (a challenge)
-//! client    AuthenticationStepMessage (the answer)  ->
+//! client    AuthenticateMessage                       -> master
+//! client <- AuthenticationMechanismsMessage              session process on the master
+//! client    AuthenticationStartMessage                ->
+//! client <- AuthenticationStepMessage (challenge)
+//! client    AuthenticationStepMessage (response)      ->
 //! client <- AuthenticationCompletedMessage, or AuthenticationFailedMessage
 //! ```
 //!
-//! The answer is made of the challenge and the secret, so the secret itself is never sent.
+//! The response is an HMAC of the challenge keyed with the secret, so the secret is never sent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::internal::{
+use hmac::{Hmac, KeyInit, Mac};
+use libprocess::{Context, Future, Id, Process, Promise, Upid, quoted};
+use md5::Md5;
+use mesos_api::internal::{
     AuthenticateMessage, AuthenticationCompletedMessage, AuthenticationErrorMessage,
     AuthenticationFailedMessage, AuthenticationMechanismsMessage, AuthenticationStartMessage,
     AuthenticationStepMessage,
 };
-use hmac::{Hmac, KeyInit, Mac};
-use libprocess::{Context, Future, Id, Process, Promise, Upid, quoted};
-use md5::Md5;
 
 use crate::accounts::Secret;
 use crate::{Account, Accounts};
 
 const NAME: &str = "CRAM-MD5";
 
-/// The error of a master without accounts, which is also that of Apache Mesos.
+/// The error sent by a master that has no credentials. The text matches Apache Mesos.
 pub const NO_AUTHENTICATOR: &str = "No authenticator loaded";
 
-/// How long a session may take.
-const SESSION: Duration = Duration::from_secs(15);
+/// Timeout of an authentication session on the master.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a client waits before it tries again.
-const ATTEMPT: Duration = Duration::from_secs(5);
+/// Timeout of one attempt on the client.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a client is not authenticated.
+/// Why authentication failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
-    /// The master does not know the account, or its secret is another.
-    #[error("the master does not know this account, or its secret is another")]
+pub enum AuthenticationError {
+    /// The principal is unknown or the secret is wrong.
+    #[error("the master does not know this account, or the secret is wrong")]
     Wrong,
-    /// The master has no accounts, so it authenticates nobody.
-    #[error("the master authenticates nobody")]
+    /// The master has no credentials configured.
+    #[error("the master has no credentials configured")]
     NoAccounts,
-    /// Something else went wrong. It may work the next time.
+    /// Any other failure. A retry may succeed.
     #[error("{0}")]
     Failed(String),
 }
 
 fn mac(secret: &Secret, challenge: &[u8]) -> Hmac<Md5> {
-    // An HMAC takes keys of any length.
+    // HMAC accepts keys of any length.
     let mac = Hmac::<Md5>::new_from_slice(secret.as_bytes());
     mac.unwrap_or_else(|_| unreachable!("a key of any length is valid")).chain_update(challenge)
 }
 
-/// The answer to a challenge.
+/// Computes the response to a challenge: the principal, a space, and the hex digest.
 pub(crate) fn answer(account: &Account, challenge: &[u8]) -> Vec<u8> {
     let digest = mac(&account.secret, challenge).finalize().into_bytes();
     let digest: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("{} {digest}", account.principal).into_bytes()
 }
 
-/// The principal that gave this answer, if it is right.
+/// Verifies a response and returns its principal.
 pub(crate) fn check(accounts: &Accounts, challenge: &[u8], answer: &[u8]) -> Option<String> {
     let (principal, digest) = std::str::from_utf8(answer).ok()?.rsplit_once(' ')?;
     if !digest.bytes().all(|digit| digit.is_ascii_hexdigit()) {
@@ -76,44 +77,46 @@ pub(crate) fn check(accounts: &Accounts, challenge: &[u8], answer: &[u8]) -> Opt
     expected.verify_slice(&digest?).ok().map(|()| principal.to_owned())
 }
 
-/// The master's side of one attempt.
+/// The server side of one authentication attempt.
 struct Session {
     accounts: Accounts,
-    /// The process that answers for the client.
+    /// The authenticatee process, which responds on the client's behalf.
     client: Upid,
     challenge: Option<Vec<u8>>,
-    outcome: Option<Promise<Result<String, Refused>>>,
+    outcome: Option<Promise<Result<String, AuthenticationError>>>,
 }
 
-/// The attempts that a master serves at a time: one for each client, and a limited number in all.
+/// A master's concurrent authentication sessions: at most one per client, and bounded in total.
 #[derive(Debug)]
 pub struct Sessions {
     most: usize,
-    /// The client of each attempt, and the process that serves it. The oldest is first.
+    /// The client and session process of each attempt, oldest first.
     open: BTreeMap<u64, (Upid, Upid)>,
     latest: BTreeMap<Upid, u64>,
     n: u64,
 }
 
 impl Sessions {
-    /// Serves at most so many attempts at a time.
+    /// Creates a table that holds at most `most` concurrent sessions.
     pub fn new(most: usize) -> Sessions {
         Sessions { most, open: BTreeMap::new(), latest: BTreeMap::new(), n: 0 }
     }
 
-    /// Lets `client` prove who it is; `from` answers for it. The future has its principal. [`ended`](Self::ended) wants the number
-    /// as soon as the future is settled.
+    /// Starts authenticating `client`, whose authenticatee process is `from`. Returns an attempt number and a
+    /// future that resolves to the principal. Pass the number to [`remove_attempt`](Self::remove_attempt) as soon as the future
+    /// completes.
     pub fn serve<P: Process>(
         &mut self,
         accounts: Accounts,
         client: &Upid,
         from: &Upid,
         ctx: &mut Context<P>,
-    ) -> (u64, Future<Result<String, Refused>>) {
-        // An honest attempt takes milliseconds. So the oldest one belongs to a client that does not go on.
+    ) -> (u64, Future<Result<String, AuthenticationError>>) {
+        // A legitimate attempt takes milliseconds, so the oldest session belongs to a stalled client and can
+        // be evicted.
         let oldest = self.open.keys().next().filter(|_| self.open.len() >= self.most);
         if let Some(attempt) = self.latest.get(client).or(oldest).copied()
-            && let Some(session) = self.ended(attempt)
+            && let Some(session) = self.remove_attempt(attempt)
         {
             ctx.terminate(&session);
         }
@@ -126,12 +129,12 @@ impl Sessions {
                 self.latest.insert(client.clone(), self.n);
                 (self.n, outcome)
             }
-            Err(error) => (self.n, Future::ready(Err(Refused::Failed(error.to_string())))),
+            Err(error) => (self.n, Future::ready(Err(AuthenticationError::Failed(error.to_string())))),
         }
     }
 
-    /// Forgets an attempt. Returns its process, if it was known.
-    pub fn ended(&mut self, attempt: u64) -> Option<Upid> {
+    /// Removes an attempt and returns its session process, if the attempt was still open.
+    pub fn remove_attempt(&mut self, attempt: u64) -> Option<Upid> {
         let (client, session) = self.open.remove(&attempt)?;
         self.latest.remove(&client);
         Some(session)
@@ -144,11 +147,11 @@ impl Process for Session {
         ctx.install(Self::step);
         ctx.link(&self.client);
         ctx.send(&self.client, AuthenticationMechanismsMessage { mechanisms: vec![NAME.to_owned()] });
-        ctx.timeout(SESSION, |this, ctx| this.fail("it took too long", ctx));
+        ctx.timeout(SESSION_TIMEOUT, |this, ctx| this.fail("authentication timed out", ctx));
     }
 
     fn exited(&mut self, _: &Upid, ctx: &mut Context<Self>) {
-        self.end(Err(Refused::Failed("the client has gone".to_owned())), ctx);
+        self.finish(Err(AuthenticationError::Failed("the client disconnected".to_owned())), ctx);
     }
 }
 
@@ -174,7 +177,8 @@ impl Session {
         };
         let text = String::from_utf8_lossy(&message.data);
         let named = text.rsplit_once(' ').map_or("", |(principal, _)| principal);
-        // Over Apache's wire the address is only claimed. Nobody may use up the guesses of another machine.
+        // Under Apache's protocol the sender address is unverified. Throttle by the peer IP, so that a client
+        // cannot use up another host's attempts.
         let client = self.client.claimed_from().unwrap_or_else(|| self.client.address().ip());
         let proof = (named, &*message.data);
         let checked = self
@@ -183,23 +187,23 @@ impl Session {
         match checked {
             Err(_) => self.fail("too many wrong secrets; try again later", ctx),
             Ok(Some(principal)) => {
-                // The master first: the client registers as soon as it hears this.
-                self.end(Ok(principal), ctx);
+                // Notify the master first: the client registers as soon as it receives the message.
+                self.finish(Ok(principal), ctx);
                 ctx.send(&self.client, AuthenticationCompletedMessage {});
             }
             Ok(None) => {
                 ctx.send(&self.client, AuthenticationFailedMessage {});
-                self.end(Err(Refused::Wrong), ctx);
+                self.finish(Err(AuthenticationError::Wrong), ctx);
             }
         }
     }
 
     fn fail(&mut self, why: &str, ctx: &mut Context<Self>) {
         ctx.send(&self.client, AuthenticationErrorMessage { error: Some(why.to_owned()) });
-        self.end(Err(Refused::Failed(why.to_owned())), ctx);
+        self.finish(Err(AuthenticationError::Failed(why.to_owned())), ctx);
     }
 
-    fn end(&mut self, outcome: Result<String, Refused>, ctx: &mut Context<Self>) {
+    fn finish(&mut self, outcome: Result<String, AuthenticationError>, ctx: &mut Context<Self>) {
         if let Some(promise) = self.outcome.take() {
             promise.set(outcome);
         }
@@ -207,30 +211,32 @@ impl Session {
     }
 }
 
-/// The client's side of one attempt.
+/// The client side of one authentication attempt.
 struct Client {
     account: Account,
     master: Upid,
-    /// The process that has the account.
+    /// The process being authenticated.
     process: Upid,
-    /// The master's process for this attempt. An answer to anybody else could be used to pose as the client.
+    /// The master's session process. A response sent to any other process could be used to impersonate the
+    /// client.
     session: Option<Upid>,
-    outcome: Option<Promise<Result<(), Refused>>>,
+    outcome: Option<Promise<Result<(), AuthenticationError>>>,
 }
 
-/// Proves to a master that `process` has this account.
+/// Authenticates `process` to `master` with `account`. The future fails with `Failed` if the exchange takes
+/// longer than 5 seconds.
 pub fn authenticate<P: Process>(
     account: Account,
     master: &Upid,
     process: &Upid,
     ctx: &mut Context<P>,
-) -> Future<Result<(), Refused>> {
+) -> Future<Result<(), AuthenticationError>> {
     let (promise, outcome) = Promise::new();
     let (master, process) = (master.clone(), process.clone());
     let client = Client { account, master, process, session: None, outcome: Some(promise) };
     match ctx.spawn(Id::prefix("crammd5-authenticatee"), client) {
         Ok(_) => outcome,
-        Err(error) => Future::ready(Err(Refused::Failed(error.to_string()))),
+        Err(error) => Future::ready(Err(AuthenticationError::Failed(error.to_string()))),
     }
 }
 
@@ -243,19 +249,19 @@ impl Process for Client {
         ctx.install(Self::error);
         ctx.link(&self.master);
         ctx.send(&self.master, AuthenticateMessage { pid: self.process.to_string() });
-        ctx.timeout(ATTEMPT, |this, ctx| {
-            this.end(Err(Refused::Failed("the master does not answer".to_owned())), ctx);
+        ctx.timeout(ATTEMPT_TIMEOUT, |this, ctx| {
+            this.finish(Err(AuthenticationError::Failed("the master does not answer".to_owned())), ctx);
         });
     }
 
     fn exited(&mut self, _: &Upid, ctx: &mut Context<Self>) {
-        self.end(Err(Refused::Failed("the master has gone".to_owned())), ctx);
+        self.finish(Err(AuthenticationError::Failed("the master disconnected".to_owned())), ctx);
     }
 }
 
 impl Client {
     fn mechanisms(&mut self, from: &Upid, message: AuthenticationMechanismsMessage, ctx: &mut Context<Self>) {
-        if self.session.is_some() || !self.is_beside_master(from, ctx) {
+        if self.session.is_some() || !self.is_on_master_node(from, ctx) {
             return;
         }
         self.session = Some(from.clone());
@@ -264,7 +270,10 @@ impl Client {
             return ctx.send(from, AuthenticationStartMessage { mechanism, data: Some(Vec::new()) });
         }
         let offered = message.mechanisms.join(", ");
-        self.end(Err(Refused::Failed(format!("the master takes only {}", quoted(&offered)))), ctx);
+        self.finish(
+            Err(AuthenticationError::Failed(format!("the master supports only {}", quoted(&offered)))),
+            ctx,
+        );
     }
 
     fn step(&mut self, from: &Upid, message: AuthenticationStepMessage, ctx: &mut Context<Self>) {
@@ -274,39 +283,44 @@ impl Client {
     }
 
     fn completed(&mut self, from: &Upid, _: AuthenticationCompletedMessage, ctx: &mut Context<Self>) {
-        self.told(from, Ok(()), ctx);
+        self.finish_if_expected(from, Ok(()), ctx);
     }
 
     fn failed(&mut self, from: &Upid, _: AuthenticationFailedMessage, ctx: &mut Context<Self>) {
-        self.told(from, Err(Refused::Wrong), ctx);
+        self.finish_if_expected(from, Err(AuthenticationError::Wrong), ctx);
     }
 
     fn error(&mut self, from: &Upid, message: AuthenticationErrorMessage, ctx: &mut Context<Self>) {
         let refused = match message.error() {
-            NO_AUTHENTICATOR => Refused::NoAccounts,
-            why => Refused::Failed(format!("the master says: {}", quoted(why))),
+            NO_AUTHENTICATOR => AuthenticationError::NoAccounts,
+            why => AuthenticationError::Failed(format!("the master says: {}", quoted(why))),
         };
-        self.told(from, Err(refused), ctx);
+        self.finish_if_expected(from, Err(refused), ctx);
     }
 
-    /// The master itself, or its session, tells how it ended.
-    fn told(&mut self, from: &Upid, outcome: Result<(), Refused>, ctx: &mut Context<Self>) {
+    /// Accepts the outcome only from the session process, or from the master if no session has started.
+    fn finish_if_expected(
+        &mut self,
+        from: &Upid,
+        outcome: Result<(), AuthenticationError>,
+        ctx: &mut Context<Self>,
+    ) {
         let is_expected = match &self.session {
             Some(session) => session == from,
-            None => from.id() == self.master.id() && self.is_beside_master(from, ctx),
+            None => from.id() == self.master.id() && self.is_on_master_node(from, ctx),
         };
         if is_expected {
-            self.end(outcome, ctx);
+            self.finish(outcome, ctx);
         }
     }
 
-    /// Whether a process is on the master's node. The master may answer from another address than it was asked at, and one of
-    /// Apache Mesos only claims its address.
-    fn is_beside_master(&self, from: &Upid, ctx: &Context<Self>) -> bool {
-        ctx.is_same_process(&from.beside(self.master.id()), &self.master)
+    /// Returns true if `from` is on the master's node. The master may reply from a different address than it
+    /// was contacted at, and an Apache Mesos master's address is unverified.
+    fn is_on_master_node(&self, from: &Upid, ctx: &Context<Self>) -> bool {
+        ctx.is_same_process(&from.sibling(self.master.id()), &self.master)
     }
 
-    fn end(&mut self, outcome: Result<(), Refused>, ctx: &mut Context<Self>) {
+    fn finish(&mut self, outcome: Result<(), AuthenticationError>, ctx: &mut Context<Self>) {
         if let Some(promise) = self.outcome.take() {
             promise.set(outcome);
         }
@@ -316,11 +330,12 @@ impl Client {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use libprocess::Node;
 
+    use super::*;
+
     #[test]
-    fn the_answer_is_that_of_rfc_2195() {
+    fn response_matches_rfc_2195_example() {
         let account = Account::new("tim", "tanstaaftanstaaf");
         let challenge = b"<1896.697170952@postoffice.reston.mci.net>";
         let expected = b"tim b913a602c7eda7a495b4e6e7334d3890";
@@ -333,8 +348,8 @@ mod tests {
         assert_eq!(check(&accounts, b"<another>", expected), None);
     }
 
-    /// Lets clients prove who they are.
-    struct Master(Vec<Result<String, Refused>>, Sessions);
+    /// Authenticates clients and records the outcomes.
+    struct Master(Vec<Result<String, AuthenticationError>>, Sessions);
 
     impl Process for Master {
         fn initialize(&mut self, ctx: &mut Context<Self>) {
@@ -344,7 +359,7 @@ mod tests {
                     let client = Upid::parse_ip(&message.pid).unwrap();
                     let (attempt, outcome) = this.1.serve(accounts, &client, from, ctx);
                     ctx.then(outcome, move |this, outcome, _| {
-                        this.1.ended(attempt);
+                        this.1.remove_attempt(attempt);
                         this.0.extend(outcome);
                     });
                 },
@@ -356,12 +371,12 @@ mod tests {
     impl Process for Agent {}
 
     #[test]
-    fn clients_with_the_right_secret_are_let_in() {
+    fn clients_with_the_right_secret_are_authenticated() {
         let limit = Duration::from_secs(20);
         let node = Node::local().unwrap();
         let master = node.spawn("master", Master(Vec::new(), Sessions::new(3))).unwrap();
         let agent = node.spawn("agent", Agent).unwrap();
-        // Clients that begin and do not go on take the place of each other, not that of the next one.
+        // Stalled clients evict each other, and do not block the next client.
         let to = master.upid().clone();
         agent.call(move |_, ctx| {
             for n in 0..100 {
@@ -369,7 +384,7 @@ mod tests {
                 ctx.send(&to, AuthenticateMessage { pid });
             }
         });
-        for (secret, expected) in [("secret", Ok(())), ("other", Err(Refused::Wrong))] {
+        for (secret, expected) in [("secret", Ok(())), ("other", Err(AuthenticationError::Wrong))] {
             let to = master.upid().clone();
             let process = agent.upid().clone();
             let account = Account::new("a", secret);
@@ -377,7 +392,7 @@ mod tests {
             assert_eq!(tried.wait(limit).unwrap(), expected);
         }
         let seen = master.dispatch(|master, _| (master.0.clone(), master.1.open.len())).wait(limit).unwrap();
-        assert_eq!(seen.0, [Ok("a".to_owned()), Err(Refused::Wrong)]);
+        assert_eq!(seen.0, [Ok("a".to_owned()), Err(AuthenticationError::Wrong)]);
         assert!(seen.1 <= 3, "{} attempts are open", seen.1);
     }
 }

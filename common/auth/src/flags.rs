@@ -1,33 +1,32 @@
-//! Flags of masters and agents for HTTP clients.
+//! HTTP authentication and authorization flags shared by masters and agents.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::parts::Parts;
 use clap::{ArgAction, Args, ValueEnum};
 use libprocess::http::Realm;
 use libprocess::quoted;
+use mesos_api::parts::Extensions;
 use serde::Serialize;
 
 use crate::access::AccessFlags;
-use crate::extend;
 use crate::limits::Limits;
 use crate::token::Key;
-use crate::{Accounts, Acls, Gate, gate};
+use crate::{Accounts, Acls, AuthPolicy, extend, gate};
 
-/// How HTTP clients prove who they are.
+/// An HTTP authentication scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Authenticator {
-    /// With the secret of their account, by HTTP Basic.
+    /// HTTP Basic, with the account's secret.
     Basic,
-    /// With a token that ends.
+    /// A JSON Web Token with an expiry time.
     Jwt,
 }
 
 impl Authenticator {
-    /// The first word of the header `Authorization`.
+    /// Returns the scheme name used in the `Authorization` header.
     pub(crate) fn scheme(self) -> &'static str {
         match self {
             Authenticator::Basic => "Basic",
@@ -36,91 +35,97 @@ impl Authenticator {
     }
 }
 
-/// Who has to prove who it is, and who may do what.
+/// HTTP authentication and authorization settings.
 #[derive(Clone, Debug, Default, Args, Serialize)]
 #[command(rename_all = "snake_case")]
 pub struct HttpFlags {
-    /// Who may do what: JSON, or the path of a file with it (docs/security.md). Without it, everybody may do everything.
+    /// ACLs, as JSON or the path of a JSON file (see docs/security.md). By default, all requests are
+    /// authorized.
     #[arg(long, value_name = "JSON|FILE")]
     pub acls: Option<String>,
-    /// Endpoints that nobody may use: {"disabled_endpoints":{"paths":["/state"]}}.
+    /// Endpoints to disable, for example {"disabled_endpoints":{"paths":["/state"]}}.
     #[arg(long, value_name = "JSON")]
     pub firewall_rules: Option<String>,
-    /// Reading over HTTP needs an account.
+    /// Require authentication for read-only HTTP endpoints.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub authenticate_http_readonly: bool,
-    /// The operator API, and changes over HTTP, need an account.
+    /// Require authentication for the operator API and read-write HTTP endpoints.
     #[arg(long, alias = "authenticate_http", default_value_t = false, action = ArgAction::Set)]
     pub authenticate_http_readwrite: bool,
-    /// How HTTP clients prove who they are: by default in every way for which there is a file.
+    /// HTTP authentication schemes to accept. Defaults to every scheme whose credentials or key file is set.
     #[arg(long, value_name = "LIST", value_delimiter = ',', action = ArgAction::Set)]
     pub http_authenticators: Vec<Authenticator>,
-    /// The key of tokens: a file with at least 16 random bytes. `mesos accounts token` makes tokens for people.
+    /// File with the key that signs tokens (at least 16 random bytes). Issue user tokens with `mesos accounts
+    /// token`.
     #[arg(long, alias = "executor_secret_key", value_name = "FILE")]
     pub jwt_secret_key: Option<PathBuf>,
-    /// Who is served without authentication.
+    /// Clients that are served without authentication.
     #[command(flatten)]
     #[serde(flatten)]
     pub access: AccessFlags,
-    /// More ways to know clients, of the program around the daemon.
+    /// Custom authenticators installed by the embedding program.
     #[arg(skip)]
     #[serde(skip)]
-    pub own_authenticators: Parts<dyn extend::Authenticator>,
-    /// Who decides before the lists.
+    pub own_authenticators: Extensions<dyn extend::Authenticator>,
+    /// Custom authorizers, consulted before the ACLs.
     #[arg(skip)]
     #[serde(skip)]
-    pub own_authorizers: Parts<dyn extend::Authorizer>,
+    pub own_authorizers: Extensions<dyn extend::Authorizer>,
 }
 
-/// A flag that cannot be.
+/// An invalid or missing flag value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidFlag {
-    /// Its name.
+    /// The flag name, without leading dashes.
     pub flag: &'static str,
-    /// What was given. Empty if it is missing.
+    /// The value given. Empty if the flag is missing.
     pub value: String,
-    /// What is wrong with it.
-    pub why: String,
+    /// Why the value is invalid.
+    pub reason: String,
 }
 
-/// What masters and agents have of their own.
+/// The authentication settings that differ between masters and agents.
 #[derive(Debug)]
-pub struct Daemon<'a> {
-    /// What the names of its realms begin with: `mesos-master`.
+pub struct DaemonAuthConfig<'a> {
+    /// Prefix of the daemon's realm names, such as `mesos-master`.
     pub realms: &'static str,
-    /// The process that answers paths without one.
+    /// The process that serves paths without a process ID.
     pub delegate: &'a str,
-    /// The flag for the file of accounts.
+    /// The name of the flag for the credentials file.
     pub credentials: &'static str,
-    /// Its value.
+    /// The path of the credentials file.
     pub accounts: Option<&'a Path>,
-    /// Whether others than HTTP clients need accounts.
+    /// Whether non-HTTP clients must authenticate, which makes the credentials file mandatory.
     pub needs_accounts: bool,
-    /// More realms that need an account. Without an authenticator they have those of `--http_authenticators`.
+    /// Additional realms that require authentication. An empty list of schemes falls back to
+    /// `--http_authenticators`.
     pub closed: Vec<(Realm, Vec<Authenticator>)>,
 }
 
 impl HttpFlags {
-    /// Whether both reads and changes need an account.
+    /// Returns true if both read-only and read-write endpoints require authentication.
     pub fn authenticates_operators(&self) -> bool {
         self.authenticate_http_readonly && self.authenticate_http_readwrite
     }
 
-    /// Reads the files.
+    /// Loads the credentials, key and ACLs, and builds the daemon's policy.
     ///
     /// # Errors
-    /// Names the flag and what is wrong with it.
-    pub fn read(&self, daemon: Daemon<'_>) -> Result<Gate, InvalidFlag> {
-        let missing = |flag, why: &str| Err(InvalidFlag { flag, value: String::new(), why: why.to_owned() });
+    ///
+    /// Fails if a file or value is invalid, or if an enabled scheme lacks its credentials or key.
+    pub fn read(&self, daemon: DaemonAuthConfig<'_>) -> Result<AuthPolicy, InvalidFlag> {
+        let missing =
+            |flag, reason: &str| Err(InvalidFlag { flag, value: String::new(), reason: reason.to_owned() });
         let accounts =
             daemon.accounts.map(|path| file(daemon.credentials, path, Accounts::read)).transpose()?;
         let key =
             self.jwt_secret_key.as_deref().map(|path| file("jwt_secret_key", path, Key::read)).transpose()?;
-        let there_are = [(Authenticator::Basic, accounts.is_some()), (Authenticator::Jwt, key.is_some())];
-        let there_are: Vec<_> = there_are.into_iter().filter_map(|(way, is)| is.then_some(way)).collect();
-        let ways = |own: Vec<Authenticator>| {
+        let available = [(Authenticator::Basic, accounts.is_some()), (Authenticator::Jwt, key.is_some())];
+        let available: Vec<_> =
+            available.into_iter().filter_map(|(authenticator, is)| is.then_some(authenticator)).collect();
+        let schemes = |own: Vec<Authenticator>| {
             let named = if own.is_empty() { self.http_authenticators.clone() } else { own };
-            if named.is_empty() { there_are.clone() } else { named }
+            if named.is_empty() { available.clone() } else { named }
         };
         let own = [
             (self.authenticate_http_readonly, Realm::ReadOnly),
@@ -128,28 +133,29 @@ impl HttpFlags {
         ];
         let own = own.into_iter().filter_map(|(is, realm)| is.then_some((realm, Vec::new())));
         let closed: std::collections::BTreeMap<_, _> =
-            own.chain(daemon.closed).map(|(realm, own)| (realm, ways(own))).collect();
-        let wants = |way| closed.values().any(|ways| ways.contains(&way));
+            own.chain(daemon.closed).map(|(realm, own)| (realm, schemes(own))).collect();
+        let wants = |authenticator| closed.values().any(|schemes| schemes.contains(&authenticator));
         let nothing = closed.values().any(Vec::is_empty) && self.own_authenticators.is_empty();
         if accounts.is_none() && (daemon.needs_accounts || nothing || wants(Authenticator::Basic)) {
             return missing(daemon.credentials, "the flags `--authenticate_…` need a file with accounts");
         }
         if key.is_none() && wants(Authenticator::Jwt) {
-            return missing("jwt_secret_key", "tokens need a file with a key");
+            return missing("jwt_secret_key", "token authentication requires a key file");
         }
-        let acls =
-            text("acls", self.acls.as_deref(), |acls| Acls::read(acls).map_err(|why| why.to_string()))?;
+        let acls = text("acls", self.acls.as_deref(), Acls::read)?;
         let acls = match &self.own_authorizers {
             own if own.is_empty() => acls,
-            own => Some(acls.unwrap_or(Acls::OPEN).after(own.clone())),
+            own => Some(acls.unwrap_or(Acls::OPEN).with_authorizers(own.clone())),
         };
         if acls.is_some() && closed.is_empty() {
-            tracing::warn!("the --acls go by names that nobody has to prove: set the flags --authenticate_…");
+            tracing::warn!(
+                "--acls is set but principals are not authenticated: set the --authenticate_… flags"
+            );
         }
         let disabled = text("firewall_rules", self.firewall_rules.as_deref(), |rules| {
             gate::disabled(rules, daemon.delegate)
         })?;
-        Ok(Gate {
+        Ok(AuthPolicy {
             realms: daemon.realms,
             closed,
             own: self.own_authenticators.clone(),
@@ -164,21 +170,26 @@ impl HttpFlags {
     }
 }
 
-/// Reads the value of `--rate_limits`.
+/// Parses the value of `--rate_limits`.
 ///
 /// # Errors
-/// Says what is wrong with it.
+///
+/// Fails if `Limits::parse` rejects the value.
 pub fn limits(value: Option<&str>) -> Result<Option<Arc<Limits>>, InvalidFlag> {
     Ok(text("rate_limits", value, Limits::parse)?.map(Arc::new))
 }
 
-fn text<T>(
+fn text<T, E: Error>(
     flag: &'static str,
     value: Option<&str>,
-    read: impl FnOnce(&str) -> Result<T, String>,
+    read: impl FnOnce(&str) -> Result<T, E>,
 ) -> Result<Option<T>, InvalidFlag> {
     let Some(value) = value else { return Ok(None) };
-    read(value).map(Some).map_err(|why| InvalidFlag { flag, value: quoted(value).to_string(), why })
+    read(value).map(Some).map_err(|reason| InvalidFlag {
+        flag,
+        value: quoted(value).to_string(),
+        reason: reason.to_string(),
+    })
 }
 
 fn file<T, E: Error>(
@@ -188,6 +199,6 @@ fn file<T, E: Error>(
 ) -> Result<T, InvalidFlag> {
     read(path).map_err(|error| {
         let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-        InvalidFlag { flag, value: path.display().to_string(), why: format!("{error}{cause}") }
+        InvalidFlag { flag, value: path.display().to_string(), reason: format!("{error}{cause}") }
     })
 }

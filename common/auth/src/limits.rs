@@ -1,42 +1,62 @@
-//! How many requests and messages each principal may send, in the format of Mesos's `--rate_limits`.
+//! Per-principal rate limits for requests and messages, in the format of Apache Mesos's `--rate_limits`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::v1::RateLimits;
 use libprocess::{Time, quoted};
+use mesos_api::v1::RateLimits;
 use parking_lot::Mutex;
 
-/// How many messages of drivers wait for their turn, if the limit has no `capacity`.
+/// Maximum number of queued driver messages if the limit sets no `capacity`.
 const WAITING_MAX: u64 = 10_000;
 
-/// The limits of all principals.
+/// The rate limits of all principals.
 #[derive(Debug)]
 pub struct Limits {
-    /// `None`: any number.
+    /// `None` means unlimited.
     named: BTreeMap<String, Option<Limit>>,
-    /// All others together.
+    /// The limit shared by all unlisted principals.
     others: Option<Limit>,
 }
 
-/// Requests come at equal intervals on average; some may come at once.
+/// Why the value of `--rate_limits` is invalid. A `principal` of `None` stands for the default limit.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum RateLimitsError {
+    #[error(
+        r#"{error}; expected {{"limits":[{{"principal":"NAME","qps":100}}],"aggregate_default_qps":50}}"#
+    )]
+    Json { error: mesos_api::json::JsonError },
+    #[error("{}: `{qps}` is not a valid number of requests per second", limit_name(.principal.as_deref()))]
+    InvalidRate { principal: Option<String>, qps: f64 },
+    #[error("{} is specified twice", limit_name(Some(.principal.as_str())))]
+    Duplicate { principal: String },
+}
+
+fn limit_name(principal: Option<&str>) -> String {
+    principal.map_or_else(|| "the default".to_owned(), |name| format!("the limit of `{}`", quoted(name)))
+}
+
+/// A rate limiter that enforces an average interval between requests and allows bursts (the generic cell rate
+/// algorithm).
 #[derive(Debug)]
 struct Limit {
     interval: Duration,
     capacity: Option<u64>,
-    /// How far the requests may be ahead of the intervals.
+    /// Burst tolerance: how far requests may run ahead of the average rate.
     ahead: Duration,
-    /// When the next one would come if all kept to the intervals.
+    /// When the next request is due at the average rate.
     next: Mutex<Time>,
 }
 
 impl Limit {
-    /// `capacity` is how many requests may come at once; by default those of a second.
-    fn new(of: &str, qps: f64, capacity: Option<u64>) -> Result<Limit, String> {
+    /// `capacity` is the burst size. It defaults to one second's worth of requests.
+    fn new(principal: Option<&str>, qps: f64, capacity: Option<u64>) -> Result<Limit, RateLimitsError> {
         let interval = Duration::try_from_secs_f64(1.0 / qps).ok().filter(|it| !it.is_zero());
-        let interval = interval.ok_or_else(|| format!("{of}: `{qps}` requests a second are no limit"))?;
-        let at_once = capacity.unwrap_or(qps as u64).clamp(1, u64::from(u32::MAX)) as u32;
-        let ahead = interval.saturating_mul(at_once - 1);
+        let interval = interval
+            .ok_or_else(|| RateLimitsError::InvalidRate { principal: principal.map(str::to_owned), qps })?;
+        let burst = capacity.unwrap_or(qps as u64).clamp(1, u64::from(u32::MAX)) as u32;
+        let ahead = interval.saturating_mul(burst - 1);
         Ok(Limit { interval, capacity, ahead, next: Mutex::default() })
     }
 
@@ -51,40 +71,39 @@ impl Limit {
     }
 }
 
-/// The limit for the messages of a driver.
+/// The rate limit for a scheduler driver's messages.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Pace {
-    /// Whose limit it is. `None`: that of all who have none of their own.
+pub struct DriverRateLimit {
+    /// The principal that the limit belongs to. `None` for the shared default limit.
     pub principal: Option<String>,
-    /// The time between two messages.
+    /// The minimum interval between messages.
     pub interval: Duration,
-    /// How many messages may wait for their turn.
+    /// Maximum number of queued messages.
     pub capacity: u64,
 }
 
 impl Limits {
-    /// Reads the value of `--rate_limits`.
+    /// Parses the value of `--rate_limits`.
     ///
     /// # Errors
-    /// Says what is wrong with it.
-    pub fn parse(json: &str) -> Result<Limits, String> {
-        let limits: RateLimits = api::json::from_slice(json.as_bytes()).map_err(|error| {
-            format!(r#"{error}; expected {{"limits":[{{"principal":"NAME","qps":100}}],"aggregate_default_qps":50}}"#)
-        })?;
+    ///
+    /// Fails if the JSON is invalid, a `qps` is not a usable positive rate, or a principal is listed twice.
+    pub fn parse(json: &str) -> Result<Limits, RateLimitsError> {
+        let limits: RateLimits =
+            mesos_api::json::from_slice(json.as_bytes()).map_err(|error| RateLimitsError::Json { error })?;
         let mut named = BTreeMap::new();
         for it in limits.limits {
-            let of = format!("the limit of `{}`", quoted(&it.principal));
-            let limit = it.qps.map(|qps| Limit::new(&of, qps, it.capacity)).transpose()?;
-            if named.insert(it.principal, limit).is_some() {
-                return Err(format!("{of} is there twice"));
+            let limit = it.qps.map(|qps| Limit::new(Some(&it.principal), qps, it.capacity)).transpose()?;
+            if named.insert(it.principal.clone(), limit).is_some() {
+                return Err(RateLimitsError::Duplicate { principal: it.principal });
             }
         }
         let capacity = limits.aggregate_default_capacity;
-        let others = limits.aggregate_default_qps.map(|qps| Limit::new("the default", qps, capacity));
+        let others = limits.aggregate_default_qps.map(|qps| Limit::new(None, qps, capacity));
         Ok(Limits { named, others: others.transpose()? })
     }
 
-    /// The limit of a principal, and whose it is.
+    /// Returns the principal's name if it is listed, and the limit that applies to it.
     fn of(&self, principal: Option<&str>) -> (Option<&String>, Option<&Limit>) {
         match principal.and_then(|name| self.named.get_key_value(name)) {
             Some((name, own)) => (Some(name), own.as_ref()),
@@ -92,16 +111,16 @@ impl Limits {
         }
     }
 
-    /// Whether a principal may send a request now. The error says how long it has to wait.
+    /// Counts a request against the principal's limit. The error is the time to wait.
     pub(crate) fn admit(&self, principal: Option<&str>, now: Time) -> Result<(), Duration> {
         self.of(principal).1.map_or(Ok(()), |limit| limit.admit(now))
     }
 
-    /// The limit for messages of a principal's drivers, if there is one.
-    pub fn pace(&self, principal: Option<&str>) -> Option<Pace> {
+    /// Returns the limit for messages from the principal's drivers, or `None` if they are unlimited.
+    pub fn rate_limit(&self, principal: Option<&str>) -> Option<DriverRateLimit> {
         let (name, limit) = self.of(principal);
         let capacity = limit?.capacity.unwrap_or(WAITING_MAX);
-        Some(Pace { principal: name.cloned(), interval: limit?.interval, capacity })
+        Some(DriverRateLimit { principal: name.cloned(), interval: limit?.interval, capacity })
     }
 }
 
@@ -129,12 +148,12 @@ mod tests {
             ("x", "expected {"),
             (
                 r#"{"limits":[{"principal":"a","qps":0}]}"#,
-                "the limit of `a`: `0` requests a second are no limit",
+                "the limit of `a`: `0` is not a valid number of requests per second",
             ),
-            (r#"{"limits":[{"principal":"a","qps":-1}]}"#, "are no limit"),
-            (r#"{"limits":[{"principal":"a"},{"principal":"a"}]}"#, "the limit of `a` is there twice"),
+            (r#"{"limits":[{"principal":"a","qps":-1}]}"#, "is not a valid number"),
+            (r#"{"limits":[{"principal":"a"},{"principal":"a"}]}"#, "the limit of `a` is specified twice"),
         ] {
-            let error = Limits::parse(text).unwrap_err();
+            let error = Limits::parse(text).unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }
     }

@@ -1,4 +1,4 @@
-//! What one client may do.
+//! The permissions of one client.
 
 use std::sync::{Arc, OnceLock};
 
@@ -7,52 +7,54 @@ use libprocess::quoted;
 use serde_json::json;
 
 use crate::acls::Scope;
-use crate::token;
-use crate::{Acls, Action};
+use crate::{Acls, Action, token};
 
-/// The rights of a client: its name, and the lists that say what it may do. Without lists everybody may do everything.
+/// A client's permissions: its principal and the ACLs to evaluate. Without ACLs, every client except an
+/// executor is authorized for everything.
 #[derive(Clone, Debug, Default)]
-pub struct Rights {
+pub struct Permissions {
     acls: Option<Arc<Acls>>,
     principal: Option<Principal>,
-    /// Found when it is first needed.
+    /// Computed lazily.
     limited: OnceLock<bool>,
 }
 
-impl Rights {
-    /// The rights of a client; `None` if it did not say who it is.
-    pub fn new(acls: Option<Arc<Acls>>, principal: Option<Principal>) -> Rights {
-        Rights { acls, principal, limited: OnceLock::new() }
+impl Permissions {
+    /// Creates the permissions of `principal`, which is `None` for an anonymous client.
+    pub fn new(acls: Option<Arc<Acls>>, principal: Option<Principal>) -> Permissions {
+        Permissions { acls, principal, limited: OnceLock::new() }
     }
 
-    /// The rights of a client with that name.
-    pub fn named(acls: Option<Arc<Acls>>, name: Option<&str>) -> Rights {
+    /// Creates the permissions of the principal `name`, with no claims.
+    pub fn named(acls: Option<Arc<Acls>>, name: Option<&str>) -> Permissions {
         let principal = name.map(|name| Principal { name: Some(name.to_owned()), ..Principal::default() });
-        Rights::new(acls, principal)
+        Permissions::new(acls, principal)
     }
 
-    /// Its name, if it has one.
+    /// Returns the principal's name. Anonymous clients and executors have none.
     pub fn name(&self) -> Option<&str> {
         self.principal.as_ref()?.name.as_deref()
     }
 
-    /// The token of an executor, which has no name. It is for its own containers, whatever the lists say.
+    /// Returns the principal if it is an executor token. Such a token has no name and grants access only to
+    /// the executor's own containers, regardless of the ACLs.
     fn executor(&self) -> Option<&Principal> {
         self.principal.as_ref().filter(|principal| principal.name.is_none())
     }
 
-    /// The container of an executor that signed in with its token. It may do nothing but work with containers inside it.
+    /// Returns the container ID if the client authenticated with an executor token. An executor may act only
+    /// on containers nested in that container.
     pub fn own_container(&self) -> Option<&str> {
         self.executor().map(|it| it.claims.get(token::CONTAINER).map_or("", String::as_str))
     }
 
-    /// Whether there may be something that the client may not do.
+    /// Returns true if some request of this client might be denied.
     pub fn are_limited(&self) -> bool {
         let forbid = |acls: &Arc<Acls>| !acls.allow_all(self.name());
         *self.limited.get_or_init(|| self.executor().is_some() || self.acls.as_ref().is_some_and(forbid))
     }
 
-    /// What the lists say about the client. It is the same for all clients with the same rights.
+    /// Returns the ACL entries that apply to the client. Clients with the same permissions have equal scopes.
     pub fn scope(&self) -> Scope {
         match &self.acls {
             _ if self.executor().is_some() => Scope::nothing(),
@@ -61,7 +63,7 @@ impl Rights {
         }
     }
 
-    /// What the client may do to at least one object, by the names of the lists.
+    /// Returns the ACL names of the actions that the client may perform on at least one object.
     pub fn actions(&self) -> Vec<&'static str> {
         let is_executor = self.principal.as_ref().is_some_and(|principal| principal.name.is_none());
         match &self.acls {
@@ -70,7 +72,7 @@ impl Rights {
         }
     }
 
-    /// Whether the client may do that. `object` is what it wants to do it to: a role, a user, a principal.
+    /// Returns true if the client may perform `action` on `object`: a role, user or principal.
     pub fn allow(&self, action: Action, object: Option<&str>) -> bool {
         // An agent runs a task with an empty user name as its own user, which is usually root.
         let object = if action == Action::RunTask && object == Some("") { Some("root") } else { object };
@@ -78,20 +80,21 @@ impl Rights {
         self.executor().is_none() && self.acls.as_ref().is_none_or(lists_allow)
     }
 
-    /// Whether the client may do that to every object.
+    /// Returns true if the client may perform `action` on every object.
     pub(crate) fn allow_all(&self, action: Action) -> bool {
         let lists_allow = |acls: &Arc<Acls>| acls.allow_every(action, self.name());
         self.executor().is_none() && self.acls.as_ref().is_none_or(lists_allow)
     }
 
-    /// Whether the client may do that to at least one object, for a request that names the object only later.
+    /// Returns true if the client may perform `action` on at least one object. For requests whose object is
+    /// not known yet.
     pub fn allow_some(&self, action: Action) -> bool {
         let lists_allow = |acls: &Arc<Acls>| acls.allow_some(action, self.name());
         self.executor().is_none() && self.acls.as_ref().is_none_or(lists_allow)
     }
 
-    /// Answers `/authorized?action=update_quotas&object=dev`: whether the client may do that. Without an action it tells all
-    /// that the client may do to at least one object.
+    /// Serves `/authorized?action=update_quotas&object=dev`, which reports whether the request would be
+    /// authorized. Without `action`, lists the actions that the client may perform on at least one object.
     pub fn answer(&self, request: &Request) -> Response {
         let Some(name) = request.query.get("action") else {
             let all = json!({ "principal": self.name(), "actions": self.actions() });
@@ -117,14 +120,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_may_do_everything_is_not_limited_by_the_lists() {
+    fn fully_authorized_principal_is_not_limited() {
         let acls = r#"{"run_tasks":[{"principals":{"values":["b"]},"users":{"values":["root"]}},
                                     {"principals":{"values":["b"]},"users":{"type":"NONE"}}]}"#;
-        let limited =
-            |acls: &str, name| Rights::named(Some(Arc::new(acls.parse().unwrap())), Some(name)).are_limited();
+        let limited = |acls: &str, name| {
+            Permissions::named(Some(Arc::new(acls.parse().unwrap())), Some(name)).are_limited()
+        };
         assert_eq!((limited(acls, "a"), limited(acls, "b")), (false, true));
         assert!(limited(&acls.replacen('{', r#"{"permissive":false,"#, 1), "a"));
-        let b = Rights::named(Some(Arc::new(acls.parse().unwrap())), Some("b"));
+        let b = Permissions::named(Some(Arc::new(acls.parse().unwrap())), Some("b"));
         assert!(b.allow_some(Action::RunTask) && !b.allow(Action::RunTask, None));
     }
 
@@ -144,20 +148,20 @@ mod tests {
             ("ops", Action::LaunchSession, Some("root"), true),
             ("admin", Action::LaunchStandalone, None, true),
         ] {
-            let rights = Rights::named(Some(acls.clone()), Some(name));
-            assert_eq!(rights.allow(action, user), allowed, "{name} {action:?} {user:?}");
+            let permissions = Permissions::named(Some(acls.clone()), Some(name));
+            assert_eq!(permissions.allow(action, user), allowed, "{name} {action:?} {user:?}");
         }
     }
 
     #[test]
     fn an_executor_may_only_use_its_own_container() {
         let claims = [("cid".to_owned(), "c".to_owned())].into();
-        let executor = Rights::new(None, Some(Principal { name: None, claims }));
+        let executor = Permissions::new(None, Some(Principal { name: None, claims }));
         assert_eq!(executor.own_container(), Some("c"));
         assert!(executor.are_limited() && !executor.allow(Action::ViewTask, None));
-        // Who sees nothing must not share a view with those who see everything.
-        assert_ne!(executor.scope(), Rights::default().scope());
-        let person = Rights::named(None, Some("alice"));
+        // A client that may view nothing must not share a cached view with unrestricted clients.
+        assert_ne!(executor.scope(), Permissions::default().scope());
+        let person = Permissions::named(None, Some("alice"));
         assert!(person.own_container().is_none() && person.allow(Action::ViewTask, None));
     }
 }

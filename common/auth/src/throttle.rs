@@ -1,4 +1,4 @@
-//! Slows down clients that guess secrets.
+//! Throttles failed logins to slow down brute-force attacks.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -8,47 +8,49 @@ use std::time::Duration;
 use libprocess::Time;
 use parking_lot::Mutex;
 
-/// How many wrong secrets of an account a machine may try at once. After that, it may try one in `INTERVAL`.
-const AT_ONCE: u32 = 20;
+/// Failed attempts allowed in a burst, per host and account. After that, one attempt is allowed per
+/// `INTERVAL`.
+const BURST: u32 = 20;
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// The most counts that are kept. Only hundreds of machines together can have so many.
+/// Maximum number of table entries. Reaching it takes hundreds of hosts.
 const MAX: usize = 1 << 16;
 
-/// The wrong secrets that clients have tried.
+/// Tracks failed logins per host and account.
 #[derive(Debug, Default)]
-pub(crate) struct Guesses(Mutex<BTreeMap<Key, Tried>>);
+pub(crate) struct LoginThrottle(Mutex<BTreeMap<Key, Failures>>);
 
-/// A machine, and an account. Accounts share 256 counts, so a machine that makes up names cannot fill the table.
+/// A host and an account bucket. Accounts hash into 256 buckets, so one host cannot fill the table with
+/// made-up names.
 type Key = (IpAddr, u8);
 
 #[derive(Debug)]
-struct Tried {
-    /// When all its guesses are forgotten.
+struct Failures {
+    /// When all recorded failures have expired.
     until: Time,
-    /// A digest of the last wrong secret. A program that repeats an old one does not guess.
+    /// Hash of the last wrong secret. A client that retries the same stale secret is counted only once.
     last: u64,
 }
 
 fn key(client: IpAddr, account: &str) -> Key {
     let network = match client.to_canonical() {
-        // One client may have all addresses of such a network.
+        // One client may control a whole IPv6 /64.
         IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
         ip => ip,
     };
     (network, account.bytes().fold(0, |sum: u8, byte| sum.wrapping_mul(31).wrapping_add(byte)))
 }
 
-impl Guesses {
-    /// Whether a client may try a secret of this account now. The error says how long it has to wait.
+impl LoginThrottle {
+    /// Checks whether `client` may attempt a login to `account` now. The error is the time to wait.
     pub(crate) fn admit(&self, client: IpAddr, account: &str, now: Time) -> Result<(), Duration> {
         let all = self.0.lock();
         let until = all.get(&key(client, account)).map_or(Time::EPOCH, |tried| tried.until);
-        let wait = until.saturating_since(now).saturating_sub(INTERVAL * (AT_ONCE - 1));
+        let wait = until.saturating_since(now).saturating_sub(INTERVAL * (BURST - 1));
         if wait.is_zero() { Ok(()) } else { Err(wait) }
     }
 
-    /// Counts a wrong secret.
+    /// Records a failed attempt.
     pub(crate) fn count(&self, client: IpAddr, account: &str, secret: &[u8], now: Time) {
         let mut digest = DefaultHasher::new();
         secret.hash(&mut digest);
@@ -60,9 +62,9 @@ impl Guesses {
                 all.clear();
             }
         }
-        let tried = all.entry(key(client, account)).or_insert(Tried { until: now, last: !last });
+        let tried = all.entry(key(client, account)).or_insert(Failures { until: now, last: !last });
         if tried.last != last {
-            *tried = Tried { until: tried.until.max(now) + INTERVAL, last };
+            *tried = Failures { until: tried.until.max(now) + INTERVAL, last };
         }
     }
 }
@@ -72,8 +74,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_guesses_has_to_wait_and_nobody_else() {
-        let guesses = Guesses::default();
+    fn only_the_failing_client_is_throttled() {
+        let guesses = LoginThrottle::default();
         let now = Time::from_secs_f64(1e9);
         let tries = |client: &str, account: &str, now: Time| {
             let client = client.parse().unwrap();
@@ -92,7 +94,7 @@ mod tests {
         assert_eq!((tries("10.0.0.1", "bob", now), tries("10.0.0.2", "alice", now)), (20, 20));
         assert_eq!((tries("2001:db8::1", "alice", now), tries("2001:db8::2", "alice", now)), (20, 0));
 
-        // A program with an old secret.
+        // A client that retries a stale secret.
         let old = || guesses.count([10, 0, 0, 3].into(), "ci", b"old", now);
         (0..1_000).for_each(|_| old());
         assert_eq!(tries("10.0.0.3", "ci", now), 19);

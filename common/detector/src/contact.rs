@@ -1,89 +1,85 @@
-//! The connection to one master, and its last answer.
+//! The connection to one master, and its last response.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use libprocess::{Time, Upid};
+use libprocess::{Backoff, Time, Upid};
 use rand::Rng;
 
 use crate::search::Step;
 use crate::{CONTENDER, HostPort, Leader};
 
-/// The first wait before a lost link is tried again. It doubles with each failure.
+/// Initial reconnect backoff. Doubles with each failure.
 pub(crate) const RETRY_MIN: Duration = Duration::from_millis(100);
-/// The longest wait: a master that returns is found within this time.
+/// Maximum reconnect backoff, which bounds how long it takes to find a restarted master.
 pub(crate) const RETRY_MAX: Duration = Duration::from_secs(5);
-/// How long the first answer may take. After that a lone master is taken for one of Apache's, which does not answer.
-pub(crate) const FIRST_ANSWER: Duration = Duration::from_millis(500);
+/// Timeout for the first response. After it, a single configured master is assumed to be an Apache Mesos
+/// master, which never responds to `WatchLeader`.
+pub(crate) const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A known master.
 pub(crate) struct Contact {
     pub(crate) host: HostPort,
     pub(crate) phase: Phase,
-    /// Failed attempts in a row.
+    /// Number of consecutive failed attempts.
     pub(crate) failures: u32,
-    /// Whether it was lost or silent after its last answer.
+    /// Whether the master has been disconnected or unresponsive since its last response.
     pub(crate) missed: bool,
-    /// The address that the contender gave itself, if it could not be reached there.
+    /// The contender's advertised address, if it turned out to be unreachable.
     pub(crate) unreachable: Option<Upid>,
-    pub(crate) answer: Option<Answer>,
+    pub(crate) answer: Option<LeaderReport>,
 }
 
 /// The state of the connection.
 pub(crate) enum Phase {
     Resolving,
-    /// Lost, or not found: the time of the next attempt.
+    /// Disconnected or unresolved. Holds the time of the next attempt.
     Waiting(Time),
     Linked {
-        /// The contender, by the address at which it is reached.
+        /// The contender, at the address used to reach it.
         target: Upid,
-        /// The contender, by the address that it gives itself; `None` before its first answer.
+        /// The contender, at its advertised address. `None` before its first response.
         own: Option<Upid>,
         ask_at: Time,
         unanswered: u32,
     },
 }
 
-/// The last answer of a master.
-pub(crate) struct Answer {
+/// A master's last `LeaderIs` response.
+pub(crate) struct LeaderReport {
     pub(crate) term: u64,
     pub(crate) leader: Option<Leader>,
     pub(crate) spread: Duration,
     pub(crate) masters: Vec<HostPort>,
-    /// Larger for later answers.
+    /// Arrival sequence number; later responses have higher numbers.
     pub(crate) number: u64,
 }
 
 impl Contact {
-    /// A master to connect to at once.
+    /// Creates a contact whose first connection attempt is due immediately.
     pub(crate) fn new(host: HostPort, now: Time) -> Contact {
         let phase = Phase::Waiting(now);
         Contact { host, phase, failures: 0, missed: false, unreachable: None, answer: None }
     }
 
-    /// Connects to the master at this address, and asks it.
+    /// Enters the linked phase, and returns the step that queries the master at `address`.
     pub(crate) fn link(&mut self, address: SocketAddr, now: Time) -> Step {
         let target = Upid::new(CONTENDER, address);
-        let ask_at = now + FIRST_ANSWER;
+        let ask_at = now + FIRST_RESPONSE_TIMEOUT;
         self.phase = Phase::Linked { target: target.clone(), own: None, ask_at, unanswered: 1 };
-        Step::Ask(target)
+        Step::Query(target)
     }
 
-    /// After a failure: forgets the answer, and waits before the next attempt.
+    /// Discards the last response after a failure, and schedules a retry with jittered exponential backoff.
     pub(crate) fn wait(&mut self, now: Time, rng: &mut impl Rng) {
         if let Phase::Linked { target, own: Some(own), unanswered, .. } = &self.phase {
-            // The address that failed is tried again when the other one has failed too.
+            // The advertised address is retried once the original address has failed too.
             self.unreachable = (target == own && *unanswered > 0).then(|| own.clone());
         }
-        let wait = doubled(RETRY_MIN, self.failures, RETRY_MAX);
+        let wait = Backoff::new(RETRY_MIN, RETRY_MAX).after(self.failures).next_equal_jitter(rng);
         self.failures = self.failures.saturating_add(1);
         self.answer = None;
         self.missed = true;
-        self.phase = Phase::Waiting(now + wait.mul_f64(rng.random_range(0.5..=1.0)));
+        self.phase = Phase::Waiting(now + wait);
     }
-}
-
-/// `first`, doubled `times` times, but at most `most`.
-pub(crate) fn doubled(first: Duration, times: u32, most: Duration) -> Duration {
-    first.saturating_mul(2u32.saturating_pow(times.min(31))).min(most)
 }

@@ -1,4 +1,4 @@
-//! The detector actor: follows the leading master, and tells its owner of each change.
+//! The detector actor, which tracks the leading master and notifies its owner of each change.
 
 use std::time::Duration;
 
@@ -9,80 +9,80 @@ use crate::search::{Search, Step};
 use crate::zookeeper::{self, Watch};
 use crate::{Leader, LeaderIs, Masters, WatchLeader};
 
-/// How often a file that names the masters is read.
-const READ_AGAIN: Duration = Duration::from_secs(5);
-/// How soon a ZooKeeper that does not answer is tried again.
+/// Poll interval for a `file://` master list.
+const FILE_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Retry interval after a ZooKeeper error.
 const ZOOKEEPER_RETRY: Duration = Duration::from_secs(2);
-/// How often the log says that no master answers.
+/// Minimum interval between warnings that no master responds.
 const SILENCE_INTERVAL: Duration = Duration::from_secs(10 * 60);
-/// How long an election may take before people are told that no master leads.
-const ELECTION: Duration = Duration::from_secs(10);
+/// Time allowed for an election before the missing leader is reported to the user.
+const ELECTION_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// Follows the leader: asks the known masters who leads, and tells its owner of each change.
+/// Detects the leading master by querying the known masters, and notifies its owner of each change.
 ///
-/// The owner is told the leader, or `None` while none is known. It is also told over what time agents and drivers
-/// should spread their registrations; [`Duration::MAX`] if no master said it.
+/// The owner's callback receives the leader (`None` while unknown) and the window over which agents and
+/// drivers should spread their registrations ([`Duration::MAX`] if no master supplied one).
 ///
-/// | what happens | what follows |
+/// | event | effect |
 /// | --- | --- |
-/// | answers differ | the one with the highest term counts; within a term, one that names a leader |
-/// | the link to a master breaks | its answer no longer counts; after a while it is tried again, by name |
-/// | a master is unresponsive for 4 s | the same, but the only master stays the leader |
-/// | the leader's node can be reached again | the owner is told again, as it may be waiting to register |
-/// | a master does not answer | it is asked again, less and less often; after a while its last answer no longer counts |
-/// | an answer names other masters | these are asked, too, up to [`MAX_MASTERS`](crate::MAX_MASTERS) in all |
-/// | a lone master does not answer | it is taken for the leader, as there is no other |
-/// | ZooKeeper names another leader | that one is asked, unless masters answer that it leads already |
-/// | no master answers | the log says so, at most once in ten minutes |
+/// | responses differ | the highest term wins; within a term, a response that names a leader wins |
+/// | the link to a master breaks | its response is discarded; its name is resolved again and retried with backoff |
+/// | a master is unresponsive for 4 s | as for a broken link, but a sole master remains the leader |
+/// | the leader becomes reachable again | the owner is notified again, since it may be waiting to register |
+/// | a master does not respond | it is queried again with backoff; its last response eventually expires |
+/// | a response lists other masters | they are queried too, up to [`MAX_MASTERS`](crate::MAX_MASTERS) in total |
+/// | a sole master does not respond | it is assumed to be the leader |
+/// | ZooKeeper names another leader | that master is queried, unless the responding masters already name a leader |
+/// | no master responds | a warning is logged, at most every ten minutes |
 pub struct Detector {
     masters: Masters,
-    /// The masters in the file, if they are in one.
+    /// The masters last read from the `file://` source, if there is one.
     read: Option<Masters>,
-    /// The last error of the file or of ZooKeeper, which is logged once.
-    unread: Option<String>,
-    /// The leader in ZooKeeper that is followed.
+    /// The last file or ZooKeeper error, kept so that it is logged only once.
+    last_error: Option<String>,
+    /// The ZooKeeper leader currently being followed.
     announced: Option<Leader>,
     search: Search,
     wake: Option<Timer>,
-    /// Limits the log line that no master answers.
+    /// Rate-limits the warning that no master responds.
     silences: Limiter,
-    told: Box<dyn Fn(Option<Leader>, Duration) + Send>,
+    on_change: Box<dyn Fn(Option<Leader>, Duration) + Send>,
 }
 
 impl Detector {
-    /// Follows the leader among `masters`, and calls `told` at each change.
+    /// Creates a detector for `masters` that calls `on_change` whenever the leader changes.
     pub fn new(
         masters: impl Into<Masters>,
-        told: impl Fn(Option<Leader>, Duration) + Send + 'static,
+        on_change: impl Fn(Option<Leader>, Duration) + Send + 'static,
     ) -> Detector {
         Detector {
             masters: masters.into(),
             read: None,
-            unread: None,
+            last_error: None,
             announced: None,
             search: Search::default(),
             wake: None,
             silences: Limiter::new(1, SILENCE_INTERVAL),
-            told: Box::new(told),
+            on_change: Box::new(on_change),
         }
     }
 
-    /// The leader, if one is known.
+    /// Returns the current leader, if known.
     pub fn leader(&self) -> Option<&Leader> {
         self.search.leader()
     }
 
-    /// Why there is no leader after `waited`, for people. `None` if there is one, or if an election may still be
-    /// going on.
+    /// Returns a user-facing explanation of why there is no leader after `waited`. Returns `None` if there is
+    /// a leader, or if an election may still be in progress.
     pub fn why_no_leader(&self, waited: Duration) -> Option<String> {
         let asked = self.search.asked();
         if asked.is_empty() {
-            let why = self.unread.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+            let why = self.last_error.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
             Some(format!("{} names no master{why}", self.masters))
         } else if !self.search.is_answered() {
             Some(no_answer_from(&asked))
-        } else if self.leader().is_none() && waited >= ELECTION {
-            Some(format!("masters answer, but none of {asked} leads: a majority of them has to run"))
+        } else if self.leader().is_none() && waited >= ELECTION_GRACE_PERIOD {
+            Some(format!("masters answer, but none of {asked} leads: a quorum of masters must be running"))
         } else {
             None
         }
@@ -97,10 +97,10 @@ impl Detector {
         } else if let Masters::ZooKeeper(address) = masters {
             self.watch(address.clone(), Watch::new(address), ctx);
         }
-        self.act(ctx);
+        self.run_steps(ctx);
     }
 
-    /// Waits for the next reading of ZooKeeper, and the ones after it, until another one is followed.
+    /// Polls `watch` repeatedly until the detector switches to a different source.
     fn watch(&mut self, address: zookeeper::Address, mut watch: Watch, ctx: &mut Context<Self>) {
         let followed = self.read.as_ref().unwrap_or(&self.masters);
         if !matches!(followed, Masters::ZooKeeper(followed) if *followed == address) {
@@ -108,13 +108,16 @@ impl Detector {
         }
         let reading = ctx.blocking(move || (watch.next(), watch));
         ctx.then(reading, |detector, reading, ctx| {
-            let Ok((leader, watch)) = reading else { return };
+            let (leader, watch) = match reading {
+                Ok(read) => read,
+                Err(error) => return ctx.fail(format_args!("the ZooKeeper watch failed: {error}")),
+            };
             let wait = if leader.is_ok() { Duration::ZERO } else { ZOOKEEPER_RETRY };
-            match leader {
+            match leader.map_err(|error| error.to_string()) {
                 Ok(leader) => detector.announced(leader, ctx),
-                Err(error) if detector.unread.as_ref() != Some(&error) => {
-                    tracing::warn!(error, "cannot learn from ZooKeeper who leads; trying again");
-                    detector.unread = Some(error);
+                Err(error) if detector.last_error.as_ref() != Some(&error) => {
+                    tracing::warn!(error, "cannot read the leader from ZooKeeper; retrying");
+                    detector.last_error = Some(error);
                 }
                 Err(_) => {}
             }
@@ -122,9 +125,10 @@ impl Detector {
         });
     }
 
-    /// Masters of Apache Mesos do not answer, so each change counts. Ours do, and say sooner than ZooKeeper who leads.
+    /// Handles a leader read from ZooKeeper. Apache Mesos masters do not respond to queries, so every change
+    /// is followed. Masters that do respond report a new leader sooner than ZooKeeper and take precedence.
     fn announced(&mut self, leader: Option<Leader>, ctx: &mut Context<Self>) {
-        self.unread = None;
+        self.last_error = None;
         let knows_better = self.search.is_answered() && (leader.is_none() || self.leader().is_some());
         if self.announced == leader || knows_better {
             return;
@@ -133,7 +137,7 @@ impl Detector {
         self.announced = leader;
         let now = ctx.now();
         self.search.follow(hosts, now, ctx.rng());
-        self.act(ctx);
+        self.run_steps(ctx);
     }
 
     fn read_file(&mut self, ctx: &mut Context<Self>) {
@@ -143,7 +147,7 @@ impl Detector {
             if let Ok(result) = result {
                 detector.file_read(result, ctx);
             }
-            ctx.delay(READ_AGAIN, Self::read_file);
+            ctx.delay(FILE_POLL_INTERVAL, Self::read_file);
         });
     }
 
@@ -151,20 +155,20 @@ impl Detector {
         match result {
             Ok(masters) => {
                 if !matches!(masters, Masters::ZooKeeper(_)) {
-                    self.unread = None;
+                    self.last_error = None;
                 }
                 if self.read.as_ref() != Some(&masters) {
-                    tracing::info!(%masters, "following the masters that the file names");
+                    tracing::info!(%masters, "using the masters listed in the file");
                     self.read = Some(masters.clone());
                     self.follow(masters, ctx);
                 }
             }
             Err(error) => {
                 let error = with_cause(&error);
-                if self.unread.as_ref() != Some(&error) {
+                if self.last_error.as_ref() != Some(&error) {
                     let kept = self.read.as_ref().map(Masters::to_string).unwrap_or_default();
-                    tracing::warn!(error, kept, "the file that names the masters cannot be used");
-                    self.unread = Some(error);
+                    tracing::warn!(error, kept, "cannot load the masters file");
+                    self.last_error = Some(error);
                 }
             }
         }
@@ -172,47 +176,49 @@ impl Detector {
 
     fn leader_is(&mut self, from: &Upid, message: LeaderIs, ctx: &mut Context<Self>) {
         let now = ctx.now();
-        // It may answer from another address than the one it was asked at.
+        // The response may come from a different address than the query was sent to.
         let asked = self.search.contenders().find(|asked| ctx.is_same_process(from, asked)).cloned();
         self.search.answered(asked.as_ref().unwrap_or(from), message, now, ctx.rng());
-        self.act(ctx);
+        self.run_steps(ctx);
     }
 
     fn wake(&mut self, ctx: &mut Context<Self>) {
         let now = ctx.now();
         self.search.due(now, ctx.rng());
-        self.act(ctx);
+        self.run_steps(ctx);
     }
 
-    /// Carries out the steps of the search, and sets the timer for the next ones.
-    fn act(&mut self, ctx: &mut Context<Self>) {
+    /// Executes the search's pending steps and arms the timer for the next ones.
+    fn run_steps(&mut self, ctx: &mut Context<Self>) {
         for step in self.search.take_steps() {
             match step {
                 Step::Resolve(host) => {
                     let asked = host.clone();
                     let addresses = ctx.blocking(move || asked.resolve());
                     ctx.then(addresses, move |detector, addresses, ctx| {
-                        let gone = |_| Err(std::io::Error::other("the lookup ended early"));
+                        let gone = |_| Err(std::io::Error::other("the DNS lookup was aborted"));
                         let (addresses, now) = (addresses.unwrap_or_else(gone), ctx.now());
                         detector.search.resolved(&host, addresses, now, ctx.rng());
-                        detector.act(ctx);
+                        detector.run_steps(ctx);
                     });
                 }
-                Step::Ask(contender) => {
+                Step::Query(contender) => {
                     ctx.link(&contender);
                     ctx.send(&contender, WatchLeader {});
                 }
-                Step::Tell(leader, spread) => {
+                Step::Notify(leader, spread) => {
                     match &leader {
                         Some(leader) if leader.id.is_empty() => {
-                            tracing::info!(pid = %leader.pid, "the only master is taken for the leader");
+                            tracing::info!(pid = %leader.pid, "assuming the only master is the leader");
                         }
-                        Some(leader) => tracing::info!(pid = %leader.pid, id = leader.id, "a master leads"),
-                        None => tracing::info!("no master is known to lead"),
+                        Some(leader) => {
+                            tracing::info!(pid = %leader.pid, id = leader.id, "detected a leading master")
+                        }
+                        None => tracing::info!("no leading master detected"),
                     }
-                    (self.told)(leader, spread);
+                    (self.on_change)(leader, spread);
                 }
-                Step::BackAgain(leader, spread) => (self.told)(Some(leader), spread),
+                Step::NotifyReachable(leader, spread) => (self.on_change)(Some(leader), spread),
             }
         }
         if self.search.is_silent() && self.silences.reserve_within(ctx.now(), Duration::ZERO).is_some() {
@@ -240,25 +246,25 @@ impl Process for Detector {
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         let now = ctx.now();
         self.search.lost(pid, now, ctx.rng());
-        self.act(ctx);
+        self.run_steps(ctx);
     }
 
     fn unresponsive(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         let now = ctx.now();
         self.search.unresponsive(pid, now, ctx.rng());
-        self.act(ctx);
+        self.run_steps(ctx);
     }
 
     fn responsive(&mut self, _: &Upid, ctx: &mut Context<Self>) {
         let now = ctx.now();
         self.search.retry_now(now, ctx.rng());
-        self.act(ctx);
+        self.run_steps(ctx);
     }
 }
 
-/// What to tell people when no master answers at these addresses.
+/// Returns the user-facing message for when none of `masters` responds.
 pub(crate) fn no_answer_from(masters: &impl std::fmt::Display) -> String {
-    format!("no master answers at {masters}: start one there, or name another")
+    format!("no master answers at {masters}: start a master there, or use another address")
 }
 
 fn with_cause(error: &FileError) -> String {

@@ -1,4 +1,4 @@
-//! Follows the leader for an agent or a driver, and limits how often it registers.
+//! Tracks the leader for an agent or driver, and rate-limits its registration attempts.
 
 use std::time::Duration;
 
@@ -6,31 +6,35 @@ use libprocess::{Context, Future, Id, Pid, Process, SpawnError, Time, Upid};
 use rand::Rng;
 
 use crate::detector::{Detector, no_answer_from};
-use crate::{ComeBack, Leader, Masters};
+use crate::{Leader, Masters, RetryAfter};
 
-/// The shortest time between two attempts to register with the same leader, even if it disappears and returns.
+/// Minimum interval between registration attempts with the same leader, even if that leader flaps.
 const SAME_LEADER_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest time for which a master can put off an agent or a driver.
+/// Upper bound on the delay that a master can impose with `RetryAfter`.
 const COME_BACK_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// The leading master, as known to a process that registers with it.
+/// Tracks the leading master for a process that registers with it.
 pub struct Follower {
     masters: Masters,
-    /// `None` if one master is appointed.
+    /// `None` if the leader is appointed.
     detector: Option<Pid<Detector>>,
     leader: Option<Leader>,
-    /// The leader of the last attempt to register, and its time.
+    /// The target and time of the last registration attempt.
     last_attempt: Option<(Leader, Time)>,
 }
 
 impl Follower {
-    /// Follows one of `masters` after [`start`](Self::start).
+    /// Creates a follower for `masters`. Detection begins with [`start`](Self::start).
     pub fn new(masters: impl Into<Masters>) -> Follower {
         Follower { masters: masters.into(), detector: None, leader: None, last_attempt: None }
     }
 
-    /// Starts a detector that is linked to the calling process `P` and calls `leader_is` at each change, as described
-    /// at [`Detector`]. If one master is appointed, starts nothing and returns that one.
+    /// Spawns a [`Detector`] that calls `leader_is` on each change, and links the calling process to it. If
+    /// the leader is appointed, spawns nothing and returns that leader.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the detector cannot be spawned.
     pub fn start<P: Process>(
         &mut self,
         ctx: &mut Context<P>,
@@ -41,7 +45,7 @@ impl Follower {
         }
         let changed =
             ctx.defer(move |process: &mut P, (leader, spread), ctx| leader_is(process, leader, spread, ctx));
-        // The call fails only when the process has ended.
+        // The call fails only if the process has exited.
         let changed = move |leader, spread| _ = changed.call((leader, spread));
         let detector = ctx.spawn(Id::prefix("detector"), Detector::new(self.masters.clone(), changed))?;
         ctx.link(&detector);
@@ -49,34 +53,34 @@ impl Follower {
         Ok(None)
     }
 
-    /// The detector, whose end the process has to handle.
+    /// Returns the detector's PID. The owning process must handle the detector's exit.
     pub fn detector(&self) -> Option<&Upid> {
         self.detector.as_ref().map(Pid::upid)
     }
 
-    /// The leader that [`set_leader`](Self::set_leader) was told last.
+    /// Returns the leader last passed to [`set_leader`](Self::set_leader).
     pub fn leader(&self) -> Option<&Leader> {
         self.leader.as_ref()
     }
 
-    /// Notes who leads now. True if it may be the same leader as before.
+    /// Records the current leader. Returns true if it may be the same as the previous leader.
     pub fn set_leader(&mut self, leader: Option<Leader>) -> bool {
         let before = std::mem::replace(&mut self.leader, leader);
         before.zip(self.leader.as_ref()).is_some_and(|(before, leader)| before.may_be(leader))
     }
 
-    /// Notes an attempt to register with the leader.
+    /// Records a registration attempt with the current leader.
     pub fn attempted(&mut self, now: Time) {
         self.last_attempt = self.leader.clone().map(|leader| (leader, now));
     }
 
-    /// The shortest time to wait before the next attempt to register with the leader.
+    /// Returns the minimum delay before the next registration attempt.
     pub fn wait_min(&self, now: Time) -> Duration {
         let last = self.last_attempt.as_ref().filter(|(leader, _)| Some(leader) == self.leader.as_ref());
         last.map_or(Duration::ZERO, |(_, at)| (*at + SAME_LEADER_INTERVAL) - now)
     }
 
-    /// Why no master leads after `waited`; see [`Detector::why_no_leader`].
+    /// Explains why there is no leader after `waited`. See [`Detector::why_no_leader`].
     pub fn why_no_leader(&self, waited: Duration) -> Future<Option<String>> {
         match &self.detector {
             Some(detector) => detector.dispatch(move |detector, _| detector.why_no_leader(waited)),
@@ -85,8 +89,8 @@ impl Follower {
     }
 }
 
-impl ComeBack {
-    /// How long the receiver waits: a little longer than the master says, drawn at random.
+impl RetryAfter {
+    /// Returns the retry delay: `after_ms`, capped at ten minutes, plus up to 25% jitter.
     pub fn wait(&self, rng: &mut impl Rng) -> Duration {
         Duration::from_millis(self.after_ms).min(COME_BACK_MAX).mul_f64(rng.random_range(1.0..1.25))
     }

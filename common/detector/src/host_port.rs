@@ -1,4 +1,4 @@
-//! [`HostPort`]: a host and a port, kept as written, because the address of a name may change.
+//! [`HostPort`]: a host and port, kept unresolved because DNS records can change.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -6,20 +6,20 @@ use std::str::FromStr;
 
 use crate::DEFAULT_PORT;
 
-/// A host, by name or address, and a port.
+/// A hostname or IP address, and a port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostPort {
     host: String,
     port: u16,
 }
 
-/// Why a text is not a host and a port.
+/// An error from parsing a `HostPort`.
 #[allow(missing_docs)] // The texts describe it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidHostPort {
-    #[error("`{0}` names no host; write host:port, for example 127.0.0.1:5050")]
+    #[error("`{0}` has no valid host; use host:port, for example 127.0.0.1:5050")]
     NoHost(String),
-    #[error("`{0}` is no port; write host:port, for example 127.0.0.1:5050")]
+    #[error("`{0}` is not a valid port; use host:port, for example 127.0.0.1:5050")]
     NoPort(String),
 }
 
@@ -34,15 +34,16 @@ impl HostPort {
         self.port
     }
 
-    /// The address, if the host is written as one. No name server is needed then.
+    /// Returns the socket address if the host is an IP literal. Does no DNS lookup.
     pub fn address(&self) -> Option<SocketAddr> {
         Some(SocketAddr::new(self.host.parse().ok()?, self.port))
     }
 
-    /// Asks the system for the addresses of the host, IPv4 first. May block for seconds.
+    /// Resolves the host with the system resolver, IPv4 addresses first. May block for seconds.
     ///
     /// # Errors
-    /// If the name is not known, or the name server does not answer.
+    ///
+    /// Fails if the name is unknown or the DNS server does not respond.
     pub fn resolve(&self) -> std::io::Result<Vec<SocketAddr>> {
         let mut addresses: Vec<_> = (self.host.as_str(), self.port).to_socket_addrs()?.collect();
         addresses.sort_by_key(|address| !address.is_ipv4());
@@ -59,7 +60,7 @@ impl From<SocketAddr> for HostPort {
 impl FromStr for HostPort {
     type Err = InvalidHostPort;
 
-    /// A host alone means port 5050. An IPv6 address with a port is in brackets.
+    /// The port defaults to 5050. An IPv6 address with a port must be in brackets.
     fn from_str(text: &str) -> Result<HostPort, InvalidHostPort> {
         let text = text.trim();
         let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);

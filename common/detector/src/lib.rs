@@ -1,7 +1,9 @@
-//! Finds the leading master. Agents, drivers and commands know some of the masters. Each master says who leads, and
-//! says it again after each change. Masters can also be found in ZooKeeper.
+//! Leader detection for agents, drivers and the CLI.
 //!
-//! This crate knows nothing of Mesos's messages: a leader is an address and a name.
+//! A client is configured with some of the masters. Each master reports the current leader, and reports again
+//! after every change. Masters can also be discovered through ZooKeeper.
+//!
+//! This crate does not depend on the Mesos message types: a leader is only an address and a name.
 
 mod contact;
 mod detector;
@@ -16,9 +18,9 @@ pub use detector::Detector;
 pub use follower::Follower;
 pub use host_port::{HostPort, InvalidHostPort};
 pub use masters::{FileError, InvalidMasters, MAX_MASTERS, Masters, UnresolvedMasters};
-pub use messages::{ComeBack, Leader, LeaderIs, WatchLeader};
+pub use messages::{Leader, LeaderIs, RetryAfter, WatchLeader};
 
-/// The id of the process that answers [`WatchLeader`] on the node of each master.
+/// The ID of the process that responds to [`WatchLeader`] on each master's node.
 pub const CONTENDER: &str = "contender";
 
 /// The default port of a master.

@@ -10,38 +10,39 @@ use libprocess::Upid;
 
 use crate::{HostPort, InvalidHostPort, Leader, zookeeper};
 
-/// The most masters that are followed.
+/// Maximum number of masters that a detector queries.
 pub const MAX_MASTERS: usize = 16;
-/// The most bytes of a file that names masters.
+/// Maximum size of a masters file, in bytes.
 const MAX_FILE: u64 = 64 * 1024;
 
 /// How to find the leading master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Masters {
-    /// This process leads, and no master is asked. `master@10.0.0.1:5050`.
+    /// A fixed leader; no master is queried. Written as `master@10.0.0.1:5050`.
     Appointed(Upid),
-    /// These masters are asked who leads; at least one. `m1:5050,m2:5050,m3:5050`, or a host alone.
+    /// One or more masters to query for the leader. Written as `m1:5050,m2:5050,m3:5050`; ports are optional.
     Listed(Vec<HostPort>),
-    /// The masters that are announced in ZooKeeper. `zk://z1:2181,z2:2181/mesos`.
+    /// The masters registered in ZooKeeper. Written as `zk://z1:2181,z2:2181/mesos`.
     ZooKeeper(zookeeper::Address),
-    /// A file with one of the other forms. It is read again every few seconds. `file:///etc/mesos/masters`.
+    /// A file that contains one of the other forms, reloaded every few seconds. Written as
+    /// `file:///etc/mesos/masters`.
     File(PathBuf),
 }
 
-/// Why a text names no masters.
+/// An error from parsing `Masters`.
 #[allow(missing_docs)] // The texts describe it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidMasters {
-    #[error("no master is named; write host:port, several separated by commas, for example {EXAMPLE}")]
+    #[error("no master specified; expected a comma-separated list of host:port, for example {EXAMPLE}")]
     Empty,
     #[error(transparent)]
     HostPort(#[from] InvalidHostPort),
     #[error(
-        "`{0}` is no address of a process; write master@10.0.0.1:5050, or a host name without `master@`, \
+        "`{0}` is not a process address; use master@10.0.0.1:5050, or a host name without `master@`, \
          for example m1:5050"
     )]
     NoAddress(String),
-    #[error("{0} masters are named; at most {MAX_MASTERS} can be followed")]
+    #[error("{0} masters specified; at most {MAX_MASTERS} are supported")]
     TooMany(usize),
     #[error(transparent)]
     ZooKeeper(#[from] zookeeper::InvalidAddress),
@@ -49,32 +50,32 @@ pub enum InvalidMasters {
     RelativePath(String),
 }
 
-/// Why a file names no masters.
+/// An error from loading a masters file.
 #[allow(missing_docs)] // The texts describe it.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     #[error("cannot read the masters from `{path}`")]
     Unreadable { path: PathBuf, source: io::Error },
-    #[error("`{path}` does not name the masters")]
+    #[error("`{path}` is not a valid list of masters")]
     Invalid { path: PathBuf, source: InvalidMasters },
     #[error("`{path}` names another file, `{other}`; write the masters themselves, for example {EXAMPLE}")]
     Nested { path: PathBuf, other: PathBuf },
 }
 
-/// Why no master has an address.
+/// An error from resolving the masters' addresses.
 #[allow(missing_docs)] // The texts describe it.
 #[derive(Debug, thiserror::Error)]
 pub enum UnresolvedMasters {
     #[error(transparent)]
     File(#[from] FileError),
-    #[error("no master's name has an address: {}", reasons.join("; "))]
+    #[error("cannot resolve any master: {}", reasons.join("; "))]
     Names { reasons: Vec<String> },
 }
 
 const EXAMPLE: &str = "m1:5050,m2:5050,m3:5050";
 
 impl Masters {
-    /// The leader, if it is given by its process. More is not known of it.
+    /// Returns the appointed leader, if any. Only its PID is known.
     pub fn appointed(&self) -> Option<Leader> {
         match self {
             Masters::Appointed(master) => Some(Leader::unannounced(master.id(), master.address())),
@@ -82,10 +83,11 @@ impl Masters {
         }
     }
 
-    /// The masters in the file, if they are in one; otherwise these. May block.
+    /// Loads the masters from the file if this is `File`; otherwise returns a clone. May block.
     ///
     /// # Errors
-    /// If the file cannot be read, or names no masters.
+    ///
+    /// Fails if the file is unreadable, is invalid, or refers to another file.
     pub fn read(&self) -> Result<Masters, FileError> {
         match self {
             Masters::File(path) => read(path),
@@ -93,16 +95,17 @@ impl Masters {
         }
     }
 
-    /// The address of the first master that has one. It shows which network leads to the masters. May block, for
-    /// files and name servers.
+    /// Returns the address of the first master that resolves, so that the caller can pick the network
+    /// interface that routes to the masters. May block on file I/O and DNS.
     ///
     /// # Errors
-    /// If none has.
+    ///
+    /// Fails if the masters file cannot be loaded or no name resolves.
     pub fn first_address(&self) -> Result<SocketAddr, UnresolvedMasters> {
         let hosts = match self.read()? {
             Masters::Appointed(master) => return Ok(master.address()),
             Masters::Listed(hosts) => hosts,
-            // The same network leads to it.
+            // ZooKeeper is assumed to be on the same network as the masters.
             Masters::ZooKeeper(address) => address.servers().to_vec(),
             // `read` never returns this.
             Masters::File(_) => Vec::new(),
@@ -140,7 +143,7 @@ fn read(path: &Path) -> Result<Masters, FileError> {
 impl FromStr for Masters {
     type Err = InvalidMasters;
 
-    /// Asks no name server and reads no file.
+    /// Does no DNS lookup or file I/O.
     fn from_str(text: &str) -> Result<Masters, InvalidMasters> {
         let text = text.trim();
         if text.starts_with("zk://") {
@@ -175,7 +178,7 @@ impl FromStr for Masters {
 }
 
 impl fmt::Display for Masters {
-    /// As it is written on the command line.
+    /// Uses the command-line syntax.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Masters::Appointed(master) => master.fmt(f),
@@ -206,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn each_form_is_shown_as_it_is_written() {
+    fn display_round_trips() {
         for (text, shown) in [
             ("m1", "m1:5050"),
             (" m1:5050, m2 ,m3:99,", "m1:5050,m2:5050,m3:99"),
@@ -225,7 +228,7 @@ mod tests {
     #[test]
     fn errors_show_a_valid_example() {
         assert!(error(" , ").contains("m1:5050,m2:5050,m3:5050"));
-        assert!(error("m1:http").contains("`http` is no port"));
+        assert!(error("m1:http").contains("`http` is not a valid port"));
         assert!(error("zk://z1:2181").contains("zk://z1:2181,z2:2181,z3:2181/mesos"));
         assert!(error("file://masters").contains("file:///etc/mesos/masters"));
         assert!(error("master@m1:5050").contains("m1:5050"));
@@ -252,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_master_with_an_address_counts() {
+    fn first_address_skips_unresolvable_masters() {
         let masters: Masters = "no-such-host.invalid,127.0.0.1:99".parse().unwrap();
         assert_eq!(masters.first_address().unwrap(), "127.0.0.1:99".parse().unwrap());
         let masters: Masters = "no-such-host.invalid".parse().unwrap();

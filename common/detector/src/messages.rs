@@ -3,58 +3,59 @@
 use libprocess::{Address, Message, Upid};
 use serde::{Deserialize, Serialize};
 
-/// Asks the contender of any master who leads. It answers with [`LeaderIs`] at once, and again after each change, until
-/// the link to the sender breaks.
+/// Subscribes to leader changes at a master's contender. The contender replies with [`LeaderIs`] immediately
+/// and after every change, until its link to the sender breaks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Message)]
-#[message(name = "mesos.WatchLeader")]
+#[message(name = "mesos.WatchLeader", codec = libprocess::codec::bincode)]
 pub struct WatchLeader {}
 
-/// The answer to [`WatchLeader`]: who leads, as far as the sender knows.
+/// The reply to [`WatchLeader`]: the current leader, as known to the sender.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Message)]
-#[message(name = "mesos.LeaderIs")]
+#[message(name = "mesos.LeaderIs", codec = libprocess::codec::bincode)]
 pub struct LeaderIs {
-    /// The sender, by the address that it gives itself. Its node may have other addresses too.
+    /// The sender, at its advertised address. Its node may have other addresses too.
     pub contender: Upid,
-    /// The term of the election. Of two answers, the one with the higher term is newer. A term has only one leader.
+    /// The election term. A reply with a higher term is newer, and each term has at most one leader.
     pub term: u64,
     /// `None` while no leader is known.
     pub leader: Option<Leader>,
-    /// All current masters, `host:port` each. They may differ from those that the receiver was started with.
+    /// All current masters, as `host:port`. May differ from the list that the receiver was configured with.
     pub masters: Vec<String>,
-    /// Over how many milliseconds agents and drivers should spread their registrations with the leader.
+    /// The window, in milliseconds, over which agents and drivers should spread their registrations.
     pub spread_ms: u64,
 }
 
-/// A master that leads.
+/// A leading master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leader {
-    /// The process of the master.
+    /// The master's PID.
     pub pid: Upid,
-    /// New each time that a master becomes leader. Empty if no master said it.
+    /// The master ID, which changes each time a master is elected. Empty if no master reported it.
     pub id: String,
-    /// Shown to people, and used in the `Location` of a redirect.
+    /// The hostname for display and for the `Location` header of redirects.
     pub hostname: String,
 }
 
 impl Leader {
-    /// A leader that no contender announced: it was given by its process, or there is no other master.
+    /// Creates a leader that no contender reported, because it was appointed or is the only master.
     pub(crate) fn unannounced(id: &str, address: Address) -> Leader {
         Leader { pid: Upid::new(id, address), id: String::new(), hostname: address.ip().to_string() }
     }
 
-    /// Whether `other` may be the same leader, in the same term: the process is equal, and the ids do not contradict.
+    /// Returns whether `other` may be the same leader in the same term: the PIDs are equal, and the IDs are
+    /// equal or one is unknown.
     pub fn may_be(&self, other: &Leader) -> bool {
         self.pid == other.pid && (self.id == other.id || self.id.is_empty() || other.id.is_empty())
     }
 }
 
-/// From a busy master, in answer to a request such as a registration: ask again later.
+/// Backpressure from a busy master: asks the sender of a request, such as a registration, to retry later.
 ///
-/// The receiver waits this long, and a random time more, instead of its usual interval.
+/// The receiver waits for this delay plus jitter instead of its usual retry interval.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Message)]
-#[message(name = "mesos.ComeBack")]
-pub struct ComeBack {
-    /// Milliseconds from now.
+#[message(name = "mesos.ComeBack", codec = libprocess::codec::bincode)]
+pub struct RetryAfter {
+    /// The retry delay in milliseconds.
     pub after_ms: u64,
 }
 
@@ -62,7 +63,7 @@ pub struct ComeBack {
 mod tests {
     use super::*;
 
-    /// Agents and drivers of this version have to understand masters of a later one, and the other way round.
+    /// These messages must stay compatible in both directions between this version and later ones.
     #[test]
     fn the_first_version_of_each_message_is_read_and_written() {
         let master = |id| Upid::new(id, ([10, 0, 0, 1], 5050).into());
@@ -78,12 +79,12 @@ mod tests {
                        0106683a3530353019";
         check(&leader_is, written);
         check(&WatchLeader {}, "");
-        check(&ComeBack { after_ms: 300 }, "fb2c01");
+        check(&RetryAfter { after_ms: 300 }, "fb2c01");
     }
 
     fn check<M: Message + PartialEq + std::fmt::Debug>(message: &M, written: &str) {
         let mut out = Vec::new();
-        message.encode(&mut out);
+        message.encode(&mut out).unwrap();
         let hex: String = out.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, written, "{}", M::name());
         assert_eq!(M::decode(&out).unwrap(), *message);

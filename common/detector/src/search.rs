@@ -1,83 +1,83 @@
-//! Finds the leader from the answers of masters: a state machine without network or clock.
+//! A sans-I/O state machine that derives the leader from the masters' responses.
 //!
-//! Each known master is a *contact*. It is resolved, linked to and asked. Its last answer counts until it gives
-//! another one or the link breaks. The leader follows from the answers that count.
+//! Each known master is a *contact*, which is resolved, linked to and queried. Its last response stays valid
+//! until it sends another or the link breaks. The leader is computed from the valid responses.
 
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use libprocess::{Time, Upid};
+use libprocess::{Backoff, Time, Upid};
 use rand::Rng;
 
-use crate::contact::{Answer, Contact, FIRST_ANSWER, Phase, doubled};
+use crate::contact::{Contact, FIRST_RESPONSE_TIMEOUT, LeaderReport, Phase};
 use crate::{CONTENDER, HostPort, Leader, LeaderIs, MAX_MASTERS};
 
-/// A master that does not answer is asked less and less often, but at least this often.
+/// Maximum backoff between queries to a master that does not respond.
 const UNANSWERED_MAX: Duration = Duration::from_secs(15);
-/// How often a master that has answered is asked again, in case a message was lost. Tens of thousands of agents ask
-/// each master.
-const ASK_AGAIN: Duration = Duration::from_secs(15);
-/// After this many questions in a row without an answer, the last answer no longer counts.
+/// Interval for re-querying a responsive master, in case a message was lost. It is long because tens of
+/// thousands of agents query each master.
+const REQUERY_INTERVAL: Duration = Duration::from_secs(15);
+/// Number of consecutive unanswered queries after which a master's last response expires.
 const SILENT_AFTER: u32 = 3;
-/// After all masters with the newest term were lost, answers of earlier terms do not count for this long. Then they
-/// do: all masters may have started again with empty disks.
-const HOLD: Duration = Duration::from_secs(15);
-/// The most bytes of a name in an answer.
+/// How long to ignore responses from earlier terms after losing every master that reported the newest term.
+/// They are accepted afterwards, because all masters may have restarted with empty disks.
+const TERM_HOLD_TIME: Duration = Duration::from_secs(15);
+/// Maximum length of a name in a response, in bytes.
 const MAX_NAME: usize = 1024;
 
-/// What the actor has to do.
+/// An action for the detector actor to perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Find the addresses of this host, and pass them to [`Search::resolved`].
+    /// Resolve this host and pass the result to [`Search::resolved`].
     Resolve(HostPort),
-    /// Link to this process and ask it who leads.
-    Ask(Upid),
-    /// Tell the owner who leads, and over what time to spread registrations.
-    Tell(Option<Leader>, Duration),
-    /// Tell the owner that the leader can be reached again.
-    BackAgain(Leader, Duration),
+    /// Link to this contender and query it for the leader.
+    Query(Upid),
+    /// Notify the owner of the leader and the registration spread window.
+    Notify(Option<Leader>, Duration),
+    /// Notify the owner that the leader is reachable again.
+    NotifyReachable(Leader, Duration),
 }
 
-/// The state machine. Each event may leave steps, to be taken with [`Search::take_steps`].
+/// The leader search. Each event may queue steps, which the caller drains with [`Search::take_steps`].
 #[derive(Default)]
 pub(crate) struct Search {
     appointed: Option<Leader>,
-    /// The masters that the owner named.
+    /// The configured masters.
     listed: Vec<HostPort>,
     contacts: Vec<Contact>,
     n_answers: u64,
-    /// The newest term of any answer ...
+    /// The highest term seen in any response.
     term: u64,
-    /// ... and until when it counts, if no answer has it any more.
+    /// When `term` expires, if no valid response carries it any more.
     term_until: Option<Time>,
-    /// The address of a lone master that does not answer.
+    /// The address of a sole master that does not respond.
     lone: Option<SocketAddr>,
     /// Whether any of the contacts has ever answered.
     ever_answered: bool,
-    told: Option<Leader>,
+    reported_leader: Option<Leader>,
     spread: Duration,
     steps: Vec<Step>,
 }
 
 impl Search {
-    /// The steps to take now, in order.
+    /// Drains the pending steps, in order.
     pub(crate) fn take_steps(&mut self) -> Vec<Step> {
         std::mem::take(&mut self.steps)
     }
 
-    /// The leader that the owner was told.
+    /// Returns the leader last reported to the owner.
     pub(crate) fn leader(&self) -> Option<&Leader> {
-        self.told.as_ref()
+        self.reported_leader.as_ref()
     }
 
-    /// Whether the answer of any master counts.
+    /// Returns whether any master has a valid response.
     pub(crate) fn is_answered(&self) -> bool {
         self.contacts.iter().any(|contact| contact.answer.is_some())
     }
 
-    /// Whether no master answers, though all were asked. A lone one that can be reached is not silent: it may be one of
-    /// Apache's, which does not answer this question.
+    /// Returns whether every master was queried and none responds. A reachable sole master is exempt: it may
+    /// be an Apache Mesos master, which never responds to this query.
     pub(crate) fn is_silent(&self) -> bool {
         let lone = self.is_lone() || self.lone.is_some();
         !self.is_answered()
@@ -88,7 +88,7 @@ impl Search {
             })
     }
 
-    /// The masters that are asked, separated by commas.
+    /// Returns the queried masters as a comma-separated list.
     pub(crate) fn asked(&self) -> String {
         let hosts: Vec<_> = self.contacts.iter().map(|contact| contact.host.to_string()).collect();
         hosts.join(",")
@@ -104,7 +104,7 @@ impl Search {
         contacts.chain(self.term_until).min()
     }
 
-    /// Sets the leader. No master is asked.
+    /// Sets a fixed leader and stops querying masters.
     pub(crate) fn appoint(&mut self, leader: Leader, now: Time) {
         self.forget();
         self.contacts.clear();
@@ -113,7 +113,7 @@ impl Search {
         self.update_leader(now);
     }
 
-    /// Asks these masters from now on. Answers of others no longer count.
+    /// Switches to the masters in `listed`, and discards responses from all others.
     pub(crate) fn follow(&mut self, listed: Vec<HostPort>, now: Time, rng: &mut impl Rng) {
         self.forget();
         self.contacts.retain(|contact| listed.contains(&contact.host));
@@ -140,7 +140,7 @@ impl Search {
         }
     }
 
-    /// The result of [`Step::Resolve`].
+    /// Handles the result of [`Step::Resolve`].
     pub(crate) fn resolved(
         &mut self,
         host: &HostPort,
@@ -154,7 +154,7 @@ impl Search {
         }
         match addresses {
             Ok(addresses) if !addresses.is_empty() => {
-                // A name may have several addresses. Each attempt takes the next one.
+                // Rotate through the name's addresses, one per attempt.
                 let address = addresses[contact.failures as usize % addresses.len()];
                 self.steps.push(contact.link(address, now));
             }
@@ -162,7 +162,7 @@ impl Search {
                 if contact.failures == 0 {
                     let error =
                         unknown.err().map_or("it has no address".to_owned(), |error| error.to_string());
-                    tracing::warn!(master = %contact.host, error, "the name of a master has no address");
+                    tracing::warn!(master = %contact.host, error, "cannot resolve master");
                 }
                 contact.wait(now, rng);
             }
@@ -170,7 +170,7 @@ impl Search {
         self.update_leader(now);
     }
 
-    /// Handles the answer of a contender. Ignores processes that were not asked.
+    /// Handles a contender's response. Ignores unsolicited responses.
     pub(crate) fn answered(&mut self, from: &Upid, message: LeaderIs, now: Time, rng: &mut impl Rng) {
         let who = self.contacts_of(from);
         let (Some(leader), false) = (check_names(message.leader), who.is_empty()) else { return };
@@ -183,7 +183,7 @@ impl Search {
         for index in who {
             let contact = &mut self.contacts[index];
             missed |= std::mem::take(&mut contact.missed);
-            contact.answer = Some(Answer {
+            contact.answer = Some(LeaderReport {
                 term: message.term,
                 leader: leader.clone(),
                 spread: Duration::from_millis(message.spread_ms),
@@ -193,33 +193,33 @@ impl Search {
             let Phase::Linked { target, own, ask_at, unanswered } = &mut contact.phase else { continue };
             *own = Some(contender.clone());
             if *target != contender && contact.unreachable.as_ref() != Some(&contender) {
-                // Use the address that it advertises, as the owner will when it registers there. If two nodes have two
-                // connections, by two addresses, one of the nodes closes one.
+                // Switch to the advertised address, which the owner will use to register. If two nodes are
+                // connected twice, through two addresses, one of them closes a connection.
                 *target = contender.clone();
-                *ask_at = now + FIRST_ANSWER;
+                *ask_at = now + FIRST_RESPONSE_TIMEOUT;
                 *unanswered = 1;
-                self.steps.push(Step::Ask(contender.clone()));
+                self.steps.push(Step::Query(contender.clone()));
             } else {
-                *ask_at = now + ASK_AGAIN.mul_f64(rng.random_range(0.75..=1.25));
+                *ask_at = now + REQUERY_INTERVAL.mul_f64(rng.random_range(0.75..=1.25));
                 *unanswered = 0;
                 contact.failures = 0;
             }
         }
         if !self.update_leader(now) && missed {
-            self.tell_if_back(contender.address());
+            self.notify_if_leader_reachable(contender.address());
         }
         self.update_contacts(now, rng);
     }
 
-    /// Tells the owner if the leader's node can be reached again: it may be waiting to register there.
-    fn tell_if_back(&mut self, node: SocketAddr) {
-        let leader = self.told.as_ref().filter(|leader| leader.pid.address() == node);
+    /// Notifies the owner if `node` is the leader's, since the owner may be waiting to register.
+    fn notify_if_leader_reachable(&mut self, node: SocketAddr) {
+        let leader = self.reported_leader.as_ref().filter(|leader| leader.pid.address() == node);
         if let Some(leader) = leader {
-            self.steps.push(Step::BackAgain(leader.clone(), self.spread));
+            self.steps.push(Step::NotifyReachable(leader.clone(), self.spread));
         }
     }
 
-    /// The contacts that `from` belongs to. A node may have several names.
+    /// Returns the indices of the contacts that match `from`. A node may have several names.
     fn contacts_of(&self, from: &Upid) -> Vec<usize> {
         let linked = self.contacts.iter().enumerate().filter_map(|(n, contact)| match &contact.phase {
             Phase::Linked { target, own, .. } if own.as_ref() == Some(from) || target == from => Some(n),
@@ -228,7 +228,7 @@ impl Search {
         linked.collect()
     }
 
-    /// The contenders that were asked, by the addresses at which they are reached.
+    /// Returns the queried contenders, at the addresses used to reach them.
     pub(crate) fn contenders(&self) -> impl Iterator<Item = &Upid> {
         self.contacts.iter().filter_map(|contact| match &contact.phase {
             Phase::Linked { target, .. } => Some(target),
@@ -236,7 +236,8 @@ impl Search {
         })
     }
 
-    /// Updates the contacts: the listed masters, those with the newest answers, and those that these answers name.
+    /// Updates the contacts to the configured masters, the masters that reported the newest term, and the
+    /// masters listed in their responses.
     fn update_contacts(&mut self, now: Time, rng: &mut impl Rng) {
         let term = self.term;
         let newest = |contact: &Contact| contact.answer.as_ref().is_some_and(|answer| answer.term == term);
@@ -251,7 +252,7 @@ impl Search {
         self.due(now, rng);
     }
 
-    /// The link to this contender broke.
+    /// Handles a broken link to a contender.
     pub(crate) fn lost(&mut self, pid: &Upid, now: Time, rng: &mut impl Rng) {
         let lone = self.is_lone() || self.lone == Some(pid.address());
         for contact in &mut self.contacts {
@@ -265,15 +266,15 @@ impl Search {
         self.update_leader(now);
     }
 
-    /// The node of this contender is silent. Its name is resolved again, because it may have moved.
+    /// Handles an unresponsive contender. Its name is resolved again, because it may have moved.
     pub(crate) fn unresponsive(&mut self, pid: &Upid, now: Time, rng: &mut impl Rng) {
-        if self.leads_alone(pid.address()) {
+        if self.is_sole_leader(pid.address()) {
             self.lone = Some(pid.address());
         }
         self.lost(pid, now, rng);
     }
 
-    /// A master answers again: asks those that wait for their next attempt.
+    /// Cancels the backoff of all waiting contacts. Called when a master becomes responsive again.
     pub(crate) fn retry_now(&mut self, now: Time, rng: &mut impl Rng) {
         for contact in &mut self.contacts {
             if let Phase::Waiting(until) = &mut contact.phase {
@@ -283,10 +284,11 @@ impl Search {
         self.due(now, rng);
     }
 
-    /// Whether the leader is at this address, and no other master could take over. Then it stays the leader while it is
-    /// silent: an owner that left it would ignore what it sends when it continues.
-    fn leads_alone(&self, address: SocketAddr) -> bool {
-        self.contacts.len() == 1 && self.told.as_ref().is_some_and(|leader| leader.pid.address() == address)
+    /// Returns whether the leader is at `address` and no other master could take over. Such a leader is kept
+    /// while unresponsive: an owner that dropped it would ignore its messages once it resumes.
+    fn is_sole_leader(&self, address: SocketAddr) -> bool {
+        self.contacts.len() == 1
+            && self.reported_leader.as_ref().is_some_and(|leader| leader.pid.address() == address)
     }
 
     /// Whether there is only one master, and it has never answered.
@@ -297,9 +299,10 @@ impl Search {
     /// Handles all timers that are due.
     pub(crate) fn due(&mut self, now: Time, rng: &mut impl Rng) {
         let lone = self.is_lone();
-        // A master of Apache Mesos may have taken the place of the one that answered.
+        // An Apache Mesos master may have replaced the master that used to respond.
         let replaced = self.listed.first().filter(|_| self.listed.len() == 1 && !self.is_answered()).cloned();
-        let only_leader = self.told.as_ref().map(|it| it.pid.address()).filter(|at| self.leads_alone(*at));
+        let only_leader =
+            self.reported_leader.as_ref().map(|it| it.pid.address()).filter(|at| self.is_sole_leader(*at));
         for contact in &mut self.contacts {
             match &mut contact.phase {
                 Phase::Waiting(until) if *until <= now => match contact.host.address() {
@@ -320,10 +323,11 @@ impl Search {
                         contact.answer = None;
                         contact.missed = true;
                     }
-                    let wait = doubled(FIRST_ANSWER, *unanswered, UNANSWERED_MAX);
+                    let wait =
+                        Backoff::new(FIRST_RESPONSE_TIMEOUT, UNANSWERED_MAX).after(*unanswered).delay();
                     *ask_at = now + wait.mul_f64(rng.random_range(0.75..=1.0));
                     *unanswered = unanswered.saturating_add(1);
-                    self.steps.push(Step::Ask(target.clone()));
+                    self.steps.push(Step::Query(target.clone()));
                 }
                 _ => {}
             }
@@ -331,12 +335,12 @@ impl Search {
         self.update_leader(now);
     }
 
-    /// Finds the leader from the answers that count. If it is another one, tells the owner and returns true.
+    /// Recomputes the leader from the valid responses. If it changed, notifies the owner and returns true.
     fn update_leader(&mut self, now: Time) -> bool {
         let answers = || self.contacts.iter().filter_map(|contact| contact.answer.as_ref());
         let newest = answers().map(|answer| answer.term).max().unwrap_or(0);
         if newest < self.term {
-            let until = *self.term_until.get_or_insert(now + HOLD);
+            let until = *self.term_until.get_or_insert(now + TERM_HOLD_TIME);
             if until <= now {
                 (self.term, self.term_until) = (newest, None);
             }
@@ -349,11 +353,11 @@ impl Search {
             (None, Some(answer)) => (answer.leader.clone(), answer.spread),
             (None, None) => (self.lone.map(|address| Leader::unannounced(MASTER, address)), Duration::MAX),
         };
-        let news = leader != self.told;
+        let news = leader != self.reported_leader;
         self.spread = spread;
         if news {
-            self.told = leader.clone();
-            self.steps.push(Step::Tell(leader, spread));
+            self.reported_leader = leader.clone();
+            self.steps.push(Step::Notify(leader, spread));
         }
         news
     }
@@ -362,8 +366,8 @@ impl Search {
 /// The default id of a master's process.
 const MASTER: &str = "master";
 
-/// Checks the length of the names; `None` if one is too long. A process id of this node may refer to one instance of
-/// the process, so it is replaced by one that only has its name.
+/// Returns `None` if any of the leader's names is too long. Also rebuilds the PID from its ID and address,
+/// because a local PID may be bound to one instance of the process.
 fn check_names(leader: Option<Leader>) -> Option<Option<Leader>> {
     let Some(leader) = leader else { return Some(None) };
     let pid = Upid::new(leader.pid.id(), leader.pid.address());

@@ -1,7 +1,7 @@
-//! `/files`: sandboxes and logs, as clients may read them.
+//! The `/files` endpoints, which give clients read access to sandboxes and logs.
 //!
-//! Clients name a *virtual* path. [`Places`] says which directory it is in, and nothing outside of that is ever read, even through
-//! a link.
+//! Clients request a *virtual* path. A [`PathResolver`] maps it to a path under a root directory. Nothing
+//! outside that root is ever read, even through a symlink.
 
 mod open;
 
@@ -13,67 +13,67 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::v1::{FileInfo, TimeInfo};
 use libprocess::http::{
     Answer, BodyWriter, Method, Principal, Realm, Request, Response, RouteOptions, StatusCode,
 };
 use libprocess::{Context, Future, Process, quoted};
+use mesos_api::v1::{FileInfo, TimeInfo};
 
 use self::open::open;
 use crate::json::{Array, Object};
 
-/// The most that one request reads: 16 pages, as in Mesos.
+/// Maximum number of bytes returned by one read: 16 pages, as in Apache Mesos.
 pub const READ_MAX: u64 = 64 << 10;
-/// The pieces of a download, and how much may wait for a slow client.
-const PIECE: u64 = 1 << 20;
-const WAITING_MAX: usize = 4 << 20;
+/// The chunk size of a download, and the buffered bytes at which a slow client causes backpressure.
+const CHUNK_SIZE: u64 = 1 << 20;
+const BUFFERED_MAX: usize = 4 << 20;
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// A file or directory, and the one that it must not leave.
+/// A file or directory, and the root directory that it is confined to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Place {
-    /// The directory that may be read.
+pub struct ConfinedPath {
+    /// The directory that reads are confined to.
     pub root: PathBuf,
-    /// A path in it.
+    /// A path under `root`.
     pub path: PathBuf,
 }
 
-/// Finds the place of a virtual path; `None` if there is none.
-pub type Places = Arc<dyn Fn(&str) -> Option<Place> + Send + Sync>;
+/// Resolves a virtual path, or returns `None` if it is unknown.
+pub type PathResolver = Arc<dyn Fn(&str) -> Option<ConfinedPath> + Send + Sync>;
 
-/// Whether a client may read what is in a place.
-pub type MayRead = Arc<dyn Fn(Option<&Principal>, &Place) -> bool + Send + Sync>;
+/// Decides whether a principal is authorized to read a path.
+pub type MayRead = Arc<dyn Fn(Option<&Principal>, &ConfinedPath) -> bool + Send + Sync>;
 
-/// Places with this file only, if there is one.
-pub fn one(name: &'static str, file: Option<PathBuf>) -> Places {
+/// Returns a resolver that maps only the virtual path `name` to `file`, if there is a file.
+pub fn one(name: &'static str, file: Option<PathBuf>) -> PathResolver {
     Arc::new(move |path| {
         let path = (path == name).then(|| file.clone()).flatten()?;
-        Some(Place { root: path.parent()?.to_owned(), path })
+        Some(ConfinedPath { root: path.parent()?.to_owned(), path })
     })
 }
 
-/// Why a file is not read.
+/// An error reading a file.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// There is no such file.
+    /// The file does not exist.
     #[error("There is no file `{0}`")]
     NotFound(String),
-    /// A link leads out of the directory that may be read.
-    #[error("`{0}` leads out of the directory that may be read")]
+    /// The path resolves outside the root directory, for example through a symlink.
+    #[error("`{0}` resolves outside the readable directory")]
     Outside(String),
-    /// The client may not read it.
+    /// The client is not authorized to read the file.
     #[error("403 Forbidden")]
     Forbidden,
-    /// Only files can be read.
+    /// The path is a directory.
     #[error("`{0}` is a directory")]
     Directory(String),
-    /// The system refuses.
+    /// An I/O error.
     #[error("Cannot read `{0}`: {1}")]
     Failed(String, io::Error),
 }
 
 impl FileError {
-    /// The status of the response.
+    /// Returns the HTTP status for this error.
     pub fn status(&self) -> StatusCode {
         match self {
             FileError::NotFound(_) => StatusCode::NOT_FOUND,
@@ -84,18 +84,18 @@ impl FileError {
     }
 }
 
-/// Files that a client may read.
+/// The files that one client may read.
 #[derive(Clone)]
 pub struct Readable {
-    /// All files.
-    pub places: Places,
-    /// Which of them are for this client.
+    /// Resolves virtual paths.
+    pub places: PathResolver,
+    /// The authorization check.
     pub may_read: MayRead,
-    /// The client.
+    /// The client's authenticated principal, if any.
     pub client: Option<Principal>,
 }
 
-/// The real path of a virtual one.
+/// Resolves a virtual path to its canonical real path, checking authorization and confinement.
 fn locate(files: &Readable, path: &str) -> Result<PathBuf, FileError> {
     let shown = || quoted(path).to_string();
     let place = (files.places)(path.trim_end_matches('/')).ok_or_else(|| FileError::NotFound(shown()))?;
@@ -111,18 +111,34 @@ fn locate(files: &Readable, path: &str) -> Result<PathBuf, FileError> {
     if real.starts_with(&root) { Ok(real) } else { Err(FileError::Outside(shown())) }
 }
 
-/// The entries of a directory, sorted by path; none for a file. Blocks.
+/// Lists a directory, sorted by path. Returns an empty list for a file. Performs blocking I/O.
 ///
 /// # Errors
+///
 /// See [`FileError`].
 pub fn browse(files: &Readable, path: &str) -> Result<Vec<FileInfo>, FileError> {
     let real = locate(files, path)?;
-    let Ok(entries) = fs::read_dir(&real) else { return Ok(Vec::new()) };
-    let mut names = Names::default();
+    let entries = match fs::read_dir(&real) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => return Ok(Vec::new()),
+        // An empty list would make a copy of an unreadable directory look complete.
+        Err(error) => return Err(FileError::Failed(quoted(path).to_string(), error)),
+    };
+    let mut names = NameCache::default();
     let mut infos = Vec::new();
-    for entry in entries.flatten() {
-        // Of a link, what it points to.
-        let Ok(metadata) = fs::metadata(entry.path()).or_else(|_| entry.metadata()) else { continue };
+    let failed = |error| FileError::Failed(quoted(path).to_string(), error);
+    for entry in entries {
+        let entry = entry.map_err(failed)?;
+        let own = match entry.metadata() {
+            // It was removed meanwhile.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            own => own.map_err(failed)?,
+        };
+        // A symlink is shown as its target, unless it dangles or leads back to this directory.
+        let target = own.is_symlink().then(|| entry.path().canonicalize().ok()).flatten();
+        let target =
+            target.filter(|target| !real.starts_with(target)).and_then(|target| fs::metadata(target).ok());
+        let metadata = target.unwrap_or(own);
         let name = entry.file_name().to_string_lossy().into_owned();
         infos.push(info(format!("{}/{name}", path.trim_end_matches('/')), &metadata, &mut names));
     }
@@ -130,14 +146,14 @@ pub fn browse(files: &Readable, path: &str) -> Result<Vec<FileInfo>, FileError> 
     Ok(infos)
 }
 
-/// The names of users and groups, which are looked up once each.
+/// A cache of user and group names.
 #[derive(Default)]
-struct Names {
+struct NameCache {
     users: BTreeMap<u32, String>,
     groups: BTreeMap<u32, String>,
 }
 
-fn info(path: String, metadata: &Metadata, names: &mut Names) -> FileInfo {
+fn info(path: String, metadata: &Metadata, names: &mut NameCache) -> FileInfo {
     use nix::unistd::{Gid, Group, Uid, User};
     let (uid, gid) = (metadata.uid(), metadata.gid());
     let user = names.users.entry(uid).or_insert_with(|| {
@@ -157,8 +173,8 @@ fn info(path: String, metadata: &Metadata, names: &mut Names) -> FileInfo {
     }
 }
 
-/// `drwxr-x---`
-fn shown_mode(mode: u32) -> String {
+/// Formats a file mode as ls(1) does, such as `drwxr-x---`.
+fn format_mode(mode: u32) -> String {
     let kind = match mode & 0o170_000 {
         0o040_000 => 'd',
         0o120_000 => 'l',
@@ -172,9 +188,10 @@ fn shown_mode(mode: u32) -> String {
     std::iter::once(kind).chain(bits).collect()
 }
 
-/// The size of a file, and at most [`READ_MAX`] bytes from `offset`. Blocks.
+/// Returns a file's size and up to [`READ_MAX`] bytes starting at `offset`. Performs blocking I/O.
 ///
 /// # Errors
+///
 /// See [`FileError`].
 pub fn read(
     files: &Readable,
@@ -200,18 +217,18 @@ fn read_real(path: &Path, offset: u64, length: u64) -> io::Result<(u64, Vec<u8>)
     Ok((size, data))
 }
 
-/// The process `files`, which answers `/files/browse`, `/files/read` and `/files/download`.
+/// The `files` actor, which serves `/files/browse`, `/files/read` and `/files/download`.
 pub struct Files {
-    /// Lists the virtual paths of all places. May block.
+    /// Lists all virtual paths. May block.
     names: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
-    places: Places,
+    places: PathResolver,
     may_read: MayRead,
 }
 
 impl Files {
-    /// For the files in these places. `names` lists their virtual paths, and may block.
+    /// Creates the actor. `names` lists the virtual paths for `/files/debug`, and may block.
     pub fn new(
-        places: Places,
+        places: PathResolver,
         may_read: MayRead,
         names: impl Fn() -> Vec<String> + Send + Sync + 'static,
     ) -> Files {
@@ -239,7 +256,7 @@ impl Files {
         Readable { places: self.places.clone(), may_read: self.may_read.clone(), client }
     }
 
-    /// Answers with what `f` finds, on another thread.
+    /// Runs `f` on a blocking thread and responds with its result.
     fn answer(
         &mut self,
         request: Request,
@@ -267,7 +284,7 @@ impl Files {
                 file.serialize("nlink", &info.nlink());
                 file.serialize("size", &info.size());
                 file.serialize("mtime", &(info.mtime.map_or(0, |at| at.nanoseconds) / 1_000_000_000));
-                file.field("mode", &shown_mode(info.mode()));
+                file.field("mode", &format_mode(info.mode()));
                 file.field("uid", info.uid());
                 file.field("gid", info.gid());
                 file.end();
@@ -277,7 +294,7 @@ impl Files {
         })
     }
 
-    /// Without an offset, or with -1, tells only the size.
+    /// If `offset` is absent or -1, returns only the file size.
     fn read(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         let number = |name: &str| match request.query.get(name).map(|text| text.parse::<i64>()) {
             None | Some(Ok(-1)) => Ok(None),
@@ -309,7 +326,9 @@ impl Files {
         let files = self.readable(&request);
         let found = ctx.blocking(move || {
             let real = locate(&files, &path)?;
-            if real.is_dir() { Err(FileError::Directory(quoted(&path).to_string())) } else { Ok(real) }
+            // Fails now, while the response can still say why, if the path is a directory or is not readable.
+            read(&files, &path, 0, Some(0))?;
+            Ok::<_, FileError>(real)
         });
         let (promise, answer) = libprocess::Promise::new();
         ctx.then(found, |_, found, ctx| {
@@ -329,7 +348,7 @@ impl Files {
     }
 }
 
-/// The type of a file, by its extension. Never one that a browser would run.
+/// Returns a media type based on the extension. It is never a type that a browser would execute.
 fn media(path: &Path) -> &'static str {
     match path.extension().and_then(|extension| extension.to_str()) {
         Some("txt" | "log" | "out" | "err") => "text/plain",
@@ -342,14 +361,14 @@ fn media(path: &Path) -> &'static str {
     }
 }
 
-/// Sends a file in pieces, as fast as the client reads.
+/// Streams a file in chunks, with backpressure from the client.
 fn send(path: PathBuf, offset: u64, body: BodyWriter, ctx: &mut Context<Files>) {
-    if body.n_waiting() > WAITING_MAX {
+    if body.n_waiting() > BUFFERED_MAX {
         ctx.delay(PAUSE, move |_, ctx| send(path, offset, body, ctx));
         return;
     }
     let piece = ctx.blocking(move || {
-        let piece = read_real(&path, offset, PIECE);
+        let piece = read_real(&path, offset, CHUNK_SIZE);
         (path, body, piece)
     });
     ctx.then(piece, move |_, piece, ctx| {
@@ -362,8 +381,8 @@ fn send(path: PathBuf, offset: u64, body: BodyWriter, ctx: &mut Context<Files>) 
                     send(path, next, body, ctx);
                 }
             }
-            // The client must not take a part for the whole file.
-            Err(_) => body.break_off(),
+            // Abort the response so that the client does not mistake a truncated file for a complete one.
+            Err(_) => body.abort(),
         }
     });
 }
@@ -371,10 +390,10 @@ fn send(path: PathBuf, offset: u64, body: BodyWriter, ctx: &mut Context<Files>) 
 impl Process for Files {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         let read = |summary| RouteOptions::help(summary).only(Method::GET).realm(Realm::ReadOnly);
-        ctx.route_with("/browse", read("The files in a directory."), Self::browse);
-        ctx.route_with("/read", read("A part of a file."), Self::read);
-        ctx.route_with("/download", read("A whole file."), Self::download);
-        ctx.route_with("/debug", read("The virtual paths, each with its real one."), Self::debug);
+        ctx.route_with("/browse", read("Lists the files in a directory."), Self::browse);
+        ctx.route_with("/read", read("Reads part of a file."), Self::read);
+        ctx.route_with("/download", read("Downloads a file."), Self::download);
+        ctx.route_with("/debug", read("Lists the virtual paths and their real paths."), Self::debug);
     }
 }
 
@@ -384,7 +403,7 @@ mod tests {
 
     #[test]
     fn a_mode_is_shown_as_by_ls() {
-        assert_eq!([0o100_644, 0o040_750].map(shown_mode), ["-rw-r--r--", "drwxr-x---"]);
+        assert_eq!([0o100_644, 0o040_750].map(format_mode), ["-rw-r--r--", "drwxr-x---"]);
     }
 
     #[test]
@@ -396,8 +415,8 @@ mod tests {
         fs::write(root.join("stdout"), "hello").unwrap();
         std::os::unix::fs::symlink("../secret", root.join("link")).unwrap();
         let at = root.clone();
-        let places: Places = Arc::new(move |path: &str| {
-            Some(Place { root: at.clone(), path: at.join(path.trim_start_matches('/')) })
+        let places: PathResolver = Arc::new(move |path: &str| {
+            Some(ConfinedPath { root: at.clone(), path: at.join(path.trim_start_matches('/')) })
         });
         let files = Readable { places, may_read: Arc::new(|_, _| true), client: None };
         assert_eq!(read(&files, "/stdout", 1, Some(3)).unwrap(), (5, b"ell".to_vec()));
@@ -406,10 +425,12 @@ mod tests {
             assert!(matches!(read(&files, outside, 0, None), Err(FileError::Outside(_))), "{outside}");
         }
         assert!(matches!(read(&files, "/none", 0, None), Err(FileError::NotFound(_))));
-        // Nobody writes to it.
+        // A FIFO without a writer.
         nix::unistd::mkfifo(&root.join("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
         assert!(matches!(read(&files, "/pipe", 0, None), Err(FileError::Failed(..))));
         assert!(matches!(read(&files, "", 0, None), Err(FileError::Directory(_))));
+        std::os::unix::fs::symlink(".", root.join("cycle")).unwrap();
+        assert!(format_mode(browse(&files, "").unwrap()[0].mode()).starts_with('l'));
         let paths: Vec<_> = browse(&files, "/").unwrap().into_iter().map(|info| info.path).collect();
         assert_eq!(paths, ["/link", "/pipe", "/stdout"]);
     }

@@ -17,7 +17,7 @@ impl<'a> Object<'a> {
 
     fn key(&mut self, name: &str) {
         comma(self.out, &mut self.first);
-        api::json::write(self.out, name);
+        mesos_api::json::write(self.out, name);
         self.out.push(b':');
     }
 
@@ -29,7 +29,7 @@ impl<'a> Object<'a> {
     /// Writes a field of any type.
     pub fn serialize(&mut self, name: &str, value: &(impl Serialize + ?Sized)) {
         self.key(name);
-        api::json::write(self.out, value);
+        mesos_api::json::write(self.out, value);
     }
 
     /// Writes a field if it has a value.
@@ -39,7 +39,7 @@ impl<'a> Object<'a> {
         }
     }
 
-    /// Writes a field whose value is JSON already.
+    /// Writes a field whose value is already serialized JSON.
     pub fn raw(&mut self, name: &str, fragment: &[u8]) {
         self.key(name);
         self.out.extend_from_slice(fragment);
@@ -76,7 +76,7 @@ impl<'a> Array<'a> {
         Array { out, first: true }
     }
 
-    /// Writes an element that is JSON already.
+    /// Writes an element that is already serialized JSON.
     pub fn raw(&mut self, fragment: &[u8]) {
         comma(self.out, &mut self.first);
         self.out.extend_from_slice(fragment);
@@ -85,7 +85,7 @@ impl<'a> Array<'a> {
     /// Writes an element of any type.
     pub fn serialize(&mut self, value: &(impl Serialize + ?Sized)) {
         comma(self.out, &mut self.first);
-        api::json::write(self.out, value);
+        mesos_api::json::write(self.out, value);
     }
 
     /// Starts an element that is an object.

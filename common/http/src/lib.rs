@@ -1,4 +1,5 @@
-//! HTTP responses that master and agent share: media types, event streams, and the JSON of Apache Mesos.
+//! HTTP code shared by the master and the agent: content negotiation, event streams, file access and Apache
+//! Mesos's JSON formats.
 
 pub mod calls;
 pub mod classic;
@@ -8,6 +9,6 @@ mod media;
 mod stream;
 mod version;
 
-pub use media::{Media, accepts};
+pub use media::{DecodeBodyError, Media, accepts};
 pub use stream::EventStream;
 pub use version::{API_LEVEL, version_document, write_version};

@@ -1,8 +1,8 @@
-//! The media types of bodies, from `Content-Type` and `Accept`: JSON or protobuf.
+//! Content negotiation between JSON and protobuf, using `Content-Type` and `Accept`.
 
-use api::schema::Described;
 use libprocess::http::{Request, Response, StatusCode};
 use libprocess::quoted;
+use mesos_api::schema::Described;
 use prost::Message;
 use serde::Serialize;
 
@@ -15,10 +15,20 @@ pub enum Media {
     Protobuf,
 }
 
+/// Why a request body is not a valid call.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum DecodeBodyError {
+    #[error("Failed to parse body into JSON: {0}")]
+    Json(#[source] mesos_api::json::JsonError),
+    #[error("Failed to parse body into Call protobuf: {0}")]
+    Protobuf(#[source] mesos_api::wire::DecodeError),
+}
+
 const ALL: [Media; 2] = [Media::Json, Media::Protobuf];
 
 impl Media {
-    /// The name in `Content-Type`.
+    /// Returns the media type for `Content-Type`.
     pub fn name(self) -> &'static str {
         match self {
             Media::Json => "application/json",
@@ -26,10 +36,11 @@ impl Media {
         }
     }
 
-    /// The type of a request's body. `Content-Type` has to be the exact name, without parameters.
+    /// Returns the media type of a request's body. `Content-Type` must match exactly, without parameters.
     ///
     /// # Errors
-    /// The response, if the header is missing or names another type.
+    ///
+    /// Returns a 400 response if the header is missing, or a 415 response for an unsupported type.
     pub fn of_body(request: &Request) -> Result<Media, Response> {
         let Some(given) = request.header("Content-Type") else {
             return Err(Response::text(StatusCode::BAD_REQUEST, "Expecting 'Content-Type' to be present"));
@@ -43,18 +54,21 @@ impl Media {
         })
     }
 
-    /// The type for the answer, by the `Accept` of the request. JSON if the client accepts both, or sends no `Accept`.
+    /// Selects the response's media type from the request's `Accept` header. Prefers JSON if the client
+    /// accepts both or sends no header.
     ///
     /// # Errors
-    /// The response, if the client accepts neither.
+    ///
+    /// Returns a 406 response if the client accepts neither type.
     pub fn accepted(request: &Request) -> Result<Media, Response> {
         Media::accepted_by(request.header("Accept"))
     }
 
-    /// The same for the value of a header that is like `Accept`.
+    /// Like `accepted`, but takes the value of any header with the syntax of `Accept`.
     ///
     /// # Errors
-    /// The response, if the client accepts neither.
+    ///
+    /// Returns a 406 response if the client accepts neither type.
     pub fn accepted_by(accept: Option<&str>) -> Result<Media, Response> {
         let Some(accept) = accept else { return Ok(Media::Json) };
         ALL.into_iter().find(|media| accepts(accept, media.name())).ok_or_else(|| {
@@ -66,7 +80,7 @@ impl Media {
     /// Encodes a message.
     pub fn encode<M: Message + Serialize>(self, message: &M) -> Vec<u8> {
         match self {
-            Media::Json => api::json::to_vec(message),
+            Media::Json => mesos_api::json::to_vec(message),
             Media::Protobuf => message.encode_to_vec(),
         }
     }
@@ -74,19 +88,18 @@ impl Media {
     /// Decodes the body of a call.
     ///
     /// # Errors
-    /// A text for the client.
-    pub fn decode<M: Described>(self, body: &[u8]) -> Result<M, String> {
+    /// If the body is not a valid `M`. The message is meant for the client.
+    pub fn decode<M: Described>(self, body: &[u8]) -> Result<M, DecodeBodyError> {
         match self {
-            Media::Json => api::json::from_slice(body)
-                .map_err(|error| format!("Failed to parse body into JSON: {error}")),
-            Media::Protobuf => api::wire::decode(body)
-                .map_err(|error| format!("Failed to parse body into Call protobuf: {error}")),
+            Media::Json => mesos_api::json::from_slice(body).map_err(DecodeBodyError::Json),
+            Media::Protobuf => mesos_api::wire::decode(body).map_err(DecodeBodyError::Protobuf),
         }
     }
 }
 
-/// Whether the value of an `Accept` header allows a type. The most specific range that matches decides: `application/json` before
-/// `application/*` before `*/*`. `q=0` refuses.
+/// Returns true if an `Accept` header value allows `media`. The most specific matching range decides:
+/// `application/json`, then `application/*`, then `*/*`. `q=0` means not acceptable. See RFC 9110, section
+/// 12.5.1.
 pub fn accepts(accept: &str, media: &str) -> bool {
     let family = media.split('/').next().unwrap_or_default();
     let any_of_family = format!("{family}/*");

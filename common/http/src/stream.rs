@@ -1,4 +1,4 @@
-//! Event streams: HTTP responses that stay open, with one RecordIO record for each event.
+//! Event streams: long-lived HTTP responses with one RecordIO record per event.
 
 use bytes::Bytes;
 use libprocess::Future;
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::Media;
 
-/// Writes events to a client. Dropping it ends the response after the events that were written.
+/// Writes events to a client. Dropping the stream closes the response after the events already written.
 #[derive(Debug)]
 pub struct EventStream {
     body: BodyWriter,
@@ -22,12 +22,13 @@ impl EventStream {
         (response, EventStream { body, media })
     }
 
-    /// Settled when the client disconnects. Abandoned if the stream is dropped first.
+    /// Returns a future that resolves when the client disconnects. It is abandoned if the stream is dropped
+    /// first.
     pub fn closed(&self) -> Future<()> {
         self.body.closed()
     }
 
-    /// Bytes that the client has not read yet.
+    /// Returns the number of bytes buffered for the client.
     pub fn n_waiting(&self) -> usize {
         self.body.n_waiting()
     }
@@ -35,20 +36,23 @@ impl EventStream {
     /// Writes an event.
     ///
     /// # Errors
-    /// The client has disconnected, or reads so slowly that its buffer is full. Drop the stream then.
+    ///
+    /// Fails if the client has disconnected, or reads so slowly that its buffer is full. The caller should
+    /// then drop the stream.
     pub fn write<M: Message + Serialize>(&self, event: &M) -> Result<(), WriteError> {
         self.write_record(Self::record(self.media, event))
     }
 
-    /// Encodes an event for several streams.
+    /// Encodes an event once, for writing to several streams.
     pub fn record<M: Message + Serialize>(media: Media, event: &M) -> Bytes {
-        api::recordio::encode(&media.encode(event)).into()
+        mesos_api::recordio::encode(&media.encode(event)).into()
     }
 
-    /// Writes an event that is encoded already. See [`write`](Self::write).
+    /// Writes an already encoded event.
     ///
     /// # Errors
-    /// As there.
+    ///
+    /// See [`write`](Self::write).
     pub fn write_record(&self, record: Bytes) -> Result<(), WriteError> {
         self.body.write(record)
     }

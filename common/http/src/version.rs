@@ -2,10 +2,10 @@
 
 use crate::json::Object;
 
-/// The version of Apache Mesos whose API this is. Clients use it to decide which calls they can make.
+/// The Apache Mesos version whose API is implemented. Clients use it for feature detection.
 pub const API_LEVEL: &str = "1.11.0";
 
-/// The document at `/version`.
+/// Returns the JSON body of `/version`.
 pub fn version_document() -> Vec<u8> {
     let mut out = Vec::new();
     let mut object = Object::new(&mut out);
@@ -14,7 +14,7 @@ pub fn version_document() -> Vec<u8> {
     out
 }
 
-/// Writes the fields of the version: [`API_LEVEL`], and name and version of this implementation.
+/// Writes the version fields: [`API_LEVEL`], and this implementation's name and version.
 pub fn write_version(object: &mut Object<'_>) {
     object.field("version", API_LEVEL);
     // Empty, so that builds are reproducible.

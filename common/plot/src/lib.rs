@@ -1,4 +1,4 @@
-//! What the pictures of the examples and of the benches have in common: colours, texts and numbers.
+//! Plotting helpers shared by the examples and benchmarks: colors, text and number formatting.
 
 use plotters::coord::Shift;
 use plotters::prelude::*;
@@ -9,25 +9,35 @@ const MARGIN: u32 = 24;
 /// The height of the title and the line below it.
 const HEAD: u32 = 72;
 
+/// The background color.
 pub const PAPER: RGBColor = RGBColor(252, 252, 250);
+/// The color of titles and primary text.
 pub const INK: RGBColor = RGBColor(38, 43, 51);
+/// The color of axes and secondary text.
 pub const FAINT: RGBColor = RGBColor(122, 128, 138);
+/// The color of grid lines.
 pub const GRID: RGBColor = RGBColor(228, 229, 231);
-/// Color-blind readers can distinguish these two.
+/// The color of the first data series.
 pub const BLUE: RGBColor = RGBColor(34, 104, 172);
+/// The color of the second data series. Color-blind readers can distinguish it from [`BLUE`].
 pub const ORANGE: RGBColor = RGBColor(214, 110, 22);
 
-/// A part of a picture.
+/// A drawing area within a plot.
 pub type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
+/// The result of a drawing operation.
 pub type Result<T = ()> = std::result::Result<T, DrawingAreaErrorKind<std::io::Error>>;
 
-/// The picture could not be drawn.
+/// An error drawing a plot.
 #[derive(Debug, thiserror::Error)]
-#[error("could not draw: {0}")]
+#[error("could not draw the plot: {0}")]
 pub struct PlotError(String);
 
-/// The text of an SVG file. `draw` gets the area for the head, and the one below it.
+/// Renders an SVG document. `draw` receives the header area and the body area.
+///
+/// # Errors
+///
+/// Returns `PlotError` if `draw` or the SVG backend fails.
 pub fn svg(draw: impl FnOnce(&Area<'_>, &Area<'_>) -> Result) -> std::result::Result<String, PlotError> {
     let mut text = String::new();
     let draw = |root: &Area<'_>| {
@@ -41,12 +51,16 @@ pub fn svg(draw: impl FnOnce(&Area<'_>, &Area<'_>) -> Result) -> std::result::Re
     Ok(text)
 }
 
-/// Writes a text with its upper left corner at `at`.
+/// Draws text with its upper left corner at `at`.
+///
+/// # Errors
+///
+/// Fails if the drawing backend fails.
 pub fn write(area: &Area<'_>, text: String, at: (i32, i32), size: u32) -> Result {
     area.draw(&Text::new(text, at, ("sans-serif", size).into_font().color(&INK)))
 }
 
-/// `1 234 567`
+/// Formats a number with digit grouping: `1 234 567`.
 pub fn grouped(n: u64) -> String {
     let digits = n.to_string();
     let mut text = String::new();
@@ -59,7 +73,7 @@ pub fn grouped(n: u64) -> String {
     text
 }
 
-/// A number for an axis: `0.5`, `12`, `34k`, `2M`.
+/// Formats a number for an axis label: `0.5`, `12`, `34k`, `2M`.
 pub fn short(value: f64) -> String {
     let (scaled, unit) = match value.abs() {
         size if size >= 1e12 => return format!("{value:.0e}"),

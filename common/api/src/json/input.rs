@@ -1,15 +1,17 @@
-//! Reads messages from JSON: walks the JSON tree with the table of messages, and writes protobuf.
+//! Parses messages from JSON by walking the JSON tree with the message schema and emitting protobuf, which
+//! prost then decodes.
 //!
-//! So one function serves all messages. prost then decodes the protobuf.
+//! This lets a single function handle every message type.
 
-use crate::schema::{Described, Enum, Field, Kind, Label, Path, Schema, Tally};
 use base64::Engine;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use serde_json::{Map, Value};
 
-/// Objects and arrays may nest this deep.
+use crate::schema::{Described, Enum, Field, Kind, Label, Path, Schema, Tally};
+
+/// Maximum nesting depth of objects and arrays.
 pub const DEPTH_MAX: usize = 200;
 
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -17,8 +19,8 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Why a message cannot be read from JSON.
-#[allow(missing_docs)] // The texts describe it.
+/// An error parsing a message from JSON.
+#[allow(missing_docs)] // The error messages document the variants.
 #[derive(Debug, thiserror::Error)]
 pub enum JsonError {
     #[error("not valid JSON: {0}")]
@@ -29,31 +31,36 @@ pub enum JsonError {
     NotAnObject { message: &'static str, found: String },
     #[error("field `{path}`: expected {expected}, found {found}")]
     Field {
-        /// From the outermost message, for example `accept.operations[0].type`.
+        /// The path from the outermost message, for example `accept.operations[0].type`.
         path: String,
         expected: String,
         found: String,
     },
-    /// Only from [`from_value_strict`].
+    /// Returned only by [`from_value_strict`].
     #[error("unknown field `{name}` in a {message}; it has {known}")]
     Unknown { name: String, message: &'static str, known: String },
     #[error("Missing required fields: {0}")]
     Missing(String),
-    /// Such a message would fill the memory.
+    /// The decoded message would use excessive memory.
     #[error("the {0} has far too many elements without content")]
     Bloated(&'static str),
-    /// The JSON is valid, but messages are nested too deep for protobuf.
+    /// The JSON is valid, but exceeds protobuf's recursion limit.
     #[error("{0}")]
     Message(#[from] prost::DecodeError),
 }
 
-/// Reads a message from JSON text.
+/// Parses a message from JSON text.
 ///
-/// Unknown names are ignored, and `null` leaves a field unset. A number may be in a string. The fraction of an
-/// integer is cut off. A single value for a repeated field is a list of one. An unknown name of an enum counts as
-/// absent, and is an error for a required field.
+/// Unknown fields are ignored, and `null` leaves a field unset. Numbers may be quoted, and fractions are
+/// truncated for integer fields. A single value for a repeated field is a list of one. An unknown enum name
+/// counts as unset, which is an error for a required field.
+///
+/// # Errors
+///
+/// Fails if the JSON is malformed or too deeply nested, a value has the wrong type, a required field is
+/// missing, or the decoded message would use excessive memory.
 pub fn from_slice<M: Described>(text: &[u8]) -> Result<M, JsonError> {
-    // Checked before parsing, so that neither parsing nor dropping the tree recurses without bound.
+    // Check before parsing, so that neither parsing nor dropping the tree can overflow the stack.
     if depth(text) > DEPTH_MAX {
         return Err(JsonError::TooDeep);
     }
@@ -64,15 +71,22 @@ pub fn from_slice<M: Described>(text: &[u8]) -> Result<M, JsonError> {
     from_value(&value)
 }
 
-/// Reads a message from a JSON tree, by the rules of [`from_slice`].
+/// Converts a JSON value to a message, following the rules of [`from_slice`].
+///
+/// # Errors
+///
+/// See [`from_slice`].
 pub fn from_value<M: Described>(value: &Value) -> Result<M, JsonError> {
     read(value, false)
 }
 
-/// [`from_value`] for what a person has typed, where an unknown name is a mistake and not a field of a later version.
+/// Like [`from_value`], but for handwritten input, where an unknown name is a typo rather than a field from a
+/// newer version.
 ///
 /// # Errors
-/// Also [`JsonError::Unknown`] for an unknown field, and [`JsonError::Field`] for an unknown name of an enum.
+///
+/// Additionally returns [`JsonError::Unknown`] for an unknown field, and [`JsonError::Field`] for an unknown
+/// enum name.
 pub fn from_value_strict<M: Described>(value: &Value) -> Result<M, JsonError> {
     read(value, true)
 }
@@ -94,7 +108,7 @@ fn read<M: Described>(value: &Value, is_strict: bool) -> Result<M, JsonError> {
     }
 }
 
-/// How deep objects and arrays nest in a text; brackets inside strings do not count.
+/// Returns the maximum nesting depth of objects and arrays, ignoring brackets inside strings.
 fn depth(text: &[u8]) -> usize {
     let (mut depth, mut deepest) = (0usize, 0);
     let mut bytes = text.iter();
@@ -155,7 +169,7 @@ impl Reader {
                     }
                     true
                 }
-                (Label::Map, _) => return Err(wrong(&path, "an object", value)),
+                (Label::Map, _) => return Err(field_error(&path, "an object", value)),
                 (Label::Repeated, Value::Array(items)) => {
                     for (i, item) in items.iter().enumerate().filter(|item| !item.1.is_null()) {
                         self.value(field, item, &Path::element(&path, i), depth, out)?;
@@ -170,7 +184,7 @@ impl Reader {
         Ok(())
     }
 
-    /// One entry of a map: on the wire a message of key and value.
+    /// Encodes one map entry, which protobuf represents as a key-value message.
     fn entry(
         &mut self,
         field: &'static Field,
@@ -191,7 +205,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Writes one value. Returns false if it was dropped: an unknown name of an enum.
+    /// Encodes one value. Returns false if it is an unknown enum name and was dropped.
     fn value(
         &mut self,
         field: &'static Field,
@@ -204,7 +218,7 @@ impl Reader {
             encode_key(field.number, WireType::Varint, out);
             encode_varint(value, out);
         };
-        // Negative numbers of 32 bits are sent as 64 bits too.
+        // Protobuf sign-extends negative 32-bit integers to 64 bits.
         let signed = |out: &mut Vec<u8>, value: i64| varint(out, value.cast_unsigned());
         match (field.kind, value) {
             (Kind::Message(_), Value::Object(object)) => {
@@ -213,21 +227,21 @@ impl Reader {
                 self.message(schema, object, Some(path), depth + 1, &mut inner)?;
                 length_delimited(field.number, &inner, out);
             }
-            (Kind::Message(_), _) => return Err(wrong(path, "an object", value)),
+            (Kind::Message(_), _) => return Err(field_error(path, "an object", value)),
             (Kind::String, Value::String(text)) => length_delimited(field.number, text.as_bytes(), out),
-            (Kind::String, _) => return Err(wrong(path, "a string", value)),
+            (Kind::String, _) => return Err(field_error(path, "a string", value)),
             (Kind::Bytes, Value::String(text)) => {
-                let bytes = BASE64.decode(text).map_err(|_| wrong(path, "bytes in base64", value))?;
+                let bytes = BASE64.decode(text).map_err(|_| field_error(path, "bytes in base64", value))?;
                 length_delimited(field.number, &bytes, out);
             }
-            (Kind::Bytes, _) => return Err(wrong(path, "a string of bytes in base64", value)),
+            (Kind::Bytes, _) => return Err(field_error(path, "a string of bytes in base64", value)),
             (Kind::Bool, Value::Bool(it)) => varint(out, u64::from(*it)),
             (Kind::Bool, Value::String(text)) if text == "true" || text == "false" => {
                 varint(out, u64::from(text == "true"));
             }
-            (Kind::Bool, _) => return Err(wrong(path, "true or false", value)),
+            (Kind::Bool, _) => return Err(field_error(path, "true or false", value)),
             (Kind::Double, _) => {
-                let number = double(value).ok_or_else(|| wrong(path, "a number", value))?;
+                let number = double(value).ok_or_else(|| field_error(path, "a number", value))?;
                 encode_key(field.number, WireType::SixtyFourBit, out);
                 out.extend_from_slice(&number.to_le_bytes());
             }
@@ -240,14 +254,14 @@ impl Reader {
                 match it.number(name) {
                     Some(number) => signed(out, number.into()),
                     None if self.is_strict || field.label == Label::Required => {
-                        return Err(wrong(path, names(it), value));
+                        return Err(field_error(path, names(it), value));
                     }
                     None => return Ok(false),
                 }
             }
             (Kind::Enum(_), _) => {
                 let expected = field.kind.as_enum().map(names).unwrap_or_default();
-                return Err(wrong(path, expected, value));
+                return Err(field_error(path, expected, value));
             }
         }
         Ok(true)
@@ -260,14 +274,14 @@ fn length_delimited(number: u32, bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(bytes);
 }
 
-/// A number, or a string that holds one.
+/// Parses a number, which may be quoted.
 fn double(value: &Value) -> Option<f64> {
     match value {
         Value::Number(number) => number.as_f64(),
         Value::String(text) => match text.as_str() {
             "Infinity" => Some(f64::INFINITY),
             "-Infinity" => Some(f64::NEG_INFINITY),
-            // Rust would also take "nan" and "inf".
+            // Rust's parser would also accept "nan" and "inf".
             text if text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte)) => {
                 text.parse().ok().filter(|number: &f64| number.is_finite())
             }
@@ -277,7 +291,7 @@ fn double(value: &Value) -> Option<f64> {
     }
 }
 
-/// A whole number within bounds; a fraction is cut off.
+/// Parses an integer in `min..=max`, truncating any fraction.
 fn integer(value: &Value, path: &Path<'_>, min: i128, max: i128) -> Result<i128, JsonError> {
     let exact = match value {
         Value::Number(number) => number.as_i64().map(i128::from).or(number.as_u64().map(i128::from)),
@@ -288,11 +302,11 @@ fn integer(value: &Value, path: &Path<'_>, min: i128, max: i128) -> Result<i128,
     let number = exact.or_else(|| double(value).map(|number| number as i128));
     number.filter(|number| (min..=max).contains(number)).ok_or_else(|| {
         let expected = format!("a whole number from {min} to {max}");
-        wrong(path, expected, value)
+        field_error(path, expected, value)
     })
 }
 
-fn wrong(path: &Path<'_>, expected: impl Into<String>, value: &Value) -> JsonError {
+fn field_error(path: &Path<'_>, expected: impl Into<String>, value: &Value) -> JsonError {
     JsonError::Field { path: path.to_string(), expected: expected.into(), found: describe(value) }
 }
 
@@ -301,7 +315,7 @@ fn names(it: &Enum) -> String {
     format!("one of {}", names.join(", "))
 }
 
-/// Describes a value for an error, shortened.
+/// Describes a value for an error message, truncating long strings.
 fn describe(value: &Value) -> String {
     match value {
         Value::Null => "null".into(),

@@ -1,9 +1,10 @@
-//! Writes messages as JSON: the parts of the generated `Serialize` of each message.
+//! Helpers for the generated `Serialize` implementations.
+
+use std::cell::Cell;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::ser::{Serialize, SerializeMap, Serializer};
-use std::cell::Cell;
 
 /// A JSON object under construction.
 struct Object<S: Serializer>(S::SerializeMap);
@@ -23,7 +24,7 @@ impl<S: Serializer> Object<S> {
         value.map_or(Ok(()), |value| self.put(name, &value))
     }
 
-    /// A field whose zero means that it is unset, as in proto3.
+    /// A proto3 field, omitted if it has the default value.
     fn nonzero<T: Serialize + Default + PartialEq>(
         &mut self,
         name: &'static str,
@@ -68,7 +69,7 @@ impl<S: Serializer> Object<S> {
     }
 }
 
-/// An iterator that is written as an array, once.
+/// Serializes an iterator as an array. Can be serialized only once.
 struct List<I>(Cell<Option<I>>);
 
 impl<T: Serialize, I: Iterator<Item = T>> Serialize for List<I> {
@@ -77,7 +78,8 @@ impl<T: Serialize, I: Iterator<Item = T>> Serialize for List<I> {
     }
 }
 
-/// A double, written with a fraction or an exponent: `1.0`. JSON has no infinity, so that is a string.
+/// A double, written with a fraction or an exponent, such as `1.0`. Infinity and NaN are written as strings,
+/// because JSON cannot represent them.
 struct Double(f64);
 
 impl Serialize for Double {
@@ -91,7 +93,7 @@ impl Serialize for Double {
     }
 }
 
-/// Bytes, in the standard alphabet with padding.
+/// Bytes, encoded as standard base64 with padding (RFC 4648).
 struct Base64<'a>(&'a [u8]);
 
 impl Serialize for Base64<'_> {
@@ -100,15 +102,16 @@ impl Serialize for Base64<'_> {
     }
 }
 
-/// The name of an enum's value; `None` for a number that only newer versions know.
+/// Returns the name of an enum value, or `None` for a value from a newer version.
 fn enum_name<E: TryFrom<i32>>(number: i32, name: fn(&E) -> &'static str) -> Option<&'static str> {
     E::try_from(number).ok().map(|value| name(&value))
 }
 
 #[allow(deprecated, clippy::all, clippy::pedantic)]
 mod generated {
-    use super::{Base64, Double, Object, enum_name};
     use serde::ser::{Serialize, Serializer};
+
+    use super::{Base64, Double, Object, enum_name};
 
     include!(concat!(env!("OUT_DIR"), "/json.rs"));
 }

@@ -4,13 +4,16 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use super::{Name, Resources, Value};
 
-/// Resources as one JSON object. `cpus`, `gpus`, `mem` and `disk` are always there, as numbers. Ranges are strings
-/// such as `"[31000-32000]"`, sets such as `"{a, b}"`. Revocable resources are named `NAME_revocable`.
+/// Serializes resources as one JSON object, as in `/state`.
+///
+/// `cpus`, `gpus`, `mem` and `disk` are always present, as numbers. Ranges are strings such as
+/// `"[31000-32000]"`, and sets are strings such as `"{a, b}"`. Revocable resources are named
+/// `NAME_revocable`.
 #[derive(Clone, Copy, Debug)]
 pub struct Classic<'a>(pub &'a Resources);
 
 impl Classic<'_> {
-    /// The sum of the entries with one name that are revocable, or not. Leaves out entries of another type than the
+    /// Sums the entries with the given name and revocability, skipping entries whose type differs from the
     /// first.
     fn sum(&self, name: &Name, revocable: bool) -> Option<Value> {
         let mut entries = self.0.iter().filter(|e| e.name() == name && e.is_revocable() == revocable);
@@ -27,7 +30,7 @@ impl Serialize for Classic<'_> {
         let mut map = serializer.serialize_map(None)?;
         for name in ALWAYS {
             match self.sum(&name, false) {
-                Some(value) => map.serialize_entry(name.as_str(), &Shown(&value))?,
+                Some(value) => map.serialize_entry(name.as_str(), &JsonValue(&value))?,
                 None => map.serialize_entry(name.as_str(), &0.0)?,
             }
         }
@@ -41,8 +44,8 @@ impl Serialize for Classic<'_> {
                 }
                 if let Some(value) = self.sum(name, revocable) {
                     match revocable {
-                        false => map.serialize_entry(name.as_str(), &Shown(&value))?,
-                        true => map.serialize_entry(&format!("{name}_revocable"), &Shown(&value))?,
+                        false => map.serialize_entry(name.as_str(), &JsonValue(&value))?,
+                        true => map.serialize_entry(&format!("{name}_revocable"), &JsonValue(&value))?,
                     }
                 }
             }
@@ -51,9 +54,9 @@ impl Serialize for Classic<'_> {
     }
 }
 
-struct Shown<'a>(&'a Value);
+struct JsonValue<'a>(&'a Value);
 
-impl Serialize for Shown<'_> {
+impl Serialize for JsonValue<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
             Value::Scalar(amount) => serializer.serialize_f64(amount.to_f64()),

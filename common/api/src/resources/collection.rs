@@ -3,35 +3,38 @@
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 
-use super::metadata::Unit;
+use super::metadata::Divisibility;
 use super::{Entry, Name, Quantities, Ranges, Scalar, Set, Value};
 
-/// A list of resources. No entry is empty, and no two differ only in their amount.
+/// A normalized list of resources: no entry is empty, and no two divisible entries differ only in amount.
 ///
-/// Amounts that differ in nothing else are added up. Persistent volumes and whole disks are not: they are there or not.
-/// Of shared resources, copies are counted. Two `Resources` are equal if each contains the other.
+/// Adding merges entries that differ only in amount. Persistent volumes and whole disks are indivisible and
+/// are never merged. Shared resources are reference-counted. Two `Resources` are equal if each contains the
+/// other.
+///
+/// The counterpart in Apache Mesos is `src/common/resources.cpp`.
 #[derive(Clone, Debug, Default)]
 pub struct Resources {
     pub(super) entries: Vec<Entry>,
 }
 
 impl Resources {
-    /// No resources.
+    /// Creates an empty list.
     pub const fn new() -> Resources {
         Resources { entries: Vec::new() }
     }
 
-    /// Whether there are no resources.
+    /// Returns true if there are no resources.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// How many entries there are.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// The entries.
+    /// Iterates over the entries.
     pub fn iter(&self) -> std::slice::Iter<'_, Entry> {
         self.entries.iter()
     }
@@ -41,15 +44,15 @@ impl Resources {
         self.push_at(entry, 0);
     }
 
-    /// Looks for a matching entry first at the index `hint`.
+    /// Adds an entry, starting the search for a match at index `hint`.
     fn push_at(&mut self, mut entry: Entry, hint: usize) {
         if entry.is_empty() {
             return;
         }
         let unit = entry.unit();
-        let like = if unit == Unit::Whole { None } else { self.position(&entry, hint) };
+        let like = if unit == Divisibility::Whole { None } else { self.position(&entry, hint) };
         match like {
-            Some(i) if unit == Unit::Shared => {
+            Some(i) if unit == Divisibility::Shared => {
                 let copies = &mut self.entries[i].copies;
                 *copies = copies.saturating_add(entry.copies);
             }
@@ -61,9 +64,9 @@ impl Resources {
         }
     }
 
-    /// Makes `entry` use the metadata of an entry in the list, if it is equal.
+    /// Deduplicates the metadata of `entry` against equal metadata already in the list.
     fn share_metadata(&self, entry: &mut Entry) {
-        // How a volume is mounted is not compared, but has to be kept.
+        // The volume's mount settings are ignored by comparisons but must be preserved.
         if entry.metadata.is_none() || entry.disk().is_some() {
             return;
         }
@@ -71,26 +74,26 @@ impl Resources {
         let _ = self.entries.iter().rev().any(|known| entry.share_metadata(known));
     }
 
-    /// Subtracts one entry, down to zero.
+    /// Subtracts one entry, saturating at zero.
     pub fn subtract(&mut self, entry: &Entry) {
         if let Some(gone) = self.subtract_at(entry, 0) {
             self.entries.remove(gone);
         }
     }
 
-    /// Returns the index of an entry that became empty. It stays there with zero copies, so that other indices do not
-    /// change. The caller removes it.
+    /// Subtracts an entry. If the matching entry becomes empty, returns its index for the caller to remove.
+    /// Until then it stays in place with zero copies, so that other indices remain valid.
     fn subtract_at(&mut self, entry: &Entry, hint: usize) -> Option<usize> {
         let i = self.position(entry, hint)?;
         let mine = &mut self.entries[i];
         let gone = match entry.unit() {
-            Unit::Whole => true,
-            Unit::Shared => {
+            Divisibility::Whole => true,
+            Divisibility::Shared => {
                 mine.copies = mine.copies.saturating_sub(entry.copies);
                 mine.copies == 0
             }
-            Unit::Divisible if mine.value == entry.value => true,
-            Unit::Divisible => {
+            Divisibility::Divisible if mine.value == entry.value => true,
+            Divisibility::Divisible => {
                 mine.value.subtract(&entry.value);
                 mine.is_empty()
             }
@@ -101,8 +104,8 @@ impl Resources {
         gone.then_some(i)
     }
 
-    /// The index of the entry that matches `entry`. Both lists usually have the same order, apart from some entries,
-    /// so the search starts at `hint` and goes in both directions.
+    /// Returns the index of the entry that matches `entry`. Two lists usually have nearly the same order, so
+    /// the search expands outwards from `hint`.
     fn position(&self, entry: &Entry, hint: usize) -> Option<usize> {
         let found = |i: usize| {
             let mine = self.entries.get(i)?;
@@ -115,7 +118,7 @@ impl Resources {
         })
     }
 
-    /// Whether there is at least as much here as `entry`.
+    /// Returns true if `entry` is fully contained in these resources.
     pub fn contains_entry(&self, entry: &Entry) -> bool {
         self.contains_at(entry, 0)
     }
@@ -125,20 +128,20 @@ impl Resources {
             || self.position(entry, hint).is_some_and(|i| {
                 let mine = &self.entries[i];
                 match entry.unit() {
-                    Unit::Whole => true,
-                    Unit::Shared => mine.copies >= entry.copies,
-                    Unit::Divisible => mine.value.contains(&entry.value),
+                    Divisibility::Whole => true,
+                    Divisibility::Shared => mine.copies >= entry.copies,
+                    Divisibility::Divisible => mine.value.contains(&entry.value),
                 }
             })
     }
 
-    /// Whether all of `other` can be taken from here.
+    /// Returns true if `other` is fully contained in these resources.
     pub fn contains(&self, other: &Resources) -> bool {
-        // Each entry of `other` needs an entry of its own here.
+        // Each entry of `other` needs a distinct matching entry.
         other.entries.len() <= self.entries.len()
             && other.entries.iter().enumerate().all(|(i, entry)| {
                 self.contains_at(entry, i)
-                    && (entry.unit() != Unit::Whole || self.count(entry) >= other.count(entry))
+                    && (entry.unit() != Divisibility::Whole || self.count(entry) >= other.count(entry))
             })
     }
 
@@ -146,12 +149,12 @@ impl Resources {
         self.entries.iter().filter(|mine| mine.matches(entry)).count()
     }
 
-    /// Whether the two have something in common: an amount of the same kind, a number, an item, or a volume.
+    /// Returns true if the two overlap in a scalar of the same kind, a range, a set item or a volume.
     pub fn intersects(&self, other: &Resources) -> bool {
         other.entries.iter().enumerate().any(|(hint, entry)| self.intersects_at(entry, hint))
     }
 
-    /// Whether some of `entry` is in here; see [`Resources::intersects`].
+    /// Returns true if `entry` overlaps these resources; see [`Resources::intersects`].
     pub fn intersects_entry(&self, entry: &Entry) -> bool {
         self.intersects_at(entry, 0)
     }
@@ -164,17 +167,17 @@ impl Resources {
         })
     }
 
-    /// `self - other`, or `None` if `other` is not contained.
+    /// Returns `self - other`, or `None` if `other` is not contained in `self`.
     pub fn checked_sub(&self, other: &Resources) -> Option<Resources> {
         self.contains(other).then(|| self.clone() - other)
     }
 
-    /// The sum of a scalar resource over all entries, whatever their role.
+    /// Returns the sum of a scalar resource over all entries, regardless of role.
     pub fn scalar(&self, name: &Name) -> Scalar {
         self.named(name).filter_map(Entry::scalar).sum()
     }
 
-    /// The numbers of a ranges resource over all entries.
+    /// Returns the union of a ranges resource over all entries.
     pub fn ranges(&self, name: &Name) -> Ranges {
         self.named(name).fold(Ranges::default(), |mut all, entry| {
             if let Value::Ranges(ranges) = &entry.value {
@@ -184,7 +187,7 @@ impl Resources {
         })
     }
 
-    /// The items of a set resource over all entries.
+    /// Returns the union of a set resource over all entries.
     pub fn set(&self, name: &Name) -> Set {
         self.named(name).fold(Set::default(), |mut all, entry| {
             if let Value::Set(items) = &entry.value {
@@ -198,40 +201,40 @@ impl Resources {
         self.entries.iter().filter(move |entry| entry.name == *name)
     }
 
-    /// Cores.
+    /// Returns the number of CPUs.
     pub fn cpus(&self) -> Scalar {
         self.scalar(&Name::CPUS)
     }
 
-    /// Devices.
+    /// Returns the number of GPUs.
     pub fn gpus(&self) -> Scalar {
         self.scalar(&Name::GPUS)
     }
 
-    /// Megabytes of memory.
+    /// Returns the memory, in megabytes.
     pub fn mem(&self) -> Scalar {
         self.scalar(&Name::MEM)
     }
 
-    /// Megabytes of disk.
+    /// Returns the disk space, in megabytes.
     pub fn disk(&self) -> Scalar {
         self.scalar(&Name::DISK)
     }
 
-    /// Port numbers.
+    /// Returns the port ranges.
     pub fn ports(&self) -> Ranges {
         self.ranges(&Name::PORTS)
     }
 
-    /// Whether there is at least this much of each name, counted as [`Resources::quantities`] does.
+    /// Returns true if every quantity in `least` is met, counted as in [`Resources::quantities`].
     pub fn reach(&self, least: &Quantities) -> bool {
         least.iter().all(|(name, least)| {
             self.named(name).map(|entry| entry.value.quantity()).sum::<Scalar>() >= least
         })
     }
 
-    /// Amounts by name; ranges and sets count their elements. A shared resource counts once, however many
-    /// copies there are.
+    /// Returns the amounts by name. Ranges and sets count their elements. A shared resource counts once,
+    /// regardless of the number of copies.
     pub fn quantities(&self) -> Quantities {
         let mut quantities = Quantities::new();
         for entry in &self.entries {
@@ -240,8 +243,8 @@ impl Resources {
         quantities
     }
 
-    /// Amounts by name of scalars alone, which is all that shares and quotas look at. A shared resource counts
-    /// once.
+    /// Returns the scalar amounts by name, which is all that shares and quotas consider. A shared resource
+    /// counts once.
     pub fn scalar_quantities(&self) -> Quantities {
         let mut quantities = Quantities::new();
         for entry in &self.entries {
@@ -292,9 +295,9 @@ impl AddAssign<&Resources> for Resources {
             return;
         }
         for (i, entry) in other.entries.iter().enumerate() {
-            // An entry with a match is not copied.
+            // Avoid cloning an entry that has a match.
             match (entry.unit(), self.position(entry, i)) {
-                (Unit::Divisible, Some(at)) => self.entries[at].value.add(&entry.value),
+                (Divisibility::Divisible, Some(at)) => self.entries[at].value.add(&entry.value),
                 _ => self.push_at(entry.clone(), i),
             }
         }
@@ -313,7 +316,7 @@ impl AddAssign for Resources {
     }
 }
 
-/// Subtracts down to zero. [`Resources::checked_sub`] tells if something was missing.
+/// Saturates at zero. Use [`Resources::checked_sub`] to detect underflow.
 impl SubAssign<&Resources> for Resources {
     fn sub_assign(&mut self, other: &Resources) {
         if self.entries == other.entries {
@@ -338,7 +341,7 @@ impl Add<&Resources> for Resources {
     }
 }
 
-/// Subtracts down to zero. [`Resources::checked_sub`] tells if something was missing.
+/// Saturates at zero. Use [`Resources::checked_sub`] to detect underflow.
 impl Sub<&Resources> for Resources {
     type Output = Resources;
     fn sub(mut self, other: &Resources) -> Resources {
@@ -356,7 +359,7 @@ impl PartialEq for Resources {
 
 impl Eq for Resources {}
 
-/// Entries joined by `; `, or `{}` for nothing.
+/// Formats the entries joined by `; `, or `{}` if there are none.
 impl fmt::Display for Resources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_empty() {

@@ -1,35 +1,45 @@
-//! What an operation on resources replaces.
+//! The effect of an offer operation on resources.
 
 use super::{Entry, ResourceError, Resources};
 use crate::v1::offer::{Operation, operation};
 use crate::v1::{Resource, value};
 
-/// An operation: replaces some resources by others.
+/// The effect of an operation, which replaces some resources with others.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Conversion {
-    /// The resources that it removes.
+    /// The resources that the operation removes.
     pub consumed: Resources,
-    /// The resources that it adds instead.
+    /// The resources that the operation adds.
     pub converted: Resources,
 }
 
+/// Why an operation cannot be turned into a [`Conversion`].
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum ConversionError {
+    #[error("The operation is of type {} but has no '{}'", .kind.as_str_name(), .kind.as_str_name().to_ascii_lowercase())]
+    MissingField { kind: operation::Type },
+    #[error("{} operations are not supported", .kind.as_str_name())]
+    Unsupported { kind: operation::Type },
+    #[error(transparent)]
+    Resource(#[from] ResourceError),
+}
+
 impl Conversion {
-    /// What an operation does, whether it is allowed or not.
+    /// Computes the effect of an operation, without checking whether it is allowed.
     ///
     /// # Errors
-    /// If it is not about reservations and volumes, or is malformed.
-    pub fn of(operation: &Operation) -> Result<Conversion, String> {
+    ///
+    /// Fails if the operation is malformed or is not a reservation or volume operation.
+    pub fn of(operation: &Operation) -> Result<Conversion, ConversionError> {
         use operation::Type;
         let kind = operation.r#type();
-        let missing = || {
-            let name = kind.as_str_name();
-            format!("The operation is of type {name} but has no '{}'", name.to_ascii_lowercase())
-        };
+        let missing = || ConversionError::MissingField { kind };
         match kind {
             Type::Reserve => {
                 let reserve = operation.reserve.as_ref().ok_or_else(missing)?;
                 if reserve.source.is_empty() {
-                    return made(&reserve.resources, Entry::unreserved);
+                    return producing(&reserve.resources, Entry::unreserved);
                 }
                 let (consumed, converted) = (read(&reserve.source)?, read(&reserve.resources)?);
                 Ok(Conversion {
@@ -39,18 +49,18 @@ impl Conversion {
             }
             Type::Unreserve => {
                 let unreserve = operation.unreserve.as_ref().ok_or_else(missing)?;
-                Ok(made(&unreserve.resources, Entry::unreserved)?.undone())
+                Ok(producing(&unreserve.resources, Entry::unreserved)?.inverse())
             }
             Type::Create => {
-                made(&operation.create.as_ref().ok_or_else(missing)?.volumes, Entry::without_volume)
+                producing(&operation.create.as_ref().ok_or_else(missing)?.volumes, Entry::without_volume)
             }
             Type::Destroy => {
                 let destroy = operation.destroy.as_ref().ok_or_else(missing)?;
-                Ok(made(&destroy.volumes, Entry::without_volume)?.undone())
+                Ok(producing(&destroy.volumes, Entry::without_volume)?.inverse())
             }
             Type::GrowVolume => {
                 let grow = operation.grow_volume.as_ref().ok_or_else(missing)?;
-                let (volume, addition) = (one(&grow.volume)?, one(&grow.addition)?);
+                let (volume, addition) = (to_entry(&grow.volume)?, to_entry(&grow.addition)?);
                 let grown = resized(&volume, amount(&grow.volume) + amount(&grow.addition))?;
                 Ok(Conversion {
                     consumed: [volume, addition].into_iter().collect(),
@@ -59,7 +69,7 @@ impl Conversion {
             }
             Type::ShrinkVolume => {
                 let shrink = operation.shrink_volume.as_ref().ok_or_else(missing)?;
-                let volume = one(&shrink.volume)?;
+                let volume = to_entry(&shrink.volume)?;
                 let (size, less) = (amount(&shrink.volume), shrink.subtract.value);
                 let parts =
                     [resized(&volume, size - less)?, resized(&volume.clone().without_volume(), less)?];
@@ -68,15 +78,15 @@ impl Conversion {
                     converted: parts.into_iter().collect(),
                 })
             }
-            _ => Err(format!("{} operations are not supported", kind.as_str_name())),
+            _ => Err(ConversionError::Unsupported { kind }),
         }
     }
 
-    fn undone(self) -> Conversion {
+    fn inverse(self) -> Conversion {
         Conversion { consumed: self.converted, converted: self.consumed }
     }
 
-    /// The same for resources that belong to an agent, not to a role that they are allocated to.
+    /// Returns the conversion without allocation roles, as it applies to an agent's total.
     pub fn unallocated(&self) -> Conversion {
         Conversion {
             consumed: self.consumed.clone().unallocated(),
@@ -84,20 +94,22 @@ impl Conversion {
         }
     }
 
-    /// Its shared resources.
+    /// Returns the conversion restricted to shared resources.
     pub fn shared(&self) -> Conversion {
         Conversion { consumed: self.consumed.shared(), converted: self.converted.shared() }
     }
 
-    /// What an agent has to checkpoint of it.
+    /// Returns the conversion restricted to resources that an agent must checkpoint.
     pub fn checkpointed(&self) -> Conversion {
         Conversion { consumed: self.consumed.checkpointed(), converted: self.converted.checkpointed() }
     }
 
-    /// Changes `resources`.
+    /// Applies the conversion to `resources`.
     ///
     /// # Errors
-    /// The resources that are missing there. Then nothing changes.
+    ///
+    /// If `resources` does not contain all consumed resources, returns the consumed resources and changes
+    /// nothing.
     pub fn apply(&self, resources: &mut Resources) -> Result<(), Resources> {
         if !resources.contains(&self.consumed) {
             return Err(self.consumed.clone());
@@ -108,32 +120,34 @@ impl Conversion {
     }
 }
 
-/// These resources are made of what `plain` returns for them.
-fn made(resources: &[Resource], plain: impl Fn(Entry) -> Entry) -> Result<Conversion, String> {
+/// Builds the conversion that produces `resources`. `plain` maps each entry to the entry that it is made
+/// from.
+fn producing(resources: &[Resource], plain: impl Fn(Entry) -> Entry) -> Result<Conversion, ConversionError> {
     let entries = read(resources)?;
     let consumed = entries.iter().cloned().map(plain).collect();
     Ok(Conversion { consumed, converted: entries.into_iter().collect() })
 }
 
-fn read(resources: &[Resource]) -> Result<Vec<Entry>, String> {
-    resources.iter().map(one).collect()
+fn read(resources: &[Resource]) -> Result<Vec<Entry>, ConversionError> {
+    resources.iter().map(to_entry).collect()
 }
 
-fn one(resource: &Resource) -> Result<Entry, String> {
-    Entry::try_from(resource).map_err(|error| error.to_string())
+fn to_entry(resource: &Resource) -> Result<Entry, ConversionError> {
+    Entry::try_from(resource).map_err(ConversionError::from)
 }
 
-/// The amount of a scalar.
+/// Returns the amount of a scalar resource, or zero for other types.
 pub fn amount(resource: &Resource) -> f64 {
     resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value)
 }
 
-/// The same entry with another amount.
+/// Returns a copy of `entry` with a different amount.
 ///
 /// # Errors
-/// If the amount is invalid.
-pub fn resized(entry: &Entry, amount: f64) -> Result<Entry, String> {
+///
+/// Fails if the amount is invalid.
+pub fn resized(entry: &Entry, amount: f64) -> Result<Entry, ConversionError> {
     let scalar = Some(value::Scalar { value: amount });
     let resource = Resource { scalar, ..Resource::from(entry) };
-    Entry::try_from(&resource).map_err(|error: ResourceError| error.to_string())
+    Entry::try_from(&resource).map_err(ConversionError::from)
 }

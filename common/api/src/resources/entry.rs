@@ -3,52 +3,52 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::metadata::{self, Metadata, Unit};
+use super::metadata::{self, Divisibility, Metadata};
 use super::{Name, Scalar, Value};
 use crate::roles;
 use crate::v1::ResourceProviderId;
 use crate::v1::resource::{DiskInfo, ReservationInfo, disk_info, reservation_info};
 
-/// One resource. Only [`super::Resources`] changes it.
+/// A single resource, the element type of [`super::Resources`].
 ///
-/// It has the size of a cache line, because arithmetic over a whole cluster reads many of them.
+/// It fits in a cache line, because cluster-wide arithmetic reads many entries.
 #[derive(Clone, Debug)]
 pub struct Entry {
     pub(super) name: Name,
-    /// The role it is allocated to.
+    /// The allocation role.
     pub(super) role: Option<Arc<str>>,
     pub(super) metadata: Option<Arc<Metadata>>,
-    /// A part of the metadata's hash. It shows most differences without reading the metadata.
+    /// Part of the metadata's hash, which detects most differences without dereferencing the metadata.
     key: u32,
-    /// How often a shared resource is held; 1 for any other. Zero only during a subtraction.
+    /// The reference count of a shared resource, otherwise 1. Zero only during a subtraction.
     pub(super) copies: u32,
     pub(super) value: Value,
 }
 
 impl Entry {
-    /// A plain resource: unreserved, unallocated.
+    /// Creates an unreserved, unallocated resource.
     pub fn new(name: impl Into<Name>, value: Value) -> Entry {
         Entry { name: name.into(), role: None, metadata: None, key: 0, copies: 1, value }
     }
 
-    /// The same with other metadata.
+    /// Replaces the metadata.
     pub(super) fn with_metadata(mut self, metadata: Option<Arc<Metadata>>) -> Entry {
         self.key = Metadata::key(metadata.as_ref());
         self.metadata = metadata;
         self
     }
 
-    /// The name, for example `cpus`.
+    /// Returns the name, for example `cpus`.
     pub fn name(&self) -> &Name {
         &self.name
     }
 
-    /// The amount, the ranges or the set.
+    /// Returns the scalar, ranges or set value.
     pub fn value(&self) -> &Value {
         &self.value
     }
 
-    /// The amount, if it is a scalar.
+    /// Returns the amount if the resource is a scalar.
     pub fn scalar(&self) -> Option<Scalar> {
         match self.value {
             Value::Scalar(amount) => Some(amount),
@@ -56,99 +56,103 @@ impl Entry {
         }
     }
 
-    /// How often a shared resource is held; one for any other.
+    /// Returns the number of copies of a shared resource, or 1 for any other resource.
     pub fn copies(&self) -> u32 {
         self.copies
     }
 
-    /// Whether its value is zero or empty.
+    /// Returns true if the value is zero or empty.
     pub fn is_empty(&self) -> bool {
         self.value.is_empty()
     }
 
-    /// The role it is allocated to.
+    /// Returns the allocation role, if any.
     pub fn allocated_to(&self) -> Option<&str> {
         self.role.as_deref()
     }
 
-    /// Its reservations, the outermost first; each refines the one before.
+    /// Returns the reservation stack, outermost first. Each reservation refines the previous one.
     pub fn reservations(&self) -> &[ReservationInfo] {
         self.metadata.as_deref().map_or(&[], |metadata| &metadata.reservations)
     }
 
-    /// Whether it is reserved to a role.
+    /// Returns true if the resource is reserved to any role.
     pub fn is_reserved(&self) -> bool {
         !self.reservations().is_empty()
     }
 
-    /// The role that it is reserved to: that of its last reservation.
+    /// Returns the role of the most refined reservation.
     pub fn reservation_role(&self) -> Option<&str> {
         self.reservations().last().map(|reservation| reservation.role())
     }
 
-    /// Whether it is reserved to exactly this role.
+    /// Returns true if the resource is reserved to exactly `role`.
     pub fn is_reserved_to(&self, role: &str) -> bool {
         self.reservation_role() == Some(role)
     }
 
-    /// Whether its last reservation was made by an operation, not by the agent's flags.
+    /// Returns true if the most refined reservation is dynamic: made by an operation rather than by agent
+    /// flags.
     pub fn is_dynamically_reserved(&self) -> bool {
         self.reservations().last().is_some_and(metadata::is_dynamic)
     }
 
-    /// Whether it has reservations that refine others. Old frameworks and agents do not support that.
+    /// Returns true if there is more than one reservation. Old frameworks and agents do not support
+    /// refinement.
     pub fn has_refined_reservation(&self) -> bool {
         self.reservations().len() > 1
     }
 
-    /// Whether it may be offered to `role`: it is unreserved, or reserved to the role or to one above it.
+    /// Returns true if the resource may be offered to `role`: it is unreserved, or reserved to the role or an
+    /// ancestor.
     pub fn is_allocatable_to(&self, role: &str) -> bool {
         self.reservation_role().is_none_or(|reserved| reserved == role || roles::is_below(role, reserved))
     }
 
-    /// Whether it may be taken back at any time.
+    /// Returns true if the resource may be revoked at any time.
     pub fn is_revocable(&self) -> bool {
         self.metadata.as_ref().is_some_and(|metadata| metadata.revocable)
     }
 
-    /// Whether several tasks may hold it at once.
+    /// Returns true if several tasks may use the resource at once.
     pub fn is_shared(&self) -> bool {
         self.metadata.as_ref().is_some_and(|metadata| metadata.shared)
     }
 
-    /// The kind of disk, and the volume on it.
+    /// Returns the disk source and volume information.
     pub fn disk(&self) -> Option<&DiskInfo> {
         self.metadata.as_ref()?.disk.as_deref()
     }
 
-    /// What makes it a persistent volume, if it is one.
+    /// Returns the persistence information of a persistent volume.
     pub fn persistence(&self) -> Option<&disk_info::Persistence> {
         self.disk()?.persistence.as_ref()
     }
 
-    /// Whether it is a persistent volume.
+    /// Returns true if the resource is a persistent volume.
     pub fn is_persistent_volume(&self) -> bool {
         self.persistence().is_some()
     }
 
-    /// Who provides it; an agent's own resources have no provider.
+    /// Returns the resource provider's ID, or `None` for an agent's own resources.
     pub fn provider_id(&self) -> Option<&ResourceProviderId> {
         self.metadata.as_ref()?.provider_id.as_ref()
     }
 
-    /// Whether an agent has to checkpoint it: it is the agent's own, and an operation reserved it or made it a volume.
+    /// Returns true if an agent must checkpoint the resource: it has no provider, and is dynamically reserved
+    /// or a persistent volume.
     pub fn needs_checkpointing(&self) -> bool {
         self.provider_id().is_none()
             && (self.is_persistent_volume() || self.reservations().iter().any(metadata::is_dynamic))
     }
 
-    /// The same allocated to `role`.
+    /// Sets the allocation role.
     pub fn allocated(mut self, role: impl Into<Arc<str>>) -> Entry {
         self.role = Some(role.into());
         self
     }
 
-    /// The same under one more reservation.
+    /// Pushes a reservation onto the stack.
     pub fn reserved(self, reservation: ReservationInfo) -> Entry {
         let mut stack = self.reservations().to_vec();
         stack.push(reservation);
@@ -156,14 +160,14 @@ impl Entry {
         self.with_metadata(metadata)
     }
 
-    /// The same without its last reservation.
+    /// Pops the most refined reservation.
     pub fn unreserved(self) -> Entry {
         let Some((_, stack)) = self.reservations().split_last() else { return self };
         let metadata = Metadata::with_reservations(self.metadata.as_deref(), stack.to_vec());
         self.with_metadata(metadata)
     }
 
-    /// The same without any reservation.
+    /// Removes all reservations.
     pub fn flattened(self) -> Entry {
         if !self.is_reserved() {
             return self;
@@ -172,7 +176,7 @@ impl Entry {
         self.with_metadata(metadata)
     }
 
-    /// The disk that a persistent volume is made of; anything else stays as it is.
+    /// Converts a persistent volume to its underlying disk. Other resources are unchanged.
     pub fn without_volume(self) -> Entry {
         let Some(metadata) = self.metadata.as_deref().filter(|it| it.disk.is_some() || it.shared) else {
             return self;
@@ -181,7 +185,7 @@ impl Entry {
         Entry { copies: 1, ..self.with_metadata(metadata) }
     }
 
-    /// The resource as the agent's flags name it, before operations reserved it or made it a volume.
+    /// Strips dynamic reservations and volumes, giving the resource as the agent's flags declare it.
     pub fn before_operations(self) -> Entry {
         if !self.needs_checkpointing() {
             return self;
@@ -191,8 +195,9 @@ impl Entry {
         Entry { copies: 1, ..self.with_metadata(metadata) }
     }
 
-    /// Reduces it to `limit` if it is larger. Returns false and changes nothing if it cannot be divided (a persistent
-    /// volume, a whole disk, a shared resource, or anything but a scalar), or if nothing would be left.
+    /// Shrinks the resource to at most `limit`. Returns false and changes nothing if it exceeds `limit` but
+    /// is indivisible (a persistent volume, whole disk, shared resource or non-scalar), or if nothing would
+    /// remain.
     pub fn shrink(&mut self, limit: Scalar) -> bool {
         if self.value.quantity() > limit {
             match &mut self.value {
@@ -207,17 +212,17 @@ impl Entry {
         !self.is_empty()
     }
 
-    /// Whether it can be divided. Persistent volumes, whole disks and shared resources cannot.
+    /// Returns false for persistent volumes, whole disks and shared resources.
     pub fn is_divisible(&self) -> bool {
-        self.unit() == Unit::Divisible
+        self.unit() == Divisibility::Divisible
     }
 
-    pub(super) fn unit(&self) -> Unit {
-        self.metadata.as_ref().map_or(Unit::Divisible, |metadata| metadata.unit())
+    pub(super) fn unit(&self) -> Divisibility {
+        self.metadata.as_ref().map_or(Divisibility::Divisible, |metadata| metadata.unit())
     }
 
-    /// Uses the metadata of `other` if it is equal, so that later only pointers are compared. Returns whether it is
-    /// equal.
+    /// If the metadata is equal, shares the allocation of `other` so that later comparisons only check
+    /// pointers. Returns true if it is equal.
     pub(super) fn share_metadata(&mut self, other: &Entry) -> bool {
         let same = self.key == other.key && metadata::same(self.metadata.as_ref(), other.metadata.as_ref());
         if same {
@@ -226,8 +231,8 @@ impl Entry {
         same
     }
 
-    /// Whether the two differ only in their values.
-    pub(super) fn is_like(&self, other: &Entry) -> bool {
+    /// Returns true if the entries differ at most in their values.
+    pub(super) fn eq_ignoring_value(&self, other: &Entry) -> bool {
         self.key == other.key
             && self.name == other.name
             && metadata::same(self.metadata.as_ref(), other.metadata.as_ref())
@@ -235,9 +240,11 @@ impl Entry {
             && self.value.same_kind(&other.value)
     }
 
-    /// Whether `other` can be added to this entry or subtracted. If it is indivisible, the values have to be equal too.
+    /// Returns true if `other` can be added to or subtracted from this entry. Indivisible entries must also
+    /// have equal values.
     pub(super) fn matches(&self, other: &Entry) -> bool {
-        self.is_like(other) && (other.unit() == Unit::Divisible || self.value == other.value)
+        self.eq_ignoring_value(other)
+            && (other.unit() == Divisibility::Divisible || self.value == other.value)
     }
 }
 
@@ -249,16 +256,17 @@ fn same_role(a: Option<&Arc<str>>, b: Option<&Arc<str>>) -> bool {
     }
 }
 
-/// Equal in everything, also the number of copies.
+/// Compares all fields, including the number of copies.
 impl PartialEq for Entry {
     fn eq(&self, other: &Entry) -> bool {
-        self.is_like(other) && self.value == other.value && self.copies == other.copies
+        self.eq_ignoring_value(other) && self.value == other.value && self.copies == other.copies
     }
 }
 
 impl Eq for Entry {}
 
-/// `name(allocated: role)(reservations: [(STATIC,role)]):value`, for people.
+/// Formats as `name(allocated: role)(reservations: [(STATIC,role)]):value`. The output is not meant to be
+/// parsed.
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.name)?;

@@ -1,4 +1,4 @@
-//! Selects parts of resources, and changes their roles and reservations.
+//! Filters resources, and changes their allocation roles and reservations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,44 +6,44 @@ use std::sync::Arc;
 use super::{Entry, Resources};
 
 impl Resources {
-    /// The entries that `keep` accepts.
+    /// Returns the entries for which `keep` returns true.
     pub fn filter(&self, mut keep: impl FnMut(&Entry) -> bool) -> Resources {
         let mut kept = self.entries.iter().filter(|entry| keep(entry));
         let Some(first) = kept.next() else { return Resources::new() };
         // There are few entries, and most are kept.
         let mut entries = Vec::with_capacity(self.entries.len().min(8));
         entries.push(first.clone());
-        // No two entries match, as before, so nothing has to be added up.
+        // A subset of a normalized list is normalized, so no entries need merging.
         entries.extend(kept.cloned());
         Resources { entries }
     }
 
-    /// Removes the entries that `keep` does not accept.
+    /// Retains only the entries for which `keep` returns true.
     pub fn retain(&mut self, keep: impl FnMut(&Entry) -> bool) {
         self.entries.retain(keep);
     }
 
-    /// The entries that are reserved to a role.
+    /// Returns the entries reserved to any role.
     pub fn reserved(&self) -> Resources {
         self.filter(Entry::is_reserved)
     }
 
-    /// The entries that are reserved to exactly this role.
+    /// Returns the entries reserved to exactly `role`.
     pub fn reserved_to(&self, role: &str) -> Resources {
         self.filter(|entry| entry.is_reserved_to(role))
     }
 
-    /// The entries that are not reserved.
+    /// Returns the unreserved entries.
     pub fn unreserved(&self) -> Resources {
         self.filter(|entry| !entry.is_reserved())
     }
 
-    /// The reserved entries, by role.
+    /// Groups the reserved entries by reservation role.
     pub fn reservations(&self) -> BTreeMap<String, Resources> {
         self.group(Entry::reservation_role)
     }
 
-    /// The allocated entries, by role.
+    /// Groups the allocated entries by allocation role.
     pub fn allocations(&self) -> BTreeMap<String, Resources> {
         self.group(Entry::allocated_to)
     }
@@ -68,49 +68,49 @@ impl Resources {
         groups
     }
 
-    /// The entries that may be taken back at any time.
+    /// Returns the revocable entries.
     pub fn revocable(&self) -> Resources {
         self.filter(Entry::is_revocable)
     }
 
-    /// The entries that may not be taken back.
+    /// Returns the non-revocable entries.
     pub fn non_revocable(&self) -> Resources {
         self.filter(|entry| !entry.is_revocable())
     }
 
-    /// The entries that several tasks may hold.
+    /// Returns the shared entries, which several tasks may use at once.
     pub fn shared(&self) -> Resources {
         self.filter(Entry::is_shared)
     }
 
-    /// The entries that only one task may hold.
+    /// Returns the entries that only one task may use.
     pub fn non_shared(&self) -> Resources {
         self.filter(|entry| !entry.is_shared())
     }
 
-    /// The entries with an amount.
+    /// Returns the scalar entries.
     pub fn scalars(&self) -> Resources {
         self.filter(|entry| entry.scalar().is_some())
     }
 
-    /// What an agent has to checkpoint: see [`Entry::needs_checkpointing`].
+    /// Returns the entries that an agent must checkpoint; see [`Entry::needs_checkpointing`].
     pub fn checkpointed(&self) -> Resources {
         self.filter(Entry::needs_checkpointing)
     }
 
-    /// The role that everything is allocated to; `None` if there is none, or several.
+    /// Returns the allocation role common to all entries, or `None` if there is no such role.
     pub fn allocation_role(&self) -> Option<&str> {
         let role = self.entries.first()?.allocated_to();
         role.filter(|_| self.entries.iter().all(|entry| entry.allocated_to() == role))
     }
 
-    /// Allocates everything to `role`. Pass an `Arc<str>` to share the text between calls.
+    /// Allocates every entry to `role`. Pass an `Arc<str>` to share the string between calls.
     pub fn allocated(mut self, role: impl Into<Arc<str>>) -> Resources {
         self.set_role(Some(&role.into()));
         self
     }
 
-    /// Removes the role that it is allocated to.
+    /// Clears the allocation role of every entry.
     pub fn unallocated(mut self) -> Resources {
         self.set_role(None);
         self
@@ -118,7 +118,7 @@ impl Resources {
 
     fn set_role(&mut self, role: Option<&Arc<str>>) {
         let Some(first) = self.entries.first() else { return };
-        // Entries that differed only in their role now match, and have to be added up.
+        // Entries that differed only in their role now match and must be merged.
         let uniform = self.entries.iter().all(|entry| entry.role == first.role);
         for entry in &mut self.entries {
             entry.role = role.cloned();

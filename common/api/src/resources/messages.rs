@@ -1,8 +1,9 @@
-//! Converts resources from and to messages, in both formats of reservations.
+//! Converts resources to and from protobuf messages, in both reservation formats.
 //!
-//! In the old format a resource has a `role`, and a `reservation` if an operation reserved it. Since reservations can
-//! be refined, it has a list of `reservations` instead. This crate computes only with the new format: what comes in
-//! is upgraded, and downgraded for a peer that knows only the old format.
+//! In the old (pre-refinement) format, a resource has a `role`, plus a `reservation` if it is dynamically
+//! reserved. The new (post-refinement) format has a `reservations` stack instead. This crate uses only the
+//! new format internally: input is upgraded, and output is downgraded for peers that support only the old
+//! format.
 #![allow(deprecated)] // `Resource.role` is the old format.
 
 use super::metadata::Metadata;
@@ -10,10 +11,11 @@ use super::{ANY_ROLE, Entry, Range, ResourceError, Resources, Value, validate};
 use crate::v1::resource::{AllocationInfo, ReservationInfo, RevocableInfo, SharedInfo, reservation_info};
 use crate::v1::{self, value};
 
-/// Converts a resource to the new format, with `reservations`, and clears the old fields.
+/// Converts a resource to the new format and clears the old fields.
 ///
 /// # Errors
-/// For a reservation that neither format allows.
+///
+/// Fails if the name is invalid, or if the reservation is invalid in both formats.
 pub fn upgrade(resource: &mut v1::Resource) -> Result<(), ResourceError> {
     resource.reservations = stack(resource)?;
     resource.role = None;
@@ -21,18 +23,20 @@ pub fn upgrade(resource: &mut v1::Resource) -> Result<(), ResourceError> {
     Ok(())
 }
 
-/// Calls [`upgrade`] for each.
+/// Calls [`upgrade`] on each resource.
 ///
 /// # Errors
-/// For the first that is invalid; those before it are upgraded.
+///
+/// Stops at the first invalid resource. Earlier resources stay upgraded.
 pub fn upgrade_all(resources: &mut [v1::Resource]) -> Result<(), ResourceError> {
     resources.iter_mut().try_for_each(upgrade)
 }
 
-/// Converts a resource to the old format, with `role` and `reservation`, if it is in the new one.
+/// Converts a resource to the old format, with `role` and `reservation`.
 ///
 /// # Errors
-/// If there is more than one reservation: the old format cannot hold refined ones.
+///
+/// Returns `Refined` if there is more than one reservation, which the old format cannot represent.
 pub fn downgrade(resource: &mut v1::Resource) -> Result<(), ResourceError> {
     if resource.reservations.len() > 1 {
         return Err(ResourceError::Refined(resource.name.clone()));
@@ -42,10 +46,11 @@ pub fn downgrade(resource: &mut v1::Resource) -> Result<(), ResourceError> {
     Ok(())
 }
 
-/// Calls [`downgrade`] for all, or for none.
+/// Calls [`downgrade`] on each resource.
 ///
 /// # Errors
-/// If one has refined reservations.
+///
+/// Returns `Refined` and changes nothing if any resource has a refined reservation.
 pub fn downgrade_all(resources: &mut [v1::Resource]) -> Result<(), ResourceError> {
     if let Some(refined) = resources.iter().find(|resource| resource.reservations.len() > 1) {
         return Err(ResourceError::Refined(refined.name.clone()));
@@ -53,8 +58,8 @@ pub fn downgrade_all(resources: &mut [v1::Resource]) -> Result<(), ResourceError
     resources.iter_mut().try_for_each(downgrade)
 }
 
-/// Adds the old fields to a resource in the new format, for tools of operators that know only these. They cannot hold
-/// refined reservations, and stay unset then.
+/// Adds the old fields to a resource in the new format, for operator tools that read only those fields. They
+/// stay unset for refined reservations, which they cannot represent.
 pub fn to_endpoint(resource: &mut v1::Resource) {
     match resource.reservations.as_slice() {
         [] if resource.role.is_none() => resource.role = Some(ANY_ROLE.to_owned()),
@@ -71,7 +76,7 @@ pub fn to_endpoint(resource: &mut v1::Resource) {
     }
 }
 
-/// The reservations of a resource in either format.
+/// Returns the reservation stack of a resource in either format.
 fn stack(resource: &v1::Resource) -> Result<Vec<ReservationInfo>, ResourceError> {
     validate::name(&resource.name)?;
     if !resource.reservations.is_empty() {
@@ -122,7 +127,7 @@ impl TryFrom<&v1::Resource> for Entry {
     }
 }
 
-/// In the new format. The number of copies of a shared resource is not in the message.
+/// Uses the new format. The number of copies of a shared resource is not encoded.
 impl From<&Entry> for v1::Resource {
     fn from(entry: &Entry) -> v1::Resource {
         let mut resource = v1::Resource {
@@ -153,18 +158,18 @@ impl From<&Entry> for v1::Resource {
 }
 
 impl Resources {
-    /// The valid resources of a message, in either format. For messages that were checked before; for others,
-    /// `try_from` reports what is wrong.
+    /// Converts already validated messages in either format, silently skipping invalid resources. Use
+    /// `try_from` for untrusted input.
     pub fn from_checked<'a>(resources: impl IntoIterator<Item = &'a v1::Resource>) -> Resources {
         resources.into_iter().filter_map(|resource| Entry::try_from(resource).ok()).collect()
     }
 
-    /// As messages, in the new format.
+    /// Converts to messages in the new format.
     pub fn to_messages(&self) -> Vec<v1::Resource> {
         self.iter().map(v1::Resource::from).collect()
     }
 
-    /// As messages for operators, with the fields of both formats.
+    /// Converts to messages for operator endpoints, with the fields of both formats.
     pub fn to_endpoint_messages(&self) -> Vec<v1::Resource> {
         let mut messages = self.to_messages();
         messages.iter_mut().for_each(to_endpoint);

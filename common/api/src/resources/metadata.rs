@@ -14,24 +14,24 @@ pub(super) struct Metadata {
     pub(super) revocable: bool,
     pub(super) shared: bool,
     pub(super) provider_id: Option<ResourceProviderId>,
-    /// Shows most differences at once, even between long lists of labels.
+    /// Detects most differences quickly, even between long label lists.
     hash: u64,
     whole: bool,
 }
 
-/// How two equal resources are added.
+/// How matching resources are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Unit {
-    /// Amounts add up and may be cut.
+pub(super) enum Divisibility {
+    /// Amounts are summed and may be split.
     Divisible,
-    /// All or nothing: a persistent volume, a whole disk.
+    /// Indivisible: a persistent volume or a whole disk.
     Whole,
-    /// Copies of one thing are counted.
+    /// Reference-counted.
     Shared,
 }
 
 impl Metadata {
-    /// `None` for a plain resource.
+    /// Returns `None` if there is no metadata.
     pub(super) fn new(
         reservations: Vec<ReservationInfo>,
         disk: Option<Box<DiskInfo>>,
@@ -48,7 +48,7 @@ impl Metadata {
         Some(Arc::new(metadata))
     }
 
-    /// The same with other reservations.
+    /// Returns a copy with different reservations.
     pub(super) fn with_reservations(
         this: Option<&Metadata>,
         reservations: Vec<ReservationInfo>,
@@ -61,28 +61,28 @@ impl Metadata {
         }
     }
 
-    /// The same disk before a volume was made of it, with other reservations.
+    /// Returns the metadata of the volume's underlying disk, with the given reservations.
     pub(super) fn without_volume(&self, reservations: Vec<ReservationInfo>) -> Option<Arc<Metadata>> {
         let source = self.disk.as_ref().and_then(|disk| disk.source.clone());
         let disk = source.map(|source| Box::new(DiskInfo { source: Some(source), ..DiskInfo::default() }));
         Metadata::new(reservations, disk, self.revocable, false, self.provider_id.clone())
     }
 
-    pub(super) fn unit(&self) -> Unit {
+    pub(super) fn unit(&self) -> Divisibility {
         match (self.shared, self.whole) {
-            (true, _) => Unit::Shared,
-            (false, true) => Unit::Whole,
-            (false, false) => Unit::Divisible,
+            (true, _) => Divisibility::Shared,
+            (false, true) => Divisibility::Whole,
+            (false, false) => Divisibility::Divisible,
         }
     }
 
-    /// The part of the hash that entries hold.
+    /// Returns the part of the hash that entries cache.
     pub(super) fn key(this: Option<&Arc<Metadata>>) -> u32 {
         this.map_or(0, |metadata| (metadata.hash >> 32) as u32)
     }
 
     pub(super) fn is_divisible(&self) -> bool {
-        self.unit() == Unit::Divisible
+        self.unit() == Divisibility::Divisible
     }
 
     fn equals(&self, other: &Metadata) -> bool {
@@ -123,7 +123,7 @@ pub(super) fn same(a: Option<&Arc<Metadata>>, b: Option<&Arc<Metadata>>) -> bool
     }
 }
 
-/// Whether a disk is used whole or not at all. A raw disk without an id is only an amount of storage.
+/// Returns true if a disk is indivisible. A RAW disk without an ID is just a storage pool.
 fn is_whole(disk: &DiskInfo) -> bool {
     use disk_info::source::Type;
     disk.persistence.is_some()
@@ -141,7 +141,7 @@ fn same_reservation(a: &ReservationInfo, b: &ReservationInfo) -> bool {
         && same_labels(a.labels.as_ref(), b.labels.as_ref())
 }
 
-/// Ignores how a task mounts a volume (`volume`), and who created it.
+/// Compares disks, ignoring the volume's mount settings (`volume`) and creator principal.
 fn same_disk(a: Option<&DiskInfo>, b: Option<&DiskInfo>) -> bool {
     let (a, b) = match (a, b) {
         (None, None) => return true,
@@ -161,7 +161,7 @@ fn same_disk(a: Option<&DiskInfo>, b: Option<&DiskInfo>) -> bool {
         }
 }
 
-/// Ignores the order.
+/// Compares labels, ignoring their order.
 fn same_labels(a: Option<&Labels>, b: Option<&Labels>) -> bool {
     match (a, b) {
         (None, None) => true,
@@ -178,7 +178,7 @@ fn sorted(labels: &Labels) -> Vec<(&str, Option<&str>)> {
     pairs
 }
 
-/// The sum of each label's hash, whatever their order.
+/// Computes an order-independent hash by summing the label hashes.
 fn hash_labels(labels: Option<&Labels>) -> Option<u64> {
     labels.map(|labels| {
         labels.labels.iter().fold(0, |sum: u64, label| {
@@ -189,7 +189,7 @@ fn hash_labels(labels: Option<&Labels>) -> Option<u64> {
     })
 }
 
-/// Whether the reservation was made while the agent ran, and not by its flags.
+/// Returns true if the reservation was made by an operation rather than by agent flags.
 pub(super) fn is_dynamic(reservation: &ReservationInfo) -> bool {
     reservation.r#type() == reservation_info::Type::Dynamic
 }

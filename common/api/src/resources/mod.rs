@@ -5,14 +5,15 @@
 //! only names and amounts, for sums over a whole cluster.
 //!
 //! ```
-//! use api::resources::{Name, Resources};
+//! use mesos_api::resources::Name;
+//! use mesos_api::resources::Resources;
 //!
 //! let mut agent = Resources::parse("cpus:4;mem:1024;ports:[31000-32000]", "*")?;
 //! let task = Resources::parse("cpus:0.5;mem:128;ports:[31005-31005]", "*")?;
 //! assert!(agent.contains(&task));
 //! agent -= &task;
 //! assert_eq!(agent.to_string(), "cpus:3.5; mem:896; ports:[31000-31004, 31006-32000]");
-//! # Ok::<(), api::resources::ParseError>(())
+//! # Ok::<(), mesos_api::resources::ParseError>(())
 //! ```
 
 mod classic;
@@ -34,7 +35,7 @@ mod value;
 
 pub use classic::Classic;
 pub use collection::Resources;
-pub use conversion::{Conversion, amount, resized};
+pub use conversion::{Conversion, ConversionError, amount, resized};
 pub use entry::Entry;
 pub use messages::{downgrade, downgrade_all, to_endpoint, upgrade, upgrade_all};
 pub use name::Name;

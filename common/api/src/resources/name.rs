@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
-/// The name of a resource. The usual names take no memory, and compare in one instruction.
+/// The name of a resource. The standard names need no allocation and compare in one instruction.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Name(Repr);
 
@@ -16,23 +16,23 @@ enum Repr {
     Gpus,
     Mem,
     Ports,
-    /// Boxed twice, so that it has the size of one pointer.
+    /// Double-boxed to keep it the size of one pointer.
     Other(Arc<Box<str>>),
 }
 
 impl Name {
-    /// Cores.
+    /// `cpus`, in CPUs.
     pub const CPUS: Name = Name(Repr::Cpus);
-    /// Megabytes of disk.
+    /// `disk`, in megabytes.
     pub const DISK: Name = Name(Repr::Disk);
-    /// Whole devices.
+    /// `gpus`, in whole devices.
     pub const GPUS: Name = Name(Repr::Gpus);
-    /// Megabytes of memory.
+    /// `mem`, in megabytes.
     pub const MEM: Name = Name(Repr::Mem);
-    /// Port numbers.
+    /// `ports`, as ranges of port numbers.
     pub const PORTS: Name = Name(Repr::Ports);
 
-    /// The name as text.
+    /// Returns the name as a string slice.
     pub fn as_str(&self) -> &str {
         match &self.0 {
             Repr::Cpus => "cpus",

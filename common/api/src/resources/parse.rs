@@ -1,4 +1,4 @@
-//! Reads resources in the text form of `--resources`.
+//! Parses resources in the text format of `--resources`.
 
 use std::collections::HashMap;
 
@@ -7,13 +7,13 @@ use crate::json::{self, JsonError};
 use crate::v1;
 use crate::v1::resource::{ReservationInfo, reservation_info};
 
-/// Why a text cannot be read as resources.
-#[allow(missing_docs)] // The texts describe it.
+/// An error parsing resources.
+#[allow(missing_docs)] // The error messages document the variants.
 #[derive(Debug, thiserror::Error)]
 pub enum ParseError {
     #[error("'{0}': write name:value or name(role):value, with one ':'")]
     Colon(String),
-    #[error("'{0}': a role stands in parentheses after the name, as in mem(prod):512")]
+    #[error("'{0}': the role must follow the name in parentheses, as in mem(prod):512")]
     Parentheses(String),
     #[error("'{0}': the name is missing")]
     NoName(String),
@@ -31,16 +31,17 @@ pub enum ParseError {
     Resource(#[from] ResourceError),
 }
 
-/// Reads resources as [`Resources::parse`] does, but keeps empty ones: `gpus:0` tells an agent not to look for gpus.
+/// Like [`Resources::parse`], but keeps empty entries, because `gpus:0` disables GPU detection on an agent.
 ///
 /// # Errors
-/// Names the item and what is wrong with it.
+///
+/// Returns an error that names the invalid item.
 pub fn parse_list(text: &str, default_role: &str) -> Result<Vec<Entry>, ParseError> {
     let entries = match serde_json::from_str(text) {
         Ok(json) => parse_json(&json, default_role)?,
         Err(_) => parse_text(text, default_role)?,
     };
-    refuse_two_types(&entries)?;
+    reject_conflicting_types(&entries)?;
     Ok(entries)
 }
 
@@ -53,14 +54,17 @@ fn parse_text(text: &str, default_role: &str) -> Result<Vec<Entry>, ParseError> 
 }
 
 impl Resources {
-    /// Reads `name[(role)]:value` items separated by `;`: `cpus:24;mem(prod):24576;ports:[21000-24000];bugs:{a,b}`.
-    /// Items without a role get `default_role`. Any role but `*` makes a static reservation.
+    /// Parses `name[(role)]:value` items separated by `;`, such as
+    /// `cpus:24;mem(prod):24576;ports:[21000-24000];bugs:{a,b}`. Items without a role get `default_role`. Any
+    /// role other than `*` creates a static reservation.
     ///
-    /// Or reads a JSON list of `Resource` messages, which may also have a disk or be shared. Volumes, dynamic
-    /// reservations and revocable resources are refused: there are none before the agent runs.
+    /// Also accepts a JSON array of `Resource` messages, which may have disk information or be shared.
+    /// Persistent volumes, dynamic reservations and revocable resources are rejected, because they can only
+    /// be created at run time.
     ///
     /// # Errors
-    /// Names the item and what is wrong with it.
+    ///
+    /// Returns an error that names the invalid item.
     pub fn parse(text: &str, default_role: &str) -> Result<Resources, ParseError> {
         Ok(parse_list(text, default_role)?.into_iter().collect())
     }
@@ -135,8 +139,8 @@ fn at_run_time(entry: &Entry) -> Option<&'static str> {
     }
 }
 
-/// Refuses a name with two types, whatever its roles.
-fn refuse_two_types(entries: &[Entry]) -> Result<(), ParseError> {
+/// Rejects a name that is used with two different types, regardless of role.
+fn reject_conflicting_types(entries: &[Entry]) -> Result<(), ParseError> {
     let mut types = HashMap::new();
     for entry in entries {
         let kind = entry.value().kind();

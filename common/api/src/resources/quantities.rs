@@ -6,17 +6,17 @@ use std::ops::{Add, AddAssign, Sub, SubAssign};
 use super::{Name, Scalar};
 use crate::v1::value;
 
-/// Amounts by name, sorted. A name without an entry has the amount zero.
+/// Amounts sorted by name. A missing entry means zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Quantities(Vec<(Name, Scalar)>);
 
 impl Quantities {
-    /// No amounts.
+    /// Creates an empty set of quantities.
     pub const fn new() -> Quantities {
         Quantities(Vec::new())
     }
 
-    /// The amount of `name`.
+    /// Returns the amount of `name`, or zero.
     pub fn get(&self, name: &Name) -> Scalar {
         find(&self.0, name).map_or(Scalar::ZERO, |i| self.0[i].1)
     }
@@ -42,22 +42,22 @@ impl Quantities {
         }
     }
 
-    /// Whether there is nothing.
+    /// Returns true if all amounts are zero.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many names have an amount.
+    /// Returns the number of nonzero amounts.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// The amounts above zero, sorted by name.
+    /// Iterates over the nonzero amounts in name order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&Name, Scalar)> {
         self.0.iter().map(|(name, amount)| (name, *amount))
     }
 
-    /// Whether there is at least as much here of everything in `other`.
+    /// Returns true if every amount is at least as large as in `other`.
     pub fn contains(&self, other: &Quantities) -> bool {
         other.0.len() <= self.0.len() && other.iter().all(|(name, amount)| self.get(name) >= amount)
     }
@@ -85,7 +85,7 @@ impl AddAssign<&Quantities> for Quantities {
     }
 }
 
-/// Clamps at zero.
+/// Saturates at zero.
 impl SubAssign<&Quantities> for Quantities {
     fn sub_assign(&mut self, other: &Quantities) {
         let mut emptied = false;
@@ -109,7 +109,7 @@ impl Add<&Quantities> for Quantities {
     }
 }
 
-/// Clamps at zero.
+/// Saturates at zero.
 impl Sub<&Quantities> for Quantities {
     type Output = Quantities;
     fn sub(mut self, other: &Quantities) -> Quantities {
@@ -118,29 +118,29 @@ impl Sub<&Quantities> for Quantities {
     }
 }
 
-/// `cpus:1.5; mem:512`, or `{}` for nothing.
+/// Formats as `cpus:1.5; mem:512`, or `{}` if empty.
 impl fmt::Display for Quantities {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         print(&self.0, f)
     }
 }
 
-/// Upper bounds by name, sorted. A name without an entry has no bound.
+/// Upper bounds sorted by name. A missing entry means unlimited.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Limits(Vec<(Name, Scalar)>);
 
 impl Limits {
-    /// No bounds.
+    /// Creates an empty set of limits.
     pub const fn new() -> Limits {
         Limits(Vec::new())
     }
 
-    /// The bound of `name`, if it has one.
+    /// Returns the limit of `name`, or `None` if it is unlimited.
     pub fn get(&self, name: &Name) -> Option<Scalar> {
         find(&self.0, name).ok().map(|i| self.0[i].1)
     }
 
-    /// Bounds `name`.
+    /// Sets the limit of `name`.
     pub fn set(&mut self, name: Name, bound: Scalar) {
         match find(&self.0, &name) {
             Ok(i) => self.0[i].1 = bound,
@@ -148,22 +148,22 @@ impl Limits {
         }
     }
 
-    /// Whether nothing is bounded.
+    /// Returns true if there are no limits.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The bounds, sorted by name.
+    /// Iterates over the limits in name order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&Name, Scalar)> {
         self.0.iter().map(|(name, bound)| (name, *bound))
     }
 
-    /// Whether `quantities` are within the bounds.
+    /// Returns true if `quantities` are within the limits.
     pub fn allow(&self, quantities: &Quantities) -> bool {
         self.iter().all(|(name, bound)| quantities.get(name) <= bound)
     }
 
-    /// Whether none of these bounds is tighter than that of `other`.
+    /// Returns true if no limit is tighter than the corresponding limit in `other`.
     pub fn contains(&self, other: &Limits) -> bool {
         self.iter().all(|(name, bound)| other.get(name).is_some_and(|theirs| theirs <= bound))
     }
@@ -179,7 +179,7 @@ impl<N: Into<Name>> FromIterator<(N, Scalar)> for Limits {
     }
 }
 
-/// Reduces each bound by the amount in `quantities`, down to zero.
+/// Subtracts `quantities` from each limit, saturating at zero.
 impl SubAssign<&Quantities> for Limits {
     fn sub_assign(&mut self, quantities: &Quantities) {
         for (name, bound) in &mut self.0 {
@@ -202,10 +202,11 @@ impl fmt::Display for Limits {
     }
 }
 
-/// The amounts of a message's map, such as a quota's guarantees.
+/// Converts a protobuf map of scalars, such as a quota's guarantees.
 ///
 /// # Errors
-/// Names the first entry with an invalid amount.
+///
+/// Fails on the first entry with an empty name or an invalid amount.
 pub fn amounts<'a>(
     map: impl IntoIterator<Item = (&'a String, &'a value::Scalar)>,
 ) -> Result<Vec<(Name, Scalar)>, super::ResourceError> {
@@ -219,7 +220,7 @@ pub fn amounts<'a>(
 }
 
 fn find(amounts: &[(Name, Scalar)], name: &Name) -> Result<usize, usize> {
-    // There are few entries: a linear search is faster than a binary one.
+    // With so few entries, linear search is faster than binary search.
     for (i, (other, _)) in amounts.iter().enumerate() {
         match other.cmp(name) {
             std::cmp::Ordering::Less => {}

@@ -1,4 +1,4 @@
-//! Sets of numbers kept as ranges, such as ports.
+//! Sets of integers, such as ports, stored as ranges.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,25 +8,25 @@ use super::Scalar;
 /// A non-empty, inclusive range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Range {
-    /// The first number in it.
+    /// The inclusive lower bound.
     pub begin: u64,
-    /// The last number in it.
+    /// The inclusive upper bound.
     pub end: u64,
 }
 
 impl Range {
-    /// How many numbers it holds; saturates for the one range that holds 2⁶⁴.
+    /// Returns the number of values in the range, saturating for the full range of 2⁶⁴ values.
     pub fn count(self) -> u64 {
         (self.end - self.begin).saturating_add(1)
     }
 }
 
-/// Numbers as ranges, sorted, neither overlapping nor adjacent. Copies share the ranges until one changes.
+/// A set of integers stored as sorted ranges that neither overlap nor touch. Clones are copy-on-write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Ranges(Arc<Vec<Range>>);
 
-/// Why pairs of numbers are no valid ranges.
-#[allow(missing_docs)] // The texts describe it.
+/// The reason a list of ranges is invalid.
+#[allow(missing_docs)] // The error messages document the variants.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RangesError {
     #[error("range [{begin}-{end}] ends before it begins")]
@@ -38,21 +38,23 @@ pub enum RangesError {
 }
 
 impl Ranges {
-    /// The most ranges accepted from outside: enough for every second port of a machine.
+    /// Maximum number of ranges accepted as input. Enough for every second port of a host.
     pub const MAX: usize = 32_768;
 
-    /// Reads ranges in any order, and merges those that overlap or touch.
+    /// Builds a set from ranges in any order, merging overlapping and adjacent ranges.
     ///
     /// # Errors
-    /// If a range is inverted, or there are more than [`Ranges::MAX`].
+    ///
+    /// Fails if a range is inverted, or if there are more than [`Ranges::MAX`].
     pub fn coalesced(pairs: impl IntoIterator<Item = (u64, u64)>) -> Result<Ranges, RangesError> {
         Ok(Ranges::merge(sorted(pairs)?))
     }
 
-    /// Like [`Ranges::coalesced`], but refuses ranges that overlap. Touching ones are fine.
+    /// Like [`Ranges::coalesced`], but rejects overlapping ranges. Adjacent ranges are merged.
     ///
     /// # Errors
-    /// Also if ranges have a number in common.
+    ///
+    /// Fails if ranges overlap, a range is inverted, or there are too many.
     pub fn disjoint(pairs: impl IntoIterator<Item = (u64, u64)>) -> Result<Ranges, RangesError> {
         let ranges = sorted(pairs)?;
         if let Some(pair) = ranges.windows(2).find(|pair| pair[1].begin <= pair[0].end) {
@@ -61,7 +63,7 @@ impl Ranges {
         Ok(Ranges::merge(ranges))
     }
 
-    /// `ranges` is sorted by begin.
+    /// Merges overlapping and adjacent ranges. `ranges` must be sorted by `begin`.
     fn merge(ranges: Vec<Range>) -> Ranges {
         let mut merged: Vec<Range> = Vec::with_capacity(ranges.len());
         for range in ranges {
@@ -73,32 +75,32 @@ impl Ranges {
         Ranges(Arc::new(merged))
     }
 
-    /// The ranges in order.
+    /// Iterates over the ranges in ascending order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Range> + '_ {
         self.0.iter().copied()
     }
 
-    /// Whether there is no number in them.
+    /// Returns true if the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many numbers there are; saturates.
+    /// Returns the number of values in the set, saturating on overflow.
     pub fn count(&self) -> u64 {
         self.iter().fold(0, |sum, range| sum.saturating_add(range.count()))
     }
 
-    /// [`Ranges::count`] as an amount, for quantities.
+    /// Returns [`Ranges::count`] as a scalar.
     pub fn quantity(&self) -> Scalar {
         Scalar::from_units(self.count())
     }
 
-    /// Whether `other`'s numbers are all among these.
+    /// Returns true if `other` is a subset.
     pub fn contains(&self, other: &Ranges) -> bool {
         if Arc::ptr_eq(&self.0, &other.0) {
             return true;
         }
-        // Both are sorted, so each range of ours is looked at once.
+        // Both lists are sorted, so a single pass suffices.
         let mut ours = self.0.iter();
         let mut current = ours.next();
         other.0.iter().all(|range| {
@@ -109,7 +111,7 @@ impl Ranges {
         })
     }
 
-    /// Whether the two have a number in common.
+    /// Returns true if the sets overlap.
     pub fn intersects(&self, other: &Ranges) -> bool {
         let (mut a, mut b) = (self.0.iter().peekable(), other.0.iter().peekable());
         while let (Some(x), Some(y)) = (a.peek(), b.peek()) {
@@ -173,7 +175,7 @@ impl Ranges {
                     rest.push(Range { begin, end: cut.begin - 1 });
                 }
                 if cut.end >= range.end {
-                    // This cut may reach into the next range too.
+                    // This cut may also extend into the next range.
                     left = false;
                     break;
                 }

@@ -5,51 +5,52 @@ use std::iter::Sum;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::str::FromStr;
 
-/// An amount of a scalar resource in thousandths: 1500 is 1.5 cpus, or 1.5 MB of mem.
-/// Fixed point, so that what is taken and given back adds up exactly.
+/// An amount of a scalar resource in thousandths: 1500 is 1.5 cpus, or 1.5 MB of mem. Fixed point keeps
+/// repeated allocation and recovery exact.
 ///
-/// `+` and `-` stop at the ends of the range; [`Scalar::checked_add`] and [`Scalar::checked_sub`] return `None` there.
-/// Amounts from outside are at most [`Scalar::LIMIT`], so that the sums of a whole cluster stay in the range.
+/// `+` and `-` saturate; [`Scalar::checked_add`] and [`Scalar::checked_sub`] return `None` on overflow. Input
+/// amounts are at most [`Scalar::LIMIT`], so that cluster-wide sums do not overflow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Scalar(u64);
 
-/// Why a number is not an amount.
-#[allow(missing_docs)] // The texts describe it.
+/// The reason a number is not a valid amount.
+#[allow(missing_docs)] // The error messages document the variants.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ScalarError {
     #[error("{0} is negative; an amount is zero or more")]
     Negative(f64),
-    #[error("{0} is no finite number")]
+    #[error("{0} is not a finite number")]
     NotFinite(f64),
-    /// Beyond this, a double does not hold three decimals exactly.
-    #[error("{0} is too large; amounts end at {limit}", limit = Scalar::LIMIT)]
+    /// Above the limit, a double cannot represent three decimals exactly.
+    #[error("{0} is too large; the maximum is {limit}", limit = Scalar::LIMIT)]
     TooLarge(f64),
-    #[error("'{0}' is no number")]
+    #[error("'{0}' is not a number")]
     Text(String),
 }
 
 impl Scalar {
-    /// Nothing.
+    /// The amount zero.
     pub const ZERO: Scalar = Scalar(0);
-    /// The largest amount accepted from outside, 2⁵¹ thousandths. Up to here, dividing by 1000 and multiplying again
-    /// has a rounding error below half a thousandth, so an amount stays the same when a message carries it as a
-    /// double.
+    /// The largest amount accepted as input, 2⁵¹ thousandths. Up to this value, dividing by 1000 and
+    /// multiplying again has a rounding error below half a thousandth, so an amount survives a round trip
+    /// through a protobuf double.
     pub const LIMIT: Scalar = Scalar(1 << 51);
 
-    /// An amount in thousandths.
+    /// Creates an amount from thousandths.
     pub const fn from_thousandths(thousandths: u64) -> Scalar {
         Scalar(thousandths)
     }
 
-    /// An amount in whole units; saturates.
+    /// Creates an amount from whole units, saturating on overflow.
     pub const fn from_units(units: u64) -> Scalar {
         Scalar(units.saturating_mul(1000))
     }
 
-    /// The amount nearest to `value`: `llround(value * 1000)` thousandths, halves away from zero.
+    /// Rounds `value` to the nearest thousandth, with ties away from zero, like `llround(value * 1000)`.
     ///
     /// # Errors
-    /// For a number that is negative, not finite, or above [`Scalar::LIMIT`].
+    ///
+    /// Fails if `value` is negative, not finite, or above [`Scalar::LIMIT`].
     pub fn from_f64(value: f64) -> Result<Scalar, ScalarError> {
         if !value.is_finite() {
             return Err(ScalarError::NotFinite(value));
@@ -64,12 +65,12 @@ impl Scalar {
         Ok(Scalar(thousandths as u64))
     }
 
-    /// The amount as messages carry it.
+    /// Converts to a double, as used in protobuf messages.
     pub fn to_f64(self) -> f64 {
         self.0 as f64 / 1000.0
     }
 
-    /// The amount in thousandths.
+    /// Returns the amount in thousandths.
     pub const fn thousandths(self) -> u64 {
         self.0
     }
@@ -79,12 +80,12 @@ impl Scalar {
         self.0 == 0
     }
 
-    /// Whether the amount has no fraction, as that of `gpus` must.
+    /// Returns true if the amount is an integer, as is required for `gpus`.
     pub const fn is_whole(self) -> bool {
         self.0.is_multiple_of(1000)
     }
 
-    /// `self + other`, or `None` past the end of the range.
+    /// Returns `self + other`, or `None` on overflow.
     pub fn checked_add(self, other: Scalar) -> Option<Scalar> {
         self.0.checked_add(other.0).map(Scalar)
     }
@@ -108,7 +109,7 @@ impl AddAssign for Scalar {
     }
 }
 
-/// Clamps at zero.
+/// Saturates at zero.
 impl Sub for Scalar {
     type Output = Scalar;
     fn sub(self, other: Scalar) -> Scalar {
@@ -128,7 +129,7 @@ impl Sum for Scalar {
     }
 }
 
-/// Without a fraction if there is none, otherwise with up to three decimals.
+/// Formats with up to three decimals, omitting trailing zeros.
 impl fmt::Display for Scalar {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (units, rest) = (self.0 / 1000, self.0 % 1000);
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn prints_only_the_decimals_there_are() {
+    fn omits_trailing_zeros() {
         let print = |thousandths| Scalar::from_thousandths(thousandths).to_string();
         assert_eq!(print(1_024_000), "1024");
         assert_eq!(print(1_500), "1.5");

@@ -1,4 +1,4 @@
-//! Checks that the resources of a message are valid.
+//! Validates `Resource` messages.
 
 use libprocess::{QUOTED_MAX, quoted};
 
@@ -7,13 +7,13 @@ use crate::roles::{self, RoleError};
 use crate::v1::resource::{ReservationInfo, disk_info, reservation_info};
 use crate::v1::{self, value};
 
-/// Why a resource, or a list of them, is refused.
-#[allow(missing_docs)] // The texts describe it.
+/// The reason a resource, or a list of resources, is invalid.
+#[allow(missing_docs)] // The error messages document the variants.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ResourceError {
     #[error("a resource has no name")]
     NoName,
-    /// Names are bounded, so that the other errors can show them in full.
+    /// Name length is limited so that the other errors can quote names in full.
     #[error("the name of a resource has at most {QUOTED_MAX} bytes, not {length}: '{}'", quoted(name))]
     LongName { name: String, length: usize },
     #[error("resource '{0}': its type is SCALAR, RANGES or SET")]
@@ -51,17 +51,18 @@ pub enum ResourceError {
     #[error("resource '{0}': its `reservation` may not set `type` or `role`; `reservations` may")]
     MixedFormats(String),
     #[error(
-        "resource '{0}' has refined reservations, which a peer without RESERVATION_REFINEMENT cannot be told of"
+        "resource '{0}' has refined reservations, which a peer without RESERVATION_REFINEMENT does not support"
     )]
     Refined(String),
     #[error("resource '{0}' is given with two types")]
     TwoTypes(String),
 }
 
-/// Checks that the resource of a message is valid, in either format of reservations.
+/// Validates a `Resource` message in either reservation format.
 ///
 /// # Errors
-/// Names the resource and what is wrong with it.
+///
+/// Returns an error that names the resource and the violated rule.
 pub fn validate(resource: &v1::Resource) -> Result<(), ResourceError> {
     super::Entry::try_from(resource).map(drop)
 }
@@ -74,7 +75,7 @@ pub(super) fn name(name: &str) -> Result<(), ResourceError> {
     }
 }
 
-/// Reads the value; its type says in which field it is.
+/// Converts the value from the field that the resource's type selects.
 pub(super) fn value(resource: &v1::Resource) -> Result<super::Value, ResourceError> {
     let name = || resource.name.clone();
     self::name(&resource.name)?;
@@ -112,7 +113,7 @@ pub(super) fn value(resource: &v1::Resource) -> Result<super::Value, ResourceErr
     }
 }
 
-/// Checks that only a disk has disk information, and that its source is known.
+/// Checks that only `disk` has disk information, and that its source type is known.
 pub(super) fn disk(resource: &v1::Resource) -> Result<(), ResourceError> {
     let Some(disk) = &resource.disk else { return Ok(()) };
     if resource.name != "disk" {
@@ -124,7 +125,8 @@ pub(super) fn disk(resource: &v1::Resource) -> Result<(), ResourceError> {
     }
 }
 
-/// Checks a list of reservations: each has a type and a role below the one before, and only the first may be static.
+/// Validates a reservation stack: each reservation has a type and a role nested under the previous role, and
+/// only the first may be static.
 pub(super) fn reservations(name: &str, stack: &[ReservationInfo]) -> Result<(), ResourceError> {
     let mut outer: Option<&str> = None;
     for reservation in stack {

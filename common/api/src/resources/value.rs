@@ -7,32 +7,32 @@ use std::sync::Arc;
 use super::{Ranges, RangesError, Scalar, ScalarError};
 use crate::v1::value;
 
-/// Items without order. Copies share them until one changes.
+/// An unordered set of strings. Clones are copy-on-write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Set(Arc<BTreeSet<String>>);
 
 impl Set {
-    /// The items in alphabetical order.
+    /// Iterates over the items in lexicographic order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &str> {
         self.0.iter().map(String::as_str)
     }
 
-    /// How many items there are.
+    /// Returns the number of items.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is no item.
+    /// Returns true if the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether `other`'s items are all among these.
+    /// Returns true if `other` is a subset.
     pub fn contains(&self, other: &Set) -> bool {
         Arc::ptr_eq(&self.0, &other.0) || self.0.is_superset(&other.0)
     }
 
-    /// Whether the two have an item in common.
+    /// Returns true if the sets overlap.
     pub fn intersects(&self, other: &Set) -> bool {
         !self.0.is_disjoint(&other.0)
     }
@@ -73,16 +73,16 @@ impl fmt::Display for Set {
 /// The value of a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Value {
-    /// An amount.
+    /// A fixed-point amount, such as CPUs.
     Scalar(Scalar),
-    /// Numbers.
+    /// Integer ranges, such as ports.
     Ranges(Ranges),
-    /// Items.
+    /// A set of strings.
     Set(Set),
 }
 
 impl Value {
-    /// The type, as messages name it.
+    /// Returns the protobuf value type.
     pub fn kind(&self) -> value::Type {
         match self {
             Value::Scalar(_) => value::Type::Scalar,
@@ -91,7 +91,7 @@ impl Value {
         }
     }
 
-    /// Whether it is zero or empty.
+    /// Returns true if the value is zero or empty.
     pub fn is_empty(&self) -> bool {
         match self {
             Value::Scalar(amount) => amount.is_zero(),
@@ -100,7 +100,7 @@ impl Value {
         }
     }
 
-    /// The amount; for ranges and sets, the number of elements.
+    /// Returns the scalar amount, or the number of elements of ranges or a set.
     pub fn quantity(&self) -> Scalar {
         match self {
             Value::Scalar(amount) => *amount,
@@ -113,7 +113,7 @@ impl Value {
         std::mem::discriminant(self) == std::mem::discriminant(other)
     }
 
-    /// False if the types differ.
+    /// Returns true if `other` is contained in this value. Returns false if the types differ.
     pub fn contains(&self, other: &Value) -> bool {
         match (self, other) {
             (Value::Scalar(a), Value::Scalar(b)) => a >= b,
@@ -154,24 +154,24 @@ impl fmt::Display for Value {
     }
 }
 
-/// A value read from text. Its type follows from the first bracket, or from being a number.
+/// A parsed value, whose type is inferred from its opening bracket or from being numeric.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Text {
-    /// Any number, also one that is not a valid amount.
+    /// Any number, even if it is not a valid amount.
     Number(f64),
     Ranges(Ranges),
     Set(Set),
-    /// Anything else, without its blanks.
+    /// Any other text, with whitespace removed.
     Other(String),
 }
 
-/// Why a value cannot be read from text.
-#[allow(missing_docs)] // The texts describe it.
+/// An error parsing a value.
+#[allow(missing_docs)] // The error messages document the variants.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ValueError {
-    #[error("'{0}' opens a bracket and does not close it at its end")]
+    #[error("'{0}' has no closing bracket at the end")]
     Bracket(String),
-    #[error("'{0}' is no range; write [begin-end,begin-end] with whole numbers")]
+    #[error("'{0}' is not a range; write [begin-end,begin-end] with whole numbers")]
     Range(String),
     #[error(transparent)]
     Ranges(#[from] RangesError),
@@ -181,7 +181,7 @@ pub enum ValueError {
     Text(String),
 }
 
-/// Reads a value, ignoring blanks anywhere in it.
+/// Parses a value, ignoring all whitespace.
 pub(crate) fn read(text: &str) -> Result<Text, ValueError> {
     let text: String = text.chars().filter(|c| !c.is_whitespace()).collect();
     let inside = |close| text.get(1..).and_then(|rest| rest.strip_suffix(close));
@@ -214,7 +214,7 @@ fn range(text: &str) -> Result<(u64, u64), ValueError> {
         .ok_or_else(|| ValueError::Range(text.to_owned()))
 }
 
-/// Digits only: `parse` alone would take a plus sign too.
+/// Parses digits only. `str::parse` would also accept a plus sign.
 fn digits(text: &str) -> Option<u64> {
     text.bytes().all(|b| b.is_ascii_digit()).then(|| text.parse().ok()).flatten()
 }
@@ -257,16 +257,16 @@ mod tests {
     }
 
     #[test]
-    fn bad_values_say_what_would_be_right() {
-        check("[1-2", expect!["'[1-2' opens a bracket and does not close it at its end"]);
-        check("{a", expect!["'{a' opens a bracket and does not close it at its end"]);
-        check("{a{b}", expect!["'{b' opens a bracket and does not close it at its end"]);
-        check("[", expect!["'[' opens a bracket and does not close it at its end"]);
-        check("[1]", expect!["'1' is no range; write [begin-end,begin-end] with whole numbers"]);
-        check("[+1-2]", expect!["'+1-2' is no range; write [begin-end,begin-end] with whole numbers"]);
+    fn errors_describe_the_expected_format() {
+        check("[1-2", expect!["'[1-2' has no closing bracket at the end"]);
+        check("{a", expect!["'{a' has no closing bracket at the end"]);
+        check("{a{b}", expect!["'{b' has no closing bracket at the end"]);
+        check("[", expect!["'[' has no closing bracket at the end"]);
+        check("[1]", expect!["'1' is not a range; write [begin-end,begin-end] with whole numbers"]);
+        check("[+1-2]", expect!["'+1-2' is not a range; write [begin-end,begin-end] with whole numbers"]);
         check("[4-1]", expect!["range [4-1] ends before it begins"]);
         check("-1", expect!["-1 is negative; an amount is zero or more"]);
-        check("NaN", expect!["NaN is no finite number"]);
+        check("NaN", expect!["NaN is not a finite number"]);
         check(
             "much",
             expect!["'much' is text; write an amount (1.5), ranges ([1-10,20-30]) or a set ({a,b})"],

@@ -1,7 +1,8 @@
-//! Access control lists, in the format of Mesos's `--acls`.
+//! Access control lists (ACLs), in the format of Apache Mesos's `--acls`
+//! (`include/mesos/authorizer/acls.proto`).
 //!
-//! An entry names principals and objects. The first entry that applies to a request decides; if none does, `permissive`
-//! decides.
+//! Each entry names principals and objects. The first entry that matches a request decides it. If none
+//! matches, `permissive` decides.
 
 mod action;
 
@@ -9,11 +10,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::str::FromStr;
 
-use api::parts::Parts;
+use mesos_api::parts::Extensions;
 use serde_json::{Map, Value};
 
 pub use self::action::Action;
-use self::action::{Kind, LISTS};
+use self::action::{LISTS, ObjectKind};
 use crate::extend::Authorizer;
 
 /// The paths that `get_endpoints` can name.
@@ -26,7 +27,7 @@ pub(crate) const ENDPOINTS: [&str; 6] = [
     "/files/debug",
 ];
 
-/// Some names, all, or none.
+/// The principals or objects of an ACL entry: `SOME`, `ANY` or `NONE`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Entity {
     Some(Vec<String>),
@@ -35,17 +36,17 @@ enum Entity {
 }
 
 impl Entity {
-    /// Whether an entry with this entity applies. `None` stands for any object, or a client without a name.
-    fn applies(&self, to: Option<&str>, kind: Kind) -> bool {
+    /// Returns true if this entity matches `to`, where `None` means any object or an anonymous client.
+    fn applies(&self, to: Option<&str>, kind: ObjectKind) -> bool {
         match (self, to) {
             (Entity::Any | Entity::None, _) => true,
             (Entity::Some(_), None) => false,
-            (Entity::Some(names), Some(to)) if kind == Kind::Groups => names.iter().any(|group| {
+            (Entity::Some(names), Some(to)) if kind == ObjectKind::Groups => names.iter().any(|group| {
                 let rest = to.strip_prefix(group.trim_end_matches('/'));
                 rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
             }),
             (Entity::Some(names), Some(to)) => names.iter().any(|name| match name.strip_suffix("/%") {
-                Some(above) if kind == Kind::Roles => {
+                Some(above) if kind == ObjectKind::Roles => {
                     to.strip_prefix(above).is_some_and(|rest| rest.starts_with('/'))
                 }
                 _ => name == to,
@@ -54,80 +55,98 @@ impl Entity {
     }
 }
 
-/// Why lists cannot be used.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct InvalidAcls(String);
+/// An error parsing ACLs.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum InvalidAcls {
+    #[error("could not read the file `{value}`: {error}")]
+    Unreadable { value: String, error: std::io::Error },
+    #[error("it is not a JSON object: {error}")]
+    Json { error: serde_json::Error },
+    #[error("`permissive` is neither true nor false")]
+    Permissive,
+    #[error("there is no list `{name}`")]
+    UnknownList { name: String },
+    #[error("`{name}` is not a list")]
+    NotAList { name: String },
+    #[error("entry {number} of `{name}`: {reason}")]
+    Entry { number: usize, name: String, reason: AclEntryError },
+}
 
-/// What the lists say about one client. Clients with the same rights may share what was made for one of them.
+/// The ACL entries that apply to one client. Usable as a cache key: clients with equal scopes may share a
+/// response.
 ///
-/// There are at most as many as the lists name principals, and one for all others.
+/// Without custom authorizers there is at most one scope per principal named in the ACLs, plus one for all
+/// other clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Scope {
-    /// It may do nothing, whatever the lists say.
+    /// The client is denied everything, regardless of the ACLs.
     nothing: bool,
-    /// Its name, if the program decides first.
+    /// The client's principal, set only if custom authorizers are installed.
     client: Option<String>,
     lists: Vec<(Action, Vec<(Entity, bool)>)>,
 }
 
 impl Scope {
-    /// That of a client without rights.
+    /// The scope of a client with no permissions.
     pub(crate) fn nothing() -> Scope {
         Scope { nothing: true, ..Scope::default() }
     }
 }
 
-/// Access control lists.
+/// Parsed ACLs, together with any custom authorizers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Acls {
-    /// They decide first.
-    own: Parts<dyn Authorizer>,
+    /// Custom authorizers, consulted before the ACLs.
+    own: Extensions<dyn Authorizer>,
     permissive: bool,
-    /// Pairs of principals and objects, in their order.
+    /// The `(principals, objects)` entries of each action, in evaluation order.
     lists: BTreeMap<Action, Vec<(Entity, Entity)>>,
 }
 
 impl Acls {
-    /// Everybody may do everything.
-    pub(crate) const OPEN: Acls = Acls { own: Parts::NONE, permissive: true, lists: BTreeMap::new() };
+    /// Allows every request.
+    pub(crate) const OPEN: Acls = Acls { own: Extensions::NONE, permissive: true, lists: BTreeMap::new() };
 
-    /// The same lists, with authorizers that are asked before them.
-    pub(crate) fn after(self, own: Parts<dyn Authorizer>) -> Acls {
+    /// Installs custom authorizers, which are consulted before the ACLs.
+    pub(crate) fn with_authorizers(self, own: Extensions<dyn Authorizer>) -> Acls {
         Acls { own, ..self }
     }
 
-    /// The names of the lists by which a principal may do something to at least one object.
+    /// Returns the ACL names of the actions that `principal` may perform on at least one object.
     pub(crate) fn actions(&self, principal: Option<&str>) -> Vec<&'static str> {
         let allowed = LISTS.iter().filter(|(action, ..)| self.allow_some(*action, principal));
         allowed.map(|(_, name, ..)| *name).collect()
     }
 
-    /// Whether a principal may do that to at least one object, as far as the lists know.
+    /// Returns true if `principal` may perform `action` on at least one object. Always true with custom
+    /// authorizers, whose decisions cannot be enumerated.
     pub(crate) fn allow_some(&self, action: Action, principal: Option<&str>) -> bool {
         if !self.own.is_empty() {
             return true;
         }
-        // An entry that forbids some objects leaves the others to later entries.
-        let mut entries = self.about(action, principal);
+        // An entry that denies specific objects leaves the other objects to later entries.
+        let mut entries = self.entries_for(action, principal);
         let decides = entries.find(|(objects, allowed)| *allowed || !matches!(objects, Entity::Some(_)));
         decides.map_or(self.permissive, |(_, allowed)| allowed)
     }
 
-    /// Reads the value of `--acls`: JSON, or the path of a file with it.
+    /// Parses the value of `--acls`: inline JSON, or the absolute path of a JSON file.
     ///
     /// # Errors
-    /// Names the list and the entry that is wrong.
+    ///
+    /// Fails if the file cannot be read or the ACLs are invalid. The message names the ACL and the entry.
     pub fn read(value: &str) -> Result<Acls, InvalidAcls> {
         if !value.starts_with('/') {
             return value.parse();
         }
         let text = fs::read_to_string(value)
-            .map_err(|error| InvalidAcls(format!("could not read the file `{value}`: {error}")))?;
+            .map_err(|error| InvalidAcls::Unreadable { value: value.to_owned(), error })?;
         text.parse()
     }
 
-    /// Whether a principal may do that to an object; `None`: a client without a name, and any object.
+    /// Returns true if `principal` may perform `action` on `object`. A `None` principal is an anonymous
+    /// client; a `None` object means any object.
     pub fn allow(&self, action: Action, principal: Option<&str>, object: Option<&str>) -> bool {
         for answer in self.own.ask(|own| own.allows(principal, action, object)) {
             match answer {
@@ -136,14 +155,15 @@ impl Acls {
                 None => return false,
             }
         }
-        let kind = LISTS.iter().find(|(of, ..)| *of == action).map_or(Kind::Names, |(.., kind)| *kind);
-        let applying = self.about(action, principal).find(|(objects, _)| objects.applies(object, kind));
+        let kind = LISTS.iter().find(|(of, ..)| *of == action).map_or(ObjectKind::Names, |(.., kind)| *kind);
+        let applying = self.entries_for(action, principal).find(|(objects, _)| objects.applies(object, kind));
         let by_default = || self.permissive && !self.run_tasks_forbids(action, principal, object);
         applying.map_or_else(by_default, |(_, allowed)| allowed)
     }
 
-    /// Whether `action` starts, attaches to or kills a process of a user that `run_tasks` forbids to the principal. Otherwise the agent's API
-    /// would be a way around that list. Without a user, the process may be root's.
+    /// Returns true if `action` launches, attaches to or kills a process of a user that `run_tasks` denies to
+    /// the principal. Without this check the agent API would bypass that ACL. A missing user is treated as
+    /// root.
     fn run_tasks_forbids(&self, action: Action, principal: Option<&str>, user: Option<&str>) -> bool {
         use Action::*;
         let controls_process = matches!(
@@ -161,45 +181,46 @@ impl Acls {
                 | RemoveStandalone
         );
         let user = user.filter(|user| !user.is_empty()).unwrap_or("root");
-        let mut entries = self.about(RunTask, principal);
+        let mut entries = self.entries_for(RunTask, principal);
         controls_process
             && entries
-                .find(|(users, _)| users.applies(Some(user), Kind::Names))
+                .find(|(users, _)| users.applies(Some(user), ObjectKind::Names))
                 .is_some_and(|(_, allowed)| !allowed)
     }
 
-    /// The objects of each entry that applies to a principal, and whether it allows them.
-    fn about(&self, action: Action, principal: Option<&str>) -> impl Iterator<Item = (&Entity, bool)> {
+    /// Yields the objects of each entry that matches `principal`, and whether the entry allows them.
+    fn entries_for(&self, action: Action, principal: Option<&str>) -> impl Iterator<Item = (&Entity, bool)> {
         let entries = self.lists.get(&action).into_iter().flatten();
         entries
-            .filter(move |(principals, _)| principals.applies(principal, Kind::Names))
+            .filter(move |(principals, _)| principals.applies(principal, ObjectKind::Names))
             .map(|(principals, objects)| (objects, *principals != Entity::None && *objects != Entity::None))
     }
 
-    /// Whether a principal may do this to every object: to any, and no earlier entry makes an exception.
+    /// Returns true if `principal` may perform `action` on every object: `ANY` is allowed, and no earlier
+    /// entry denies specific objects.
     pub(crate) fn allow_every(&self, action: Action, principal: Option<&str>) -> bool {
         let mut exceptions =
-            self.about(action, principal).take_while(|(objects, _)| matches!(objects, Entity::Some(_)));
+            self.entries_for(action, principal).take_while(|(objects, _)| matches!(objects, Entity::Some(_)));
         exceptions.all(|(_, allowed)| allowed) && self.allow(action, principal, None)
     }
 
-    /// Whether a principal may do everything to any object.
+    /// Returns true if `principal` may perform every action on every object.
     pub(crate) fn allow_all(&self, principal: Option<&str>) -> bool {
         if !self.own.is_empty() {
             return false;
         }
         let allows = |action: &Action| {
-            let mut entries = self.about(*action, principal);
+            let mut entries = self.entries_for(*action, principal);
             let decides = entries.find(|(objects, allowed)| !allowed || **objects == Entity::Any);
             decides.map_or(self.permissive, |(_, allowed)| allowed)
         };
         (self.permissive || self.lists.len() == LISTS.len()) && self.lists.keys().all(allows)
     }
 
-    /// All that the lists say about a principal.
+    /// Collects the ACL entries that apply to `principal`.
     pub(crate) fn scope(&self, principal: Option<&str>) -> Scope {
         let about = |action: &Action| {
-            let entries = self.about(*action, principal);
+            let entries = self.entries_for(*action, principal);
             (*action, entries.map(|(objects, allowed)| (objects.clone(), allowed)).collect())
         };
         let client = principal.filter(|_| !self.own.is_empty()).map(str::to_owned);
@@ -211,23 +232,22 @@ impl FromStr for Acls {
     type Err = InvalidAcls;
 
     fn from_str(text: &str) -> Result<Acls, InvalidAcls> {
-        let fields: Map<String, Value> = serde_json::from_str(text)
-            .map_err(|error| InvalidAcls(format!("it is not a JSON object: {error}")))?;
+        let fields: Map<String, Value> =
+            serde_json::from_str(text).map_err(|error| InvalidAcls::Json { error })?;
         let mut acls = Acls::OPEN;
         for (name, value) in fields {
             if name == "permissive" {
-                let wrong = || InvalidAcls("`permissive` is neither true nor false".to_owned());
-                acls.permissive = value.as_bool().ok_or_else(wrong)?;
+                acls.permissive = value.as_bool().ok_or(InvalidAcls::Permissive)?;
                 continue;
             }
             let known = LISTS.iter().find(|(_, list, ..)| *list == name);
             let Some((action, _, objects, kind)) = known else {
-                return Err(InvalidAcls(format!("there is no list `{name}`")));
+                return Err(InvalidAcls::UnknownList { name });
             };
-            let entries = value.as_array().ok_or_else(|| InvalidAcls(format!("`{name}` is not a list")))?;
+            let entries = value.as_array().ok_or_else(|| InvalidAcls::NotAList { name: name.clone() })?;
             let entries = entries.iter().enumerate().map(|(n, entry)| {
-                let wrong = |why: String| InvalidAcls(format!("entry {} of `{name}`: {why}", n + 1));
-                entry_of(entry, objects, *kind).map_err(wrong)
+                let wrong = |reason| InvalidAcls::Entry { number: n + 1, name: name.clone(), reason };
+                parse_entry(entry, objects, *kind).map_err(wrong)
             });
             acls.lists.insert(*action, entries.collect::<Result<_, _>>()?);
         }
@@ -235,44 +255,69 @@ impl FromStr for Acls {
     }
 }
 
-fn entry_of(entry: &Value, objects: &str, kind: Kind) -> Result<(Entity, Entity), String> {
-    let fields = entry.as_object().ok_or("it is not an object")?;
+/// Why one entry of an ACL is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum AclEntryError {
+    #[error("it is not an object")]
+    NotAnObject,
+    #[error("`{other}` is unknown; expected `principals` and `{objects}`")]
+    UnknownField { other: String, objects: String },
+    #[error("`{name}` is missing")]
+    MissingField { name: String },
+    #[error("`{name}`: {reason}")]
+    Field { name: String, reason: Box<AclEntryError> },
+    #[error("`{name}` is not a group; `/shop` matches that group and everything in it")]
+    InvalidGroup { name: String },
+    #[error("`{objects}` can only have the type ANY or NONE")]
+    NamesNotAllowed { objects: String },
+    #[error("`{path}` is not one of {}", ENDPOINTS.join(", "))]
+    UnknownEndpoint { path: String },
+    #[error("`values` is not a list of strings")]
+    InvalidValues,
+    #[error("the type is one of SOME, ANY and NONE")]
+    InvalidType,
+}
+
+fn parse_entry(entry: &Value, objects: &str, kind: ObjectKind) -> Result<(Entity, Entity), AclEntryError> {
+    let fields = entry.as_object().ok_or(AclEntryError::NotAnObject)?;
     if let Some(other) = fields.keys().find(|key| *key != "principals" && *key != objects) {
-        return Err(format!("`{other}` is unknown; there are `principals` and `{objects}`"));
+        return Err(AclEntryError::UnknownField { other: other.clone(), objects: objects.to_owned() });
     }
     let part = |name: &str| {
-        let value = fields.get(name).ok_or_else(|| format!("`{name}` is missing"))?;
-        entity_of(value).map_err(|why| format!("`{name}`: {why}"))
+        let value = fields.get(name).ok_or_else(|| AclEntryError::MissingField { name: name.to_owned() })?;
+        parse_entity(value)
+            .map_err(|reason| AclEntryError::Field { name: name.to_owned(), reason: Box::new(reason) })
     };
     let (principals, those) = (part("principals")?, part(objects)?);
     let Entity::Some(names) = &those else { return Ok((principals, those)) };
-    if kind == Kind::Groups
+    if kind == ObjectKind::Groups
         && let Some(name) = names.iter().find(|name| !name.starts_with('/') || name.contains(['%', '*']))
     {
-        return Err(format!("`{name}` is no group; `/shop` stands for that group and all that is in it"));
+        return Err(AclEntryError::InvalidGroup { name: name.clone() });
     }
     match names.iter().find(|name| !ENDPOINTS.contains(&name.as_str())) {
-        _ if kind == Kind::Whole => Err(format!("`{objects}` can only have the type ANY or NONE")),
-        Some(path) if objects == "paths" => Err(format!("`{path}` is not one of {}", ENDPOINTS.join(", "))),
+        _ if kind == ObjectKind::Whole => Err(AclEntryError::NamesNotAllowed { objects: objects.to_owned() }),
+        Some(path) if objects == "paths" => Err(AclEntryError::UnknownEndpoint { path: path.clone() }),
         _ => Ok((principals, those)),
     }
 }
 
-fn entity_of(value: &Value) -> Result<Entity, String> {
-    let fields = value.as_object().ok_or("it is not an object")?;
+fn parse_entity(value: &Value) -> Result<Entity, AclEntryError> {
+    let fields = value.as_object().ok_or(AclEntryError::NotAnObject)?;
     let names = match fields.get("values") {
         None => Vec::new(),
         Some(values) => {
             let text = |value: &Value| value.as_str().map(str::to_owned);
             let texts = values.as_array().and_then(|it| it.iter().map(text).collect());
-            texts.ok_or("`values` is not a list of texts")?
+            texts.ok_or(AclEntryError::InvalidValues)?
         }
     };
     match fields.get("type").map_or(Some("SOME"), Value::as_str) {
         Some("SOME") => Ok(Entity::Some(names)),
         Some("ANY") => Ok(Entity::Any),
         Some("NONE") => Ok(Entity::None),
-        _ => Err("the type is one of SOME, ANY and NONE".to_owned()),
+        _ => Err(AclEntryError::InvalidType),
     }
 }
 
@@ -282,7 +327,7 @@ mod tests {
 
     use super::*;
 
-    /// Lets everybody see what is public, and knows nothing of frameworks.
+    /// Allows everyone to view public objects, and abstains on frameworks.
     struct Public;
 
     impl Authorizer for Public {
@@ -293,12 +338,12 @@ mod tests {
     }
 
     #[test]
-    fn the_program_decides_before_the_lists() {
-        let mut own = Parts::<dyn Authorizer>::default();
+    fn custom_authorizers_take_precedence_over_acls() {
+        let mut own = Extensions::<dyn Authorizer>::default();
         own.add(Arc::new(Public));
         let lists = r#"{"run_tasks":[{"principals":{"type":"ANY"},"users":{"type":"NONE"}}],
                         "view_roles":[{"principals":{"type":"ANY"},"roles":{"type":"NONE"}}]}"#;
-        let acls = lists.parse::<Acls>().unwrap().after(own);
+        let acls = lists.parse::<Acls>().unwrap().with_authorizers(own);
         for (action, client, object, allowed) in [
             (Action::ViewRole, "a", "eng", true),
             (Action::ViewRole, "b", "eng", false),
@@ -313,7 +358,7 @@ mod tests {
                 "{action:?} {client} {object}"
             );
         }
-        // Two clients share no view.
+        // Clients must not share cached views.
         assert!(acls.scope(Some("a")) != acls.scope(Some("b")) && !acls.allow_all(Some("a")));
     }
 
@@ -349,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_have_the_same_scope_if_the_lists_say_the_same_about_them() {
+    fn clients_with_equal_acl_entries_share_a_scope() {
         let acls = Acls::read(
             r#"{"run_tasks":[{"principals":{"values":["a","b"]},"users":{"type":"NONE"}}],
                 "view_roles":[{"principals":{"values":["a","b"]},"roles":{"values":["ops"]}},
@@ -365,7 +410,7 @@ mod tests {
 
     #[test]
     fn an_error_names_the_list_and_the_entry() {
-        for (text, why) in [
+        for (text, reason) in [
             ("[]", "it is not a JSON object"),
             (r#"{"permissive":1}"#, "`permissive` is neither true nor false"),
             (r#"{"run_task":[]}"#, "there is no list `run_task`"),
@@ -387,12 +432,12 @@ mod tests {
             ),
             (
                 r#"{"deploy_services":[{"principals":{"type":"ANY"},"groups":{"values":["shop"]}}]}"#,
-                "entry 1 of `deploy_services`: `shop` is no group",
+                "entry 1 of `deploy_services`: `shop` is not a group",
             ),
             ("/nowhere/acls", "could not read the file `/nowhere/acls`"),
         ] {
             let error = Acls::read(text).unwrap_err().to_string();
-            assert!(error.starts_with(why), "{error}");
+            assert!(error.starts_with(reason), "{error}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `zk://user:password@z1:2181,z2:2181/mesos`.
+//! ZooKeeper URLs: `zk://user:password@z1:2181,z2:2181/mesos`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,38 +9,37 @@ use crate::HostPort;
 
 const EXAMPLE: &str = "zk://z1:2181,z2:2181,z3:2181/mesos";
 
-/// Where masters announce who leads: the servers of a ZooKeeper, and a path there. It is shown without the password.
+/// A ZooKeeper ensemble and the znode under which masters register. `Display`, `Debug` and `Serialize` omit
+/// the credentials.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Address {
     servers: Vec<HostPort>,
     path: String,
-    /// `user:password`.
+    /// Digest credentials, as `user:password`.
     account: Option<String>,
 }
 
-/// Why a text is no address in ZooKeeper. The texts do not repeat it, as it may have a password.
+/// An error from parsing a `zk://` URL. The messages do not echo the URL, because it may contain a password.
 #[allow(missing_docs)] // The texts describe it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidAddress {
-    #[error("an address in ZooKeeper begins with zk://, for example {EXAMPLE}")]
+    #[error("a ZooKeeper URL must begin with zk://, for example {EXAMPLE}")]
     Scheme,
-    #[error("the address in ZooKeeper has no path below `/`; write for example {EXAMPLE}")]
+    #[error("the ZooKeeper URL needs a path below `/`, for example {EXAMPLE}")]
     Path,
-    #[error("`{0}` is no server of ZooKeeper; name each with its port, for example {EXAMPLE}")]
+    #[error("`{0}` is not a ZooKeeper server; use host:port, for example {EXAMPLE}")]
     Server(String),
-    #[error(
-        "the account for ZooKeeper is not user:password; write for example zk://user:password@z1:2181/mesos"
-    )]
+    #[error("ZooKeeper credentials must be user:password, for example zk://user:password@z1:2181/mesos")]
     Account,
 }
 
 impl Address {
-    /// The servers, at least one.
+    /// Returns the ensemble's servers. Never empty.
     pub fn servers(&self) -> &[HostPort] {
         &self.servers
     }
 
-    /// The path of the masters. It begins with `/` and does not end with it.
+    /// Returns the path of the masters' parent znode, with a leading `/` and no trailing `/`.
     pub fn path(&self) -> &str {
         &self.path
     }
@@ -55,7 +54,7 @@ impl FromStr for Address {
 
     fn from_str(text: &str) -> Result<Address, InvalidAddress> {
         let rest = text.trim().strip_prefix("zk://").ok_or(InvalidAddress::Scheme)?;
-        // As for Apache Mesos, a password has no `/`, but may have an `@`.
+        // As in Apache Mesos, a password may contain `@` but not `/`.
         let (servers, path) = rest.split_once('/').ok_or(InvalidAddress::Path)?;
         let path = path.strip_suffix('/').unwrap_or(path);
         if path.is_empty() || path.split('/').any(|part| matches!(part, "" | "." | "..")) {
@@ -67,7 +66,7 @@ impl FromStr for Address {
             None => (None, servers),
         };
         let server = |text: &str| {
-            // A lone host would get the port of a master.
+            // Require the port; `HostPort` would otherwise default to the master port.
             let has_port = text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
             text.parse().ok().filter(|_| has_port).ok_or_else(|| InvalidAddress::Server(text.to_owned()))
         };

@@ -1,28 +1,40 @@
-//! The masters that are announced at a path: one child each, the one with the lowest number leads.
+//! The masters registered under a znode. Each has one sequential child, and the lowest sequence number leads.
 
 use libprocess::Upid;
 use serde::Deserialize;
 
 use crate::Leader;
 
-/// The label of the children that describe masters, since Mesos 0.24.
+/// The name prefix of master znodes since Mesos 0.24.
 const LABEL: &str = "json.info";
 
-/// A child that stands for a master.
+/// A child znode that represents a master.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// The name of the child.
+    /// The znode's name, without its parent path.
     pub name: String,
-    /// The number that ZooKeeper has given it.
+    /// The sequence number assigned by ZooKeeper.
     pub sequence: u64,
+}
+
+/// Why a znode does not describe a master.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum MemberError {
+    #[error("`{name}` is not a master of Mesos 0.24 or later")]
+    UnknownLabel { name: String },
+    #[error("`{name}` is not a MasterInfo: {error}")]
+    InvalidJson { name: String, error: serde_json::Error },
+    #[error("`{name}` has no valid pid")]
+    InvalidPid { name: String },
 }
 
 impl Member {
     /// Reads how this master describes itself.
     ///
     /// # Errors
-    /// For people, if it does not.
-    pub fn read(&self, data: &[u8]) -> Result<Leader, String> {
+    /// If the znode has another label, or `data` is not a `MasterInfo` in JSON with a valid pid.
+    pub fn read(&self, data: &[u8]) -> Result<Leader, MemberError> {
         #[derive(Deserialize)]
         struct Info {
             id: String,
@@ -30,18 +42,19 @@ impl Member {
             hostname: Option<String>,
         }
         if self.name.rsplit_once('_').map(|(label, _)| label) != Some(LABEL) {
-            return Err(format!("`{}` is no master of Mesos 0.24 or later", self.name));
+            return Err(MemberError::UnknownLabel { name: self.name.clone() });
         }
         let info: Info = serde_json::from_slice(data)
-            .map_err(|error| format!("`{}` is no MasterInfo: {error}", self.name))?;
+            .map_err(|error| MemberError::InvalidJson { name: self.name.clone(), error })?;
         let pid = info.pid.as_deref().and_then(Upid::parse_ip).filter(|pid| !pid.id().is_empty());
-        let pid = pid.ok_or_else(|| format!("`{}` has no valid pid", self.name))?;
+        let pid = pid.ok_or_else(|| MemberError::InvalidPid { name: self.name.clone() })?;
         let hostname = info.hostname.unwrap_or_else(|| pid.address().ip().to_string());
         Ok(Leader { pid, id: info.id, hostname })
     }
 }
 
-/// The masters among the children of a path, the leader first. Other children, such as `log_replicas`, are left out.
+/// Returns the masters among `children`, leader first. Skips children without a sequence number, such as
+/// `log_replicas`.
 pub fn members(children: Vec<String>) -> Vec<Member> {
     let member = |name: String| {
         let sequence = name.rsplit('_').next()?.parse().ok()?;
@@ -72,10 +85,10 @@ mod tests {
     }
 
     #[test]
-    fn what_describes_no_master_is_an_error_with_its_name() {
+    fn invalid_member_error_names_the_znode() {
         let member = |name: &str| Member { name: name.into(), sequence: 1 };
         let error = member("json.info_0000000001").read(b"master@1.2.3.4:5").unwrap_err();
-        assert!(error.contains("json.info_0000000001"), "{error}");
+        assert!(error.to_string().contains("json.info_0000000001"), "{error}");
         assert!(member("info_0000000001").read(b"").is_err());
         assert!(member("json.info_0000000001").read(br#"{"id":"a","pid":"master@m1:5"}"#).is_err());
     }

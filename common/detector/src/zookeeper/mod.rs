@@ -1,7 +1,8 @@
-//! ZooKeeper, as far as it tells who leads: masters of Apache Mesos announce themselves there, and so can ours.
+//! A minimal ZooKeeper client for leader detection. Apache Mesos masters register in ZooKeeper, and this
+//! project's masters can too.
 //!
-//! The election and the registry never need it. The protocol is small, and only a few of its requests are used, so this
-//! is less code than a client library would bring.
+//! Leader election and the registry do not depend on it. Only a few request types are needed, so this is less
+//! code than a client library would add.
 
 mod address;
 mod members;
@@ -10,6 +11,7 @@ mod watch;
 mod wire;
 
 pub use address::{Address, InvalidAddress};
-pub use members::{Member, members};
+pub use members::{Member, MemberError, members};
 pub use session::{Error, Session};
+pub use watch::LeaderError;
 pub(crate) use watch::Watch;

@@ -1,5 +1,5 @@
-//! A connection to one of the servers. Each one is a session of its own: what a lost one has created disappears after
-//! its timeout.
+//! A connection to one ZooKeeper server. Sessions are never resumed: each connection opens a new one, and the
+//! ephemeral znodes of a lost session expire after its timeout.
 #![expect(clippy::disallowed_methods, reason = "not an actor; waits for a socket, in `Context::blocking`")]
 
 use std::io::{self, Read, Write};
@@ -10,10 +10,10 @@ use super::Address;
 use super::wire::{Reader, Writer};
 use crate::HostPort;
 
-/// An answer with all children of a path may be larger than the 1 MiB that a child can have.
-const ANSWER_MAX: usize = 16 << 20;
-/// How long one server may take to accept a connection.
-const CONNECT: Duration = Duration::from_secs(2);
+/// Maximum response size in bytes. A list of children can exceed the 1 MiB limit on a znode's data.
+const RESPONSE_MAX: usize = 16 << 20;
+/// Connect timeout per server address.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const CREATE: i32 = 1;
 const DELETE: i32 = 2;
@@ -25,69 +25,72 @@ const PING: i32 = 11;
 const AUTH: i32 = 100;
 const CLOSE: i32 = -11;
 
-/// Numbers of messages that are no answers to usual requests.
+/// Reserved XIDs of messages that are not responses to ordinary requests.
 const EVENT_XID: i32 = -1;
 const PING_XID: i32 = -2;
 const AUTH_XID: i32 = -4;
 
 const NO_NODE: i32 = -101;
-const OTHER_VERSION: i32 = -103;
-const EXISTS_ALREADY: i32 = -110;
+const BAD_VERSION: i32 = -103;
+const NODE_EXISTS: i32 = -110;
 
 const READ: i32 = 1;
 const ALL: i32 = 31;
 const PERSISTENT: i32 = 0;
 const EPHEMERAL_SEQUENTIAL: i32 = 3;
 
-/// Why ZooKeeper did not do what it was asked.
+/// An error from a ZooKeeper operation.
 #[allow(missing_docs)] // The texts describe it.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("no server of ZooKeeper answers: {}", .0.join("; "))]
+    #[error("cannot reach any ZooKeeper server: {}", .0.join("; "))]
     NoServer(Vec<String>),
     #[error("the connection to ZooKeeper at {server} was lost: {source}")]
     Lost { server: HostPort, source: io::Error },
-    #[error(
-        "ZooKeeper does not allow that at `{0}`; name an account with rights there: zk://user:password@…"
-    )]
+    #[error("ZooKeeper denied access to `{0}`; use credentials that its ACL allows: zk://user:password@…")]
     NotAllowed(String),
-    #[error("ZooKeeper does not know the account in the address")]
+    #[error("ZooKeeper rejected the credentials in the URL")]
     Account,
-    #[error("ZooKeeper refuses a request for `{path}` with error {code}")]
+    #[error("ZooKeeper rejected a request for `{path}` with error {code}")]
     Refused { path: String, code: i32 },
 }
 
-/// An open session. All methods block, but not for longer than its timeout.
+/// An open ZooKeeper session. All methods block; each request times out after the session timeout.
+///
+/// Every request can fail with `Error::Lost` (a write may still have been applied), `Error::NotAllowed` if an
+/// ACL denies it, or `Error::Refused` for any other ZooKeeper error code.
 #[derive(Debug)]
 pub struct Session {
     server: HostPort,
     stream: TcpStream,
     has_account: bool,
-    /// The timeout that the server has agreed to.
+    /// The negotiated session timeout.
     timeout: Duration,
     xid: i32,
-    /// Bytes that have arrived, but are no whole message yet.
+    /// Received bytes that do not yet form a complete message.
     arrived: Vec<u8>,
     last_sent: Instant,
     last_heard: Instant,
-    /// Whether something changed that is watched.
+    /// Whether a watch has fired.
     has_changed: bool,
 }
 
 impl Session {
-    /// Connects to the first server that answers.
+    /// Opens a session with the first server that responds, and authenticates if `address` has credentials.
     ///
     /// # Errors
-    /// If none does, or if the account is refused.
+    ///
+    /// `NoServer` if no server responds, `Account` if the credentials are rejected, or `Lost` if the
+    /// connection breaks during authentication.
     pub fn open(address: &Address, timeout: Duration) -> Result<Session, Error> {
         let mut reasons = Vec::new();
-        // So that clients spread over the servers.
+        // Vary the first server by PID to spread clients over the ensemble.
         let first = std::process::id() as usize % address.servers().len();
         let (later, earlier) = address.servers().split_at(first);
         for server in earlier.iter().chain(later) {
             match Session::connect(server, timeout) {
                 Ok(mut session) => {
-                    session.sign_in(address)?;
+                    session.authenticate(address)?;
                     return Ok(session);
                 }
                 Err(error) => reasons.push(format!("{server}: {error}")),
@@ -99,7 +102,7 @@ impl Session {
     fn connect(server: &HostPort, timeout: Duration) -> io::Result<Session> {
         let mut failed = io::Error::other("it has no address");
         for address in server.resolve()? {
-            let stream = match TcpStream::connect_timeout(&address, CONNECT) {
+            let stream = match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
                 Ok(stream) => stream,
                 Err(error) => {
                     failed = error;
@@ -126,63 +129,74 @@ impl Session {
             let mut answer = Reader(&answer);
             let agreed = answer.int().and_then(|_version| answer.int());
             let agreed = agreed.and_then(|agreed| u64::try_from(agreed).ok()).filter(|agreed| *agreed > 0);
-            let agreed = agreed.ok_or_else(|| io::Error::other("it does not open a session"))?;
+            let agreed = agreed.ok_or_else(|| io::Error::other("the server refused the session"))?;
             session.timeout = Duration::from_millis(agreed);
             return Ok(session);
         }
         Err(failed)
     }
 
-    fn sign_in(&mut self, address: &Address) -> Result<(), Error> {
+    fn authenticate(&mut self, address: &Address) -> Result<(), Error> {
         let Some(account) = address.account() else { return Ok(()) };
         self.has_account = true;
         let request =
             Writer::default().int(AUTH_XID).int(AUTH).int(0).bytes(b"digest").bytes(account.as_bytes());
-        let answered = self.send(request).and_then(|()| self.answer(AUTH_XID));
+        let answered = self.send(request).and_then(|()| self.read_response(AUTH_XID));
         match answered.map_err(|source| self.lost(source))? {
             Ok(_) => Ok(()),
             Err(_) => Err(Error::Account),
         }
     }
 
-    /// The children of a path; `None` if there is no such path. Either way, [`wait`](Self::wait) tells of the next change.
+    /// Lists the children of a znode, or returns `None` if it does not exist. In both cases sets a watch,
+    /// which [`wait`](Self::wait) reports.
     pub fn children(&mut self, path: &str) -> Result<Option<Vec<String>>, Error> {
         let watched = |writer: Writer| writer.bytes(path.as_bytes()).bool(true);
         loop {
-            if let Some(answer) = self.ask(GET_CHILDREN, path, watched)? {
+            if let Some(answer) = self.request(GET_CHILDREN, path, watched)? {
                 return Reader(&answer).texts().map(Some).ok_or_else(|| self.lost(malformed()));
             }
-            if self.ask(EXISTS, path, watched)?.is_none() {
+            if self.request(EXISTS, path, watched)?.is_none() {
                 return Ok(None);
             }
-            // It was created between the two questions.
+            // The znode was created between the two requests.
         }
     }
 
-    /// The content of a path; `None` if there is no such path.
+    /// Returns a znode's data, or `None` if it does not exist.
     pub fn data(&mut self, path: &str) -> Result<Option<Vec<u8>>, Error> {
         Ok(self.versioned(path)?.map(|(data, _)| data))
     }
 
-    /// The content of a path, and how often it was changed; `None` if there is no such path.
+    /// Returns a znode's data and version, or `None` if it does not exist.
     pub fn versioned(&mut self, path: &str) -> Result<Option<(Vec<u8>, i32)>, Error> {
-        let answer = self.ask(GET_DATA, path, |writer| writer.bytes(path.as_bytes()).bool(false))?;
+        let answer = self.request(GET_DATA, path, |writer| writer.bytes(path.as_bytes()).bool(false))?;
         let read = |answer: Vec<u8>| {
             let mut reader = Reader(&answer);
             let data = reader.bytes()?;
-            // The numbers and times of the first and of the last change.
+            // Skip `czxid`, `mzxid`, `ctime` and `mtime` in the `Stat`.
             (0..4).try_for_each(|_| reader.long().map(drop))?;
             Some((data, reader.int()?))
         };
         answer.map(|answer| read(answer).ok_or_else(|| self.lost(malformed()))).transpose()
     }
 
-    /// Replaces the content of a path that was changed so often. False if it has changed since, or is gone.
+    /// Compare-and-set: writes the znode if its version is `version`. Returns false if the version differs or
+    /// the znode does not exist.
+    ///
+    /// # Errors
+    ///
+    /// After `Lost`, the write may have been applied.
     pub fn replace(&mut self, path: &str, data: &[u8], version: i32) -> Result<bool, Error> {
         self.if_unchanged(SET_DATA, path, |writer| writer.bytes(path.as_bytes()).bytes(data).int(version))
     }
 
-    /// Deletes a path that was changed so often. False if it has changed since, or is gone.
+    /// Deletes the znode if its version is `version`. Returns false if the version differs or the znode does
+    /// not exist.
+    ///
+    /// # Errors
+    ///
+    /// After `Lost`, the znode may have been deleted.
     pub fn delete_version(&mut self, path: &str, version: i32) -> Result<bool, Error> {
         self.if_unchanged(DELETE, path, |writer| writer.bytes(path.as_bytes()).int(version))
     }
@@ -193,14 +207,15 @@ impl Session {
         path: &str,
         body: impl FnOnce(Writer) -> Writer,
     ) -> Result<bool, Error> {
-        match self.ask(request, path, body) {
+        match self.request(request, path, body) {
             Ok(answer) => Ok(answer.is_some()),
-            Err(Error::Refused { code: OTHER_VERSION, .. }) => Ok(false),
+            Err(Error::Refused { code: BAD_VERSION, .. }) => Ok(false),
             Err(error) => Err(error),
         }
     }
 
-    /// Creates a path, and its parents if they are missing. False if it exists already.
+    /// Creates a persistent znode with `data`, and any missing parents. Returns false if the znode already
+    /// exists.
     pub fn create_with(&mut self, path: &str, data: &[u8]) -> Result<bool, Error> {
         if let Some((parent, _)) = path.rsplit_once('/').filter(|(parent, _)| !parent.is_empty()) {
             self.create_path(parent)?;
@@ -208,7 +223,7 @@ impl Session {
         Ok(self.create(path, data, PERSISTENT)?.is_some())
     }
 
-    /// Creates a path and its parents, if they are missing.
+    /// Creates an empty persistent znode and any missing parents. Idempotent.
     pub fn create_path(&mut self, path: &str) -> Result<(), Error> {
         let ends = path.match_indices('/').map(|(at, _)| at).skip(1).chain([path.len()]);
         for end in ends {
@@ -217,42 +232,47 @@ impl Session {
         Ok(())
     }
 
-    /// Creates a path that lasts as long as this session, with a number at its end. Returns its whole name.
-    pub fn create_numbered(&mut self, path: &str, data: &[u8]) -> Result<String, Error> {
+    /// Creates an ephemeral sequential znode. Returns its path, including the sequence number.
+    pub fn create_ephemeral_sequential(&mut self, path: &str, data: &[u8]) -> Result<String, Error> {
         let created = self.create(path, data, EPHEMERAL_SEQUENTIAL)?;
-        created.ok_or_else(|| Error::Refused { path: path.to_owned(), code: EXISTS_ALREADY })
+        created.ok_or_else(|| Error::Refused { path: path.to_owned(), code: NODE_EXISTS })
     }
 
-    /// `None` if it exists already.
+    /// Returns the created path, or `None` if the znode already exists.
     fn create(&mut self, path: &str, data: &[u8], flags: i32) -> Result<Option<String>, Error> {
-        // With an account only that may write, and others may read.
-        let rights: &[(i32, &str, &str)] = match self.has_account {
+        // With credentials, the ACL gives the creator full access and everyone else read access.
+        let acl: &[(i32, &str, &str)] = match self.has_account {
             true => &[(READ, "world", "anyone"), (ALL, "auth", "")],
             false => &[(ALL, "world", "anyone")],
         };
         let body = |writer: Writer| {
-            let writer = writer.bytes(path.as_bytes()).bytes(data).int(rights.len() as i32);
+            let writer = writer.bytes(path.as_bytes()).bytes(data).int(acl.len() as i32);
             let right = |writer: Writer, (perms, scheme, id): &(i32, &str, &str)| {
                 writer.int(*perms).bytes(scheme.as_bytes()).bytes(id.as_bytes())
             };
-            rights.iter().fold(writer, right).int(flags)
+            acl.iter().fold(writer, right).int(flags)
         };
-        match self.ask(CREATE, path, body) {
+        match self.request(CREATE, path, body) {
             Ok(Some(answer)) => Reader(&answer).text().map(Some).ok_or_else(|| self.lost(malformed())),
             Ok(None) => Err(Error::Refused { path: path.to_owned(), code: NO_NODE }),
-            Err(Error::Refused { code: EXISTS_ALREADY, .. }) => Ok(None),
+            Err(Error::Refused { code: NODE_EXISTS, .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Deletes a path, if it is there.
+    /// Deletes a znode, whatever its version. Succeeds if it does not exist.
     pub fn delete(&mut self, path: &str) -> Result<(), Error> {
-        self.ask(DELETE, path, |writer| writer.bytes(path.as_bytes()).int(-1)).map(|_| ())
+        self.request(DELETE, path, |writer| writer.bytes(path.as_bytes()).int(-1)).map(|_| ())
     }
 
-    /// Waits until something that is watched changes, at most this long. False if nothing does.
-    pub fn wait(&mut self, most: Duration) -> Result<bool, Error> {
-        let end = Instant::now() + most;
+    /// Waits up to `timeout` for a watch to fire, sending pings to keep the session alive. Returns false if
+    /// none fired.
+    ///
+    /// # Errors
+    ///
+    /// `Lost` if the connection breaks or the server is silent for the session timeout.
+    pub fn wait(&mut self, timeout: Duration) -> Result<bool, Error> {
+        let end = Instant::now() + timeout;
         while !self.has_changed && Instant::now() < end {
             let ping_at = self.last_sent + self.timeout / 3;
             if Instant::now() >= ping_at {
@@ -269,8 +289,8 @@ impl Session {
         Ok(std::mem::take(&mut self.has_changed))
     }
 
-    /// Sends a request and waits for its answer. `None` if there is no such path.
-    fn ask(
+    /// Sends a request and waits for the response body. Returns `None` if the znode does not exist.
+    fn request(
         &mut self,
         request: i32,
         path: &str,
@@ -279,7 +299,7 @@ impl Session {
         self.xid = self.xid.checked_add(1).unwrap_or(1);
         let xid = self.xid;
         let sent = self.send(body(Writer::default().int(xid).int(request)));
-        match sent.and_then(|()| self.answer(xid)).map_err(|source| self.lost(source))? {
+        match sent.and_then(|()| self.read_response(xid)).map_err(|source| self.lost(source))? {
             Ok(answer) => Ok(Some(answer)),
             Err(NO_NODE) => Ok(None),
             Err(-102) => Err(Error::NotAllowed(path.to_owned())),
@@ -287,8 +307,8 @@ impl Session {
         }
     }
 
-    /// The body of the answer with that number, or its error.
-    fn answer(&mut self, xid: i32) -> io::Result<Result<Vec<u8>, i32>> {
+    /// Waits for the response with `xid`, and returns its body or error code.
+    fn read_response(&mut self, xid: i32) -> io::Result<Result<Vec<u8>, i32>> {
         let deadline = Instant::now() + self.timeout;
         loop {
             let message = self.message(deadline)?.ok_or(io::ErrorKind::TimedOut)?;
@@ -311,11 +331,12 @@ impl Session {
         self.stream.write_all(&message.framed())
     }
 
-    /// The next message, without its length. `None` if it does not arrive in time.
+    /// Reads the next message and strips its length prefix. Returns `None` if `deadline` passes.
     fn message(&mut self, deadline: Instant) -> io::Result<Option<Vec<u8>>> {
         loop {
             if let Some((length, rest)) = self.arrived.split_first_chunk() {
-                let length = usize::try_from(i32::from_be_bytes(*length)).ok().filter(|it| *it <= ANSWER_MAX);
+                let length =
+                    usize::try_from(i32::from_be_bytes(*length)).ok().filter(|it| *it <= RESPONSE_MAX);
                 let length = length.ok_or_else(malformed)?;
                 if let Some(message) = rest.get(..length).map(<[u8]>::to_vec) {
                     self.arrived.drain(..4 + length);
@@ -344,7 +365,7 @@ impl Session {
 }
 
 impl Drop for Session {
-    /// Ends the session at the server, so that what it has created disappears now.
+    /// Closes the session, so that its ephemeral znodes are deleted immediately.
     fn drop(&mut self) {
         let _ = self.send(Writer::default().int(0).int(CLOSE));
     }
@@ -355,5 +376,5 @@ fn is_timeout(error: &io::Error) -> bool {
 }
 
 fn malformed() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "an answer is malformed")
+    io::Error::new(io::ErrorKind::InvalidData, "malformed response")
 }

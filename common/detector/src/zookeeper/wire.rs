@@ -1,6 +1,6 @@
-//! How ZooKeeper writes messages: numbers are big endian, texts and lists begin with their length.
+//! ZooKeeper's Jute encoding: integers are big-endian, and strings and lists are length-prefixed.
 
-/// Writes the fields of a request, one after the other.
+/// Serializes the fields of a request in order.
 #[derive(Default)]
 pub(super) struct Writer(Vec<u8>);
 
@@ -26,13 +26,13 @@ impl Writer {
         this
     }
 
-    /// The message with its length before it.
+    /// Returns the message with its length prefix.
     pub(super) fn framed(self) -> Vec<u8> {
         Writer::default().bytes(&self.0).0
     }
 }
 
-/// Reads the fields of an answer. `None` if it ends early.
+/// Deserializes the fields of a response. Each method returns `None` if the input is truncated.
 pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
 impl Reader<'_> {
@@ -50,7 +50,7 @@ impl Reader<'_> {
         self.array().map(i64::from_be_bytes)
     }
 
-    /// A missing value is empty.
+    /// Reads a buffer. A null buffer (negative length) is returned as empty.
     pub(super) fn bytes(&mut self) -> Option<Vec<u8>> {
         let length = usize::try_from(self.int()?).unwrap_or(0);
         let (bytes, rest) = self.0.split_at_checked(length)?;
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn round_trip() {
         let message =
             Writer::default().int(-2).long(1 << 40).bytes(b"/mesos").int(2).bytes(b"a").bytes(b"b").framed();
         let mut reader = Reader(&message);
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_that_is_not_there_is_an_error() {
+    fn truncated_input_is_an_error() {
         let endless = Writer::default().int(i32::MAX).framed();
         assert_eq!(Reader(&endless[4..]).texts(), None);
         assert_eq!(Reader(&endless[4..]).bytes(), None);

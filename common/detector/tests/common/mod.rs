@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use detector::{Detector, Leader, LeaderIs, Masters, WatchLeader};
 use libprocess::{Address, Context, Id, Pid, Process, Upid};
+use mesos_detector::{Detector, Leader, LeaderIs, Masters, WatchLeader};
 
-/// Answers as the test says, and tells all who asked when the answer changes.
+/// Reports the leader that the test sets, and notifies all watchers when it changes.
 pub struct FakeContender {
     pub term: u64,
     pub leader: Option<Leader>,
@@ -17,11 +17,11 @@ pub struct FakeContender {
 }
 
 impl FakeContender {
-    pub fn saying(term: u64, leader: Option<Leader>) -> FakeContender {
+    pub fn new(term: u64, leader: Option<Leader>) -> FakeContender {
         FakeContender { term, leader, masters: vec![], watchers: BTreeSet::new(), asked: 0 }
     }
 
-    pub fn says(&mut self, term: u64, leader: Option<Leader>, ctx: &mut Context<Self>) {
+    pub fn report_leader(&mut self, term: u64, leader: Option<Leader>, ctx: &mut Context<Self>) {
         (self.term, self.leader) = (term, leader);
         for watcher in &self.watchers {
             ctx.send(watcher, self.answer(ctx));
@@ -60,32 +60,32 @@ pub fn leader(at: Address, id: &str) -> Option<Leader> {
     Some(Leader { pid: Upid::new("master", at), id: id.to_owned(), hostname: "m".to_owned() })
 }
 
-/// Owns a detector, and records what it is told.
+/// Owns a detector and records its notifications.
 pub struct Owner {
     pub masters: Masters,
     pub detector: Option<Pid<Detector>>,
-    pub told: Vec<Option<String>>,
+    pub notifications: Vec<Option<String>>,
 }
 
 impl Owner {
     pub fn of(masters: &str) -> Owner {
-        Owner { masters: masters.parse().unwrap(), detector: None, told: vec![] }
+        Owner { masters: masters.parse().unwrap(), detector: None, notifications: vec![] }
     }
 
     pub fn last(&self) -> Option<&str> {
-        self.told.last().and_then(|told| told.as_deref())
+        self.notifications.last().and_then(|id| id.as_deref())
     }
 }
 
 impl Process for Owner {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        let told = ctx.defer(|owner: &mut Owner, leader: Option<Leader>, _| {
-            owner.told.push(leader.map(|leader| leader.id));
+        let record = ctx.defer(|owner: &mut Owner, leader: Option<Leader>, _| {
+            owner.notifications.push(leader.map(|leader| leader.id));
         });
-        let told = move |leader: Option<Leader>, _: Duration| {
-            told.call(leader);
+        let on_change = move |leader: Option<Leader>, _: Duration| {
+            record.call(leader);
         };
         self.detector =
-            Some(ctx.spawn(Id::prefix("detector"), Detector::new(self.masters.clone(), told)).unwrap());
+            Some(ctx.spawn(Id::prefix("detector"), Detector::new(self.masters.clone(), on_change)).unwrap());
     }
 }

@@ -1,9 +1,9 @@
-use api::v1::FrameworkInfo;
-use api::v1::framework_info::capability::Type;
+use mesos_api::v1::FrameworkInfo;
+use mesos_api::v1::framework_info::capability::Type;
 
 use crate::json::Object;
 
-/// Writes the fields of a framework that master and agent share. The caller writes its id.
+/// Writes the framework fields common to the master and the agent. The caller writes the ID.
 pub fn framework_info(object: &mut Object<'_>, info: &FrameworkInfo) {
     object.field("name", &info.name);
     object.field("user", &info.user);

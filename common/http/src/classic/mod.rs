@@ -3,17 +3,17 @@
 mod framework;
 mod task;
 
-use api::resources::{Resources, to_endpoint};
-use api::secrets::HideSecrets;
-use api::v1::value::Type;
-use api::v1::{Attribute, CommandInfo, Resource};
-
 pub use framework::framework_info;
+use mesos_api::resources::{Resources, to_endpoint};
+use mesos_api::secrets::HideSecrets;
+use mesos_api::v1::value::Type;
+use mesos_api::v1::{Attribute, CommandInfo, Resource};
 pub use task::task;
 
 use crate::json::Object;
 
-/// Resources with their reservations in both formats, the old and the new, because some tools know only one.
+/// Converts resources to messages with both the old and the new reservation format, because some tools
+/// support only one.
 pub fn full_resources(resources: &Resources) -> Vec<Resource> {
     let mut messages = resources.to_messages();
     messages.iter_mut().for_each(to_endpoint);

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
-use api::resources::{Classic, Resources};
-use api::v1::{Task, TaskStatus};
+use mesos_api::resources::{Classic, Resources};
+use mesos_api::v1::{Task, TaskStatus};
 
 use crate::json::Object;
 
@@ -53,8 +53,8 @@ fn status(mut object: Object<'_>, status: &TaskStatus) {
 
 #[cfg(test)]
 mod tests {
-    use api::v1::TaskState;
-    use api::v1::value::Scalar;
+    use mesos_api::v1::TaskState;
+    use mesos_api::v1::value::Scalar;
     use serde_json::{Value, json};
 
     use super::*;

@@ -1,4 +1,4 @@
-//! Opens files that a task may change at any moment.
+//! Safely opens files that a task may replace at any time.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -8,9 +8,9 @@ use std::path::Path;
 
 use nix::fcntl::OFlag;
 
-/// Opens a file by its real path. Gives its size, too.
+/// Opens a regular file by its canonical path, and returns it with its size.
 pub(super) fn open(path: &Path) -> io::Result<(File, u64)> {
-    // Otherwise a pipe would hold this thread until somebody writes to it.
+    // Without O_NONBLOCK, opening a FIFO would block until a writer opens it. See fifo(7).
     let file = OpenOptions::new().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(path)?;
     let found = file.metadata()?;
     if found.is_dir() {
@@ -19,9 +19,10 @@ pub(super) fn open(path: &Path) -> io::Result<(File, u64)> {
     if !found.is_file() {
         return Err(io::Error::other("it is a device or a pipe"));
     }
-    // A link that has just taken the place of a directory may lead anywhere.
+    // Guard against a TOCTOU race: a path component may have been replaced by a symlink since it was
+    // resolved.
     if fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))? != path {
-        return Err(io::Error::other("it was moved in this moment"));
+        return Err(io::Error::other("the path changed while it was being opened"));
     }
     Ok((file, found.len()))
 }

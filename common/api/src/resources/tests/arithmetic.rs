@@ -7,7 +7,7 @@ fn an_entry_is_a_cache_line() {
 }
 
 #[test]
-fn alike_entries_add_up() {
+fn matching_entries_are_merged() {
     let sum =
         resources("cpus:1.5;mem:512;ports:[1-5];bugs:{a}") + &resources("ports:[4-9];cpus:0.5;bugs:{b}");
     assert_eq!(sum.to_string(), "cpus:2; mem:512; ports:[1-9]; bugs:{a, b}");
@@ -34,7 +34,7 @@ fn reservations_allocation_and_revocability_keep_entries_apart() {
 }
 
 #[test]
-fn subtraction_takes_what_there_is() {
+fn subtraction_saturates() {
     let rest = resources("cpus:1;ports:[1-10]") - &resources("cpus:2;mem:1;ports:[5-20]");
     assert_eq!(rest.to_string(), "ports:[1-4]");
     assert_eq!(resources("cpus:1").checked_sub(&resources("cpus:2")), None);
@@ -42,7 +42,7 @@ fn subtraction_takes_what_there_is() {
 }
 
 #[test]
-fn persistent_volumes_are_there_or_not() {
+fn persistent_volumes_are_indivisible() {
     let volume_1 = entry(&volume("disk:10", "1"));
     let mut all: Resources = [volume_1.clone(), entry(&volume("disk:10", "2"))].into_iter().collect();
     assert_eq!(all.len(), 2);
@@ -80,7 +80,7 @@ fn whole_disks_are_used_whole_and_paths_in_parts() {
 }
 
 #[test]
-fn shared_volumes_are_counted_but_weigh_once() {
+fn shared_volume_copies_count_once_in_quantities() {
     let one: Resources = [entry(&shared(volume("disk:10", "1")))].into_iter().collect();
     let mut two = one.clone() + &one;
     assert_eq!((two.len(), two.iter().next().unwrap().copies()), (1, 2));
@@ -110,7 +110,7 @@ fn only_divisible_amounts_can_be_reduced() {
 }
 
 #[test]
-fn the_object_of_state_always_has_four_names() {
+fn state_json_always_has_the_four_standard_scalars() {
     let json = |r: &Resources| serde_json::to_string(&crate::resources::Classic(r)).unwrap();
     assert_eq!(json(&Resources::new()), r#"{"cpus":0.0,"gpus":0.0,"mem":0.0,"disk":0.0}"#);
     let mut all = resources("ports:[31000-31005,31007-32000];cpus:1.5;cpus(web):1;bugs:{b,a};mem(web):5");

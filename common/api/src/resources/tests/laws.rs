@@ -48,7 +48,7 @@ fn some() -> impl Strategy<Value = Resources> {
     prop::collection::vec(any_resource(), 0..8).prop_map(|list| Resources::try_from(&list).unwrap())
 }
 
-/// Whether no number or item is in both: a sum would keep it only once.
+/// Returns true if no range value or set item is in both, since a sum would keep it only once.
 fn disjoint(a: &Resources, b: &Resources) -> bool {
     !a.filter(|entry| entry.scalar().is_none()).intersects(&b.filter(|entry| entry.scalar().is_none()))
 }
@@ -65,7 +65,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_added_can_be_taken_again(a in some(), b in some()) {
+    fn subtraction_undoes_addition(a in some(), b in some()) {
         let sum = a.clone() + &b;
         prop_assert!(sum.contains(&a) && sum.contains(&b));
         if disjoint(&a, &b) {
@@ -98,7 +98,7 @@ proptest! {
     }
 
     #[test]
-    fn filters_divide(a in some()) {
+    fn filters_partition(a in some()) {
         prop_assert_eq!(a.reserved() + &a.unreserved(), a.clone());
         prop_assert_eq!(a.revocable() + &a.non_revocable(), a.clone());
         prop_assert_eq!(a.shared() + &a.non_shared(), a.clone());
@@ -126,8 +126,8 @@ proptest! {
     }
 
     #[test]
-    fn messages_carry_it_all(a in some()) {
-        // The number of copies is not in a message.
+    fn messages_round_trip(a in some()) {
+        // Messages do not encode the number of copies.
         let once = Resources::try_from(&a.to_messages()).unwrap();
         prop_assert_eq!(once.non_shared(), a.non_shared());
         prop_assert_eq!(Resources::try_from(&a.to_endpoint_messages()).unwrap(), once);
@@ -143,14 +143,14 @@ proptest! {
     }
 
     #[test]
-    fn what_is_printed_reads_back(list in prop::collection::vec(plain(), 0..8)) {
+    fn text_round_trips(list in prop::collection::vec(plain(), 0..8)) {
         let a = Resources::try_from(&list).unwrap();
         let printed = if a.is_empty() { String::new() } else { a.to_string() };
         prop_assert_eq!(Resources::parse(&printed, "*").unwrap(), a);
     }
 
     #[test]
-    fn any_text_gets_an_answer(text in "[a-c(){}\\[\\]:;,0-9. -]{0,24}") {
+    fn parsing_never_panics(text in "[a-c(){}\\[\\]:;,0-9. -]{0,24}") {
         let _ = Resources::parse(&text, "*");
         let _ = crate::attributes::parse(&text);
     }

@@ -53,7 +53,7 @@ fn refined_reservations_have_no_old_form() {
 }
 
 #[test]
-fn a_role_gets_what_is_free_its_own_or_its_ancestors() {
+fn role_is_allocatable_unreserved_own_and_ancestor_resources() {
     let mut all = resources("cpus:1;cpus(a):2;cpus(b):4");
     all.push(entry(&message("cpus:8")).reserved(dynamic("a")).reserved(dynamic("a/b")));
     let cpus = |r: Resources| r.cpus().to_string();
@@ -100,7 +100,7 @@ fn refused(resource: v1::Resource, expected: Expect) {
 }
 
 #[test]
-fn what_is_refused() {
+fn rejects_invalid_resources() {
     let cpus = message("cpus:1");
     let scalar = |value| Some(v1::value::Scalar { value });
     let stack = |reservations: &[ReservationInfo]| v1::Resource {
@@ -134,7 +134,7 @@ fn what_is_refused() {
     );
     refused(
         v1::Resource { scalar: scalar(f64::NAN), ..cpus.clone() },
-        expect!["resource 'cpus': NaN is no finite number"],
+        expect!["resource 'cpus': NaN is not a finite number"],
     );
     refused(
         v1::Resource { scalar: scalar(1.5), ..message("gpus:1") },

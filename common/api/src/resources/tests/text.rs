@@ -1,7 +1,7 @@
 use expect_test::{Expect, expect};
 
 use super::*;
-use crate::attributes::{self, Shown};
+use crate::attributes::{self, AttributesDisplay};
 use crate::resources::parse_list;
 
 fn check(text: &str, expected: Expect) {
@@ -12,7 +12,7 @@ fn check(text: &str, expected: Expect) {
 }
 
 #[test]
-fn the_form_of_the_flag() {
+fn parses_text_format() {
     check(
         "cpus:24;gpus:2;mem(prod):24576;disk:409600;ports:[21000-24000,30000-34000];bugs(dbg):{a,b,c}",
         expect![
@@ -25,22 +25,22 @@ fn the_form_of_the_flag() {
 }
 
 #[test]
-fn what_is_refused() {
+fn rejects_invalid_text() {
     check("cpus", expect!["'cpus': write name:value or name(role):value, with one ':'"]);
     check("cpus:1:2", expect!["'cpus:1:2': write name:value or name(role):value, with one ':'"]);
     check(":1", expect!["':1': the name is missing"]);
     check("(a):1", expect!["'(a):1': the name is missing"]);
     check(
         "cpus(a:1",
-        expect!["'cpus(a:1': a role stands in parentheses after the name, as in mem(prod):512"],
+        expect!["'cpus(a:1': the role must follow the name in parentheses, as in mem(prod):512"],
     );
     check(
         "cpus)a(:1",
-        expect!["'cpus)a(:1': a role stands in parentheses after the name, as in mem(prod):512"],
+        expect!["'cpus)a(:1': the role must follow the name in parentheses, as in mem(prod):512"],
     );
     check(
         "cpus(a)b:1",
-        expect!["'cpus(a)b:1': a role stands in parentheses after the name, as in mem(prod):512"],
+        expect!["'cpus(a)b:1': the role must follow the name in parentheses, as in mem(prod):512"],
     );
     check("cpus():1", expect!["resource 'cpus': Role name must not be empty"]);
     check(
@@ -53,7 +53,7 @@ fn what_is_refused() {
         "cpus:much",
         expect!["'cpus:much': 'much' is text; write an amount (1.5), ranges ([1-10,20-30]) or a set ({a,b})"],
     );
-    check("cpus:inf", expect!["'cpus:inf': inf is no finite number"]);
+    check("cpus:inf", expect!["'cpus:inf': inf is not a finite number"]);
     check("cpus:-1", expect!["'cpus:-1': -1 is negative; an amount is zero or more"]);
     check("gpus:0.5", expect!["Invalid 'gpus' resource: The 'gpus' resource must be an unsigned integer"]);
     check("ports:[2-1]", expect!["'ports:[2-1]': range [2-1] ends before it begins"]);
@@ -61,7 +61,7 @@ fn what_is_refused() {
 }
 
 #[test]
-fn the_form_in_json() {
+fn parses_json_format() {
     check(
         r#"[{"name":"disk","type":"SCALAR","scalar":{"value":2048},"disk":{"source":{"type":"PATH","path":{"root":"/mnt/data"}}}}]"#,
         expect!["disk[PATH:/mnt/data]:2048"],
@@ -113,7 +113,12 @@ fn attributes(text: &str, expected: Expect) {
     expected.assert_eq(&match attributes::parse(text) {
         Ok(list) => {
             let types: Vec<_> = list.iter().map(|attribute| attribute.r#type().as_str_name()).collect();
-            format!("{} {} {}", types.join(" "), Shown(&list), serde_json::to_string(&Shown(&list)).unwrap())
+            format!(
+                "{} {} {}",
+                types.join(" "),
+                AttributesDisplay(&list),
+                serde_json::to_string(&AttributesDisplay(&list)).unwrap()
+            )
         }
         Err(error) => error.to_string(),
     });
@@ -138,6 +143,6 @@ fn the_type_of_an_attribute_follows_from_its_value() {
     attributes("rack:", expect!["'rack:': write key:value, neither of them empty"]);
     attributes(":abc", expect!["':abc': write key:value, neither of them empty"]);
     attributes("rack:{a,b}", expect!["'rack:{a,b}': an attribute is text, a number or ranges, not a set"]);
-    attributes("keys:[1-", expect!["'keys:[1-': '[1-' opens a bracket and does not close it at its end"]);
+    attributes("keys:[1-", expect!["'keys:[1-': '[1-' has no closing bracket at the end"]);
     attributes("", expect!["  {}"]);
 }

@@ -1,0 +1,44 @@
+//! Authentication and authorization for masters and agents.
+//!
+//! | Item | Purpose |
+//! | --- | --- |
+//! | [`Accounts`] | principals and secrets, from `--credentials` |
+//! | [`token`] | bearer tokens for users and executors |
+//! | [`gate`] | the guard that checks each HTTP request |
+//! | [`session`] | web UI login sessions |
+//! | [`limits`] | per-principal rate limits |
+//! | [`cram_md5`] | authentication of agents and drivers over Apache's protocol |
+//! | [`Acls`] | access control lists, from `--acls` |
+//! | [`extend`] | custom authenticators and authorizers |
+//! | [`flags`] | the related master and agent flags |
+//!
+//! All decisions are synchronous and involve no other process, so a handler can make them in the middle of an
+//! event.
+
+// Some crate-private items are used only by the `server` modules.
+#![cfg_attr(not(feature = "server"), allow(dead_code))]
+
+#[cfg(feature = "server")]
+pub mod access;
+mod accounts;
+mod acls;
+pub mod cram_md5;
+pub mod extend;
+#[cfg(feature = "server")]
+pub mod flags;
+#[doc(hidden)]
+pub mod fuzzing;
+#[cfg(feature = "server")]
+pub mod gate;
+pub mod limits;
+mod permissions;
+#[cfg(feature = "server")]
+pub mod session;
+mod throttle;
+pub mod token;
+
+pub use accounts::{Account, Accounts, CredentialError, InvalidAccounts};
+pub use acls::{AclEntryError, Acls, Action, InvalidAcls, Scope};
+#[cfg(feature = "server")]
+pub use gate::AuthPolicy;
+pub use permissions::Permissions;

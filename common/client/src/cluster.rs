@@ -1,0 +1,295 @@
+//! Requests to the leading master: discovery, redirects, and retries during an election.
+
+use std::io::{BufRead, Lines};
+use std::time::{Duration, Instant};
+
+use mesos_api::error::ErrorCode;
+use mesos_detector::{HostPort, Masters};
+use serde::de::DeserializeOwned;
+
+use crate::{Body, Error, HttpClient, NoLeader, Response};
+
+/// Leadership may change during a request, causing further redirects.
+const MAX_REDIRECTS: usize = 4;
+/// How long a command waits for a leader. Long enough for three elections.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// A cheap endpoint that only the leader serves.
+const LEADER_PROBE_PATH: &str = "/maintenance/status";
+
+/// A client of a cluster's masters. Each request looks for the leader again. See the [crate] documentation for an example.
+#[derive(Debug, Clone)]
+pub struct Client {
+    http: HttpClient,
+    masters: Vec<HostPort>,
+    election_timeout: Duration,
+}
+
+impl Client {
+    /// Reads `masters` from their file or from ZooKeeper if necessary. Does not contact a master. ZooKeeper
+    /// is read only once, so create a new client to follow a failover there.
+    ///
+    /// # Errors
+    /// [`Error::MastersFile`], [`Error::ZooKeeper`] or [`Error::NoLeaderInZooKeeper`].
+    pub fn new(masters: &Masters, http: HttpClient) -> Result<Client, Error> {
+        let masters = match masters.read()? {
+            Masters::Listed(masters) => masters,
+            Masters::Appointed(master) => vec![master.address().into()],
+            Masters::ZooKeeper(address) => match address.leader() {
+                Ok(Some(leader)) => vec![leader.pid.address().into()],
+                Ok(None) => return Err(Error::NoLeaderInZooKeeper { url: address.to_string() }),
+                Err(error) => return Err(Error::ZooKeeper(error.into())),
+            },
+            // `read` never returns a file.
+            Masters::File(path) => return Err(Error::NestedMastersFile(path)),
+        };
+        Ok(Client { http, masters, election_timeout: ELECTION_TIMEOUT })
+    }
+
+    /// Sets how long a request is retried while there is no leader. The default is 5 s; zero disables retries.
+    pub fn with_election_timeout(self, election_timeout: Duration) -> Client {
+        Client { election_timeout, ..self }
+    }
+
+    /// The masters, in the order in which they are tried.
+    pub fn masters(&self) -> &[HostPort] {
+        &self.masters
+    }
+
+    /// The address of the leading master.
+    ///
+    /// # Errors
+    /// The errors of [`get`](Self::get).
+    pub fn leader(&self) -> Result<HostPort, Error> {
+        self.get_from(LEADER_PROBE_PATH).map(|(leader, _)| leader)
+    }
+
+    /// The body of the leader's response to `GET path`.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`] if no master responds, [`Error::NoLeader`] after the election timeout, [`Error::Tls`] if the
+    /// client certificate is rejected, and [`Error::Api`] or [`Error::NoViews`] unless the status is 200.
+    pub fn get(&self, path: &str) -> Result<String, Error> {
+        self.get_from(path).map(|(_, body)| body)
+    }
+
+    /// Deserializes the leader's response to `GET path`.
+    ///
+    /// # Errors
+    /// [`Error::Json`], and the errors of [`get`](Self::get).
+    pub fn get_json<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
+        serde_json::from_str(&self.get(path)?).map_err(|source| Error::Json { path: path.to_owned(), source })
+    }
+
+    /// Streams the leader's response to `GET path`.
+    ///
+    /// # Errors
+    /// The errors of [`get`](Self::get) and [`HttpClient::open`].
+    pub fn open(&self, path: &str) -> Result<Body, Error> {
+        self.http.open(&self.leader()?, path)
+    }
+
+    /// Subscribes to one of the master's `/views/…` lists (see [`mesos_api::views`]). `path` must have a query, to which `&follow` is appended.
+    ///
+    /// # Errors
+    /// The errors of [`get`](Self::get); [`Error::StreamClosed`] if the leader changes meanwhile.
+    pub fn follow(&self, path: &str) -> Result<LineStream, Error> {
+        // Find the leader and let it validate the request.
+        let (leader, _) = self.get_from(path)?;
+        match self.http.open(&leader, &format!("{path}&follow")) {
+            Ok(body) => Ok(LineStream { lines: body.lines(), leader }),
+            Err(Error::Api { .. }) => Err(Error::StreamClosed { address: leader }),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(crate) fn post_to_leader(&self, path: &str, body: &str) -> Result<Response, Error> {
+        self.retry_during_election(|| {
+            let (leader, _) = self.get_once(LEADER_PROBE_PATH)?;
+            from_leader(&leader, self.http.send(&leader, "POST", path, body)?)
+        })
+    }
+
+    fn get_from(&self, path: &str) -> Result<(HostPort, String), Error> {
+        self.retry_during_election(|| self.get_once(path))
+    }
+
+    fn get_once(&self, path: &str) -> Result<(HostPort, String), Error> {
+        let (mut failures, mut no_leader) = (Vec::new(), None);
+        for master in &self.masters {
+            let response = match self.http.send(master, "GET", path, "") {
+                Ok(response) => response,
+                Err(error @ Error::Tls(_)) => return Err(error),
+                Err(error) => {
+                    failures.push(error);
+                    continue;
+                }
+            };
+            let followed = self.http.follow_redirects(master, response, "GET");
+            match followed.and_then(|(at, response)| Ok((from_leader(&at, response)?, at))) {
+                Ok((response, leader)) => {
+                    if response.code() == ErrorCode::UnknownEndpoint && path.starts_with("/views/") {
+                        return Err(Error::NoViews { leader });
+                    }
+                    return Ok((leader, response.into_ok_body()?));
+                }
+                Err(error @ Error::Tls(_)) => return Err(error),
+                // This master may be partitioned from the others.
+                Err(error) => no_leader = no_leader.or(Some(error)),
+            }
+        }
+        Err(no_leader.unwrap_or(Error::Unreachable(failures)))
+    }
+
+    /// Retries a request while the masters elect a leader.
+    #[expect(clippy::disallowed_methods, reason = "not an actor")]
+    fn retry_during_election<T>(&self, mut request: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
+        let start = Instant::now();
+        loop {
+            match request() {
+                Err(Error::NoLeader(_)) if start.elapsed() < self.election_timeout => {
+                    std::thread::sleep(RETRY_INTERVAL)
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+}
+
+/// Turns a response from a non-leader into `NoLeader`. Other 503s are not retried, because the change may
+/// already have started.
+fn from_leader(master: &HostPort, response: Response) -> Result<Response, Error> {
+    let reason = match response.code() {
+        _ if response.status == 307 => NoLeader::Deposed,
+        ErrorCode::NoLeader => NoLeader::NotElected,
+        ErrorCode::Recovering => NoLeader::Recovering,
+        _ => return Ok(response),
+    };
+    Err(Error::NoLeader(reason(master.clone())))
+}
+
+impl HttpClient {
+    /// Follows the 307 redirects of standby masters, starting with the `response` of `master`. Repeats the request with the
+    /// credentials and without a body. Returns the final response and the master that sent it.
+    ///
+    /// # Errors
+    /// [`Error::NoLeader`] if a redirect target is unreachable or the redirects loop; [`Error::InvalidRedirect`];
+    /// [`Error::Tls`]; for other methods than `GET`, also [`Error::NoResponse`] and [`Error::NotHttp`].
+    pub fn follow_redirects(
+        &self,
+        master: &HostPort,
+        mut response: Response,
+        method: &str,
+    ) -> Result<(HostPort, Response), Error> {
+        let mut at = master.clone();
+        for _ in 0..MAX_REDIRECTS {
+            if response.status != 307 {
+                return Ok((at, response));
+            }
+            let location = response.header("Location").unwrap_or_default().to_owned();
+            let Some((authority, path)) = location.strip_prefix("//").and_then(|rest| rest.split_once('/'))
+            else {
+                return Err(Error::InvalidRedirect { address: at, location });
+            };
+            at = authority.parse()?;
+            // A standby redirects to a dead leader until its election timeout expires.
+            response = self.send(&at, method, &format!("/{path}"), "").map_err(|error| match error {
+                Error::Tls(_) => error,
+                // The leader may have applied the request, so it is not safe to retry.
+                Error::NoResponse { .. } | Error::NotHttp { .. } if method != "GET" => error,
+                _ => Error::NoLeader(NoLeader::LeaderUnreachable {
+                    master: master.clone(),
+                    leader: at.clone(),
+                    error: Box::new(error),
+                }),
+            })?;
+        }
+        Err(Error::NoLeader(NoLeader::RedirectLoop(master.clone())))
+    }
+}
+
+/// The lines of a followed view.
+pub struct LineStream {
+    lines: Lines<Body>,
+    leader: HostPort,
+}
+
+impl LineStream {
+    /// Waits for the next line, without a timeout.
+    ///
+    /// # Errors
+    /// [`Error::StreamClosed`] when the connection closes or breaks.
+    pub fn next_line(&mut self) -> Result<String, Error> {
+        self.lines
+            .next()
+            .and_then(Result::ok)
+            .ok_or_else(|| Error::StreamClosed { address: self.leader.clone() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+
+    use super::*;
+    use crate::Reply;
+
+    /// Starts a fake master that sends one of `answers` per request. Each is the text after `HTTP/1.1`.
+    fn master(answers: &'static [&str]) -> HostPort {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        std::thread::spawn(move || {
+            for (answer, client) in answers.iter().zip(listener.incoming()) {
+                let mut client = client.unwrap();
+                assert!(client.read(&mut [0; 4096]).unwrap() > 0);
+                write!(client, "HTTP/1.1 {answer}").unwrap();
+            }
+        });
+        address.into()
+    }
+
+    fn client(masters: Vec<HostPort>) -> Client {
+        Client { http: HttpClient::new(), masters, election_timeout: 12 * ELECTION_TIMEOUT }
+    }
+
+    const OK: &str = "200 OK\r\n\r\n7";
+    const NONE: &str = "503 Service Unavailable\r\n\r\nNo leader elected";
+
+    #[test]
+    fn a_body_over_the_size_limit_is_an_error_and_not_truncated() {
+        let server = master(&["200 OK\r\n\r\n1234", "200 OK\r\n\r\n12345"]);
+        let get = || {
+            let mut connection = HttpClient::new().connect(&server, Duration::from_secs(60)).unwrap();
+            connection.request("GET", "/", &[], b"").unwrap().into_text_of_at_most(4)
+        };
+        assert_eq!(get().unwrap().body, "1234");
+        let error = get().unwrap_err();
+        assert!(matches!(error, Error::NoResponse { .. }), "{error:?}");
+    }
+
+    #[test]
+    fn a_redirected_change_without_a_response_is_not_reported_as_safe_to_retry() {
+        let (standby, leader) = (master(&[OK]), master(&["no status"]));
+        let mut redirect = HttpClient::new().send(&standby, "POST", "/x", "").unwrap();
+        redirect.status = 307;
+        redirect.headers.insert("Location", format!("//{leader}/x").parse().unwrap());
+        let error = HttpClient::new().follow_redirects(&standby, redirect, "POST").unwrap_err();
+        assert!(matches!(error, Error::NotHttp { .. } | Error::NoResponse { .. }), "{error:?}");
+    }
+
+    #[test]
+    fn call_is_retried_only_until_a_leader_accepts_it() {
+        const DEAD: &str = "307 Temporary Redirect\r\nLocation: //127.0.0.1:1/master/state\r\n\r\n";
+        let retried = client(vec![master(&[DEAD, NONE, OK, NONE, OK, DEAD, OK, OK])]);
+        assert_eq!(retried.call_json("null").unwrap(), Reply::Response("7".to_owned()));
+        let failed = client(vec![master(&[OK, "503 Service Unavailable\r\n\r\nlost", OK, OK])]);
+        assert_eq!(failed.call_json("null").unwrap_err().to_string(), "lost");
+    }
+
+    #[test]
+    fn a_master_without_a_leader_does_not_hide_the_others() {
+        let client = client(vec![master(&[NONE]), master(&[OK])]);
+        assert_eq!(client.get_once("/").unwrap().0, client.masters[1]);
+    }
+}
