@@ -1,11 +1,12 @@
-//! The allocator actor: runs allocation cycles and hands out their offers.
+//! The allocator actor, which runs allocation cycles and delivers their offers.
 //!
-//! The master changes the state machine through [`AllocatorProcess::apply`]. A change that the state machine refuses is
-//! logged and does nothing: the master is the same program, and has nobody to tell either.
+//! The master updates the state machine through [`AllocatorProcess::apply`]. A rejected update is logged and
+//! ignored: the caller is the master in the same process, which has no one to report the error to either.
 //!
-//! **When a cycle runs.** An event that makes candidates queues one cycle behind everything queued already.
-//! Further events only add candidates, so any number of them cost one cycle. Once per allocation interval,
-//! counted from the end of one cycle to the start of the next, a cycle considers all agents.
+//! **Scheduling of cycles.** An event that adds candidate agents enqueues one cycle at the back of the
+//! mailbox. Further events only add candidates, so they are batched into that cycle. A periodic cycle
+//! considers all agents once per allocation interval, measured from the end of one cycle to the start of the
+//! next.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ use crate::{Allocation, Allocator, AllocatorError, Options, Quota};
 /// The allocator as a process; spawn it as `allocator`.
 ///
 /// ```no_run
-/// # use allocator::{AllocatorProcess, Options, Allocation};
+/// # use mesos_allocator::{AllocatorProcess, Options, Allocation};
 /// # use libprocess::{Context, Process};
 /// # struct Master;
 /// # impl Process for Master {
@@ -36,13 +37,13 @@ use crate::{Allocation, Allocator, AllocatorError, Options, Quota};
 pub struct AllocatorProcess {
     state: Allocator,
     offers: Box<dyn Fn(Allocation) + Send>,
-    /// How long the queued cycle has waited.
+    /// Measures the queueing latency of the pending cycle. `None` if no cycle is queued.
     queued: Option<Stopwatch>,
     metrics: Option<Metrics>,
 }
 
 impl AllocatorProcess {
-    /// `offers` is called with the result of each cycle that makes offers.
+    /// Creates the actor. `offers` is called with the result of each cycle that makes offers.
     pub fn new(options: Options, offers: impl Fn(Allocation) + Send + 'static) -> AllocatorProcess {
         AllocatorProcess {
             state: Allocator::new(options),
@@ -52,12 +53,12 @@ impl AllocatorProcess {
         }
     }
 
-    /// The state machine, read-only.
+    /// Returns the allocator's state machine.
     pub fn state(&self) -> &Allocator {
         &self.state
     }
 
-    /// Changes the state machine, and has a cycle run if one is due.
+    /// Applies `change` to the state machine and enqueues a cycle if one is due. Errors are logged.
     pub fn apply(
         &mut self,
         ctx: &mut Context<Self>,
@@ -67,12 +68,16 @@ impl AllocatorProcess {
         self.after(done, ctx);
     }
 
-    /// See [`Allocator::recover`]. Offers wait no longer than the recovery timeout.
+    /// Calls [`Allocator::recover`] and starts the timer that resumes allocation after the recovery timeout.
     pub fn recover(&mut self, n_agents: usize, quotas: BTreeMap<String, Quota>, ctx: &mut Context<Self>) {
         let waits = self.state.recover(n_agents, quotas);
         if waits == Ok(true) {
             let timeout = self.state.options().recovery_timeout;
-            tracing::info!(n_agents, ?timeout, "offers wait for agents to come back, as there are quotas");
+            tracing::info!(
+                n_agents,
+                ?timeout,
+                "quotas are set; suspending allocation until agents reregister"
+            );
             ctx.delay(timeout, |allocator, ctx| {
                 allocator.state.end_recovery();
                 allocator.after(Ok(()), ctx);
@@ -81,10 +86,10 @@ impl AllocatorProcess {
         self.after(waits.map(drop), ctx);
     }
 
-    /// Logs what could not be done, and queues a cycle if one is due and none is queued.
+    /// Logs the error, if any, and enqueues a cycle if one is due and none is queued.
     fn after(&mut self, done: Result<(), AllocatorError>, ctx: &mut Context<Self>) {
         if let Err(error) = done {
-            tracing::error!(error = %quoted(&error), "the allocator refused a change");
+            tracing::error!(error = %quoted(&error), "the allocator rejected an update");
         }
         if self.state.is_due() && self.queued.is_none() {
             self.queued = self.metrics.as_ref().map(|metrics| metrics.run_latency.start());
@@ -102,19 +107,19 @@ impl AllocatorProcess {
     fn run_on_interval(&mut self, ctx: &mut Context<Self>) {
         self.state.consider_all_agents();
         self.run(ctx);
-        // Also while offers wait, so that the gauges show what they wait for.
-        self.show_roles(ctx);
+        // Update even while allocation is suspended, so that the gauges show the unsatisfied quotas.
+        self.update_role_metrics(ctx);
         ctx.delay(self.state.options().allocation_interval, Self::run_on_interval);
     }
 
-    fn show_roles(&mut self, ctx: &mut Context<Self>) {
+    fn update_role_metrics(&mut self, ctx: &mut Context<Self>) {
         if let Some(metrics) = &mut self.metrics {
             metrics.update_roles(&self.state, ctx);
         }
     }
 
     fn run(&mut self, ctx: &mut Context<Self>) {
-        // The cycle of the interval may have handled the candidates of this queued one.
+        // A periodic cycle may already have handled this cycle's candidates.
         if !self.state.is_due() {
             return;
         }
@@ -124,7 +129,7 @@ impl AllocatorProcess {
         if let Some(metrics) = &self.metrics {
             metrics.runs.inc();
         }
-        self.show_roles(ctx);
+        self.update_role_metrics(ctx);
         if !allocation.is_empty() {
             let (frameworks, offers) = (allocation.frameworks.len(), allocation.n_offers());
             tracing::debug!(frameworks, offers, "allocated");

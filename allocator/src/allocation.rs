@@ -1,21 +1,21 @@
 //! The result of an allocation cycle: offers and inverse offers.
 #![allow(missing_docs)] // Most fields are named for what they hold.
 
-use api::resources::Resources;
-use api::v1::{AgentId, FrameworkId, Unavailability};
+use mesos_api::resources::Resources;
+use mesos_api::v1::{AgentId, FrameworkId, Unavailability};
 
-/// The result of one cycle.
+/// The result of one allocation cycle.
 ///
-/// Everything in it already counts as held by the frameworks. Only
-/// [`recover_resources`](crate::Allocator::recover_resources) gives it back.
+/// The resources are already charged to the frameworks. They stay charged until
+/// [`recover_resources`](crate::Allocator::recover_resources) is called.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Allocation {
-    /// One entry per framework, in the order in which they were first chosen.
+    /// One entry per framework, in the order of each framework's first offer.
     pub frameworks: Vec<FrameworkAllocation>,
     pub inverse_offers: Vec<InverseAllocation>,
 }
 
-/// An inverse offer: asks a framework to leave an agent that will be unavailable.
+/// An inverse offer, which asks a framework to vacate an agent before maintenance.
 #[derive(Clone, Debug, PartialEq)]
 pub struct InverseAllocation {
     pub framework_id: FrameworkId,
@@ -27,11 +27,11 @@ pub struct InverseAllocation {
 #[derive(Clone, Debug, PartialEq)]
 pub struct FrameworkAllocation {
     pub framework_id: FrameworkId,
-    /// At most one per agent and role.
+    /// At most one offer per agent and role.
     pub offers: Vec<AgentAllocation>,
 }
 
-/// An offer to a framework in one of its roles, from one agent.
+/// An offer of one agent's resources to a framework in one of its roles.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AgentAllocation {
     pub agent_id: AgentId,
@@ -41,12 +41,12 @@ pub struct AgentAllocation {
 }
 
 impl Allocation {
-    /// Whether there is no offer and no inverse offer.
+    /// Returns true if there are neither offers nor inverse offers.
     pub fn is_empty(&self) -> bool {
         self.frameworks.is_empty() && self.inverse_offers.is_empty()
     }
 
-    /// The number of offers to all frameworks.
+    /// Returns the total number of offers across all frameworks.
     pub fn n_offers(&self) -> usize {
         self.frameworks.iter().map(|framework| framework.offers.len()).sum()
     }

@@ -1,28 +1,28 @@
-//! Sums of scalar resources, with numbers in place of names.
+//! Scalar resource quantities keyed by interned name.
 //!
-//! Shares need only the amounts of scalars, for thousands of clients, many times a second. A full `Resources` would
-//! cost string comparisons, and holds reservations, volumes and labels besides.
+//! Computing shares needs only scalar amounts, but for thousands of clients many times per second. A full
+//! `Resources` would require string comparisons and also carries reservations, volumes and labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::resources::{Entry, Name};
+use mesos_api::resources::{Entry, Name};
 use slab::Slab;
 
 use crate::fairness::Measure;
 
-/// The number of a resource name in one [`Pool`].
+/// An interned resource name, valid within one [`Pool`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NameId(u32);
 
-/// Amounts by resource name, in thousandths. A name without an entry has the amount zero.
+/// Amounts by resource name, in thousandths. A missing entry means zero.
 ///
-/// 128 bits: one faulty agent may report an amount near the largest 64-bit number, and the sum over all agents has to
-/// stay right, also after that agent left.
+/// Amounts are 128 bits wide because a faulty agent may report a value near `u64::MAX`. The cluster total
+/// must stay exact, including after that agent is removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Amounts(Vec<(NameId, u128)>);
 
 impl Amounts {
-    /// The amount of one resource, in thousandths.
+    /// Returns the amount of one resource, in thousandths.
     pub(crate) fn get(&self, name: NameId) -> u128 {
         self.0.binary_search_by_key(&name, |entry| entry.0).map_or(0, |at| self.0[at].1)
     }
@@ -45,7 +45,7 @@ impl Amounts {
         }
     }
 
-    /// Subtracts every amount of `other`, down to zero.
+    /// Subtracts every amount of `other`, saturating at zero.
     pub(crate) fn subtract(&mut self, other: &Amounts) {
         for &(name, amount) in &other.0 {
             if let Ok(at) = self.0.binary_search_by_key(&name, |entry| entry.0) {
@@ -55,26 +55,26 @@ impl Amounts {
         self.0.retain(|entry| entry.1 != 0);
     }
 
-    /// Whether no resource has an amount.
+    /// Returns true if all amounts are zero.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Names with their amounts, ascending by name number.
+    /// Iterates over the entries in ascending order of name ID.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (NameId, u128)> + '_ {
         self.0.iter().copied()
     }
 }
 
-/// The totals of all agents' scalars, which shares are measured against. Also the register of resource names.
+/// The cluster-wide scalar totals that shares are measured against. Also interns resource names.
 ///
-/// A name keeps its number until [`Pool::forget`] finds it unused.
+/// A name keeps its ID until `Pool::forget` finds it unused.
 #[derive(Clone, Debug, Default)]
 pub struct Pool {
     ids: BTreeMap<Name, NameId>,
-    names: Slab<Named>,
+    names: Slab<NameEntry>,
     version: u64,
-    /// Changes when the total of a resource becomes zero, or stops being zero.
+    /// Incremented when a resource's total changes to or from zero.
     names_version: u64,
     /// The number of names after the last [`Pool::forget`].
     n_left: usize,
@@ -82,18 +82,19 @@ pub struct Pool {
 }
 
 #[derive(Clone, Debug)]
-struct Named {
+struct NameEntry {
     name: Name,
     excluded: bool,
     total: u128,
     total_f64: f64,
 }
 
-/// This many names are always kept, and beyond that twice as many as were in use.
+/// Unused names are collected once the table exceeds this many names plus twice the number that survived the
+/// last collection.
 const NAMES_KEPT: usize = 64;
 
 impl Pool {
-    /// An empty pool. The names `excluded` never count towards a share.
+    /// Creates an empty pool. Resources named in `excluded` never count towards a share.
     pub fn new(excluded: &BTreeSet<String>) -> Pool {
         let mut pool = Pool::default();
         for name in excluded {
@@ -104,28 +105,29 @@ impl Pool {
         pool
     }
 
-    /// Measures shares in another way.
+    /// Replaces the dominant share with a custom measure.
     pub(crate) fn set_measure(&mut self, measure: Option<Measure>) {
         self.measure = measure;
     }
 
-    /// The number of a resource name. A new name gets one.
+    /// Interns a resource name and returns its ID.
     pub fn name(&mut self, name: &Name) -> NameId {
         if let Some(id) = self.ids.get(name) {
             return *id;
         }
-        let named = Named { name: name.clone(), excluded: false, total: 0, total_f64: 0.0 };
+        let named = NameEntry { name: name.clone(), excluded: false, total: 0, total_f64: 0.0 };
         let id = NameId(self.names.insert(named) as u32);
         self.ids.insert(name.clone(), id);
         id
     }
 
-    /// Whether enough names were added to make [`Pool::forget`] worth its cost.
-    pub(crate) fn is_crowded(&self) -> bool {
+    /// Returns true if enough names were added to justify the cost of [`Pool::forget`].
+    pub(crate) fn needs_collection(&self) -> bool {
         self.names.len() > NAMES_KEPT + 2 * self.n_left
     }
 
-    /// Forgets names that are not `used`, not excluded from shares and have no total. Their numbers are used again.
+    /// Removes names that are not in `used`, are not excluded from shares and have a zero total. Their IDs
+    /// are reused.
     pub(crate) fn forget(&mut self, used: &BTreeSet<NameId>) {
         let ids = &mut self.ids;
         self.names.retain(|id, named| {
@@ -138,7 +140,7 @@ impl Pool {
         self.n_left = self.names.len();
     }
 
-    /// The scalars of `entries`. Names without a number are left out.
+    /// Sums the scalars in `entries`, skipping names that are not interned.
     pub(crate) fn amounts<'e>(&self, entries: impl IntoIterator<Item = &'e Entry>) -> Amounts {
         let mut amounts = Amounts::default();
         for entry in entries {
@@ -149,37 +151,37 @@ impl Pool {
         amounts
     }
 
-    /// The number of a resource name, if it has one.
+    /// Returns the ID of a resource name, if it is interned.
     pub(crate) fn find(&self, name: &Name) -> Option<NameId> {
         self.ids.get(name).copied()
     }
 
-    /// Whether the number stands for a name.
+    /// Returns true if `id` is in use.
     pub(crate) fn is_known(&self, id: NameId) -> bool {
         self.names.contains(id.0 as usize)
     }
 
-    /// The name with a number; empty if there is none.
+    /// Returns the name for `id`, or an empty string if `id` is unknown.
     pub(crate) fn name_of(&self, id: NameId) -> &str {
         self.names.get(id.0 as usize).map_or("", |named| named.name.as_str())
     }
 
-    /// The names whose total is not zero, in the order of their numbers.
+    /// Returns the names with a nonzero total, in ID order.
     pub(crate) fn names(&self) -> impl Iterator<Item = &Name> {
         self.names.iter().map(|(_, named)| named).filter(|named| named.total != 0).map(|named| &named.name)
     }
 
-    /// Changes when [`Pool::names`] does.
+    /// Returns a counter that changes whenever [`Pool::names`] changes.
     pub(crate) fn names_version(&self) -> u64 {
         self.names_version
     }
 
-    /// The total of one resource, in thousandths.
+    /// Returns the total of one resource, in thousandths.
     pub(crate) fn total(&self, id: NameId) -> u128 {
         self.names.get(id.0 as usize).map_or(0, |name| name.total)
     }
 
-    /// Changes with every total. Shares computed for another version are out of date.
+    /// Returns a counter that changes whenever a total changes. Shares cached for another version are stale.
     pub(crate) fn version(&self) -> u64 {
         self.version
     }
@@ -206,7 +208,8 @@ impl Pool {
         }
     }
 
-    /// The share that `amounts` are. By default it is the dominant one: the largest fraction of a resource's total.
+    /// Returns the share of `amounts`. The default is the dominant share: the largest fraction of any
+    /// resource's total.
     pub(crate) fn share(&self, amounts: &Amounts) -> f64 {
         let fractions = self.fractions(amounts);
         match &self.measure {
@@ -215,12 +218,12 @@ impl Pool {
         }
     }
 
-    /// The dominant resource and its share. If shares are equal, the smaller name number wins.
+    /// Returns the dominant resource and its share. Ties go to the smaller name ID.
     pub(crate) fn dominant(&self, amounts: &Amounts) -> Option<(NameId, f64)> {
         self.fractions(amounts).reduce(|best, other| if other.1 > best.1 { other } else { best })
     }
 
-    /// The fraction that each amount is of its total, without excluded names.
+    /// Returns each amount as a fraction of its total, skipping excluded names.
     fn fractions(&self, amounts: &Amounts) -> impl Iterator<Item = (NameId, f64)> {
         amounts.iter().filter_map(|(id, amount)| {
             let name = self.names.get(id.0 as usize)?;
@@ -259,12 +262,12 @@ mod tests {
         total.add_one(cpus, 4000);
         pool.grow(&total);
         for n in 0..70 {
-            assert!(!pool.is_crowded() || n >= 60, "{n}");
+            assert!(!pool.needs_collection() || n >= 60, "{n}");
             pool.name(&format!("invented{n}").as_str().into());
         }
-        assert!(pool.is_crowded());
+        assert!(pool.needs_collection());
         pool.forget(&BTreeSet::from([mem]));
-        assert!(!pool.is_crowded());
+        assert!(!pool.needs_collection());
         assert!(pool.find(&"invented7".into()).is_none());
         let kept = [(Name::CPUS, cpus), (Name::MEM, mem)];
         assert!(

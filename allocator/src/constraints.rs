@@ -1,27 +1,30 @@
-//! Offer constraints: which agents a framework wants offers from, for each of its roles.
+//! Offer constraints, with which a framework restricts the agents it is offered in each role.
 //!
-//! The master checks and compiles them once, when a framework subscribes.
+//! The master validates and compiles the constraints once, when the framework subscribes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::pattern::{Budget, Pattern, PatternError};
-use api::v1::scheduler::attribute_constraint::selector::PseudoattributeType;
-use api::v1::scheduler::attribute_constraint::{Predicate as PredicateProto, Selector as SelectorProto};
-use api::v1::scheduler::{AttributeConstraint, OfferConstraints};
-use api::v1::value::Type;
-use api::v1::{Attribute, DomainInfo};
 use libprocess::quoted;
+use mesos_api::pattern::{Budget, Pattern, PatternError};
+use mesos_api::v1::scheduler::attribute_constraint::selector::PseudoattributeType;
+use mesos_api::v1::scheduler::attribute_constraint::{
+    Predicate as PredicateProto, Selector as SelectorProto,
+};
+use mesos_api::v1::scheduler::{AttributeConstraint, OfferConstraints};
+use mesos_api::v1::value::Type;
+use mesos_api::v1::{Attribute, DomainInfo};
 
-/// Bytes of all regular expressions of a framework; see [`Budget`]. Enough for about 230 short ones.
+/// The size limit for all of a framework's regular expressions, in bytes; see [`Budget`]. Fits about 230
+/// short patterns.
 const PATTERN_BUDGET: usize = 32 << 10;
 
-/// How large a compiled regular expression may be. The time of a match grows with this size, so it bounds what a
-/// framework can cost.
+/// Size limits for a compiled regular expression. Matching time grows with size, so these limits bound the
+/// CPU time that a framework can consume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RegexLimits {
-    /// Its memory, in bytes.
+    /// Maximum memory, in bytes.
     pub bytes: usize,
-    /// The states of its nondeterministic automaton.
+    /// Maximum number of NFA states.
     pub instructions: usize,
 }
 
@@ -31,8 +34,10 @@ impl Default for RegexLimits {
     }
 }
 
-/// The checked and compiled constraints of one framework. A role has groups: in one of them, all constraints have to
-/// hold. A role without an entry accepts every agent.
+/// A framework's validated and compiled offer constraints.
+///
+/// Each role has a list of groups. An agent matches if it satisfies every constraint in at least one group. A
+/// role without an entry accepts every agent.
 #[derive(Debug, Clone, Default)]
 pub struct Constraints(BTreeMap<String, Vec<Vec<Constraint>>>);
 
@@ -63,68 +68,97 @@ enum Predicate {
 pub struct AgentView<'a> {
     /// Tested by `HOSTNAME`.
     pub hostname: &'a str,
-    /// If a name occurs several times, the first attribute counts.
+    /// If a name occurs more than once, the first attribute is used.
     pub attributes: &'a [Attribute],
     /// Tested by `REGION` and `ZONE`.
     pub domain: Option<&'a DomainInfo>,
 }
 
-/// What a selector finds on an agent.
-enum Found<'a> {
+/// The value of a selector on an agent.
+enum SelectedValue<'a> {
     Nothing,
     Text(&'a str),
-    /// An attribute that is a number, ranges or a set.
+    /// A scalar, ranges or set attribute.
     Other,
 }
 
-/// Each constraint may be tested on every agent that a cycle visits.
+/// Why the offer constraints of a framework are rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum ConstraintsError {
+    #[error("There are {n_constraints} offer constraints; a framework has at most {MAX_CONSTRAINTS}")]
+    TooMany { n_constraints: usize },
+    #[error("Offer constraints specify role '{}' which is not contained in the list of roles", quoted(.role))]
+    UnknownRole { role: String },
+    #[error("Offer constraints for role '{}' are invalid: {source}", quoted(.role))]
+    Invalid { role: String, source: ConstraintError },
+}
+
+/// Why the offer constraints for one role are invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum ConstraintError {
+    #[error("there is no group; omit the role to accept every offer")]
+    NoGroup,
+    #[error("a group is empty; it needs at least one constraint")]
+    EmptyGroup,
+    #[error("there is no pseudo-attribute UNKNOWN")]
+    UnknownPseudoAttribute,
+    #[error("a selector must have exactly one of 'attribute_name' and 'pseudoattribute_type'")]
+    SelectorCount,
+    #[error("a constraint must have exactly one predicate")]
+    PredicateCount,
+    #[error("the regular expression '{}' cannot be used: {source}", quoted(.regex))]
+    Regex { regex: String, source: PatternError },
+    #[error("the regular expression '{}' cannot be used: its program has {n_instructions} instructions, more than {limit}", quoted(.regex))]
+    RegexTooLarge { regex: String, n_instructions: usize, limit: usize },
+}
+
+/// The limit per framework. Each constraint may be evaluated on every agent that a cycle visits.
 const MAX_CONSTRAINTS: usize = 1000;
 
 impl Constraints {
-    /// [`Constraints::compile_within`] the default limits.
+    /// Calls [`Constraints::compile_within`] with the default limits.
     ///
     /// # Errors
-    /// Names the role whose constraints are wrong, and the reason.
-    pub fn compile(constraints: &OfferConstraints, roles: &[String]) -> Result<Self, String> {
+    ///
+    /// Returns a message that says which constraints are invalid, and why.
+    pub fn compile(constraints: &OfferConstraints, roles: &[String]) -> Result<Self, ConstraintsError> {
         Constraints::compile_within(constraints, roles, RegexLimits::default())
     }
 
-    /// Checks and compiles. Roles must be among `roles`, regular expressions within `limits`.
+    /// Validates and compiles `constraints`. Each role must be in `roles`, and each regular expression within
+    /// `limits`.
     ///
     /// # Errors
-    /// Names the role whose constraints are wrong, and the reason.
+    ///
+    /// Returns a message that says which constraints are invalid, and why.
     pub fn compile_within(
         constraints: &OfferConstraints,
         roles: &[String],
         limits: RegexLimits,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ConstraintsError> {
         let roles: BTreeSet<&str> = roles.iter().map(String::as_str).collect();
         let groups = constraints.role_constraints.values().flat_map(|it| &it.groups);
         let n_constraints: usize = groups.map(|group| group.attribute_constraints.len().max(1)).sum();
         if n_constraints > MAX_CONSTRAINTS {
-            return Err(format!(
-                "There are {n_constraints} offer constraints; a framework has at most {MAX_CONSTRAINTS}"
-            ));
+            return Err(ConstraintsError::TooMany { n_constraints });
         }
         let mut entries: Vec<_> = constraints.role_constraints.iter().collect();
         entries.sort_by_key(|(role, _)| role.as_str());
         let (mut compiled, mut budget) = (BTreeMap::new(), Budget::new(PATTERN_BUDGET));
         for (role, constraints) in entries {
             if !roles.contains(role.as_str()) {
-                return Err(format!(
-                    "Offer constraints specify role '{}' which is not contained in the list of roles",
-                    quoted(role)
-                ));
+                return Err(ConstraintsError::UnknownRole { role: role.clone() });
             }
-            let of_role =
-                |why: String| format!("Offer constraints for role '{}' are invalid: {why}", quoted(role));
+            let of_role = |source| ConstraintsError::Invalid { role: role.clone(), source };
             if constraints.groups.is_empty() {
-                return Err(of_role("there is no group; to take every offer leave the role out".into()));
+                return Err(of_role(ConstraintError::NoGroup));
             }
             let mut groups = Vec::new();
             for group in &constraints.groups {
                 if group.attribute_constraints.is_empty() {
-                    return Err(of_role("a group is empty; it needs at least one constraint".into()));
+                    return Err(of_role(ConstraintError::EmptyGroup));
                 }
                 let group = group.attribute_constraints.iter().map(|it| constraint(it, limits, &mut budget));
                 groups.push(group.collect::<Result<_, _>>().map_err(of_role)?);
@@ -134,17 +168,17 @@ impl Constraints {
         Ok(Constraints(compiled))
     }
 
-    /// Whether there are no constraints.
+    /// Returns true if there are no constraints.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether there are any for the role.
+    /// Returns true if `role` has constraints.
     pub fn is_for(&self, role: &str) -> bool {
         self.0.contains_key(role)
     }
 
-    /// Whether the role accepts offers from the agent.
+    /// Returns true if `agent` satisfies the constraints of `role`.
     pub fn allow(&self, role: &str, agent: AgentView<'_>) -> bool {
         let holds = |group: &Vec<Constraint>| group.iter().all(|constraint| constraint.holds(agent));
         self.0.get(role).is_none_or(|groups| groups.iter().any(holds))
@@ -155,27 +189,31 @@ fn constraint(
     constraint: &AttributeConstraint,
     limits: RegexLimits,
     budget: &mut Budget,
-) -> Result<Constraint, String> {
+) -> Result<Constraint, ConstraintError> {
     Ok(Constraint {
         selector: selector(&constraint.selector)?,
         predicate: predicate(&constraint.predicate, limits, budget)?,
     })
 }
 
-fn selector(selector: &SelectorProto) -> Result<Selector, String> {
+fn selector(selector: &SelectorProto) -> Result<Selector, ConstraintError> {
     match (&selector.attribute_name, selector.pseudoattribute_type) {
         (Some(name), None) => Ok(Selector::Attribute(name.clone())),
         (None, Some(_)) => match selector.pseudoattribute_type() {
             PseudoattributeType::Hostname => Ok(Selector::Hostname),
             PseudoattributeType::Region => Ok(Selector::Region),
             PseudoattributeType::Zone => Ok(Selector::Zone),
-            PseudoattributeType::Unknown => Err("there is no pseudo-attribute UNKNOWN".into()),
+            PseudoattributeType::Unknown => Err(ConstraintError::UnknownPseudoAttribute),
         },
-        _ => Err("a selector has exactly one of 'attribute_name' and 'pseudoattribute_type'".into()),
+        _ => Err(ConstraintError::SelectorCount),
     }
 }
 
-fn predicate(proto: &PredicateProto, limits: RegexLimits, budget: &mut Budget) -> Result<Predicate, String> {
+fn predicate(
+    proto: &PredicateProto,
+    limits: RegexLimits,
+    budget: &mut Budget,
+) -> Result<Predicate, ConstraintError> {
     let mut all = Vec::new();
     if proto.exists.is_some() {
         all.push(Predicate::Exists);
@@ -197,19 +235,18 @@ fn predicate(proto: &PredicateProto, limits: RegexLimits, budget: &mut Budget) -
     }
     match all.pop() {
         Some(predicate) if all.is_empty() => Ok(predicate),
-        _ => Err("a constraint has exactly one predicate".into()),
+        _ => Err(ConstraintError::PredicateCount),
     }
 }
 
-/// Compiles an expression that has to match the whole value.
-fn compile(regex: &str, limits: RegexLimits, budget: &mut Budget) -> Result<Pattern, String> {
-    let unusable = |why: String| format!("the regular expression '{}' cannot be used: {why}", quoted(regex));
-    let refused = |error: PatternError| unusable(error.to_string());
+/// Compiles a regular expression that must match the entire value.
+fn compile(regex: &str, limits: RegexLimits, budget: &mut Budget) -> Result<Pattern, ConstraintError> {
+    let refused = |source| ConstraintError::Regex { regex: regex.to_owned(), source };
     let parsed = budget.parse(regex).map_err(refused)?;
     let n_instructions = parsed.measure(limits.bytes).map_err(refused)?;
     if n_instructions > limits.instructions {
         let limit = limits.instructions;
-        return Err(unusable(format!("its program has {n_instructions} instructions, more than {limit}")));
+        return Err(ConstraintError::RegexTooLarge { regex: regex.to_owned(), n_instructions, limit });
     }
     parsed.compile(limits.bytes).map_err(refused)
 }
@@ -218,31 +255,36 @@ impl Constraint {
     fn holds(&self, agent: AgentView<'_>) -> bool {
         let found = self.selector.find(agent);
         match (&self.predicate, found) {
-            (Predicate::Exists, found) => !matches!(found, Found::Nothing),
-            (Predicate::NotExists, found) => matches!(found, Found::Nothing),
-            (Predicate::Equals { wanted, .. } | Predicate::Matches { wanted, .. }, Found::Nothing) => !wanted,
-            (Predicate::Equals { text, wanted }, Found::Text(value)) => (value == text) == *wanted,
-            (Predicate::Matches { regex, wanted }, Found::Text(value)) => regex.is_match(value) == *wanted,
-            // Predicates on text accept attributes of other types.
-            (Predicate::Equals { .. } | Predicate::Matches { .. }, Found::Other) => true,
+            (Predicate::Exists, found) => !matches!(found, SelectedValue::Nothing),
+            (Predicate::NotExists, found) => matches!(found, SelectedValue::Nothing),
+            (
+                Predicate::Equals { wanted, .. } | Predicate::Matches { wanted, .. },
+                SelectedValue::Nothing,
+            ) => !wanted,
+            (Predicate::Equals { text, wanted }, SelectedValue::Text(value)) => (value == text) == *wanted,
+            (Predicate::Matches { regex, wanted }, SelectedValue::Text(value)) => {
+                regex.is_match(value) == *wanted
+            }
+            // Text predicates always pass for non-text attributes.
+            (Predicate::Equals { .. } | Predicate::Matches { .. }, SelectedValue::Other) => true,
         }
     }
 }
 
 impl Selector {
-    fn find<'a>(&self, agent: AgentView<'a>) -> Found<'a> {
-        let text = |text: Option<&'a str>| text.map_or(Found::Nothing, Found::Text);
+    fn find<'a>(&self, agent: AgentView<'a>) -> SelectedValue<'a> {
+        let text = |text: Option<&'a str>| text.map_or(SelectedValue::Nothing, SelectedValue::Text);
         let domain = agent.domain.and_then(|DomainInfo { fault_domain }| fault_domain.as_ref());
         match self {
-            Selector::Hostname => Found::Text(agent.hostname),
+            Selector::Hostname => SelectedValue::Text(agent.hostname),
             Selector::Region => text(domain.map(|it| it.region.name.as_str())),
             Selector::Zone => text(domain.map(|it| it.zone.name.as_str())),
             Selector::Attribute(name) => match agent.attributes.iter().find(|it| it.name == *name) {
-                None => Found::Nothing,
+                None => SelectedValue::Nothing,
                 Some(it) if it.r#type() == Type::Text => {
-                    Found::Text(it.text.as_ref().map_or("", |text| &text.value))
+                    SelectedValue::Text(it.text.as_ref().map_or("", |text| &text.value))
                 }
-                Some(_) => Found::Other,
+                Some(_) => SelectedValue::Other,
             },
         }
     }
@@ -252,16 +294,16 @@ impl Selector {
 mod tests {
     use super::*;
 
-    fn compile(regex: &str, limits: RegexLimits) -> Result<Pattern, String> {
+    fn compile(regex: &str, limits: RegexLimits) -> Result<Pattern, ConstraintError> {
         super::compile(regex, limits, &mut Budget::new(PATTERN_BUDGET))
     }
 
-    fn check(selector: &str, predicate: &str) -> Result<bool, String> {
+    fn check(selector: &str, predicate: &str) -> Result<bool, ConstraintsError> {
         let json = format!(
             r#"{{"role_constraints": {{"*": {{"groups": [{{"attribute_constraints": [{{"selector": {selector}, "predicate": {predicate}}}]}}]}}}}}}"#
         );
-        let constraints: OfferConstraints = api::json::from_slice(json.as_bytes()).unwrap();
-        let attributes = api::attributes::parse("rack:r1;size:3").unwrap();
+        let constraints: OfferConstraints = mesos_api::json::from_slice(json.as_bytes()).unwrap();
+        let attributes = mesos_api::attributes::parse("rack:r1;size:3").unwrap();
         let agent = AgentView { hostname: "node-7", attributes: &attributes, domain: None };
         Ok(Constraints::compile(&constraints, &["*".into()])?.allow("*", agent))
     }
@@ -302,23 +344,23 @@ mod tests {
                 {{"attribute_constraints": [{rack}, {zone}]}}, {{"attribute_constraints": [{other}]}}
             ]}}}}}}"#
         );
-        let constraints: OfferConstraints = api::json::from_slice(json.as_bytes()).unwrap();
+        let constraints: OfferConstraints = mesos_api::json::from_slice(json.as_bytes()).unwrap();
         let constraints = Constraints::compile(&constraints, &["r".into(), "s".into()]).unwrap();
         let allows = |role: &str, attributes: &str| {
-            let attributes = api::attributes::parse(attributes).unwrap();
+            let attributes = mesos_api::attributes::parse(attributes).unwrap();
             constraints.allow(role, AgentView { hostname: "h", attributes: &attributes, domain: None })
         };
         assert!(allows("r", "rack:r1;zone:z1"), "all of the first group");
         assert!(!allows("r", "rack:r1"), "a part of the first group");
         assert!(allows("r", "rack:r2"), "the second group");
         assert!(allows("s", "rack:r9"), "a role without constraints");
-        // If a name occurs several times, the first attribute counts.
+        // If a name occurs more than once, the first attribute is used.
         assert!(allows("r", "rack:r2;rack:r9") && !allows("r", "rack:r9;rack:r2"));
     }
 
     #[test]
     fn region_and_zone_are_found_in_the_domain() {
-        use api::v1::domain_info::{FaultDomain, fault_domain};
+        use mesos_api::v1::domain_info::{FaultDomain, fault_domain};
         let region = fault_domain::RegionInfo { name: "north".to_owned() };
         let zone = fault_domain::ZoneInfo { name: "n1".to_owned() };
         let domain = DomainInfo { fault_domain: Some(FaultDomain { region, zone }) };
@@ -329,7 +371,7 @@ mod tests {
                     "predicate": {{"text_equals": {{"value": "{text}"}}}}
                 }}]}}]}}}}}}"#
             );
-            let constraints: OfferConstraints = api::json::from_slice(json.as_bytes()).unwrap();
+            let constraints: OfferConstraints = mesos_api::json::from_slice(json.as_bytes()).unwrap();
             let constraints = Constraints::compile(&constraints, &["*".into()]).unwrap();
             let at = |domain| AgentView { hostname: "h", attributes: &[], domain };
             assert!(
@@ -346,9 +388,9 @@ mod tests {
         let json = format!(
             r#"{{"role_constraints": {{"*": {{"groups": [{{"attribute_constraints": [{many}]}}]}}}}}}"#
         );
-        let constraints: OfferConstraints = api::json::from_slice(json.as_bytes()).unwrap();
+        let constraints: OfferConstraints = mesos_api::json::from_slice(json.as_bytes()).unwrap();
         let error = Constraints::compile(&constraints, &["*".into()]).unwrap_err();
-        assert_eq!(error, "There are 1001 offer constraints; a framework has at most 1000");
+        assert!(matches!(error, ConstraintsError::TooMany { n_constraints: 1001 }), "{error}");
     }
 
     #[test]
@@ -361,11 +403,7 @@ mod tests {
             (r#"{"attribute_name": "a"}"#, r#"{"exists": {}, "not_exists": {}}"#, "exactly one predicate"),
             (r#"{"attribute_name": "a"}"#, r#"{"text_matches": {"regex": "("}}"#, "cannot be used"),
             (r#"{"attribute_name": "a"}"#, r#"{"text_matches": {"regex": "a)|(b"}}"#, "cannot be used"),
-            (
-                r#"{"attribute_name": "a"}"#,
-                r#"{"text_matches": {"regex": "(.{100}){100}"}}"#,
-                "takes more than 4096 bytes",
-            ),
+            (r#"{"attribute_name": "a"}"#, r#"{"text_matches": {"regex": "(.{100}){100}"}}"#, "4096 bytes"),
             (
                 r#"{"attribute_name": "a"}"#,
                 r#"{"text_matches": {"regex": "a{98}"}}"#,
@@ -373,11 +411,14 @@ mod tests {
             ),
         ] {
             let error = check(selector, predicate).unwrap_err();
-            assert!(error.contains(why), "{error}");
+            assert!(error.to_string().contains(why), "{error}");
         }
-        let empty: OfferConstraints = api::json::from_slice(br#"{"role_constraints": {"*": {}}}"#).unwrap();
-        assert!(Constraints::compile(&empty, &["*".into()]).unwrap_err().contains("no group"));
-        assert!(Constraints::compile(&empty, &["a".into()]).unwrap_err().contains("not contained"));
+        let empty: OfferConstraints =
+            mesos_api::json::from_slice(br#"{"role_constraints": {"*": {}}}"#).unwrap();
+        assert!(Constraints::compile(&empty, &["*".into()]).unwrap_err().to_string().contains("no group"));
+        assert!(
+            Constraints::compile(&empty, &["a".into()]).unwrap_err().to_string().contains("not contained")
+        );
     }
 
     #[test]
@@ -399,7 +440,7 @@ mod tests {
             assert_eq!(matches(regex, value), Ok(expected), "{regex} on {value}");
         }
         let tight = RegexLimits { bytes: 4096, instructions: 5 };
-        assert!(compile("abcdef", tight).unwrap_err().contains("more than 5"));
+        assert!(compile("abcdef", tight).unwrap_err().to_string().contains("more than 5"));
         let wide = RegexLimits { bytes: 1 << 20, instructions: 10_000 };
         assert!(compile(".{400}", wide).is_ok());
     }
@@ -409,11 +450,11 @@ mod tests {
         let compile = |regex: &str| compile(regex, RegexLimits::default());
         for class in [r"[\s\S]", r"\p{Any}", r"[\x00-\x{10FFFF}]", "[a[^b]]", "[a[:^digit:]]"] {
             for regex in [format!("(?i){class}"), format!("a(?i:{class}){{0}}")] {
-                assert!(compile(&regex).unwrap_err().contains("with (?i)"), "{regex}");
+                assert!(compile(&regex).unwrap_err().to_string().contains("with (?i)"), "{regex}");
             }
         }
-        assert!(compile(&"a{0}".repeat(2000)).unwrap_err().contains("longer than 4096"));
-        assert!(compile(&r"\pL{0}".repeat(40)).unwrap_err().contains("together exceed"));
+        assert!(compile(&"a{0}".repeat(2000)).unwrap_err().to_string().contains("longer than 4096"));
+        assert!(compile(&r"\pL{0}".repeat(40)).unwrap_err().to_string().contains("together exceed"));
         assert!(compile(&format!("{}a{}", "(".repeat(200), ")".repeat(200))).is_err());
         assert!(compile(r"(?i)[\w-]+[^.]\S").unwrap().is_match("Rack-1xy"));
         assert!(compile(r"(?x)a #comment").unwrap().is_match("a"));
@@ -427,9 +468,9 @@ mod tests {
             let json = format!(
                 r#"{{"role_constraints": {{"*": {{"groups": [{{"attribute_constraints": [{many}]}}]}}}}}}"#
             );
-            Constraints::compile(&api::json::from_slice(json.as_bytes()).unwrap(), &["*".into()])
+            Constraints::compile(&mesos_api::json::from_slice(json.as_bytes()).unwrap(), &["*".into()])
         };
         assert!(compile(200).is_ok());
-        assert!(compile(300).unwrap_err().contains("together exceed 32768 bytes"));
+        assert!(compile(300).unwrap_err().to_string().contains("together exceed 32768 bytes"));
     }
 }

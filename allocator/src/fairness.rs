@@ -1,23 +1,24 @@
-//! How shares are measured: the roles and frameworks with the smallest ones are served first.
+//! Pluggable share computation. Roles and frameworks with the smallest share are served first.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// Measures shares in another way than DRF, which takes the largest part of any resource.
+/// A replacement for DRF's dominant share, which is the largest fraction of any resource.
 ///
-/// It is asked for each role, and for each framework within a role, whenever what they hold has changed: so it has to be quick.
-/// Weights are applied afterwards.
+/// The allocator calls it for each role, and for each framework within a role, whenever the allocation
+/// changes, so it must be fast. Weights are applied to the result.
 pub trait Fairness: Send + Sync + 'static {
-    /// The share of somebody who holds these resources. Each is a part of what the whole cluster has, from 0 to 1.
+    /// Returns the share of a role or framework. `parts` yields each resource's name and the fraction of the
+    /// cluster total held, from 0 to 1.
     fn share(&self, parts: &mut dyn Iterator<Item = (&str, f64)>) -> f64;
 }
 
-/// A measure that a program has brought.
+/// A custom `Fairness` implementation supplied by the embedding program.
 #[derive(Clone)]
 pub struct Measure(pub Arc<dyn Fairness>);
 
 impl fmt::Debug for Measure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("of this program")
+        f.write_str("custom")
     }
 }

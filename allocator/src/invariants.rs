@@ -3,18 +3,100 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::resources::Resources;
+use mesos_api::resources::Resources;
+use mesos_api::v1::AgentId;
 
 use crate::amounts::Amounts;
 use crate::quota::plain_amounts;
 use crate::tables::keys::{AgentKey, ClientKey};
 use crate::{Allocator, Time};
 
+/// An inconsistency that [`Allocator::check_invariants`] found. Each one is a bug in the allocator.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum InvariantViolation {
+    #[error("agent {agent}: available is not total without held")]
+    AvailableMismatch { agent: AgentId },
+    #[error("agent {agent}: available and held are not total")]
+    TotalMismatch { agent: AgentId },
+    #[error("agent {agent}: ClientKey({client}) is not known to hold it")]
+    UnknownHolder { agent: AgentId, client: usize },
+    #[error("the pool's {name} is not the sum over agents")]
+    PoolMismatch { name: String },
+    #[error("a resource name in use was removed")]
+    ResourceNameDropped,
+    #[error("agent {agent} is not listed as open")]
+    AgentNotOpen { agent: AgentId },
+    #[error("agent {id} is settled, but has `{offer}` for client {client}")]
+    MissedOffer { id: String, offer: String, client: usize },
+    #[error("reservations are not the sum over agents")]
+    ReservationsMismatch,
+    #[error("free resources are not the sum over agents")]
+    FreeMismatch,
+    #[error("the cached at-limit state of role {role} is stale")]
+    StaleLimitFlag { role: String },
+    #[error("role {role} has a stale quota consumption")]
+    ConsumedMismatch { role: String },
+    #[error("role {role} is not charged to its top-level role's quota")]
+    WrongQuota { role: String },
+    #[error("role {role}: quota consumption differs from the sum over agents")]
+    QuotaUsageMismatch { role: String },
+    #[error("role {role} differs from the sum over its frameworks")]
+    RoleAllocationMismatch { role: String },
+    #[error("role {role} is not found by its name")]
+    RoleNotIndexed { role: String },
+    #[error("role {role} is active without active frameworks, or the other way round")]
+    RoleActivityMismatch { role: String },
+    #[error("the tables of roles disagree")]
+    RoleTablesMismatch,
+    #[error("{name} should be parked: {parked}")]
+    ClientParkedMismatch { name: String, parked: bool },
+    #[error("{name} should be active: {wanted}")]
+    ClientActivityMismatch { name: String, wanted: bool },
+    #[error("{name} is not found by its role")]
+    ClientNotIndexed { name: String },
+    #[error("{name} is neither subscribed nor holds anything")]
+    UnusedClient { name: String },
+    #[error("{name} holds nothing on AgentKey({agent})")]
+    StaleAgentIndex { name: String, agent: usize },
+    #[error("{name} differs from the sum over its agents")]
+    ClientAllocationMismatch { name: String },
+    #[error("the tables of clients disagree")]
+    ClientTablesMismatch,
+    #[error("the explanation of AgentKey({agent}) for ClientKey({client}) does not agree with the offer")]
+    ExplanationMismatch { agent: usize, client: usize },
+    #[error("`unsatisfied` is wrong for role {role}")]
+    UnsatisfiedMismatch { role: String },
+    #[error("`required` is not the sum over roles")]
+    RequiredMismatch,
+    #[error("`{path}` and its child `{name}` disagree")]
+    SorterParentMismatch { path: String, name: String },
+    #[error("`{path}` does not list each of its children in its place once")]
+    SorterChildrenMismatch { path: String },
+    #[error("`{path}` differs from the sum over its children")]
+    SorterAllocationMismatch { path: String },
+    #[error("the children of `{path}` have an order, although the sorter is random")]
+    SorterUnexpectedOrder { path: String },
+    #[error("the children of `{path}` are out of order")]
+    SorterOutOfOrder { path: String },
+    #[error("the cached probabilities are stale")]
+    SorterWeightsMismatch,
+    #[error("{n_refusals} filters, but {n_ends} expiries and a count of {count}")]
+    FilterCountMismatch { n_refusals: usize, n_ends: usize, count: usize },
+    #[error("the offer filter indices disagree")]
+    FilterIndexMismatch,
+    #[error("the indices of inverse filters disagree")]
+    InverseFilterIndexMismatch,
+}
+
 impl Allocator {
-    /// Recomputes everything that is cached or indexed, and compares. `Err` says what is wrong.
+    /// Recomputes every cache and index and compares it with the stored value. This scans the entire state,
+    /// so it is slow.
     ///
-    /// Reads the whole state, so it is slow.
-    pub fn check_invariants(&self) -> Result<(), String> {
+    /// # Errors
+    ///
+    /// Returns a description of the first violated invariant.
+    pub fn check_invariants(&self) -> Result<(), InvariantViolation> {
         self.filters.check_invariants()?;
         self.inverse_filters.check_invariants()?;
         self.role_sorter.check_invariants(&self.pool)?;
@@ -23,26 +105,29 @@ impl Allocator {
             total.add(&agent.amounts);
             let held = agent.all_held();
             if agent.available != agent.total.clone() - &held {
-                return Err(format!("agent {}: available is not total without held", agent.id.value));
+                return Err(InvariantViolation::AvailableMismatch { agent: agent.id.clone() });
             }
             if !agent.overcommitted && agent.available.clone() + &held != agent.total {
-                return Err(format!("agent {}: available and held are not total", agent.id.value));
+                return Err(InvariantViolation::TotalMismatch { agent: agent.id.clone() });
             }
             for (client, held) in &agent.held {
                 let known = self.clients.get(client.0).is_some_and(|it| it.agents.contains(&AgentKey(key)));
                 if held.resources.is_empty() || !known {
-                    return Err(format!("agent {}: {client:?} is not known to hold it", agent.id.value));
+                    return Err(InvariantViolation::UnknownHolder {
+                        agent: agent.id.clone(),
+                        client: client.0,
+                    });
                 }
             }
             self.check_settled(AgentKey(key))?;
         }
         for (id, amount) in total.iter() {
             if self.pool.total(id) != amount {
-                return Err(format!("the pool's {} is not the sum over agents", self.pool.name_of(id)));
+                return Err(InvariantViolation::PoolMismatch { name: self.pool.name_of(id).to_string() });
             }
         }
         if !self.used_names().iter().all(|name| self.pool.is_known(*name)) {
-            return Err("a name was forgotten that is in use".to_owned());
+            return Err(InvariantViolation::ResourceNameDropped);
         }
         for (agent, _) in &self.agents {
             let mut clients = self.clients.iter().map(|(client, _)| ClientKey(client));
@@ -53,27 +138,31 @@ impl Allocator {
         self.check_clients()
     }
 
-    /// A settled agent has nothing to offer to any client.
-    fn check_settled(&self, agent: AgentKey) -> Result<(), String> {
+    /// Checks that a settled agent has nothing to offer to any client.
+    fn check_settled(&self, agent: AgentKey) -> Result<(), InvariantViolation> {
         if self.agents[agent.0].is_open() && !self.open.contains(agent.0) {
-            return Err(format!("agent {} is not listed as open", self.agents[agent.0].id));
+            return Err(InvariantViolation::AgentNotOpen { agent: self.agents[agent.0].id.clone() });
         }
         if self.unsettled.contains(agent.0) || self.is_held_back_due(agent) {
             return Ok(());
         }
         let due = |client: &usize| self.fresh.contains(*client) || self.woken.contains(*client);
         for client in self.active.iter().filter(|client| !due(client)) {
-            // The next cycle notices refusals that have ended.
+            // Expired offer filters are handled by the next cycle.
             if let Some(offer) = self.would_offer(ClientKey(client), agent, Time::EPOCH) {
                 let id = &self.agents[agent.0].id.value;
-                return Err(format!("agent {id} is settled, but has `{offer}` for client {client}"));
+                return Err(InvariantViolation::MissedOffer {
+                    id: id.to_string(),
+                    offer: offer.to_string(),
+                    client,
+                });
             }
         }
         Ok(())
     }
 
-    /// Recomputes what quotas count.
-    fn check_quota(&self) -> Result<(), String> {
+    /// Checks quota consumption against recomputed values.
+    fn check_quota(&self) -> Result<(), InvariantViolation> {
         self.ledger.check_invariants()?;
         let mut reservations: BTreeMap<Arc<str>, Amounts> = BTreeMap::new();
         let mut free = Amounts::default();
@@ -85,24 +174,24 @@ impl Allocator {
         }
         reservations.retain(|_, reserved| !reserved.is_empty());
         if reservations != self.reservations {
-            return Err("reservations are not the sum over agents".to_owned());
+            return Err(InvariantViolation::ReservationsMismatch);
         }
         if !self.ledger.is_empty() && free != self.ledger.free {
-            return Err("what is free is not the sum over agents".to_owned());
+            return Err(InvariantViolation::FreeMismatch);
         }
         for (key, account) in self.ledger.iter() {
-            // The next cycle notices limits that leave more again.
+            // The next cycle handles limits that are no longer exhausted.
             let exhausted = self.is_exhausted(key);
             if exhausted != account.exhausted && (exhausted || !account.grew) {
-                return Err(format!("whether role {} is at its limits is not noted", account.role));
+                return Err(InvariantViolation::StaleLimitFlag { role: account.role.to_string() });
             }
             if account.consumed != self.consumed(&account.role) {
-                return Err(format!("role {} has consumed another amount of its quota", account.role));
+                return Err(InvariantViolation::ConsumedMismatch { role: account.role.to_string() });
             }
         }
         for (_, role) in &self.roles {
             if role.quota != self.ledger.key(role.top_level()) {
-                return Err(format!("role {} counts for another quota than that of its parent", role.name));
+                return Err(InvariantViolation::WrongQuota { role: role.name.to_string() });
             }
             let (mut held, mut allocated) = (Amounts::default(), Amounts::default());
             for client in role.sorter.clients() {
@@ -114,13 +203,13 @@ impl Allocator {
                 }
             }
             if held != role.held || allocated != role.allocated {
-                return Err(format!("role {}: quota counts something else than agents say", role.name));
+                return Err(InvariantViolation::QuotaUsageMismatch { role: role.name.to_string() });
             }
         }
         Ok(())
     }
 
-    /// What a role's frameworks hold. A shared resource counts once per agent.
+    /// Returns the resources held by a role's frameworks. A shared resource counts once per agent.
     fn held_in_role(&self, role: crate::tables::keys::RoleKey) -> Amounts {
         let mut all = Amounts::default();
         for (_, agent) in &self.agents {
@@ -131,32 +220,29 @@ impl Allocator {
         all
     }
 
-    fn check_roles(&self) -> Result<(), String> {
+    fn check_roles(&self) -> Result<(), InvariantViolation> {
         for (key, role) in &self.roles {
             role.sorter.check_invariants(&self.pool)?;
             let role_key = crate::tables::keys::RoleKey(key);
             let held = self.role_sorter.held(role_key);
             if held != Some(&self.held_in_role(role_key)) || role.sorter.is_empty() {
-                return Err(format!("role {} does not hold what its frameworks do", role.name));
+                return Err(InvariantViolation::RoleAllocationMismatch { role: role.name.to_string() });
             }
             if self.role_keys.get(&role.name) != Some(&role_key) {
-                return Err(format!("role {} is not found by its name", role.name));
+                return Err(InvariantViolation::RoleNotIndexed { role: role.name.to_string() });
             }
             if self.role_sorter.is_active(role_key) != role.sorter.has_active() {
-                return Err(format!(
-                    "role {} is active without active frameworks, or the other way round",
-                    role.name
-                ));
+                return Err(InvariantViolation::RoleActivityMismatch { role: role.name.to_string() });
             }
         }
         if self.roles.len() == self.role_sorter.len() && self.roles.len() == self.role_keys.len() {
             Ok(())
         } else {
-            Err("the tables of roles disagree".to_owned())
+            Err(InvariantViolation::RoleTablesMismatch)
         }
     }
 
-    fn check_clients(&self) -> Result<(), String> {
+    fn check_clients(&self) -> Result<(), InvariantViolation> {
         for (key, client) in &self.clients {
             let framework = &self.frameworks[client.framework.0];
             let role = &self.roles[client.role.0];
@@ -167,27 +253,30 @@ impl Allocator {
                 && client.min_allocatable.is_none()
                 && !framework.capabilities.revocable_resources;
             if parked != client.parked {
-                return Err(format!("{name} should be parked: {parked}"));
+                return Err(InvariantViolation::ClientParkedMismatch { name, parked });
             }
             let wanted = wants && !parked;
             let key = ClientKey(key);
             if wanted != self.active.contains(key.0) || wanted != role.sorter.is_active(key) {
-                return Err(format!("{name} should be active: {wanted}"));
+                return Err(InvariantViolation::ClientActivityMismatch { name, wanted });
             }
             if framework.clients.get(&role.name) != Some(&key) {
-                return Err(format!("{name} is not found by its role"));
+                return Err(InvariantViolation::ClientNotIndexed { name });
             }
             if !client.subscribed && client.agents.is_empty() {
-                return Err(format!("{name} is neither subscribed nor holds anything"));
+                return Err(InvariantViolation::UnusedClient { name });
             }
             let mut held = Amounts::default();
             for agent in &client.agents {
                 let here = self.agents.get(agent.0).and_then(|agent| agent.held.get(&key));
-                let here = here.ok_or_else(|| format!("{name} holds nothing on {agent:?}"))?;
+                let here = here.ok_or_else(|| InvariantViolation::StaleAgentIndex {
+                    name: name.clone(),
+                    agent: agent.0,
+                })?;
                 held.add(&self.pool.amounts(&here.resources));
             }
             if role.sorter.held(key) != Some(&held) {
-                return Err(format!("{name} does not hold what its agents say"));
+                return Err(InvariantViolation::ClientAllocationMismatch { name });
             }
         }
         let n_clients: usize = self.frameworks.iter().map(|(_, framework)| framework.clients.len()).sum();
@@ -197,7 +286,7 @@ impl Allocator {
         if n_clients == self.clients.len() && !stray {
             Ok(())
         } else {
-            Err("the tables of clients disagree".to_owned())
+            Err(InvariantViolation::ClientTablesMismatch)
         }
     }
 }

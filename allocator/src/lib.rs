@@ -1,13 +1,15 @@
-//! Decides which framework is offered which resources, by hierarchical dominant resource fairness (DRF).
+//! Offers resources to frameworks by hierarchical dominant resource fairness (DRF; Ghodsi et al., NSDI 2011).
 //!
-//! [`Allocator`] is a state machine: it gets events of agents, frameworks and roles, and answers with an
-//! [`Allocation`]. [`AllocatorProcess`] is the actor around it.
+//! [`Allocator`] is a state machine that consumes agent, framework and role events and produces an
+//! [`Allocation`] per cycle. [`AllocatorProcess`] is the actor that drives it. Internally, a *client* is a
+//! framework in one of its roles.
 //!
-//! **Invariant:** no sockets and no clock in the state machine. Time and random numbers are arguments, offers are
-//! results.
-//! **Invariant:** after every event, for every agent: held + available = total.
+//! **Invariant:** the state machine does no I/O and reads no clock. Time and random numbers are arguments;
+//! offers are return values.
 //!
-//! `docs/allocator.md` explains how it works, and where it differs from Mesos.
+//! **Invariant:** after every event, for every agent, held + available = total.
+//!
+//! `docs/allocator.md` describes the design and the differences from Apache Mesos.
 
 mod actor;
 mod allocation;
@@ -29,11 +31,11 @@ mod tables;
 pub use actor::AllocatorProcess;
 pub use allocation::{AgentAllocation, Allocation, FrameworkAllocation, InverseAllocation};
 pub use allocator::Allocator;
-pub use api::resources::Conversion;
 pub use error::AllocatorError;
 pub use fairness::{Fairness, Measure};
+pub use invariants::InvariantViolation;
+use libprocess::Time;
+pub use mesos_api::resources::Conversion;
 pub use options::{FrameworkOptions, MinAllocatableError, Options, parse_min_allocatable_resources};
 pub use quota::Quota;
 pub use tables::agents::{order_key, turns_seed};
-
-use libprocess::Time;

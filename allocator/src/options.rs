@@ -1,48 +1,50 @@
-//! The options of the allocator and of its frameworks.
+//! Allocator options and per-framework options.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::resources::{Name, Quantities, Scalar};
+use mesos_api::resources::{Name, Quantities, Scalar};
 
 use crate::constraints::Constraints;
 use crate::fairness::Measure;
 use crate::sorter::SorterKind;
 
-/// The options of the allocator, fixed when it starts.
+/// Allocator options, fixed at startup.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The time from the end of one cycle of all agents to the next. A refused offer stays away for at least this long.
+    /// The time from the end of one full cycle to the start of the next. Also the minimum duration of an
+    /// offer filter.
     pub allocation_interval: Duration,
-    /// The minimum amounts: an offer has to reach one of these sets. Without a set, every offer that is not empty is
+    /// Sets of minimum amounts, at least one of which an offer must satisfy. If empty, any nonempty offer is
     /// made.
     pub min_allocatable_resources: Vec<Quantities>,
     /// Resources that do not count towards a share.
     pub fair_sharing_excluded_resource_names: BTreeSet<String>,
     /// Offer agents with `gpus` only to frameworks with GPU_RESOURCES.
     pub filter_gpu_resources: bool,
-    /// How roles, and frameworks within a role, take turns.
+    /// The sorter that orders roles, and frameworks within a role.
     pub sorter: SorterKind,
-    /// How shares are measured; `None` for dominant shares.
+    /// A custom share computation. `None` uses dominant shares.
     pub measure: Option<Measure>,
     /// The region of the master. Agents in another region are offered only to frameworks with REGION_AWARE.
     pub region: Option<String>,
-    /// Also make offers from which the headroom took all cpus or all mem. Otherwise only frameworks that set their own
-    /// minimum amounts get them.
+    /// Offer the remainder even if the quota headroom took all cpus or all mem. If false, only frameworks
+    /// that set their own minimum amounts get such offers.
     pub headroom_scraps: bool,
-    /// After a failover with quotas, offers wait for this fraction of the agents known before ...
+    /// After a master failover with quotas set, the fraction of known agents that must reregister before
+    /// allocation resumes.
     pub agent_recovery_factor: f64,
-    /// ... but no longer than this.
+    /// The maximum time to wait for `agent_recovery_factor` to be reached.
     pub recovery_timeout: Duration,
 }
 
-/// The options of a framework.
+/// Per-framework allocator options.
 #[derive(Clone, Debug, Default)]
 pub struct FrameworkOptions {
-    /// Roles in which it gets no offers until it revives them.
+    /// Roles in which the framework gets no offers until it revives them.
     pub suppressed_roles: BTreeSet<String>,
-    /// Which agents it wants offers from.
+    /// Restricts the agents that the framework is offered.
     pub constraints: Arc<Constraints>,
 }
 
@@ -65,9 +67,9 @@ impl Default for Options {
     }
 }
 
-/// Why `--min_allocatable_resources` cannot be read.
+/// An error parsing `--min_allocatable_resources`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs)] // The texts describe them.
+#[allow(missing_docs)] // The error messages document the variants.
 pub enum MinAllocatableError {
     #[error("`{0}` is not of the form `name:amount`, as in `cpus:0.01|mem:32`")]
     Form(String),
@@ -75,8 +77,14 @@ pub enum MinAllocatableError {
     Amount { name: String, amount: String },
 }
 
-/// Reads minimum amounts such as `cpus:0.01|mem:32`. An offer has to reach one of the sets that `|` separates, and in
-/// it all amounts, separated by `;`. An empty text is no set.
+/// Parses minimum amounts such as `cpus:0.01|mem:32`.
+///
+/// `|` separates alternative sets, and `;` separates the amounts within a set, all of which must be reached.
+/// An empty string yields no sets.
+///
+/// # Errors
+///
+/// Fails if an item is not of the form `name:amount`, or if the amount is not a valid scalar.
 pub fn parse_min_allocatable_resources(text: &str) -> Result<Vec<Quantities>, MinAllocatableError> {
     let items = |joined: &str, by: char| -> Vec<String> {
         joined.split(by).map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()

@@ -1,6 +1,7 @@
-//! The master's flags: name, type, default and help of each, and what their values mean.
+//! The master's flags and their validation.
 //!
-//! A new flag is a field of [`Flags`]. The command line, `--help`, the environment and `/flags` follow from it.
+//! To add a flag, add a field to [`Flags`]. The command line, `--help`, the environment variables and
+//! `/flags` are derived from it.
 
 mod security;
 mod store;
@@ -8,224 +9,252 @@ mod store;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use allocator::constraints::RegexLimits;
-use allocator::sorter::SorterKind;
-use api::flag;
-use api::hooks::Hooks;
-use api::v1::{DomainInfo, WeightInfo};
 use clap::{ArgAction, Parser, ValueEnum};
-use detector::{HostPort, zookeeper};
 use libprocess::access::{AccessPolicy, Senders};
-use serde::{Serialize, Serializer};
-
+use mesos_allocator::constraints::RegexLimits;
+use mesos_allocator::sorter::SorterKind;
+use mesos_api::flag;
+use mesos_api::hooks::Hooks;
+use mesos_api::v1::{DomainInfo, WeightInfo};
+use mesos_detector::{HostPort, zookeeper};
 pub use security::SecurityFlags;
 pub(crate) use security::may_read;
+use serde::{Serialize, Serializer};
 pub use store::StoreLimits;
 
-/// Where the registry is kept.
+/// Why the value of `--weights` is invalid.
+#[derive(Debug, thiserror::Error)]
+enum WeightsError {
+    #[error("it is a list of roles with their weights, such as `a=2,b=0.5`")]
+    Syntax,
+    #[error("role `{role}` is not among `--roles`")]
+    RoleNotAllowed { role: String },
+    #[error("the weight of `{role}` is a number above zero")]
+    InvalidWeight { role: String },
+    #[error("role `{role}` has more than one weight")]
+    DuplicateRole { role: String },
+    #[error(transparent)]
+    InvalidRole(#[from] mesos_api::roles::RoleError),
+}
+
+/// The storage backend of the registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 #[value(rename_all = "snake_case")]
 pub enum RegistryKind {
     /// On disk, replicated to the other masters.
     ReplicatedLog,
-    /// In memory: it is lost with the master.
+    /// In memory; lost when the master exits.
     InMemory,
 }
 
-/// The flags of a master, with Apache's names and defaults.
+/// The master's flags, with the names and defaults of Apache Mesos.
 #[derive(Clone, Debug, Parser, Serialize)]
 #[command(rename_all = "snake_case")]
 pub struct Flags {
-    /// Where the registry is kept. Required unless --registry=in_memory.
+    /// Directory for the registry. Required unless --registry=in_memory.
     #[arg(long, value_name = "DIR")]
     pub work_dir: Option<PathBuf>,
-    /// All masters of the cluster, this one included: the same list on each. Without it this master is alone.
+    /// All masters of the cluster, including this one. Use the same list on every master. By default, the
+    /// master runs standalone.
     ///
-    /// This master finds itself in the list by its port and by --hostname, --ip, --advertise_ip or the addresses that the
-    /// names have on this machine. Once the group exists, `mesos masters` changes it, not this list.
+    /// A master identifies itself in the list by its port and by --hostname, --ip, --advertise_ip, or a name
+    /// that resolves to a local address. The list only bootstraps the group; change membership later with
+    /// `mesos masters`.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', action = ArgAction::Set, value_parser = master)]
     #[serde(serialize_with = "texts")]
     pub masters: Vec<HostPort>,
-    /// Where the leader announces itself for agents, frameworks and tools of Apache Mesos: zk://z1:2181,z2:2181/mesos.
+    /// Announce the leader in ZooKeeper for Apache Mesos agents, frameworks and tools, for example
+    /// zk://z1:2181,z2:2181/mesos.
     ///
-    /// The masters do not need it. With an account, zk://user:password@z1:2181/mesos, only that may change the path;
-    /// --zk=file:///etc/mesos/zk keeps the password out of the list of processes.
+    /// Leader election does not use ZooKeeper. With credentials (zk://user:password@z1:2181/mesos), only that
+    /// user may modify the path. Use --zk=file:///etc/mesos/zk to keep the password out of the process list.
     #[arg(long, value_name = "ADDRESS")]
     pub zk: Option<zookeeper::Address>,
-    /// After what time without a connection ZooKeeper forgets the leader.
+    /// ZooKeeper session timeout, after which the leader's announcement expires.
     #[arg(long, value_name = "DURATION", default_value = "10secs")]
     pub zk_session_timeout: flag::Duration,
-    /// Only checked: the masters find their majority by themselves, once --masters names them all.
+    /// Accepted for compatibility and only validated. The quorum is a majority of --masters.
     #[arg(long, value_name = "N")]
     pub quorum: Option<usize>,
-    /// `replicated_log` keeps the registry on disk, `in_memory` loses it with the master.
+    /// Registry storage: `replicated_log` persists it on disk, `in_memory` loses it when the master exits.
     #[arg(long, value_enum, default_value_t = RegistryKind::ReplicatedLog)]
     pub registry: RegistryKind,
-    /// How long reading the registry at the start may take.
+    /// Timeout for reading the registry during recovery.
     #[arg(long, value_name = "DURATION", default_value = "1mins")]
     pub registry_fetch_timeout: flag::Duration,
-    /// How long one change of the registry may take.
+    /// Timeout for one registry write.
     #[arg(long, value_name = "DURATION", default_value = "20secs")]
     pub registry_store_timeout: flag::Duration,
-    /// How often old unreachable and gone agents are forgotten.
+    /// Interval for pruning old unreachable and gone agents from the registry.
     #[arg(long, value_name = "DURATION", default_value = "15mins")]
     pub registry_gc_interval: flag::Duration,
-    /// How long an unreachable or gone agent is remembered.
+    /// Maximum time to keep an unreachable or gone agent in the registry.
     #[arg(long, value_name = "DURATION", default_value = "2weeks")]
     pub registry_max_agent_age: flag::Duration,
-    /// How many unreachable agents, and how many gone ones, are remembered.
+    /// Maximum number of unreachable agents, and of gone agents, to keep in the registry.
     #[arg(long, default_value_t = 102_400)]
     pub registry_max_agent_count: usize,
-    /// How much frameworks may keep there.
+    /// Limits of the key-value store for frameworks.
     #[command(flatten)]
     #[serde(flatten)]
     pub store_limits: StoreLimits,
-    /// A name for the cluster, to be shown.
+    /// Display name of the cluster.
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// The host name that is announced; by default the IP address.
+    /// Hostname to advertise. Defaults to the IP address.
     #[arg(long, value_name = "NAME")]
     pub hostname: Option<String>,
     /// The fault domain of this master: {"fault_domain":{"region":{"name":"r"},"zone":{"name":"z"}}}.
     #[arg(long, value_name = "JSON", value_parser = domain)]
     pub domain: Option<DomainInfo>,
-    /// The only roles allowed. Deprecated.
+    /// Allow only these roles. Deprecated.
     #[arg(long, value_name = "ROLE,…", value_delimiter = ',', action = ArgAction::Set, value_parser = trimmed)]
     pub roles: Vec<String>,
     /// The allocator: `hierarchical`, also called `HierarchicalDRF`.
     #[arg(long, value_name = "NAME", default_value = "hierarchical")]
     pub allocator: String,
-    /// How roles take turns: `drf` by dominant share, `random` by lot.
+    /// Sorter for roles: `drf` (dominant resource fairness) or `random`.
     #[arg(long, alias = "user_sorter", value_name = "SORTER", default_value = "drf")]
     pub role_sorter: String,
-    /// How the frameworks of a role take turns; the same as --role_sorter.
+    /// Sorter for the frameworks within a role. Must match --role_sorter.
     #[arg(long, value_name = "SORTER", default_value = "drf")]
     pub framework_sorter: String,
-    /// After a failover with quota set, offers wait no longer than this for agents to reregister.
+    /// Maximum time to pause offers after a failover while agents reregister. Applies only if quota is set.
     #[arg(long, value_name = "DURATION", default_value = "10mins")]
     pub allocator_recovery_timeout: flag::Duration,
-    /// After a failover with quota set, offers wait for this part of the agents, 0 to 1.
+    /// Fraction of agents (0 to 1) that must reregister after a failover before offers resume. Applies only
+    /// if quota is set.
     #[arg(long, default_value_t = 0.8)]
     pub allocator_agent_recovery_factor: f64,
-    /// A file of host names, read again every 5 s: only agents on these hosts are offered. Without it, or with `*`, all are.
+    /// Offer only agents on the hosts listed in this file, which is reloaded every 5 s. By default, or with
+    /// `*`, all agents are offered.
     #[arg(long, value_name = "FILE")]
     pub whitelist: Option<PathBuf>,
-    /// Serve the web page from this directory, to work on it: ui/assets. By default, it comes from this program.
+    /// Serve the web UI from this directory (such as master/ui/assets) instead of the built-in copy, for
+    /// development.
     #[arg(long, value_name = "DIR")]
     pub webui_dir: Option<PathBuf>,
-    /// Where this master's log ends up, for `/files` as `/master/log`. The log itself goes to stderr.
+    /// Path of this master's log file, to serve in `/files` as `/master/log`. The master itself logs to
+    /// stderr.
     #[arg(long, value_name = "FILE")]
     pub external_log_file: Option<PathBuf>,
-    /// How much memory a regular expression of an offer constraint may take once compiled.
+    /// Maximum memory for one compiled regular expression in an offer constraint.
     #[arg(long, value_name = "SIZE", default_value = "4KB")]
     pub offer_constraints_re2_max_mem: flag::Bytes,
-    /// How many instructions the program of such an expression may have.
+    /// Maximum number of instructions in one compiled regular expression in an offer constraint.
     #[arg(long, default_value_t = 100)]
     pub offer_constraints_re2_max_program_size: u32,
-    /// How long after one allocation over all agents the next one starts.
+    /// Time between allocation cycles over all agents.
     #[arg(long, value_name = "DURATION", default_value = "1secs")]
     pub allocation_interval: flag::Duration,
-    /// An offer holds at least one of these sets: names and amounts, `;` within a set, `|` between sets.
+    /// Minimum resources of an offer, which must contain at least one of these sets. Separate resources with
+    /// `;` and sets with `|`.
     #[arg(long, value_name = "RESOURCES", default_value = "cpus:0.01|mem:32")]
     pub min_allocatable_resources: String,
-    /// Also offer what is left where all cpus or all memory of an agent are kept for guarantees of other roles, as Apache
-    /// Mesos does. By default only frameworks that name their own least amounts are offered that.
+    /// Send offers that contain no CPUs or no memory, as Apache Mesos does.
+    ///
+    /// Such offers arise when an agent's CPUs or memory are withheld to satisfy the quota guarantees of other roles. By
+    /// default, they go only to frameworks that set their own minimum offer size.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub headroom_scraps: bool,
-    /// Kill tasks above their role's guarantee when another role stays below its own. By default that role waits until tasks end.
+    /// Kill tasks of roles above their guarantee when another role stays below its guarantee. By default,
+    /// that role waits for tasks to finish.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub preemption: bool,
-    /// How long a role stays below its guarantee before --preemption kills tasks for it.
+    /// How long a role must stay below its guarantee before --preemption kills tasks for it.
     #[arg(long, value_name = "DURATION", default_value = "30secs")]
     pub preemption_grace: flag::Duration,
-    /// Resources that do not count towards a share.
+    /// Resources to exclude from fair share calculations.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', action = ArgAction::Set, value_parser = trimmed)]
     pub fair_sharing_excluded_resource_names: Vec<String>,
     /// Offer agents with GPUs only to frameworks with the capability GPU_RESOURCES.
     #[arg(long, default_value_t = true, action = ArgAction::Set)]
     pub filter_gpu_resources: bool,
-    /// Rescind offers that are not answered within this time; by default never.
+    /// Rescind offers that are not answered within this time. By default, offers do not expire.
     #[arg(long, value_name = "DURATION")]
     pub offer_timeout: Option<flag::Duration>,
     /// Let frameworks run tasks as root.
     #[arg(long, default_value_t = true, action = ArgAction::Set)]
     pub root_submissions: bool,
-    /// How long an agent may take to answer a ping: 1secs to 15mins.
+    /// Timeout for an agent to answer a ping, from 1secs to 15mins.
     #[arg(long, alias = "slave_ping_timeout", value_name = "DURATION", default_value = "15secs")]
     pub agent_ping_timeout: flag::Duration,
-    /// How many pings in a row may go unanswered before an agent is unreachable.
+    /// Number of consecutive missed pings after which an agent is marked unreachable.
     #[arg(long, alias = "max_slave_ping_timeouts", default_value_t = 5)]
     pub max_agent_ping_timeouts: u32,
-    /// How many clients may follow the events of the operator API. A new one cuts off the oldest.
+    /// Maximum number of operator API event subscribers. At the limit, a new subscriber disconnects the
+    /// oldest.
     #[arg(long, value_name = "N", default_value_t = 1000)]
     pub max_operator_event_stream_subscribers: usize,
-    /// How long a disconnected or recovered agent may take to reregister; at least 10mins.
+    /// Timeout for a disconnected or recovered agent to reregister, at least 10mins.
     #[arg(long, alias = "slave_reregister_timeout", value_name = "DURATION", default_value = "10mins")]
     pub agent_reregister_timeout: flag::Duration,
-    /// Exit when a larger part of the agents than this does not reregister after a failover.
+    /// Exit if more than this percentage of agents fails to reregister after a failover.
     #[arg(long, alias = "recovery_slave_removal_limit", value_name = "PERCENT%", default_value = "100%")]
     pub recovery_agent_removal_limit: String,
-    /// How many agents per time may be marked unreachable, such as `10/1mins`; by default any number.
+    /// Maximum rate at which agents are marked unreachable, such as `10/1mins`. Unlimited by default.
     #[arg(long, alias = "slave_removal_rate_limit", value_name = "NUMBER/DURATION")]
     pub agent_removal_rate_limit: Option<String>,
-    /// Weights of roles, such as `a=2,b=0.5`, until the registry holds weights.
+    /// Initial role weights, such as `a=2,b=0.5`. Ignored once the registry holds weights.
     #[arg(long, value_name = "ROLE=WEIGHT,…")]
     pub weights: Option<String>,
     /// Refuse agents without a fault domain.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub require_agent_domain: bool,
-    /// How many completed frameworks are remembered.
+    /// Maximum number of completed frameworks to keep in memory.
     #[arg(long, default_value_t = 50)]
     pub max_completed_frameworks: usize,
-    /// How many completed tasks of a framework are remembered.
+    /// Maximum number of completed tasks to keep in memory per framework.
     #[arg(long, default_value_t = 1000)]
     pub max_completed_tasks_per_framework: usize,
-    /// How many unreachable tasks of a framework are remembered.
+    /// Maximum number of unreachable tasks to keep in memory per framework.
     #[arg(long, default_value_t = 1000)]
     pub max_unreachable_tasks_per_framework: usize,
-    /// Who has to prove who it is, and who may do what.
+    /// Authentication and authorization settings.
     #[command(flatten)]
     #[serde(flatten)]
     pub security: SecurityFlags,
-    /// Flags of the program around the master, which `/flags` shows too.
+    /// Flags of the embedding program, also shown in `/flags`.
     #[arg(skip)]
     #[serde(flatten)]
     pub others: BTreeMap<String, String>,
-    /// Code of the operator that the master calls.
+    /// Custom hooks that the master calls.
     #[arg(skip)]
     #[serde(skip)]
     pub hooks: Hooks,
-    /// Whether it serves the lists of the web page. Their history would take a tenth of the time of a simulation.
+    /// Whether to serve the web UI's list views. Recording their history would take a tenth of a simulation's
+    /// run time.
     #[arg(skip = true)]
     #[serde(skip)]
     pub has_lists: bool,
-    /// How the allocator measures shares, if not by DRF.
+    /// A custom measure of shares for the allocator, in place of DRF.
     #[arg(skip)]
     #[serde(skip)]
-    pub measure: Option<allocator::Measure>,
+    pub measure: Option<mesos_allocator::Measure>,
 }
 
 impl Default for Flags {
-    /// The flags of a command line without any.
+    /// Returns the flags of an empty command line.
     fn default() -> Flags {
         Flags::parse_from(["master"])
     }
 }
 
-fn master(text: &str) -> Result<HostPort, String> {
-    text.trim().parse().map_err(|error: detector::InvalidHostPort| error.to_string())
+fn master(text: &str) -> Result<HostPort, mesos_detector::InvalidHostPort> {
+    text.trim().parse()
 }
 
-fn domain(text: &str) -> Result<DomainInfo, String> {
-    api::json::from_slice(text.as_bytes()).map_err(|error| error.to_string())
+fn domain(text: &str) -> Result<DomainInfo, mesos_api::json::JsonError> {
+    mesos_api::json::from_slice(text.as_bytes())
 }
 
-fn trimmed(text: &str) -> Result<String, String> {
+fn trimmed(text: &str) -> Result<String, Infallible> {
     Ok(text.trim().to_owned())
 }
 
@@ -233,21 +262,21 @@ fn texts<T: Display, S: Serializer>(values: &[T], serializer: S) -> Result<S::Ok
     serializer.collect_seq(values.iter().map(T::to_string))
 }
 
-/// A flag whose value cannot be.
+/// An invalid or missing flag value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`--{flag}` is {}; {expected}", if value.is_empty() { "missing".to_owned() } else { format!("`{value}`") })]
 pub struct InvalidFlag {
-    /// Its name.
+    /// The flag name, without leading dashes.
     pub flag: &'static str,
-    /// What was given.
+    /// The value given. Empty if the flag is missing.
     pub value: String,
-    /// What may be given.
+    /// A description of the valid values.
     pub expected: String,
 }
 
 impl Flags {
-    /// The access policy for this master's nodes. Messages from untrusted machines are accepted only if both agents and drivers
-    /// must authenticate, because either can have commands run.
+    /// Returns the access policy for this master's nodes. Messages from untrusted hosts are accepted only if
+    /// both agents and drivers must authenticate, because either can cause commands to run.
     pub fn access_policy(&self) -> AccessPolicy {
         let security = &self.security;
         let authenticates = security.authenticate_agents && security.authenticate_frameworks;
@@ -255,8 +284,8 @@ impl Flags {
         security.http.access.policy(if authenticates { Senders::Anyone } else { Senders::Trusted }, names)
     }
 
-    /// Checks the values, and puts them in the form the state works with.
-    pub(crate) fn rules(&self) -> Result<crate::cluster::Rules, InvalidFlag> {
+    /// Validates the flags and converts them to the state machine's configuration.
+    pub(crate) fn rules(&self) -> Result<crate::cluster::ClusterConfig, InvalidFlag> {
         let invalid =
             |flag, value: String, expected: &str| Err(InvalidFlag { flag, value, expected: expected.into() });
         if self.work_dir.is_none() && self.registry == RegistryKind::ReplicatedLog {
@@ -267,7 +296,8 @@ impl Flags {
             );
         }
         if let Some(quorum) = self.quorum.filter(|quorum| *quorum > self.masters.len().max(1)) {
-            // Apache's masters find each other in ZooKeeper. Here, each of them would lead a cluster of its own.
+            // Apache Mesos masters discover each other through ZooKeeper. Here, without `--masters`, each
+            // would lead a separate cluster.
             let expected = "name all masters, for example with `--masters=m1:5050,m2:5050,m3:5050`";
             return invalid("quorum", quorum.to_string(), expected);
         }
@@ -286,10 +316,10 @@ impl Flags {
             );
         }
         if self.offer_timeout.is_some_and(|it| it.is_zero()) {
-            return invalid("offer_timeout", "0ns".into(), "it is longer than nothing");
+            return invalid("offer_timeout", "0ns".into(), "it must be greater than zero");
         }
         for role in &self.roles {
-            if let Err(error) = api::roles::validate(role) {
+            if let Err(error) = mesos_api::roles::validate(role) {
                 return invalid("roles", role.clone(), &error.to_string());
             }
         }
@@ -305,7 +335,7 @@ impl Flags {
         let rate = |text: &str| {
             let (agents, per) = text.split_once('/')?;
             let agents = agents.trim().parse().ok().filter(|agents: &u32| *agents > 0)?;
-            let per = api::duration::parse(per.trim()).ok().filter(|per| !per.is_zero())?;
+            let per = mesos_api::duration::parse(per.trim()).ok().filter(|per| !per.is_zero())?;
             Some((agents, per))
         };
         let agent_removal_limit = match &self.agent_removal_rate_limit {
@@ -322,10 +352,10 @@ impl Flags {
             None => Vec::new(),
             Some(Ok(weights)) => weights,
             Some(Err(expected)) => {
-                return invalid("weights", self.weights.clone().unwrap_or_default(), &expected);
+                return invalid("weights", self.weights.clone().unwrap_or_default(), &expected.to_string());
             }
         };
-        Ok(crate::cluster::Rules {
+        Ok(crate::cluster::ClusterConfig {
             agent_removal_limit,
             weights,
             acls: None,
@@ -352,8 +382,8 @@ impl Flags {
         })
     }
 
-    /// Checks the values that concern the allocator, and puts them in its words.
-    pub(crate) fn allocator(&self) -> Result<allocator::Options, InvalidFlag> {
+    /// Validates the allocator flags and converts them to allocator options.
+    pub(crate) fn allocator(&self) -> Result<mesos_allocator::Options, InvalidFlag> {
         let invalid = |flag, value: &str, expected: &str| InvalidFlag {
             flag,
             value: value.to_owned(),
@@ -370,19 +400,19 @@ impl Flags {
         };
         let roles = sorter("role_sorter", &self.role_sorter)?;
         if sorter("framework_sorter", &self.framework_sorter)? != roles {
-            let expected = format!("it has to be that of `--role_sorter`, `{}`", self.role_sorter);
+            let expected = format!("it must match `--role_sorter`, `{}`", self.role_sorter);
             return Err(invalid("framework_sorter", &self.framework_sorter, &expected));
         }
         let factor = self.allocator_agent_recovery_factor;
         if !(0.0..=1.0).contains(&factor) {
-            let expected = "it is a part of all agents, from 0 to 1";
+            let expected = "it must be a fraction from 0 to 1";
             return Err(invalid("allocator_agent_recovery_factor", &factor.to_string(), expected));
         }
         let least = &self.min_allocatable_resources;
         let fault_domain = self.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref());
-        Ok(allocator::Options {
+        Ok(mesos_allocator::Options {
             allocation_interval: *self.allocation_interval,
-            min_allocatable_resources: allocator::parse_min_allocatable_resources(least)
+            min_allocatable_resources: mesos_allocator::parse_min_allocatable_resources(least)
                 .map_err(|error| invalid("min_allocatable_resources", least, &error.to_string()))?,
             fair_sharing_excluded_resource_names: self
                 .fair_sharing_excluded_resource_names
@@ -400,21 +430,20 @@ impl Flags {
     }
 }
 
-/// Reads `role=weight,role=weight`; the error says what would be right.
-fn weights(text: &str, allowed: &[String]) -> Result<Vec<WeightInfo>, String> {
+/// Parses `role=weight,role=weight`. The error describes the expected format.
+fn weights(text: &str, allowed: &[String]) -> Result<Vec<WeightInfo>, WeightsError> {
     let mut weights: Vec<WeightInfo> = Vec::new();
     for one in text.split(',').map(str::trim).filter(|one| !one.is_empty()) {
-        let (role, weight) =
-            one.split_once('=').ok_or("it is a list of roles with their weights, such as `a=2,b=0.5`")?;
+        let (role, weight) = one.split_once('=').ok_or(WeightsError::Syntax)?;
         let role = role.trim();
-        api::roles::validate(role).map_err(|error| error.to_string())?;
+        mesos_api::roles::validate(role)?;
         if !allowed.is_empty() && role != "*" && !allowed.iter().any(|it| it == role) {
-            return Err(format!("role `{role}` is not among `--roles`"));
+            return Err(WeightsError::RoleNotAllowed { role: role.to_string() });
         }
         let weight = weight.trim().parse().ok().filter(|weight: &f64| weight.is_finite() && *weight > 0.0);
-        let weight = weight.ok_or_else(|| format!("the weight of `{role}` is a number above zero"))?;
+        let weight = weight.ok_or_else(|| WeightsError::InvalidWeight { role: role.to_string() })?;
         if weights.iter().any(|other| other.role() == role) {
-            return Err(format!("role `{role}` has one weight, not two"));
+            return Err(WeightsError::DuplicateRole { role: role.to_string() });
         }
         weights.push(WeightInfo { role: Some(role.to_owned()), weight });
     }

@@ -1,49 +1,50 @@
-//! Health checks: one process pings all agents. A ping also tells an agent whether the master considers it connected.
+//! Agent health checks. One process pings all agents. Each ping also tells the agent whether the master
+//! considers it connected.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use api::internal::{PingSlaveMessage, PongSlaveMessage};
-use api::v1::AgentId;
 use libprocess::{Context, Deferred, Process, Time, Upid};
+use mesos_api::internal::{PingSlaveMessage, PongSlaveMessage};
+use mesos_api::v1::AgentId;
 use rand::Rng as _;
 
-/// What the pings say about an agent.
+/// A change in an agent's health.
 pub(crate) enum Health {
-    /// It has not answered for too long.
+    /// The agent missed too many consecutive pings.
     Silent(AgentId),
-    /// It answers again.
+    /// The agent responds again.
     Answered(AgentId),
 }
 
-/// How many agents are pinged before the process handles its other events.
-const AT_ONCE: usize = 64;
+/// Maximum number of pings sent before the process yields to its other events.
+const PING_BATCH_SIZE: usize = 64;
 
-/// After a delay, pings are spread again by up to this part of the interval. It has to be below a half: a check that is half an
-/// interval late says nothing about the agent.
-const LATER: f64 = 0.4;
+/// Maximum jitter added to pings after a stall, as a fraction of the interval. Must be below 0.5, because a
+/// check that is half an interval late is ignored.
+const MAX_JITTER: f64 = 0.4;
 
 /// Pings the agents of one master.
 pub(crate) struct Observer {
-    tell: Deferred<Health>,
+    on_change: Deferred<Health>,
     interval: Duration,
     max_timeouts: u32,
-    /// Never iterated: its order differs between runs, and a seed has to replay.
-    agents: HashMap<AgentId, Watched>,
+    /// Never iterated: hash map order differs between runs, and simulations must be reproducible from a seed.
+    agents: HashMap<AgentId, ObservedAgent>,
     by_pid: HashMap<Upid, AgentId>,
-    /// The next ping of each agent, in order of time. One timer serves all.
+    /// The next ping of each agent, ordered by time. A single timer serves all agents.
     due: BTreeMap<(Time, u64), AgentId>,
     n_due: u64,
     /// When the timer fires.
-    awaited: Option<Time>,
+    timer_deadline: Option<Time>,
 }
 
-struct Watched {
+struct ObservedAgent {
     pid: Upid,
     connected: bool,
     timeouts: u32,
     ponged: bool,
-    /// The master has been told that the agent is silent.
+    /// The agent has been reported to the master as silent.
     reported: bool,
     pinged: Option<Time>,
     /// Its key in `Observer::due`.
@@ -51,33 +52,40 @@ struct Watched {
 }
 
 impl Observer {
-    pub(crate) fn new(tell: Deferred<Health>, interval: Duration, max_timeouts: u32) -> Self {
+    pub(crate) fn new(on_change: Deferred<Health>, interval: Duration, max_timeouts: u32) -> Self {
         Observer {
-            tell,
+            on_change,
             interval,
             max_timeouts,
             agents: HashMap::new(),
             by_pid: HashMap::new(),
             due: BTreeMap::new(),
             n_due: 0,
-            awaited: None,
+            timer_deadline: None,
         }
     }
 
-    /// Starts to ping an agent.
+    /// Starts pinging an agent.
     pub(crate) fn watch(&mut self, id: AgentId, pid: Upid, ctx: &mut Context<Self>) {
         self.forget(&id);
-        // After a failover all agents register at once. A random start spreads their pings.
+        // All agents register at once after a failover. A random offset spreads out their pings.
         let first = ctx.now() + self.interval.mul_f64(ctx.rng().random());
         let due = self.schedule(&id, first);
         self.by_pid.insert(pid.clone(), id.clone());
-        let agent =
-            Watched { pid, connected: true, timeouts: 0, ponged: true, reported: false, pinged: None, due };
+        let agent = ObservedAgent {
+            pid,
+            connected: true,
+            timeouts: 0,
+            ponged: true,
+            reported: false,
+            pinged: None,
+            due,
+        };
         self.agents.insert(id, agent);
         self.start_timer(ctx);
     }
 
-    /// The agent is disconnected, or connected at that address.
+    /// Records that the agent is connected at `pid`, or disconnected if `None`.
     pub(crate) fn set_connection(&mut self, id: &AgentId, pid: Option<Upid>) {
         let Some(agent) = self.agents.get_mut(id) else { return };
         agent.connected = pid.is_some();
@@ -111,17 +119,17 @@ impl Observer {
         due
     }
 
-    /// Starts the timer for the next ping, unless an earlier one runs.
+    /// Starts the timer for the next ping, unless an earlier timer is pending.
     fn start_timer(&mut self, ctx: &mut Context<Self>) {
         let Some(&(next, _)) = self.due.first_key_value().map(|(due, _)| due) else { return };
-        if self.awaited.is_some_and(|at| at <= next) {
+        if self.timer_deadline.is_some_and(|at| at <= next) {
             return;
         }
-        self.awaited = Some(next);
+        self.timer_deadline = Some(next);
         ctx.delay(next - ctx.now(), move |observer, ctx| {
             // An earlier timer may have replaced this one.
-            if observer.awaited == Some(next) {
-                observer.awaited = None;
+            if observer.timer_deadline == Some(next) {
+                observer.timer_deadline = None;
                 observer.ping_due(ctx);
             }
         });
@@ -129,7 +137,7 @@ impl Observer {
 
     fn ping_due(&mut self, ctx: &mut Context<Self>) {
         let now = ctx.now();
-        for _ in 0..AT_ONCE {
+        for _ in 0..PING_BATCH_SIZE {
             let Some(first) = self.due.first_entry().filter(|first| first.key().0 <= now) else { break };
             let ((at, _), id) = first.remove_entry();
             let next = self.next_after(at, now, ctx);
@@ -137,19 +145,20 @@ impl Observer {
             let Some(agent) = self.agents.get_mut(&id) else { continue };
             agent.due = due;
             if agent.is_silent(now, self.interval, self.max_timeouts) {
-                self.tell.call(Health::Silent(id.clone()));
+                self.on_change.call(Health::Silent(id.clone()));
             }
             agent.ping(now, ctx);
         }
         self.start_timer(ctx);
     }
 
-    /// When an agent is pinged again. After a delay many agents are due at once, and are spread.
+    /// Returns the time of an agent's next ping. After a stall many agents are due at once, so jitter is
+    /// added.
     fn next_after(&self, at: Time, now: Time, ctx: &mut Context<Self>) -> Time {
         if now - at <= self.interval / 10 {
             at + self.interval
         } else {
-            now + self.interval + self.interval.mul_f64(LATER * ctx.rng().random::<f64>())
+            now + self.interval + self.interval.mul_f64(MAX_JITTER * ctx.rng().random::<f64>())
         }
     }
 
@@ -159,22 +168,22 @@ impl Observer {
         agent.ponged = true;
         agent.timeouts = 0;
         if std::mem::take(&mut agent.reported) {
-            // The agent may still wait to be marked unreachable.
-            self.tell.call(Health::Answered(id.clone()));
+            // The agent may still be queued to be marked unreachable.
+            self.on_change.call(Health::Answered(id.clone()));
         }
     }
 }
 
-impl Watched {
-    /// Whether too many pings in a row have no answer.
+impl ObservedAgent {
+    /// Counts a missed ping, and returns true if too many were missed in a row.
     fn is_silent(&mut self, now: Time, interval: Duration, max_timeouts: u32) -> bool {
         let Some(pinged) = self.pinged else { return false };
-        // After a late check the answer may still wait in this process's queue.
+        // If this check is late, the pong may still be in this process's mailbox.
         if self.ponged || now - pinged > interval + interval / 2 {
             return false;
         }
         self.timeouts += 1;
-        // The master is told again after each ping: it may not have been allowed to act before.
+        // Report again after every missed ping, because the master may not have held the lease before.
         self.reported |= self.timeouts >= max_timeouts;
         self.timeouts >= max_timeouts
     }

@@ -1,6 +1,6 @@
-//! The master: agents, frameworks, offers and tasks, and the registry on Raft.
+//! The Mesos master: manages agents, frameworks, offers and tasks, and replicates the registry with Raft.
 //!
-//! `docs/architecture.md` says what each folder holds.
+//! See `docs/architecture.md` for the module layout.
 
 mod actor;
 mod admission;
@@ -10,17 +10,16 @@ mod health;
 mod http;
 mod leadership;
 mod metrics;
-mod registry;
 mod start;
 
 pub use actor::{Master, PROCESS_ID};
 pub use admission::Bounds;
-pub use cluster::{OperatorError, OperatorRequest};
+pub use cluster::{InvariantViolation, OperatorError, OperatorRequest};
 pub use flags::{Flags, InvalidFlag, RegistryKind, SecurityFlags, StoreLimits};
 pub use http::{Reader, View};
 pub use leadership::Contender;
-pub use registry::{
-    ImportError, InitialGroup, Kind, MemoryDisk, Registrar, Registry, RestoreError, Storage, import_answer,
-    import_log, restore,
+pub use mesos_registry::{
+    ImportError, InitialGroup, MemoryDisk, Registrar, Registry, RegistryOperation, RestoreError, Storage,
+    import_answer, import_log, restore,
 };
 pub use start::{Handle, Prepared, StartError, prepare, prepare_with, start};

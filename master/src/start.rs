@@ -3,22 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::flag;
-use api::v1::MasterInfo;
 use libprocess::http::Guard;
 use libprocess::{Future, Node, Pid, Promise, SpawnError};
+use mesos_api::flag;
+use mesos_api::v1::MasterInfo;
+use mesos_http::files;
+use mesos_http::files::{Files, MayRead};
+use mesos_registry::{Registrar, Storage};
 use uuid::Uuid;
-use web::files::{self, Files, MayRead};
 
-use crate::actor::{Master, Setup};
+use crate::actor::{Master, MasterConfig};
 use crate::admission::Bounds;
-use crate::cluster::Rules;
+use crate::cluster::ClusterConfig;
 use crate::flags::{self, Flags, InvalidFlag, RegistryKind};
 use crate::http::Reader;
-use crate::leadership::{Contender, Template};
-use crate::registry::{Registrar, Storage};
+use crate::leadership::{Contender, MasterTemplate};
 
-/// How long the processes of a master may take to start.
+/// Timeout for the master's processes to start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a master could not be started.
@@ -27,31 +28,32 @@ pub enum StartError {
     /// A flag has an invalid value.
     #[error(transparent)]
     Flag(#[from] InvalidFlag),
-    /// The node runs a master already, or is ending.
+    /// The node already runs a master, or is shutting down.
     #[error("a process of the master could not be started: {0}")]
     Spawn(#[from] SpawnError),
-    /// It ended at once.
+    /// The master terminated during startup, or did not start in time.
     #[error("the master did not start")]
     Ended,
 }
 
 /// A running master.
 pub struct Handle {
-    /// The master's process. When it loses the lead another one follows, with the same id; the contender knows it.
+    /// The master process. After a loss of leadership it is replaced by a new process with the same process
+    /// ID; ask the contender for the current one.
     pub pid: Pid<Master>,
     /// The contender's process.
     pub contender: Pid<Contender>,
-    /// What the master announces of itself. The next master of this node has another id.
+    /// The `MasterInfo` that this master advertises. Its successor on this node has a different master ID.
     pub info: MasterInfo,
-    /// Settled with the reason if the master fails, for example because its registry is unreadable. The program should end
-    /// with an error then.
+    /// Resolves with the reason if the master fails, for example on an unreadable registry. The program
+    /// should then exit with an error.
     pub fatal: Future<String>,
-    /// Checks who sends HTTP requests, if that matters. For other nodes of the program.
+    /// The HTTP request guard, if any route is restricted. Install it on the program's other nodes.
     pub guard: Option<Guard>,
 }
 
 impl Handle {
-    /// Reads the cluster, for processes beside the master.
+    /// Returns a reader of the cluster state, for other processes in the same program.
     pub fn reader(&self) -> Reader {
         Reader::new(self.contender.clone())
     }
@@ -60,29 +62,34 @@ impl Handle {
 /// The log's path in `/files`.
 const LOG: &str = "/master/log";
 
-/// A master that is not started yet.
+/// A configured master that has not been spawned yet.
 pub struct Prepared {
-    /// To be spawned as [`detector::CONTENDER`], on the node of that address. It spawns the master, as
-    /// [`PROCESS_ID`](crate::PROCESS_ID), and the registrar.
+    /// Spawn this as [`mesos_detector::CONTENDER`] on the node with the prepared address. It spawns the registrar
+    /// and the master, as [`PROCESS_ID`](crate::PROCESS_ID).
     pub contender: Contender,
     /// See [`Handle::info`].
     pub info: MasterInfo,
     /// See [`Handle::fatal`].
     pub fatal: Future<String>,
-    /// For the node, if its HTTP routes are not open to all.
+    /// The HTTP request guard to install on the node, if any route is restricted.
     pub guard: Option<Guard>,
-    /// Who may read its log.
+    /// Authorizes reads of the master's log.
     pub may_read: MayRead,
 }
 
-/// Starts a master on `node`, whose delegate should be [`PROCESS_ID`](crate::PROCESS_ID). It serves once it leads its group and has
-/// read the registry. A master without others leads at once.
+/// Starts a master on `node`, whose delegate should be [`PROCESS_ID`](crate::PROCESS_ID). The master serves
+/// once it is elected and has recovered the registry. A standalone master is elected immediately.
 ///
 /// Build the node with [`Flags::access_policy`]; by default a node serves every peer.
 ///
-/// May resolve the names in `--masters`, and so block for seconds.
+/// May block for seconds while it resolves the names in `--masters`.
+///
+/// # Errors
+///
+/// `Flag` if a flag is invalid, `Spawn` if a process cannot be spawned, and `Ended` if the master does not
+/// start.
 pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
-    // Ids of agents, frameworks and offers begin with the master's, so each start needs a new one.
+    // Agent, framework and offer IDs are prefixed with the master ID, so each start needs a new one.
     let log = flags.external_log_file.clone();
     let Prepared { contender, info, fatal, guard, may_read } =
         prepare(node.address(), Uuid::new_v4(), flags)?;
@@ -90,14 +97,18 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
         node.set_guard(guard);
     }
     node.spawn("files", Files::new(files::one(LOG, log), may_read, || vec![LOG.to_owned()]))?;
-    let contender = node.spawn(detector::CONTENDER, contender)?;
+    let contender = node.spawn(mesos_detector::CONTENDER, contender)?;
     let pid = contender.dispatch(|contender, _| contender.master()).wait(START_TIMEOUT);
     let pid = pid.ok().flatten().ok_or(StartError::Ended)?;
     Ok(Handle { pid, contender, info, fatal, guard })
 }
 
-/// Prepares a master for a node at that address. The caller spawns it, on a real or a simulated node. No other master may have
-/// had the same `id`.
+/// Prepares a master for the node at `address`. The caller spawns it on a real or simulated node. `id` must
+/// never have been used by another master.
+///
+/// # Errors
+///
+/// `Flag` if a flag is invalid or a file that it names cannot be loaded.
 pub fn prepare(address: libprocess::Address, id: Uuid, flags: Flags) -> Result<Prepared, StartError> {
     let storage = match &flags.work_dir {
         Some(path) if flags.registry == RegistryKind::ReplicatedLog => {
@@ -115,7 +126,11 @@ pub fn prepare(address: libprocess::Address, id: Uuid, flags: Flags) -> Result<P
     prepare_with(address, id, flags, storage)
 }
 
-/// [`prepare`], with another storage for the registry than the flags name.
+/// Like [`prepare`], but stores the registry in `storage` regardless of the flags.
+///
+/// # Errors
+///
+/// `Flag` if a flag is invalid or a file that it names cannot be loaded.
 pub fn prepare_with(
     address: libprocess::Address,
     id: Uuid,
@@ -123,10 +138,11 @@ pub fn prepare_with(
     storage: Storage,
 ) -> Result<Prepared, StartError> {
     let security = flags.security.read()?;
-    let rules = Rules { acls: security.acls.clone(), ..flags.rules()? };
+    let rules = ClusterConfig { acls: security.acls.clone(), ..flags.rules()? };
     let initial_group = flags.initial_group(address)?;
     if matches!(storage, Storage::Memory) && flags.masters.len() > 1 {
-        // A restarted master is a new member, which breaks no vote; but if a majority restarts, the registry is lost.
+        // A restarted master joins as a new member, so it cannot vote twice. But if a quorum restarts, the
+        // registry is lost.
         tracing::warn!(
             "with its registry in memory, a master that restarts has to be added to its group again"
         );
@@ -135,12 +151,12 @@ pub fn prepare_with(
         Registrar::new(storage, initial_group, *flags.registry_fetch_timeout, *flags.registry_store_timeout);
     let guard = security.clone().guard();
     let may_read = flags::may_read(&security);
-    // The defaults of the others are not known here.
+    // The defaults of the embedding program's flags are unknown here.
     let own_flags = Flags { others: Default::default(), ..flags.clone() };
-    let template = Template {
+    let template = MasterTemplate {
         address,
         rules,
-        setup: Setup {
+        setup: MasterConfig {
             allocator: flags.allocator()?,
             ping_interval: *flags.agent_ping_timeout,
             max_ping_timeouts: flags.max_agent_ping_timeouts,

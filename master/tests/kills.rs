@@ -1,8 +1,9 @@
-//! A process writes to a registry on a real disk, and is killed with SIGKILL again and again. Each time the registry
-//! has to hold all acknowledged operations, and a prefix of all requested ones.
+//! Crash test: a process writes to a registry on a real disk and is repeatedly killed with SIGKILL. After
+//! each kill, the registry must hold a prefix of the requested operations that includes every acknowledged
+//! one.
 //!
-//! `KILLS=5000 cargo test -p mesos-master --test kills -- --nocapture` sets the number of kills; `KILLS_SEED=7` their
-//! moments.
+//! `KILLS=5000 cargo test -p mesos-master --test kills -- --nocapture` sets the number of kills.
+//! `KILLS_SEED=7` seeds their timing.
 #![allow(clippy::unwrap_used, reason = "a test says what is wrong by failing")]
 #![allow(clippy::disallowed_methods, reason = "a test waits with a deadline")]
 
@@ -13,9 +14,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use api::v1::{AgentId, AgentInfo, MasterInfo};
 use libprocess::{Id, Node};
-use master::{InitialGroup, Kind, Registrar, Registry, Storage};
+use mesos_api::v1::{AgentId, AgentInfo, MasterInfo};
+use mesos_master::{InitialGroup, Registrar, Registry, RegistryOperation, Storage};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -23,10 +24,10 @@ const DIRECTORY: &str = "REGISTRY_TO_BE_KILLED";
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// The registry grows to so many agents. Then each new agent replaces an old one.
+/// The registry grows to this many agents. After that, each new agent replaces an old one.
 const AGENTS: usize = 100;
 
-/// So many operations may wait for an answer.
+/// Maximum number of operations in flight.
 const CONCURRENT: usize = 8;
 
 fn agent(n: usize) -> AgentId {
@@ -34,15 +35,15 @@ fn agent(n: usize) -> AgentId {
 }
 
 /// The operation that follows the first `n_before`.
-fn operation(n_before: usize) -> Kind {
+fn operation(n_before: usize) -> RegistryOperation {
     let admit = |n| {
         let info = AgentInfo { id: Some(agent(n)), hostname: "h".repeat(100), ..Default::default() };
-        Kind::AdmitAgent(info)
+        RegistryOperation::AdmitAgent(info)
     };
     match n_before.checked_sub(AGENTS) {
         None => admit(n_before),
         Some(later) if later % 2 == 0 => admit(AGENTS + later / 2),
-        Some(later) => Kind::RemoveAgent(agent(later / 2)),
+        Some(later) => RegistryOperation::RemoveAgent(agent(later / 2)),
     }
 }
 
@@ -60,10 +61,11 @@ fn n_operations(registry: &Registry) -> Option<usize> {
     }
 }
 
-/// The process that is killed. It prints how many operations it found, and each one that is acknowledged.
+/// The process that is killed. It prints the number of recovered operations, then each acknowledged
+/// operation.
 #[test]
-#[ignore = "the other test starts it"]
-fn writer() {
+#[ignore = "not a test: the test below runs it as a subprocess"]
+fn kills_subprocess() {
     let Some(directory) = std::env::var_os(DIRECTORY) else { return };
     let node = Node::builder().listen("127.0.0.1:0").start().unwrap();
     let storage = Storage::Directory(directory.into());
@@ -81,7 +83,7 @@ fn writer() {
         println!("refused {:?}", registry.admitted().map(|(id, _)| &id.value).collect::<Vec<_>>());
         return;
     };
-    // The test harness may have begun a line.
+    // The test harness may have printed a partial line.
     let mut out = std::io::stdout();
     writeln!(out, "\nfound {found}").unwrap();
     let mut waiting = VecDeque::new();
@@ -105,7 +107,7 @@ struct Writer {
 impl Writer {
     fn start(directory: &Path) -> Writer {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--ignored", "--exact", "writer", "--nocapture"])
+            .args(["--ignored", "--exact", "kills_subprocess", "--nocapture"])
             .env(DIRECTORY, directory)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -143,13 +145,13 @@ fn acknowledged_operations_survive_every_kill() {
     let (n_kills, seed) = (from_env("KILLS").unwrap_or(300), from_env("KILLS_SEED").unwrap_or(1));
     let mut rng = StdRng::seed_from_u64(seed);
     let directory = tempfile::tempdir().unwrap();
-    // The least and the most operations that the registry may hold.
+    // Lower and upper bounds on the number of operations in the registry.
     let (mut least, mut most) = (0, 0);
     let (mut n_early, mut n_found) = (0, 0);
     for kill in 0..n_kills {
         let writer = Writer::start(directory.path());
         let mut lines = Vec::new();
-        // One in four is killed while it starts.
+        // One writer in four is killed during startup.
         let early = rng.random_bool(0.25);
         if !early {
             while !lines.last().is_some_and(|line: &String| line.starts_with("found")) {

@@ -1,4 +1,4 @@
-//! Compresses the files of the page, and writes the table from which they are served.
+//! Compresses the web UI's assets and generates the table from which they are served.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -32,7 +32,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Reads all files below `dir`. Their names begin with `prefix`.
+/// Recursively reads the files under `dir`, prepending `prefix` to their names.
 fn read(dir: &Path, prefix: &str, files: &mut BTreeMap<String, Vec<u8>>) -> Result<(), Box<dyn Error>> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Updates the libraries in assets/vendor/, which are committed. Only who changes a version here runs this; it needs npm.
+# Updates the committed libraries in assets/vendor/. Run it only after changing a version below. Requires npm.
 set -eu
 preact=11.3.0
 htm=3.1.1
@@ -14,7 +14,7 @@ for package in preact@$preact htm@$htm @xterm/xterm@$xterm @xterm/addon-fit@$fit
     mkdir "$scratch/$name"
     (cd "$scratch" && tar -xzf "$(npm pack --silent "$package")" -C "$name" --strip-components=1)
 done
-# Browsers find modules by path, not by the name of a package. The source maps are not here.
+# Rewrite bare imports to relative paths for browsers, and drop references to source maps, which are not vendored.
 take() { sed -e "s|from\"preact\"|from\"./preact.mjs\"|g" -e '/^\/\/# sourceMappingURL/d' "$scratch/$1" >"$2"; }
 take preact/dist/preact.mjs preact.mjs
 take preact/hooks/dist/hooks.mjs hooks.mjs

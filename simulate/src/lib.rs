@@ -1,10 +1,10 @@
 //! Runs a cluster in virtual time: the real master, allocator and scheduler driver, with emulated agents.
 //!
-//! - [`scenario`]: the file that describes a cluster and its load.
-//! - [`run`]: runs it on the simulation host of `libprocess`, and returns an [`Outcome`].
-//! - [`plot`]: draws outcomes beside each other.
+//! - [`scenario`]: the file format that describes a cluster and its workload.
+//! - [`run`]: runs a scenario on the simulation host of `libprocess`, and returns an [`Outcome`].
+//! - [`plot`]: plots outcomes side by side.
 //!
-//! **Invariant:** the same scenario and seed give the same outcome, to the last bit.
+//! **Invariant:** the same scenario and seed produce a bit-identical outcome.
 
 mod cluster;
 pub mod convert;

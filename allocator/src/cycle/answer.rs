@@ -1,137 +1,141 @@
 //! Decides what one client is offered from one agent.
 //!
-//! A cycle asks this for each client in turn. Explanations and invariants ask it for a single client.
+//! A cycle evaluates this for each client in sort order. Explanations and invariant checks evaluate it for a
+//! single client.
 
 use std::borrow::Cow;
 
-use api::resources::Resources;
+use mesos_api::resources::Resources;
 
 use crate::cycle::Stage;
-use crate::cycle::pair::{Cut, Pair, Unfit};
+use crate::cycle::pair::{ClientAgentPair, Ineligible, QuotaTrimmed};
 use crate::tables::keys::{AgentKey, ClientKey};
 use crate::{Allocator, Time};
 
 /// What a client is offered from an agent.
-pub(crate) enum Answer {
-    /// Everything that is left.
+pub(crate) enum OfferDecision {
+    /// All remaining resources.
     Everything,
     Offer(Resources),
-    /// Nothing, and nothing of a part of it either.
-    No(Why),
-    /// Nothing, until limits or headroom allow more.
+    /// No offer. The same holds for any subset of the remaining resources.
+    No(NoOfferReason),
+    /// No offer until quota limits or headroom allow more.
     HeldBack,
-    /// Nothing in this stage.
+    /// No offer in this stage.
     NotNow,
 }
 
-/// The reason of [`Answer::No`], for explanations.
+/// The reason for `OfferDecision::No`, used in explanations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Why {
-    Unfit(Unfit),
-    /// The framework refused it, and the refusal is in force.
+pub(crate) enum NoOfferReason {
+    Ineligible(Ineligible),
+    /// An unexpired offer filter covers the resources.
     Refused,
 }
 
-impl Answer {
-    /// `Borrowed` means that nothing was cut.
-    fn of(offer: Cow<'_, Resources>) -> Answer {
+impl OfferDecision {
+    /// `Borrowed` means that nothing was trimmed.
+    fn of(offer: Cow<'_, Resources>) -> OfferDecision {
         match offer {
-            Cow::Borrowed(_) => Answer::Everything,
-            Cow::Owned(offer) => Answer::Offer(offer),
+            Cow::Borrowed(_) => OfferDecision::Everything,
+            Cow::Owned(offer) => OfferDecision::Offer(offer),
         }
     }
 
-    /// The offer, if there is one. `left` is what was left of the agent.
+    /// Returns the offered resources, if any. `left` is the agent's remaining resources.
     pub(crate) fn offer(self, left: &Resources) -> Option<Resources> {
         match self {
-            Answer::Everything => Some(left.clone()),
-            Answer::Offer(offer) => Some(offer),
-            Answer::No(_) | Answer::HeldBack | Answer::NotNow => None,
+            OfferDecision::Everything => Some(left.clone()),
+            OfferDecision::Offer(offer) => Some(offer),
+            OfferDecision::No(_) | OfferDecision::HeldBack | OfferDecision::NotNow => None,
         }
     }
 }
 
 impl Allocator {
-    /// Whether anything of the agent may be offered to anybody.
+    /// Returns true if the agent is active, is whitelisted and has available resources.
     pub(crate) fn can_be_offered(&self, agent: AgentKey) -> bool {
         let state = &self.agents[agent.0];
         let listed = self.whitelist.as_ref().is_none_or(|whitelist| whitelist.contains(&state.hostname));
         state.active && listed && !state.available.is_empty()
     }
 
-    /// What a client is offered when `left` is left of an agent, and how quota cut the offer.
-    pub(crate) fn ask(
+    /// Decides what a client is offered from the remaining resources `left`, and reports how quota trimmed
+    /// the offer.
+    pub(crate) fn decide_offer(
         &self,
-        pair: &Pair<'_>,
+        pair: &ClientAgentPair<'_>,
         client: ClientKey,
         agent: AgentKey,
         left: &Resources,
         stage: Stage,
-    ) -> (Answer, Cut<'static>) {
-        let nothing = || Cut::default();
-        let whole = match pair.whole(left, &self.options) {
+    ) -> (OfferDecision, QuotaTrimmed<'static>) {
+        let nothing = || QuotaTrimmed::default();
+        let whole = match pair.eligible_resources(left, &self.options) {
             Ok(whole) => whole,
-            Err(unfit) => return (Answer::No(Why::Unfit(unfit)), nothing()),
+            Err(unfit) => return (OfferDecision::No(NoOfferReason::Ineligible(unfit)), nothing()),
         };
         if self.filters.hide(client, agent, &whole, pair.now) {
-            return (Answer::No(Why::Refused), nothing());
+            return (OfferDecision::No(NoOfferReason::Refused), nothing());
         }
         if self.ledger.is_empty() {
-            return (Answer::of(whole), nothing());
+            return (OfferDecision::of(whole), nothing());
         }
         let account = pair.role.quota.map(|key| &self.ledger.accounts[key.0]);
         let cut = match (stage, account) {
             (Stage::Guarantees, Some(account)) => pair.guaranteed(&whole, account, &self.ledger, &self.pool),
             (Stage::Guarantees, None) => None,
             (Stage::FairShare, account) => {
-                let takes_scraps = pair.takes_scraps(&self.options);
-                Some(pair.fair(whole, account, &self.ledger, &self.pool, takes_scraps))
+                let accepts_remainder = pair.accepts_remainder(&self.options);
+                Some(pair.fair(whole, account, &self.ledger, &self.pool, accepts_remainder))
             }
         };
-        let Some(cut) = cut else { return (Answer::NotNow, nothing()) };
+        let Some(cut) = cut else { return (OfferDecision::NotNow, nothing()) };
         let is_cut = cut.limited || cut.held_back || stage == Stage::Guarantees;
         let good = !is_cut
             || (pair.is_allocatable(&cut.resources, &self.options)
                 && !self.filters.hide(client, agent, &cut.resources, pair.now));
-        let Cut { resources, plain, limited, held_back, scrap } = cut;
-        let rest = Cut { resources: Cow::Owned(Resources::new()), plain, limited, held_back, scrap };
+        let QuotaTrimmed { resources, plain, limited, held_back, remainder } = cut;
+        let rest =
+            QuotaTrimmed { resources: Cow::Owned(Resources::new()), plain, limited, held_back, remainder };
         match (good, stage) {
-            (true, _) => (Answer::of(resources), rest),
-            (false, Stage::Guarantees) => (Answer::NotNow, rest),
-            (false, Stage::FairShare) => (Answer::HeldBack, rest),
+            (true, _) => (OfferDecision::of(resources), rest),
+            (false, Stage::Guarantees) => (OfferDecision::NotNow, rest),
+            (false, Stage::FairShare) => (OfferDecision::HeldBack, rest),
         }
     }
 
-    /// What a client would be offered at `now` if no other client came before.
+    /// Returns what the client would be offered at `now` if it were first in the sort order.
     pub(crate) fn would_offer(&self, client: ClientKey, agent: AgentKey, now: Time) -> Option<Resources> {
         self.verdict(client, agent, now)?.0.offer(&self.agents[agent.0].available)
     }
 
-    /// The answer for a client at `now` if no other client came before; `None` if the agent is offered to nobody.
+    /// Returns the decision for the client at `now` if it were first in the sort order, or `None` if the
+    /// agent cannot be offered at all.
     pub(crate) fn verdict(
         &self,
         client: ClientKey,
         agent: AgentKey,
         now: Time,
-    ) -> Option<(Answer, Cut<'static>)> {
+    ) -> Option<(OfferDecision, QuotaTrimmed<'static>)> {
         if !self.can_be_offered(agent) {
             return None;
         }
         let pair = self.pair(client, agent, now);
         let guaranteed = pair.role.quota.is_some_and(|key| self.ledger.unsatisfied.contains(key.0));
-        let ask = |stage| self.ask(&pair, client, agent, &pair.agent.available, stage);
+        let ask = |stage| self.decide_offer(&pair, client, agent, &pair.agent.available, stage);
         if guaranteed {
             let (answer, cut) = ask(Stage::Guarantees);
-            if matches!(answer, Answer::Everything | Answer::Offer(_)) {
+            if matches!(answer, OfferDecision::Everything | OfferDecision::Offer(_)) {
                 return Some((answer, cut));
             }
         }
         Some(ask(Stage::FairShare))
     }
 
-    pub(crate) fn pair(&self, client: ClientKey, agent: AgentKey, now: Time) -> Pair<'_> {
+    pub(crate) fn pair(&self, client: ClientKey, agent: AgentKey, now: Time) -> ClientAgentPair<'_> {
         let client = &self.clients[client.0];
-        Pair {
+        ClientAgentPair {
             now,
             agent: &self.agents[agent.0],
             framework: &self.frameworks[client.framework.0],

@@ -1,54 +1,56 @@
-//! Chooses who is offered the free resources of one agent.
+//! Distributes one agent's available resources among clients.
 
-use api::resources::Resources;
+use mesos_api::resources::Resources;
 use rand::SeedableRng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use crate::Allocator;
 use crate::amounts::Amounts;
-use crate::cycle::answer::Answer;
-use crate::cycle::{Run, Stage};
+use crate::cycle::answer::OfferDecision;
+use crate::cycle::{CycleState, Stage};
 use crate::sorter::SorterKind;
 use crate::tables::agents::order_key;
-use crate::tables::bits::Bits;
+use crate::tables::bits::BitSet;
 use crate::tables::keys::{AgentKey, ClientKey, QuotaKey};
 
-/// One visit to an agent: what is left of it, and the answers of its clients.
+/// The state of one visit to an agent: its remaining resources and the decisions made so far.
 struct Visit {
     left: Resources,
-    /// `left` was everything available at first, so an answer of "no" concerns all of it.
+    /// `left` started as all available resources, so a negative decision applies to the whole agent.
     complete: bool,
     chosen: Vec<(ClientKey, Resources)>,
-    /// Clients that got nothing, and clients for which quota held something back. The agent will remember them.
+    /// Clients that got no offer, and clients whose offer quota held back. Both lists are cached in the
+    /// agent.
     declined: Vec<ClientKey>,
     held_back: Vec<ClientKey>,
-    /// Quota made an offer smaller, because the rest had no cpus or no mem. That may change soon.
-    scrap: bool,
+    /// Quota shrank an offer because its remainder had no cpus or no mem. That may change soon.
+    remainder: bool,
     /// The amounts that were charged to quotas during this visit.
     spent: Vec<(Option<QuotaKey>, Amounts)>,
 }
 
 impl Allocator {
-    /// Decides who gets which of an agent's available resources, without recording it.
+    /// Distributes an agent's available resources without recording the offers.
     ///
-    /// An offer changes neither the order of roles, which is fixed at the start, nor the order within another role. So
-    /// everything can be decided before anything is recorded. Only quotas are charged meanwhile, and restored at the
-    /// end.
+    /// An offer changes neither the order of roles, which is fixed at the start, nor the order within another
+    /// role, so all decisions can be made before any is recorded. Only quotas are charged along the way, and
+    /// those charges are rolled back before returning.
     pub(crate) fn choose(
         &mut self,
         agent: AgentKey,
         stage: Stage,
         seed: u64,
-        run: &mut Run,
+        run: &mut CycleState,
     ) -> Vec<(ClientKey, Resources)> {
         if !self.can_be_offered(agent) {
             return Vec::new();
         }
-        let asking = self.clients_to_ask(agent, stage);
+        let asking = self.clients_to_evaluate(agent, stage);
         if asking.is_empty() {
             return Vec::new();
         }
-        // If a single client is left to ask, for example after its refusal ended, no order is needed.
+        // Skip sorting if only one client remains to be evaluated, for example after its offer filter
+        // expired.
         let only = asking.only().map(ClientKey);
         let only_role = only.map(|client| self.clients[client.0].role);
         let mut visit = Visit::new(&self.agents[agent.0].available, run.shared.get(&agent));
@@ -78,17 +80,17 @@ impl Allocator {
                     continue;
                 }
                 let pair = self.pair(client, agent, run.now);
-                let (answer, cut) = self.ask(&pair, client, agent, &visit.left, stage);
+                let (answer, cut) = self.decide_offer(&pair, client, agent, &visit.left, stage);
                 if stage == Stage::FairShare {
-                    self.ledger.note_kept(agent, quota, cut.limited, cut.held_back);
+                    self.ledger.record_held_back(agent, quota, cut.limited, cut.held_back);
                 }
-                // Indivisible: a smaller remainder may still fit the guarantee.
+                // With indivisible resources, a smaller remainder may still fit the guarantee.
                 let may_change = state.traits.indivisible && self.ledger.is_unsatisfied(quota);
                 let Some(offer) = visit.take(client, answer, may_change) else { continue };
                 if state.traits.shared {
-                    visit.leave_out(run.shared.entry(agent).or_default(), &offer);
+                    visit.exclude_shared(run.shared.entry(agent).or_default(), &offer);
                 }
-                visit.scrap |= cut.scrap;
+                visit.remainder |= cut.remainder;
                 self.ledger.spend(quota, &cut.plain);
                 visit.spent.push((quota, cut.plain));
                 visit.chosen.push((client, offer));
@@ -100,19 +102,19 @@ impl Allocator {
                 }
             }
         }
-        visit.spent.iter().for_each(|(quota, plain)| self.ledger.take_back(*quota, plain));
-        self.remember(agent, stage, &visit, run);
+        visit.spent.iter().for_each(|(quota, plain)| self.ledger.roll_back(*quota, plain));
+        self.cache_decisions(agent, stage, &visit, run);
         visit.chosen
     }
 
-    /// The clients to ask. For the others, the agent remembers the answer or quota gives it.
-    fn clients_to_ask(&mut self, agent: AgentKey, stage: Stage) -> Bits {
+    /// Returns the clients to evaluate, omitting clients whose decision is cached or follows from quota.
+    fn clients_to_evaluate(&mut self, agent: AgentKey, stage: Stage) -> BitSet {
         let state = &mut self.agents[agent.0];
-        state.review_declined(state.traits.indivisible && !self.ledger.is_empty());
+        state.invalidate_stale_decisions(state.traits.indivisible && !self.ledger.is_empty());
         state.declined.subtract(&self.fresh);
         state.held_back.subtract(&self.fresh);
         if self.active.is_covered_by(&state.declined, &state.held_back) {
-            return Bits::default();
+            return BitSet::default();
         }
         let mut asking = self.active.clone();
         asking.subtract(&state.declined);
@@ -123,8 +125,9 @@ impl Allocator {
         asking
     }
 
-    /// Whether the headroom leaves too little of an agent for any client without its own minimum amounts, in the second
-    /// stage. Saves asking thousands of clients that wait for what is held back.
+    /// Returns true if, in the second stage, the headroom leaves too little of the agent for any client that
+    /// uses the default minimums. This avoids evaluating thousands of clients that wait for held-back
+    /// resources.
     fn is_out_of_headroom(&self, agent: AgentKey, stage: Stage) -> bool {
         let state = &self.agents[agent.0];
         let headroom = |name| {
@@ -134,26 +137,27 @@ impl Allocator {
         stage == Stage::FairShare
             && self.ledger.holds_back()
             && !state.traits.special
-            && self.minimums.are_out_of_reach(headroom)
-            // Without the headroom it would be enough.
-            && !self.minimums.are_out_of_reach(|name| Some(state.free.get(name)))
+            && self.minimums.are_unsatisfiable(headroom)
+            // The agent would reach the minimums if there were no headroom.
+            && !self.minimums.are_unsatisfiable(|name| Some(state.free.get(name)))
     }
 
-    /// Remembers that the headroom holds the agent back from `clients`. Returns those that have to be asked anyway.
-    fn hold_back_all(&mut self, agent: AgentKey, mut clients: Bits) -> Bits {
+    /// Caches that the headroom holds the agent back from `clients`. Returns the clients with their own
+    /// minimums, which must still be evaluated.
+    fn hold_back_all(&mut self, agent: AgentKey, mut clients: BitSet) -> BitSet {
         let mut asking = clients.clone();
         clients.subtract(&self.own_minimums);
         asking.subtract(&clients);
-        self.ledger.kept_from.insert(agent.0);
+        self.ledger.held_back_agents.insert(agent.0);
         let clients: Vec<ClientKey> = clients.iter().map(ClientKey).collect();
-        self.agents[agent.0].remember(&[], &clients);
+        self.agents[agent.0].cache_decisions(&[], &clients);
         asking
     }
 
-    /// Stores the answers in the agent. Marks it for another visit if they may change.
-    fn remember(&mut self, agent: AgentKey, stage: Stage, visit: &Visit, run: &mut Run) {
+    /// Caches the decisions in the agent, and marks it for another visit if they may change.
+    fn cache_decisions(&mut self, agent: AgentKey, stage: Stage, visit: &Visit, run: &mut CycleState) {
         let state = &mut self.agents[agent.0];
-        state.remember(&visit.declined, &visit.held_back);
+        state.cache_decisions(&visit.declined, &visit.held_back);
         let gave = !visit.chosen.is_empty();
         match stage {
             Stage::Guarantees => {
@@ -162,11 +166,11 @@ impl Allocator {
                 }
             }
             Stage::FairShare => {
-                // A client that got nothing of more may get something of what is left. What is shared is offered
-                // again in the next cycle.
+                // A client that got no offer from the full resources may get one from the remainder. Shared
+                // resources are offered again in the next cycle.
                 let indivisible = !self.ledger.is_empty() && state.traits.indivisible;
                 let may_change =
-                    state.traits.shared || indivisible || visit.scrap || !state.held_back.is_empty();
+                    state.traits.shared || indivisible || visit.remainder || !state.held_back.is_empty();
                 if !visit.complete || run.cut.contains(&agent) || (gave && may_change) {
                     self.unsettled.insert(agent.0);
                 }
@@ -176,7 +180,7 @@ impl Allocator {
 }
 
 impl Visit {
-    /// A visit to an agent. Leaves out what is shared and was `offered` in this cycle.
+    /// Starts a visit, excluding shared resources that were already `offered` in this cycle.
     fn new(available: &Resources, offered: Option<&Resources>) -> Visit {
         let left = match offered {
             None => available.clone(),
@@ -188,30 +192,31 @@ impl Visit {
             chosen: Vec::new(),
             declined: Vec::new(),
             held_back: Vec::new(),
-            scrap: false,
+            remainder: false,
             spent: Vec::new(),
         }
     }
 
-    /// Takes an offer out of what is left. Notes other answers, unless they `may_change` in this cycle.
-    fn take(&mut self, client: ClientKey, answer: Answer, may_change: bool) -> Option<Resources> {
-        // After an offer, a "no" concerns only the rest. That is not remembered.
+    /// Subtracts an offer from the remaining resources. Records negative decisions, unless they `may_change`
+    /// in this cycle.
+    fn take(&mut self, client: ClientKey, answer: OfferDecision, may_change: bool) -> Option<Resources> {
+        // After an offer, a negative decision applies only to the remainder, so it is not cached.
         let lasts = self.complete && self.chosen.is_empty();
         match answer {
-            Answer::Everything => return Some(std::mem::take(&mut self.left)),
-            Answer::Offer(offer) => {
+            OfferDecision::Everything => return Some(std::mem::take(&mut self.left)),
+            OfferDecision::Offer(offer) => {
                 self.left -= &offer;
                 return Some(offer);
             }
-            Answer::No(_) if lasts => self.declined.push(client),
-            Answer::HeldBack if lasts && !may_change => self.held_back.push(client),
-            Answer::No(_) | Answer::HeldBack | Answer::NotNow => {}
+            OfferDecision::No(_) if lasts => self.declined.push(client),
+            OfferDecision::HeldBack if lasts && !may_change => self.held_back.push(client),
+            OfferDecision::No(_) | OfferDecision::HeldBack | OfferDecision::NotNow => {}
         }
         None
     }
 
-    /// What is shared is offered to one client per cycle.
-    fn leave_out(&mut self, offered: &mut Resources, offer: &Resources) {
+    /// Removes the offer's shared resources, which are offered to only one client per cycle.
+    fn exclude_shared(&mut self, offered: &mut Resources, offer: &Resources) {
         let shared = offer.shared();
         self.left.retain(|entry| !entry.is_shared() || !shared.intersects_entry(entry));
         *offered += shared;

@@ -1,16 +1,16 @@
-//! The end of a cycle: asks frameworks to leave agents with planned maintenance.
+//! The last step of a cycle: inverse offers for agents with scheduled maintenance.
 
 use std::collections::BTreeSet;
 
 use crate::allocation::InverseAllocation;
-use crate::tables::bits::Bits;
+use crate::tables::bits::BitSet;
 use crate::tables::keys::{AgentKey, FrameworkKey};
 use crate::{Allocator, Time};
 
 impl Allocator {
-    /// Makes an inverse offer to each active framework that holds something on one of `agents`. Leaves out frameworks
-    /// that have not answered the last one, and those with a filter.
-    pub(super) fn make_inverse_offers(&mut self, agents: &Bits, now: Time) -> Vec<InverseAllocation> {
+    /// Makes an inverse offer to each active framework that holds resources on one of `agents`. Skips
+    /// frameworks with an outstanding inverse offer or an inverse offer filter.
+    pub(super) fn make_inverse_offers(&mut self, agents: &BitSet, now: Time) -> Vec<InverseAllocation> {
         self.inverse_filters.expire(now);
         let mut inverse_offers = Vec::new();
         for agent in agents.iter().map(AgentKey) {

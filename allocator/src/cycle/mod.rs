@@ -1,23 +1,27 @@
-//! The allocation cycle: decides which framework is offered what.
+//! The allocation cycle, which decides what each framework is offered.
 //!
 //! ```text
-//! stage 1, only while a role has less than its guarantee:
+//! stage 1, only while some role's quota guarantee is unsatisfied:
 //!     for each candidate agent, in random order:
 //!         for each such role, smallest share first:
 //!             for each of its frameworks, smallest share first:
-//!                 offer what is missing from the guarantee, and more within limits and headroom
+//!                 offer the unsatisfied guarantee, plus more within limits and headroom
 //! stage 2:
 //!     for each candidate agent, in random order:
 //!         for each role, smallest share first:
 //!             for each of its frameworks, smallest share first:
-//!                 offer everything that it may have and has not refused, within limits and headroom
+//!                 offer all eligible, unfiltered resources, within limits and headroom
 //! ```
 //!
-//! The first framework that may have what is left of an agent gets all of it. Fairness comes from many agents, many
-//! cycles, and frameworks that decline what they do not need.
+//! The *headroom* is the amount of available resources that must be held back to satisfy the remaining quota
+//! guarantees.
 //!
-//! **Cost.** A visit settles an agent: every client was asked, and a "no" to some resources is a "no" to any part of
-//! them. Only an event can change that. `visits.rs` says which agents are visited, and which clients are asked.
+//! Allocation is coarse-grained: the first eligible framework gets all of an agent's remaining resources.
+//! Fairness emerges over many agents and cycles, as frameworks decline what they do not need.
+//!
+//! **Cost.** A visit *settles* an agent: every client has been evaluated, and a client that gets no offer
+//! from a set of resources gets none from any subset. Only an event can change that. `visits.rs` selects the
+//! agents to visit and the clients to evaluate.
 
 pub(crate) mod answer;
 mod choose;
@@ -27,7 +31,7 @@ mod visits;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use api::resources::Resources;
+use mesos_api::resources::Resources;
 use rand::Rng;
 
 use crate::allocation::{AgentAllocation, Allocation, FrameworkAllocation};
@@ -37,28 +41,29 @@ use crate::{Allocator, Time};
 /// The stages of a cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// Roles get what they are guaranteed.
+    /// Satisfies quota guarantees.
     Guarantees,
-    /// Everybody gets a fair share.
+    /// Allocates the remaining resources by fair share.
     FairShare,
 }
 
-/// The progress of one cycle.
-pub(crate) struct Run {
+/// The working state of one cycle.
+pub(crate) struct CycleState {
     pub(crate) now: Time,
     allocation: Allocation,
     positions: HashMap<FrameworkKey, usize>,
-    /// The position of each first-stage offer among its framework's offers. The second stage may add to it.
+    /// The index of each first-stage offer among its framework's offers. The second stage may extend the
+    /// offer.
     given: BTreeMap<(ClientKey, AgentKey), usize>,
-    /// Shared resources that were offered: nobody else gets them in the same cycle.
+    /// Shared resources already offered in this cycle, which no other client may be offered.
     pub(crate) shared: BTreeMap<AgentKey, Resources>,
-    /// Agents with indivisible resources of which the first stage offered a part.
+    /// Agents with indivisible resources that the first stage offered in part.
     pub(crate) cut: BTreeSet<AgentKey>,
 }
 
-impl Run {
-    fn at(now: Time) -> Run {
-        Run {
+impl CycleState {
+    fn at(now: Time) -> CycleState {
+        CycleState {
             now,
             allocation: Allocation::default(),
             positions: HashMap::new(),
@@ -70,18 +75,20 @@ impl Run {
 }
 
 impl Allocator {
-    /// Makes offers from the candidates, and records them as held. Does nothing while paused, or waiting for agents.
+    /// Runs one allocation cycle over the candidate agents and charges the offers to their frameworks.
+    /// Returns an empty allocation while paused or recovering.
     ///
-    /// For each stage `rng` gives one seed: for the order of agents, see [`order_key`](crate::order_key), and for
-    /// random turns, see [`turns_seed`](crate::turns_seed). Refusals that ended before `now` are forgotten first.
+    /// Offer filters that expired before `now` are removed first. Each stage draws one seed from `rng`, which
+    /// determines the order of agents (see [`order_key`](crate::order_key)) and the random sorter's order
+    /// (see [`turns_seed`](crate::turns_seed)).
     pub fn cycle(&mut self, now: Time, rng: &mut impl Rng) -> Allocation {
-        if self.is_held() {
+        if self.is_suspended() {
             return Allocation::default();
         }
-        self.expire_refusals(now);
+        self.expire_offer_filters(now);
         self.release_held_back();
         let (agents, maintained) = self.take_candidates();
-        let mut run = Run::at(now);
+        let mut run = CycleState::at(now);
         if self.ledger.iter().any(|(_, account)| account.is_guaranteed()) {
             let seed = rng.next_u64();
             for agent in self.in_order(&agents, seed) {
@@ -101,7 +108,7 @@ impl Allocator {
         run.allocation
     }
 
-    fn visit(&mut self, agent: AgentKey, stage: Stage, seed: u64, run: &mut Run) {
+    fn visit(&mut self, agent: AgentKey, stage: Stage, seed: u64, run: &mut CycleState) {
         for (client_key, resources) in self.choose(agent, stage, seed, run) {
             self.hold(client_key, agent, &resources);
             let client = &self.clients[client_key.0];

@@ -1,107 +1,112 @@
-//! Checks what one client may have of one agent.
+//! Computes which of an agent's resources a client is eligible for.
 
 use std::borrow::Cow;
 
-use api::resources::{Entry, Name, Resources, Scalar};
+use mesos_api::resources::{Entry, Name, Resources, Scalar};
 
 use crate::amounts::{Amounts, NameId, Pool};
-use crate::quota::{Account, Ledger, is_plain, plain_amounts};
+use crate::quota::{QuotaAccount, QuotaLedger, is_plain, plain_amounts};
 use crate::tables::agents::Agent;
 use crate::tables::frameworks::{Client, Framework, Role};
 use crate::{Options, Time};
 
-/// A client and an agent.
-pub(crate) struct Pair<'a> {
+/// A client and an agent, with the state needed to evaluate an offer.
+pub(crate) struct ClientAgentPair<'a> {
     pub(crate) agent: &'a Agent,
     pub(crate) framework: &'a Framework,
     pub(crate) role: &'a Role,
     pub(crate) client: &'a Client,
-    /// Refusals that ended before this do not count.
+    /// Offer filters that expired before this time are ignored.
     pub(crate) now: Time,
 }
 
-/// Why a client gets nothing of an agent, apart from refusals and quota.
+/// Why a client is ineligible for an agent's resources, regardless of offer filters and quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Unfit {
+pub(crate) enum Ineligible {
     /// The agent has gpus, and the framework lacks GPU_RESOURCES.
     Gpus,
     /// The agent is in another region, and the framework lacks REGION_AWARE.
     Region,
-    /// The framework has MULTI_ROLE, and the agent lacks it.
+    /// The framework has MULTI_ROLE, and the agent lacks that capability.
     MultiRole,
-    /// The role has a parent, and the agent lacks HIERARCHICAL_ROLE.
+    /// The role is nested, and the agent lacks HIERARCHICAL_ROLE.
     HierarchicalRole,
     /// The framework's offer constraints exclude the agent.
     Constraints,
-    /// Everything left is reserved to other roles, or needs a capability that the framework lacks.
-    NothingForIt,
-    /// What is left is below the minimum amounts.
+    /// All remaining resources are reserved to other roles or need a capability that the framework lacks.
+    NoEligibleResources,
+    /// The remaining resources are below `min_allocatable_resources`.
     BelowMinimum,
 }
 
-/// An offer after quota cut it.
+/// An offer after trimming to quota limits and headroom.
 #[derive(Debug, Default)]
-pub(crate) struct Cut<'l> {
+pub(crate) struct QuotaTrimmed<'l> {
     pub(crate) resources: Cow<'l, Resources>,
     /// The part that counts against limits and headroom.
     pub(crate) plain: Amounts,
-    /// A limit took some of it.
+    /// A quota limit reduced the offer.
     pub(crate) limited: bool,
-    /// The headroom took some of it.
+    /// The headroom reduced the offer.
     pub(crate) held_back: bool,
-    /// The headroom took all cpus or all mem. Then only reserved and revocable resources are offered.
-    pub(crate) scrap: bool,
+    /// The headroom took all cpus or all mem, so only reserved and revocable resources are offered.
+    pub(crate) remainder: bool,
 }
 
-impl Pair<'_> {
-    /// The part of `left` that the client may have, without regard to quota. `Err` if that is not worth an offer.
-    pub(crate) fn whole<'l>(
+impl ClientAgentPair<'_> {
+    /// Returns the part of `left` that the client is eligible for, ignoring quota, or the reason why no offer
+    /// can be made.
+    pub(crate) fn eligible_resources<'l>(
         &self,
         left: &'l Resources,
         options: &Options,
-    ) -> Result<Cow<'l, Resources>, Unfit> {
+    ) -> Result<Cow<'l, Resources>, Ineligible> {
         self.check_agent(options)?;
-        let all = !self.agent.traits.special || left.iter().all(|entry| self.may_have(entry));
-        let offer =
-            if all { Cow::Borrowed(left) } else { Cow::Owned(left.filter(|entry| self.may_have(entry))) };
+        let all = !self.agent.traits.special || left.iter().all(|entry| self.is_eligible_for(entry));
+        let offer = if all {
+            Cow::Borrowed(left)
+        } else {
+            Cow::Owned(left.filter(|entry| self.is_eligible_for(entry)))
+        };
         if offer.is_empty() {
-            Err(Unfit::NothingForIt)
+            Err(Ineligible::NoEligibleResources)
         } else if self.is_allocatable(&offer, options) {
             Ok(offer)
         } else {
-            Err(Unfit::BelowMinimum)
+            Err(Ineligible::BelowMinimum)
         }
     }
 
-    /// Whether the client wants the rest of an offer from which the headroom took all cpus or all mem.
-    pub(crate) fn takes_scraps(&self, options: &Options) -> bool {
+    /// Returns true if the client accepts the remainder of an offer after the headroom took all cpus or all
+    /// mem.
+    pub(crate) fn accepts_remainder(&self, options: &Options) -> bool {
         options.headroom_scraps || self.client.min_allocatable.is_some()
     }
 
     /// Checks capabilities, region and offer constraints.
-    fn check_agent(&self, options: &Options) -> Result<(), Unfit> {
+    fn check_agent(&self, options: &Options) -> Result<(), Ineligible> {
         let framework = self.framework.capabilities;
         let agent = self.agent.capabilities;
         if self.agent.traits.gpus && options.filter_gpu_resources && !framework.gpu_resources {
-            return Err(Unfit::Gpus);
+            return Err(Ineligible::Gpus);
         }
         if !framework.region_aware && self.agent.is_remote(options.region.as_deref()) {
-            return Err(Unfit::Region);
+            return Err(Ineligible::Region);
         }
         if framework.multi_role && !agent.multi_role {
-            return Err(Unfit::MultiRole);
+            return Err(Ineligible::MultiRole);
         }
         if self.role.is_nested() && !agent.hierarchical_role {
-            return Err(Unfit::HierarchicalRole);
+            return Err(Ineligible::HierarchicalRole);
         }
         if self.framework.constraints.allow(&self.role.name, self.agent.view()) {
             Ok(())
         } else {
-            Err(Unfit::Constraints)
+            Err(Ineligible::Constraints)
         }
     }
 
-    pub(crate) fn may_have(&self, entry: &Entry) -> bool {
+    pub(crate) fn is_eligible_for(&self, entry: &Entry) -> bool {
         let framework = self.framework.capabilities;
         entry.is_allocatable_to(&self.role.name)
             && (framework.revocable_resources || !entry.is_revocable())
@@ -109,22 +114,23 @@ impl Pair<'_> {
             && (framework.reservation_refinement || !entry.has_refined_reservation())
     }
 
-    /// Whether an offer is not empty and reaches one of the sets of minimum amounts, if there are any.
+    /// Returns true if `offer` is nonempty and satisfies one of the sets of minimum amounts, if any are
+    /// configured.
     pub(crate) fn is_allocatable(&self, offer: &Resources, options: &Options) -> bool {
         let minimums = self.client.min_allocatable.as_ref().unwrap_or(&options.min_allocatable_resources);
         !offer.is_empty() && (minimums.is_empty() || minimums.iter().any(|minimum| offer.reach(minimum)))
     }
 
-    /// What quota leaves of `whole` in the first stage, which serves guarantees: the amounts missing from the guarantee,
-    /// more within limits and headroom, what is reserved to exactly this role, and what quota does not count. `None` if
-    /// `whole` has nothing that is missing from the guarantee.
+    /// Trims `whole` for the first stage, which satisfies guarantees. Keeps the unsatisfied guarantee,
+    /// additional resources within limits and headroom, reservations for exactly this role, and resources
+    /// that quota does not count. Returns `None` if `whole` contributes nothing to the guarantee.
     pub(crate) fn guaranteed<'l>(
         &self,
         whole: &Resources,
-        account: &Account,
-        ledger: &Ledger,
+        account: &QuotaAccount,
+        ledger: &QuotaLedger,
         pool: &Pool,
-    ) -> Option<Cut<'l>> {
+    ) -> Option<QuotaTrimmed<'l>> {
         let (plain, mut offer) = split(whole);
         let role = &*self.role.name;
         offer.retain(|entry| !entry.is_reserved() || entry.is_reserved_to(role));
@@ -147,20 +153,19 @@ impl Pair<'_> {
         plain.add(&pool.amounts(&extra));
         offer.extend(granted);
         offer.extend(extra);
-        Some(Cut { resources: Cow::Owned(offer), plain, limited, held_back, scrap: false })
+        Some(QuotaTrimmed { resources: Cow::Owned(offer), plain, limited, held_back, remainder: false })
     }
 
-    /// What quota leaves of `whole` in the second stage, which gives fair shares: as much as limits and headroom allow.
-    /// If the headroom takes all cpus or all mem, only what is reserved or revocable is left, unless the client
-    /// `takes_scraps`.
+    /// Trims `whole` to limits and headroom for the second (fair share) stage. If the headroom takes all cpus
+    /// or all mem, only reserved and revocable resources remain, unless `accepts_remainder` is set.
     pub(crate) fn fair<'l>(
         &self,
         whole: Cow<'l, Resources>,
-        account: Option<&Account>,
-        ledger: &Ledger,
+        account: Option<&QuotaAccount>,
+        ledger: &QuotaLedger,
         pool: &Pool,
-        takes_scraps: bool,
-    ) -> Cut<'l> {
+        accepts_remainder: bool,
+    ) -> QuotaTrimmed<'l> {
         let limit = |name| account.and_then(|account| account.limit_left(name));
         let headroom = |name| ledger.holds_back().then(|| ledger.headroom(name));
         let all = plain_amounts(&whole, pool);
@@ -168,40 +173,46 @@ impl Pair<'_> {
             all.iter().all(|(name, amount)| bound(name).is_none_or(|bound| amount <= bound))
         };
         if fits(&limit) && fits(&headroom) {
-            return Cut { resources: whole, plain: all, limited: false, held_back: false, scrap: false };
+            return QuotaTrimmed {
+                resources: whole,
+                plain: all,
+                limited: false,
+                held_back: false,
+                remainder: false,
+            };
         }
         let (mut plain, mut offer) = split(&whole);
         let limited = shrink(&mut plain, pool, limit);
         let before = pool.amounts(&plain);
         let held_back = shrink(&mut plain, pool, headroom);
         let after = pool.amounts(&plain);
-        // Reserved or revocable cpus and mem replace those that were held back.
+        // Reserved or revocable cpus and mem can substitute for the held-back amounts.
         let rest = pool.amounts(&offer);
         let took_all = [Name::CPUS, Name::MEM]
             .iter()
             .filter_map(|name| pool.find(name))
             .any(|name| before.get(name) != 0 && after.get(name) == 0 && rest.get(name) == 0);
-        let scrap = took_all && !takes_scraps;
-        if scrap {
+        let remainder = took_all && !accepts_remainder;
+        if remainder {
             // Reserved and revocable resources are never held back.
             offer.retain(|entry| entry.is_reserved() || entry.is_revocable());
-            return Cut {
+            return QuotaTrimmed {
                 resources: Cow::Owned(offer),
                 plain: Amounts::default(),
                 limited,
                 held_back,
-                scrap,
+                remainder,
             };
         }
         offer.extend(plain);
-        Cut { resources: Cow::Owned(offer), plain: after, limited, held_back, scrap }
+        QuotaTrimmed { resources: Cow::Owned(offer), plain: after, limited, held_back, remainder }
     }
 }
 
-/// Splits `resources` into what quota counts, in the order in which it is cut, and the rest.
+/// Splits `resources` into the entries that quota counts, in trimming order, and the rest.
 ///
-/// Divisible entries come first, then larger ones, then by text. The same entries always have the same order, so the
-/// next cycle offers the same part of an agent, and a refusal of that part holds.
+/// Divisible entries sort first, then larger entries, then by text. The order is deterministic so that the
+/// next cycle offers the same part of an agent, and an offer filter on that part still matches.
 fn split(resources: &Resources) -> (Vec<Entry>, Resources) {
     let mut plain: Vec<Entry> = resources.iter().filter(|entry| is_plain(entry)).cloned().collect();
     let several = |name: &Name| plain.iter().filter(|entry| entry.name() == name).count() > 1;
@@ -213,7 +224,8 @@ fn split(resources: &Resources) -> (Vec<Entry>, Resources) {
     (plain, resources.filter(|entry| !is_plain(entry)))
 }
 
-/// Cuts or drops entries until each name has at most its `bound`; `None` is no bound. Returns whether it changed any.
+/// Shrinks or drops entries until each name is within its `bound` (`None` is unbounded). Returns true if any
+/// entry changed.
 fn shrink(entries: &mut Vec<Entry>, pool: &Pool, bound: impl Fn(NameId) -> Option<u128>) -> bool {
     let mut taken = Amounts::default();
     let mut cut = false;

@@ -1,24 +1,26 @@
-//! Decides which agents a cycle visits, and which clients it asks there.
+//! Selects the agents that a cycle visits and the clients that it evaluates there.
 //!
-//! A cycle visits agents that are candidates and unsettled. There it asks the active clients whose answer the agent
-//! does not remember. All this only saves time: a needless visit costs time, but a missing one costs a framework an
-//! offer. `check_invariants` finds missing visits.
+//! A cycle visits agents that are both candidates and unsettled, and evaluates the active clients for which
+//! the agent has no cached decision. This is purely an optimization: a redundant visit costs time, but a
+//! missed visit costs a framework an offer. `check_invariants` detects missed visits. A *full cycle* is one
+//! that considers all agents.
 //!
-//! | of | state | begins when | ends with |
+//! | subject | state | set when | cleared when |
 //! | --- | --- | --- | --- |
-//! | an agent | *candidate* | an event concerns it; for all agents at each interval, and when a framework joins or revives | the next cycle |
-//! | | *unsettled*: a visit may lead to an offer | it joins, changes or gets resources back; a refusal of it ends; limits or headroom allow more; a client is fresh or woken | a visit that left nothing out, or an answer of "no" from all active clients |
-//! | | *open*: a fresh client may concern it | what is available changes | a cycle for a fresh client finds that it is full, and remembers no answer |
-//! | a client on an agent | *declined*: it gets nothing of what is available there, nor of less | it was asked and got nothing, or refused all of it | more is available; its refusal ends; it is fresh; the agent changes |
-//! | | *held back*: limits or headroom leave too little for an offer | it was asked | something else is available; limits or headroom allow more; it is fresh; the agent changes |
-//! | a client | *active*: takes turns | its framework is active, and it is subscribed, not suppressed and not parked | one of these changes |
-//! | | *fresh*: what agents remember of it does not count | it becomes active, or accepts more | the next cycle of all agents |
-//! | | *parked*: not active, as no agent could offer it anything | the limits of its role leave less than the minimum amounts | the next cycle after they leave more |
-//! | | *woken*: what agents remember of it counts, but some were not visited for it | it was parked, and not fresh before | the next cycle of all agents |
+//! | agent | *candidate* | an event affects it; for all agents at each interval and when a framework is added or revives | the next cycle runs |
+//! | | *unsettled*: a visit may yield an offer | it is added, changes or recovers resources; an offer filter on it expires; limits or headroom allow more; a client is fresh or woken | a visit covers all its resources, or the decision for every active client is negative |
+//! | | *open*: must be checked for fresh clients | its available resources change | a cycle for a fresh client finds no available resources and no cached decisions |
+//! | client on an agent | *declined*: no offer from the available resources or any subset | it was evaluated and got no offer, or it filtered all the resources | more is available; its offer filter expires; it is fresh; the agent changes |
+//! | | *held back*: limits or headroom leave too little for an offer | it was evaluated | the available resources change; limits or headroom allow more; it is fresh; the agent changes |
+//! | client | *active*: eligible for offers | its framework is active, and it is subscribed, not suppressed and not parked | one of these conditions changes |
+//! | | *fresh*: its cached decisions are invalid | it becomes active or accepts more | the next full cycle runs |
+//! | | *parked*: inactive because no agent could offer it anything | its role's limits leave less than the minimum amounts | a cycle runs after the limits leave more |
+//! | | *woken*: its cached decisions are valid, but some agents were not visited for it | it is unparked and was not fresh before | the next full cycle runs |
 //!
-//! `quota/consumption.rs` and `tables/bookkeeping.rs` park clients; `tables/agents.rs` holds what an agent remembers.
+//! Clients are parked in `quota/consumption.rs` and `tables/bookkeeping.rs`. The decision cache is in
+//! `tables/agents.rs`.
 
-use crate::tables::bits::Bits;
+use crate::tables::bits::BitSet;
 use crate::tables::keys::{AgentKey, ClientKey, QuotaKey};
 use crate::{Allocator, Time};
 
@@ -29,15 +31,15 @@ impl Allocator {
         self.candidates.some.insert(agent.0);
     }
 
-    /// Forgets what the agent remembers of clients.
+    /// Invalidates the agent's cached decisions and marks it unsettled.
     pub(crate) fn reconsider(&mut self, agent: AgentKey) {
         self.agents[agent.0].declined.clear();
         self.agents[agent.0].held_back.clear();
         self.unsettled.insert(agent.0);
     }
 
-    /// Notes that the client may accept more than before, on any agent.
-    pub(crate) fn refreshed(&mut self, client: ClientKey) {
+    /// Marks the client as fresh: it may accept more than before, on any agent.
+    pub(crate) fn mark_fresh(&mut self, client: ClientKey) {
         if self.active.contains(client.0) {
             self.fresh.insert(client.0);
         } else {
@@ -47,7 +49,7 @@ impl Allocator {
 
     // --- At the start of a cycle -----------------------------------------------------------------------
 
-    pub(crate) fn expire_refusals(&mut self, now: Time) {
+    pub(crate) fn expire_offer_filters(&mut self, now: Time) {
         for (client, agent) in self.filters.expire(now) {
             self.agents[agent.0].declined.remove(client.0);
             self.agents[agent.0].held_back.remove(client.0);
@@ -55,12 +57,13 @@ impl Allocator {
         }
     }
 
-    /// Returns the agents to visit, and the candidates with planned maintenance. Clears the candidates.
-    pub(crate) fn take_candidates(&mut self) -> (Vec<AgentKey>, Bits) {
+    /// Clears the candidates. Returns the agents to visit and the candidates with scheduled maintenance.
+    pub(crate) fn take_candidates(&mut self) -> (Vec<AgentKey>, BitSet) {
         let candidates = std::mem::take(&mut self.candidates);
         if !candidates.all {
-            let some = |set: &Bits| candidates.some.iter().filter(|it| set.contains(*it)).collect::<Vec<_>>();
-            let mut maintained = Bits::default();
+            let some =
+                |set: &BitSet| candidates.some.iter().filter(|it| set.contains(*it)).collect::<Vec<_>>();
+            let mut maintained = BitSet::default();
             some(&self.maintained).into_iter().for_each(|agent| maintained.insert(agent));
             return (some(&self.unsettled).into_iter().map(AgentKey).collect(), maintained);
         }
@@ -84,9 +87,9 @@ impl Allocator {
         (self.unsettled.iter().map(AgentKey).collect(), self.maintained.clone())
     }
 
-    /// Unsettles agents of which limits or headroom held something back, if these allow more now.
+    /// Unsettles agents with held-back resources if limits or headroom now allow more.
     pub(crate) fn release_held_back(&mut self) {
-        if std::mem::take(&mut self.requoted) {
+        if std::mem::take(&mut self.quota_changed) {
             for (agent, state) in &mut self.agents {
                 state.held_back.clear();
                 if !state.available.is_empty() {
@@ -96,7 +99,7 @@ impl Allocator {
         }
         if self.ledger.has_grown() {
             self.ledger.grew = false;
-            for agent in std::mem::take(&mut self.ledger.kept_from).iter() {
+            for agent in std::mem::take(&mut self.ledger.held_back_agents).iter() {
                 self.agents[agent].held_back.clear();
                 self.unsettled.insert(agent);
             }
@@ -106,7 +109,7 @@ impl Allocator {
         for key in grown {
             let account = &mut self.ledger.accounts[key.0];
             account.grew = false;
-            let (role, agents) = (account.role.clone(), std::mem::take(&mut account.kept_from));
+            let (role, agents) = (account.role.clone(), std::mem::take(&mut account.held_back_agents));
             self.wake_unless_exhausted(key);
             if agents.is_empty() {
                 continue;
@@ -119,19 +122,20 @@ impl Allocator {
         }
     }
 
-    /// Removes an agent from the lists of what was held back. Its key will be used again.
+    /// Removes an agent from the held-back sets, because its key will be reused.
     pub(crate) fn forget_held_back(&mut self, agent: AgentKey) {
-        self.ledger.kept_from.remove(agent.0);
+        self.ledger.held_back_agents.remove(agent.0);
         for (_, account) in &mut self.ledger.accounts {
-            account.kept_from.remove(agent.0);
+            account.held_back_agents.remove(agent.0);
         }
     }
 
-    /// Whether the next cycle unsettles the agent because limits or headroom allow more.
+    /// Returns true if the next cycle will unsettle the agent because limits or headroom allow more.
     pub(crate) fn is_held_back_due(&self, agent: AgentKey) -> bool {
-        let is_of = |account: &crate::quota::Account| account.grew && account.kept_from.contains(agent.0);
-        self.requoted
-            || (self.ledger.kept_from.contains(agent.0) && self.ledger.has_grown())
+        let is_of =
+            |account: &crate::quota::QuotaAccount| account.grew && account.held_back_agents.contains(agent.0);
+        self.quota_changed
+            || (self.ledger.held_back_agents.contains(agent.0) && self.ledger.has_grown())
             || self.ledger.iter().any(|(_, account)| is_of(account))
     }
 }

@@ -1,10 +1,10 @@
-//! Events of agents: add, update, remove, activate, and the whitelist.
+//! Agent events: add, update, remove, activate, and whitelist changes.
 
 use std::collections::BTreeSet;
 
-use api::resources::{Entry, Resources};
-use api::v1::agent_info::Capability;
-use api::v1::{AgentId, AgentInfo, FrameworkId, Unavailability};
+use mesos_api::resources::{Entry, Resources};
+use mesos_api::v1::agent_info::Capability;
+use mesos_api::v1::{AgentId, AgentInfo, FrameworkId, Unavailability};
 
 use super::{Result, check_allocated};
 use crate::tables::agents::{Agent, Capabilities};
@@ -12,9 +12,15 @@ use crate::tables::keys::AgentKey;
 use crate::{Allocator, AllocatorError};
 
 impl Allocator {
-    /// Adds an active agent. It becomes a candidate.
+    /// Adds an active agent and makes it a candidate.
     ///
-    /// `used` is what frameworks hold of it, each entry allocated to a role. The frameworks may be added later.
+    /// `used` lists the resources that frameworks already hold on the agent, each entry allocated to a role.
+    /// These frameworks may be added later.
+    ///
+    /// # Errors
+    ///
+    /// Returns `KnownAgent` if the agent exists, or `NotAllocated` or `InvalidRole` for an invalid entry in
+    /// `used`.
     pub fn add_agent(
         &mut self,
         id: &AgentId,
@@ -46,7 +52,11 @@ impl Allocator {
         Ok(())
     }
 
-    /// Adds the resources of a resource provider to an agent. Frameworks already hold `used` of them.
+    /// Adds a resource provider's resources to an agent. `used` is the part that frameworks already hold.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownAgent`, or `NotAllocated` or `InvalidRole` for an invalid entry in `used`.
     pub fn add_resource_provider(
         &mut self,
         id: &AgentId,
@@ -71,16 +81,16 @@ impl Allocator {
                 Some(&framework) => self.hold_all(framework, agent, resources),
                 None => {
                     let state = &mut self.agents[agent.0];
-                    *state.strangers.entry(framework_id.clone()).or_default() += resources;
+                    *state.unknown_frameworks.entry(framework_id.clone()).or_default() += resources;
                     state.take(&resources.clone().unallocated());
-                    self.stranger_agents.entry(framework_id.clone()).or_default().insert(agent);
+                    self.unknown_framework_agents.entry(framework_id.clone()).or_default().insert(agent);
                 }
             }
         }
         self.refresh_free(agent);
     }
 
-    /// Replaces the total of an agent.
+    /// Replaces an agent's total resources.
     pub(crate) fn replace_total(&mut self, agent: AgentKey, total: Resources) {
         let amounts = self.amounts(&total);
         let state = &mut self.agents[agent.0];
@@ -103,7 +113,11 @@ impl Allocator {
         }
     }
 
-    /// Removes an agent, with everything that frameworks hold or refused of it.
+    /// Removes an agent, along with its allocations and offer filters.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownAgent` if the agent has not been added.
     pub fn remove_agent(&mut self, id: &AgentId) -> Result<()> {
         let agent = self.agent(id)?;
         for (client, held) in self.agents[agent.0].held.clone() {
@@ -117,8 +131,8 @@ impl Allocator {
         let state = self.agents.remove(agent.0);
         self.forget_free(&state.free);
         self.forget_held_back(agent);
-        for framework_id in state.strangers.keys() {
-            self.forget_stranger(framework_id, agent);
+        for framework_id in state.unknown_frameworks.keys() {
+            self.untrack_unknown_framework(framework_id, agent);
         }
         self.pool.shrink(&state.amounts);
         self.agent_keys.remove(id);
@@ -127,8 +141,14 @@ impl Allocator {
         Ok(())
     }
 
-    /// Replaces what is known of an agent; `None` keeps a part as it is. If anything changed, it becomes a candidate.
-    /// If its attributes changed, all refusals of it are forgotten.
+    /// Updates an agent. `None` leaves `total` or `capabilities` unchanged.
+    ///
+    /// If anything changed, the agent becomes a candidate. If its attributes changed, its offer filters are
+    /// removed.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownAgent` if the agent has not been added.
     pub fn update_agent(
         &mut self,
         id: &AgentId,
@@ -171,7 +191,11 @@ impl Allocator {
         Ok(())
     }
 
-    /// Offers the agent's resources again, from the next cycle that visits it.
+    /// Resumes offering the agent's resources, starting with the next cycle that visits it.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownAgent` if the agent has not been added.
     pub fn activate_agent(&mut self, id: &AgentId) -> Result<()> {
         let agent = self.agent(id)?;
         self.agents[agent.0].active = true;
@@ -179,14 +203,18 @@ impl Allocator {
         Ok(())
     }
 
-    /// Stops offers of the agent's resources.
+    /// Stops offering the agent's resources.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownAgent` if the agent has not been added.
     pub fn deactivate_agent(&mut self, id: &AgentId) -> Result<()> {
         let agent = self.agent(id)?;
         self.agents[agent.0].active = false;
         Ok(())
     }
 
-    /// Offers only agents with these hostnames. `None` means all agents, an empty set none.
+    /// Restricts offers to agents with these hostnames. `None` allows all agents; an empty set allows none.
     pub fn update_whitelist(&mut self, hostnames: Option<BTreeSet<String>>) {
         self.whitelist = hostnames;
         for (agent, _) in self.agents.iter() {

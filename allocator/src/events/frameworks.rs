@@ -1,10 +1,10 @@
-//! Events of frameworks: add, update, remove, activate, suppress and revive.
+//! Framework events: add, update, remove, activate, suppress and revive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use api::resources::Resources;
-use api::v1::{AgentId, FrameworkId, FrameworkInfo};
+use mesos_api::resources::Resources;
+use mesos_api::v1::{AgentId, FrameworkId, FrameworkInfo};
 
 use super::{Result, check_allocated, check_role};
 use crate::tables::frameworks::{Capabilities, Framework, roles_of};
@@ -12,11 +12,15 @@ use crate::tables::keys::{ClientKey, FrameworkKey};
 use crate::{Allocator, AllocatorError, FrameworkOptions};
 
 impl Allocator {
-    /// Adds a framework to each of its roles. In suppressed roles it gets no offers until it revives them.
+    /// Adds a framework to each of its roles. It gets no offers in suppressed roles until it revives them.
     ///
-    /// `used` is what it already holds, for example after a failover of the master, each entry allocated to a role.
-    /// Agents that were not added yet are left out: they bring their own list. Nothing is counted twice.
-    /// If the framework is active, all agents become candidates.
+    /// `used` lists the resources it already holds, for example after a master failover, each entry allocated
+    /// to a role. Entries for unknown agents are skipped, because those agents report their usage when they
+    /// are added. Nothing is counted twice. If the framework is active, all agents become candidates.
+    ///
+    /// # Errors
+    ///
+    /// Returns `KnownFramework`, `InvalidFrameworkId`, `InvalidRole` or `NotAllocated`.
     pub fn add_framework(
         &mut self,
         id: &FrameworkId,
@@ -48,9 +52,9 @@ impl Allocator {
         for role in roles {
             self.subscribe(key, role, info, options.suppressed_roles.contains(role));
         }
-        let claimed = self.stranger_agents.remove(id).unwrap_or_default();
+        let claimed = self.unknown_framework_agents.remove(id).unwrap_or_default();
         for &agent in &claimed {
-            if let Some(held) = self.agents[agent.0].strangers.remove(id) {
+            if let Some(held) = self.agents[agent.0].unknown_frameworks.remove(id) {
                 self.agents[agent.0].put_back(&held.clone().unallocated());
                 self.refresh_free(agent);
                 self.hold_all(key, agent, &held);
@@ -69,7 +73,11 @@ impl Allocator {
         Ok(())
     }
 
-    /// Removes a framework and frees everything that it holds.
+    /// Removes a framework and recovers all its resources.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownFramework` if the framework has not been added.
     pub fn remove_framework(&mut self, id: &FrameworkId) -> Result<()> {
         let key = self.framework(id)?;
         for client in self.clients_of(key) {
@@ -86,7 +94,11 @@ impl Allocator {
         Ok(())
     }
 
-    /// Makes offers to the framework again. All agents become candidates.
+    /// Resumes offers to the framework. All agents become candidates.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownFramework` if the framework has not been added.
     pub fn activate_framework(&mut self, id: &FrameworkId) -> Result<()> {
         let key = self.framework(id)?;
         self.frameworks[key.0].active = true;
@@ -95,7 +107,12 @@ impl Allocator {
         Ok(())
     }
 
-    /// Stops offers to the framework, and forgets what it refused: it may return with another scheduler.
+    /// Stops offers to the framework and removes its offer filters, because a different scheduler instance
+    /// may reconnect.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownFramework` if the framework has not been added.
     pub fn deactivate_framework(&mut self, id: &FrameworkId) -> Result<()> {
         let key = self.framework(id)?;
         self.frameworks[key.0].active = false;
@@ -107,9 +124,14 @@ impl Allocator {
         Ok(())
     }
 
-    /// Replaces the framework's description, its suppressed roles and its constraints.
+    /// Replaces the framework's `FrameworkInfo`, suppressed roles and offer constraints.
     ///
-    /// What it holds in a role that it left, it keeps. It is tracked there until it has given that back.
+    /// A framework that leaves a role keeps its resources in that role, and is tracked there until they are
+    /// recovered.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownFramework` or `InvalidRole`.
     pub fn update_framework(
         &mut self,
         id: &FrameworkId,
@@ -128,7 +150,7 @@ impl Allocator {
             framework.capabilities = capabilities;
             for client in self.clients_of(key) {
                 self.update_activity(client);
-                self.refreshed(client);
+                self.mark_fresh(client);
             }
         }
         for client in self.clients_of(key) {
@@ -146,8 +168,12 @@ impl Allocator {
         Ok(())
     }
 
-    /// Stops offers to the framework in these roles, until it revives them. An empty set means all of its roles. Its
-    /// refusals stay in force.
+    /// Stops offers to the framework in `roles` until it revives them. An empty set means all its roles.
+    /// Offer filters stay in effect.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownFramework` if the framework has not been added.
     pub fn suppress_offers(&mut self, id: &FrameworkId, roles: &BTreeSet<String>) -> Result<()> {
         for client in self.subscribed_clients(id, roles)? {
             self.clients[client.0].suppressed = true;
@@ -156,8 +182,12 @@ impl Allocator {
         Ok(())
     }
 
-    /// Makes offers to the framework in these roles again, and forgets what it refused in them. An empty set means
-    /// all of its roles. All agents become candidates.
+    /// Resumes offers to the framework in `roles` and removes its offer filters there. An empty set means all
+    /// its roles. All agents become candidates.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownFramework` if the framework has not been added.
     pub fn revive_offers(&mut self, id: &FrameworkId, roles: &BTreeSet<String>) -> Result<()> {
         for client in self.subscribed_clients(id, roles)? {
             self.revive(client);
@@ -175,7 +205,7 @@ impl Allocator {
         self.frameworks[framework.0].clients.values().copied().collect()
     }
 
-    /// The subscribed clients of the framework in these roles; in all of its roles if the set is empty.
+    /// Returns the framework's subscribed clients in `roles`, or in all roles if the set is empty.
     fn subscribed_clients(&self, id: &FrameworkId, roles: &BTreeSet<String>) -> Result<Vec<ClientKey>> {
         let framework = &self.frameworks[self.framework(id)?.0];
         let wanted = framework.clients.iter().filter(|(role, client)| {

@@ -1,20 +1,24 @@
-//! Events of maintenance: planned unavailability, and answers to inverse offers.
+//! Maintenance events: scheduled unavailability and responses to inverse offers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::v1::allocator::InverseOfferStatus;
-use api::v1::{AgentId, Filters, FrameworkId, Unavailability};
+use mesos_api::v1::allocator::InverseOfferStatus;
+use mesos_api::v1::{AgentId, Filters, FrameworkId, Unavailability};
 
 use super::Result;
-use crate::tables::filters::refusal_duration;
+use crate::tables::filters::filter_duration;
 use crate::tables::keys::{AgentKey, FrameworkKey};
 use crate::tables::maintenance::Maintenance;
 use crate::{Allocator, Time};
 
 impl Allocator {
-    /// Sets when the agent will be unavailable; `None` if it will not. Forgets the answers to earlier plans. The agent
+    /// Sets or clears the agent's unavailability and discards earlier inverse offer responses. The agent
     /// becomes a candidate.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownAgent` if the agent has not been added.
     pub fn update_unavailability(
         &mut self,
         agent_id: &AgentId,
@@ -22,14 +26,19 @@ impl Allocator {
     ) -> Result<()> {
         let agent = self.agent(agent_id)?;
         self.set_unavailability(agent, unavailability);
-        // The next cycle offers a candidate to every client, also to those that wait for the next interval.
+        // The next cycle offers a candidate to every client, including clients that are waiting for the next
+        // interval.
         self.unsettled.insert(agent.0);
         self.consider(agent);
         Ok(())
     }
 
-    /// Records the answer of a framework to an inverse offer. Without a status, the inverse offer was rescinded.
-    /// `filters` say for how long not to ask again. An agent without planned maintenance is no error.
+    /// Records a framework's response to an inverse offer. A `status` of `None` means that the inverse offer
+    /// was rescinded. `filters` sets how long to wait before sending another.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownAgent` or `UnknownFramework`. An agent without scheduled maintenance is not an error.
     pub fn update_inverse_offer(
         &mut self,
         now: Time,
@@ -45,14 +54,14 @@ impl Allocator {
                 maintenance.statuses.insert(framework_id.clone(), status.clone());
             }
         }
-        let duration = filters.and_then(|it| refusal_duration(it.refuse_seconds(), Duration::ZERO));
+        let duration = filters.and_then(|it| filter_duration(it.refuse_seconds(), Duration::ZERO));
         if let Some(duration) = duration {
             self.inverse_filters.refuse(framework, agent, now + duration);
         }
         Ok(())
     }
 
-    /// The last answer of each framework, by agent.
+    /// Returns each framework's latest inverse offer response, by agent.
     pub fn inverse_offer_statuses(&self) -> BTreeMap<AgentId, BTreeMap<FrameworkId, InverseOfferStatus>> {
         let planned = self.maintained.iter().map(|agent| &self.agents[agent]);
         let statuses = planned.filter_map(|agent| {

@@ -7,15 +7,15 @@ mod operations;
 mod quota;
 mod resources;
 
-use api::resources::Resources;
-use api::v1::{AgentId, FrameworkId};
+use mesos_api::resources::Resources;
+use mesos_api::v1::{AgentId, FrameworkId};
 
 use crate::AllocatorError;
 
 pub(crate) type Result<T> = std::result::Result<T, AllocatorError>;
 
 pub(crate) fn check_role(role: &str) -> Result<()> {
-    if !api::roles::is_short(role) || role.split('/').any(|name| name.is_empty() || name == ".") {
+    if !mesos_api::roles::is_short(role) || role.split('/').any(|name| name.is_empty() || name == ".") {
         return Err(AllocatorError::InvalidRole { role: role.chars().take(80).collect() });
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! Operations on resources: reserve, unreserve, create and destroy volumes.
 
-use api::resources::{Conversion, Resources};
-use api::v1::{AgentId, FrameworkId};
+use mesos_api::resources::{Conversion, Resources};
+use mesos_api::v1::{AgentId, FrameworkId};
 
 use super::{Result, check_allocated};
 use crate::quota::plain_amounts;
@@ -9,9 +9,13 @@ use crate::tables::keys::AgentKey;
 use crate::{Allocator, AllocatorError};
 
 impl Allocator {
-    /// Applies operations of a framework to what it holds on an agent, and to the agent's total. All resources have
-    /// to be allocated to one role. If an operation cannot be applied, or would create a shared volume that exists,
-    /// nothing changes.
+    /// Applies a framework's operations to its allocation on an agent and to the agent's total. All resources
+    /// must be allocated to the same role.
+    ///
+    /// # Errors
+    ///
+    /// Fails without changing anything if the agent or framework is unknown, if an operation cannot be
+    /// applied, or if it would duplicate a shared volume.
     pub fn update_allocation(
         &mut self,
         framework_id: &FrameworkId,
@@ -55,7 +59,7 @@ impl Allocator {
         let total = self.converted_total(agent, agent_id, &conversions)?;
         let role = self.clients[client.0].role;
         for Conversion { consumed, converted } in &conversions {
-            // This is no new allocation, but shares may count the new resources differently.
+            // This is not a new allocation, but the converted resources may count differently towards shares.
             let (old, new) = (self.amounts(consumed), self.amounts(converted));
             if old != new {
                 self.roles[role.0].sorter.update(client, &old, &new);
@@ -79,15 +83,19 @@ impl Allocator {
                 self.clients[client.0].agents.remove(&agent);
             }
         }
-        // What is available stays the same, except for what is shared: that is always available.
+        // The available resources are unchanged, except for shared resources, which are always available.
         let shared: Vec<Conversion> = conversions.iter().map(Conversion::shared).collect();
         self.convert_total(agent, total, &conversions, &shared);
         self.untrack_if_idle(client);
         Ok(())
     }
 
-    /// Applies operations of an operator to resources of an agent that nobody holds. If an operation cannot be applied,
-    /// or would create a shared volume that exists, nothing changes.
+    /// Applies an operator's operations to an agent's available resources.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownAgent`, `NotAvailable` if an operation cannot be applied, or `AlreadyShared` if it
+    /// would duplicate a shared volume. Nothing changes on error.
     pub fn update_available(&mut self, agent_id: &AgentId, conversions: &[Conversion]) -> Result<()> {
         let agent = self.agent(agent_id)?;
         let mut available = self.agents[agent.0].available.clone();
@@ -104,9 +112,9 @@ impl Allocator {
         Ok(())
     }
 
-    /// Replaces an agent's total after operations. `to_available` is applied to what is available.
+    /// Replaces an agent's total after operations, and applies `to_available` to its available resources.
     ///
-    /// Counts only what changed: an agent may have thousands of reservations.
+    /// Sums are updated incrementally, because an agent may have thousands of reservations.
     fn convert_total(
         &mut self,
         agent: AgentKey,
@@ -126,7 +134,7 @@ impl Allocator {
             self.change_reservations(consumed, converted);
         }
         self.agents[agent.0].convert(total, |available| {
-            // All that is consumed here is available: it is shared, or the caller checked it.
+            // Every consumed resource is available: either it is shared, or the caller checked.
             to_available.iter().for_each(|conversion| {
                 *available -= &conversion.consumed;
                 *available += &conversion.converted;
@@ -136,7 +144,12 @@ impl Allocator {
         self.reconsider(agent);
     }
 
-    /// A framework uses shared resources that it holds once more. Each entry is allocated to a role.
+    /// Records another use of shared resources that the framework already holds. Each entry is allocated to a
+    /// role.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownAgent` or `UnknownFramework`.
     pub fn share_again(
         &mut self,
         framework_id: &FrameworkId,
@@ -148,7 +161,11 @@ impl Allocator {
         Ok(())
     }
 
-    /// Records that a framework uses resources that it was offered, each entry allocated to a role.
+    /// Records that a framework now uses resources that it was offered. Each entry is allocated to a role.
+    ///
+    /// # Errors
+    ///
+    /// Returns `UnknownAgent` or `UnknownFramework`.
     pub fn transition_offered_to_allocated(
         &mut self,
         framework_id: &FrameworkId,
@@ -173,7 +190,8 @@ impl Allocator {
     ) -> Result<Resources> {
         let mut total = self.agents[agent.0].total.clone();
         for conversion in conversions {
-            // The new volume would count as one more copy of the old one, and the disk it is made of would be lost.
+            // The new volume would count as another copy of the existing volume, and its disk space would
+            // leak.
             let shared = conversion.converted.shared();
             if !shared.is_empty() && (total.clone() - &conversion.consumed).intersects(&shared) {
                 return Err(AllocatorError::AlreadyShared {

@@ -1,4 +1,4 @@
-//! Events of quota and weights, and the wait for agents after a failover.
+//! Quota and weight updates, and recovery after a master failover.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,11 @@ use crate::quota::Quota;
 use crate::{Allocator, AllocatorError};
 
 impl Allocator {
-    /// Sets weights of roles, also of roles without frameworks. If one weight is invalid, none is set.
+    /// Sets role weights, including for roles that have no frameworks.
+    ///
+    /// # Errors
+    ///
+    /// Returns `InvalidRole` or `InvalidWeight`, in which case no weight is set.
     pub fn update_weights<'a>(&mut self, weights: impl IntoIterator<Item = (&'a str, f64)>) -> Result<()> {
         let weights: Vec<(&str, f64)> = weights.into_iter().collect();
         for &(role, weight) in &weights {
@@ -23,24 +27,33 @@ impl Allocator {
         Ok(())
     }
 
-    /// Sets the guarantees and limits of a top-level role. They count for all roles below it too. The default quota
-    /// removes them.
+    /// Sets the guarantees and limits of a top-level role, which also cover its descendants. The default
+    /// quota removes them.
+    ///
+    /// # Errors
+    ///
+    /// Returns `InvalidRole`, `NestedQuota` or `GuaranteeAboveLimit`.
     pub fn update_quota(&mut self, role: &str, quota: Quota) -> Result<()> {
         check_quota(role, &quota)?;
         self.set_quota(role, quota);
         Ok(())
     }
 
-    /// The quota of a role, if it has one.
+    /// Returns the role's quota, if it has one.
     pub fn quota(&self, role: &str) -> Option<&Quota> {
         self.ledger.key(role).map(|key| &self.ledger.accounts[key.0].quota)
     }
 
-    /// After a failover: sets quotas. If there are any, offers wait until most of the `n_agents` known before are back:
-    /// until then it is unknown what has to be held back for guarantees.
+    /// Restores quotas after a master failover. If there are any, allocation is suspended until most of the
+    /// `n_agents` previously known agents have reregistered, because the headroom cannot be computed before
+    /// then.
     ///
-    /// Returns whether offers wait. If so, call [`Allocator::end_recovery`] after
+    /// Returns true if allocation is suspended. In that case, call [`Allocator::end_recovery`] after
     /// [`Options::recovery_timeout`](crate::Options::recovery_timeout).
+    ///
+    /// # Errors
+    ///
+    /// Returns `InvalidRole`, `NestedQuota` or `GuaranteeAboveLimit`.
     pub fn recover(&mut self, n_agents: usize, quotas: BTreeMap<String, Quota>) -> Result<bool> {
         quotas.iter().try_for_each(|(role, quota)| check_quota(role, quota))?;
         let none = quotas.values().all(Quota::is_default);

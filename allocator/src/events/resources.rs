@@ -1,19 +1,25 @@
-//! Takes back resources from frameworks, and records what they refuse.
+//! Recovers resources from frameworks and installs offer filters.
 
-use api::resources::Resources;
-use api::v1::{AgentId, Filters, FrameworkId};
+use mesos_api::resources::Resources;
+use mesos_api::v1::{AgentId, Filters, FrameworkId};
 
 use super::{Result, check_allocated};
-use crate::tables::filters::refusal_duration;
+use crate::tables::filters::filter_duration;
 use crate::tables::keys::AgentKey;
 use crate::{Allocator, AllocatorError, Time};
 
 impl Allocator {
-    /// Recovers what a framework held on an agent, each entry allocated to the role it was held in.
+    /// Recovers resources that a framework held on an agent. Each entry is allocated to the role it was held
+    /// in.
     ///
-    /// `allocated` says whether it used the resources or was only offered them. `filters` say for how long it refuses
-    /// them in that role. No agent becomes a candidate: parts that come back one by one are offered together at the
-    /// next interval. An unknown framework or agent is no error: its resources were freed when it was removed.
+    /// `allocated` is true if the framework used the resources, and false if they were only offered.
+    /// `filters` sets the duration of the offer filter in that role. The agent does not become a candidate,
+    /// so resources recovered piecemeal are offered together at the next interval.
+    ///
+    /// # Errors
+    ///
+    /// Returns `NotHeld`, `NotAllocated` or `InvalidRole`. An unknown framework or agent is not an error,
+    /// because its resources were recovered when it was removed.
     pub fn recover_resources(
         &mut self,
         now: Time,
@@ -32,7 +38,7 @@ impl Allocator {
             resources: resources.clone(),
         };
         let Some(&framework) = self.framework_keys.get(framework_id) else {
-            return self.recover_from_stranger(framework_id, agent, resources, not_held);
+            return self.recover_from_unknown_framework(framework_id, agent, resources, not_held);
         };
         let mut parts = Vec::new();
         for (role, part) in resources.allocations() {
@@ -47,11 +53,11 @@ impl Allocator {
             }
         }
         let refuse_seconds = filters.map(Filters::refuse_seconds);
-        let refusal = refuse_seconds.and_then(|it| refusal_duration(it, self.options.allocation_interval));
+        let refusal = refuse_seconds.and_then(|it| filter_duration(it, self.options.allocation_interval));
         let mut refused = false;
         for (client, part) in parts {
             self.release(client, agent, &part, Some(allocated));
-            // A client that is parked at a limit may refuse too: the limit may be raised.
+            // A client parked at a quota limit also gets a filter, because the limit may be raised.
             let may_refuse = self.active.contains(client.0) || self.clients[client.0].parked;
             if let Some(duration) = refusal
                 && may_refuse
@@ -63,20 +69,20 @@ impl Allocator {
                     state.declined.remove(client.0);
                     state.held_back.remove(client.0);
                 }
-                // Then the next cycle need not ask it.
-                state.remember_refusal(client, &part);
+                // Cache the decision so that the next cycle can skip this client.
+                state.cache_offer_filter(client, &part);
                 refused = true;
             }
             self.untrack_if_idle(client);
         }
-        // If all clients have refused, the next cycle need not visit the agent.
+        // If every client has filtered the agent, the next cycle can skip it.
         if refused && self.fresh.is_empty() && self.agents[agent.0].has_nothing_for(&self.active) {
             self.unsettled.remove(agent.0);
         }
         Ok(())
     }
 
-    fn recover_from_stranger(
+    fn recover_from_unknown_framework(
         &mut self,
         framework_id: &FrameworkId,
         agent: AgentKey,
@@ -84,29 +90,29 @@ impl Allocator {
         not_held: impl Fn(&str) -> AllocatorError,
     ) -> Result<()> {
         let state = &mut self.agents[agent.0];
-        let Some(held) = state.strangers.get_mut(framework_id) else { return Ok(()) };
+        let Some(held) = state.unknown_frameworks.get_mut(framework_id) else { return Ok(()) };
         if !held.contains(resources) {
             return Err(not_held(resources.allocation_role().unwrap_or("*")));
         }
         *held -= resources;
         let nothing_left = held.is_empty();
         if nothing_left {
-            state.strangers.remove(framework_id);
+            state.unknown_frameworks.remove(framework_id);
         }
         state.put_back(&resources.clone().unallocated());
         self.refresh_free(agent);
         self.unsettled.insert(agent.0);
         if nothing_left {
-            self.forget_stranger(framework_id, agent);
+            self.untrack_unknown_framework(framework_id, agent);
         }
         Ok(())
     }
 
-    pub(crate) fn forget_stranger(&mut self, framework_id: &FrameworkId, agent: AgentKey) {
-        if let Some(agents) = self.stranger_agents.get_mut(framework_id) {
+    pub(crate) fn untrack_unknown_framework(&mut self, framework_id: &FrameworkId, agent: AgentKey) {
+        if let Some(agents) = self.unknown_framework_agents.get_mut(framework_id) {
             agents.remove(&agent);
             if agents.is_empty() {
-                self.stranger_agents.remove(framework_id);
+                self.unknown_framework_agents.remove(framework_id);
             }
         }
     }

@@ -8,29 +8,29 @@ use super::Page;
 use crate::Allocator;
 use crate::tables::keys::FrameworkKey;
 
-/// Checks per answer, one for each role with constraints and agent. At least one role is checked.
+/// Maximum number of (constrained role, agent) checks per response. At least one role is always checked.
 const CHECKS_MAX: usize = 200_000;
 
 /// A page of frameworks.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ConstraintsDebug {
-    /// By id.
+    /// Keyed by framework ID.
     pub frameworks: BTreeMap<String, ExcludedAgents>,
-    /// The number of all frameworks.
+    /// The total number of frameworks.
     pub n_frameworks: usize,
-    /// The `offset` of the next page; absent on the last one.
+    /// The `offset` of the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_offset: Option<usize>,
 }
 
-/// The offers that a framework does not want.
+/// The roles and agents for which a framework has opted out of offers.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ExcludedAgents {
-    /// The roles in which it suppressed offers.
+    /// The roles in which the framework suppressed offers.
     pub suppressed_roles: Vec<String>,
-    /// For each role with constraints, the ids of the agents that these exclude.
+    /// For each role with constraints, the IDs of the excluded agents.
     pub excluded_by_attribute_constraints: BTreeMap<String, Vec<String>>,
-    /// The number of roles with constraints that were left out to keep the answer short; absent if none were.
+    /// The number of constrained roles omitted to bound the response size. Absent if zero.
     #[serde(skip_serializing_if = "is_zero")]
     pub n_roles_left_out: usize,
 }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write};
 
-use api::resources::{Limits, Quantities};
+use mesos_api::resources::{Limits, Quantities};
 
 use crate::amounts::{Amounts, Pool};
 
-/// Bytes of one list of resources: it may have many port ranges and labels.
+/// Maximum length of a formatted resource list, in bytes. A list may have many port ranges and labels.
 const SHOWN_MAX: usize = 512;
 
 /// Amounts by resource name.
@@ -25,10 +25,10 @@ pub(crate) fn limits(limits: &Limits) -> Numbers {
     limits.iter().map(|(name, amount)| (name.as_str().to_owned(), amount.to_f64())).collect()
 }
 
-/// The text of a value. If it is long, it is cut off with `...`.
+/// Formats a value, truncating long output with `...`.
 pub(crate) fn bounded(it: &impl Display) -> String {
     let mut bounded = Bounded(String::new());
-    // `Bounded` answers with an error when it is full.
+    // `Bounded` returns an error when it is full.
     match write!(bounded, "{it}") {
         Ok(()) => bounded.0,
         Err(_) => bounded.0 + "...",
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_texts_are_cut_between_characters() {
+    fn truncates_at_char_boundary() {
         assert_eq!(bounded(&"short"), "short");
         let long = "ä".repeat(SHOWN_MAX);
         let shown = bounded(&format!("x{long}"));

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use api::v1::{AgentId, FrameworkId};
 use libprocess::http::{Method, Realm, Request, Response, RouteOptions, StatusCode};
 use libprocess::{Context, quoted};
+use mesos_api::v1::{AgentId, FrameworkId};
 use serde::Serialize;
 
-use super::{Page, Question};
+use super::{ExplainQuery, Page};
 use crate::{AllocatorError, AllocatorProcess};
 
 impl AllocatorProcess {
@@ -33,10 +33,9 @@ impl AllocatorProcess {
 
     fn serve_explanation(&mut self, request: Request, ctx: &mut Context<Self>) -> Response {
         let query = &request.query;
-        let asked = page_of(query, &["framework", "agent", "role"], 20).and_then(|page| {
-            let wanted = "name a framework, as in `/allocator/explain?framework=ID`; \
-                          `/master/frameworks` lists the ids";
-            let id = query.get("framework").filter(|id| !id.is_empty()).ok_or(wanted.to_owned())?;
+        let asked = parse_page(query, &["framework", "agent", "role"], 20).and_then(|page| {
+            let id =
+                query.get("framework").filter(|id| !id.is_empty()).ok_or(QueryError::MissingFramework)?;
             let agent = query.get("agent").map(|id| AgentId::from(id.as_str()));
             Ok((FrameworkId::from(id.as_str()), agent, page))
         });
@@ -45,7 +44,7 @@ impl AllocatorProcess {
             Err(why) => return bad_request(why),
         };
         let role = query.get("role").map(String::as_str);
-        let question = Question { agent: agent.as_ref(), role, page };
+        let question = ExplainQuery { agent: agent.as_ref(), role, page };
         match self.state().explain(ctx.now(), &framework_id, &question) {
             Ok(explanation) => json(&request, &explanation),
             Err(error) => Response::text(StatusCode::NOT_FOUND, not_found(&error)),
@@ -53,7 +52,7 @@ impl AllocatorProcess {
     }
 
     fn serve_roles(&mut self, request: Request, _: &mut Context<Self>) -> Response {
-        match page_of(&request.query, &[], 100) {
+        match parse_page(&request.query, &[], 100) {
             Ok(page) => json(&request, &self.state().describe_roles(page)),
             Err(why) => bad_request(why),
         }
@@ -61,30 +60,41 @@ impl AllocatorProcess {
 
     /// Does not support `jsonp`, as in Mesos.
     fn serve_constraints(&mut self, request: Request, _: &mut Context<Self>) -> Response {
-        match page_of(&request.query, &[], 100) {
+        match parse_page(&request.query, &[], 100) {
             Ok(page) => match serde_json::to_vec(&self.state().constraints_debug(page)) {
                 Ok(document) => Response::json(document),
-                Err(error) => unprintable(&error),
+                Err(error) => serialization_failed(&error),
             },
             Err(why) => bad_request(why),
         }
     }
 }
 
-/// Reads a page from the query. Refuses parameters other than `others` and those of every page.
-fn page_of(query: &BTreeMap<String, String>, others: &[&str], limit: usize) -> Result<Page, String> {
+/// Why the query string of a request is invalid.
+#[derive(Debug, thiserror::Error)]
+enum QueryError {
+    #[error("name a framework, as in `/allocator/explain?framework=ID`; `/master/frameworks` lists the ids")]
+    MissingFramework,
+    #[error("unknown parameter `{}`; expected one of {}", quoted(.name), .names.join(", "))]
+    UnknownParameter { name: String, names: Vec<String> },
+    #[error("`{name}` is `{}`, but must be a whole number from 0 to {most}", quoted(.text))]
+    InvalidNumber { name: String, text: String, most: usize },
+}
+
+/// Parses the pagination parameters. Rejects any parameter that is neither a common one nor in `others`.
+fn parse_page(query: &BTreeMap<String, String>, others: &[&str], limit: usize) -> Result<Page, QueryError> {
     for name in query.keys() {
         let known = ["limit", "offset", "jsonp"];
         if !known.contains(&name.as_str()) && !others.contains(&name.as_str()) {
             let names: Vec<String> = others.iter().chain(&known).map(|name| format!("`{name}`")).collect();
-            return Err(format!("`{}` is no parameter; write one of {}", quoted(name), names.join(", ")));
+            return Err(QueryError::UnknownParameter { name: name.clone(), names });
         }
     }
     let number = |name: &str, default: usize, most: usize| match query.get(name) {
         None => Ok(default),
         Some(text) => match text.parse::<usize>() {
             Ok(number) if number <= most => Ok(number),
-            _ => Err(format!("`{name}` is `{}`, but must be a whole number from 0 to {most}", quoted(text))),
+            _ => Err(QueryError::InvalidNumber { name: name.to_owned(), text: text.clone(), most }),
         },
     };
     Ok(Page {
@@ -93,8 +103,8 @@ fn page_of(query: &BTreeMap<String, String>, others: &[&str], limit: usize) -> R
     })
 }
 
-fn bad_request(why: String) -> Response {
-    Response::text(StatusCode::BAD_REQUEST, why + "\n")
+fn bad_request(why: QueryError) -> Response {
+    Response::text(StatusCode::BAD_REQUEST, format!("{why}\n"))
 }
 
 fn not_found(error: &AllocatorError) -> String {
@@ -112,11 +122,11 @@ fn not_found(error: &AllocatorError) -> String {
 fn json(request: &Request, document: &impl Serialize) -> Response {
     match serde_json::to_vec(document) {
         Ok(document) => request.json(document),
-        Err(error) => unprintable(&error),
+        Err(error) => serialization_failed(&error),
     }
 }
 
-fn unprintable(error: &serde_json::Error) -> Response {
-    tracing::error!(%error, "could not write an answer as JSON");
+fn serialization_failed(error: &serde_json::Error) -> Response {
+    tracing::error!(%error, "failed to serialize the response as JSON");
     Response::new(StatusCode::INTERNAL_SERVER_ERROR)
 }

@@ -1,10 +1,10 @@
-//! Explains why a framework is offered an agent or not.
+//! Explains why a framework is or is not offered an agent.
 //!
-//! Nothing is recorded for this. An explanation calls the functions that decide a cycle, on the current state. So it
-//! always agrees with them, and cycles cost nothing more.
+//! An explanation runs the cycle's own decision functions on the current state. It therefore always agrees
+//! with them, and cycles need not record anything.
 //!
-//! **Cost.** One check for each agent and role: [`PAIRS_MAX`] in all, or those of the first role if these are more.
-//! At most [`DETAILS_MAX`] agents are listed with details.
+//! **Cost.** One check per agent and role, up to [`PAIRS_MAX`] in total, although the first role is always
+//! checked on every agent. At most [`DETAILS_MAX`] agents are listed in detail.
 
 #![allow(missing_docs)] // Most fields are named for what they hold, and the reasons have texts.
 
@@ -18,30 +18,28 @@ mod verdict;
 
 use std::collections::BTreeMap;
 
-use api::v1::{AgentId, FrameworkId};
+pub use constraints::{ConstraintsDebug, ExcludedAgents};
+pub use format::Numbers;
+use format::numbers;
+use mesos_api::v1::{AgentId, FrameworkId};
+use order::SortOrder;
+pub use order::{Level, SortPosition};
+pub use reason::{CompetingFramework, Kind, OfferedOrUsed, QuotaUsage, Reason, UnsatisfiedGuarantee};
+pub use roles::{FrameworkCounts, QuotaView, RoleTree, RoleView};
 use serde::Serialize;
 
 use crate::events::Result;
 use crate::tables::keys::{AgentKey, ClientKey, FrameworkKey};
 use crate::{Allocator, AllocatorError, Time};
 
-pub use constraints::{ConstraintsDebug, ExcludedAgents};
-pub use order::{Level, Turn};
-pub use reason::{Claimant, Kind, Missing, OfferedOrUsed, Reason, Spent};
-pub use roles::{FrameworkCounts, QuotaView, RoleTree, RoleView};
-
-pub use format::Numbers;
-use format::numbers;
-use order::Queue;
-
-/// Roles in one explanation. To see others, ask for them by name.
+/// Maximum number of roles in one explanation. Request further roles by name.
 pub const ROLES_MAX: usize = 100;
-/// Checks per explanation, one for each role and agent. The first role is always checked on all agents.
+/// Maximum number of (role, agent) checks per explanation. The first role is always checked on all agents.
 pub const PAIRS_MAX: usize = 100_000;
-/// Agents with details in one explanation.
+/// Maximum number of agents listed in detail in one explanation.
 pub const DETAILS_MAX: usize = 5_000;
 
-/// A part of a long list.
+/// Pagination parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Page {
     /// How many entries to list, at most [`Page::LIMIT_MAX`].
@@ -51,7 +49,7 @@ pub struct Page {
 }
 
 impl Page {
-    /// The most entries on one page.
+    /// Maximum number of entries per page.
     pub const LIMIT_MAX: usize = 1000;
 
     fn limit(self) -> usize {
@@ -60,15 +58,15 @@ impl Page {
 }
 
 impl Default for Page {
-    /// The first hundred.
+    /// Returns the first 100 entries.
     fn default() -> Page {
         Page { limit: 100, offset: 0 }
     }
 }
 
-/// What to explain about a framework.
+/// Selects what to explain about a framework.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Question<'q> {
+pub struct ExplainQuery<'q> {
     /// Only this agent; `None` means all.
     pub agent: Option<&'q AgentId>,
     /// Only this role; `None` means all roles of the framework.
@@ -77,33 +75,33 @@ pub struct Question<'q> {
     pub page: Page,
 }
 
-/// The answer of [`Allocator::explain`].
+/// The result of [`Allocator::explain`].
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Explanation {
     pub framework_id: String,
-    /// When this was true, in seconds since the Unix epoch.
+    /// The time of the explanation, in seconds since the Unix epoch.
     pub time: f64,
     pub cycles: Cycles,
-    /// `cycles` in words.
+    /// A human-readable form of `cycles`.
     pub cycles_text: String,
-    /// The number of all agents.
+    /// The total number of agents.
     pub n_agents: usize,
-    /// The number of roles that the framework is subscribed to or holds something in.
+    /// The number of roles that the framework is subscribed to or holds resources in.
     pub n_roles: usize,
     /// Which agents are listed for each reason.
     pub page: Page,
     pub roles: Vec<RoleExplanation>,
 }
 
-/// Whether cycles run, so that offers are made.
+/// Whether allocation cycles are running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "state")]
 pub enum Cycles {
-    /// They run after events and at every allocation interval.
+    /// Cycles run after events and at every allocation interval.
     Running,
-    /// The master paused them.
+    /// The master paused allocation.
     Paused,
-    /// After a failover they wait for agents to come back.
+    /// Allocation is suspended until agents reregister after a master failover.
     Recovering {
         /// The number of agents to wait for.
         expected: usize,
@@ -115,39 +113,40 @@ pub enum Cycles {
 pub struct RoleExplanation {
     pub role: String,
     pub standing: Standing,
-    /// `standing` and `turn` in words.
+    /// A human-readable form of `standing` and `turn`.
     pub text: String,
-    /// When its turn comes: on each level of the tree of roles, then among the frameworks of the role.
-    pub turn: Turn,
-    /// What the framework is offered or uses in this role on all agents, with reserved resources.
+    /// The sort position at each level of the role tree, then among the role's frameworks.
+    pub turn: SortPosition,
+    /// The resources offered to or used by the framework in this role on all agents, including reservations.
     pub held: Numbers,
-    /// The number of agents of which it refuses something.
+    /// The number of agents on which the framework has an offer filter.
     pub n_refused_agents: usize,
-    /// All agents, grouped by reason. `None` if the answer became too long: then ask for this role alone.
+    /// All agents, grouped by reason. `None` if the check budget was exhausted; request this role alone to
+    /// see them.
     pub agents: Option<Vec<Group>>,
 }
 
-/// Whether a framework takes turns in a role.
+/// Whether a framework is eligible for offers in a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Standing {
     Active,
-    /// It is not subscribed, but still holds something in this role.
+    /// The framework is not subscribed to this role, but still holds resources in it.
     NotSubscribed,
-    /// It is disconnected, or was deactivated.
+    /// The framework is disconnected or deactivated.
     FrameworkInactive,
     Suppressed,
-    /// The limits of the role leave too little for an offer.
+    /// The role's quota limits leave too little for an offer.
     Parked,
 }
 
 impl Standing {
     fn text(self) -> &'static str {
         match self {
-            Standing::Active => "takes its turn in every cycle",
+            Standing::Active => "is eligible for offers in every cycle",
             Standing::NotSubscribed => "is not subscribed to this role, but still holds resources in it",
             Standing::FrameworkInactive => {
-                "is disconnected or deactivated, and gets no offers until it returns"
+                "is disconnected or deactivated, and gets no offers until it is reactivated"
             }
             Standing::Suppressed => "suppressed offers for this role, and gets none until it revives them",
             Standing::Parked => {
@@ -157,46 +156,47 @@ impl Standing {
     }
 }
 
-/// The agents with one reason.
+/// The agents that share one reason.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Group {
     pub reason: Kind,
-    /// `reason` in words.
+    /// A human-readable form of `reason`.
     pub text: String,
     /// The number of agents with this reason.
     pub count: usize,
-    /// The agents on the asked page, by id.
+    /// The agents on the requested page, sorted by ID.
     pub agents: Vec<AgentExplanation>,
 }
 
-/// Why one agent is offered to a framework in a role or not.
+/// Why one agent is or is not offered to a framework in a role.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct AgentExplanation {
     pub agent_id: String,
     pub hostname: String,
     #[serde(flatten)]
     pub reason: Reason,
-    /// `reason` in words.
+    /// A human-readable form of `reason`.
     pub text: String,
-    /// What nobody holds.
+    /// The agent's available resources.
     pub available: String,
-    /// What the framework is offered or uses of it in this role.
+    /// The agent's resources that are offered to or used by the framework in this role.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held: Option<String>,
 }
 
 impl Allocator {
-    /// Explains for each role and agent why a framework would be offered the agent at `now` or not.
+    /// Explains, for each role and agent, why the framework would or would not be offered the agent at `now`.
     ///
-    /// Offers are explained as if no other framework came before.
+    /// Each offer is computed as if the framework were first in the sort order.
     ///
     /// # Errors
-    /// If the framework or agent is unknown, or the framework is not in the role.
+    ///
+    /// Returns `UnknownFramework`, `UnknownAgent` or `NotInRole`.
     pub fn explain(
         &self,
         now: Time,
         framework_id: &FrameworkId,
-        question: &Question<'_>,
+        question: &ExplainQuery<'_>,
     ) -> Result<Explanation> {
         let framework = self.framework(framework_id)?;
         let agents = match question.agent {
@@ -204,7 +204,7 @@ impl Allocator {
             None => self.agents_by_id(),
         };
         let clients = self.clients_in(framework, question.role)?;
-        let mut queue = Queue::new(self);
+        let mut queue = SortOrder::new(self);
         let (mut pairs_left, mut details_left) = (PAIRS_MAX.max(agents.len()), DETAILS_MAX);
         let mut roles = Vec::new();
         for &client in clients.iter().take(ROLES_MAX) {
@@ -256,7 +256,7 @@ impl Allocator {
         let state = &self.clients[client.0];
         let role = &self.roles[state.role.0];
         let standing = self.standing(client);
-        let turn = self.turn_of(client);
+        let turn = self.sort_position(client);
         RoleExplanation {
             role: role.name.to_string(),
             standing,
@@ -274,7 +274,7 @@ impl Allocator {
         client: ClientKey,
         agents: &[AgentKey],
         page: Page,
-        queue: &mut Queue<'_>,
+        queue: &mut SortOrder<'_>,
         details_left: &mut usize,
     ) -> Vec<Group> {
         let mut groups: BTreeMap<Kind, (usize, Vec<AgentKey>)> = BTreeMap::new();
@@ -314,7 +314,7 @@ impl Allocator {
     fn cycles(&self) -> (Cycles, String) {
         if let Some(expected) = self.recovering {
             let text = format!(
-                "After a failover there are no offers until {expected} agents are back (now {}), or {:?} have \
+                "After a failover there are no offers until {expected} agents have reregistered (now {}), or {:?} have \
                  passed.",
                 self.agents.len(),
                 self.options.recovery_timeout

@@ -1,9 +1,9 @@
-//! When a framework's turn comes, and which framework comes before it.
+//! A framework's position in the sort order, and the framework that precedes it.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use api::resources::Resources;
+use mesos_api::resources::Resources;
 use serde::Serialize;
 
 use crate::cycle::Stage;
@@ -11,52 +11,54 @@ use crate::sorter::{Rank, Sorter, SorterKind};
 use crate::tables::keys::{AgentKey, ClientKey, RoleKey};
 use crate::{Allocator, Time};
 
-/// Checks per explanation, one for each framework and agent, to find out who comes before.
-const ASKS_MAX: usize = 20_000;
+/// Maximum number of (framework, agent) checks per explanation when searching for a preceding framework.
+const CHECKS_MAX: usize = 20_000;
 
-/// When the turn of a framework in a role comes.
+/// The position of a framework and its role in the sort order.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Turn {
-    /// The role on each level of its path, the top level first. `.` is a role that competes with the roles below it.
+pub struct SortPosition {
+    /// The role's position at each level of its path, top level first. `.` stands for a role competing with
+    /// its own children.
     pub role: Vec<Level>,
-    /// The framework among the others in its role.
+    /// The framework's position within its role.
     pub framework: Option<Level>,
-    /// Whether turns are random instead of by share.
+    /// True if the order is random rather than by share.
     pub by_lot: bool,
 }
 
 /// The position of a role or framework among its siblings.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Level {
-    /// Of the role or framework.
+    /// The name of the role or framework.
     pub name: String,
-    /// 1 is first. Absent if it takes no turns, or if turns are random.
+    /// The 1-based position. Absent if the entry is inactive or the order is random.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub position: Option<usize>,
-    /// The number of siblings that take turns, itself included.
+    /// The number of active siblings, including this entry.
     pub n_active: usize,
-    /// `share / weight`. The smallest is first; then the fewest allocations, then the name.
+    /// `share / weight`. The smallest sorts first; ties go to the fewest allocations, then by name.
     pub weighted_share: f64,
-    /// The largest fraction of any resource of the cluster that it holds, with all below it.
+    /// The dominant share: the largest fraction of any cluster resource held by this entry and its
+    /// descendants.
     pub share: f64,
-    /// The resource that `share` is about.
+    /// The resource that determines `share`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dominant_resource: Option<String>,
     pub weight: f64,
-    /// How often it, or one below it, got an offer.
+    /// The number of offers made to this entry and its descendants.
     pub n_allocations: u64,
-    /// The chance to be first, if turns are random. Absent if it takes no turns.
+    /// The probability of being first if the order is random. Absent if the entry is inactive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub chance: Option<f64>,
 }
 
-impl Turn {
-    /// All levels in words.
+impl SortPosition {
+    /// Returns a human-readable description of all levels.
     pub fn text(&self) -> String {
         let roles = self.role.iter().map(|level| format!("role {level}"));
         let framework = self.framework.iter().map(|level| format!("framework {level}"));
         let levels: Vec<String> = roles.chain(framework).collect();
-        format!("Its turn: {}.", levels.join("; "))
+        format!("Sort position: {}.", levels.join("; "))
     }
 }
 
@@ -69,7 +71,7 @@ impl fmt::Display for Level {
             (None, Some(chance)) => {
                 return write!(f, "is drawn first of {n_active} with a chance of {chance:.3}");
             }
-            (None, None) => write!(f, "takes no turns, {n_active} others do")?,
+            (None, None) => write!(f, "is inactive, {n_active} others are active")?,
         }
         write!(f, " (share {share:.4}")?;
         if let Some(name) = &self.dominant_resource {
@@ -80,13 +82,13 @@ impl fmt::Display for Level {
 }
 
 impl Allocator {
-    pub(super) fn turn_of(&self, client: ClientKey) -> Turn {
+    pub(super) fn sort_position(&self, client: ClientKey) -> SortPosition {
         let state = &self.clients[client.0];
         let role = &self.roles[state.role.0];
         let levels = |ranks: Option<Vec<Rank>>| -> Vec<Level> {
             ranks.into_iter().flatten().rev().map(|rank| self.level(rank)).collect()
         };
-        Turn {
+        SortPosition {
             role: levels(self.role_sorter.ranks(state.role, &self.pool)),
             framework: levels(role.sorter.ranks(client, &self.pool)).pop(),
             by_lot: self.options.sorter == SorterKind::Random,
@@ -108,22 +110,22 @@ impl Allocator {
     }
 }
 
-/// The current order of turns, computed when it is first needed.
-pub(super) struct Queue<'a> {
+/// The current sort order, computed lazily.
+pub(super) struct SortOrder<'a> {
     allocator: &'a Allocator,
-    /// Roles that take turns, in order.
+    /// The active roles, in sort order.
     roles: Option<Vec<RoleKey>>,
     frameworks: BTreeMap<RoleKey, Vec<ClientKey>>,
     asks_left: usize,
 }
 
-impl<'a> Queue<'a> {
-    pub(super) fn new(allocator: &'a Allocator) -> Queue<'a> {
-        Queue { allocator, roles: None, frameworks: BTreeMap::new(), asks_left: ASKS_MAX }
+impl<'a> SortOrder<'a> {
+    pub(super) fn new(allocator: &'a Allocator) -> SortOrder<'a> {
+        SortOrder { allocator, roles: None, frameworks: BTreeMap::new(), asks_left: CHECKS_MAX }
     }
 
-    /// The client that would be offered something of the agent before this one, and its offer. `None` if there is none,
-    /// if turns are random, or if the search takes too long.
+    /// Returns the client that would be offered resources of the agent before `client`, and its offer.
+    /// Returns `None` if there is none, if the order is random, or if the check budget is exhausted.
     pub(super) fn before(
         &mut self,
         client: ClientKey,
@@ -149,7 +151,7 @@ impl<'a> Queue<'a> {
                     self.asks_left = self.asks_left.checked_sub(1)?;
                     let pair = allocator.pair(other, agent, now);
                     let available = &pair.agent.available;
-                    let (answer, _) = allocator.ask(&pair, other, agent, available, stage);
+                    let (answer, _) = allocator.decide_offer(&pair, other, agent, available, stage);
                     if let Some(offer) = answer.offer(available) {
                         return (other != client).then_some((other, offer));
                     }
@@ -167,7 +169,7 @@ fn in_order<K: Copy + Eq + std::hash::Hash + std::fmt::Debug>(
     sorter: &Sorter<K>,
     allocator: &Allocator,
 ) -> Vec<K> {
-    // Only cycles update the order, and an explanation must not change the state.
+    // Sort a clone: only cycles update the order, and an explanation must not change the state.
     let mut sorter = sorter.clone();
     sorter.refresh(&allocator.pool);
     sorter.iter().collect()

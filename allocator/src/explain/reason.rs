@@ -1,4 +1,4 @@
-//! The reasons why an agent is offered to a framework or not, and their texts.
+//! The reasons why an agent is or is not offered to a framework, and their descriptions.
 
 use std::fmt;
 
@@ -7,11 +7,11 @@ use serde::Serialize;
 use super::Standing;
 use super::format::Numbers;
 
-/// The text for no resources.
+/// The description of an empty set of resources.
 pub(super) const NOTHING: &str = "nothing";
 
-/// Why an agent is offered to a framework in a role or not, without details. If several reasons apply, it is the
-/// first that was found. Groups are listed in this order.
+/// The category of reason why an agent is or is not offered to a framework in a role. If several apply, the
+/// first one found is reported. Groups are listed in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
@@ -35,13 +35,13 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The reason in words.
+    /// Returns a human-readable description.
     pub fn text(self) -> &'static str {
         match self {
             Kind::WouldBeOffered => {
                 "would be offered in the next cycle, unless another framework takes it first"
             }
-            Kind::NotTakingTurns => "would be offered if the framework took turns in this role",
+            Kind::NotTakingTurns => "would be offered if the framework were active in this role",
             Kind::Holds => "nothing is left, and the framework is offered or uses some of it",
             Kind::NothingLeft => "nothing is left: other frameworks are offered it or use it",
             Kind::AgentInactive => "the agent is disconnected, draining, or deactivated by an operator",
@@ -65,7 +65,9 @@ impl Kind {
                  capability for it"
             }
             Kind::BelowMinimum => "what is left for the framework is below the minimum amounts of an offer",
-            Kind::Refused => "the framework refused what is left, and the refusal is in force",
+            Kind::Refused => {
+                "the framework declined the free resources, and its offer filter has not expired"
+            }
             Kind::HeldBack => "what is left is held back for guarantees of other roles",
             Kind::OverLimit => "the limits of the role leave too little for an offer",
         }
@@ -78,16 +80,16 @@ impl Kind {
 pub enum Reason {
     WouldBeOffered {
         offer: String,
-        /// A refusal of it ended after the last cycle.
+        /// An offer filter on these resources expired after the last cycle.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         refusal_ended: bool,
-        /// The framework that comes first and would take some of it.
+        /// The framework that sorts earlier and would be offered some of the resources.
         #[serde(skip_serializing_if = "Option::is_none")]
-        before: Option<Claimant>,
+        before: Option<CompetingFramework>,
     },
     NotTakingTurns {
         offer: String,
-        /// Why the framework takes no turns.
+        /// Why the framework is not eligible for offers.
         standing: Standing,
     },
     /// [`Kind::Holds`] and [`Kind::NothingLeft`].
@@ -107,97 +109,99 @@ pub enum Reason {
     },
     /// [`Kind::ReservedToOthers`] and [`Kind::NeedsOtherCapability`].
     NotForIt {
-        /// Roles to which some of it is reserved.
+        /// Roles that have reserved some of the resources.
         reserved_to: Vec<String>,
-        /// Capabilities that the framework needs for some of it.
+        /// Capabilities that the framework would need for some of the resources.
         missing_capabilities: Vec<&'static str>,
     },
     BelowMinimum {
         /// What the framework could be offered.
         left: String,
-        /// The sets of minimum amounts. An offer has to reach one of them.
+        /// The sets of minimum amounts. An offer must satisfy at least one set.
         minimums: Vec<Numbers>,
-        /// Whether the framework set them, rather than the operator.
+        /// True if the framework set the minimums, false if the operator did.
         set_by_framework: bool,
-        /// Roles to which some of the rest is reserved.
+        /// Roles that have reserved some of the other resources.
         reserved_to: Vec<String>,
-        /// Capabilities that the framework needs for some of the rest.
+        /// Capabilities that the framework would need for some of the other resources.
         missing_capabilities: Vec<&'static str>,
     },
     Refused {
-        /// `offer` is a part of it.
+        /// The filtered resources, a superset of `offer`.
         refused: String,
         /// What the framework could be offered.
         offer: String,
-        /// When the last refusal ends, in seconds since the Unix epoch.
+        /// When the last matching offer filter expires, in seconds since the Unix epoch.
         until: f64,
         seconds_left: f64,
     },
     /// [`Kind::HeldBack`] and [`Kind::OverLimit`].
     Quota {
-        /// What it could be offered if there were no quotas.
+        /// What the framework could be offered without quotas.
         without_quota: String,
-        /// What limits and the headroom leave of that.
+        /// The remainder of `without_quota` after limits and headroom are applied.
         leaves: String,
-        /// The limits of the top-level role, if they made the offer smaller.
+        /// The top-level role's limits, if they reduced the offer.
         #[serde(skip_serializing_if = "Option::is_none")]
-        limits: Option<Spent>,
-        /// What is missing from the guarantees of roles, if that made the offer smaller.
+        limits: Option<QuotaUsage>,
+        /// The unsatisfied guarantees, if the headroom reduced the offer.
         #[serde(skip_serializing_if = "Vec::is_empty")]
-        missing: Vec<Missing>,
-        /// Whether the framework refused what is left.
+        missing: Vec<UnsatisfiedGuarantee>,
+        /// True if an offer filter covers the remainder.
         leaves_refused: bool,
     },
 }
 
-/// A framework that comes first.
+/// A framework that sorts earlier and competes for the same agent.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Claimant {
+pub struct CompetingFramework {
     pub framework_id: String,
     pub role: String,
-    /// What it would be offered.
+    /// The resources that this framework would be offered.
     pub offer: String,
 }
 
-/// The frameworks that hold an agent.
+/// A summary of the frameworks that hold an agent's resources.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct OfferedOrUsed {
-    /// Frameworks, each counted once for each of its roles.
+    /// The number of frameworks, each counted once per role.
     pub n_frameworks: usize,
-    /// Frameworks that have not come back since the last failover.
+    /// The number of frameworks that have not reregistered since the last master failover.
     pub n_unknown_frameworks: usize,
-    /// More is held than the agent has.
+    /// True if frameworks hold more than the agent's total.
     pub overcommitted: bool,
 }
 
-/// The limits of a role, and what it has consumed.
+/// A role's quota limits and consumption.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Spent {
+pub struct QuotaUsage {
     pub role: String,
     pub limits: Numbers,
     pub consumed: Numbers,
 }
 
-/// What is missing from the guarantee of a role.
+/// The unsatisfied part of a role's guarantee.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Missing {
+pub struct UnsatisfiedGuarantee {
     pub role: String,
     pub amounts: Numbers,
 }
 
-/// A reason with its details, in words.
-pub(super) struct Sentence<'r>(pub(super) Kind, pub(super) &'r Reason);
+/// Formats a reason and its details for humans.
+pub(super) struct ReasonDisplay<'r>(pub(super) Kind, pub(super) &'r Reason);
 
-impl fmt::Display for Sentence<'_> {
+impl fmt::Display for ReasonDisplay<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Sentence(kind, reason) = self;
+        let ReasonDisplay(kind, reason) = self;
         match reason {
             Reason::WouldBeOffered { offer, refusal_ended, before } => {
                 write!(f, "would be offered {offer} in the next cycle")?;
                 if *refusal_ended {
-                    f.write_str(", because its refusal has ended")?;
+                    f.write_str(", because its offer filter has expired")?;
                 }
-                let Some(Claimant { framework_id, role, offer: taken }) = before else { return Ok(()) };
+                let Some(CompetingFramework { framework_id, role, offer: taken }) = before else {
+                    return Ok(());
+                };
                 write!(f, ", but framework {framework_id} in role `{role}` comes first ")?;
                 write!(f, "and would be offered {taken}")
             }
@@ -209,7 +213,7 @@ impl fmt::Display for Sentence<'_> {
                 if by.n_unknown_frameworks > 0 {
                     write!(
                         f,
-                        ", and {} that have not come back since the last failover",
+                        ", and {} that have not reregistered since the last failover",
                         by.n_unknown_frameworks
                     )?;
                 }
@@ -225,7 +229,7 @@ impl fmt::Display for Sentence<'_> {
                 f.write_str("and the framework lacks the capability REGION_AWARE")
             }
             Reason::NotForIt { reserved_to, missing_capabilities } => {
-                write!(f, "what is left is {}", not_for_it(reserved_to, missing_capabilities))
+                write!(f, "what is left is {}", describe_ineligible(reserved_to, missing_capabilities))
             }
             Reason::BelowMinimum { left, minimums, set_by_framework, reserved_to, missing_capabilities } => {
                 let whose = if *set_by_framework { "the framework" } else { "the operator" };
@@ -234,7 +238,7 @@ impl fmt::Display for Sentence<'_> {
                 if reserved_to.is_empty() && missing_capabilities.is_empty() {
                     return Ok(());
                 }
-                write!(f, "; the rest is {}", not_for_it(reserved_to, missing_capabilities))
+                write!(f, "; the rest is {}", describe_ineligible(reserved_to, missing_capabilities))
             }
             Reason::Refused { refused, offer, seconds_left, .. } => {
                 if offer != refused {
@@ -242,7 +246,7 @@ impl fmt::Display for Sentence<'_> {
                 }
                 write!(f, "the framework refused {refused}")?;
                 if *seconds_left < 0.1 {
-                    // A cycle at this moment still respects the refusal.
+                    // A cycle at the exact expiry time still applies the filter.
                     f.write_str(" for less than another 0.1 s")
                 } else {
                     write!(f, " for another {seconds_left:.1} s")
@@ -255,11 +259,11 @@ impl fmt::Display for Sentence<'_> {
                     (false, NOTHING) => {}
                     (false, _) => f.write_str(", which is too little for an offer")?,
                 }
-                if let Some(Spent { role, limits, consumed }) = limits {
+                if let Some(QuotaUsage { role, limits, consumed }) = limits {
                     let (limits, consumed) = (amounts(limits), amounts(consumed));
                     write!(f, "; role `{role}` is limited to {limits} and has {consumed}")?;
                 }
-                for Missing { role, amounts: missing } in missing {
+                for UnsatisfiedGuarantee { role, amounts: missing } in missing {
                     write!(f, "; {} is held back for role `{role}`", amounts(missing))?;
                 }
                 Ok(())
@@ -275,7 +279,7 @@ fn amounts(amounts: &Numbers) -> String {
     amounts.iter().map(|(name, it)| format!("{name}:{it}")).collect::<Vec<_>>().join("; ")
 }
 
-fn not_for_it(reserved_to: &[String], missing_capabilities: &[&str]) -> String {
+fn describe_ineligible(reserved_to: &[String], missing_capabilities: &[&str]) -> String {
     let mut parts = Vec::new();
     if !reserved_to.is_empty() {
         parts.push(format!("reserved to {}", list(reserved_to)));

@@ -9,49 +9,49 @@ use super::format::{Numbers, limits, numbers, quantities};
 use crate::Allocator;
 use crate::amounts::Amounts;
 
-/// A page of all roles, sorted by path: a role follows its parent.
+/// A page of roles, sorted by path so that each role follows its parent.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct RoleTree {
-    /// The number of all roles.
+    /// The total number of roles.
     pub n_roles: usize,
     pub page: Page,
     pub roles: Vec<RoleView>,
 }
 
-/// One role. Where nothing else is said, a figure includes all roles below it.
+/// One role. Unless stated otherwise, each value includes the role's descendants.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct RoleView {
     pub name: String,
     pub weight: f64,
-    /// The largest fraction that its frameworks hold of any resource of the cluster.
+    /// The dominant share: the largest fraction of any cluster resource that the role's frameworks hold.
     pub share: f64,
-    /// The resource that `share` is about.
+    /// The resource that determines `share`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dominant_resource: Option<String>,
-    /// `share / weight`. The role with the smallest one is served first.
+    /// `share / weight`. The role with the smallest value is served first.
     pub weighted_share: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota: Option<QuotaView>,
-    /// What frameworks are offered or use, reserved or not.
+    /// Resources offered to or used by frameworks, whether reserved or not.
     pub offered_or_allocated: Numbers,
-    /// What is reserved on agents, held or not.
+    /// Resources reserved on agents, whether allocated or not.
     pub reserved: Numbers,
-    /// What counts towards a quota: what frameworks are offered or use, neither reserved nor revocable, and all
-    /// reservations.
+    /// Resources that count towards quota: all reservations, plus unreserved non-revocable resources that are
+    /// offered or used.
     pub offered_or_consumed: Numbers,
-    /// The same without what is only offered.
+    /// `offered_or_consumed` without outstanding offers.
     pub consumed: Numbers,
-    /// Frameworks in this role, not in those below.
+    /// Frameworks in this role, excluding its descendants.
     pub frameworks: FrameworkCounts,
-    /// The number of roles below it, on all levels.
+    /// The number of descendant roles.
     pub n_roles_below: usize,
 }
 
-/// The quota of a role. Resources without an entry have no guarantee, and no limit.
+/// A role's quota. A resource without an entry has no guarantee or no limit.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct QuotaView {
     pub guarantees: Numbers,
-    /// The part of the guarantees that is missing, and held back from other roles.
+    /// The unsatisfied part of the guarantees, which is held back from other roles.
     pub missing: Numbers,
     pub limits: Numbers,
     /// Whether the limits leave less than the minimum amounts of an offer.
@@ -61,19 +61,19 @@ pub struct QuotaView {
 /// The number of frameworks in a role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct FrameworkCounts {
-    /// Those that are subscribed, or still hold something.
+    /// Frameworks that are subscribed or still hold resources.
     pub tracked: usize,
     pub subscribed: usize,
-    /// Those that take turns.
+    /// Frameworks that are eligible for offers.
     pub active: usize,
     pub suppressed: usize,
-    /// Those that take no turns because the role reached its limits.
+    /// Frameworks that get no offers because the role reached its quota limits.
     pub parked: usize,
 }
 
 impl Allocator {
-    /// A page of all roles: those with a framework, a weight other than 1, a quota or a reservation, and the roles
-    /// above them.
+    /// Returns a page of all roles that have a framework, a weight other than 1, a quota or a reservation,
+    /// and their ancestors.
     pub fn describe_roles(&self, page: Page) -> RoleTree {
         let names: BTreeSet<Path<'_>> = self.role_tree().into_iter().map(Path).collect();
         let told = names.iter().skip(page.offset).take(page.limit());

@@ -1,25 +1,28 @@
-//! Explains one agent: turns what a cycle would decide into a reason.
+//! Translates a cycle's decision for one agent into a reason.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use api::resources::{Entry, Resources};
+use mesos_api::resources::{Entry, Resources};
 
 use super::format::{bounded, limits, numbers, quantities};
-use super::order::Queue;
-use super::reason::{NOTHING, Sentence};
-use super::{AgentExplanation, Claimant, Kind, Missing, OfferedOrUsed, Reason, Spent, Standing};
-use crate::Time;
+use super::order::SortOrder;
+use super::reason::{NOTHING, ReasonDisplay};
+use super::{
+    AgentExplanation, CompetingFramework, Kind, OfferedOrUsed, QuotaUsage, Reason, Standing,
+    UnsatisfiedGuarantee,
+};
 use crate::allocator::Allocator;
-use crate::cycle::answer::{Answer, Why};
-use crate::cycle::pair::{Pair, Unfit};
+use crate::cycle::answer::{NoOfferReason, OfferDecision};
+use crate::cycle::pair::{ClientAgentPair, Ineligible};
 use crate::tables::keys::{AgentKey, ClientKey};
+use crate::{InvariantViolation, Time};
 
-/// The most entries of a list in one reason.
+/// Maximum number of entries per list in a reason.
 const NAMED_MAX: usize = 10;
 
 impl Allocator {
-    /// The reason without details.
+    /// Returns the category of reason, without details.
     pub(crate) fn kind(&self, client: ClientKey, agent: AgentKey, now: Time) -> Kind {
         let state = &self.agents[agent.0];
         let Some((answer, cut)) = self.verdict(client, agent, now) else {
@@ -34,19 +37,19 @@ impl Allocator {
             };
         };
         match answer {
-            Answer::Everything | Answer::Offer(_) => match self.standing(client) {
+            OfferDecision::Everything | OfferDecision::Offer(_) => match self.standing(client) {
                 Standing::Active => Kind::WouldBeOffered,
                 _ => Kind::NotTakingTurns,
             },
-            Answer::No(Why::Refused) => Kind::Refused,
-            Answer::No(Why::Unfit(unfit)) => match unfit {
-                Unfit::Gpus => Kind::NeedsGpuResources,
-                Unfit::Region => Kind::NeedsRegionAware,
-                Unfit::MultiRole => Kind::AgentLacksMultiRole,
-                Unfit::HierarchicalRole => Kind::AgentLacksHierarchicalRole,
-                Unfit::Constraints => Kind::ExcludedByConstraints,
-                Unfit::BelowMinimum => Kind::BelowMinimum,
-                Unfit::NothingForIt => {
+            OfferDecision::No(NoOfferReason::Refused) => Kind::Refused,
+            OfferDecision::No(NoOfferReason::Ineligible(unfit)) => match unfit {
+                Ineligible::Gpus => Kind::NeedsGpuResources,
+                Ineligible::Region => Kind::NeedsRegionAware,
+                Ineligible::MultiRole => Kind::AgentLacksMultiRole,
+                Ineligible::HierarchicalRole => Kind::AgentLacksHierarchicalRole,
+                Ineligible::Constraints => Kind::ExcludedByConstraints,
+                Ineligible::BelowMinimum => Kind::BelowMinimum,
+                Ineligible::NoEligibleResources => {
                     let role = &*self.roles[self.clients[client.0].role.0].name;
                     if state.available.iter().all(|entry| entry.is_allocatable_to(role)) {
                         Kind::NeedsOtherCapability
@@ -55,8 +58,8 @@ impl Allocator {
                     }
                 }
             },
-            // `verdict` answers for the second stage here, and that has no `NotNow`.
-            Answer::HeldBack | Answer::NotNow => {
+            // Here `verdict` reports the second stage, which never returns `NotNow`.
+            OfferDecision::HeldBack | OfferDecision::NotNow => {
                 if cut.held_back {
                     Kind::HeldBack
                 } else {
@@ -72,14 +75,14 @@ impl Allocator {
         client: ClientKey,
         agent: AgentKey,
         kind: Kind,
-        queue: &mut Queue<'_>,
+        queue: &mut SortOrder<'_>,
     ) -> AgentExplanation {
         let state = &self.agents[agent.0];
         let reason = self.reason(now, client, agent, kind, queue);
         AgentExplanation {
             agent_id: state.id.to_string(),
             hostname: state.hostname.clone(),
-            text: Sentence(kind, &reason).to_string(),
+            text: ReasonDisplay(kind, &reason).to_string(),
             reason,
             available: bounded(&state.available),
             held: state.held.get(&client).map(|held| bounded(&held.resources)),
@@ -92,7 +95,7 @@ impl Allocator {
         client: ClientKey,
         agent: AgentKey,
         kind: Kind,
-        queue: &mut Queue<'_>,
+        queue: &mut SortOrder<'_>,
     ) -> Reason {
         let pair = self.pair(client, agent, now);
         let state = pair.agent;
@@ -113,7 +116,7 @@ impl Allocator {
             Kind::Holds | Kind::NothingLeft => Reason::Taken {
                 by: OfferedOrUsed {
                     n_frameworks: state.held.len(),
-                    n_unknown_frameworks: state.strangers.len(),
+                    n_unknown_frameworks: state.unknown_frameworks.len(),
                     overcommitted: state.overcommitted,
                 },
             },
@@ -141,7 +144,7 @@ impl Allocator {
                 let minimums =
                     pair.client.min_allocatable.as_ref().unwrap_or(&self.options.min_allocatable_resources);
                 Reason::BelowMinimum {
-                    left: bounded(&state.available.filter(|entry| pair.may_have(entry))),
+                    left: bounded(&state.available.filter(|entry| pair.is_eligible_for(entry))),
                     minimums: minimums.iter().take(NAMED_MAX).map(quantities).collect(),
                     set_by_framework,
                     reserved_to: reserved_to_others(&pair),
@@ -153,23 +156,23 @@ impl Allocator {
         }
     }
 
-    fn claimant(&self, client: ClientKey, offer: &Resources) -> Claimant {
+    fn claimant(&self, client: ClientKey, offer: &Resources) -> CompetingFramework {
         let state = &self.clients[client.0];
-        Claimant {
+        CompetingFramework {
             framework_id: self.frameworks[state.framework.0].id.to_string(),
             role: self.roles[state.role.0].name.to_string(),
             offer: bounded(offer),
         }
     }
 
-    /// What could be offered if there were neither refusals nor quotas.
-    fn whole(&self, pair: &Pair<'_>) -> Resources {
-        let whole = pair.whole(&pair.agent.available, &self.options);
+    /// Returns what could be offered without offer filters and quotas.
+    fn eligible_resources(&self, pair: &ClientAgentPair<'_>) -> Resources {
+        let whole = pair.eligible_resources(&pair.agent.available, &self.options);
         whole.map(|whole| whole.into_owned()).unwrap_or_default()
     }
 
-    fn refused(&self, pair: &Pair<'_>, client: ClientKey, agent: AgentKey) -> Reason {
-        let (offer, now) = (self.whole(pair), pair.now);
+    fn refused(&self, pair: &ClientAgentPair<'_>, client: ClientKey, agent: AgentKey) -> Reason {
+        let (offer, now) = (self.eligible_resources(pair), pair.now);
         let last = self.filters.hiding(client, agent, &offer, now).max_by_key(|(until, _)| *until);
         let (until, refused) = last.map_or((now, Resources::new()), |(until, it)| (until, it.clone()));
         Reason::Refused {
@@ -180,24 +183,27 @@ impl Allocator {
         }
     }
 
-    fn held_by_quota(&self, pair: &Pair<'_>, client: ClientKey, agent: AgentKey) -> Reason {
-        let whole = self.whole(pair);
+    fn held_by_quota(&self, pair: &ClientAgentPair<'_>, client: ClientKey, agent: AgentKey) -> Reason {
+        let whole = self.eligible_resources(pair);
         let without_quota = bounded(&whole);
         let account = pair.role.quota.map(|key| &self.ledger.accounts[key.0]);
-        let fair = |takes_scraps| {
-            pair.fair(Cow::Owned(whole.clone()), account, &self.ledger, &self.pool, takes_scraps)
+        let fair = |accepts_remainder| {
+            pair.fair(Cow::Owned(whole.clone()), account, &self.ledger, &self.pool, accepts_remainder)
         };
-        let cut = fair(pair.takes_scraps(&self.options));
+        let cut = fair(pair.accepts_remainder(&self.options));
         // Show what the headroom left, even if it is not offered.
-        let leaves =
-            if cut.scrap && cut.resources.is_empty() { fair(true).resources } else { cut.resources.clone() };
-        let spent = account.filter(|_| cut.limited).map(|account| Spent {
+        let leaves = if cut.remainder && cut.resources.is_empty() {
+            fair(true).resources
+        } else {
+            cut.resources.clone()
+        };
+        let spent = account.filter(|_| cut.limited).map(|account| QuotaUsage {
             role: account.role.to_string(),
             limits: limits(&account.quota.limits),
             consumed: numbers(&account.consumed, &self.pool),
         });
         let unsatisfied = self.ledger.iter().filter(|(key, _)| self.ledger.unsatisfied.contains(key.0));
-        let missing = unsatisfied.take(NAMED_MAX).map(|(_, account)| Missing {
+        let missing = unsatisfied.take(NAMED_MAX).map(|(_, account)| UnsatisfiedGuarantee {
             role: account.role.to_string(),
             amounts: numbers(&account.unsatisfied(), &self.pool),
         });
@@ -218,23 +224,23 @@ impl Allocator {
         client: ClientKey,
         agent: AgentKey,
         now: Time,
-    ) -> Result<(), String> {
+    ) -> Result<(), InvariantViolation> {
         let offered = matches!(self.kind(client, agent, now), Kind::WouldBeOffered | Kind::NotTakingTurns);
         if offered == self.would_offer(client, agent, now).is_some() {
             return Ok(());
         }
-        Err(format!("the explanation of {agent:?} for {client:?} does not agree with the offer"))
+        Err(InvariantViolation::ExplanationMismatch { agent: agent.0, client: client.0 })
     }
 }
 
-fn reserved_to_others(pair: &Pair<'_>) -> Vec<String> {
+fn reserved_to_others(pair: &ClientAgentPair<'_>) -> Vec<String> {
     let role = &*pair.role.name;
     let others = pair.agent.available.iter().filter(|entry| !entry.is_allocatable_to(role));
     let roles: BTreeSet<&str> = others.filter_map(Entry::reservation_role).collect();
     roles.into_iter().take(NAMED_MAX).map(str::to_owned).collect()
 }
 
-fn missing_capabilities(pair: &Pair<'_>) -> Vec<&'static str> {
+fn missing_capabilities(pair: &ClientAgentPair<'_>) -> Vec<&'static str> {
     let has = pair.framework.capabilities;
     let role = &*pair.role.name;
     let any = |is: fn(&Entry) -> bool| {

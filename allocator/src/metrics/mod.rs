@@ -1,25 +1,25 @@
 //! The allocator's metrics, under the names that Mesos uses.
 
-mod figures;
+mod role_stats;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::resources::{Name, Scalar};
 use libprocess::Context;
 use libprocess::metrics::{Counter, Queued, TimerMetric};
+use mesos_api::resources::{Name, Scalar};
 
 use crate::{Allocator, AllocatorProcess, Quota};
 
-/// How long timers keep their values.
+/// The sliding window of the timers.
 const WINDOW: Duration = Duration::from_secs(60 * 60);
 
-/// Roles have gauges of what they consume for at most this many scalar resources: agents may have resources of any
-/// name, and there may be thousands of roles.
+/// Maximum number of scalar resources with per-role consumption gauges. This bounds cardinality: resource
+/// names are arbitrary, and there may be thousands of roles.
 const SCALARS_MAX: usize = 32;
 
-/// At most this many roles have gauges: frameworks can make up any number of roles.
+/// Maximum number of roles with gauges. Frameworks can create any number of roles.
 const ROLES_MAX: usize = 2_000;
 
 pub(crate) struct Metrics {
@@ -28,19 +28,19 @@ pub(crate) struct Metrics {
     pub(crate) run: TimerMetric,
     /// How long a cycle waits in the queue.
     pub(crate) run_latency: TimerMetric,
-    shown: Shown,
+    shown: RegisteredGauges,
     roles_version: Option<(u64, u64)>,
 }
 
 /// The roles that have gauges.
 #[derive(Default)]
-struct Shown {
+struct RegisteredGauges {
     tree: BTreeSet<Arc<str>>,
     with_frameworks: BTreeSet<Arc<str>>,
     quotas: BTreeMap<Arc<str>, Quota>,
     /// The resources with a gauge for each role of `tree`.
     scalars: BTreeSet<Name>,
-    /// Agents have more than [`SCALARS_MAX`].
+    /// True if the cluster has more than [`SCALARS_MAX`] scalar resource names.
     crowded: bool,
 }
 
@@ -66,7 +66,7 @@ impl Metrics {
                 process.state().offered_or_allocated(&held)
             });
         }
-        // The second is its older name.
+        // The second name is the deprecated alias.
         for name in ["allocator/mesos/event_queue_dispatches", "allocator/event_queue_dispatches"] {
             ctx.queue_gauge(name, Queued::Dispatches);
         }
@@ -75,13 +75,13 @@ impl Metrics {
             runs: metrics.counter("allocator/mesos/allocation_runs"),
             run: metrics.timer("allocator/mesos/allocation_run", WINDOW),
             run_latency: metrics.timer("allocator/mesos/allocation_run_latency", WINDOW),
-            shown: Shown::default(),
+            shown: RegisteredGauges::default(),
             roles_version: None,
         }
     }
 
-    /// Adds and removes gauges as roles come and go. Once per cycle is enough: after a failover thousands of
-    /// frameworks may come at once.
+    /// Adds and removes gauges to match the current roles. Called once per cycle rather than per event,
+    /// because thousands of frameworks may reregister at once after a failover.
     pub(crate) fn update_roles(&mut self, state: &Allocator, ctx: &mut Context<AllocatorProcess>) {
         if self.roles_version == Some(state.roles_version()) {
             return;
@@ -91,8 +91,8 @@ impl Metrics {
     }
 }
 
-impl Shown {
-    /// Changes only the gauges that differ: there may be thousands of roles.
+impl RegisteredGauges {
+    /// Updates only the gauges that changed, because there may be thousands of roles.
     fn update(&mut self, state: &Allocator, ctx: &mut Context<AllocatorProcess>) {
         self.update_scalars(state, ctx);
         let of_tree = || {
@@ -106,18 +106,18 @@ impl Shown {
             state.quotas().map(|(role, quota)| (role.into(), quota.clone())).collect();
         for (role, quota) in &self.quotas {
             if quotas.get(role) != Some(quota) {
-                of_quota(quota).into_iter().for_each(|gauge| gauge.hide(role, ctx));
+                quota_gauges(quota).into_iter().for_each(|gauge| gauge.hide(role, ctx));
             }
         }
         for (role, quota) in &quotas {
             if self.quotas.get(role) != Some(quota) {
-                of_quota(quota).into_iter().for_each(|gauge| gauge.show(role, ctx));
+                quota_gauges(quota).into_iter().for_each(|gauge| gauge.show(role, ctx));
             }
         }
         self.quotas = quotas;
     }
 
-    /// If there are too many scalars, the usual ones and those named in quotas come first.
+    /// If there are too many scalars, the standard resources and resources named in quotas take priority.
     fn update_scalars(&mut self, state: &Allocator, ctx: &mut Context<AllocatorProcess>) {
         let there: BTreeSet<&Name> = state.scalars().collect();
         let usual = [Name::CPUS, Name::MEM, Name::DISK, Name::GPUS];
@@ -146,7 +146,7 @@ impl Shown {
         if crowded && !self.crowded {
             tracing::warn!(
                 n_names = there.len(),
-                "agents have scalar resources of too many names; only {SCALARS_MAX} have gauges of what roles consume, \
+                "too many scalar resource names; only {SCALARS_MAX} have per-role consumption gauges, \
                  `/allocator/roles` shows all"
             );
         }
@@ -154,8 +154,8 @@ impl Shown {
     }
 }
 
-/// Shows `gauges` for `roles`, and hides those of other roles. If there are too many roles, those shown before stay,
-/// and others are added by name.
+/// Registers `gauges` for `roles` and unregisters the gauges of other roles. At the limit, registered roles
+/// are kept and new roles are added in name order.
 fn update_gauges<G: IntoIterator<Item = RoleGauge>>(
     shown: &mut BTreeSet<Arc<str>>,
     roles: &BTreeSet<&str>,
@@ -178,8 +178,8 @@ fn update_gauges<G: IntoIterator<Item = RoleGauge>>(
     }
 }
 
-/// The gauges of a quota: for each resource that it names, the guarantee or limit and what is held.
-fn of_quota(quota: &Quota) -> BTreeSet<RoleGauge> {
+/// Returns a quota's gauges: for each resource, the guarantee or limit and the amount offered or allocated.
+fn quota_gauges(quota: &Quota) -> BTreeSet<RoleGauge> {
     let guarantees = quota.guarantees.iter().map(|(name, _)| (name, RoleGauge::Guarantee(name.clone())));
     let limits = quota.limits.iter().map(|(name, _)| (name, RoleGauge::Limit(name.clone())));
     guarantees.chain(limits).flat_map(|(name, gauge)| [gauge, RoleGauge::Held(name.clone())]).collect()

@@ -1,20 +1,20 @@
-//! Figures of roles, for metrics and explanations.
+//! Per-role statistics for metrics and explanations.
 
 use std::collections::BTreeSet;
 
-use api::resources::Name;
-use api::roles::ancestors;
+use mesos_api::resources::Name;
+use mesos_api::roles::ancestors;
 
 use crate::amounts::Amounts;
 use crate::{Allocator, Quota};
 
 impl Allocator {
-    /// The roles in which some framework is subscribed or holds something.
+    /// Returns the roles in which a framework is subscribed or holds resources.
     pub fn roles(&self) -> impl Iterator<Item = &str> {
         self.role_keys.keys().map(|role| &**role)
     }
 
-    /// All roles that exist: those with a framework, a quota, a weight or a reservation, and the roles above them.
+    /// Returns every role that has a framework, a quota, a weight or a reservation, and their ancestors.
     pub fn role_tree(&self) -> BTreeSet<&str> {
         let mut tree = BTreeSet::new();
         let reserved = self.reservations.keys().map(|role| &**role);
@@ -27,40 +27,43 @@ impl Allocator {
         tree
     }
 
-    /// Changes when [`Allocator::role_tree`], [`Allocator::scalars`] or a quota does.
+    /// Returns a version that changes whenever [`Allocator::role_tree`], [`Allocator::scalars`] or a quota
+    /// changes.
     pub fn roles_version(&self) -> (u64, u64) {
         (self.roles_version, self.pool.names_version())
     }
 
-    /// The names of the scalar resources that agents have.
+    /// Returns the names of the scalar resources in the cluster.
     pub fn scalars(&self) -> impl Iterator<Item = &Name> {
         self.pool.names()
     }
 
-    /// All quotas, by role.
+    /// Returns all quotas, by role.
     pub fn quotas(&self) -> impl Iterator<Item = (&str, &Quota)> {
         self.ledger.iter().map(|(_, account)| (&*account.role, &account.quota))
     }
 
-    /// The dominant share of a role with all roles below it, divided by its weight.
+    /// Returns the dominant share of a role and its descendants, divided by the role's weight.
     pub fn weighted_share(&self, role: &str) -> Option<f64> {
         self.role_sorter.weighted_share(role, &self.pool)
     }
 
-    /// The number of pairs of framework and agent with a refusal in the role; `None` if it has no frameworks.
+    /// Returns the number of (framework, agent) pairs with an offer filter in the role, or `None` if the role
+    /// has no frameworks.
     pub fn n_refusals(&self, role: &str) -> Option<usize> {
         let role = &self.roles[self.role_keys.get(role)?.0];
         Some(role.sorter.clients().map(|client| self.filters.n_of_client(client)).sum())
     }
 
-    /// How much of a scalar counts towards the quota of a role: what it and all roles below it use, neither reserved
-    /// nor revocable, and what is reserved to them. What is only offered does not count.
+    /// Returns the quota consumption of a role and its descendants for one scalar: their reservations plus
+    /// the unreserved, non-revocable resources they use. Outstanding offers do not count.
     pub fn consumed_quota(&self, role: &str, name: &Name) -> f64 {
         let used = self.roles_under(role).into_iter().map(|role| &self.roles[role.0].allocated);
         self.in_units(name, used.chain(self.reservations_under(role)))
     }
 
-    /// How much of a scalar a role and all roles below it are offered or use, reserved or not.
+    /// Returns the amount of a scalar offered to or used by a role and its descendants, whether reserved or
+    /// not.
     pub fn held_by_role(&self, role: &str, name: &Name) -> f64 {
         self.in_units(name, self.role_sorter.held_at(role))
     }

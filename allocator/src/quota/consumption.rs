@@ -1,31 +1,31 @@
-//! Updates what each role has consumed of its quota.
+//! Tracks each role's quota consumption.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use api::resources::Resources;
-use api::roles::top_level;
+use mesos_api::resources::Resources;
+use mesos_api::roles::top_level;
 
 use crate::Allocator;
 use crate::amounts::Amounts;
-use crate::quota::plain_amounts;
-use crate::quota::{Ledger, Quota};
-use crate::tables::bits::Bits;
+use crate::quota::{Quota, QuotaLedger, plain_amounts};
+use crate::tables::bits::BitSet;
 use crate::tables::keys::{AgentKey, ClientKey, QuotaKey, RoleKey};
 
 impl Allocator {
-    /// The roles that want offers, and lack more of their guarantees than is free. None while offers wait after a failover.
+    /// Returns the roles with active frameworks whose unsatisfied guarantee exceeds the free resources. Empty
+    /// while allocation is suspended.
     pub fn starved_roles(&self) -> Vec<String> {
         let starved = self.ledger.iter().map(|(_, account)| account).filter(|account| {
-            !self.is_held()
+            !self.is_suspended()
                 && account.unsatisfied().iter().any(|(name, missing)| missing > self.ledger.free.get(name))
                 && self.clients_under(&account.role).iter().any(|client| self.active.contains(client))
         });
         starved.map(|account| account.role.to_string()).collect()
     }
 
-    /// Adds to what a role consumes of its quota, if it has one.
+    /// Adds to the role's quota consumption, if it has a quota.
     pub(crate) fn consume(&mut self, role: RoleKey, plain: &Amounts) {
         if let Some(key) = self.roles[role.0].quota {
             self.ledger.change(key, |consumed| consumed.add(plain));
@@ -33,7 +33,7 @@ impl Allocator {
         }
     }
 
-    /// Subtracts from what a role consumes of its quota.
+    /// Subtracts from the role's quota consumption.
     pub(crate) fn unconsume(&mut self, role: RoleKey, plain: &Amounts) {
         if let Some(key) = self.roles[role.0].quota {
             self.ledger.change(key, |consumed| consumed.subtract(plain));
@@ -41,7 +41,7 @@ impl Allocator {
         }
     }
 
-    /// Notes that something else is available on an agent. Recomputes what quota counts as free there.
+    /// Recomputes the agent's free resources for quota after its available resources changed.
     pub(crate) fn refresh_free(&mut self, agent: AgentKey) {
         self.open.insert(agent.0);
         if self.ledger.is_empty() {
@@ -56,13 +56,13 @@ impl Allocator {
         }
     }
 
-    /// Removes what a removed agent had free.
+    /// Subtracts a removed agent's free resources.
     pub(crate) fn forget_free(&mut self, free: &Amounts) {
         self.ledger.free.subtract(free);
     }
 
-    /// Updates the sums of reservations after an agent's resources changed. A disk that became a volume changes
-    /// nothing.
+    /// Updates the reservation sums after an agent's resources changed. Converting disk to a volume has no
+    /// effect.
     pub(crate) fn change_reservations(&mut self, before: &Resources, after: &Resources) {
         let (before, after) = (self.reserved_by_role(before), self.reserved_by_role(after));
         let none = Amounts::default();
@@ -101,15 +101,15 @@ impl Allocator {
         }
     }
 
-    /// Notes that a role may be offered more than when agents were last visited for it. Its parked frameworks are
-    /// woken by the next cycle, not here: many tasks may end before that.
+    /// Records that a role may be offered more than at the last visit. Parked frameworks are woken by the
+    /// next cycle rather than here, because many tasks may terminate before then.
     fn note_less_consumed(&mut self, key: QuotaKey) {
         self.ledger.accounts[key.0].grew = true;
-        // A role below its guarantee again may be offered what the headroom held back.
+        // A role that drops below its guarantee may be offered held-back resources.
         self.ledger.grew |= self.ledger.unsatisfied.contains(key.0);
     }
 
-    /// Sets the quota of a top-level role. The caller has checked it.
+    /// Sets the quota of a top-level role. The caller has validated it.
     pub(crate) fn set_quota(&mut self, role: &str, quota: Quota) {
         self.forget_unused_names();
         let first = self.ledger.is_empty();
@@ -123,10 +123,10 @@ impl Allocator {
         if let Some(key) = key {
             self.ledger.accounts[key.0].exhausted = self.is_exhausted(key);
         } else if self.ledger.is_empty() {
-            self.ledger = Ledger::default();
+            self.ledger = QuotaLedger::default();
         }
         self.clients_under(role).iter().for_each(|client| self.update_activity(ClientKey(client)));
-        self.requoted = true;
+        self.quota_changed = true;
         if first {
             let agents: Vec<AgentKey> = self.agents.iter().map(|(key, _)| AgentKey(key)).collect();
             for agent in agents {
@@ -136,7 +136,7 @@ impl Allocator {
         }
     }
 
-    /// What a top-level role and all roles below it consume of a quota: see [`crate::quota`].
+    /// Computes the quota consumption of a top-level role and its descendants. See [`crate::quota`].
     pub(crate) fn consumed(&self, top: &str) -> Amounts {
         let mut consumed = Amounts::default();
         for role in self.roles_under(top) {
@@ -146,33 +146,33 @@ impl Allocator {
         consumed
     }
 
-    /// What is reserved to a role, and to each role below it.
+    /// Returns the reservations of a role and of each descendant.
     pub(crate) fn reservations_under(&self, top: &str) -> impl Iterator<Item = &Amounts> {
         under(&self.reservations, top).map(|(_, reserved)| reserved)
     }
 
-    /// A role and all roles below it, as far as they have frameworks.
+    /// Returns the role and its descendants, omitting roles without frameworks.
     pub(crate) fn roles_under(&self, top: &str) -> Vec<RoleKey> {
         under(&self.role_keys, top).map(|(_, key)| *key).collect()
     }
 
-    /// The clients of a role and of all roles below it.
-    pub(crate) fn clients_under(&self, top: &str) -> Bits {
-        let mut clients = Bits::default();
+    /// Returns the clients of a role and its descendants.
+    pub(crate) fn clients_under(&self, top: &str) -> BitSet {
+        let mut clients = BitSet::default();
         for role in self.roles_under(top) {
             self.roles[role.0].sorter.clients().for_each(|client| clients.insert(client.0));
         }
         clients
     }
 
-    /// Parks the frameworks of a role whose limits leave nothing to offer.
+    /// Parks a role's frameworks if its limits are exhausted.
     fn park_if_exhausted(&mut self, key: QuotaKey) {
         if !self.ledger.accounts[key.0].exhausted && self.is_exhausted(key) {
             self.set_exhausted(key, true);
         }
     }
 
-    /// Wakes the frameworks of a role whose limits leave something to offer again.
+    /// Unparks a role's frameworks if its limits are no longer exhausted.
     pub(crate) fn wake_unless_exhausted(&mut self, key: QuotaKey) {
         if self.ledger.accounts[key.0].exhausted && !self.is_exhausted(key) {
             self.set_exhausted(key, false);
@@ -186,16 +186,16 @@ impl Allocator {
         self.clients_under(&role).iter().for_each(|client| self.update_activity(ClientKey(client)));
     }
 
-    /// Whether the limits of a role leave less than the minimum amounts of an offer.
+    /// Returns true if a role's limits leave less than the minimum amounts of an offer.
     pub(crate) fn is_exhausted(&self, key: QuotaKey) -> bool {
         let account = &self.ledger.accounts[key.0];
         account.is_limited()
-            && self.minimums.are_out_of_reach(|name| account.limit_left(name))
+            && self.minimums.are_unsatisfiable(|name| account.limit_left(name))
             && under(&self.reservations, &account.role).next().is_none()
     }
 }
 
-/// The entries of a role and of all roles below it.
+/// Returns the entries of a role and its descendants.
 fn under<'m, V>(map: &'m BTreeMap<Arc<str>, V>, top: &str) -> impl Iterator<Item = (&'m Arc<str>, &'m V)> {
     // `0` is the byte after `/`, so this range holds all paths below `top`.
     let (from, to) = (format!("{top}/"), format!("{top}0"));

@@ -1,10 +1,10 @@
-//! Quota: guarantees and limits of roles, and the headroom that they leave.
+//! Quota: role guarantees and limits, and the resulting headroom.
 //!
 //! ```text
-//! consumed(role) = what it and all roles below it are offered or use, neither reserved nor revocable
-//!                + everything reserved to them, used or not
-//! required       = sum over roles of (guarantees - consumed), never below zero
-//! free           = what nobody holds on any agent, neither reserved nor revocable
+//! consumed(role) = unreserved, non-revocable resources offered to or used by the role and its descendants
+//!                  + all their reservations, used or not
+//! required       = sum over roles of (guarantees - consumed), saturating at zero
+//! free           = unreserved, non-revocable resources available on all agents
 //! headroom       = free - required: what may be offered beyond guarantees
 //! ```
 
@@ -13,62 +13,64 @@ mod consumption;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::resources::{Entry, Limits, Name, Quantities, Resources};
+use mesos_api::resources::{Entry, Limits, Name, Quantities, Resources};
 use slab::Slab;
 
+use crate::InvariantViolation;
 use crate::amounts::{Amounts, NameId, Pool};
-use crate::tables::bits::Bits;
+use crate::tables::bits::BitSet;
 use crate::tables::keys::{AgentKey, QuotaKey};
 
-/// The guarantees and limits of a top-level role. They count for it together with all roles below it.
+/// The guarantees and limits of a top-level role. They apply to the role and its descendants combined.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quota {
-    /// Amounts that are kept free for the role while it has less. A resource without an entry has no guarantee.
+    /// Amounts held back from other roles until this role has consumed them. A resource without an entry has
+    /// no guarantee.
     pub guarantees: Quantities,
     /// Amounts beyond which the role gets no offers. A resource without an entry has no limit.
     pub limits: Limits,
 }
 
 impl Quota {
-    /// Whether there is neither a guarantee nor a limit, as for every role at first.
+    /// Returns true if there are no guarantees or limits, which is every role's initial state.
     pub fn is_default(&self) -> bool {
         self.guarantees.is_empty() && self.limits.is_empty()
     }
 }
 
-/// The quota of one role, and what it has consumed.
+/// One role's quota and consumption.
 #[derive(Clone, Debug)]
-pub(crate) struct Account {
+pub(crate) struct QuotaAccount {
     pub(crate) role: Arc<str>,
     pub(crate) quota: Quota,
     guarantees: Amounts,
     limits: Vec<(NameId, u128)>,
-    /// By the role and all roles below it, with reservations.
+    /// The consumption of the role and its descendants, including reservations.
     pub(crate) consumed: Amounts,
-    /// The limits leave less than the minimum amounts of an offer. If they leave more again, the next cycle clears
-    /// this.
+    /// True if the limits leave less than the minimum amounts of an offer. Cleared by the next cycle once
+    /// they leave more.
     pub(crate) exhausted: bool,
-    /// Agents of which a limit held something back from this role.
-    pub(crate) kept_from: Bits,
-    /// The role may be offered more than when these agents were visited.
+    /// Agents on which a limit held resources back from this role.
+    pub(crate) held_back_agents: BitSet,
+    /// True if the role may be offered more than when the agents in `held_back_agents` were visited.
     pub(crate) grew: bool,
 }
 
-impl Account {
-    /// What is missing from the guarantees.
+impl QuotaAccount {
+    /// Returns the unsatisfied part of the guarantees.
     pub(crate) fn unsatisfied(&self) -> Amounts {
         let mut left = self.guarantees.clone();
         left.subtract(&self.consumed);
         left
     }
 
-    /// How much more of a resource the role may have; `None` if it has no limit.
+    /// Returns the amount of a resource remaining under the limit, or `None` if it is unlimited.
     pub(crate) fn limit_left(&self, name: NameId) -> Option<u128> {
         let limit = self.limits.iter().find(|(limited, _)| *limited == name)?.1;
         Some(limit.saturating_sub(self.consumed.get(name)))
     }
 
-    /// The resources that are limited.
+    /// Returns the resources that have a limit.
     pub(crate) fn limited(&self) -> impl Iterator<Item = NameId> {
         self.limits.iter().map(|(name, _)| *name)
     }
@@ -82,37 +84,38 @@ impl Account {
     }
 }
 
-/// All quotas, and how much of them is used.
+/// All quotas and their consumption.
 ///
-/// **Invariant:** `required` is the sum of what accounts are missing, and `unsatisfied` holds those that are missing
-/// something. `free` is the sum of what agents have free, kept up to date while there is a quota.
+/// **Invariant:** `required` is the sum of all unsatisfied guarantees, and `unsatisfied` contains exactly the
+/// accounts that contribute to it. `free` is the sum of the agents' free resources, maintained only while a
+/// quota is set.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ledger {
-    pub(crate) accounts: Slab<Account>,
+pub(crate) struct QuotaLedger {
+    pub(crate) accounts: Slab<QuotaAccount>,
     keys: BTreeMap<Arc<str>, QuotaKey>,
     required: Amounts,
     pub(crate) free: Amounts,
     /// Accounts whose guarantees are not satisfied.
-    pub(crate) unsatisfied: Bits,
-    /// Agents of which the headroom held something back.
-    pub(crate) kept_from: Bits,
-    /// A client may get more of what was held back, even if the headroom is the same.
+    pub(crate) unsatisfied: BitSet,
+    /// Agents on which the headroom held resources back.
+    pub(crate) held_back_agents: BitSet,
+    /// True if a client may get more of the held-back resources, even if the headroom is unchanged.
     pub(crate) grew: bool,
     /// The headroom at the end of the last cycle.
-    seen: Amounts,
+    last_headroom: Amounts,
 }
 
-impl Ledger {
+impl QuotaLedger {
     pub(crate) fn is_empty(&self) -> bool {
         self.accounts.is_empty()
     }
 
-    /// The account of a top-level role.
+    /// Returns the account key of a top-level role.
     pub(crate) fn key(&self, top_level: &str) -> Option<QuotaKey> {
         self.keys.get(top_level).copied()
     }
 
-    /// Sets the quota of a role that has consumed `consumed`. The default quota removes the account.
+    /// Sets a role's quota, given its current consumption. The default quota removes the account.
     pub(crate) fn set(&mut self, role: &str, quota: Quota, consumed: Amounts, pool: &mut Pool) {
         if let Some(key) = self.keys.remove(role) {
             let account = self.accounts.remove(key.0);
@@ -122,21 +125,21 @@ impl Ledger {
         if quota.is_default() {
             return;
         }
-        let thousandths = |amount: api::resources::Scalar| u128::from(amount.thousandths());
+        let thousandths = |amount: mesos_api::resources::Scalar| u128::from(amount.thousandths());
         let mut guarantees = Amounts::default();
         for (name, amount) in quota.guarantees.iter() {
             guarantees.add_one(pool.name(name), thousandths(amount));
         }
         let limits = quota.limits.iter().map(|(name, limit)| (pool.name(name), thousandths(limit))).collect();
         let role: Arc<str> = role.into();
-        let account = Account {
+        let account = QuotaAccount {
             role: role.clone(),
             quota,
             guarantees,
             limits,
             consumed,
             exhausted: false,
-            kept_from: Bits::default(),
+            held_back_agents: BitSet::default(),
             grew: false,
         };
         let unsatisfied = account.unsatisfied();
@@ -148,7 +151,7 @@ impl Ledger {
         self.keys.insert(role, key);
     }
 
-    /// Changes what a role consumed.
+    /// Updates a role's consumption.
     pub(crate) fn change(&mut self, key: QuotaKey, f: impl FnOnce(&mut Amounts)) {
         let account = &mut self.accounts[key.0];
         self.required.subtract(&account.unsatisfied());
@@ -158,7 +161,7 @@ impl Ledger {
         if unsatisfied.is_empty() { self.unsatisfied.remove(key.0) } else { self.unsatisfied.insert(key.0) }
     }
 
-    /// Whether a role has less than it is guaranteed.
+    /// Returns true if the role has consumed less than its guarantee.
     pub(crate) fn is_unsatisfied(&self, quota: Option<QuotaKey>) -> bool {
         quota.is_some_and(|key| self.unsatisfied.contains(key.0))
     }
@@ -171,16 +174,16 @@ impl Ledger {
         }
     }
 
-    /// Takes back [`Ledger::spend`] at the end of the visit. What is offered is recorded after it.
-    pub(crate) fn take_back(&mut self, quota: Option<QuotaKey>, plain: &Amounts) {
+    /// Rolls back [`QuotaLedger::spend`] at the end of a visit. The offers are recorded afterwards.
+    pub(crate) fn roll_back(&mut self, quota: Option<QuotaKey>, plain: &Amounts) {
         self.free.add(plain);
         if let Some(key) = quota {
             self.change(key, |consumed| consumed.subtract(plain));
         }
     }
 
-    /// Notes that a limit or the headroom held something of an agent back from a role.
-    pub(crate) fn note_kept(
+    /// Records that a limit or the headroom held some of an agent's resources back from a role.
+    pub(crate) fn record_held_back(
         &mut self,
         agent: AgentKey,
         quota: Option<QuotaKey>,
@@ -188,78 +191,78 @@ impl Ledger {
         held_back: bool,
     ) {
         if held_back {
-            self.kept_from.insert(agent.0);
+            self.held_back_agents.insert(agent.0);
         }
         if limited && let Some(key) = quota {
-            self.accounts[key.0].kept_from.insert(agent.0);
+            self.accounts[key.0].held_back_agents.insert(agent.0);
         }
     }
 
-    /// Whether anything is held back for guarantees.
+    /// Returns true if any resources are held back for guarantees.
     pub(crate) fn holds_back(&self) -> bool {
         !self.required.is_empty()
     }
 
-    /// How much of a resource may be offered beyond guarantees.
+    /// Returns the amount of a resource that may be offered beyond guarantees.
     pub(crate) fn headroom(&self, name: NameId) -> u128 {
         self.free.get(name).saturating_sub(self.required.get(name))
     }
 
     /// Stores the headroom at the end of a cycle.
     pub(crate) fn note_headroom(&mut self) {
-        self.seen = Amounts::default();
+        self.last_headroom = Amounts::default();
         for (name, _) in self.free.iter() {
-            self.seen.add_one(name, self.headroom(name));
+            self.last_headroom.add_one(name, self.headroom(name));
         }
     }
 
-    /// Whether the headroom may allow an offer that it did not allow in the last cycle.
+    /// Returns true if the headroom may allow an offer that it prevented in the last cycle.
     pub(crate) fn has_grown(&self) -> bool {
-        let more = |(name, _)| self.headroom(name) > self.seen.get(name);
-        !self.kept_from.is_empty() && (self.grew || !self.holds_back() || self.free.iter().any(more))
+        let more = |(name, _)| self.headroom(name) > self.last_headroom.get(name);
+        !self.held_back_agents.is_empty() && (self.grew || !self.holds_back() || self.free.iter().any(more))
     }
 
-    /// All stored amounts.
+    /// Iterates over all stored amounts.
     pub(crate) fn amounts(&self) -> impl Iterator<Item = &Amounts> {
         let of_accounts = self.accounts.iter().flat_map(|(_, it)| [&it.guarantees, &it.consumed]);
-        of_accounts.chain([&self.required, &self.free, &self.seen])
+        of_accounts.chain([&self.required, &self.free, &self.last_headroom])
     }
 
-    /// Roles with a quota, by name.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (QuotaKey, &Account)> {
+    /// Iterates over the accounts in role name order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (QuotaKey, &QuotaAccount)> {
         self.keys.values().map(|key| (*key, &self.accounts[key.0]))
     }
 
-    pub(crate) fn check_invariants(&self) -> Result<(), String> {
+    pub(crate) fn check_invariants(&self) -> Result<(), InvariantViolation> {
         let mut required = Amounts::default();
         for (key, account) in self.iter() {
             let unsatisfied = account.unsatisfied();
             required.add(&unsatisfied);
             if self.unsatisfied.contains(key.0) == unsatisfied.is_empty() {
-                return Err(format!("`unsatisfied` is wrong for role {}", account.role));
+                return Err(InvariantViolation::UnsatisfiedMismatch { role: account.role.to_string() });
             }
         }
         if required == self.required && self.keys.len() == self.accounts.len() {
             Ok(())
         } else {
-            Err("`required` is not the sum over roles".to_owned())
+            Err(InvariantViolation::RequiredMismatch)
         }
     }
 }
 
-/// Whether quota counts it: a scalar, neither reserved nor revocable.
+/// Returns true if quota counts `entry`: an unreserved, non-revocable scalar.
 pub(crate) fn is_plain(entry: &Entry) -> bool {
     entry.scalar().is_some() && !entry.is_reserved() && !entry.is_revocable()
 }
 
-/// The amounts that quota counts.
+/// Returns the amounts in `resources` that quota counts.
 pub(crate) fn plain_amounts(resources: &Resources, pool: &Pool) -> Amounts {
     pool.amounts(resources.iter().filter(|entry| is_plain(entry)))
 }
 
-/// The minimum amounts of an offer, as far as they are about the usual scalars. One of the sets has to be reached.
+/// The sets of minimum offer amounts, restricted to cpus, mem, disk and gpus. An offer must satisfy one set.
 ///
-/// Tells quickly when no client can get an offer.
+/// Used as a fast check that no client can get an offer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Minimums(Vec<Vec<(NameId, u128)>>);
 
@@ -279,8 +282,8 @@ impl Minimums {
         self.0.iter().flatten().map(|(name, _)| *name)
     }
 
-    /// Whether no set can be reached with at most `bound` of each resource; `None` is no bound.
-    pub(crate) fn are_out_of_reach(&self, bound: impl Fn(NameId) -> Option<u128>) -> bool {
+    /// Returns true if no set can be satisfied with at most `bound` of each resource (`None` is unbounded).
+    pub(crate) fn are_unsatisfiable(&self, bound: impl Fn(NameId) -> Option<u128>) -> bool {
         let fails = |set: &Vec<(NameId, u128)>| {
             set.iter().any(|(name, least)| bound(*name).is_some_and(|bound| bound < *least))
         };

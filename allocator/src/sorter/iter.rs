@@ -1,4 +1,4 @@
-//! Iterators over the active clients of a [`Sorter`], in the order of their turns.
+//! Iterators over the active clients of a [`Sorter`], in sort order.
 
 use std::borrow::Cow;
 use std::fmt::Debug;
@@ -10,20 +10,21 @@ use super::tree::Kind;
 use super::{Draws, Ranking, Sorter};
 
 impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
-    /// The active clients in the order of their turns.
+    /// Iterates over the active clients in the order in which they should be served.
     ///
-    /// By share: the order of the last [`Sorter::refresh`]; `rng` is not used. Random: drawn again at each call, with
-    /// one or a few numbers of `rng` for each client. If something changed since the last [`Sorter::refresh`], that
-    /// first visits every client.
-    pub fn turns<'a, R: Rng>(&'a self, rng: &'a mut R) -> Turns<'a, K, R> {
+    /// With DRF, this is the order of the last [`Sorter::refresh`], and `rng` is unused. With the random
+    /// sorter, each call draws a new order, consuming one or a few values from `rng` per client. If anything
+    /// changed since the last refresh, it first recomputes every client's probability.
+    pub fn turns<'a, R: Rng>(&'a self, rng: &'a mut R) -> SortedClients<'a, K, R> {
         match &self.ranking {
-            Ranking::Drf { .. } => Turns::Order(self.iter()),
-            Ranking::Random(Some(lottery)) => Turns::Draws(Draws::new(Cow::Borrowed(lottery), rng)),
-            Ranking::Random(None) => Turns::Draws(Draws::new(Cow::Owned(self.lottery()), rng)),
+            Ranking::Drf { .. } => SortedClients::Order(self.iter()),
+            Ranking::Random(Some(lottery)) => SortedClients::Draws(Draws::new(Cow::Borrowed(lottery), rng)),
+            Ranking::Random(None) => SortedClients::Draws(Draws::new(Cow::Owned(self.lottery()), rng)),
         }
     }
 
-    /// The active clients in the order of the last [`Sorter::refresh`], or by path if turns are random.
+    /// Iterates over the active clients in the order of the last [`Sorter::refresh`], or in path order for
+    /// the random sorter.
     pub fn iter(&self) -> Order<'_, K> {
         let stack = if self.has_active() { vec![self.inner(self.root).order.iter()] } else { Vec::new() };
         match self.ranking {
@@ -36,30 +37,30 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
     }
 }
 
-/// The active clients of a [`Sorter`], as [`Sorter::turns`] hands them out.
-pub enum Turns<'a, K: Clone, R> {
+/// The iterator returned by [`Sorter::turns`].
+pub enum SortedClients<'a, K: Clone, R> {
     /// By dominant share.
     Order(Order<'a, K>),
-    /// Random.
+    /// In weighted random order.
     Draws(Draws<'a, K, R>),
 }
 
-impl<K: Copy, R: Rng> Iterator for Turns<'_, K, R> {
+impl<K: Copy, R: Rng> Iterator for SortedClients<'_, K, R> {
     type Item = K;
 
     fn next(&mut self) -> Option<K> {
         match self {
-            Turns::Order(order) => order.next(),
-            Turns::Draws(draws) => draws.next(),
+            SortedClients::Order(order) => order.next(),
+            SortedClients::Draws(draws) => draws.next(),
         }
     }
 }
 
-/// Walks the active clients of a [`Sorter`] in order.
+/// The iterator returned by `Sorter::iter`.
 pub struct Order<'a, K> {
     sorter: &'a Sorter<K>,
     stack: Vec<std::slice::Iter<'a, usize>>,
-    /// Clients to return after those of `stack`.
+    /// Clients to yield once `stack` is exhausted.
     listed: std::vec::IntoIter<K>,
 }
 

@@ -1,39 +1,40 @@
-//! Sorts clients in a tree by dominant share (DRF), or at random by weight.
+//! Sorts a tree of clients by dominant share (DRF) or by weighted random sampling.
 //!
-//! A client's path is split at `/`. Only leaves are clients; inner nodes sum up what the clients below them hold.
-//! If a client has others below it (`ops` and `ops/db`), the inner node `ops` gets a *virtual leaf* `.` for the
-//! client `ops` itself, which competes with the other children.
+//! A client's path is split at `/`. Only leaves are clients; an inner node aggregates the allocations of its
+//! descendants. If a client has descendants (`ops` and `ops/db`), the inner node `ops` gets a *virtual leaf*
+//! `.` that represents the client `ops` and competes with the other children.
 //!
 //! ```text
 //! share(node) = max over resource names of held(node, name) / total(name)
 //! order of siblings: share / weight ascending, then number of allocations, then path (bytes)
-//! order of clients: depth first, inactive clients left out
+//! order of clients: depth first, skipping inactive clients
 //! ```
 //!
-//! Shares are always fractions of the whole cluster, not of the parent's part. `random.rs` describes the random order;
-//! the tree, what clients hold and which are active are the same for both.
+//! Shares are always fractions of the whole cluster, not of the parent's allocation. `random.rs` describes
+//! the random order, which uses the same tree, allocations and active set. See Ghodsi et al., "Dominant
+//! Resource Fairness" (NSDI 2011).
 //!
-//! **Cost.** Changes are only noted. [`Sorter::refresh`] then updates the order: one changed child moves by binary
-//! search, several changed children of one parent cost one sort of its children, and only a change of the cluster's
-//! totals visits every node.
+//! **Cost.** Updates only mark nodes as stale, and [`Sorter::refresh`] restores the order. A single changed
+//! child is repositioned by binary search, and several changed children cost one sort of their siblings. Only
+//! a change in the cluster totals visits every node.
 
+mod iter;
 mod random;
 mod ranks;
 mod tree;
-mod turns;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
 use std::hash::Hash;
 
-use slab::Slab;
-
-pub use crate::amounts::{Amounts, Pool};
+pub use iter::{Order, SortedClients};
 pub use random::Draws;
 use random::Lottery;
 pub(crate) use ranks::Rank;
+use slab::Slab;
 use tree::{Inner, Kind, Node, Stale, VIRTUAL};
-pub use turns::{Order, Turns};
+
+pub use crate::amounts::{Amounts, Pool};
 
 /// How a [`Sorter`] orders its clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,7 +42,7 @@ pub enum SorterKind {
     /// The smallest dominant share divided by weight comes first.
     #[default]
     Drf,
-    /// Random, with chances by weight. What clients hold does not matter.
+    /// Weighted random order, independent of allocations.
     Random,
 }
 
@@ -51,7 +52,7 @@ pub struct Sorter<K> {
     nodes: Slab<Node<K>>,
     root: usize,
     leaves: HashMap<K, usize>,
-    /// Weights by path, also of paths that are not in the tree. All other paths have the weight 1.
+    /// Weights by path, including paths that are not in the tree. The default weight is 1.
     weights: BTreeMap<String, f64>,
     ranking: Ranking<K>,
 }
@@ -59,12 +60,12 @@ pub struct Sorter<K> {
 /// What the last [`Sorter::refresh`] computed.
 #[derive(Clone, Debug)]
 enum Ranking<K> {
-    /// The order itself is in the nodes.
+    /// The order is stored in the nodes.
     Drf {
-        /// The [`Pool::version`] that it was computed for.
+        /// The [`Pool::version`] that the order was computed for.
         pool_version: Option<u64>,
     },
-    /// `None` after the tree, a weight or the active clients changed.
+    /// `None` after a change to the tree, a weight or the active set.
     Random(Option<Lottery<K>>),
 }
 
@@ -75,7 +76,7 @@ impl<K: Copy + Eq + Hash + Debug> Default for Sorter<K> {
 }
 
 impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
-    /// A sorter without clients.
+    /// Creates an empty sorter.
     pub fn new(kind: SorterKind) -> Sorter<K> {
         let mut nodes = Slab::new();
         let root = nodes.insert(Node::new("", None, Kind::Inner(Inner::default()), 1.0));
@@ -86,10 +87,10 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         Sorter { nodes, root, leaves: HashMap::new(), weights: BTreeMap::new(), ranking }
     }
 
-    /// Adds an inactive client at `path`, which holds nothing.
+    /// Adds an inactive client with no allocation at `path`.
     ///
-    /// Returns false and does nothing if the path or the client exists, or if a component of the path is empty or `.`,
-    /// the name of virtual leaves.
+    /// Returns false and does nothing if the path or the client already exists, or if a path component is
+    /// empty or `.` (reserved for virtual leaves).
     pub fn add(&mut self, path: &str, client: K) -> bool {
         let taken = self.leaves.contains_key(&client) || self.find_leaf(path).is_some();
         if taken || path.split('/').any(|name| name.is_empty() || name == VIRTUAL) {
@@ -105,7 +106,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
                 None => self.insert_inner(at, name, path.get(..end).unwrap_or(path)),
             };
         }
-        // A new node is an inner one without children. It becomes the leaf.
+        // A newly created node is an inner node without children. Convert it to the leaf.
         let leaf = match &self.nodes[at].kind {
             Kind::Inner(inner) if inner.children.is_empty() => {
                 self.nodes[at].kind = Kind::Leaf { client, active: false };
@@ -127,7 +128,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         true
     }
 
-    /// Removes a client, with everything it holds.
+    /// Removes a client and its allocation.
     pub(crate) fn remove(&mut self, client: K) {
         self.deactivate(client);
         let Some(leaf) = self.leaves.remove(&client) else { return };
@@ -153,12 +154,12 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         self.close(at);
     }
 
-    /// Makes a client active: it is part of the order. Returns whether that changed anything.
+    /// Includes a client in the sort order. Returns true if it was inactive.
     pub fn activate(&mut self, client: K) -> bool {
         self.set_active(client, true)
     }
 
-    /// Takes a client out of the order. What it holds still counts for its ancestors.
+    /// Excludes a client from the sort order. Its allocation still counts towards its ancestors.
     pub(crate) fn deactivate(&mut self, client: K) -> bool {
         self.set_active(client, false)
     }
@@ -184,7 +185,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         true
     }
 
-    /// Sets the weight of a path, which need not be in the tree yet. `weight` must be above zero.
+    /// Sets the weight of a path, which need not be in the tree yet. `weight` must be positive.
     pub fn set_weight(&mut self, path: &str, weight: f64) {
         if weight == 1.0 {
             self.weights.remove(path);
@@ -197,12 +198,12 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         }
     }
 
-    /// The paths whose weight is not 1, in the tree or not.
+    /// Returns the paths whose weight is not 1, including paths that are not in the tree.
     pub(crate) fn weighted_paths(&self) -> impl Iterator<Item = &str> {
         self.weights.keys().map(String::as_str)
     }
 
-    /// Records that the client got `amounts`.
+    /// Adds `amounts` to the client's allocation.
     pub fn allocated(&mut self, client: K, amounts: &Amounts) {
         self.change(client, |node| {
             node.held.add(amounts);
@@ -210,12 +211,12 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         });
     }
 
-    /// Records that the client gave back `amounts`.
+    /// Subtracts `amounts` from the client's allocation.
     pub fn unallocated(&mut self, client: K, amounts: &Amounts) {
         self.change(client, |node| node.held.subtract(amounts));
     }
 
-    /// Replaces `old` by `new` in what the client holds. This does not count as an allocation.
+    /// Replaces `old` with `new` in the client's allocation, without incrementing its allocation count.
     pub(crate) fn update(&mut self, client: K, old: &Amounts, new: &Amounts) {
         self.change(client, |node| {
             node.held.subtract(old);
@@ -229,28 +230,28 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         loop {
             f(&mut self.nodes[at]);
             let Some(parent) = self.nodes[at].parent else { break };
-            // Not needed for a random order, but cheaper than to check for it.
+            // The random order does not need this, but doing it is cheaper than checking.
             self.inner_mut(parent).stale.note(at);
             at = parent;
         }
     }
 
-    /// What the client holds; `None` if it is unknown.
+    /// Returns the client's allocation, or `None` if the client is unknown.
     pub(crate) fn held(&self, client: K) -> Option<&Amounts> {
         self.leaves.get(&client).map(|leaf| &self.nodes[*leaf].held)
     }
 
-    /// What all clients at a path and below it hold; `None` if there are none.
+    /// Returns the total allocation of the subtree at `path`, or `None` if there is no such subtree.
     pub(crate) fn held_at(&self, path: &str) -> Option<&Amounts> {
         self.find(path).map(|node| &self.nodes[node].held)
     }
 
-    /// What all clients hold.
+    /// Returns the total allocation of all clients.
     pub fn held_by_all(&self) -> &Amounts {
         &self.nodes[self.root].held
     }
 
-    /// The dominant share at a path, divided by its weight.
+    /// Returns the dominant share at `path`, divided by its weight.
     pub(crate) fn weighted_share(&self, path: &str, pool: &Pool) -> Option<f64> {
         Some(self.nodes[self.find(path)?].weighted_share(pool))
     }
@@ -260,7 +261,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         matches!(leaf, Some(Kind::Leaf { active: true, .. }))
     }
 
-    /// All clients, active or not, in a fixed order.
+    /// Iterates over all clients, active or not, in a deterministic order.
     pub(crate) fn clients(&self) -> impl Iterator<Item = K> + '_ {
         self.nodes.iter().filter_map(|(_, node)| match &node.kind {
             Kind::Leaf { client, .. } => Some(*client),
@@ -268,7 +269,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         })
     }
 
-    /// The number of clients, active or not.
+    /// Returns the number of clients, active or not.
     pub(crate) fn len(&self) -> usize {
         self.leaves.len()
     }
@@ -281,7 +282,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         self.inner(self.root).n_active > 0
     }
 
-    /// Updates the order, or the chances, after all changes since the last call.
+    /// Updates the order, or the sampling probabilities, to reflect all changes since the last call.
     pub fn refresh(&mut self, pool: &Pool) {
         match &self.ranking {
             Ranking::Random(Some(_)) => {}
@@ -321,7 +322,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         }
     }
 
-    /// Notes a change of `node` in its parent and all nodes above.
+    /// Marks `node` as stale in all its ancestors.
     fn touch(&mut self, node: usize) {
         let mut at = node;
         while let Some(parent) = self.nodes[at].parent {

@@ -1,11 +1,12 @@
-//! The random order: a lottery among active clients, with chances by weight.
+//! The random order: weighted sampling of the active clients without replacement.
 //!
-//! A client's *chance* to be next is its relative weight: the product, over the nodes of its path, of the node's
-//! weight divided by the weights of all its active siblings and itself. An inner node is active if a client below it
-//! is. A client that had its turn leaves the draw. The chances of the others keep their proportions.
+//! A client's probability (*chance*) of being next is its relative weight: the product, over the nodes on its
+//! path, of the node's weight divided by the total weight of the node and its active siblings. An inner node
+//! is active if any descendant client is. After a client is drawn, the remaining probabilities keep their
+//! proportions.
 //!
-//! **Cost.** Chances are computed again only after the tree, a weight or the active clients changed. They are kept as a
-//! tree of sums: a draw costs O(log n), and clients that are not asked cost nothing.
+//! **Cost.** Probabilities are recomputed only after the tree, a weight or the active set changes. They are
+//! stored in a sum tree, so a draw costs O(log n), and clients that are never drawn cost nothing.
 
 use std::borrow::Cow;
 use std::fmt::Debug;
@@ -16,56 +17,56 @@ use rand::Rng;
 use super::Sorter;
 use super::tree::Kind;
 
-/// How many clients are drawn before the sums are copied; see [`Draws`].
-const FEW: usize = 32;
+/// The number of clients drawn before the sum tree is copied; see [`Draws`].
+const SHARED_DRAWS_MAX: usize = 32;
 
-/// How often a draw may hit a client that had its turn, before the sums are copied.
+/// The number of rejected draws (of clients already drawn) before the sum tree is copied.
 const MISSES_MAX: usize = 8;
 
-/// The active clients, by path, and their chances.
+/// The active clients in path order, with their probabilities.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Lottery<K> {
     clients: Vec<K>,
-    chances: Sums,
+    chances: SumTree,
 }
 
 impl<K> Default for Lottery<K> {
     fn default() -> Self {
-        Lottery { clients: Vec::new(), chances: Sums::default() }
+        Lottery { clients: Vec::new(), chances: SumTree::default() }
     }
 }
 
-/// Positive numbers. A draw picks one with a probability in proportion to its size.
+/// A sum tree of positive weights, for sampling an index in proportion to its weight.
 ///
-/// A binary tree in an array: the root at 1, the children of `at` at `2 * at` and `2 * at + 1`, the numbers in the
-/// second half. A sum is always computed from its two parts, and never subtracted from: a number that is taken out
-/// leaves no rounding error.
+/// The binary tree is stored in an array: the root is at 1, the children of `at` are at `2 * at` and `2 * at +
+/// 1`, and the leaves fill the second half. A sum is always recomputed from its two children, never
+/// decremented, so removing a weight leaves no rounding error.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Sums(Vec<f64>);
+struct SumTree(Vec<f64>);
 
-impl Sums {
-    fn new(numbers: &[f64]) -> Sums {
+impl SumTree {
+    fn new(numbers: &[f64]) -> SumTree {
         let half = numbers.len().next_power_of_two();
         let mut sums = vec![0.0; 2 * half];
         sums[half..half + numbers.len()].copy_from_slice(numbers);
         for at in (1..half).rev() {
             sums[at] = sums[2 * at] + sums[2 * at + 1];
         }
-        Sums(sums)
+        SumTree(sums)
     }
 
     fn total(&self) -> f64 {
         self.0.get(1).copied().unwrap_or(0.0)
     }
 
-    /// Draws a number and returns its index. The total must be above zero.
+    /// Samples an index. The total must be positive.
     fn draw(&self, rng: &mut impl Rng) -> usize {
         let half = self.0.len() / 2;
         let mut rest = rng.random::<f64>() * self.total();
         let mut at = 1;
         while at < half {
             let (left, right) = (self.0[2 * at], self.0[2 * at + 1]);
-            // Rounding may lead `rest` beyond the last number, but must not lead into an empty half.
+            // Rounding may push `rest` past the last weight, so never descend into an empty subtree.
             at = if rest < left || right == 0.0 {
                 2 * at
             } else {
@@ -87,14 +88,14 @@ impl Sums {
 }
 
 impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
-    /// Computes all chances.
+    /// Computes the probability of every active client.
     pub(super) fn lottery(&self) -> Lottery<K> {
         let mut clients = Vec::new();
         let mut chances = Vec::new();
         let mut stack = vec![(self.root, 1.0)];
         while let Some((at, chance)) = stack.pop() {
             match &self.nodes[at].kind {
-                // Even a client with a negligible weight gets a turn.
+                // Even a client with a negligible weight is drawn eventually.
                 Kind::Leaf { client, .. } => {
                     clients.push(*client);
                     chances.push(f64::max(chance, f64::MIN_POSITIVE));
@@ -105,7 +106,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
                             inner.children.values().rev().map(|child| (*child, &self.nodes[*child]));
                         children.filter(|(_, node)| node.is_active())
                     };
-                    // Relative to the heaviest, so that the sum of weights cannot overflow.
+                    // Normalize by the largest weight so that the sum cannot overflow.
                     let heaviest = active().map(|(_, node)| node.weight).fold(0.0, f64::max);
                     let sum: f64 = active().map(|(_, node)| node.weight / heaviest).sum();
                     stack.extend(
@@ -114,28 +115,28 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
                 }
             }
         }
-        Lottery { clients, chances: Sums::new(&chances) }
+        Lottery { clients, chances: SumTree::new(&chances) }
     }
 }
 
 impl<K: Copy> Lottery<K> {
-    /// The active clients in the order of their paths.
+    /// Returns the active clients in path order.
     pub(super) fn into_clients(self) -> Vec<K> {
         self.clients
     }
 }
 
-/// Draws the active clients of a [`Sorter`], each once.
+/// An iterator that samples the active clients of a [`Sorter`] without replacement.
 ///
-/// Usually only the first few are needed. They are drawn from the sums that all draws share, and a client that had its
-/// turn is drawn again. If more are needed, the sums are copied, without the clients that had their turn.
+/// Usually only the first few clients are needed, so they are drawn from the shared sum tree by rejection
+/// sampling. If more are needed, the tree is copied and the drawn clients are removed from the copy.
 #[derive(Debug)]
 pub struct Draws<'a, K: Clone, R> {
     lottery: Cow<'a, Lottery<K>>,
     rng: &'a mut R,
     drawn: Vec<usize>,
     misses: usize,
-    left: Option<Sums>,
+    left: Option<SumTree>,
 }
 
 impl<'a, K: Copy, R: Rng> Draws<'a, K, R> {
@@ -152,7 +153,7 @@ impl<K: Copy, R: Rng> Iterator for Draws<'_, K, R> {
         let left = match &mut self.left {
             Some(left) => left,
             None => {
-                while self.drawn.len() < FEW.min(clients.len()) && self.misses < MISSES_MAX {
+                while self.drawn.len() < SHARED_DRAWS_MAX.min(clients.len()) && self.misses < MISSES_MAX {
                     let place = chances.draw(self.rng);
                     if !self.drawn.contains(&place) {
                         self.drawn.push(place);

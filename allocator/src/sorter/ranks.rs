@@ -1,6 +1,6 @@
-//! Explains the order of a [`Sorter`]: the rank of a client among its siblings.
+//! Explains the order of a [`Sorter`] by reporting a client's rank among its siblings.
 //!
-//! Ranks are computed only when asked for, so they cost cycles nothing.
+//! Ranks are computed on demand, so they add no cost to cycles.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -9,30 +9,31 @@ use super::tree::Node;
 use super::{Ranking, Sorter};
 use crate::amounts::{NameId, Pool};
 
-/// The position of a node among its siblings, and the numbers behind it.
+/// A node's position among its siblings, and the values that determine it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Rank {
-    /// A client that has clients below it competes with them as `PATH/.`.
+    /// The node's path. A client with descendants competes with them as `PATH/.`.
     pub(crate) path: String,
     /// The dominant share divided by the weight.
     pub(crate) weighted_share: f64,
-    /// The dominant resource, and the fraction of the cluster that the node holds of it.
+    /// The dominant resource, and the node's fraction of its cluster total.
     pub(crate) dominant: Option<(NameId, f64)>,
     pub(crate) weight: f64,
-    /// How often something was allocated to the node or below it.
+    /// The number of allocations to the node and its descendants.
     pub(crate) n_allocations: u64,
-    /// 1 is first. `None` if the node is not active, or if turns are random.
+    /// The 1-based position. `None` if the node is inactive or the order is random.
     pub(crate) position: Option<usize>,
-    /// The chance to be first, if turns are random. `None` if the node is not active.
+    /// The probability of being first if the order is random. `None` if the node is inactive.
     pub(crate) chance: Option<f64>,
-    /// The number of active siblings, itself included.
+    /// The number of active siblings, including this node.
     pub(crate) n_active: usize,
 }
 
 impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
-    /// The rank of a client, then those of the nodes above it. `None` if it is unknown.
+    /// Returns the ranks of a client and its ancestors, leaf first, or `None` if the client is unknown.
     ///
-    /// Uses what clients hold now, not the last [`Sorter::refresh`]. Visits all siblings on each level.
+    /// Uses current allocations rather than the last [`Sorter::refresh`], and scans all siblings at each
+    /// level.
     pub(crate) fn ranks(&self, client: K, pool: &Pool) -> Option<Vec<Rank>> {
         let mut at = *self.leaves.get(&client)?;
         let mut ranks = Vec::new();
@@ -71,7 +72,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         }
     }
 
-    /// The weight of a path, whether it is in the tree or not.
+    /// Returns the weight of a path, which need not be in the tree.
     pub(crate) fn weight(&self, path: &str) -> f64 {
         self.weights.get(path).copied().unwrap_or(1.0)
     }

@@ -1,8 +1,8 @@
-use api::resources::Name;
+use mesos_api::resources::Name;
 
 use super::*;
 
-/// Reads `CPUS,MEM`.
+/// Parses `CPUS,MEM`.
 fn amounts(pool: &mut Pool, text: &str) -> Amounts {
     let mut amounts = Amounts::default();
     for (name, amount) in [Name::CPUS, Name::MEM].iter().zip(text.split(',')) {
@@ -12,9 +12,9 @@ fn amounts(pool: &mut Pool, text: &str) -> Amounts {
     amounts
 }
 
-/// Progressive filling: gives one task after another to the first client in order whose task still fits.
+/// Progressive filling: repeatedly assigns a task to the first client in sort order whose task still fits.
 ///
-/// The clients are A, B and C, each with its demand and its weight. Returns who got each task.
+/// The clients are A, B and C, each with a demand and a weight. Returns the recipient of each task.
 fn fill(total: &str, clients: &[(&str, f64)]) -> String {
     let mut pool = Pool::default();
     let mut left = amounts(&mut pool, total);
@@ -319,7 +319,7 @@ fn paths_with_empty_or_dotted_components_are_refused() {
 mod properties;
 
 #[test]
-fn an_update_is_no_allocation() {
+fn update_does_not_count_as_allocation() {
     let mut pool = Pool::default();
     let (all, one, two) = (amounts(&mut pool, "10,10"), amounts(&mut pool, "1,1"), amounts(&mut pool, "2,2"));
     pool.grow(&all);

@@ -6,9 +6,10 @@ use std::fmt::Debug;
 use std::hash::Hash;
 
 use super::{Ranking, Sorter};
+use crate::InvariantViolation;
 use crate::amounts::{Amounts, Pool};
 
-/// The name of the leaf for a client that has clients below it.
+/// The name of the virtual leaf, which represents a client that has descendants.
 pub(super) const VIRTUAL: &str = ".";
 
 #[derive(Clone, Debug)]
@@ -18,10 +19,11 @@ pub(super) struct Node<K> {
     pub(super) parent: Option<usize>,
     pub(super) kind: Kind<K>,
     pub(super) held: Amounts,
-    /// How often something was allocated to this node or below it. Never decreases.
+    /// The number of allocations to this node and its descendants. Never decreases.
     pub(super) count: u64,
     pub(super) weight: f64,
-    /// The weighted share and count for its place in the parent's `order`; `None` if it is not in there.
+    /// The weighted share and count at which the node is sorted in its parent's `order`. `None` if it is not
+    /// listed there.
     pub(super) placed: Option<(f64, u64)>,
 }
 
@@ -34,10 +36,10 @@ pub(super) enum Kind<K> {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inner {
     pub(super) children: BTreeMap<Box<str>, usize>,
-    /// Inner nodes and active leaves among the children, sorted by what `placed` says.
+    /// The children that are inner nodes or active leaves, sorted by `placed`.
     pub(super) order: Vec<usize>,
     pub(super) stale: Stale,
-    /// Active leaves below.
+    /// The number of active leaves in this subtree.
     pub(super) n_active: usize,
 }
 
@@ -59,7 +61,7 @@ impl Stale {
         }
     }
 
-    /// Forgets a removed child. Its number will be used again.
+    /// Forgets a removed child, because its key will be reused.
     pub(super) fn forget(&mut self, child: usize) {
         if *self == Stale::One(child) {
             *self = Stale::No;
@@ -76,7 +78,7 @@ impl<K> Node<K> {
         matches!(self.kind, Kind::Inner(_))
     }
 
-    /// Whether the node is an active client, or has one below it.
+    /// Returns true if the node is an active client or has an active descendant.
     pub(super) fn is_active(&self) -> bool {
         match &self.kind {
             Kind::Leaf { active, .. } => *active,
@@ -84,12 +86,12 @@ impl<K> Node<K> {
         }
     }
 
-    /// What siblings are compared by first.
+    /// Returns the primary sort key among siblings.
     pub(super) fn weighted_share(&self, pool: &Pool) -> f64 {
         pool.share(&self.held) / self.weight
     }
 
-    /// Whether it is served before a sibling, by what both hold now.
+    /// Returns true if this node sorts before `sibling`, based on current allocations.
     pub(super) fn precedes(&self, sibling: &Node<K>, pool: &Pool) -> bool {
         compare(self.current_sort_key(pool), sibling.current_sort_key(pool)).is_lt()
     }
@@ -98,13 +100,13 @@ impl<K> Node<K> {
         matches!(self.kind, Kind::Inner(_) | Kind::Leaf { active: true, .. })
     }
 
-    /// The sort key for the parent's `order`. Means nothing for a node that is not in there.
+    /// Returns the cached sort key. Meaningless if the node is not in its parent's `order`.
     fn sort_key(&self) -> (f64, u64, &str) {
         let (share, count) = self.placed.unwrap_or((f64::INFINITY, u64::MAX));
         (share, count, &self.name)
     }
 
-    /// The sort key by what the node holds now.
+    /// Returns the sort key computed from the current allocation.
     fn current_sort_key(&self, pool: &Pool) -> (f64, u64, &str) {
         (self.weighted_share(pool), self.count, &self.name)
     }
@@ -115,7 +117,7 @@ fn compare(left: (f64, u64, &str), right: (f64, u64, &str)) -> Ordering {
 }
 
 impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
-    /// The node at a path, a leaf or an inner one.
+    /// Returns the leaf or inner node at `path`.
     pub(super) fn find(&self, path: &str) -> Option<usize> {
         let mut at = self.root;
         for name in path.split('/') {
@@ -125,7 +127,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         Some(at)
     }
 
-    /// The leaf of the client at a path.
+    /// Returns the leaf of the client at `path`.
     pub(super) fn find_leaf(&self, path: &str) -> Option<usize> {
         let at = self.find(path)?;
         match &self.nodes[at].kind {
@@ -134,7 +136,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         }
     }
 
-    /// The inner part of a node that is known to be an inner one.
+    /// Returns the data of an inner node. Panics if the node is a leaf.
     pub(super) fn inner(&self, at: usize) -> &Inner {
         match &self.nodes[at].kind {
             Kind::Inner(inner) => inner,
@@ -157,7 +159,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         node
     }
 
-    /// Turns a leaf into an inner node, with a virtual leaf that takes over the client and what it holds.
+    /// Converts a leaf to an inner node, moving the client and its allocation to a virtual leaf.
     pub(super) fn open(&mut self, at: usize) {
         let Kind::Leaf { client, active } = self.nodes[at].kind else { return };
         let mut leaf = Node::new(VIRTUAL, Some(at), Kind::Leaf { client, active }, 1.0);
@@ -171,7 +173,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         self.touch(leaf);
     }
 
-    /// Turns an inner node with nothing but a virtual leaf back into a leaf.
+    /// Collapses an inner node whose only child is a virtual leaf back into a leaf.
     pub(super) fn close(&mut self, at: usize) {
         let inner = self.inner(at);
         let (1, Some(&leaf)) = (inner.children.len(), inner.children.get(VIRTUAL)) else { return };
@@ -185,7 +187,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         self.touch(at);
     }
 
-    /// Takes a node out of its parent's order.
+    /// Removes a node from its parent's `order`.
     pub(super) fn unlist(&mut self, node: usize) {
         let Some(parent) = self.nodes[node].parent else { return };
         if self.nodes[node].placed.is_none() {
@@ -203,7 +205,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         self.inner(parent).order.binary_search_by(|other| compare(self.nodes[*other].sort_key(), place))
     }
 
-    /// Moves one node to its place among its siblings, which are in order.
+    /// Moves one node to its position among its siblings, which must already be sorted.
     pub(super) fn reposition(&mut self, node: usize, pool: &Pool) {
         let Some(parent) = self.nodes[node].parent else { return };
         if !self.nodes[node].belongs_in_order() {
@@ -213,16 +215,16 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         if self.nodes[node].placed == Some(wanted) {
             return;
         }
-        // Usually it was the first and had its turn ...
+        // Fast path: the node is usually first, because it just received an offer.
         let from = match self.inner(parent).order.first() {
             Some(first) if *first == node => Some(0),
             _ => self.nodes[node].placed.and_then(|_| self.position(parent, node).ok()),
         };
         let place = (wanted.0, wanted.1, &*self.nodes[node].name);
         let order = &self.inner(parent).order;
-        // `order` still has the node at its old place. That is to the left or right of the new one, like any sibling,
-        // so the search finds the right place. Only the index is one too high if the node moves to the right. ... and
-        // is the last now.
+        // `order` still contains the node at its old position. Its old key compares like any sibling's, so
+        // the search is correct, except that the index is one too high if the node moves right. Fast path:
+        // the node usually ends up last.
         let precedes = |other: &usize| compare(self.nodes[*other].sort_key(), place).is_lt();
         let to = match order.last() {
             Some(last) if precedes(last) => order.len(),
@@ -240,7 +242,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
     /// Sorts all children of a node.
     pub(super) fn sort_children(&mut self, at: usize, pool: &Pool) {
         let mut order = std::mem::take(&mut self.inner_mut(at).order);
-        // New children go to the end of the old order: nearly sorted input sorts faster.
+        // Append new children to the old order, because nearly sorted input sorts faster.
         let newcomers: Vec<usize> = self
             .inner(at)
             .children
@@ -257,8 +259,8 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         self.inner_mut(at).order = order;
     }
 
-    /// Recomputes everything that is cached, and compares. `Err` says what is wrong.
-    pub(crate) fn check_invariants(&self, pool: &Pool) -> Result<(), String> {
+    /// Recomputes every cached value and compares. The error describes the violated invariant.
+    pub(crate) fn check_invariants(&self, pool: &Pool) -> Result<(), InvariantViolation> {
         for (key, node) in self.nodes.iter() {
             let path = self.path(key);
             let Kind::Inner(inner) = &node.kind else { continue };
@@ -267,7 +269,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
             for (name, child) in &inner.children {
                 let child = &self.nodes[*child];
                 if child.parent != Some(key) || child.name != *name {
-                    return Err(format!("`{path}` and its child `{name}` disagree"));
+                    return Err(InvariantViolation::SorterParentMismatch { path, name: name.to_string() });
                 }
                 held.add(&child.held);
                 n_active += match &child.kind {
@@ -282,10 +284,10 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
                 node.is_some_and(|node| node.parent == Some(key) && node.placed.is_some())
             };
             if listed.len() != n_placed || inner.order.len() != n_placed || !listed.iter().all(known) {
-                return Err(format!("`{path}` does not list each of its children in its place once"));
+                return Err(InvariantViolation::SorterChildrenMismatch { path });
             }
             if held != node.held || n_active != inner.n_active {
-                return Err(format!("`{path}` does not hold what its children do"));
+                return Err(InvariantViolation::SorterAllocationMismatch { path });
             }
             let is_fresh = match &self.ranking {
                 Ranking::Drf { pool_version } => {
@@ -293,7 +295,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
                 }
                 Ranking::Random(_) if inner.order.is_empty() => false,
                 Ranking::Random(_) => {
-                    return Err(format!("the children of `{path}` have an order, though turns are random"));
+                    return Err(InvariantViolation::SorterUnexpectedOrder { path });
                 }
             };
             if is_fresh {
@@ -302,13 +304,13 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
                 let place = |child: &usize| self.nodes[*child].current_sort_key(pool);
                 wanted.sort_by(|left, right| compare(place(left), place(right)));
                 if wanted != inner.order {
-                    return Err(format!("the children of `{path}` are out of order"));
+                    return Err(InvariantViolation::SorterOutOfOrder { path });
                 }
             }
         }
         match &self.ranking {
             Ranking::Random(Some(lottery)) if *lottery != self.lottery() => {
-                Err("the chances are not those of the active clients".to_owned())
+                Err(InvariantViolation::SorterWeightsMismatch)
             }
             _ => Ok(()),
         }

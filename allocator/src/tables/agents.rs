@@ -1,24 +1,24 @@
-//! The table of agents: total, held and available resources of each.
+//! The agent table: each agent's total, held and available resources.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use api::resources::{Entry, Resources};
-use api::v1::agent_info::{Capability, capability};
-use api::v1::{AgentId, AgentInfo, Attribute, DomainInfo, FrameworkId};
+use mesos_api::resources::{Entry, Resources};
+use mesos_api::v1::agent_info::{Capability, capability};
+use mesos_api::v1::{AgentId, AgentInfo, Attribute, DomainInfo, FrameworkId};
 
 use crate::amounts::Amounts;
 use crate::constraints::AgentView;
-use crate::tables::bits::Bits;
+use crate::tables::bits::BitSet;
 use crate::tables::keys::ClientKey;
 use crate::tables::maintenance::Maintenance;
 
-/// **Invariant:** `available` is `total` without everything in `held` and `strangers`. Shared resources are always
-/// available in full.
+/// **Invariant:** `available` is `total` minus everything in `held` and `unknown_frameworks`. Shared
+/// resources are always fully available.
 #[derive(Clone, Debug)]
 pub(crate) struct Agent {
     pub(crate) id: AgentId,
-    /// How many agents were added before it.
+    /// The number of agents added before this one.
     join_number: u64,
     pub(crate) hostname: String,
     pub(crate) attributes: Vec<Attribute>,
@@ -28,32 +28,35 @@ pub(crate) struct Agent {
     pub(crate) total: Resources,
     /// The scalars of `total`.
     pub(crate) amounts: Amounts,
-    pub(crate) traits: Traits,
-    /// What each client is offered or uses. The entries do not name its role.
+    pub(crate) traits: ResourceTraits,
+    /// The resources offered to or used by each client, without allocation roles.
     pub(crate) held: BTreeMap<ClientKey, Held>,
-    /// What frameworks hold that were not added yet. The entries are allocated to their roles.
-    pub(crate) strangers: BTreeMap<FrameworkId, Resources>,
+    /// The resources held by frameworks that have not been added yet, with allocation roles.
+    pub(crate) unknown_frameworks: BTreeMap<FrameworkId, Resources>,
     pub(crate) available: Resources,
-    /// The part of `available` that quota counts as free. Kept up to date only while a quota is set.
+    /// The part of `available` that quota counts as free. Maintained only while a quota is set.
     pub(crate) free: Amounts,
-    /// More is held than `total`, for example after it shrank. Then not all that is given back is available.
+    /// True if more than `total` is held, for example after the total shrank. Recovered resources then do not
+    /// all become available.
     pub(crate) overcommitted: bool,
-    /// Clients that were offered nothing when `declined_of` was available. They get nothing of less either.
-    pub(crate) declined: Bits,
-    /// Clients that were offered nothing because of limits or headroom. Holds until these allow more, or something
-    /// else is available.
-    pub(crate) held_back: Bits,
-    /// What was available then. Has no meaning while `declined` and `held_back` are empty.
+    /// Decision cache: clients that get no offer from `declined_of` or any subset of it.
+    pub(crate) declined: BitSet,
+    /// Decision cache: clients that got no offer because of limits or headroom. Valid until those allow more
+    /// or the available resources change.
+    pub(crate) held_back: BitSet,
+    /// The available resources when the decisions were cached. Meaningless while `declined` and `held_back`
+    /// are empty.
     declined_of: Resources,
     pub(crate) maintenance: Option<Box<Maintenance>>,
 }
 
-/// The sort key of an agent in the order in which one cycle visits agents. Ties go by `join_number`, the number of
-/// agents added before it.
+/// Returns an agent's sort key in the random order in which a cycle visits agents. Ties are broken by
+/// `join_number`, the number of agents added earlier.
 ///
-/// Each cycle draws a new `seed`. The key depends only on the seed and the agent, not on the other agents visited. So
-/// the naive allocator of the tests, which visits all agents, makes the same offers. The function is the finalizer of
-/// splitmix64 (Steele, Lea, Flood: Fast Splittable Pseudorandom Number Generators, 2014).
+/// Each cycle draws a new `seed`. The key depends only on the seed and the agent, not on which other agents
+/// are visited, so the tests' naive allocator, which visits all agents, makes the same offers. The function
+/// is the splitmix64 finalizer (Steele, Lea and Flood, "Fast Splittable Pseudorandom Number Generators",
+/// 2014).
 pub fn order_key(seed: u64, join_number: u64) -> u64 {
     let mut z = seed ^ join_number.wrapping_mul(0x9E37_79B9_7F4A_7C15);
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -61,20 +64,20 @@ pub fn order_key(seed: u64, join_number: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// The seed of random turns at one agent, in a cycle that drew `seed`.
+/// Returns the random sorter's seed for one agent, in a cycle that drew `seed`.
 ///
-/// Roles are drawn with this seed, the frameworks of the `n`th role with `order_key` of this seed and `n`. It does not
-/// depend on the other agents visited.
+/// Roles are drawn with the returned seed, and the frameworks of the `n`th role with `order_key` of that seed
+/// and `n`. The result does not depend on which other agents are visited.
 pub fn turns_seed(seed: u64, join_number: u64) -> u64 {
     order_key(!seed, join_number)
 }
 
-/// What a client holds on an agent.
+/// The resources that a client holds on an agent.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Held {
-    /// Offered or used.
+    /// Resources that are offered or used.
     pub(crate) resources: Resources,
-    /// The used part, as quota counts it.
+    /// The used amounts that count towards quota.
     pub(crate) allocated: Amounts,
 }
 
@@ -95,22 +98,23 @@ impl Capabilities {
     }
 }
 
-/// Which special resources an agent has. Most agents have none, and their entries need no check for each framework.
+/// The kinds of special resources that an agent has. Most agents have none, which saves checking each entry
+/// for each framework.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Traits {
+pub(crate) struct ResourceTraits {
     pub(crate) gpus: bool,
-    /// Some are reserved, revocable or shared.
+    /// Some resources are reserved, revocable or shared.
     pub(crate) special: bool,
-    /// Some are shared.
+    /// Some resources are shared.
     pub(crate) shared: bool,
-    /// Some cannot be divided.
+    /// Some resources are indivisible.
     pub(crate) indivisible: bool,
 }
 
-impl Traits {
-    fn of(total: &Resources) -> Traits {
+impl ResourceTraits {
+    fn of(total: &Resources) -> ResourceTraits {
         let special = |entry: &Entry| entry.is_reserved() || entry.is_revocable() || entry.is_shared();
-        Traits {
+        ResourceTraits {
             gpus: !total.gpus().is_zero(),
             special: total.iter().any(special),
             shared: total.iter().any(Entry::is_shared),
@@ -120,7 +124,7 @@ impl Traits {
 }
 
 impl Agent {
-    /// A new agent, with everything available.
+    /// Creates an agent with all its resources available.
     pub(crate) fn new(
         id: AgentId,
         join_number: u64,
@@ -137,42 +141,42 @@ impl Agent {
             domain: info.domain.clone(),
             capabilities: Capabilities::of(capabilities),
             active: true,
-            traits: Traits::of(&total),
+            traits: ResourceTraits::of(&total),
             available: total.clone(),
             total,
             amounts,
             held: BTreeMap::new(),
-            strangers: BTreeMap::new(),
+            unknown_frameworks: BTreeMap::new(),
             free: Amounts::default(),
             overcommitted: false,
-            declined: Bits::default(),
-            held_back: Bits::default(),
+            declined: BitSet::default(),
+            held_back: BitSet::default(),
             declined_of: Resources::new(),
             maintenance: None,
         }
     }
 
-    /// Its sort key in a cycle that drew `seed`.
+    /// Returns the agent's sort key in a cycle that drew `seed`.
     pub(crate) fn order_in(&self, seed: u64) -> (u64, u64) {
         (order_key(seed, self.join_number), self.join_number)
     }
 
-    /// The seed of random turns at this agent, in a cycle that drew `seed`.
+    /// Returns the random sorter's seed for this agent, in a cycle that drew `seed`.
     pub(crate) fn turns_seed(&self, seed: u64) -> u64 {
         turns_seed(seed, self.join_number)
     }
 
-    /// Whether a fresh client has to be asked here, or its earlier answer forgotten.
+    /// Returns true if a fresh client must be evaluated here, or its cached decision invalidated.
     pub(crate) fn is_open(&self) -> bool {
         !(self.available.is_empty() && self.declined.is_empty() && self.held_back.is_empty())
     }
 
-    /// The properties that offer constraints can test.
+    /// Returns the properties that offer constraints can test.
     pub(crate) fn view(&self) -> AgentView<'_> {
         AgentView { hostname: &self.hostname, attributes: &self.attributes, domain: self.domain.as_ref() }
     }
 
-    /// Whether it is in another region than `region`. An agent without a domain counts as local.
+    /// Returns true if the agent is outside `region`. An agent without a domain counts as local.
     pub(crate) fn is_remote(&self, region: Option<&str>) -> bool {
         let own = self.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref());
         matches!((own, region), (Some(own), Some(region)) if own.region.name != region)
@@ -180,10 +184,11 @@ impl Agent {
 
     /// Replaces the total and returns the old one.
     pub(crate) fn set_total(&mut self, total: Resources, amounts: Amounts) -> Resources {
-        self.traits = Traits::of(&total);
+        self.traits = ResourceTraits::of(&total);
         let before = std::mem::replace(&mut self.total, total);
         self.amounts = amounts;
-        // If the agent only gained resources, these are available. What is held need not be added up.
+        // If the agent only gained resources, they are all available, and there is no need to sum the held
+        // resources.
         if !self.overcommitted && self.total.contains(&before) {
             self.available += &(self.total.clone() - &before);
         } else {
@@ -192,17 +197,17 @@ impl Agent {
         before
     }
 
-    /// Replaces the total after operations converted some of it. `f` converts what is available.
+    /// Replaces the total after operations converted part of it. `f` converts the available resources.
     pub(crate) fn convert(&mut self, total: Resources, f: impl FnOnce(&mut Resources)) {
-        self.traits = Traits::of(&total);
+        self.traits = ResourceTraits::of(&total);
         self.total = total;
         if self.overcommitted { self.recompute() } else { f(&mut self.available) }
     }
 
-    /// Takes `resources` from what is available, as a framework holds them now.
+    /// Subtracts newly held `resources` from the available resources.
     pub(crate) fn take(&mut self, resources: &Resources) {
         let alone = |entry: &&Entry| !entry.is_shared();
-        // The usual case: everything is taken.
+        // Fast path: everything is taken.
         if resources.iter().filter(alone).eq(self.available.iter().filter(alone)) {
             self.available.retain(Entry::is_shared);
             return;
@@ -215,7 +220,7 @@ impl Agent {
         }
     }
 
-    /// Returns `resources` to what is available, as a framework gave them back.
+    /// Adds recovered `resources` to the available resources.
     pub(crate) fn put_back(&mut self, resources: &Resources) {
         if self.overcommitted {
             self.recompute();
@@ -226,11 +231,11 @@ impl Agent {
         }
     }
 
-    /// Everything that frameworks hold, without shared resources.
+    /// Returns all non-shared resources that frameworks hold.
     pub(crate) fn all_held(&self) -> Resources {
         let mut all = Resources::new();
         self.held.values().for_each(|held| all += &*exclusive(&held.resources));
-        self.strangers.values().for_each(|held| all += exclusive(held).into_owned().unallocated());
+        self.unknown_frameworks.values().for_each(|held| all += exclusive(held).into_owned().unallocated());
         all
     }
 
@@ -240,11 +245,11 @@ impl Agent {
         self.available = self.total.clone() - &held;
     }
 
-    /// Forgets which clients declined if more is available now than then, and for which clients something was held
-    /// back if anything changed. With `any_change`, less counts like more: where one indivisible volume was too
-    /// large, another may fit.
-    pub(crate) fn review_declined(&mut self, any_change: bool) {
-        if !self.remembers_anybody() || self.declined_of == self.available {
+    /// Invalidates cached decisions: `declined` if more is available than when it was cached, and `held_back`
+    /// on any change. With `any_change`, a decrease also invalidates `declined`, because where one
+    /// indivisible volume was too large, another may fit.
+    pub(crate) fn invalidate_stale_decisions(&mut self, any_change: bool) {
+        if !self.has_cached_decisions() || self.declined_of == self.available {
             return;
         }
         if any_change || !self.declined_of.contains(&self.available) {
@@ -254,8 +259,8 @@ impl Agent {
         self.declined_of.clone_from(&self.available);
     }
 
-    /// Remembers the clients that were offered nothing. [`Agent::review_declined`] has to be called before.
-    pub(crate) fn remember(&mut self, declined: &[ClientKey], held_back: &[ClientKey]) {
+    /// Caches the clients that got no offer. Call [`Agent::invalidate_stale_decisions`] first.
+    pub(crate) fn cache_decisions(&mut self, declined: &[ClientKey], held_back: &[ClientKey]) {
         if declined.is_empty() && held_back.is_empty() {
             return;
         }
@@ -264,33 +269,33 @@ impl Agent {
         held_back.iter().for_each(|client| self.held_back.insert(client.0));
     }
 
-    /// Remembers that a client gets nothing, if it refused everything that is available.
-    pub(crate) fn remember_refusal(&mut self, client: ClientKey, resources: &Resources) {
-        let of = if self.remembers_anybody() { &self.declined_of } else { &self.available };
+    /// Caches a negative decision for a client whose filter covers all available resources.
+    pub(crate) fn cache_offer_filter(&mut self, client: ClientKey, resources: &Resources) {
+        let of = if self.has_cached_decisions() { &self.declined_of } else { &self.available };
         if resources.contains(of) {
             self.fix_declined_of();
             self.declined.insert(client.0);
         }
     }
 
-    /// Whether all of `clients` are known to get nothing of what is available.
-    pub(crate) fn has_nothing_for(&self, clients: &Bits) -> bool {
+    /// Returns true if the cache shows that none of `clients` gets an offer from the available resources.
+    pub(crate) fn has_nothing_for(&self, clients: &BitSet) -> bool {
         clients.is_covered_by(&self.declined, &self.held_back) && self.declined_of == self.available
     }
 
-    /// The first remembered client fixes `declined_of`.
+    /// Sets `declined_of` when the first decision is cached.
     fn fix_declined_of(&mut self) {
-        if !self.remembers_anybody() {
+        if !self.has_cached_decisions() {
             self.declined_of.clone_from(&self.available);
         }
     }
 
-    fn remembers_anybody(&self) -> bool {
+    fn has_cached_decisions(&self) -> bool {
         !self.declined.is_empty() || !self.held_back.is_empty()
     }
 }
 
-/// `resources` without the shared ones.
+/// Returns the non-shared part of `resources`.
 fn exclusive(resources: &Resources) -> Cow<'_, Resources> {
     if resources.iter().any(Entry::is_shared) {
         Cow::Owned(resources.non_shared())

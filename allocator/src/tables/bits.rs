@@ -1,15 +1,15 @@
-//! A set of table slots, one bit each.
+//! A bit set of table slots.
 //!
-//! Slots are reused, so the sets stay as small as the tables. They iterate in slot order, which makes decisions
-//! repeatable.
+//! Slots are reused, so a set stays as small as its table. Iteration is in slot order, which keeps decisions
+//! deterministic.
 
 /// A set of small integers.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Bits {
+pub(crate) struct BitSet {
     words: Vec<u64>,
 }
 
-impl Bits {
+impl BitSet {
     pub(crate) fn insert(&mut self, slot: usize) {
         let word = slot / 64;
         if word >= self.words.len() {
@@ -36,22 +36,22 @@ impl Bits {
         self.words.iter().all(|word| *word == 0)
     }
 
-    /// The only member, if there is exactly one.
+    /// Returns the only member, if there is exactly one.
     pub(crate) fn only(&self) -> Option<usize> {
         let mut members = self.iter();
         members.next().filter(|_| members.next().is_none())
     }
 
     /// Removes every member of `other`.
-    pub(crate) fn subtract(&mut self, other: &Bits) {
+    pub(crate) fn subtract(&mut self, other: &BitSet) {
         for (word, theirs) in self.words.iter_mut().zip(&other.words) {
             *word &= !theirs;
         }
     }
 
-    /// Whether every member of this set is in one of two others.
-    pub(crate) fn is_covered_by(&self, one: &Bits, other: &Bits) -> bool {
-        let word = |set: &Bits, at: usize| set.words.get(at).copied().unwrap_or(0);
+    /// Returns true if this set is a subset of the union of `one` and `other`.
+    pub(crate) fn is_covered_by(&self, one: &BitSet, other: &BitSet) -> bool {
+        let word = |set: &BitSet, at: usize| set.words.get(at).copied().unwrap_or(0);
         let mut words = self.words.iter().enumerate();
         words.all(|(at, mine)| mine & !(word(one, at) | word(other, at)) == 0)
     }
@@ -74,8 +74,8 @@ impl Bits {
 mod tests {
     use super::*;
 
-    fn bits(slots: &[usize]) -> Bits {
-        let mut bits = Bits::default();
+    fn bits(slots: &[usize]) -> BitSet {
+        let mut bits = BitSet::default();
         slots.iter().for_each(|slot| bits.insert(*slot));
         bits
     }
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn covering_sets_may_differ_in_length() {
-        let none = Bits::default();
+        let none = BitSet::default();
         assert!(bits(&[1]).is_covered_by(&bits(&[1, 500]), &none));
         assert!(!bits(&[1, 500]).is_covered_by(&bits(&[1]), &none));
         assert!(bits(&[1, 500]).is_covered_by(&bits(&[1]), &bits(&[500])));

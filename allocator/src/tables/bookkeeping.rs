@@ -1,11 +1,11 @@
-//! Updates the tables: which clients exist, which are active, and what each holds.
+//! Table maintenance: which clients exist, which are active, and what each client holds.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::resources::{Entry, Resources};
-use api::roles::top_level;
-use api::v1::FrameworkInfo;
+use mesos_api::resources::{Entry, Resources};
+use mesos_api::roles::top_level;
+use mesos_api::v1::FrameworkInfo;
 
 use crate::Allocator;
 use crate::amounts::{Amounts, Pool};
@@ -15,7 +15,7 @@ use crate::tables::frameworks::{Client, Role, min_allocatable};
 use crate::tables::keys::{AgentKey, ClientKey, FrameworkKey, RoleKey};
 
 impl Allocator {
-    /// The client of a framework in a role. If it is new, it is not subscribed yet.
+    /// Returns the client of a framework in a role, creating it unsubscribed if necessary.
     pub(crate) fn track(&mut self, framework: FrameworkKey, role: &str) -> ClientKey {
         if let Some(&client) = self.frameworks[framework.0].clients.get(role) {
             return client;
@@ -106,7 +106,7 @@ impl Allocator {
         }
         self.update_activity(client);
         if minimum_changed {
-            self.refreshed(client);
+            self.mark_fresh(client);
         }
     }
 
@@ -114,10 +114,10 @@ impl Allocator {
         self.clients[client.0].suppressed = false;
         self.filters.drop_client(client);
         self.update_activity(client);
-        self.refreshed(client);
+        self.mark_fresh(client);
     }
 
-    /// Activates or deactivates a client, from the state of its framework, its role and the quota.
+    /// Activates or deactivates a client according to the state of its framework, role and quota.
     pub(crate) fn update_activity(&mut self, client: ClientKey) {
         let state = &self.clients[client.0];
         let framework = &self.frameworks[state.framework.0];
@@ -164,17 +164,18 @@ impl Allocator {
         for (role, part) in resources.allocations() {
             let client = self.track(framework, &role);
             let part = part.unallocated();
-            // It was held before, so as much is free as before, but now it counts for a guarantee: the headroom grows.
+            // These resources were already held, so `free` is unchanged. They now count towards a guarantee,
+            // so the headroom grows.
             let quota = self.roles[self.clients[client.0].role.0].quota;
             self.ledger.grew |= quota.is_some_and(|key| self.ledger.unsatisfied.contains(key.0));
             self.hold(client, agent, &part);
             self.note_allocated(client, agent, &part);
         }
-        // If the headroom had taken all cpus of an offer, the rest may be worth an offer now.
+        // If the headroom had taken all cpus from an offer, the remainder may now be offerable.
         self.unsettled.insert(agent.0);
     }
 
-    /// Records that a client holds resources of an agent. The entries name no role.
+    /// Records that a client holds resources on an agent. The entries carry no allocation role.
     pub(crate) fn hold(&mut self, client: ClientKey, agent: AgentKey, resources: &Resources) {
         if resources.is_empty() {
             return;
@@ -195,8 +196,8 @@ impl Allocator {
         self.refresh_free(agent);
     }
 
-    /// Records that a client gave back resources. `allocated` says whether it used them or was only offered them;
-    /// `None` if that is not known.
+    /// Records that resources were recovered from a client. `allocated` is true if they were used, false if
+    /// they were only offered, and `None` if unknown.
     pub(crate) fn release(
         &mut self,
         client: ClientKey,
@@ -235,7 +236,7 @@ impl Allocator {
         self.unsettled.insert(agent.0);
     }
 
-    /// Records that a client uses resources that it holds.
+    /// Records that a client now uses resources that it holds.
     pub(crate) fn note_allocated(&mut self, client: ClientKey, agent: AgentKey, resources: &Resources) {
         let plain = plain_amounts(resources, &self.pool);
         if let Some(held) = self.agents[agent.0].held.get_mut(&client) {
@@ -245,13 +246,14 @@ impl Allocator {
         }
     }
 
-    /// The scalars of `resources`. New names are added to the pool.
+    /// Returns the scalar amounts in `resources`, interning new names.
     pub(crate) fn amounts(&mut self, resources: &Resources) -> Amounts {
         amounts(&mut self.pool, resources)
     }
 
-    /// What counts towards the client's share when it gets or gave back `resources`. A shared resource counts once per
-    /// agent, whatever the number of copies. Call this while `resources` are not among those it holds.
+    /// Returns the amounts that count towards the client's share when it gains or loses `resources`. A shared
+    /// resource counts once per agent, regardless of the number of copies. Call this while the client does
+    /// not hold `resources`.
     pub(crate) fn counted(&mut self, client: ClientKey, agent: AgentKey, resources: &Resources) -> Amounts {
         if !resources.iter().any(Entry::is_shared) {
             return self.amounts(resources);
@@ -263,8 +265,8 @@ impl Allocator {
         amounts(&mut self.pool, resources.iter().filter(new))
     }
 
-    /// The same for the share of the client's role; `None` if it is equal to `counted`. A shared resource counts once
-    /// for all frameworks of a role.
+    /// Like `counted`, but for the share of the client's role, where a shared resource counts once across all
+    /// frameworks. Returns `None` if `resources` contains nothing shared, in which case `counted` applies.
     pub(crate) fn counted_for_role(
         &self,
         client: ClientKey,
@@ -289,7 +291,8 @@ impl Allocator {
         Some(of_role)
     }
 
-    /// What quota counts. Equal to `counted` unless something is reserved or revocable.
+    /// Returns the amounts that count towards quota. Equal to `counted` unless a resource is reserved or
+    /// revocable.
     fn plain(&self, resources: &Resources, counted: &Amounts) -> Amounts {
         if resources.iter().any(|entry| entry.is_reserved() || entry.is_revocable()) {
             plain_amounts(resources, &self.pool)
@@ -309,7 +312,7 @@ fn amounts<'e>(pool: &mut Pool, entries: impl IntoIterator<Item = &'e Entry>) ->
     amounts
 }
 
-/// The smaller amount of each resource.
+/// Returns the element-wise minimum.
 fn smaller(left: &Amounts, right: &Amounts) -> Amounts {
     let mut smaller = Amounts::default();
     left.iter().for_each(|(name, amount)| smaller.add_one(name, amount.min(right.get(name))));

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use api::resources::{Quantities, Scalar};
-use api::roles::top_level;
-use api::v1::framework_info::{Capability, capability};
-use api::v1::{FrameworkId, FrameworkInfo, OfferFilters};
+use mesos_api::resources::{Quantities, Scalar};
+use mesos_api::roles::top_level;
+use mesos_api::v1::framework_info::{Capability, capability};
+use mesos_api::v1::{FrameworkId, FrameworkInfo, OfferFilters};
 
 use crate::amounts::Amounts;
 use crate::constraints::Constraints;
@@ -19,11 +19,11 @@ pub(crate) struct Framework {
     pub(crate) active: bool,
     pub(crate) capabilities: Capabilities,
     pub(crate) constraints: Arc<Constraints>,
-    /// Roles it is subscribed to or still holds something in.
+    /// One client for each role that the framework is subscribed to or still holds resources in.
     pub(crate) clients: BTreeMap<Arc<str>, ClientKey>,
 }
 
-/// The capabilities of a framework that offers depend on.
+/// The framework capabilities that affect offers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Capabilities {
     pub(crate) multi_role: bool,
@@ -48,7 +48,7 @@ impl Capabilities {
     }
 }
 
-/// The roles a framework subscribes to: the field that holds them depends on MULTI_ROLE.
+/// Returns the framework's roles: `roles` if it has MULTI_ROLE, otherwise `role`.
 pub(crate) fn roles_of(info: &FrameworkInfo) -> BTreeSet<&str> {
     if Capabilities::of(&info.capabilities).multi_role {
         info.roles.iter().map(String::as_str).collect()
@@ -57,12 +57,12 @@ pub(crate) fn roles_of(info: &FrameworkInfo) -> BTreeSet<&str> {
     }
 }
 
-/// The framework's own minimum amounts; an offer has to reach one of the sets. `None` if those of the operator apply.
+/// Returns the framework's own sets of minimum amounts, or `None` if the operator's minimums apply.
 pub(crate) fn min_allocatable(filters: Option<&OfferFilters>) -> Option<Vec<Quantities>> {
     let sets = &filters?.min_allocatable_resources.as_ref()?.quantities;
-    // Invalid amounts were refused when the framework subscribed. One that is too large becomes the largest.
+    // Invalid amounts were rejected at subscription. An amount that is too large saturates.
     let amount = |value: f64| Scalar::from_f64(value).unwrap_or(Scalar::LIMIT);
-    let quantities = |set: &api::v1::offer_filters::ResourceQuantities| {
+    let quantities = |set: &mesos_api::v1::offer_filters::ResourceQuantities| {
         set.quantities.iter().map(|(name, it)| (name.as_str(), amount(it.value))).collect()
     };
     Some(sets.iter().map(quantities).collect())
@@ -70,31 +70,32 @@ pub(crate) fn min_allocatable(filters: Option<&OfferFilters>) -> Option<Vec<Quan
 
 /// A framework in one of its roles.
 ///
-/// It is active in the role's sorter if its framework is active, and it is subscribed, not suppressed and not parked.
+/// A client is active in the role's sorter if its framework is active and it is subscribed, not suppressed
+/// and not parked.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     pub(crate) framework: FrameworkKey,
     pub(crate) role: RoleKey,
-    /// If it is not subscribed, it exists only for what it still holds.
+    /// An unsubscribed client exists only to track the resources it still holds.
     pub(crate) subscribed: bool,
     pub(crate) suppressed: bool,
-    /// The limits of its role leave nothing to offer. A parked client costs as little as a suppressed one.
+    /// True if the role's limits leave nothing to offer. A parked client is as cheap as a suppressed one.
     pub(crate) parked: bool,
-    /// While parked it became active, or accepts more than before.
+    /// True if, while parked, the client became active or started to accept more.
     pub(crate) fresh_when_unparked: bool,
-    /// Where it holds something.
+    /// The agents on which the client holds resources.
     pub(crate) agents: BTreeSet<AgentKey>,
     pub(crate) min_allocatable: Option<Vec<Quantities>>,
 }
 
-/// A role with frameworks in it.
+/// A role that has frameworks.
 #[derive(Clone, Debug)]
 pub(crate) struct Role {
     pub(crate) name: Arc<str>,
     pub(crate) sorter: Sorter<ClientKey>,
-    /// The quota of its top-level role.
+    /// The quota of the top-level ancestor.
     pub(crate) quota: Option<QuotaKey>,
-    /// What its frameworks are offered or use, as far as quota counts it.
+    /// The amounts offered to or used by the role's frameworks that count towards quota.
     pub(crate) held: Amounts,
     /// The used part of `held`.
     pub(crate) allocated: Amounts,
@@ -105,7 +106,7 @@ impl Role {
         top_level(&self.name)
     }
 
-    /// Whether it has a parent, which old agents do not understand.
+    /// Returns true if the role has a parent. Old agents do not support nested roles.
     pub(crate) fn is_nested(&self) -> bool {
         self.name.contains('/')
     }

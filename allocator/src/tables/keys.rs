@@ -1,6 +1,6 @@
-//! Keys of the allocator's tables: slots for agents, frameworks, clients, roles and quotas.
+//! Typed slot indices into the tables of agents, frameworks, clients, roles and quotas.
 //!
-//! A slot is used again after its owner was removed. So the owner's key has to be removed everywhere.
+//! A slot is reused after its entry is removed, so every copy of the key must be removed too.
 
 macro_rules! keys {
     ($($(#[$doc:meta])* $name:ident)*) => { $(

@@ -1,20 +1,20 @@
-//! Planned maintenance of agents, and what frameworks have answered to it.
+//! Scheduled agent maintenance and inverse offer state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::v1::allocator::InverseOfferStatus;
-use api::v1::{FrameworkId, Unavailability};
+use mesos_api::v1::allocator::InverseOfferStatus;
+use mesos_api::v1::{FrameworkId, Unavailability};
 
-use crate::Time;
 use crate::tables::keys::{AgentKey, FrameworkKey};
+use crate::{InvariantViolation, Time};
 
-/// The planned maintenance of an agent.
+/// An agent's scheduled maintenance.
 #[derive(Clone, Debug)]
 pub(crate) struct Maintenance {
     pub(crate) unavailability: Unavailability,
-    /// The last answer of each framework.
+    /// Each framework's latest inverse offer response.
     pub(crate) statuses: BTreeMap<FrameworkId, InverseOfferStatus>,
-    /// Frameworks that were asked and have not answered.
+    /// Frameworks with an outstanding inverse offer.
     pub(crate) asked: BTreeSet<FrameworkKey>,
 }
 
@@ -24,16 +24,16 @@ impl Maintenance {
     }
 }
 
-/// Filters of inverse offers: until when not to ask a framework about an agent.
+/// Inverse offer filters, which suppress inverse offers to a framework for an agent until they expire.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InverseFilters {
     until: BTreeMap<(FrameworkKey, AgentKey), Time>,
     by_agent: BTreeSet<(AgentKey, FrameworkKey)>,
-    ends: BTreeSet<(Time, FrameworkKey, AgentKey)>,
+    expiries: BTreeSet<(Time, FrameworkKey, AgentKey)>,
 }
 
 impl InverseFilters {
-    /// The longer of two filters of one pair holds.
+    /// Installs a filter. If the pair already has one, the later expiry wins.
     pub(crate) fn refuse(&mut self, framework: FrameworkKey, agent: AgentKey, until: Time) {
         if self.until.get(&(framework, agent)).is_some_and(|longer| *longer >= until) {
             return;
@@ -41,16 +41,16 @@ impl InverseFilters {
         self.drop_pair(framework, agent);
         self.until.insert((framework, agent), until);
         self.by_agent.insert((agent, framework));
-        self.ends.insert((until, framework, agent));
+        self.expiries.insert((until, framework, agent));
     }
 
     pub(crate) fn hide(&self, framework: FrameworkKey, agent: AgentKey) -> bool {
         self.until.contains_key(&(framework, agent))
     }
 
-    /// A filter that ends at `now` still holds, like a refusal of an offer.
+    /// Removes expired filters. As with offer filters, a filter that expires exactly at `now` still applies.
     pub(crate) fn expire(&mut self, now: Time) {
-        while let Some(&(until, framework, agent)) = self.ends.first()
+        while let Some(&(until, framework, agent)) = self.expiries.first()
             && until < now
         {
             self.drop_pair(framework, agent);
@@ -72,18 +72,18 @@ impl InverseFilters {
     fn drop_pair(&mut self, framework: FrameworkKey, agent: AgentKey) {
         if let Some(until) = self.until.remove(&(framework, agent)) {
             self.by_agent.remove(&(agent, framework));
-            self.ends.remove(&(until, framework, agent));
+            self.expiries.remove(&(until, framework, agent));
         }
     }
 
-    pub(crate) fn check_invariants(&self) -> Result<(), String> {
+    pub(crate) fn check_invariants(&self) -> Result<(), InvariantViolation> {
         let indexed = self.until.iter().all(|(&(framework, agent), until)| {
-            self.by_agent.contains(&(agent, framework)) && self.ends.contains(&(*until, framework, agent))
+            self.by_agent.contains(&(agent, framework)) && self.expiries.contains(&(*until, framework, agent))
         });
-        if indexed && self.by_agent.len() == self.until.len() && self.ends.len() == self.until.len() {
+        if indexed && self.by_agent.len() == self.until.len() && self.expiries.len() == self.until.len() {
             Ok(())
         } else {
-            Err("the indices of inverse filters disagree".to_owned())
+            Err(InvariantViolation::InverseFilterIndexMismatch)
         }
     }
 }

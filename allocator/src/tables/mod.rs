@@ -1,4 +1,4 @@
-//! The tables of the allocator: agents, frameworks, refusals and maintenance.
+//! The allocator's tables: agents, frameworks, offer filters and maintenance.
 
 pub(crate) mod agents;
 pub(crate) mod bits;

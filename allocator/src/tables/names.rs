@@ -1,4 +1,5 @@
-//! Forgets unused resource names, so that agents with ever new names do not fill the memory.
+//! Garbage collection of interned resource names, so that agents reporting ever new names cannot exhaust
+//! memory.
 
 use std::collections::BTreeSet;
 
@@ -6,12 +7,12 @@ use crate::Allocator;
 use crate::amounts::{Amounts, NameId};
 
 impl Allocator {
-    /// Forgets unused names if there are many. Call it only at the start of an event: amounts in local variables would
-    /// lose their names.
+    /// Collects unused names if many have accumulated. Call this only at the start of an event: it
+    /// invalidates name IDs held in local variables.
     ///
-    /// Reads the whole state, but only after many new names.
+    /// Scans the entire state, but only after many names were added.
     pub(crate) fn forget_unused_names(&mut self) {
-        if self.pool.is_crowded() {
+        if self.pool.needs_collection() {
             let used = self.used_names();
             self.pool.forget(&used);
         }
@@ -20,7 +21,7 @@ impl Allocator {
     pub(crate) fn used_names(&self) -> BTreeSet<NameId> {
         let mut used: BTreeSet<NameId> = self.minimums.names().collect();
         let mut add = |amounts: &Amounts| used.extend(amounts.iter().map(|(name, _)| name));
-        // The root of this tree sums up what all frameworks hold, also of names that no agent has any more.
+        // The root aggregates all allocations, including names that no agent has any more.
         add(self.role_sorter.held_by_all());
         for (_, agent) in &self.agents {
             add(&agent.amounts);
@@ -41,9 +42,9 @@ impl Allocator {
 
 #[cfg(test)]
 mod tests {
-    use api::resources::Resources;
-    use api::v1::{AgentId, AgentInfo, FrameworkId, FrameworkInfo};
     use libprocess::Time;
+    use mesos_api::resources::Resources;
+    use mesos_api::v1::{AgentId, AgentInfo, FrameworkId, FrameworkInfo};
     use rand::SeedableRng;
     use rand_xoshiro::Xoshiro256PlusPlus;
 

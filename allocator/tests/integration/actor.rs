@@ -1,19 +1,20 @@
-//! The allocator actor: when it runs cycles, and its metrics.
+//! Tests the allocator actor's cycle scheduling and metrics.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use crate::common::{agent_capabilities, agent_id, agent_info, framework_id, framework_info, resources};
-use allocator::{Allocation, AllocatorProcess, FrameworkOptions, Options, Quota};
-use api::resources::Scalar;
-use api::v1::Filters;
 use libprocess::sim::{Seed, Simulation};
 use libprocess::{Context, Node, Pid, Process};
+use mesos_allocator::{Allocation, AllocatorProcess, FrameworkOptions, Options, Quota};
+use mesos_api::resources::Scalar;
+use mesos_api::v1::Filters;
+
+use crate::common::{agent_capabilities, agent_id, agent_info, framework_id, framework_info, resources};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Plays the master: starts the allocator and collects its offers.
+/// A fake master that spawns the allocator and collects its offers.
 struct Master {
     allocator: Option<Pid<AllocatorProcess>>,
     allocations: Vec<Allocation>,
@@ -29,20 +30,20 @@ impl Process for Master {
     }
 }
 
-struct World {
+struct SimulatedAllocator {
     sim: Simulation,
     master: Pid<Master>,
     allocator: Pid<AllocatorProcess>,
 }
 
-impl World {
-    fn new() -> World {
+impl SimulatedAllocator {
+    fn new() -> SimulatedAllocator {
         let mut sim = Simulation::new(Seed(3));
         let node = sim.node("10.0.0.1:5050".parse().unwrap());
         let master = sim.spawn(node, "master", Master { allocator: None, allocations: Vec::new() }).unwrap();
         sim.settle();
         let allocator = sim.with(&master, |master| master.allocator.clone().unwrap()).unwrap();
-        World { sim, master, allocator }
+        SimulatedAllocator { sim, master, allocator }
     }
 
     fn call(
@@ -115,7 +116,7 @@ impl World {
 
 #[test]
 fn an_event_runs_a_cycle_at_once_and_queued_events_share_one() {
-    let mut world = World::new();
+    let mut world = SimulatedAllocator::new();
     world.add_framework("f");
     world.add_agent("a1");
     world.add_agent("a2");
@@ -125,8 +126,8 @@ fn an_event_runs_a_cycle_at_once_and_queued_events_share_one() {
 }
 
 #[test]
-fn a_declined_agent_is_offered_at_the_first_interval_after_the_refusal() {
-    let mut world = World::new();
+fn declined_agent_is_offered_at_first_interval_after_filter_expires() {
+    let mut world = SimulatedAllocator::new();
     world.add_framework("f");
     world.add_agent("a1");
     assert_eq!(world.allocated(), "f<-a1");
@@ -140,7 +141,7 @@ fn a_declined_agent_is_offered_at_the_first_interval_after_the_refusal() {
 
 #[test]
 fn a_pause_stops_the_cycles_of_events_and_intervals() {
-    let mut world = World::new();
+    let mut world = SimulatedAllocator::new();
     world.call(|allocator, ctx| {
         allocator.apply(ctx, |it, _| {
             it.pause();
@@ -162,7 +163,7 @@ fn a_pause_stops_the_cycles_of_events_and_intervals() {
 
 #[test]
 fn an_invalid_call_changes_nothing() {
-    let mut world = World::new();
+    let mut world = SimulatedAllocator::new();
     world.decline("f", "a1", 5.0);
     world.call(|allocator, ctx| allocator.apply(ctx, |it, _| it.remove_framework(&framework_id("f"))));
     world.add_agent("a1");
@@ -172,7 +173,7 @@ fn an_invalid_call_changes_nothing() {
 }
 
 #[test]
-fn there_are_metrics_of_runs_resources_and_roles() {
+fn exports_run_resource_and_role_metrics() {
     let soon = Duration::from_secs(10);
     let node = Node::local().unwrap();
     let (tell, told) = mpsc::channel();
@@ -195,7 +196,8 @@ fn there_are_metrics_of_runs_resources_and_roles() {
         allocator.dispatch(|_, ctx| ctx.metrics().snapshot(None)).wait(soon).unwrap().wait(soon).unwrap();
     let value = |name: &str| snapshot.get(&format!("allocator/mesos/{name}"));
     assert!(value("allocation_runs") >= Some(1.0));
-    assert!(value("allocation_run_ms").is_some() && value("allocation_run_latency_ms").is_some());
+    assert!(value("allocation_run_ms").is_some());
+    assert!(value("allocation_run_latency_ms").is_some());
     assert_eq!(value("resources/cpus/total"), Some(2.0));
     assert_eq!(value("resources/cpus/offered_or_allocated"), Some(1.0));
     assert_eq!(value("resources/disk/total"), Some(5.0));
@@ -215,8 +217,8 @@ fn there_are_metrics_of_runs_resources_and_roles() {
 }
 
 #[test]
-fn there_are_metrics_of_quotas_also_while_offers_wait() {
-    let mut world = World::new();
+fn exports_quota_metrics_while_suspended() {
+    let mut world = SimulatedAllocator::new();
     let quota = |guarantee: &str, limit: &str| Quota {
         guarantees: resources(guarantee).scalar_quantities(),
         limits: resources(limit).scalar_quantities().iter().map(|(name, it)| (name.clone(), it)).collect(),
@@ -227,14 +229,15 @@ fn there_are_metrics_of_quotas_also_while_offers_wait() {
         allocator.apply(ctx, |it, _| it.update_weights([("w/x", 2.0)]));
     });
     world.sim.run_for(INTERVAL * 2);
-    let value = |world: &mut World, name: &str| {
+    let value = |world: &mut SimulatedAllocator, name: &str| {
         let snapshot = world.allocator.dispatch(|_, ctx| ctx.metrics().snapshot(None));
         world.sim.run_for(Duration::from_millis(1));
         let snapshot = snapshot.wait(Duration::ZERO).unwrap();
         world.sim.run_for(Duration::from_millis(1));
         snapshot.wait(Duration::ZERO).unwrap().get(&format!("allocator/mesos/{name}"))
     };
-    let quota_of = |world: &mut World, what: &str| value(world, &format!("quota/roles/q/resources/{what}"));
+    let quota_of =
+        |world: &mut SimulatedAllocator, what: &str| value(world, &format!("quota/roles/q/resources/{what}"));
     assert_eq!(quota_of(&mut world, "cpus/guarantee"), Some(3.0));
     assert_eq!(quota_of(&mut world, "cpus/limit"), Some(4.0));
     assert_eq!(quota_of(&mut world, "mem/limit"), Some(1024.0));
@@ -272,11 +275,11 @@ fn there_are_metrics_of_quotas_also_while_offers_wait() {
     assert_eq!(quota_of(&mut world, "cpus/consumed"), Some(1.5));
 }
 
-/// Agents may have resources of any name, and there may be thousands of roles.
+/// Resource names are arbitrary, and there may be thousands of roles.
 #[test]
 fn the_number_of_resources_with_gauges_is_bounded() {
-    let mut world = World::new();
-    let n_shown = |world: &mut World| {
+    let mut world = SimulatedAllocator::new();
+    let n_shown = |world: &mut SimulatedAllocator| {
         world.sim.run_for(INTERVAL * 2);
         let snapshot = world.allocator.dispatch(|_, ctx| ctx.metrics().snapshot(None));
         world.sim.run_for(Duration::from_millis(1));
@@ -311,11 +314,11 @@ fn the_number_of_resources_with_gauges_is_bounded() {
     assert_eq!(n_shown(&mut world), (true, false, 0));
 }
 
-/// Frameworks can make up any number of roles.
+/// Frameworks can create any number of roles.
 #[test]
 fn the_number_of_roles_with_gauges_is_bounded() {
-    let mut world = World::new();
-    let n_shown = |world: &mut World| {
+    let mut world = SimulatedAllocator::new();
+    let n_shown = |world: &mut SimulatedAllocator| {
         world.sim.run_for(INTERVAL * 2);
         let snapshot = world.allocator.dispatch(|_, ctx| ctx.metrics().snapshot(None));
         world.sim.run_for(Duration::from_millis(1));

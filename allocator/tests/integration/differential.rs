@@ -1,22 +1,23 @@
-//! Runs the same random scripts on the allocator and on the naive one of `naive/`. Both have to make the same offers,
-//! and after each event have the same shares, quotas and explanations.
+//! Differential tests that run random scripts on the allocator and on the reference implementation in
+//! `naive/`. Both must make the same offers, and agree on shares, quotas and explanations after each event.
 //!
-//! A failure prints a script in the words of `common`, ready to become a test in `histories/`.
+//! A failure prints a script in the language of `common`, ready to become a test in `histories/`.
 
 use std::collections::BTreeMap;
 
-use crate::common::{Cluster, agent_capabilities, agent_info, framework_info, names, resources};
-use crate::naive::scripts::{Settings, Statement, history, settings};
-use crate::naive::{Asked, Framework, Naive, Offers, Rules};
-use allocator::Options;
-use allocator::explain::{Kind, Page, Question, Standing};
-use allocator::sorter::SorterKind;
-use api::resources::{Quantities, Resources};
+use mesos_allocator::Options;
+use mesos_allocator::explain::{ExplainQuery, Kind, Page, Standing};
+use mesos_allocator::sorter::SorterKind;
+use mesos_api::resources::{Quantities, Resources};
 use proptest::prelude::*;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-fn rules(options: &Options) -> Rules {
-    Rules {
+use crate::common::{AllocatorFixture, agent_capabilities, agent_info, framework_info, names, resources};
+use crate::naive::scripts::{Settings, Statement, history, settings};
+use crate::naive::{Framework, InverseOffers, Naive, NaiveConfig, Offers};
+
+fn rules(options: &Options) -> NaiveConfig {
+    NaiveConfig {
         interval: options.allocation_interval,
         minimums: options.min_allocatable_resources.clone(),
         excluded: options.fair_sharing_excluded_resource_names.clone(),
@@ -27,33 +28,39 @@ fn rules(options: &Options) -> Rules {
     }
 }
 
-/// Both allocators. They get the same events.
-struct Twins {
-    cluster: Cluster,
+/// Describes how the allocator differs from the reference implementation, or which rule an offer violates.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Divergence(String);
+
+/// The real and the naive allocator, fed the same events.
+struct AllocatorPair {
+    cluster: AllocatorFixture,
     naive: Naive,
 }
 
-impl Twins {
-    fn new(options: Options, seed: u64) -> Twins {
-        Twins { naive: Naive::new(rules(&options)), cluster: Cluster::new(options, seed) }
+impl AllocatorPair {
+    fn new(options: Options, seed: u64) -> AllocatorPair {
+        AllocatorPair { naive: Naive::new(rules(&options)), cluster: AllocatorFixture::new(options, seed) }
     }
 
-    /// Runs a script on both; `Err` says where they differ.
-    fn run(&mut self, script: &[Statement]) -> Result<(), String> {
+    /// Runs a script on both allocators. The error describes where they diverge.
+    fn run(&mut self, script: &[Statement]) -> Result<(), Divergence> {
         for (at, Statement(statement)) in script.iter().enumerate() {
-            self.step(statement)
-                .map_err(|why| format!("statement {} of {}, `{statement}`: {why}", at + 1, script.len()))?;
+            self.step(statement).map_err(|error| {
+                Divergence(format!("statement {} of {}, `{statement}`: {error}", at + 1, script.len()))
+            })?;
         }
         Ok(())
     }
 
-    fn step(&mut self, statement: &str) -> Result<(), String> {
+    fn step(&mut self, statement: &str) -> Result<(), Divergence> {
         self.follow(statement)?;
-        self.compare_books()?;
+        self.compare_role_accounting()?;
         self.compare_explanations()
     }
 
-    fn follow(&mut self, statement: &str) -> Result<(), String> {
+    fn follow(&mut self, statement: &str) -> Result<(), Divergence> {
         let held_before = self.cluster.held.clone();
         let rng_before = self.cluster.rng.clone();
         let output = self.cluster.run(statement);
@@ -63,12 +70,12 @@ impl Twins {
             return self.compare_offers(words[0], &output, &held_before, rng_before);
         }
         let followed = !output.starts_with("error");
-        let naive_followed = self.tell_naive(&words, &held_before, followed);
+        let naive_followed = self.apply_to_naive(&words, &held_before, followed);
         match followed == naive_followed {
             true => Ok(()),
-            false => {
-                Err(format!("the allocator answered `{output}`, the naive one accepted it: {naive_followed}"))
-            }
+            false => Err(Divergence(format!(
+                "the allocator answered `{output}`, the naive one accepted it: {naive_followed}"
+            ))),
         }
     }
 
@@ -78,13 +85,13 @@ impl Twins {
         output: &str,
         held_before: &BTreeMap<(String, String), Resources>,
         mut rng: Xoshiro256PlusPlus,
-    ) -> Result<(), String> {
+    ) -> Result<(), Divergence> {
         if word == "cycle" {
             self.naive.consider_all_agents();
         }
         let due = word == "cycle" || output != "not due\n";
         if word == "run" && self.naive.is_due() != due {
-            return Err(format!("a run is due: {due}"));
+            return Err(Divergence(format!("a run is due: {due}")));
         }
         let mut offers = Offers::new();
         for ((framework, agent), held) in &self.cluster.held {
@@ -95,57 +102,62 @@ impl Twins {
             }
         }
         self.check_offers(&offers)?;
-        let asked: Asked = output
+        let asked: InverseOffers = output
             .lines()
             .filter_map(|line| line.split_once(" is asked to leave "))
             .map(|(framework, agent)| (framework.to_owned(), agent.to_owned()))
             .collect();
         let (expected, expected_asked) = if due { self.naive.cycle(&mut rng) } else { Default::default() };
         if offers != expected {
-            return Err(format!(
+            return Err(Divergence(format!(
                 "the allocator offered\n{}the naive one\n{}",
-                told(&offers),
-                told(&expected)
-            ));
+                format_offers(&offers),
+                format_offers(&expected)
+            )));
         }
         if asked != expected_asked {
-            return Err(format!("the allocator asked to leave {asked:?}, the naive one {expected_asked:?}"));
+            return Err(Divergence(format!(
+                "the allocator asked to leave {asked:?}, the naive one {expected_asked:?}"
+            )));
         }
         if rng == self.cluster.rng {
             Ok(())
         } else {
-            Err("the allocator drew from its generator more or less often".to_owned())
+            Err(Divergence("the allocators drew a different number of random values".to_owned()))
         }
     }
 
-    /// Compares the shares and consumption of roles, and what is missing from their guarantees.
-    fn compare_books(&self) -> Result<(), String> {
+    /// Compares the roles' shares, consumption and unsatisfied guarantees.
+    fn compare_role_accounting(&self) -> Result<(), Divergence> {
         for role in self.cluster.allocator.describe_roles(Page::default()).roles {
             let name = &role.name;
             let expected = self.naive.weighted_share(name);
             if role.weighted_share != expected {
-                return Err(format!("{name} has share {}, not {expected}", role.weighted_share));
+                return Err(Divergence(format!("{name} has share {}, not {expected}", role.weighted_share)));
             }
             let expected = numbers(&self.naive.consumed(name));
             if role.offered_or_consumed != expected {
-                return Err(format!("{name} has consumed {:?}, not {expected:?}", role.offered_or_consumed));
+                return Err(Divergence(format!(
+                    "{name} has consumed {:?}, not {expected:?}",
+                    role.offered_or_consumed
+                )));
             }
             let missing = role.quota.map(|quota| quota.missing).unwrap_or_default();
             let expected = numbers(&self.naive.unsatisfied(name));
             if missing != expected {
-                return Err(format!("{name} is said to miss {missing:?}, not {expected:?}"));
+                return Err(Divergence(format!("{name} is said to miss {missing:?}, not {expected:?}")));
             }
         }
         Ok(())
     }
 
     /// Compares what frameworks would be offered.
-    fn compare_explanations(&self) -> Result<(), String> {
-        let Twins { cluster, naive } = self;
+    fn compare_explanations(&self) -> Result<(), Divergence> {
+        let AllocatorPair { cluster, naive } = self;
         for framework in naive.frameworks.keys() {
             let id = crate::common::framework_id(framework);
-            let explained = cluster.allocator.explain(cluster.now, &id, &Question::default());
-            for role in explained.map_err(|error| error.to_string())?.roles {
+            let explained = cluster.allocator.explain(cluster.now, &id, &ExplainQuery::default());
+            for role in explained.map_err(|error| Divergence(error.to_string()))?.roles {
                 if role.standing == Standing::NotSubscribed {
                     continue;
                 }
@@ -156,7 +168,9 @@ impl Twins {
                         if would != offer.is_some() {
                             let (role, text) = (role.role, agent.text);
                             let offer = offer.map(|it| it.to_string());
-                            return Err(format!("{framework} as {role} <- {offer:?}: told `{text}`"));
+                            return Err(Divergence(format!(
+                                "{framework} as {role} <- {offer:?}: told `{text}`"
+                            )));
                         }
                     }
                 }
@@ -166,9 +180,10 @@ impl Twins {
     }
 
     /// Checks the rules that hold for each offer. `naive` still has the state before the cycle.
-    fn check_offers(&self, offers: &Offers) -> Result<(), String> {
+    fn check_offers(&self, offers: &Offers) -> Result<(), Divergence> {
         for ((agent, framework, role), offer) in offers {
-            let wrong = |what: &str| Err(format!("{framework} as {role} <- {agent} {offer}: {what}"));
+            let wrong =
+                |what: &str| Err(Divergence(format!("{framework} as {role} <- {agent} {offer}: {what}")));
             let offer = offer.clone().unallocated();
             if !self.naive.wants_offers(framework, role) {
                 return wrong("inactive, suppressed or not subscribed");
@@ -193,7 +208,7 @@ impl Twins {
             let of_agent = offers.iter().filter(|((on, _, _), _)| on == agent);
             let offered = of_agent.fold(Resources::new(), |sum, (_, offer)| sum + &offer.non_shared());
             if !self.naive.available(agent).contains(&offered.clone().unallocated()) {
-                return Err(format!("{offered} of {agent} was offered, but not available"));
+                return Err(Divergence(format!("{offered} of {agent} was offered, but not available")));
             }
         }
         for (role, quota) in &self.naive.quotas {
@@ -204,7 +219,9 @@ impl Twins {
                     consumed += &counted;
                     for (name, amount) in counted.iter() {
                         if quota.limits.get(name).is_some_and(|limit| consumed.get(name) > limit) {
-                            return Err(format!("{role} is over its limit of {name} by {amount}"));
+                            return Err(Divergence(format!(
+                                "{role} is over its limit of {name} by {amount}"
+                            )));
                         }
                     }
                 }
@@ -213,14 +230,14 @@ impl Twins {
         Ok(())
     }
 
-    /// Runs a statement on the naive allocator. Returns whether that accepted it.
-    fn tell_naive(
+    /// Runs a statement on the naive allocator. Returns true if it was accepted.
+    fn apply_to_naive(
         &mut self,
         words: &[&str],
         held_before: &BTreeMap<(String, String), Resources>,
         followed: bool,
     ) -> bool {
-        let Twins { cluster, naive } = self;
+        let AllocatorPair { cluster, naive } = self;
         let word = |at: usize| words.get(at).copied().unwrap_or_default();
         let option = |name: &str| words.iter().find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
         let id = word(1);
@@ -280,7 +297,7 @@ impl Twins {
                 let pair = (id.to_owned(), word(2).to_owned());
                 let before = held_before.get(&pair).cloned().unwrap_or_default();
                 if !followed {
-                    // The allocator refused it. That is right if the cluster's record is wrong.
+                    // The allocator rejected the call, which is correct if the cluster's record is wrong.
                     return naive.held.get(&pair).is_some_and(|held| *held == before);
                 }
                 let returned = before - &cluster.held.get(&pair).cloned().unwrap_or_default();
@@ -316,7 +333,7 @@ impl Twins {
 }
 
 fn quota(words: &[&str]) -> crate::naive::Quota {
-    let allocator::Quota { guarantees, limits } = crate::common::quota(words);
+    let mesos_allocator::Quota { guarantees, limits } = crate::common::quota(words);
     crate::naive::Quota { guarantees, limits }
 }
 
@@ -324,8 +341,8 @@ fn numbers(quantities: &Quantities) -> BTreeMap<String, f64> {
     quantities.iter().map(|(name, amount)| (name.to_string(), amount.to_f64())).collect()
 }
 
-/// Offers as lines.
-fn told(offers: &Offers) -> String {
+/// Formats offers, one per line.
+fn format_offers(offers: &Offers) -> String {
     let line = |((agent, framework, role), offer): (&(String, String, String), &Resources)| {
         format!("    {framework} as {role} <- {agent} {}\n", offer.clone().unallocated())
     };
@@ -341,15 +358,15 @@ proptest! {
         history in history(),
         seed in any::<u64>(),
     ) {
-        let mut twins = Twins::new(settings.options(), seed);
+        let mut twins = AllocatorPair::new(settings.options(), seed);
         if let Err(difference) = twins.run(&history) {
-            return Err(TestCaseError::fail(difference));
+            return Err(TestCaseError::fail(difference.to_string()));
         }
     }
 }
 
-/// Scripts that once led to different offers, or to an inconsistent state.
-const ONCE_PARTED: [(&str, &str); 12] = [
+/// Regression scripts that once produced different offers or an inconsistent state.
+const REGRESSIONS: [(&str, &str); 12] = [
     ("", "framework f role=r | quota s g=cpus:2 | agent a cpus(r):1;cpus:1;ports:[1-1] | cycle"),
     (
         "",
@@ -408,8 +425,8 @@ const ONCE_PARTED: [(&str, &str); 12] = [
 
 #[test]
 fn scripts_that_once_failed_still_pass() {
-    for (settings, script) in ONCE_PARTED {
-        let mut twins = Twins::new(Settings(settings.to_owned()).options(), 1);
+    for (settings, script) in REGRESSIONS {
+        let mut twins = AllocatorPair::new(Settings(settings.to_owned()).options(), 1);
         let lines = script.lines().flat_map(|line| line.split(" | ")).map(str::trim);
         let lines: Vec<Statement> = lines.map(|it| Statement(it.to_owned())).collect();
         twins.run(&lines).unwrap_or_else(|why| panic!("{why}"));

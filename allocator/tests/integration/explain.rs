@@ -1,22 +1,23 @@
-//! Explanations of why frameworks are offered agents or not.
+//! Tests explanations of why a framework is or is not offered an agent.
 
 use std::fmt::Write;
 use std::sync::Arc;
 
-use crate::common::{Cluster, agent_id, framework_id, framework_info};
-use allocator::constraints::Constraints;
-use allocator::explain::{DETAILS_MAX, Explanation, Kind, Page, Question, Standing};
-use allocator::sorter::SorterKind;
-use allocator::{AllocatorError, FrameworkOptions, Options};
 use expect_test::{Expect, expect};
+use mesos_allocator::constraints::Constraints;
+use mesos_allocator::explain::{DETAILS_MAX, ExplainQuery, Explanation, Kind, Page, Standing};
+use mesos_allocator::sorter::SorterKind;
+use mesos_allocator::{AllocatorError, FrameworkOptions, Options};
 
-fn explain(cluster: &Cluster, framework: &str) -> Explanation {
-    let question = Question::default();
+use crate::common::{AllocatorFixture, agent_id, framework_id, framework_info};
+
+fn explain(cluster: &AllocatorFixture, framework: &str) -> Explanation {
+    let question = ExplainQuery::default();
     cluster.allocator.explain(cluster.now, &framework_id(framework), &question).unwrap()
 }
 
-/// A line for a role, and one for each of its agents.
-fn told(cluster: &Cluster, framework: &str) -> String {
+/// Formats an explanation as one line per role and one per agent.
+fn format_explanation(cluster: &AllocatorFixture, framework: &str) -> String {
     let mut out = String::new();
     for role in explain(cluster, framework).roles {
         writeln!(out, "{}: {}", role.role, role.text).unwrap();
@@ -32,42 +33,42 @@ fn told(cluster: &Cluster, framework: &str) -> String {
 }
 
 #[track_caller]
-fn check_told(options: Options, script: &str, framework: &str, expected: Expect) {
-    let mut cluster = Cluster::new(options, 1);
+fn check_explanation(options: Options, script: &str, framework: &str, expected: Expect) {
+    let mut cluster = AllocatorFixture::new(options, 1);
     cluster.run(script);
-    expected.assert_eq(&told(&cluster, framework));
+    expected.assert_eq(&format_explanation(&cluster, framework));
 }
 
-/// Compares only the lines of agents.
+/// Compares only the agent lines.
 #[track_caller]
 fn check_agents(script: &str, framework: &str, expected: Expect) {
-    let mut cluster = Cluster::default();
+    let mut cluster = AllocatorFixture::default();
     cluster.run(script);
-    let told = told(&cluster, framework);
+    let told = format_explanation(&cluster, framework);
     let agents: String = told.split_inclusive('\n').filter_map(|line| line.strip_prefix("  ")).collect();
     expected.assert_eq(&agents);
 }
 
 #[test]
-fn a_turn_is_explained_with_its_numbers() {
-    check_told(
+fn explains_sort_position() {
+    check_explanation(
         Options::default(),
         "framework b role=blue | agent a1 cpus:4;mem:4000 | run | framework r role=red
          framework s role=red/dark | agent a2 cpus:4;mem:1000 | run | weight red 2 | agent a3 cpus:8;mem:3000",
         "s",
         expect![[r#"
-            red/dark: The framework takes its turn in every cycle. Its turn: role `red` is 1 of 2 (share 0.2500 of cpus / weight 2 = 0.1250, 1 allocations); role `red/dark` is 1 of 2 (share 0.0000 / weight 1 = 0.0000, 0 allocations); framework `s` is 1 of 1 (share 0.0000 / weight 1 = 0.0000, 0 allocations).
+            red/dark: The framework is eligible for offers in every cycle. Sort position: role `red` is 1 of 2 (share 0.2500 of cpus / weight 2 = 0.1250, 1 allocations); role `red/dark` is 1 of 2 (share 0.0000 / weight 1 = 0.0000, 0 allocations); framework `s` is 1 of 1 (share 0.0000 / weight 1 = 0.0000, 0 allocations).
               a3 would_be_offered: would be offered cpus:8; mem:3000 in the next cycle
               a1 nothing_left: nothing is left: other frameworks are offered it or use it (frameworks: 1)
               a2 nothing_left: nothing is left: other frameworks are offered it or use it (frameworks: 1)
         "#]],
     );
-    check_told(
+    check_explanation(
         Options { sorter: SorterKind::Random, ..Options::default() },
         "framework b role=blue | framework r role=red | weight red 3 | agent a1 cpus:4;mem:4000",
         "r",
         expect![[r#"
-            red: The framework takes its turn in every cycle. Its turn: role `red` is drawn first of 2 with a chance of 0.750; framework `r` is drawn first of 1 with a chance of 1.000.
+            red: The framework is eligible for offers in every cycle. Sort position: role `red` is drawn first of 2 with a chance of 0.750; framework `r` is drawn first of 1 with a chance of 1.000.
               a1 would_be_offered: would be offered cpus:4; mem:4000 in the next cycle
         "#]],
     );
@@ -102,20 +103,20 @@ fn a_held_agent_shows_how_many_frameworks_hold_it() {
         expect![[r#"
             a1 holds: nothing is left, and the framework is offered or uses some of it (frameworks: 1)
             a2 nothing_left: nothing is left: other frameworks are offered it or use it (frameworks: 1)
-            a3 nothing_left: nothing is left: other frameworks are offered it or use it (frameworks: 0, and 1 that have not come back since the last failover)
+            a3 nothing_left: nothing is left: other frameworks are offered it or use it (frameworks: 0, and 1 that have not reregistered since the last failover)
         "#]],
     );
 }
 
 #[test]
-fn a_refusal_shows_its_resources_and_its_end() {
+fn offer_filter_shows_resources_and_expiry() {
     check_agents(
         "framework f role=r | agent a cpus:4;mem:400 | agent b cpus:4;mem:400 | run
          agent c cpus:4;mem:400 | run | decline f a 60 | decline f b 3 | advance 10010 | decline f c 2.5
          advance 2490 | framework g role=r",
         "f",
         expect![[r#"
-            b would_be_offered: would be offered cpus:4; mem:400 in the next cycle, because its refusal has ended, but framework g in role `r` comes first and would be offered cpus:4; mem:400
+            b would_be_offered: would be offered cpus:4; mem:400 in the next cycle, because its offer filter has expired, but framework g in role `r` comes first and would be offered cpus:4; mem:400
             a refused: the framework refused cpus:4; mem:400 for another 47.5 s
             c refused: the framework refused cpus:4; mem:400 for less than another 0.1 s
         "#]],
@@ -145,12 +146,12 @@ fn missing_capabilities_are_named() {
         "#]],
     );
     let options = Options { region: Some("here".to_owned()), ..Options::default() };
-    check_told(
+    check_explanation(
         options,
         "framework f role=r | agent a cpus:4 region=there",
         "f",
         expect![[r#"
-            r: The framework takes its turn in every cycle. Its turn: role `r` is 1 of 1 (share 0.0000 / weight 1 = 0.0000, 0 allocations); framework `f` is 1 of 1 (share 0.0000 / weight 1 = 0.0000, 0 allocations).
+            r: The framework is eligible for offers in every cycle. Sort position: role `r` is 1 of 1 (share 0.0000 / weight 1 = 0.0000, 0 allocations); framework `f` is 1 of 1 (share 0.0000 / weight 1 = 0.0000, 0 allocations).
               a needs_region_aware: the agent is in region `there`, the master in `here`, and the framework lacks the capability REGION_AWARE
         "#]],
     );
@@ -196,7 +197,7 @@ fn the_guarantee_or_limit_that_prevents_an_offer_is_named() {
             b over_limit: of cpus:4; mem:400, quota leaves nothing; role `r` is limited to cpus:4; mem:0 and has cpus:4
         "#]],
     );
-    // The framework refused what the limit leaves.
+    // The framework declined the resources that the limit leaves.
     check_agents(
         "framework f role=r | quota r l=cpus:1 | agent a cpus:4;mem:400 | run
          decline f a 60",
@@ -208,7 +209,7 @@ fn the_guarantee_or_limit_that_prevents_an_offer_is_named() {
 }
 
 #[test]
-fn a_framework_without_turns_learns_why_and_what_it_would_get() {
+fn explains_inactive_framework_and_its_potential_offer() {
     let agents = "agent a cpus:4;mem:400";
     for (script, standing) in [
         ("framework f role=r suppressed=r", Standing::Suppressed),
@@ -218,19 +219,19 @@ fn a_framework_without_turns_learns_why_and_what_it_would_get() {
             Standing::NotSubscribed,
         ),
     ] {
-        let mut cluster = Cluster::default();
+        let mut cluster = AllocatorFixture::default();
         cluster.run(&format!("{script} | {agents}"));
         let role = explain(&cluster, "f").roles.pop().unwrap();
         assert_eq!((role.role.as_str(), role.standing), ("r", standing));
         let groups: Vec<Kind> = role.agents.unwrap().iter().map(|group| group.reason).collect();
         assert!(groups.contains(&Kind::NotTakingTurns), "{script}: {groups:?}");
     }
-    check_told(
+    check_explanation(
         Options::default(),
         "framework f role=r | quota r l=cpus:4;mem:400 | agent a cpus:4;mem:400 | run | agent b cpus:2;mem:80",
         "f",
         expect![[r#"
-            r: The framework gets no offers, as the limits of the role leave less than the minimum amounts of an offer. Its turn: role `r` takes no turns, 0 others do (share 0.8333 of mem / weight 1 = 0.8333, 1 allocations); framework `f` takes no turns, 0 others do (share 0.8333 of mem / weight 1 = 0.8333, 1 allocations).
+            r: The framework gets no offers, as the limits of the role leave less than the minimum amounts of an offer. Sort position: role `r` is inactive, 0 others are active (share 0.8333 of mem / weight 1 = 0.8333, 1 allocations); framework `f` is inactive, 0 others are active (share 0.8333 of mem / weight 1 = 0.8333, 1 allocations).
               a holds: nothing is left, and the framework is offered or uses some of it (frameworks: 1)
               b over_limit: of cpus:2; mem:80, quota leaves nothing; role `r` is limited to cpus:4; mem:400 and has cpus:4; mem:400
         "#]],
@@ -251,11 +252,11 @@ fn inactive_and_unlisted_agents_have_different_reasons() {
 
 #[test]
 fn offer_constraints_are_explained_and_listed() {
-    let mut cluster = Cluster::default();
+    let mut cluster = AllocatorFixture::default();
     cluster.run("agent a cpus:4 attribute=x | agent b cpus:4 attribute=y | framework g role=q suppressed=q");
     let json = r#"{"role_constraints": {"r": {"groups": [{"attribute_constraints": [
         {"selector": {"attribute_name": "attribute"}, "predicate": {"text_equals": {"value": "x"}}}]}]}}}"#;
-    let constraints = api::json::from_slice(json.as_bytes()).unwrap();
+    let constraints = mesos_api::json::from_slice(json.as_bytes()).unwrap();
     let constraints = Arc::new(Constraints::compile(&constraints, &["r".to_owned()]).unwrap());
     let options = FrameworkOptions { constraints, ..FrameworkOptions::default() };
     let info = framework_info(&["framework", "f", "role=r"]);
@@ -291,19 +292,19 @@ fn offer_constraints_are_explained_and_listed() {
 
 #[test]
 fn pauses_and_recovery_are_explained() {
-    let mut cluster = Cluster::default();
+    let mut cluster = AllocatorFixture::default();
     cluster.run("framework f role=r | pause");
     assert!(explain(&cluster, "f").cycles_text.contains("until the master resumes"));
     cluster.run("resume");
     assert!(explain(&cluster, "f").cycles_text.contains("every 1s"));
-    let mut cluster = Cluster::default();
+    let mut cluster = AllocatorFixture::default();
     cluster.run("framework f role=r | recover_cluster 10 q g=cpus:1 | agent a cpus:1");
-    assert!(explain(&cluster, "f").cycles_text.contains("until 8 agents are back (now 1)"));
+    assert!(explain(&cluster, "f").cycles_text.contains("until 8 agents have reregistered (now 1)"));
 }
 
 #[test]
-fn answers_are_paged_and_bounded() {
-    let mut cluster = Cluster::default();
+fn responses_are_paginated_and_bounded() {
+    let mut cluster = AllocatorFixture::default();
     let roles: Vec<String> = (0..30).map(|n| format!("r{n}")).collect();
     cluster.run(&format!("framework f role={}", roles.join(",")));
     for n in 0..200 {
@@ -314,7 +315,7 @@ fn answers_are_paged_and_bounded() {
     }
     let ask = |role, agent: Option<&str>, limit, offset| {
         let agent = agent.map(agent_id);
-        let question = Question { agent: agent.as_ref(), role, page: Page { limit, offset } };
+        let question = ExplainQuery { agent: agent.as_ref(), role, page: Page { limit, offset } };
         cluster.allocator.explain(cluster.now, &framework_id("f"), &question)
     };
     let one = ask(Some("r7"), None, 3, 198).unwrap();
@@ -337,7 +338,7 @@ fn answers_are_paged_and_bounded() {
 
 #[test]
 fn roles_with_a_framework_weight_quota_or_reservation_are_listed() {
-    let mut cluster = Cluster::default();
+    let mut cluster = AllocatorFixture::default();
     cluster.run(
         "framework f role=eng/ml | framework g role=eng suppressed=eng | weight ops/db 2 | quota ads g=cpus:2 l=mem:900
          agent a1 cpus:4;mem:1000;cpus(store/x):4 | run | use f a1 | agent a2 cpus:6;mem:600 | run",
@@ -361,17 +362,17 @@ fn roles_with_a_framework_weight_quota_or_reservation_are_listed() {
     assert_eq!((page.n_roles, names), (7, vec!["ops", "ops/db"]));
 }
 
-/// The example in the documentation is a real answer.
+/// The example in the documentation matches the actual response.
 #[test]
-fn the_example_in_the_docs_is_a_real_answer() {
-    let mut cluster = Cluster::default();
+fn docs_example_matches_response() {
+    let mut cluster = AllocatorFixture::default();
     cluster.run(
         "framework spark role=analytics | agent a1 cpus:8;mem:16000 | agent a2 cpus:4;mem:8000 | run
          decline spark a2 60 | advance 5000 | framework shop role=web",
     );
     let agent = agent_id("a2");
     let question =
-        Question { agent: Some(&agent), page: Page { limit: 20, offset: 0 }, ..Question::default() };
+        ExplainQuery { agent: Some(&agent), page: Page { limit: 20, offset: 0 }, ..ExplainQuery::default() };
     let answer = cluster.allocator.explain(cluster.now, &framework_id("spark"), &question).unwrap();
     let answer = serde_json::to_string_pretty(&answer).unwrap();
     let docs = include_str!("../../../docs/allocator.md");

@@ -5,10 +5,11 @@ use std::net::TcpStream;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use crate::common::{agent_capabilities, agent_id, agent_info, framework_id, framework_info, resources};
-use allocator::{AllocatorProcess, FrameworkOptions, Options};
 use libprocess::Node;
+use mesos_allocator::{AllocatorProcess, FrameworkOptions, Options};
 use serde_json::Value;
+
+use crate::common::{agent_capabilities, agent_id, agent_info, framework_id, framework_info, resources};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -35,7 +36,7 @@ fn node() -> Node {
     node
 }
 
-/// The status and the body.
+/// Sends a GET request and returns the status and body.
 fn get(node: &Node, target: &str) -> (u16, String) {
     request(node, "GET", target)
 }
@@ -115,7 +116,7 @@ fn invalid_requests_get_an_error_that_helps() {
             "`limit` is `1001`, but must be a whole number from 0 to 1000",
         ),
         ("roles?offset=-1", 400, "`offset` is `-1`, but must be a whole number"),
-        ("roles?role=r", 400, "`role` is no parameter; write one of `limit`, `offset`, `jsonp`"),
+        ("roles?role=r", 400, "unknown parameter `role`; expected one of `limit`, `offset`, `jsonp`"),
         ("offer_constraints_debug?limit=x", 400, "`limit` is `x`"),
     ] {
         let (got, body) = get(&node, &format!("/allocator/{target}"));

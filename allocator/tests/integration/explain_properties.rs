@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::common::{Cluster, agent_id, framework_id};
-use allocator::explain::{AgentExplanation, Kind, Question, Reason};
-use allocator::{Allocation, Allocator};
+use mesos_allocator::explain::{AgentExplanation, ExplainQuery, Kind, Reason};
+use mesos_allocator::{Allocation, Allocator};
 use proptest::prelude::*;
+
+use crate::common::{AllocatorFixture, agent_id, framework_id};
 
 /// A framework's role, and an agent.
 type Pair = (String, String);
@@ -50,8 +51,8 @@ fn statement() -> impl Strategy<Value = String> {
 }
 
 /// All explanations for a framework, by role and agent.
-fn said(cluster: &Cluster, framework: &str) -> BTreeMap<Pair, (Kind, AgentExplanation)> {
-    let question = Question::default();
+fn explanations(cluster: &AllocatorFixture, framework: &str) -> BTreeMap<Pair, (Kind, AgentExplanation)> {
+    let question = ExplainQuery::default();
     let told = cluster.allocator.explain(cluster.now, &framework_id(framework), &question).unwrap();
     let mut said = BTreeMap::new();
     for role in told.roles {
@@ -64,15 +65,15 @@ fn said(cluster: &Cluster, framework: &str) -> BTreeMap<Pair, (Kind, AgentExplan
     said
 }
 
-fn frameworks(cluster: &Cluster) -> Vec<String> {
+fn frameworks(cluster: &AllocatorFixture) -> Vec<String> {
     let ids = cluster.frameworks.keys();
     let known = |id: &&String| {
-        cluster.allocator.explain(cluster.now, &framework_id(id), &Question::default()).is_ok()
+        cluster.allocator.explain(cluster.now, &framework_id(id), &ExplainQuery::default()).is_ok()
     };
     ids.filter(known).cloned().collect()
 }
 
-fn cycle(allocator: &mut Allocator, cluster: &Cluster) -> Allocation {
+fn cycle(allocator: &mut Allocator, cluster: &AllocatorFixture) -> Allocation {
     allocator.consider_all_agents();
     allocator.cycle(cluster.now, &mut cluster.rng.clone())
 }
@@ -83,18 +84,18 @@ fn offered(allocation: &Allocation, framework: &str) -> BTreeSet<Pair> {
     offers.map(|offer| (offer.role.clone(), offer.agent_id.to_string())).collect()
 }
 
-/// A framework without competitors is offered exactly what it was told.
-fn check_alone(cluster: &Cluster, framework: &str) -> Result<(), TestCaseError> {
+/// Checks that a framework without competitors is offered exactly what the explanation predicts.
+fn check_alone(cluster: &AllocatorFixture, framework: &str) -> Result<(), TestCaseError> {
     let mut allocator = cluster.allocator.clone();
     for other in frameworks(cluster).iter().filter(|other| *other != framework) {
         allocator.deactivate_framework(&framework_id(other)).unwrap();
     }
-    let said = said(cluster, framework);
+    let said = explanations(cluster, framework);
     let would: BTreeSet<&Pair> =
         said.iter().filter(|(_, (kind, _))| *kind == Kind::WouldBeOffered).map(|(pair, _)| pair).collect();
     let offered = offered(&cycle(&mut allocator, cluster), framework);
     for pair in &offered {
-        // Another of its roles may have got its guarantee, so that less is held back.
+        // Another of its roles may have satisfied its guarantee, so that less is held back.
         let released = said[pair].0 == Kind::HeldBack && offered.len() > 1;
         prop_assert!(
             would.contains(pair) || released,
@@ -110,9 +111,9 @@ fn check_alone(cluster: &Cluster, framework: &str) -> Result<(), TestCaseError> 
     Ok(())
 }
 
-/// With a single agent, the framework that is said to come first gets the offer.
-fn check_first(cluster: &Cluster, framework: &str) -> Result<(), TestCaseError> {
-    for ((role, agent), (_, told)) in said(cluster, framework) {
+/// Checks that, with a single agent, the framework predicted to be first gets the offer.
+fn check_first(cluster: &AllocatorFixture, framework: &str) -> Result<(), TestCaseError> {
+    for ((role, agent), (_, told)) in explanations(cluster, framework) {
         let Reason::WouldBeOffered { before, .. } = &told.reason else { continue };
         let (first, role) = match before {
             None => (framework, role),
@@ -133,7 +134,7 @@ proptest! {
     fn explanations_agree_with_cycles(
         history in prop::collection::vec(statement(), 1..60),
     ) {
-        let mut cluster = Cluster::default();
+        let mut cluster = AllocatorFixture::default();
         cluster.run(
             "framework f0 role=r | framework f1 role=r/x,s | framework f2 role=s
              agent a0 cpus:4;mem:400 | agent a1 cpus:9;mem:900 | agent a2 cpus(s):2;cpus:1;mem:200",

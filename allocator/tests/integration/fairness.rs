@@ -1,19 +1,19 @@
-//! Measures fairness: frameworks with different demands reach the shares that DRF promises, and no framework waits
-//! longer than necessary.
+//! Fairness tests: frameworks with different demands converge to their DRF shares, and no framework starves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::common::{Cluster, resources};
-use allocator::Options;
-use api::resources::Resources;
+use mesos_allocator::Options;
+use mesos_api::resources::Resources;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
+use crate::common::{AllocatorFixture, resources};
+
 // --- Shares ----------------------------------------------------------------------------------------------
 
-/// What a framework wants: any number of equal tasks, in a role with a weight.
+/// A framework's demand: an unlimited number of identical tasks, in a weighted role.
 #[derive(Clone, Copy, Debug)]
 struct Demand {
     cpus: u64,
@@ -22,22 +22,24 @@ struct Demand {
 }
 
 #[derive(Clone, Debug)]
-struct Contest {
+struct Scenario {
     n_agents: u64,
     /// cpus and mem of each agent.
     agent: (u64, u64),
     demands: Vec<Demand>,
 }
 
-impl Contest {
-    /// The dominant share of one task for a role of weight 1, times all cpus and all mem: a whole number.
+impl Scenario {
+    /// Returns one task's dominant share at weight 1, scaled by total cpus times total mem to make it an
+    /// integer.
     fn share_of_one(&self, demand: Demand) -> u64 {
         let (cpus, mem) = (self.n_agents * self.agent.0, self.n_agents * self.agent.1);
         (demand.cpus * mem).max(demand.mem * cpus)
     }
 
-    /// Progressive filling, as if all agents were one: the next task goes to the framework with the smallest weighted
-    /// share whose task fits. Returns all possible numbers of tasks, as the order of equal shares is free.
+    /// Runs progressive filling on the pooled resources of all agents: the next task goes to the framework
+    /// with the smallest weighted share whose task fits. Returns every possible outcome, because ties may be
+    /// broken either way.
     fn filled(&self) -> BTreeSet<Vec<u64>> {
         let (cpus, mem) = (self.n_agents * self.agent.0, self.n_agents * self.agent.1);
         let mut ends = BTreeSet::new();
@@ -69,8 +71,8 @@ impl Contest {
         ends
     }
 
-    /// Checks that each framework has at most `n` tasks less than progressive filling gives it, apart from the fraction
-    /// `missing`.
+    /// Checks that each framework has at most `n` fewer tasks than under progressive filling, with a relative
+    /// tolerance of `missing`.
     fn check(&self, found: &[f64], n: u64, missing: f64) -> Result<(), TestCaseError> {
         let ends = self.filled();
         for (at, found_here) in found.iter().enumerate() {
@@ -90,23 +92,24 @@ struct Task {
     ends: u64,
 }
 
-/// Frameworks that start one task per offer, and give back the rest.
+/// Simulates frameworks that launch one task per offer and decline the rest.
 struct Simulation {
-    contest: Contest,
-    cluster: Cluster,
+    contest: Scenario,
+    cluster: AllocatorFixture,
     tasks: Vec<Task>,
     rng: Xoshiro256PlusPlus,
     cycle: u64,
-    /// For how many seconds a framework refuses the rest of an offer that it used.
+    /// The filter duration, in seconds, for the unused part of an accepted offer.
     rest_refused: u64,
 }
 
-/// For how many seconds a framework refuses an offer that is too small for a task: the default of a refusal.
+/// The filter duration, in seconds, for an offer that is too small for a task. This is the default
+/// `refuse_seconds`.
 const TOO_SMALL: u64 = 5;
 
 impl Simulation {
-    fn new(contest: &Contest, seed: u64, rest_refused: u64) -> Simulation {
-        let mut cluster = Cluster::new(Options::default(), seed);
+    fn new(contest: &Scenario, seed: u64, rest_refused: u64) -> Simulation {
+        let mut cluster = AllocatorFixture::new(Options::default(), seed);
         for (at, demand) in contest.demands.iter().enumerate() {
             cluster.run(&format!("framework f{at} role=r{at} | weight r{at} {}", demand.weight));
         }
@@ -117,7 +120,8 @@ impl Simulation {
         Simulation { contest: contest.clone(), cluster, tasks: Vec::new(), rng, cycle: 0, rest_refused }
     }
 
-    /// Runs one interval. Tasks last `mean` cycles on average, or for ever. Returns how many started.
+    /// Runs one interval. Tasks last `mean` cycles on average, or forever if `None`. Returns the number of
+    /// tasks launched.
     fn step(&mut self, mean: Option<u64>) -> usize {
         self.cycle += 1;
         let tasks = std::mem::take(&mut self.tasks).into_iter();
@@ -125,7 +129,7 @@ impl Simulation {
         self.tasks = running;
         for task in ended {
             let Demand { cpus, mem, .. } = self.contest.demands[task.framework];
-            self.say(&format!("recover f{} {} cpus:{cpus};mem:{mem}", task.framework, task.agent));
+            self.run_statement(&format!("recover f{} {} cpus:{cpus};mem:{mem}", task.framework, task.agent));
         }
         let mut n_started = 0;
         for ((framework, agent), offered) in offers(&mut self.cluster) {
@@ -142,13 +146,16 @@ impl Simulation {
                 false => (offered, TOO_SMALL),
             };
             if !rest.is_empty() {
-                self.say(&format!("decline {framework} {agent} {refused} {}", told(&rest)));
+                self.run_statement(&format!(
+                    "decline {framework} {agent} {refused} {}",
+                    script_argument(&rest)
+                ));
             }
         }
         n_started
     }
 
-    fn say(&mut self, statement: &str) {
+    fn run_statement(&mut self, statement: &str) {
         assert_eq!(self.cluster.run(statement), "", "{statement}");
     }
 
@@ -166,7 +173,7 @@ impl Simulation {
         self.n_tasks().into_iter().map(|n| n as f64).collect()
     }
 
-    /// The mean number of tasks of each framework over a long time, while tasks start and end.
+    /// Returns each framework's long-run mean number of tasks while tasks start and finish.
     fn mean(&mut self) -> Vec<f64> {
         let (lasting, warm, measured) = (240, 500, 700);
         let mut sums = vec![0; self.contest.demands.len()];
@@ -181,7 +188,7 @@ impl Simulation {
 }
 
 /// Runs one interval. Returns its offers by framework and agent.
-fn offers(cluster: &mut Cluster) -> BTreeMap<(String, String), Resources> {
+fn offers(cluster: &mut AllocatorFixture) -> BTreeMap<(String, String), Resources> {
     let before = cluster.held.clone();
     cluster.run("advance 1000 | cycle");
     let mut offers = BTreeMap::new();
@@ -194,8 +201,8 @@ fn offers(cluster: &mut Cluster) -> BTreeMap<(String, String), Resources> {
     offers
 }
 
-/// As a word of a script.
-fn told(resources: &Resources) -> String {
+/// Formats resources as a script argument.
+fn script_argument(resources: &Resources) -> String {
     resources.to_string().replace(' ', "")
 }
 
@@ -212,10 +219,10 @@ fn few(cases: u32) -> ProptestConfig {
 proptest! {
     #![proptest_config(few(60))]
 
-    /// With one agent and tasks that never end, frameworks get exactly the tasks of progressive filling.
+    /// With one agent and tasks that never finish, frameworks get exactly the tasks of progressive filling.
     #[test]
     fn one_agent_is_filled_as_drf_fills_it(demands in demands(2..6), cpus in 40..90u64, mem in 80..200u64) {
-        let contest = Contest { n_agents: 1, agent: (cpus, mem * 100), demands };
+        let contest = Scenario { n_agents: 1, agent: (cpus, mem * 100), demands };
         let mut simulation = Simulation::new(&contest, 1, 0);
         simulation.fill();
         let (found, expected) = (simulation.n_tasks(), contest.filled());
@@ -223,29 +230,29 @@ proptest! {
     }
 }
 
-/// Always the same cases: the average over random tasks is close to its expected value, but in one case of thousands
-/// not as close as the test demands.
-fn the_same(cases: u32) -> ProptestConfig {
+/// Uses a fixed seed, because the average over random tasks falls outside the test's tolerance in one case
+/// out of thousands.
+fn fixed_seed(cases: u32) -> ProptestConfig {
     ProptestConfig { rng_seed: RngSeed::Fixed(1), ..few(cases) }
 }
 
 proptest! {
-    #![proptest_config(the_same(16))]
+    #![proptest_config(fixed_seed(16))]
 
-    /// While tasks start and end, a framework has on average at most one task less than progressive filling gives it.
-    /// With several agents it is at most one less on each, as there may be room for a part of a task only. Others may
-    /// have more: small tasks take the place of a large one that ended.
+    /// While tasks start and finish, a framework averages at most one task fewer than under progressive
+    /// filling. With several agents the bound is one task per agent, because of fragmentation. Other
+    /// frameworks may have more, as small tasks replace a large task that finished.
     ///
-    /// A free place stays empty until the next interval, or one longer if it is refused first. With tasks of 240
-    /// intervals on average that is about 1 %. The test allows 2 %.
+    /// Freed resources stay idle until the next interval, or one interval longer if they are declined first.
+    /// With tasks of 240 intervals on average, that is about 1%. The test allows 2%.
     #[test]
-    fn shares_stay_close_to_those_of_drf(
+    fn shares_approximate_drf(
         demands in demands(2..5),
         n_agents in 1..4u64,
         cpus in 20..40u64,
         seed in any::<u64>(),
     ) {
-        let contest = Contest { n_agents, agent: (cpus, cpus * 200), demands };
+        let contest = Scenario { n_agents, agent: (cpus, cpus * 200), demands };
         let found = Simulation::new(&contest, seed, 0).mean();
         contest.check(&found, n_agents, 0.02)?;
     }
@@ -253,19 +260,19 @@ proptest! {
 
 // --- Waiting ---------------------------------------------------------------------------------------------
 
-/// A cluster with a framework, `waiting`, that holds so much elsewhere that all others come before it.
-struct Queue {
-    cluster: Cluster,
+/// A cluster in which the framework `waiting` holds so much elsewhere that it always sorts last.
+struct StarvationScenario {
+    cluster: AllocatorFixture,
     n_others: usize,
     rng: Xoshiro256PlusPlus,
 }
 
-/// What `waiting` wants of any agent.
+/// The demand of `waiting` on any agent.
 const DEMAND: &str = "cpus:2;mem:200";
 
-impl Queue {
-    fn new(n_others: usize, n_agents: usize, seed: u64) -> Queue {
-        let mut cluster = Cluster::new(Options::default(), seed);
+impl StarvationScenario {
+    fn new(n_others: usize, n_agents: usize, seed: u64) -> StarvationScenario {
+        let mut cluster = AllocatorFixture::new(Options::default(), seed);
         cluster.run("agent elsewhere cpus:100;mem:100000 used=waiting,w,cpus:100;mem:100000");
         cluster.run("framework waiting role=w");
         let roles = ["r", "r/x", "s", "s/y/z"];
@@ -275,20 +282,20 @@ impl Queue {
         for n in 0..n_agents {
             cluster.run(&format!("agent a{n} cpus:{};mem:1000", 4 + 2 * n));
         }
-        Queue { cluster, n_others, rng: Xoshiro256PlusPlus::seed_from_u64(seed) }
+        StarvationScenario { cluster, n_others, rng: Xoshiro256PlusPlus::seed_from_u64(seed) }
     }
 
-    /// Runs one interval. The others may keep a part of an offer, if that leaves the demand of `waiting`, and refuse
-    /// the rest for at least `refused` seconds. `waiting` takes and refuses nothing. Sometimes a framework gives back
-    /// what it kept. Returns whether `waiting` was offered its demand, and whether an agent has more free than
-    /// before.
+    /// Runs one interval. The competitors may keep part of an offer, provided that the demand of `waiting`
+    /// still fits, and filter the rest for at least `refused` seconds. `waiting` neither keeps nor filters
+    /// anything. Occasionally a framework releases what it kept. Returns whether `waiting` was offered its
+    /// demand, and whether an agent's free resources grew.
     fn step(&mut self, refused: usize, may_keep: bool) -> (bool, bool) {
         let demand = resources(DEMAND);
         let mut served = false;
         for ((framework, agent), offered) in offers(&mut self.cluster) {
             if framework == "waiting" {
                 served |= offered.contains(&demand);
-                self.cluster.run(&format!("recover waiting {agent} {}", told(&offered)));
+                self.cluster.run(&format!("recover waiting {agent} {}", script_argument(&offered)));
                 continue;
             }
             let keep = resources("cpus:1;mem:50");
@@ -296,7 +303,7 @@ impl Queue {
             let keeps = may_keep && leaves_enough && self.rng.random_bool(0.5);
             let rest = if keeps { offered - &keep } else { offered };
             let seconds = refused + self.rng.random_range(0..3);
-            self.cluster.run(&format!("decline {framework} {agent} {seconds} {}", told(&rest)));
+            self.cluster.run(&format!("decline {framework} {agent} {seconds} {}", script_argument(&rest)));
         }
         let mut grew = false;
         let done: Vec<_> = self.cluster.held.iter().filter(|(_, held)| !held.is_empty()).collect();
@@ -314,19 +321,21 @@ impl Queue {
 proptest! {
     #![proptest_config(few(60))]
 
-    /// **The bound.** `m` frameworks, each in its own role, compete with one that has a demand. It is offered its
-    /// demand within `m + 1` cycles, counted from the last time that something in use on the agent became free, if
-    /// - its demand is free on an agent that it may have and has not refused,
-    /// - no guarantee of another role claims these resources,
-    /// - the others answer within the interval, and refuse what they do not keep for at least `m` intervals.
+    /// **The bound.** `m` frameworks, each in its own role, compete with a waiting framework. The waiting
+    /// framework is offered its demand within `m + 1` cycles of the last time used resources on the agent
+    /// were freed, provided that:
+    /// - its demand is free on an agent that it is eligible for and has not filtered,
+    /// - no other role's guarantee claims these resources,
+    /// - the competitors respond within the interval, and filter what they do not keep for at least `m`
+    ///   intervals.
     ///
-    /// **Why.** In each cycle, everything free on an agent goes to the first framework that may have it and has not
-    /// refused it. A refusal covers everything that is free there, until something in use becomes free. After cycle
-    /// `k`, a refusal of `m` intervals holds up to and including cycle `k + m`. So in `m + 1` cycles in a row, each
-    /// of the `m` others is offered the agent at most once, and one cycle is left. Shares, weights and the order of
-    /// agents do not matter.
+    /// **Proof.** In each cycle, all free resources on an agent go to the first eligible framework that has
+    /// not filtered them. A filter covers all free resources there until used resources are freed. A filter
+    /// of `m` intervals installed after cycle `k` applies up to and including cycle `k + m`. So in `m + 1`
+    /// consecutive cycles, each of the `m` competitors is offered the agent at most once, which leaves one
+    /// cycle. Shares, weights and agent order do not matter.
     ///
-    /// With the default refusal of 5 s and an interval of 1 s, that is six cycles among up to six frameworks.
+    /// With the default filter of 5 s and an interval of 1 s, that is six cycles for up to six frameworks.
     #[test]
     fn a_framework_waits_at_most_one_cycle_per_competitor_and_one_more(
         n_others in 1..7usize,
@@ -334,7 +343,7 @@ proptest! {
         may_keep in any::<bool>(),
         seed in any::<u64>(),
     ) {
-        let mut queue = Queue::new(n_others, n_agents, seed);
+        let mut queue = StarvationScenario::new(n_others, n_agents, seed);
         let mut waited = 0;
         for _ in 0..40 {
             let (served, grew) = queue.step(n_others, may_keep);
@@ -344,11 +353,11 @@ proptest! {
     }
 }
 
-/// The framework with the smallest share does not depend on refusals of others. In each cycle it is offered at least
-/// one agent that it may have and has not refused. So it has seen all agents after as many cycles.
+/// The framework with the smallest share does not depend on other frameworks' filters. Each cycle offers it
+/// at least one eligible agent that it has not filtered, so it sees all `n` agents within `n` cycles.
 #[test]
 fn the_framework_with_the_smallest_share_sees_each_agent_in_as_many_cycles() {
-    let mut cluster = Cluster::default();
+    let mut cluster = AllocatorFixture::default();
     cluster.run("framework f role=r | framework g role=s | framework h role=t");
     let agents = ["a", "b", "c", "d", "e"];
     for agent in agents {
@@ -362,25 +371,25 @@ fn the_framework_with_the_smallest_share_sees_each_agent_in_as_many_cycles() {
     for cycle in 1..=agents.len() {
         for ((framework, agent), offered) in offers(&mut cluster) {
             let seconds = if framework == "poor" { 60 } else { 0 };
-            cluster.run(&format!("decline {framework} {agent} {seconds} {}", told(&offered)));
+            cluster.run(&format!("decline {framework} {agent} {seconds} {}", script_argument(&offered)));
             seen.extend((framework == "poor").then_some(agent));
         }
         assert!(seen.len() >= cycle, "after {cycle} cycles it has seen {seen:?}");
     }
 }
 
-/// The bound needs long refusals. Two frameworks that refuse only for a moment can pass an agent to and fro, while a
-/// third one that holds more gets nothing. It gets the agent once it holds less than they do, or once they refuse for
-/// as many intervals as there are competitors.
+/// The bound requires long filters. Two frameworks with very short filters can pass an agent back and forth
+/// and starve a third framework with a larger share. That framework gets the agent once its share is smaller
+/// than theirs, or once they filter for as many intervals as there are competitors.
 #[test]
-fn short_refusals_can_keep_an_agent_from_a_framework_that_holds_more() {
-    let mut queue = Queue::new(2, 1, 1);
-    let pass_to_and_fro = |queue: &mut Queue| {
+fn short_filters_can_starve_a_framework_with_a_larger_share() {
+    let mut queue = StarvationScenario::new(2, 1, 1);
+    let pass_to_and_fro = |queue: &mut StarvationScenario| {
         (0..30).any(|_| {
             let mut served = false;
             for ((framework, agent), offered) in offers(&mut queue.cluster) {
                 served |= framework == "waiting";
-                queue.cluster.run(&format!("decline {framework} {agent} 1 {}", told(&offered)));
+                queue.cluster.run(&format!("decline {framework} {agent} 1 {}", script_argument(&offered)));
             }
             served
         })

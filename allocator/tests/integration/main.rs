@@ -1,4 +1,5 @@
-//! The allocator as its callers see it: scripts of events, random scripts, fairness, and its HTTP routes.
+//! Integration tests of the allocator's public API: scripted scenarios, property tests, fairness and HTTP
+//! endpoints.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

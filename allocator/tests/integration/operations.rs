@@ -1,7 +1,8 @@
 //! Random operations: after each, held and available resources add up to the total of an agent.
 
-use crate::common::Cluster;
 use proptest::prelude::*;
+
+use crate::common::AllocatorFixture;
 
 /// Possible conversions, one per line.
 const FORMS: [&[&str]; 4] = [
@@ -41,7 +42,7 @@ proptest! {
     fn resources_add_up_after_any_operation(
         statements in prop::collection::vec(statement(), 1..40),
     ) {
-        let mut cluster = Cluster::default();
+        let mut cluster = AllocatorFixture::default();
         cluster.run("framework f role=r | framework g role=s | agent a cpus:6;cpus(r):2;mem:128;ports:[1-4]");
         // Each statement is followed by a check of all invariants.
         for statement in statements {

@@ -1,17 +1,18 @@
-//! Random scripts: the invariants hold, no framework is offered what it refused or may not have, and in the end
-//! everything is free again.
+//! Property tests over random scripts: the invariants hold, no framework is offered filtered or ineligible
+//! resources, and all resources are eventually recoverable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::common::{Cluster, resources};
-use allocator::Options;
-use api::resources::Resources;
 use libprocess::Time;
+use mesos_allocator::Options;
+use mesos_api::resources::Resources;
 use proptest::prelude::*;
+
+use crate::common::{AllocatorFixture, resources};
 
 const ROLES: [&str; 4] = ["r", "r/x", "r/x/y", "s"];
 
-/// A statement in the words of `common`.
+/// Generates a statement in the language of `common`.
 fn statement() -> impl Strategy<Value = String> {
     let agent = 0..4u8;
     let framework = 0..4u8;
@@ -63,7 +64,7 @@ struct Model {
 
 impl Model {
     /// Runs a statement on the cluster, and records what it means for later offers.
-    fn run(&mut self, cluster: &mut Cluster, statement: &str) {
+    fn run(&mut self, cluster: &mut AllocatorFixture, statement: &str) {
         let words: Vec<&str> = statement.split(' ').collect();
         let id = words.get(1).copied().unwrap_or_default().to_owned();
         let option = |name: &str| {
@@ -134,7 +135,7 @@ impl Model {
         }
     }
 
-    fn check_offers(&self, cluster: &Cluster, before: &BTreeMap<(String, String), Resources>) {
+    fn check_offers(&self, cluster: &AllocatorFixture, before: &BTreeMap<(String, String), Resources>) {
         for ((framework, agent), held) in &cluster.held {
             let pair = (framework.clone(), agent.clone());
             let offered = held.clone() - before.get(&pair).unwrap_or(&Resources::new());
@@ -160,11 +161,11 @@ impl Model {
 
 proptest! {
     #[test]
-    fn frameworks_get_only_what_they_may_have_and_in_the_end_all_is_free(
+    fn only_eligible_resources_are_offered_and_all_are_recovered(
         history in prop::collection::vec(statement(), 1..80),
         seed in any::<u64>(),
     ) {
-        let mut cluster = Cluster::new(Options::default(), seed);
+        let mut cluster = AllocatorFixture::new(Options::default(), seed);
         let mut model = Model::default();
         for statement in &history {
             model.run(&mut cluster, statement);
@@ -172,7 +173,7 @@ proptest! {
         // A cycle leaves nothing for a second one.
         cluster.run("resume | cycle");
         prop_assert_eq!(cluster.run("cycle"), "nothing\n");
-        // Everything comes back, and a single framework gets it all.
+        // After everything is recovered, a single framework is offered all of it.
         for n in 0..4 {
             cluster.run(&format!("remove_framework f{n}"));
             cluster.run(&format!("remove_agent a{n}"));
@@ -189,7 +190,7 @@ proptest! {
     #[test]
     fn histories_replay(history in prop::collection::vec(statement(), 1..60), seed in any::<u64>()) {
         let play = || {
-            let mut cluster = Cluster::new(Options::default(), seed);
+            let mut cluster = AllocatorFixture::new(Options::default(), seed);
             history.iter().map(|statement| cluster.run(statement)).collect::<String>()
         };
         prop_assert_eq!(play(), play());

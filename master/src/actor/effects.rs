@@ -1,31 +1,31 @@
-//! Carries out the effects that the cluster recorded.
+//! Executes the effects recorded by the cluster state machine.
 
 use libprocess::Context;
+use mesos_registry::Operation;
 use uuid::Uuid;
 
-use crate::actor::send::{send_agent, tell_driver};
+use crate::actor::send::{send_agent, send_to_driver};
 use crate::actor::streams::{heartbeat, v1_event};
 use crate::actor::{HEARTBEAT_INTERVAL, Master};
 use crate::cluster::effect::{Connection, Continuation, Effect, RequestId};
 use crate::metrics::event_name;
-use crate::registry::Operation;
 
 impl Master {
     pub(crate) fn perform(&mut self, effect: Effect, ctx: &mut Context<Self>) {
         match effect {
-            Effect::Tell { to, framework_id, event } => {
+            Effect::SendToFramework { to, framework_id, event } => {
                 if let Some(id) = &framework_id {
                     self.per_framework.count(&self.cluster, id, "events".into(), 1, ctx);
                     self.per_framework.count(&self.cluster, id, event_name(&event).into(), 1, ctx);
                 }
                 match to {
-                    Connection::Driver(pid) => tell_driver(&pid, event, ctx),
+                    Connection::Driver(pid) => send_to_driver(&pid, event, ctx),
                     Connection::Stream(id) => {
                         self.write(&id, &v1_event(event, HEARTBEAT_INTERVAL.as_secs_f64()));
                     }
                 }
             }
-            Effect::Hangup(id) => self.streams.close(&id),
+            Effect::CloseStream(id) => self.streams.close(&id),
             Effect::Heartbeat(id) => self.heartbeat(id, ctx),
             Effect::Send { to, message } => send_agent(&to, message, ctx),
             Effect::Link(pid) => ctx.link(&pid),
@@ -55,52 +55,55 @@ impl Master {
             Effect::Changed(change) => {
                 tracing::debug!("{change}");
                 self.report(&change, ctx);
-                self.tell_subscribers(*change);
+                self.publish_to_subscribers(*change);
             }
-            Effect::Ended(task) => self.cluster.rules.hooks.task_ended(&task.to_task()),
+            Effect::TaskEnded(task) => self.cluster.rules.hooks.task_ended(&task.to_task()),
             Effect::Delay { after, then } => {
                 self.start_timer(after, then, ctx);
             }
             Effect::Count(name) => self.count(name, ctx),
-            Effect::CountOf(id, metric, n) => self.per_framework.count(&self.cluster, &id, metric, n, ctx),
-            Effect::AddTo(id, metric, change) => {
+            Effect::AddToCounter(id, metric, n) => {
+                self.per_framework.count(&self.cluster, &id, metric, n, ctx)
+            }
+            Effect::AddToGauge(id, metric, change) => {
                 self.per_framework.add(&self.cluster, &id, metric, change, ctx)
             }
-            Effect::ShowRoles(id) => self.per_framework.show_roles(&self.cluster, &id, ctx),
-            Effect::StopCounting(id) => self.per_framework.forget(&self.cluster, &id, ctx),
+            Effect::UpdateRoleMetrics(id) => self.per_framework.update_role_gauges(&self.cluster, &id, ctx),
+            Effect::RemoveFrameworkMetrics(id) => self.per_framework.forget(&self.cluster, &id, ctx),
         }
     }
 
-    fn write(&mut self, id: &Uuid, event: &api::v1::scheduler::Event) {
+    fn write(&mut self, id: &Uuid, event: &mesos_api::v1::scheduler::Event) {
         if let Err(error) = self.streams.write(id, event) {
-            tracing::info!(stream = %id, %error, "an event stream ended");
+            tracing::info!(stream = %id, %error, "event stream closed");
             self.cluster.stream_closed(id);
         }
     }
 
-    /// Sends heartbeats: the first right after SUBSCRIBED, the others at intervals while the stream is open.
+    /// Sends a heartbeat right after SUBSCRIBED, then periodically while the stream is open.
     fn heartbeat(&mut self, id: Uuid, ctx: &mut Context<Self>) {
         if self.streams.is_open(&id) {
-            self.event_write(&id, ctx);
+            self.write_heartbeat(&id, ctx);
             self.heartbeat_later(id, ctx);
         }
     }
 
     fn heartbeat_later(&mut self, id: Uuid, ctx: &mut Context<Self>) {
         ctx.delay(HEARTBEAT_INTERVAL, move |master, ctx| {
-            if master.may_act(ctx) {
+            if master.catch_up(ctx) {
                 master.heartbeat(id, ctx);
             } else if master.streams.is_open(&id) {
-                // A heartbeat tells the scheduler that its master is there. A master that may not act must not say so.
+                // A heartbeat tells the scheduler that its master is alive, so none is sent without the
+                // lease.
                 master.heartbeat_later(id, ctx);
             }
         });
     }
 
-    fn event_write(&mut self, id: &Uuid, ctx: &mut Context<Self>) {
+    fn write_heartbeat(&mut self, id: &Uuid, ctx: &mut Context<Self>) {
         self.write(id, &heartbeat());
         if !self.streams.is_open(id) {
-            // The write closed the stream; this carries out the effects of that.
+            // The write closed the stream. Execute the resulting effects.
             self.act(ctx, |_| ());
         }
     }
@@ -119,7 +122,7 @@ impl Master {
                 master.act_when_allowed(ctx, move |cluster| cluster.registry_done(then, asked, outcome));
             }
             Ok(Err(error)) => master.registry_failed(error, ctx),
-            // The registrar has ended. The contender is linked to it, and acts on that.
+            // The registrar terminated. The contender is linked to it and handles that.
             Err(_) => {}
         });
     }

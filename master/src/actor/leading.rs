@@ -1,17 +1,17 @@
-//! How a master begins to lead, and how it ends.
+//! Leadership transitions: taking over, recovering the registry, and stepping down.
 
 use std::time::Duration;
 
-use allocator::{Allocation, AllocatorProcess};
 use libprocess::{Context, Id};
+use mesos_allocator::{Allocation, AllocatorProcess};
+use mesos_registry::{RegistrarError, Registry};
 
-use super::{ALLOCATOR_ID, CAPABILITIES, Ended, Master, whitelist};
+use super::{ALLOCATOR_ID, CAPABILITIES, Master, StopReason, whitelist};
 use crate::cluster::Cluster;
 use crate::health::{Health, Observer};
-use crate::registry::{RegistrarError, Registry};
 
 impl Master {
-    /// Starts to lead in that term. The master serves when it has read the registry.
+    /// Becomes the leader for `term`. The master starts serving once it has recovered the registry.
     pub(crate) fn lead(&mut self, term: u64, ctx: &mut Context<Self>) {
         self.leads = true;
         self.gate.set_term(term);
@@ -28,7 +28,7 @@ impl Master {
             Err(error) => return self.fail(format!("the allocator cannot be started: {error}"), ctx),
         }
         let health = ctx.defer(|master: &mut Master, health: Health, ctx| match health {
-            Health::Silent(id) => drop(master.act(ctx, |cluster| cluster.agent_is_silent(&id))),
+            Health::Silent(id) => drop(master.act(ctx, |cluster| cluster.agent_pings_timed_out(&id))),
             Health::Answered(id) => master.act_when_allowed(ctx, move |cluster| cluster.agent_answered(&id)),
         });
         let observer = Observer::new(health, self.setup.ping_interval, self.setup.max_ping_timeouts);
@@ -48,21 +48,22 @@ impl Master {
         ctx.then(recovered, |master, result, ctx| match result {
             Ok(Ok(registry)) => master.recovered(registry, ctx),
             Ok(Err(error)) => master.registry_failed(error, ctx),
-            // The registrar has ended. The contender is linked to it, and acts on that.
+            // The registrar terminated. The contender is linked to it and handles that.
             Err(_) => {}
         });
     }
 
-    /// The outcome of an operation is unknown, and so is what the registry holds. The next leader reads it.
+    /// Steps down or fails after a registry error. The operation may or may not have been applied, so the
+    /// next leader must recover the registry.
     pub(crate) fn registry_failed(&mut self, error: RegistrarError, ctx: &mut Context<Self>) {
         if !matches!(error, RegistrarError::NotLeading { .. }) {
             return self.fail(error.to_string(), ctx);
         }
         (self.leads, self.elected) = (false, None);
-        self.ended.call(Ended::LostLead(ctx.upid().clone()));
+        self.ended.call(StopReason::LostLead(ctx.upid().clone()));
     }
 
-    /// Reads the whitelist now and at intervals, on another thread.
+    /// Reloads the whitelist on a blocking thread, now and periodically.
     fn watch_whitelist(&mut self, ctx: &mut Context<Self>) {
         let Some(path) = self.whitelist.path.clone() else { return };
         let read = ctx.blocking(move || whitelist::read(&path));
@@ -96,7 +97,7 @@ impl Master {
         }
         self.elected = Some(ctx.now());
         let pid = ctx.upid().clone();
-        // Before all other events, also if the lease has just run out.
+        // Recovery must precede all other events, even if the lease has just expired.
         self.act_before_others(ctx, move |cluster| match cluster.recover(&registry) {
             Ok(()) => tracing::info!(%pid, "the master serves"),
             Err(error) => cluster.fatal = Some(error.to_string()),
@@ -105,7 +106,8 @@ impl Master {
         self.watch_guarantees(ctx);
     }
 
-    /// With `--preemption`, asks the allocator at each of its intervals which guarantees it cannot keep.
+    /// With `--preemption`, polls the allocator once per allocation interval for unsatisfied quota
+    /// guarantees.
     fn watch_guarantees(&mut self, ctx: &mut Context<Self>) {
         let (Some(grace), Some(allocator)) = (self.setup.preemption_grace, &self.allocator) else { return };
         let starved = ctx.dispatch(allocator, |allocator, _| allocator.state().starved_roles());
@@ -131,15 +133,16 @@ impl Master {
         });
     }
 
-    /// A process that the master needs has ended. If the whole node is ending, the master ends first, and this is no failure.
+    /// Fails after a short delay because a required process terminated. If the whole node is shutting down,
+    /// the master terminates first and no failure is reported.
     pub(crate) fn fail_soon(&mut self, why: String, ctx: &mut Context<Self>) {
         ctx.delay(Duration::from_millis(100), move |master, ctx| master.fail(why, ctx));
     }
 
-    /// Ends this master, which cannot go on.
+    /// Terminates the master after an unrecoverable error.
     pub(crate) fn fail(&mut self, why: String, ctx: &mut Context<Self>) {
         (self.leads, self.elected) = (false, None);
-        self.ended.call(Ended::Failed(why));
+        self.ended.call(StopReason::Failed(why));
         ctx.terminate_self();
     }
 }

@@ -1,164 +1,165 @@
-//! The gate before every event: a master acts only while it holds the lease.
+//! Leader lease enforcement: the master handles events only while it holds the lease.
 //!
-//! A master may act while it leads, has read the registry, and holds the lease: until the lease ends no other master can have
-//! been elected. Every event passes this gate, which checks the lease right before it. A process that was stopped for a while
-//! finds that its lease has ended, and does nothing until a majority has answered it again. Messages that it sent before may
-//! still arrive; agents and drivers ignore all masters but the one they registered with.
+//! A master may act while it is the leader, has recovered the registry, and holds the lease. No other master
+//! can be elected before the lease expires. The lease is checked immediately before every event, so a process
+//! that was paused finds its lease expired and does nothing until a quorum renews it. Messages sent earlier
+//! may still arrive, but agents and drivers ignore every master except the one they registered with.
 //!
-//! A master without the lease may still lead: the others have only not answered yet. What happens then is held:
+//! A master without the lease may still be the leader, if its peers are merely slow to respond. Events are
+//! deferred in the meantime:
 //!
-//! | event | while the master may not act |
+//! | Event | Handling while the master may not act |
 //! | --- | --- |
-//! | a message | held in order, up to 1,000; more are dropped, and their senders repeat them |
-//! | an agent that reregisters | stays in the queue of `admission`, which is bounded |
-//! | a call of a scheduler | waits, up to 1,000; more are answered 503, as are all other requests |
-//! | an event that is told once: a broken link, a timer, an answer of the registry or the allocator | held in order, and handled before all others |
+//! | message | queued in order, up to 1,000; the rest are dropped and their senders retry |
+//! | agent reregistration | stays in the bounded `admission` queue |
+//! | scheduler call | waits, up to 1,000; the rest get 503, as do all other requests |
+//! | one-shot event: broken link, timer, registry or allocator reply | queued in order, and handled before any new event |
 //!
-//! If the lead is lost, all of it ends with this process.
+//! If leadership is lost, the deferred events are dropped with this process.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use libprocess::http::{Answer, Request, Response};
 use libprocess::{Context, Promise, Time};
+use mesos_registry::Lease;
 
 use crate::actor::Master;
 use crate::cluster::Cluster;
 use crate::cluster::effect::Timeout;
-use crate::registry::Lease;
 
-/// How often a master with held events checks whether it may act again.
+/// How often a master with deferred events rechecks the lease.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// How often the clock is read, to notice time in which this master could not act.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often the clock is sampled to detect periods in which the master could not act.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The largest capacity of the list of effects that is kept for the next event.
-const EFFECTS_KEPT: usize = 256;
+/// Maximum capacity of the effects buffer that is reused for the next event.
+const MAX_EFFECTS_CAPACITY: usize = 256;
 
-/// How many messages, and how many calls, are held. The lease lapses for less than a second, or the lead is lost; reading the
-/// registry takes about as long.
-const MAX_HELD: usize = 1_000;
+/// Maximum number of deferred messages, and of deferred calls. A lease lapses for under a second unless
+/// leadership is lost, and registry recovery takes about as long.
+const MAX_DEFERRED: usize = 1_000;
 
-type Held = Box<dyn FnOnce(&mut Cluster) + Send>;
+type DeferredEvent = Box<dyn FnOnce(&mut Cluster) + Send>;
 
-/// The lease, the events that are held, and the time in which the master could not act.
+/// The leader lease, the events deferred without it, and the time spent unable to act.
 pub(crate) struct LeaseGate {
     lease: Lease,
-    /// In the order in which they happened.
-    held: VecDeque<Held>,
-    /// Calls that wait for their answer.
+    /// Deferred events, in arrival order.
+    deferred: VecDeque<DeferredEvent>,
+    /// Number of deferred HTTP calls.
     n_calls: usize,
     retrying: bool,
-    /// When the clock was read last.
-    looked: Time,
-    /// The time in which this master served but could not act.
+    /// When the clock was last sampled.
+    last_clock_check: Time,
+    /// Total time in which this master was serving but could not act.
     lost: Duration,
 }
 
 impl LeaseGate {
     pub(crate) fn new(lease: Lease) -> Self {
-        let (held, looked) = (VecDeque::new(), Time::EPOCH);
-        LeaseGate { lease, held, n_calls: 0, retrying: false, looked, lost: Duration::ZERO }
+        let (deferred, last_clock_check) = (VecDeque::new(), Time::EPOCH);
+        LeaseGate { lease, deferred, n_calls: 0, retrying: false, last_clock_check, lost: Duration::ZERO }
     }
 }
 
 impl LeaseGate {
-    /// Accepts only the lease of that term from now on.
+    /// Accepts only a lease of `term` from now on.
     pub(crate) fn set_term(&mut self, term: u64) {
         self.lease = self.lease.clone().in_term(term);
     }
 }
 
 impl Master {
-    /// Whether this master may act now. Handles the events that are held first.
-    pub(crate) fn may_act(&mut self, ctx: &mut Context<Self>) -> bool {
+    /// Returns true if this master may act now. Handles any deferred events first.
+    pub(crate) fn catch_up(&mut self, ctx: &mut Context<Self>) -> bool {
         loop {
             if !self.serves() || !self.gate.lease.holds(ctx.now()) {
                 return false;
             }
-            match self.gate.held.pop_front() {
-                Some(held) => self.handle(ctx, held),
+            match self.gate.deferred.pop_front() {
+                Some(deferred) => self.handle(ctx, deferred),
                 None => return true,
             }
         }
     }
 
-    /// Whether this master holds the lease at that time.
     pub(crate) fn holds_lease(&self, now: Time) -> bool {
         self.gate.lease.holds(now)
     }
 
-    /// Whether events are held.
+    /// Returns true if events are waiting for the lease.
     pub fn is_behind(&self) -> bool {
-        !self.gate.held.is_empty()
+        !self.gate.deferred.is_empty()
     }
 
-    /// Handles an event and carries out its effects. `None` if this master may not act.
+    /// Handles an event and executes its effects. Returns `None` if this master may not act.
     pub(crate) fn act<R>(
         &mut self,
         ctx: &mut Context<Self>,
         event: impl FnOnce(&mut Cluster) -> R,
     ) -> Option<R> {
-        self.may_act(ctx).then(|| self.handle(ctx, event))
+        self.catch_up(ctx).then(|| self.handle(ctx, event))
     }
 
-    /// Handles an event that is told only once: now, or as soon as this master may act.
+    /// Handles an event that is never redelivered, deferring it until this master may act.
     pub(crate) fn act_when_allowed(
         &mut self,
         ctx: &mut Context<Self>,
         event: impl FnOnce(&mut Cluster) + Send + 'static,
     ) {
-        if self.may_act(ctx) {
+        if self.catch_up(ctx) {
             self.handle(ctx, event);
         } else if self.leads {
-            self.gate.held.push_back(Box::new(event));
+            self.gate.deferred.push_back(Box::new(event));
             self.retry(ctx);
         }
     }
 
-    /// Handles an event before all that are held, as soon as this master may act.
+    /// Handles an event ahead of all deferred events, as soon as this master may act.
     pub(crate) fn act_before_others(
         &mut self,
         ctx: &mut Context<Self>,
         event: impl FnOnce(&mut Cluster) + Send + 'static,
     ) {
-        self.gate.held.push_front(Box::new(event));
+        self.gate.deferred.push_front(Box::new(event));
         self.resume(ctx);
     }
 
-    /// Handles the events that are held and admits agents, now or as soon as this master may act.
+    /// Handles deferred events and admits queued agents, as soon as this master may act.
     fn resume(&mut self, ctx: &mut Context<Self>) {
-        if self.may_act(ctx) {
+        if self.catch_up(ctx) {
             self.admit_next(ctx);
         } else {
             self.retry(ctx);
         }
     }
 
-    /// Handles a message, now or as soon as this master may act. `false` if too many are held, and this one is dropped.
+    /// Handles a message, deferring it until this master may act. Returns false if the message was dropped,
+    /// because the queue is full or this master is not the leader.
     pub(crate) fn act_on_message(
         &mut self,
         ctx: &mut Context<Self>,
         event: impl FnOnce(&mut Cluster) + Send + 'static,
     ) -> bool {
-        let acts = self.may_act(ctx);
-        if !acts && (!self.leads || self.gate.held.len() >= MAX_HELD) {
+        let acts = self.catch_up(ctx);
+        if !acts && (!self.leads || self.gate.deferred.len() >= MAX_DEFERRED) {
             return false;
         }
         self.act_when_allowed(ctx, event);
         true
     }
 
-    /// Answers a call as soon as this master may act, or has lost the lead. Many clients give up after one refusal, so a short
-    /// lapse of the lease must not refuse them.
+    /// Defers a call until this master may act or has lost leadership. Many clients do not retry, so a short
+    /// lapse of the lease must not fail their calls.
     pub(crate) fn answer_when_allowed(
         &mut self,
         request: Request,
         ctx: &mut Context<Self>,
         answer: fn(&mut Master, Request, &mut Context<Master>) -> Response,
     ) -> Answer {
-        if self.may_act(ctx) || !self.leads || self.gate.n_calls >= MAX_HELD {
+        if self.catch_up(ctx) || !self.leads || self.gate.n_calls >= MAX_DEFERRED {
             return answer(self, request, ctx).into();
         }
         self.gate.n_calls += 1;
@@ -175,7 +176,7 @@ impl Master {
         answer: fn(&mut Master, Request, &mut Context<Master>) -> Response,
     ) {
         ctx.delay(RETRY, move |master, ctx| {
-            if master.leads && !master.may_act(ctx) {
+            if master.leads && !master.catch_up(ctx) {
                 return master.answer_later(request, promise, ctx, answer);
             }
             master.gate.n_calls -= 1;
@@ -183,7 +184,7 @@ impl Master {
         });
     }
 
-    /// Tries again in a moment, as long as this master leads.
+    /// Schedules another lease check, if this master is still the leader.
     pub(crate) fn retry(&mut self, ctx: &mut Context<Self>) {
         if self.gate.retrying || !self.leads {
             return;
@@ -211,8 +212,8 @@ impl Master {
                 self.perform(effect, ctx);
             }
         }
-        self.tell_allocator();
-        if effects.capacity() <= EFFECTS_KEPT {
+        self.flush_allocator_calls();
+        if effects.capacity() <= MAX_EFFECTS_CAPACITY {
             self.effects = effects;
         }
         if let Some(why) = self.cluster.fatal.take() {
@@ -221,30 +222,31 @@ impl Master {
         result
     }
 
-    /// Adds up the time in which this master could not act: it was stopped, overloaded, or without the lease.
+    /// Accumulates the time in which this master could not act because it was paused, overloaded, or without
+    /// the lease.
     pub(crate) fn measure_lost_time(&mut self, ctx: &mut Context<Self>) {
         let now = ctx.now();
-        let passed = now - self.gate.looked;
-        self.gate.looked = now;
+        let passed = now - self.gate.last_clock_check;
+        self.gate.last_clock_check = now;
         if !self.serves() {
             return;
         }
-        if passed > 2 * LOOK {
-            self.gate.lost += passed - LOOK;
+        if passed > 2 * CLOCK_CHECK_INTERVAL {
+            self.gate.lost += passed - CLOCK_CHECK_INTERVAL;
         } else if !self.gate.lease.holds(now) {
             self.gate.lost += passed;
         }
     }
 
-    /// Measures the lost time at intervals.
+    /// Periodically updates the lost time and the uptime gauge.
     pub(crate) fn watch_time(&mut self, ctx: &mut Context<Self>) {
         self.measure_lost_time(ctx);
         ctx.metrics().gauge("master/uptime_secs").set((ctx.now() - self.started).as_secs_f64());
-        ctx.delay(LOOK, Self::watch_time);
+        ctx.delay(CLOCK_CHECK_INTERVAL, Self::watch_time);
     }
 
-    /// Starts a timer. It runs longer by the time in which this master could not act: agents and frameworks that tried to
-    /// reregister meanwhile must not be removed for that.
+    /// Starts a timer that is extended by any time in which this master could not act. Otherwise agents and
+    /// frameworks that tried to reregister during that time would be removed.
     pub(crate) fn start_timer(&mut self, after: Duration, timeout: Timeout, ctx: &mut Context<Self>) {
         let before = self.gate.lost;
         ctx.delay(after, move |master, ctx| {

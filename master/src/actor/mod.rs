@@ -1,4 +1,4 @@
-//! The master's actor: turns messages and requests into events of the [`Cluster`], and carries out its effects.
+//! The master actor: turns messages and requests into [`Cluster`] events and executes the resulting effects.
 
 mod authentication;
 mod effects;
@@ -17,17 +17,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use allocator::AllocatorProcess;
-use api::internal::*;
-use api::v1::TaskState;
-use auth::cram_md5;
-use auth::session::LOGIN;
+use lease::LeaseGate;
 use libprocess::access::Network;
 use libprocess::http::{Method, Realm, RouteOptions};
 use libprocess::metrics::Counter;
 use libprocess::{Context, Deferred, Message, Pid, Process, Promise, Time, Upid};
+use mesos_allocator::AllocatorProcess;
+use mesos_api::internal::*;
+use mesos_api::v1::TaskState;
+use mesos_auth::cram_md5;
+use mesos_auth::session::LOGIN;
+use mesos_http::files::PathResolver;
+use mesos_registry::{AGENT_DRAINING, Leadership, Lease, QUOTA_V2, Registrar, STORE};
+use rate_limits::RateLimits;
+use streams::EventStreams;
 use uuid::Uuid;
-use web::files::Places;
+use whitelist::Whitelist;
 
 use crate::admission::{Admission, Bounds};
 use crate::cluster::effect::{AllocatorCall, Effect, RequestId};
@@ -38,45 +43,40 @@ use crate::http::Reads;
 use crate::http::lists::Viewer;
 use crate::http::subscribers::Subscribed;
 use crate::metrics::{Gauges, PerFramework, counters};
-use crate::registry::{AGENT_DRAINING, Leadership, Lease, QUOTA_V2, Registrar, STORE};
-use lease::LeaseGate;
-use rate_limits::RateLimits;
-use streams::EventStreams;
-use whitelist::Whitelist;
 
-/// How often an event stream gets a heartbeat.
+/// Interval between heartbeats on an event stream.
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The capabilities that a registry may require of this master.
 const CAPABILITIES: [&str; 3] = [AGENT_DRAINING, QUOTA_V2, STORE];
 
-/// The id of the master's process; make it the delegate of its node.
+/// The process ID of the master. Make it the node's delegate.
 pub const PROCESS_ID: &str = "master";
 
-/// How a master's service ends by itself.
-pub(crate) enum Ended {
-    /// The process at that address does not lead any more; another one may take its place.
+/// Why a master stopped serving without being asked to.
+pub(crate) enum StopReason {
+    /// The master process with this PID lost leadership and can be replaced by a new standby.
     LostLead(Upid),
-    /// It cannot go on, for this reason.
+    /// An unrecoverable error, with its description.
     Failed(String),
 }
 
 pub(crate) const ALLOCATOR_ID: &str = "allocator";
 
-/// How many agents and drivers may prove who they are at the same time.
+/// Maximum number of concurrent agent and driver authentication sessions.
 const MAX_AUTHENTICATING: usize = 10_000;
 
-/// What a master needs beside its state.
+/// The master actor's configuration.
 #[derive(Clone)]
-pub(crate) struct Setup {
-    pub(crate) allocator: allocator::Options,
+pub(crate) struct MasterConfig {
+    pub(crate) allocator: mesos_allocator::Options,
     pub(crate) ping_interval: Duration,
     pub(crate) max_ping_timeouts: u32,
     pub(crate) registry_gc_interval: Duration,
     /// `None` without `--preemption`.
     pub(crate) preemption_grace: Option<Duration>,
     pub(crate) flags: Arc<BTreeMap<String, String>>,
-    /// Those that differ from their defaults, with these.
+    /// The flags that differ from their defaults, mapped to the default value.
     pub(crate) changed_flags: Arc<BTreeMap<String, Option<String>>>,
     pub(crate) cluster_name: Option<String>,
     pub(crate) whitelist: Option<PathBuf>,
@@ -84,57 +84,57 @@ pub(crate) struct Setup {
     pub(crate) webui_dir: Option<PathBuf>,
     pub(crate) bounds: Bounds,
     pub(crate) trusted_networks: Arc<[Network]>,
-    /// Who has to prove who it is, and who may do what.
-    pub(crate) security: auth::Gate,
-    /// Whether a sender that is only claimed may authenticate.
+    /// The authentication and authorization policy.
+    pub(crate) security: mesos_auth::AuthPolicy,
+    /// Whether clients with an unverified sender address (Apache's protocol) may authenticate.
     pub(crate) trusts_apache_wire: bool,
-    /// Files of this master that clients may read.
-    pub(crate) places: Places,
-    /// How many operators may follow the events at a time.
+    /// The local files that clients may read.
+    pub(crate) places: PathResolver,
+    /// Maximum number of concurrent operator event subscribers.
     pub(crate) max_subscribers: usize,
     pub(crate) store_limits: StoreLimits,
 }
 
-/// The master. It is on standby until the contender tells it to lead, and leads once: when it loses the lead its process
-/// ends, and a new master without its state is the next standby.
+/// The master actor. It is a standby until the contender makes it leader, and it leads at most once: on
+/// losing leadership the process terminates, and a new master with empty state becomes the standby.
 pub struct Master {
     pub(crate) cluster: Cluster,
     pub(crate) streams: EventStreams,
     pub(crate) reads: Reads,
-    /// Counts events. A document made at the same version is current.
+    /// Incremented on every event. A cached response with the same version is up to date.
     pub(crate) version: u64,
     pub(crate) started: Time,
-    /// When it began to serve.
+    /// When this master started serving.
     pub(crate) elected: Option<Time>,
-    /// It was told to lead. The registry may still be unread.
+    /// Whether this master is the leader. The registry may not be recovered yet.
     pub(crate) leads: bool,
-    /// Which master leads, as the contender told it last.
+    /// The current leader, as last reported by the contender.
     pub(crate) leadership: Option<Leadership>,
     pub(crate) gate: LeaseGate,
-    pub(crate) setup: Setup,
+    pub(crate) setup: MasterConfig,
     pub(crate) gauges: RefCell<Gauges>,
-    /// Tells the contender.
-    pub(crate) ended: Deferred<Ended>,
+    /// Notifies the contender when this master stops.
+    pub(crate) ended: Deferred<StopReason>,
     pub(crate) registrar: Pid<Registrar>,
     /// Runs while this master leads.
     pub(crate) allocator: Option<Pid<AllocatorProcess>>,
-    /// What the current event has for the allocator.
+    /// Allocator calls batched during the current event.
     for_allocator: Vec<AllocatorCall>,
     /// Runs while this master leads.
     pub(crate) observer: Option<Pid<Observer>>,
-    /// Serves lists and web pages. Runs while this master leads.
+    /// Serves list views and the web UI. Runs while this master leads.
     pub(crate) viewer: Option<Pid<Viewer>>,
     /// The event streams of operators.
     pub(crate) subscribed: Subscribed,
-    /// Until when somebody wants to know what happens.
+    /// Change events are recorded for viewers until this time.
     pub(crate) events_until: Option<Time>,
     counters: HashMap<Cow<'static, str>, Counter>,
     pub(crate) admission: Admission,
-    /// Empty between events, and used again: to allocate it for each event costs more than most effects.
+    /// Reusable buffer, empty between events. Allocating it per event would cost more than most effects.
     pub(crate) effects: Vec<Effect>,
     pub(crate) per_framework: PerFramework,
     whitelist: Whitelist,
-    /// Requests of operators that wait for the registry.
+    /// Operator requests waiting for a registry write.
     requests: BTreeMap<RequestId, Promise<Result<(), OperatorError>>>,
     authenticating: cram_md5::Sessions,
     rate_limits: RateLimits,
@@ -142,7 +142,7 @@ pub struct Master {
 }
 
 impl Process for Master {
-    /// Every way into this actor, in one list.
+    /// Installs every message handler and HTTP route of this actor.
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         // Schedulers.
         ctx.install(Self::submit_scheduler);
@@ -167,7 +167,7 @@ impl Process for Master {
         ctx.install(on(Cluster::operation_status));
         ctx.install(on(Cluster::executor_message));
         ctx.install(on(Cluster::executor_exited));
-        // Either.
+        // Agents and schedulers.
         ctx.install(Self::authenticate);
         // HTTP.
         let help = RouteOptions::help;
@@ -175,13 +175,13 @@ impl Process for Master {
         let changed = |summary| help(summary).only(Method::POST).realm(Realm::ReadWrite);
         let scheduler = help("The scheduler API.").realm(Realm::Of("scheduler"));
         ctx.route_with("/api/v1/scheduler", scheduler, Self::scheduler);
-        let operator = help("Operators change the cluster.").realm(Realm::ReadWrite);
+        let operator = help("The operator API.").realm(Realm::ReadWrite);
         ctx.route_with("/api/v1", operator, Self::operator);
-        let store = help("Entries that frameworks keep with the masters; POST changes them.");
+        let store = help("The replicated key-value store for frameworks; POST modifies it.");
         let store =
             RouteOptions { max_body: crate::http::STORE_BODY_MAX, ..store.realm(Realm::Of("scheduler")) };
         ctx.route_with("/store", store, Self::store);
-        ctx.route_with("/state", shown("Everything the master knows."), Self::state);
+        ctx.route_with("/state", shown("The full cluster state."), Self::state);
         ctx.route_with(
             "/state-summary",
             shown("Agents and frameworks with counts of tasks."),
@@ -190,7 +190,7 @@ impl Process for Master {
         ctx.route_with("/slaves", shown("The agents."), Self::slaves);
         ctx.route_with("/frameworks", shown("The frameworks."), Self::frameworks);
         ctx.route_with("/tasks", shown("The tasks, a page at a time."), Self::tasks);
-        ctx.route_with("/roles", shown("The roles, with what they use and may use."), Self::roles);
+        ctx.route_with("/roles", shown("The roles, with their usage and quota."), Self::roles);
         let both = |summary| help(summary).realm(Realm::ReadWrite);
         ctx.route_with("/weights", both("The weights of roles; PUT sets them."), Self::weights);
         ctx.route_with("/quota", both("The quotas of roles; POST sets one, DELETE removes it."), Self::quota);
@@ -201,30 +201,33 @@ impl Process for Master {
         ctx.route_with("/machine/down", changed("Takes scheduled machines down."), Self::machine_down);
         ctx.route_with("/machine/up", changed("Brings machines up again."), Self::machine_up);
         ctx.route_with("/reserve", changed("Reserves resources of an agent."), Self::reserve);
-        ctx.route_with("/unreserve", changed("Ends reservations on an agent."), Self::unreserve);
-        ctx.route_with("/create-volumes", changed("Makes persistent volumes."), Self::create_volumes);
+        ctx.route_with("/unreserve", changed("Unreserves resources of an agent."), Self::unreserve);
+        ctx.route_with("/create-volumes", changed("Creates persistent volumes."), Self::create_volumes);
         ctx.route_with("/destroy-volumes", changed("Destroys persistent volumes."), Self::destroy_volumes);
-        ctx.route_with("/teardown", changed("Ends a framework and its tasks."), Self::teardown);
-        let part = "A part of a list: /views/tasks?filter=state:running&sort=-since&from=0&rows=100.";
+        ctx.route_with("/teardown", changed("Tears down a framework and kills its tasks."), Self::teardown);
+        let part = "A page of a list: /views/tasks?filter=state:running&sort=-since&from=0&rows=100.";
         ctx.route_with("/views", shown(part).only(Method::GET), Self::views);
         let live = "A WebSocket with the same lists, and their changes.";
-        // Browsers do not tell pages why a WebSocket was refused, so the page of a stranger is told through it.
+        // Browsers do not expose why a WebSocket handshake failed, so an unauthenticated client gets the
+        // error over the socket.
         ctx.route_with("/live", help(live).only(Method::GET).realm(LOGIN), Self::live);
         let files = shown("Files of tasks: /relay/files/AGENT/browse?path=…, also read and download.");
         ctx.route_with("/relay/files", files.only(Method::GET), Self::relay_files);
-        let agents = shown("What an agent says of itself: /relay/agents/AGENT/containers, also flags.");
+        let agents = shown("Proxies to an agent: /relay/agents/AGENT/containers, also flags.");
         ctx.route_with("/relay/agents", agents.only(Method::GET), Self::relay_agents);
         let masters = shown("The flags of another master: /relay/masters/HOST:PORT/flags.");
         ctx.route_with("/relay/masters", masters.only(Method::GET), Self::relay_masters);
-        let exec = help("A WebSocket to an agent, for a command beside a task: /relay/exec/AGENT.");
+        let exec =
+            help("A WebSocket to an agent, to run a command in a task's container: /relay/exec/AGENT.");
         let exec = exec.only(Method::GET).realm(Realm::ReadWrite);
         ctx.route_with("/relay/exec", exec, Self::relay_exec);
         let gate = self.setup.security.clone();
-        let may = "What the client may do: /authorized?action=update_quotas&object=dev.";
+        let may = "Checks the client's permissions: /authorized?action=update_quotas&object=dev.";
         ctx.route_shared("/authorized", both(may).only(Method::GET), move |request| {
-            gate.rights(request.principal.clone()).answer(&request).into()
+            gate.permissions(request.principal.clone()).answer(&request).into()
         });
-        let login = help("Who the client is; POST signs in on the web page, DELETE signs out.").realm(LOGIN);
+        let login =
+            help("The client's identity; POST signs in to the web UI, DELETE signs out.").realm(LOGIN);
         let login = RouteOptions {
             methods: vec![Method::GET, Method::POST, Method::DELETE],
             max_body: 16 << 10,
@@ -233,17 +236,17 @@ impl Process for Master {
         ctx.route_with("/login", login, Self::login);
         ctx.route_with("/flags", shown("The flags."), Self::flags);
         ctx.route_with("/redirect", help("Redirects to the leading master."), Self::redirect);
-        ctx.route_with("/leader", help("Which master leads, and which there are."), Self::leader);
-        let masters = shown("The masters, and how far each has got.").only(Method::GET);
+        ctx.route_with("/leader", help("The current leader and the list of masters."), Self::leader);
+        let masters = shown("The masters and their replication progress.").only(Method::GET);
         ctx.route_with("/masters", masters, Self::masters);
-        let add = changed("Takes a master in: ?master=HOST:PORT.");
+        let add = changed("Adds a master: ?master=HOST:PORT.");
         ctx.route_with("/masters/add", add, Self::add_master);
-        let remove = changed("Lets a master go: ?master=HOST:PORT.");
+        let remove = changed("Removes a master: ?master=HOST:PORT.");
         ctx.route_with("/masters/remove", remove, Self::remove_master);
-        let transfer = changed("Lets another master lead: ?master=HOST:PORT.");
+        let transfer = changed("Transfers leadership: ?master=HOST:PORT.");
         ctx.route_with("/masters/transfer", transfer, Self::transfer_lead);
-        ctx.route_shared("/health", help("Whether the master serves."), crate::http::health);
-        ctx.route_shared("/version", help("What this is."), crate::http::version);
+        ctx.route_shared("/health", help("Health check."), crate::http::health);
+        ctx.route_shared("/version", help("Version information."), crate::http::version);
         crate::http::page::install(self.setup.webui_dir.clone(), ctx);
         crate::metrics::install(ctx);
         let counter = |name: Cow<'static, str>| {
@@ -259,7 +262,7 @@ impl Process for Master {
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         let own = [self.allocator.as_ref().map(Pid::upid), self.observer.as_ref().map(Pid::upid)];
         if own.contains(&Some(pid)) {
-            return self.fail_soon(format!("its process {} ended", pid.id()), ctx);
+            return self.fail_soon(format!("its process {} terminated", pid.id()), ctx);
         }
         if self.viewer.as_ref().is_some_and(|viewer| viewer.upid() == pid) {
             return self.start_viewer(ctx);
@@ -267,7 +270,7 @@ impl Process for Master {
         if self.are_subscribers(pid) {
             return self.start_subscribers(ctx);
         }
-        // After all messages that it has sent.
+        // Queue the exit behind any rate-limited messages from this sender.
         let gone = pid.clone();
         self.within_rate_limit(pid, None, ctx, move |master, ctx| {
             master.act_when_allowed(ctx, move |cluster| {
@@ -287,7 +290,8 @@ impl Process for Master {
         self.act_when_allowed(ctx, move |cluster| cluster.set_responsive(&pid, true));
     }
 
-    /// The contender starts the next master when the allocator has ended, as both allocators have the same id.
+    /// Terminates the child processes. The contender starts the next master only after the allocator has
+    /// terminated, because both allocators use the same process ID.
     fn finalize(&mut self, ctx: &mut Context<Self>) {
         if let Some(observer) = self.observer.take() {
             ctx.terminate(&observer);
@@ -295,14 +299,14 @@ impl Process for Master {
         if let Some(viewer) = self.viewer.take() {
             ctx.terminate(&viewer);
         }
-        self.end_subscribers(ctx);
+        self.close_subscribers(ctx);
         if let Some(allocator) = self.allocator.take() {
             ctx.terminate(&allocator);
         }
     }
 }
 
-/// A message as an event of the cluster.
+/// Adapts a cluster event method into a rate-limited, lease-checked message handler.
 fn on<M: Message>(
     event: impl Fn(&mut Cluster, &Upid, M) + Copy + Send + 'static,
 ) -> impl Fn(&mut Master, &Upid, M, &mut Context<Master>) + Send + 'static {
@@ -314,7 +318,7 @@ fn on<M: Message>(
         let (sender, size) = (from.clone(), master.size_of(from, &message));
         master.within_rate_limit(from, Some(size), ctx, move |master, ctx| {
             if !master.act_on_message(ctx, move |cluster| event(cluster, &sender, message)) {
-                // The sender repeats it, here or at the next leader.
+                // The sender retries, with this master or the next leader.
                 return master.count(Cow::Borrowed("master/dropped_messages"), ctx);
             }
             if let Some(principal) = &principal {
@@ -327,8 +331,8 @@ fn on<M: Message>(
 impl Master {
     pub(crate) fn new(
         cluster: Cluster,
-        setup: Setup,
-        ended: Deferred<Ended>,
+        setup: MasterConfig,
+        ended: Deferred<StopReason>,
         registrar: Pid<Registrar>,
         lease: Lease,
     ) -> Self {
@@ -364,13 +368,14 @@ impl Master {
         }
     }
 
-    /// Whether it leads and has read the registry. It may act only while it holds the lease as well: see `lease`.
+    /// Returns true if this master is the leader and has recovered the registry. To act it also needs the
+    /// lease: see the `lease` module.
     pub(crate) fn serves(&self) -> bool {
         self.elected.is_some()
     }
 
-    /// What it does.
-    pub(crate) fn in_words(&self) -> String {
+    /// Returns a one-line description of this master's state.
+    pub(crate) fn status_line(&self) -> String {
         let leader = self.leadership.as_ref().and_then(|leadership| leadership.leader.as_ref());
         match leader {
             _ if self.serves() => {
@@ -379,18 +384,18 @@ impl Master {
                 format!("leads the cluster (agents: {n_agents}, running tasks: {n_tasks})")
             }
             Some(leader) if !self.leads => format!("standby for {}:{}", leader.hostname(), leader.port),
-            _ => "waits for a majority of the masters".to_owned(),
+            _ => "waiting for a quorum of masters".to_owned(),
         }
     }
 
-    /// Another master leads, or the group of masters has changed.
+    /// Records a change of leader or of group membership.
     pub(crate) fn set_leadership(&mut self, leadership: Leadership, ctx: &mut Context<Self>) {
         // After a failover, the web UI of one master connects to the others.
         ctx.set_group_origins(leadership.masters.clone());
         self.leadership = Some(leadership);
     }
 
-    /// The value of a counter.
+    /// Returns a counter's value, or 0 if it does not exist.
     pub(crate) fn counted(&self, name: &str) -> i64 {
         self.counters.get(name).map_or(0, Counter::get)
     }

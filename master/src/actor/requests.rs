@@ -1,13 +1,14 @@
-//! Requests of operators, and questions of tests and tools in the same program.
+//! Operator requests, and state queries for in-process tests and tools.
 
-use api::v1::{AgentId, Unavailability};
 use libprocess::{Context, Future, Promise, Time};
+use mesos_api::v1::{AgentId, Unavailability};
 
 use super::Master;
-use crate::cluster::{OperatorError, OperatorRequest};
+use crate::cluster::{InvariantViolation, OperatorError, OperatorRequest};
 
 impl Master {
-    /// See `Cluster::set_unavailability`.
+    /// Sets or clears an agent's planned unavailability. Returns false if the agent is unknown or this master
+    /// may not act.
     pub fn set_unavailability(
         &mut self,
         agent_id: &AgentId,
@@ -17,8 +18,8 @@ impl Master {
         self.act(ctx, |cluster| cluster.set_unavailability(agent_id, unavailability)).unwrap_or(false)
     }
 
-    /// Carries out a request of an operator. The future is settled when the request is in effect, or refused. It is abandoned
-    /// if this master does not lead, or loses the lead before.
+    /// Executes an operator request. The future resolves when the request has taken effect or was rejected.
+    /// It is abandoned if this master is not the leader or loses leadership first.
     pub fn operate(
         &mut self,
         request: OperatorRequest,
@@ -34,37 +35,42 @@ impl Master {
         answer
     }
 
-    /// How many agents are registered. This and the methods below are for tests and tools in the same program.
+    /// Returns the number of registered agents. This and the following methods are for in-process tests and
+    /// tools.
     pub fn n_agents(&self) -> usize {
         self.cluster.agents.registered.len()
     }
 
-    /// How many agents are unreachable.
+    /// Returns the number of unreachable agents.
     pub fn n_unreachable_agents(&self) -> usize {
         self.cluster.agents.unreachable.len()
     }
 
-    /// See `Cluster::check_invariants`.
-    pub fn check_invariants(&self) -> Result<(), String> {
+    /// Checks the cluster state for consistency.
+    ///
+    /// # Errors
+    ///
+    /// Describes the first violated invariant.
+    pub fn check_invariants(&self) -> Result<(), InvariantViolation> {
         self.cluster.check_invariants()
     }
 
-    /// The id under which this master may act at that time of its node's clock, if it may.
+    /// Returns this master's ID if it may act at `now`, by its node's clock.
     pub fn acts_as(&self, now: Time) -> Option<&str> {
         (self.serves() && self.holds_lease(now)).then_some(self.cluster.info.id.as_str())
     }
 
-    /// Whether that agent is registered.
+    /// Returns true if the agent is registered.
     pub fn has_agent(&self, id: &AgentId) -> bool {
         self.cluster.agents.get(id).is_some()
     }
 
-    /// Whether that agent is gone for good.
+    /// Returns true if the agent has been marked gone.
     pub fn is_gone(&self, id: &AgentId) -> bool {
         self.cluster.agents.gone.contains_key(id)
     }
 
-    /// The agents of the registry that have not reregistered yet.
+    /// Returns the agents recovered from the registry that have not reregistered yet.
     pub fn recovered_agents(&self) -> Vec<AgentId> {
         self.cluster.agents.recovered.keys().cloned().collect()
     }

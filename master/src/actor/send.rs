@@ -1,17 +1,17 @@
-//! Sends effects to drivers, agents and the allocator: which message each becomes.
+//! Translates effects into messages to drivers, agents and the allocator.
 
-use allocator::constraints::RegexLimits;
-use allocator::{Allocator, AllocatorError};
-use api::internal::RunTaskMessage;
 use libprocess::{Context, Time, Upid};
+use mesos_allocator::constraints::RegexLimits;
+use mesos_allocator::{Allocator, AllocatorError};
+use mesos_api::internal::RunTaskMessage;
 
 use crate::actor::Master;
-use crate::cluster::effect::{AgentMessage, AllocatorCall, FrameworkEvent, FreeConversion};
+use crate::cluster::effect::{AgentMessage, AllocatorCall, FrameworkEvent, OperatorConversion};
 use crate::cluster::frameworks::framework_options;
 
 impl Master {
-    /// Sends the allocator the calls that were collected, as one event: a DECLINE may have thousands.
-    pub(crate) fn tell_allocator(&mut self) {
+    /// Sends the batched calls to the allocator as one event. A single DECLINE can produce thousands.
+    pub(crate) fn flush_allocator_calls(&mut self) {
         let (calls, regex) = (std::mem::take(&mut self.for_allocator), self.cluster.rules.regex);
         let Some(allocator) = self.allocator.as_ref().filter(|_| !calls.is_empty()) else { return };
         allocator.call(move |allocator, ctx| {
@@ -26,21 +26,21 @@ impl Master {
         });
     }
 
-    /// Has the allocator change what is free on an agent.
-    pub(crate) fn convert(&mut self, change: FreeConversion, ctx: &mut Context<Self>) {
-        self.tell_allocator();
+    /// Asks the allocator to apply a conversion to an agent's available resources.
+    pub(crate) fn convert(&mut self, change: OperatorConversion, ctx: &mut Context<Self>) {
+        self.flush_allocator_calls();
         let Some(allocator) = &self.allocator else { return };
         let (id, conversion) = (change.agent_id.clone(), change.conversion.clone());
         let outcome = ctx.dispatch(allocator, move |allocator, ctx| {
             let mut outcome = Ok(());
             allocator.apply(ctx, |state, _| {
-                outcome = state.update_available(&id, &[conversion]).map_err(|error| error.to_string());
+                outcome = state.update_available(&id, &[conversion]);
                 Ok(())
             });
             outcome
         });
         ctx.then(outcome, move |master, outcome, ctx| {
-            // The allocator ends only with this master.
+            // The allocator terminates only together with this master.
             let Ok(outcome) = outcome else { return };
             master.act_when_allowed(ctx, move |cluster| cluster.converted(change, outcome));
         });
@@ -99,12 +99,12 @@ fn apply(
         AllocatorCall::Allocated { framework_id, agent_id, resources } => {
             allocator.transition_offered_to_allocated(&framework_id, &agent_id, &resources)
         }
-        // `AllocatorProcess::recover` does it, because it may start a timer.
+        // Handled by `AllocatorProcess::recover`, which may need to start a timer.
         AllocatorCall::RecoverQuotas { .. } => Ok(()),
     }
 }
 
-pub(crate) fn tell_driver(to: &Upid, event: FrameworkEvent, ctx: &mut Context<Master>) {
+pub(crate) fn send_to_driver(to: &Upid, event: FrameworkEvent, ctx: &mut Context<Master>) {
     match event {
         FrameworkEvent::Registered(m) => ctx.send(to, m),
         FrameworkEvent::Reregistered(m) => ctx.send(to, m),
@@ -139,7 +139,7 @@ pub(crate) fn send_agent(to: &Upid, message: AgentMessage, ctx: &mut Context<Mas
         AgentMessage::Apply(m) => ctx.send(to, *m),
         AgentMessage::AcknowledgeOperation(m) => ctx.send(to, m),
         AgentMessage::ReconcileOperations(m) => ctx.send(to, m),
-        AgentMessage::ComeBack(m) => ctx.send(to, m),
+        AgentMessage::RetryAfter(m) => ctx.send(to, m),
         AgentMessage::Shutdown(m) => ctx.send(to, m),
     }
 }

@@ -1,16 +1,16 @@
-//! Event streams of HTTP schedulers, and the v1 form of events.
+//! Event streams of HTTP schedulers, and the conversion to v1 events.
 
 use std::collections::BTreeMap;
 
-use api::v1::scheduler::{Event, event};
 use libprocess::http::WriteError;
+use mesos_api::v1::scheduler::{Event, event};
+use mesos_http::EventStream;
 use uuid::Uuid;
-use web::EventStream;
 
 use crate::cluster::effect::FrameworkEvent;
 use crate::cluster::tasks::complete_status;
 
-/// The open streams.
+/// The open streams, by stream ID.
 #[derive(Default)]
 pub(crate) struct EventStreams(BTreeMap<Uuid, EventStream>);
 
@@ -19,7 +19,7 @@ impl EventStreams {
         self.0.insert(id, stream);
     }
 
-    /// Ends a stream after what was written to it.
+    /// Closes a stream. Events already written are still delivered.
     pub(crate) fn close(&mut self, id: &Uuid) {
         self.0.remove(id);
     }
@@ -28,7 +28,7 @@ impl EventStreams {
         self.0.contains_key(id)
     }
 
-    /// Writes one event. On an error the client is gone or too slow, and its stream is closed.
+    /// Writes one event. Fails and closes the stream if the client has disconnected or is too slow.
     pub(crate) fn write(&mut self, id: &Uuid, event: &Event) -> Result<(), WriteError> {
         let Some(stream) = self.0.get(id) else { return Ok(()) };
         stream.write(event).inspect_err(|_| {

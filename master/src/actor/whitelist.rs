@@ -1,27 +1,28 @@
-//! The whitelist: a file with the names of hosts, one on a line, whose agents are offered. It is read again every few seconds.
+//! The agent whitelist: a file with one hostname per line. Only agents on these hosts are offered. The file
+//! is reloaded every few seconds.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The time between two readings of the file.
+/// Interval between reloads.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 
-/// No list of hosts is larger.
+/// Maximum file size.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// The hosts in a file. An empty file allows no host.
+/// Reads the hostnames. An empty file allows no host.
 pub(crate) fn read(path: &Path) -> io::Result<BTreeSet<String>> {
     let mut text = String::new();
     std::fs::File::open(path)?.take(BYTES_MAX + 1).read_to_string(&mut text)?;
     if text.len() as u64 > BYTES_MAX {
-        return Err(io::Error::other(format!("it is larger than the {BYTES_MAX} bytes of the longest list")));
+        return Err(io::Error::other(format!("the file exceeds the limit of {BYTES_MAX} bytes")));
     }
     Ok(text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect())
 }
 
-/// The file, and what it said last.
+/// The whitelist path and its last known content.
 #[derive(Debug, Default)]
 pub(crate) struct Whitelist {
     /// Without a file every agent is offered.
@@ -32,14 +33,14 @@ pub(crate) struct Whitelist {
 }
 
 impl Whitelist {
-    /// From the flag. `*` allows every host.
+    /// Takes the flag's value. `*` allows every host.
     pub(crate) fn new(path: Option<PathBuf>) -> Self {
         let path = path.filter(|path| path.as_os_str() != "*");
         Whitelist { path, ..Whitelist::default() }
     }
 
-    /// Takes the outcome of a reading, and returns the hosts if they have changed. If the file cannot be read the old list
-    /// holds.
+    /// Records the result of a reload, and returns the hosts if they changed. After a read error the previous
+    /// list stays in effect.
     pub(crate) fn take(&mut self, read: io::Result<BTreeSet<String>>) -> Option<BTreeSet<String>> {
         match read {
             Ok(hosts) => {
@@ -50,7 +51,7 @@ impl Whitelist {
             Err(error) => {
                 let error = error.to_string();
                 if self.failed.as_ref() != Some(&error) {
-                    tracing::error!(path = ?self.path, error, "cannot read the whitelist; the old list holds");
+                    tracing::error!(path = ?self.path, error, "cannot read the whitelist; keeping the previous list");
                     self.failed = Some(error);
                 }
                 None
@@ -68,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_one_name_on_a_line() {
+    fn file_has_one_hostname_per_line() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("whitelist");
         std::fs::write(&path, "a\n  b.example.com \r\n\n a").unwrap();
@@ -81,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn only_changes_count_and_what_cannot_be_read_is_none() {
+    fn unchanged_or_unreadable_file_reports_no_change() {
         let mut whitelist = Whitelist::new(Some("hosts".into()));
         assert_eq!(whitelist.take(Err(io::Error::other("no such file"))), None);
         assert_eq!(whitelist.take(Ok(hosts(&[]))), Some(hosts(&[])), "an empty file is no host");

@@ -1,15 +1,18 @@
-//! Bounds on agents and drivers that wait for a master.
+//! Backpressure limits for agents and drivers that wait on a master.
 
-/// Bounds on agents and drivers that wait for a master. Those past a bound are told to come back, or get no answer.
+/// Backpressure limits for agents and drivers that wait on a master. A client over a limit is told to retry
+/// later, or gets no reply.
 ///
-/// The defaults are right for every cluster. Tests set small ones.
+/// The defaults suit any cluster. Tests use smaller values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
-    /// Agents that may wait to reregister: about three seconds of work, and more than most clusters have.
+    /// Maximum number of agents queued for reregistration. The default is about three seconds of work, and
+    /// more agents than most clusters have.
     pub reregistering_agents: usize,
-    /// Bytes that the messages of these agents may take.
+    /// Maximum total size in bytes of the queued reregistration messages.
     pub reregistering_bytes: usize,
-    /// Agents and drivers that may watch which master leads. The largest cluster has fewer.
+    /// Maximum number of agents and drivers that watch for leader changes. The default exceeds the size of
+    /// the largest cluster.
     pub watchers: usize,
 }
 

@@ -1,69 +1,88 @@
-//! Who agents and drivers have proved to be.
+//! Tracks the authenticated principals of agents and scheduler drivers.
 
 use std::collections::BTreeMap;
 
-use api::resources::Resources;
-use api::v1::{AgentInfo, FrameworkInfo};
-use auth::{Action, Rights};
 use libprocess::{Upid, quoted};
+use mesos_api::resources::Resources;
+use mesos_api::v1::{AgentInfo, FrameworkInfo};
+use mesos_auth::{Action, Permissions};
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::Connection;
 
-/// The principals of agents and drivers, by their addresses. An entry ends with its link.
+/// Why the identity of a scheduler driver is rejected.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AuthenticationError {
+    #[error("Framework at {} is not authenticated", quoted(pid))]
+    NotAuthenticated { pid: Upid },
+    #[error(
+        "Framework principal '{}' does not match authenticated principal '{}'",
+        quoted(claimed),
+        quoted(authenticated)
+    )]
+    PrincipalMismatch { claimed: String, authenticated: String },
+}
+
+/// Authenticated principals by PID. An entry is removed when its link breaks.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Proven(BTreeMap<Upid, String>);
+pub(crate) struct AuthenticatedPeers(BTreeMap<Upid, String>);
 
 impl Cluster {
-    /// An agent or a driver has proved who it is.
-    pub(crate) fn prove(&mut self, pid: Upid, principal: String) {
-        self.proven.0.insert(pid, principal);
+    /// Records a successful authentication.
+    pub(crate) fn set_authenticated(&mut self, pid: Upid, principal: String) {
+        self.authenticated.0.insert(pid, principal);
     }
 
-    /// It has to prove itself again.
-    pub(crate) fn forget_proof(&mut self, pid: &Upid) {
-        self.proven.0.remove(pid);
+    /// Drops a peer's authentication, so that it must authenticate again.
+    pub(crate) fn clear_authentication(&mut self, pid: &Upid) {
+        self.authenticated.0.remove(pid);
     }
 
-    /// Checks the principal that a driver claims, or fills it in.
-    pub(crate) fn identify_driver(&self, from: &Connection, info: &mut FrameworkInfo) -> Result<(), String> {
+    /// Checks that the framework's principal matches the driver's authenticated principal, or fills it in if
+    /// unset.
+    pub(crate) fn identify_driver(
+        &self,
+        from: &Connection,
+        info: &mut FrameworkInfo,
+    ) -> Result<(), AuthenticationError> {
         let Connection::Driver(pid) = from else { return Ok(()) };
-        // Only this program can send from the master's own node.
+        // Only code in this OS process can send from the master's own node.
         let is_own = || Upid::parse_ip(self.info.pid()).is_some_and(|own| pid.is_on_same_node(&own));
-        match (self.proven.0.get(pid), &info.principal) {
+        match (self.authenticated.0.get(pid), &info.principal) {
             (None, _) if self.rules.authenticate_drivers && !is_own() => {
-                Err(format!("Framework at {} is not authenticated", quoted(pid)))
+                Err(AuthenticationError::NotAuthenticated { pid: pid.clone() })
             }
-            (Some(proven), Some(claimed)) if proven != claimed => Err(format!(
-                "Framework principal '{}' does not match authenticated principal '{}'",
-                quoted(claimed),
-                quoted(proven)
-            )),
-            (Some(proven), None) => {
-                info.principal = Some(proven.clone());
+            (Some(authenticated), Some(claimed)) if authenticated != claimed => {
+                Err(AuthenticationError::PrincipalMismatch {
+                    claimed: claimed.clone(),
+                    authenticated: authenticated.clone(),
+                })
+            }
+            (Some(authenticated), None) => {
+                info.principal = Some(authenticated.clone());
                 Ok(())
             }
             _ => Ok(()),
         }
     }
 
-    /// Whether an agent has proved who it is, if it has to.
-    pub(crate) fn has_agent_proved_itself(&self, pid: &Upid) -> bool {
-        let has = !self.rules.authenticate_agents || self.proven.0.contains_key(pid);
+    /// Returns true if the agent is authenticated or authentication is not required.
+    pub(crate) fn is_agent_authenticated(&self, pid: &Upid) -> bool {
+        let has = !self.rules.authenticate_agents || self.authenticated.0.contains_key(pid);
         if !has {
-            // It tries again, and by then it may have.
+            // The agent retries, and may have authenticated by then.
             tracing::warn!(agent = %quoted(pid), "ignoring an agent that has not authenticated; give it a --credential");
         }
         has
     }
 
-    /// Whether an agent may register, with the reservations of its flags.
+    /// Returns true if the agent is authorized to register and to make its static reservations.
     pub(crate) fn may_agent_register(&self, pid: &Upid, info: &AgentInfo) -> bool {
-        let principal = self.proven.0.get(pid).map(String::as_str);
-        let rights = Rights::named(self.rules.acls.clone(), principal);
+        let principal = self.authenticated.0.get(pid).map(String::as_str);
+        let permissions = Permissions::named(self.rules.acls.clone(), principal);
         let reserved = Resources::try_from(&info.resources).unwrap_or_default().reservations();
-        let allowed = rights.allow(Action::RegisterAgent, None)
-            && reserved.keys().all(|role| rights.allow(Action::Reserve, Some(role)));
+        let allowed = permissions.allow(Action::RegisterAgent, None)
+            && reserved.keys().all(|role| permissions.allow(Action::Reserve, Some(role)));
         if !allowed {
             let principal = quoted(principal.unwrap_or_default()).to_string();
             tracing::warn!(agent = %quoted(pid), principal, "ignoring an agent that is not authorized to register: it needs `register_agents`, and `reserve_resources` for the roles in its --resources");

@@ -1,57 +1,81 @@
-//! What frameworks and operators may do, by the access control lists.
+//! Authorizes framework and operator requests against the ACLs.
 
-use api::resources::Entry;
-use api::v1::offer::{Operation, operation};
-use api::v1::{AgentId, ExecutorInfo, FrameworkInfo, Resource, TaskInfo, container_info};
-use auth::{Action, Rights};
 use libprocess::quoted;
+use mesos_api::resources::Entry;
+use mesos_api::v1::offer::{Operation, operation};
+use mesos_api::v1::{
+    AgentId, ExecutorInfo, FrameworkId, FrameworkInfo, Resource, TaskId, TaskInfo, container_info,
+};
+use mesos_auth::{Action, Permissions};
 
 use crate::cluster::capabilities::FrameworkCapabilities;
 use crate::cluster::frameworks::{Framework, roles_of};
 use crate::cluster::{Cluster, OperatorRequest};
 
+/// Why a framework or an operator is not authorized.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AuthorizationError {
+    #[error("Not authorized to register framework {id} with roles {{ {} }}", quoted(roles))]
+    Roles { id: String, roles: String },
+    #[error("Task {task_id} may not run as user 'root' without --root_submissions")]
+    RootNotAllowed { task_id: TaskId },
+    #[error("Task {task_id} may not use the volume '{}', which belongs to a service", quoted(volume_id))]
+    ServiceVolume { task_id: TaskId, volume_id: String },
+    #[error(
+        "Principal '{}' is not authorized to launch task {task_id} of framework {framework_id} under user '{}'",
+        quoted(principal),
+        quoted(user)
+    )]
+    TaskUser { principal: String, task_id: TaskId, framework_id: FrameworkId, user: String },
+    #[error("Principal '{principal}' is not authorized to perform this {kind} operation")]
+    Operation { principal: String, kind: &'static str },
+    #[error(
+        "{entry} names the principal '{}', but the authenticated principal is '{}'",
+        quoted(named),
+        quoted(authenticated)
+    )]
+    OtherPrincipal { entry: Box<Entry>, named: String, authenticated: String },
+    #[error("{entry} names no principal; it has to be '{}'", quoted(authenticated))]
+    MissingPrincipal { entry: Box<Entry>, authenticated: String },
+}
+
 const ROOT: &str = "root";
-/// The principal of the services scheduler that runs beside a master.
+/// The principal of the built-in services scheduler.
 const SERVICES: &str = "services";
 
 impl Cluster {
-    fn rights_of(&self, info: &FrameworkInfo) -> Rights {
-        Rights::named(self.rules.acls.clone(), info.principal.as_deref())
+    fn permissions_of(&self, info: &FrameworkInfo) -> Permissions {
+        Permissions::named(self.rules.acls.clone(), info.principal.as_deref())
     }
 
-    /// Whether a framework may have its roles.
-    pub(crate) fn authorize_roles(&self, info: &FrameworkInfo) -> Result<(), String> {
-        let rights = self.rights_of(info);
+    /// Authorizes a framework to subscribe with its roles.
+    pub(crate) fn authorize_roles(&self, info: &FrameworkInfo) -> Result<(), AuthorizationError> {
+        let permissions = self.permissions_of(info);
         let roles = roles_of(info, FrameworkCapabilities::of(&info.capabilities));
         let allowed = match &*roles {
-            [] => rights.allow(Action::RegisterFramework, None),
-            roles => roles.iter().all(|role| rights.allow(Action::RegisterFramework, Some(role))),
+            [] => permissions.allow(Action::RegisterFramework, None),
+            roles => roles.iter().all(|role| permissions.allow(Action::RegisterFramework, Some(role))),
         };
         if allowed {
             return Ok(());
         }
         let id = info.id.as_ref().map_or("", |id| id.as_str());
-        Err(format!(
-            "Not authorized to register framework {id} with roles {{ {} }}",
-            quoted(&roles.join(", "))
-        ))
+        Err(AuthorizationError::Roles { id: id.to_string(), roles: roles.join(", ") })
     }
 
-    /// Whether a framework may run a task as the users that it and its executor name, and with these volumes.
+    /// Authorizes the users that a task and its executor run as, and the persistent volumes they use.
     pub(crate) fn authorize_task(
         &self,
         framework: &Framework,
         task: &TaskInfo,
         executor: Option<&ExecutorInfo>,
-    ) -> Result<(), String> {
+    ) -> Result<(), AuthorizationError> {
         let users = || users(&framework.info, task, executor);
         if !self.rules.root_submissions && users().any(|user| user == ROOT) {
-            return Err(format!(
-                "Task {} may not run as user 'root' without --root_submissions",
-                task.task_id
-            ));
+            return Err(AuthorizationError::RootNotAllowed { task_id: task.task_id.clone() });
         }
-        // The volumes of all tenants' apps share a role, and an agent chowns a volume to the user of the task that gets it.
+        // The app volumes of all tenants share one role, and an agent chowns a volume to the user of the task
+        // that mounts it.
         let resources = task.resources.iter().chain(executor.into_iter().flat_map(|it| &it.resources));
         let mut volumes = resources.filter(|it| it.disk.is_some()).filter_map(read);
         if framework.info.principal() != SERVICES
@@ -59,30 +83,30 @@ impl Cluster {
                 volumes.find(|it| self.creator(&task.agent_id, it).as_deref() == Some(SERVICES))
         {
             let id = volume.persistence().map_or("", |it| &it.id);
-            return Err(format!(
-                "Task {} may not use the volume '{}', which belongs to a service",
-                task.task_id,
-                quoted(id)
-            ));
+            return Err(AuthorizationError::ServiceVolume {
+                task_id: task.task_id.clone(),
+                volume_id: id.to_string(),
+            });
         }
-        // The engine runs as root whatever user is named, and mounts any path of the host.
+        // The Docker daemon runs as root regardless of the task's user, and can mount any host path.
         let mut containers = task.container.iter().chain(executor.and_then(|it| it.container.as_ref()));
         let engine = containers.any(|it| it.r#type() == container_info::Type::Docker).then_some(ROOT);
-        let rights = self.rights_of(&framework.info);
-        let Some(user) = users().chain(engine).find(|it| !rights.allow(Action::RunTask, Some(it))) else {
+        let permissions = self.permissions_of(&framework.info);
+        let Some(user) = users().chain(engine).find(|it| !permissions.allow(Action::RunTask, Some(it)))
+        else {
             return Ok(());
         };
-        Err(format!(
-            "Principal '{}' is not authorized to launch task {} of framework {} under user '{}'",
-            quoted(framework.info.principal()),
-            task.task_id,
-            framework.id,
-            quoted(user)
-        ))
+        Err(AuthorizationError::TaskUser {
+            principal: framework.info.principal().to_string(),
+            task_id: task.task_id.clone(),
+            framework_id: framework.id.clone(),
+            user: user.to_string(),
+        })
     }
 
-    /// The principal that created a persistent volume, from the master's own record. The principal in a request proves nothing,
-    /// because resources compare equal without it. It counts only for a volume that does not exist.
+    /// Returns the principal that created a persistent volume, from the master's own state. The principal in
+    /// a request cannot be trusted, because resource equality ignores it. It is used only if the volume does
+    /// not exist.
     fn creator(&self, agent_id: &AgentId, volume: &Entry) -> Option<String> {
         let id = &volume.persistence()?.id;
         let is_same = |it: &&Entry| {
@@ -93,24 +117,24 @@ impl Cluster {
         recorded.unwrap_or(volume).persistence()?.principal.clone()
     }
 
-    /// Whether a framework may change reservations and volumes so.
+    /// Authorizes a framework's operation on reservations or volumes.
     pub(crate) fn authorize_operation(
         &self,
         info: &FrameworkInfo,
         agent_id: &AgentId,
         operation: &Operation,
-    ) -> Result<(), String> {
-        if may_convert(&self.rights_of(info), operation, &|it| self.creator(agent_id, it)) {
+    ) -> Result<(), AuthorizationError> {
+        if may_convert(&self.permissions_of(info), operation, &|it| self.creator(agent_id, it)) {
             return Ok(());
         }
         let (principal, kind) = (quoted(info.principal()), operation.r#type().as_str_name());
-        Err(format!("Principal '{principal}' is not authorized to perform this {kind} operation"))
+        Err(AuthorizationError::Operation { principal: principal.to_string(), kind })
     }
 
-    /// Whether an operator may make this change.
-    pub(crate) fn permits(&self, rights: &Rights, request: &OperatorRequest) -> bool {
-        let may = |action| rights.allow(action, None);
-        let of = |action, role: &str| rights.allow(action, Some(role));
+    /// Returns true if the operator is authorized for `request`.
+    pub(crate) fn permits(&self, permissions: &Permissions, request: &OperatorRequest) -> bool {
+        let may = |action| permissions.allow(action, None);
+        let of = |action, role: &str| permissions.allow(action, Some(role));
         match request {
             OperatorRequest::MarkGone(_) => may(Action::MarkGone),
             OperatorRequest::Drain(_, config) => {
@@ -119,7 +143,7 @@ impl Cluster {
             OperatorRequest::Deactivate(_) => may(Action::Deactivate),
             OperatorRequest::Reactivate(_) => may(Action::Reactivate),
             OperatorRequest::Convert(agent_id, operation) => {
-                may_convert(rights, operation, &|it| self.creator(agent_id, it))
+                may_convert(permissions, operation, &|it| self.creator(agent_id, it))
             }
             OperatorRequest::UpdateQuota { configs, .. } => {
                 configs.iter().all(|config| of(Action::UpdateQuota, &config.role))
@@ -135,23 +159,33 @@ impl Cluster {
             OperatorRequest::StartMaintenance(_) => may(Action::StartMaintenance),
             OperatorRequest::StopMaintenance(_) => may(Action::StopMaintenance),
             OperatorRequest::Teardown(id) => {
-                // An unknown framework is refused later, with its reason.
+                // An unknown framework is rejected later, with a specific error.
                 let principal = self.frameworks.get(id).and_then(|it| it.info.principal.as_deref());
-                rights.allow(Action::Teardown, principal)
+                permissions.allow(Action::Teardown, principal)
             }
         }
     }
 }
 
-/// Who signs in reserves and creates in no other name. The error says what names another.
-pub(crate) fn in_own_name(rights: &Rights, request: &OperatorRequest) -> Result<(), String> {
-    let (Some(own), OperatorRequest::Convert(_, operation)) = (rights.name(), request) else { return Ok(()) };
+/// Checks that an authenticated operator creates reservations and volumes only under its own principal.
+pub(crate) fn check_own_principal(
+    permissions: &Permissions,
+    request: &OperatorRequest,
+) -> Result<(), AuthorizationError> {
+    let (Some(own), OperatorRequest::Convert(_, operation)) = (permissions.name(), request) else {
+        return Ok(());
+    };
     let check = |entry: &Entry, principal: Option<&str>| match principal {
         Some(principal) if principal == own => Ok(()),
-        Some(other) => {
-            Err(format!("{entry} names the principal '{}', and '{}' asks for it", quoted(other), quoted(own)))
-        }
-        None => Err(format!("{entry} names no principal; it has to be '{}'", quoted(own))),
+        Some(other) => Err(AuthorizationError::OtherPrincipal {
+            entry: Box::new(entry.clone()),
+            named: other.to_string(),
+            authenticated: own.to_string(),
+        }),
+        None => Err(AuthorizationError::MissingPrincipal {
+            entry: Box::new(entry.clone()),
+            authenticated: own.to_string(),
+        }),
     };
     let reserved = operation.reserve.iter().flat_map(|it| &it.resources).filter_map(read);
     let created = operation.create.iter().flat_map(|it| &it.volumes).filter_map(read);
@@ -160,20 +194,26 @@ pub(crate) fn in_own_name(rights: &Rights, request: &OperatorRequest) -> Result<
     reserved.map(reserver).chain(created.map(creator)).collect()
 }
 
-fn may_convert(rights: &Rights, operation: &Operation, creator: &dyn Fn(&Entry) -> Option<String>) -> bool {
+fn may_convert(
+    permissions: &Permissions,
+    operation: &Operation,
+    creator: &dyn Fn(&Entry) -> Option<String>,
+) -> bool {
     let role = |entry: &Entry| entry.reservation_role().map(str::to_owned);
     let reserver = |entry: &Entry| entry.reservations().last().and_then(|it| it.principal.clone());
     let all = |resources: &[Resource], action, object: &dyn Fn(&Entry) -> Option<String>| {
-        // What is no valid resource is refused later, with its reason.
+        // Invalid resources are rejected later, with a specific error.
         let mut entries = resources.iter().filter_map(read);
-        entries.all(|entry| rights.allow(action, object(&entry).as_deref()))
+        entries.all(|entry| permissions.allow(action, object(&entry).as_deref()))
     };
-    // The resized volume is copied from the request, so it must name the true creator.
+    // The resized volume is copied from the request, so it must name the actual creator.
     let may_resize = |volume: &Resource| {
         let is_true = |it: Entry| creator(&it) == it.persistence().and_then(|it| it.principal.clone());
-        // Shrinking the volume of a service can make it fail, so it needs the right to destroy it.
+        // Shrinking a service's volume can break the service, so it requires permission to destroy the
+        // volume.
         let is_permitted = |it: Entry| {
-            creator(&it).as_deref() != Some(SERVICES) || rights.allow(Action::DestroyVolume, Some(SERVICES))
+            creator(&it).as_deref() != Some(SERVICES)
+                || permissions.allow(Action::DestroyVolume, Some(SERVICES))
         };
         read(volume).is_none_or(is_true)
             && read(volume).is_none_or(is_permitted)
@@ -201,12 +241,12 @@ fn may_convert(rights: &Rights, operation: &Operation, creator: &dyn Fn(&Entry) 
 
 fn read(resource: &Resource) -> Option<Entry> {
     let mut resource = resource.clone();
-    api::resources::upgrade(&mut resource).ok()?;
+    mesos_api::resources::upgrade(&mut resource).ok()?;
     Entry::try_from(&resource).ok()
 }
 
-/// The users that a task and its executor run as. The default executor has no command, and runs as the framework's user.
-/// An agent takes an empty name for its own user, so that counts as root.
+/// Returns the users that a task and its executor run as. The default executor has no command and runs as the
+/// framework's user. An empty name counts as root, because the agent would substitute its own user.
 fn users<'a>(
     framework: &'a FrameworkInfo,
     task: &'a TaskInfo,
@@ -220,12 +260,12 @@ fn users<'a>(
 
 #[cfg(test)]
 mod tests {
-    use api::v1::CommandInfo;
+    use mesos_api::v1::CommandInfo;
 
     use super::*;
 
     #[test]
-    fn the_user_of_an_executor_counts_beside_that_of_its_task() {
+    fn both_executor_and_task_users_are_checked() {
         let command =
             |user: Option<&str>| Some(CommandInfo { user: user.map(Into::into), ..Default::default() });
         let framework = FrameworkInfo { user: "ci".into(), ..Default::default() };

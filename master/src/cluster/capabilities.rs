@@ -1,15 +1,15 @@
-//! Capabilities of frameworks and agents, as flags.
+//! Framework and agent capabilities, parsed into booleans.
 
-use api::v1::{agent_info, framework_info};
+use mesos_api::v1::{agent_info, framework_info};
 
 /// The capabilities of a framework that the master uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct FrameworkCapabilities {
-    /// It subscribes with `roles`, and its offers name their role.
+    /// The framework subscribes with `roles`, and its offers carry `allocation_info`.
     pub multi_role: bool,
-    /// It gets states like TASK_UNREACHABLE and TASK_GONE instead of TASK_LOST.
+    /// The framework receives states such as TASK_UNREACHABLE and TASK_GONE instead of TASK_LOST.
     pub partition_aware: bool,
-    /// Its resources carry a stack of reservations.
+    /// The framework understands stacked (refined) reservations.
     pub reservation_refinement: bool,
 }
 
@@ -29,19 +29,19 @@ impl FrameworkCapabilities {
 /// The capabilities of an agent that the master uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct AgentCapabilities {
-    /// Its resources name the role they are allocated to.
+    /// The agent understands `allocation_info` in resources.
     pub multi_role: bool,
-    /// Its resources carry a stack of reservations.
+    /// The agent understands stacked (refined) reservations.
     pub reservation_refinement: bool,
-    /// It is sent operations on its resources one by one, and reports on them.
+    /// The agent receives individual operations and reports their status.
     pub tracks_operations: bool,
-    /// Tasks may have limits above their requests.
+    /// Tasks may have resource limits above their requests.
     pub task_resource_limits: bool,
-    /// It can be drained.
+    /// The agent can be drained.
     pub draining: bool,
-    /// It knows roles such as `eng/backend`.
+    /// The agent understands hierarchical roles such as `eng/backend`.
     pub hierarchical_role: bool,
-    /// It can grow and shrink volumes.
+    /// The agent can grow and shrink persistent volumes.
     pub resize_volume: bool,
 }
 

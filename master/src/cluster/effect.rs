@@ -1,39 +1,40 @@
-//! Effects: the messages, writes and timers that an event causes. The actor carries them out in order.
+//! Effects: the messages, registry writes and timers that an event produces. The actor executes them in
+//! order.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use allocator::{Conversion, Quota};
-use api::internal::*;
-use api::resources::Resources;
-use api::v1::allocator::InverseOfferStatus;
-use api::v1::{
+use libprocess::Upid;
+use mesos_allocator::{Conversion, Quota};
+use mesos_api::internal::*;
+use mesos_api::resources::Resources;
+use mesos_api::v1::allocator::InverseOfferStatus;
+use mesos_api::v1::{
     AgentId, AgentInfo, Filters, FrameworkId, FrameworkInfo, OfferId, Unavailability, WeightInfo, agent_info,
     scheduler,
 };
-use detector::ComeBack;
-use libprocess::Upid;
+use mesos_detector::RetryAfter;
+use mesos_registry::{Operation, RegistryOperation};
 use uuid::Uuid;
 
 use crate::cluster::tasks::TaskRecord;
-use crate::cluster::{Change, OperatorError};
-use crate::registry::{Kind, Operation};
+use crate::cluster::{ClusterChange, OperatorError};
 
-/// Identifies an operator's request that waits for its answer.
+/// Identifies a pending operator request.
 pub(crate) type RequestId = u64;
 
-/// The connection of a framework.
+/// How the master reaches a framework.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Connection {
-    /// Messages to its driver.
+    /// A scheduler driver, reached by libprocess messages.
     Driver(Upid),
-    /// Events on the response to its SUBSCRIBE.
+    /// The streaming HTTP response to SUBSCRIBE.
     Stream(Uuid),
 }
 
-/// A message to a framework. A driver gets it as it is, a stream gets the matching event of the v1 API.
+/// A message to a framework. A driver receives it unchanged, and a stream receives the equivalent v1 event.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum FrameworkEvent {
     Registered(FrameworkRegisteredMessage),
@@ -55,34 +56,34 @@ pub(crate) enum FrameworkEvent {
 pub(crate) enum AgentMessage {
     Registered(SlaveRegisteredMessage),
     Reregistered(SlaveReregisteredMessage),
-    /// The framework's info is shared until the message is sent: one call may launch ten thousand tasks.
+    /// The framework info stays shared until the message is sent, because one call may launch 10,000 tasks.
     RunTask(Box<RunTaskMessage>, Arc<FrameworkInfo>),
     RunTaskGroup(Box<RunTaskGroupMessage>),
     KillTask(KillTaskMessage),
     ShutdownExecutor(ShutdownExecutorMessage),
     ShutdownFramework(ShutdownFrameworkMessage),
     ToExecutor(FrameworkToExecutorMessage),
-    /// Shared, because it goes to all agents.
+    /// Shared, because it is broadcast to agents.
     UpdateFramework(Arc<UpdateFrameworkMessage>),
     Acknowledge(StatusUpdateAcknowledgementMessage),
     Drain(DrainSlaveMessage),
-    /// All reservations and volumes of the agent that operations made.
+    /// The complete list of the agent's dynamic reservations and persistent volumes.
     Checkpoint(CheckpointResourcesMessage),
-    /// To agents that track operations, instead of the list.
+    /// Sent instead of `Checkpoint` to agents that track operations.
     Apply(Box<ApplyOperationMessage>),
     AcknowledgeOperation(AcknowledgeOperationStatusMessage),
     ReconcileOperations(ReconcileOperationsMessage),
-    /// Register again, with all that you have.
-    ComeBack(ComeBack),
+    /// Asks the agent to reregister with its full state.
+    RetryAfter(RetryAfter),
     Shutdown(ShutdownMessage),
 }
 
-/// What decides a framework's offers, beside its [`FrameworkInfo`].
+/// Settings outside [`FrameworkInfo`] that control a framework's offers.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct OfferOptions {
-    /// Roles that get no offers for now.
+    /// Roles for which offers are suppressed.
     pub suppressed_roles: Vec<String>,
-    /// Which agents each role accepts.
+    /// Per-role constraints on which agents are offered.
     pub constraints: Option<scheduler::OfferConstraints>,
 }
 
@@ -120,7 +121,7 @@ pub(crate) enum AllocatorCall {
     },
     ActivateAgent(AgentId),
     DeactivateAgent(AgentId),
-    /// The registry's quotas, and how many agents may reregister.
+    /// The recovered quotas, and the number of agents expected to reregister.
     RecoverQuotas {
         n_agents: usize,
         quotas: BTreeMap<String, Quota>,
@@ -130,25 +131,25 @@ pub(crate) enum AllocatorCall {
         role: String,
         quota: Quota,
     },
-    /// Offered resources are used from now on.
+    /// Offered resources became allocated to tasks or executors.
     Allocated {
         framework_id: FrameworkId,
         agent_id: AgentId,
         resources: Resources,
     },
-    /// An operation of a framework changed what it was offered.
+    /// A framework's operation converted offered resources.
     Convert {
         framework_id: FrameworkId,
         agent_id: AgentId,
         conversion: Conversion,
     },
-    /// One more task of a framework uses shared volumes.
+    /// Additional tasks of a framework use shared volumes.
     Share {
         framework_id: FrameworkId,
         agent_id: AgentId,
         resources: Resources,
     },
-    /// Resources are free again. They were used if `allocated`, otherwise only offered.
+    /// Resources are available again. `allocated` is true if they were in use rather than only offered.
     Recover {
         framework_id: FrameworkId,
         agent_id: AgentId,
@@ -160,7 +161,7 @@ pub(crate) enum AllocatorCall {
         agent_id: AgentId,
         unavailability: Option<Unavailability>,
     },
-    /// An inverse offer ended: it was answered with `status`, or withdrawn.
+    /// An inverse offer was answered with `status`, or withdrawn.
     UpdateInverseOffer {
         framework_id: FrameworkId,
         agent_id: AgentId,
@@ -177,137 +178,140 @@ pub(crate) enum AllocatorCall {
     },
 }
 
-/// A timer. `subscription` and `connection` are counts from when it started: if they have grown since, it has no
-/// effect.
+/// A timer event. `subscription` and `connection` hold the counter values from when the timer started. If the
+/// counter has advanced, the timer is stale and is ignored.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Timeout {
-    /// A disconnected framework has not subscribed again.
+    /// The failover timeout of a disconnected framework expired.
     FrameworkFailover { id: FrameworkId, subscription: u64 },
-    /// The driver of a framework may have been silent since then.
+    /// Check whether a framework's driver has been unresponsive since `since`.
     UnresponsiveDriver { id: FrameworkId, since: libprocess::Time },
-    /// An offer or inverse offer was not answered.
+    /// An offer or inverse offer timed out.
     Offer(OfferId),
-    /// A framework has offers that were not sent yet. It had not answered so many others.
+    /// Send a framework's next batch of offers. `n_unanswered` offers were outstanding when the timer
+    /// started.
     MoreOffers { id: FrameworkId, n_unanswered: usize },
-    /// A framework has asked for the states of all its tasks, and has not got all yet.
+    /// Send the next batch of an implicit reconciliation.
     MoreStates(FrameworkId),
-    /// A disconnected agent has not reregistered.
+    /// The reregistration timeout of a disconnected agent expired.
     AgentReregistration { id: AgentId, connection: u64 },
-    /// The agents of the registry had time to reregister after a failover.
+    /// The timeout for agents to reregister after a failover expired.
     Recovery,
-    /// One more agent may be marked unreachable.
+    /// The rate limit permits marking another agent unreachable.
     Removal,
-    /// An agent has not confirmed an operator's operation with this uuid.
+    /// An agent did not confirm the operator's operation with this UUID in time.
     Confirmation(Vec<u8>),
 }
 
-/// What follows when the registry has written or refused an operation. `cause` is for the log and the frameworks,
-/// `counter` is the metric for this kind of removal.
+/// What to do after the registry commits or rejects an operation. `cause` is shown in logs and status
+/// updates, and `counter` is the metric for that kind of removal.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Continuation {
-    /// A new agent registers.
+    /// Complete a new agent's registration.
     Admitted(Box<crate::cluster::agents::PendingRegistration>),
-    /// An agent reregisters.
+    /// Complete an agent's reregistration.
     Readmitted(Box<crate::cluster::agents::PendingReregistration>),
-    /// An agent does not answer, or did not reregister.
+    /// An agent missed its pings or did not reregister.
     MarkedUnreachable { id: AgentId, at: libprocess::Time, cause: &'static str },
     /// The agent unregistered, or another one replaced it.
     Removed { id: AgentId, cause: &'static str, counter: &'static str },
-    /// An operator declared an agent gone.
+    /// An operator marked an agent gone.
     MarkedGone { id: AgentId, at: libprocess::Time },
     /// An agent was drained, deactivated or reactivated.
-    OrderWritten { id: AgentId, kind: Box<Kind> },
+    OrderWritten { id: AgentId, kind: Box<RegistryOperation> },
     /// Quotas, weights or maintenance changed.
-    PolicyWritten(Box<Kind>),
-    /// A framework subscribes. `ticket` identifies the waiting subscription.
-    OwnerStored { ticket: u64, owner: crate::registry::FrameworkOwner },
+    PolicyWritten(Box<RegistryOperation>),
+    /// Complete the pending framework subscription identified by `ticket`.
+    OwnerStored { ticket: u64, owner: mesos_registry::FrameworkOwner },
     /// A framework was removed. Nothing waits for this.
     OwnerRemoved,
-    /// The registry forgot old agents.
+    /// Old unreachable and gone agents were pruned from the registry.
     Pruned { unreachable: Vec<AgentId>, gone: Vec<AgentId> },
 }
 
-/// An operation of an operator on what nobody uses.
+/// An operator's operation on an agent's unallocated resources.
 #[derive(Debug, Clone)]
-pub(crate) struct FreeConversion {
+pub(crate) struct OperatorConversion {
     pub agent_id: AgentId,
-    pub operation: api::v1::offer::Operation,
+    pub operation: mesos_api::v1::offer::Operation,
     pub conversion: Conversion,
-    /// Who waits for the outcome.
+    /// The operator request to answer.
     pub asked: Option<RequestId>,
-    /// How often the allocator may be asked.
+    /// Remaining attempts to apply the conversion in the allocator.
     pub tries: u32,
 }
 
-/// The name of a metric below its framework's prefix. It is put together only when the metric is made.
+/// A metric name relative to its framework's prefix. It is formatted only when the metric is first created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Metric {
+pub(crate) struct FrameworkMetric {
     start: &'static str,
-    /// The name of an enum's value, which is written in lower case.
+    /// An enum value's name, appended in lower case.
     kind: &'static str,
 }
 
-impl Metric {
-    pub(crate) fn of_kind(start: &'static str, kind: &'static str) -> Metric {
-        Metric { start, kind }
+impl FrameworkMetric {
+    pub(crate) fn of_kind(start: &'static str, kind: &'static str) -> FrameworkMetric {
+        FrameworkMetric { start, kind }
     }
 }
 
-impl From<&'static str> for Metric {
-    fn from(start: &'static str) -> Metric {
-        Metric { start, kind: "" }
+impl From<&'static str> for FrameworkMetric {
+    fn from(start: &'static str) -> FrameworkMetric {
+        FrameworkMetric { start, kind: "" }
     }
 }
 
-impl std::fmt::Display for Metric {
+impl std::fmt::Display for FrameworkMetric {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}{}", self.start, self.kind.to_ascii_lowercase())
     }
 }
 
-/// One thing for the actor to do.
+/// A side effect for the actor to execute.
 #[derive(Debug, Clone)]
 pub(crate) enum Effect {
-    /// Send an event to a framework. `framework_id` tells whose metrics count it, if the framework is registered.
-    Tell { to: Connection, framework_id: Option<FrameworkId>, event: FrameworkEvent },
-    /// Close a stream once everything written to it is sent.
-    Hangup(Uuid),
+    /// Send an event to a framework. `framework_id` selects the metrics to update, if the framework is
+    /// registered.
+    SendToFramework { to: Connection, framework_id: Option<FrameworkId>, event: FrameworkEvent },
+    /// Close a stream after flushing it.
+    CloseStream(Uuid),
     /// Start the heartbeats of a stream.
     Heartbeat(Uuid),
     /// Send a message to an agent.
     Send { to: Upid, message: AgentMessage },
-    /// Report when the process exits.
+    /// Link to a process, to be notified when it exits.
     Link(Upid),
-    /// Start to ping an agent.
+    /// Start pinging an agent.
     Observe { agent_id: AgentId, pid: Upid },
-    /// Tell an agent's pings that it disconnected, or that it is connected at `pid`.
+    /// Notify the observer that an agent disconnected, or is connected at `pid`.
     ObserveConnection { agent_id: AgentId, pid: Option<Upid> },
     /// Stop pinging an agent.
     StopObserving(AgentId),
-    /// Tell the allocator.
+    /// Call the allocator.
     Allocator(AllocatorCall),
-    /// Have the allocator change what is free on an agent, and continue with [`Cluster::converted`].
+    /// Ask the allocator to convert an agent's available resources, then continue with
+    /// [`Cluster::converted`].
     ///
     /// [`Cluster::converted`]: crate::cluster::Cluster::converted
-    Convert(Box<FreeConversion>),
-    /// Write an operation to the registry, then continue, and answer the operator who asked for it.
+    Convert(Box<OperatorConversion>),
+    /// Write an operation to the registry, run the continuation, and answer the operator request, if any.
     Registry { operation: Operation, then: Continuation, asked: Option<RequestId> },
-    /// Answer an operator.
+    /// Reply to an operator request.
     Answer(RequestId, Result<(), OperatorError>),
     /// Report a change to subscribers of the operator API.
-    Changed(Box<Change>),
-    /// Tell the hooks that a task has ended.
-    Ended(Arc<TaskRecord>),
+    Changed(Box<ClusterChange>),
+    /// Run the hooks for a task that reached a terminal state.
+    TaskEnded(Arc<TaskRecord>),
     /// Start a timer.
     Delay { after: Duration, then: Timeout },
     /// Increment a counter, by its full name.
     Count(Cow<'static, str>),
     /// Add to a counter of a framework.
-    CountOf(FrameworkId, Metric, usize),
+    AddToCounter(FrameworkId, FrameworkMetric, usize),
     /// Add to a gauge of a framework.
-    AddTo(FrameworkId, Metric, f64),
+    AddToGauge(FrameworkId, FrameworkMetric, f64),
     /// Update the metrics of a framework's roles.
-    ShowRoles(FrameworkId),
+    UpdateRoleMetrics(FrameworkId),
     /// Remove the metrics of a framework.
-    StopCounting(FrameworkId),
+    RemoveFrameworkMetrics(FrameworkId),
 }

@@ -1,8 +1,8 @@
-//! Makes the ids of frameworks, agents, offers and operations.
+//! Generates framework, agent, offer and operation IDs.
 //!
-//! Each begins with the id of its master, so no two masters make the same one.
+//! Each ID is derived from the master's ID, so IDs are unique across masters.
 
-use api::v1::{AgentId, FrameworkId, OfferId};
+use mesos_api::v1::{AgentId, FrameworkId, OfferId};
 use uuid::Uuid;
 
 #[derive(Debug, Clone)]
@@ -46,7 +46,7 @@ impl Ids {
         OfferId::from(value)
     }
 
-    /// The uuids after that of the master, which is random.
+    /// Returns the next UUID, counting up from the master's random UUID.
     pub(crate) fn next_operation(&mut self) -> Uuid {
         self.last_operation = Uuid::from_u128(self.last_operation.as_u128().wrapping_add(1));
         self.last_operation

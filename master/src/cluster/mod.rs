@@ -1,12 +1,12 @@
-//! The master's state: agents, frameworks, offers and tasks.
+//! The master's state machine: agents, frameworks, offers and tasks.
 //!
-//! An event is a method of [`Cluster`]. It changes the tables through `books/`, which calls no event, and records
-//! [`Effect`]s for the actor. There are no sockets and no clock in here: the caller sets the time.
+//! Each event is a method of [`Cluster`]. It modifies the tables through `tables/`, which never calls an
+//! event, and records [`Effect`]s for the actor. This module does no I/O and reads no clock: the caller sets
+//! the time.
 
 pub(crate) mod agents;
 mod authentication;
 pub(crate) mod authorization;
-mod books;
 mod calls;
 pub(crate) mod capabilities;
 pub(crate) mod effect;
@@ -14,174 +14,151 @@ pub(crate) mod frameworks;
 #[cfg(test)]
 mod histories;
 mod ids;
+mod invariant;
 pub(crate) mod offers;
 mod operator;
 mod policy;
 mod preemption;
 mod quota;
 mod recovery;
+mod registry_results;
 mod reservations;
+mod tables;
 pub(crate) mod tasks;
 #[cfg(test)]
 mod tests;
 mod unresponsive;
 pub(crate) mod validation;
-mod written;
-
-pub(crate) use books::Change;
-pub(crate) use ids::Ids;
-pub use operator::{OperatorError, OperatorRequest};
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::hooks::Hooks;
-use api::resources::Resources;
-use api::v1::{AgentId, FrameworkId, MasterInfo, OfferId, TaskId, TaskState, TimeInfo, WeightInfo};
-use imbl::OrdMap;
+pub(crate) use calls::UpdateRefused;
+pub(crate) use ids::Ids;
+pub use invariant::InvariantViolation;
 use libprocess::{Time, Upid};
+use mesos_api::hooks::Hooks;
+use mesos_api::resources::Resources;
+use mesos_api::v1::{AgentId, FrameworkId, MasterInfo, OfferId, TaskId, TaskState, TimeInfo, WeightInfo};
+use mesos_registry::Registry;
+pub use operator::{OperatorError, OperatorRequest};
+pub(crate) use tables::ClusterChange;
 
-use crate::cluster::agents::{Agent, Agents, Removals};
-use crate::cluster::authentication::Proven;
+use crate::cluster::agents::{Agent, Agents, RemovalQueue};
+use crate::cluster::authentication::AuthenticatedPeers;
 use crate::cluster::effect::{Connection, Effect, RequestId};
 use crate::cluster::frameworks::{Framework, Frameworks, Owners};
 use crate::cluster::offers::{InverseOffers, Offers};
-use crate::registry::Registry;
+use crate::cluster::tables::Table;
 
-/// The flags that the state depends on.
+/// The configuration of the state machine, taken from the master's flags.
 #[derive(Debug, Clone)]
-pub(crate) struct Rules {
-    /// Who may do what. `None` allows everything.
-    pub acls: Option<Arc<auth::Acls>>,
+pub(crate) struct ClusterConfig {
+    /// The ACLs. `None` authorizes everything.
+    pub acls: Option<Arc<mesos_auth::Acls>>,
     pub hooks: Hooks,
-    /// Whether agents have to prove who they are.
+    /// Whether agents must authenticate.
     pub authenticate_agents: bool,
-    /// Whether drivers have to.
+    /// Whether scheduler drivers must authenticate.
     pub authenticate_drivers: bool,
     /// Roles that frameworks may use. `None` allows all.
     pub roles: Option<Vec<String>>,
     /// Whether frameworks may run tasks as root.
     pub root_submissions: bool,
-    /// An offer is rescinded after this time, or never.
+    /// Unanswered offers are rescinded after this time. `None` means never.
     pub offer_timeout: Option<Duration>,
     /// How long a disconnected agent has to reregister.
     pub agent_reregister_timeout: Duration,
-    /// How long an agent may leave pings unanswered: the ping interval times the allowed misses. Agents are told.
+    /// How long an agent may miss pings: the ping interval times the allowed number of misses. Sent to agents
+    /// at registration.
     pub total_ping_timeout: Duration,
     pub max_completed_frameworks: usize,
-    /// For each framework.
+    /// Per framework.
     pub max_completed_tasks: usize,
-    /// For each framework.
+    /// Per framework.
     pub max_unreachable_tasks: usize,
     pub require_agent_domain: bool,
-    /// Unreachable and gone agents are forgotten at this age.
+    /// Unreachable and gone agents are pruned from the registry at this age.
     pub registry_max_agent_age: Duration,
-    /// How many unreachable agents are remembered, and how many gone ones.
+    /// Maximum number of unreachable agents in the registry. The same limit applies separately to gone
+    /// agents.
     pub registry_max_agent_count: usize,
-    /// The share of the registry's agents, 0 to 1, that may be missing after a failover. If more are missing, the
-    /// master ends.
+    /// The fraction (0 to 1) of recovered agents that may fail to reregister after a failover. Above it, the
+    /// master exits.
     pub recovery_agent_removal_limit: f64,
-    /// How many agents may become unreachable in which time. `None` is no limit.
+    /// Rate limit for marking agents unreachable, as a count per duration. `None` means unlimited.
     pub agent_removal_limit: Option<(u32, Duration)>,
     /// Used until the registry holds weights.
     pub weights: Vec<WeightInfo>,
-    /// Bounds of the regular expressions in offer constraints.
-    pub regex: allocator::constraints::RegexLimits,
+    /// Limits on the regular expressions in offer constraints.
+    pub regex: mesos_allocator::constraints::RegexLimits,
 }
 
 /// The state of one master.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    pub rules: Rules,
+    pub rules: ClusterConfig,
     /// This master.
     pub info: MasterInfo,
     pub(crate) ids: Ids,
-    pub frameworks: Frameworks,
+    pub frameworks: Table<Frameworks>,
     owners: Owners,
-    pub agents: Agents,
-    pub offers: Offers,
-    /// Offers that did not fit into the last message to their framework.
+    pub agents: Table<Agents>,
+    pub offers: Table<Offers>,
+    /// Offers waiting for a later batch to their framework.
     unsent_offers: BTreeMap<FrameworkId, VecDeque<OfferId>>,
-    pub inverse_offers: InverseOffers,
-    /// Frameworks that are being told the states of all their tasks.
+    pub inverse_offers: Table<InverseOffers>,
+    /// Implicit reconciliations in progress.
     reconciling: BTreeMap<FrameworkId, calls::Reconciliation>,
-    /// Those of the task that was launched last. The next one often has the same, and shares them.
+    /// The resources of the last launched task. The next task often has equal resources and then clones this `Arc`,
+    /// which saves memory.
     last_resources: Arc<Resources>,
-    /// Agents that wait to be marked unreachable.
-    pub(crate) removals: Removals,
-    /// Quotas, weights and maintenance, as the registry holds them.
+    /// Agents queued to be marked unreachable.
+    pub(crate) removals: RemovalQueue,
+    /// A copy of the registry's quotas, weights and maintenance state.
     pub(crate) policy: Registry,
     /// How many agents the registry held when this master took over.
     pub(crate) admitted_at_recovery: usize,
-    /// Who agents and drivers have proved to be.
-    proven: Proven,
-    /// The operator's request that is being carried out.
+    /// The authenticated principals of agents and drivers.
+    authenticated: AuthenticatedPeers,
+    /// The operator request being handled.
     asked: Option<RequestId>,
-    /// Operators who wait until an agent has written what they changed there, by the uuid of the operation.
+    /// Operator requests waiting for an agent to confirm an operation, by operation UUID.
     confirming: BTreeMap<Vec<u8>, (RequestId, AgentId)>,
-    /// Since when the allocator cannot give each of these roles its guarantee.
+    /// When each starved role was first seen below its quota guarantee, or last triggered preemption.
     starved_since: BTreeMap<String, Time>,
-    /// Tasks that were killed for the guarantees of roles, with the names of these.
+    /// Preempted tasks, with the names of the roles they were preempted for.
     preempted: BTreeMap<(FrameworkId, TaskId), String>,
-    /// Whether [`Change`]s are recorded.
+    /// Whether [`ClusterChange`]s are recorded.
     pub(crate) has_subscribers: bool,
-    /// Why this master has to end, when an event found a reason.
+    /// A fatal error found by an event. The master must exit.
     pub(crate) fatal: Option<String>,
     pub(crate) now: Time,
     /// The tasks in the tables, counted by state.
-    n_tasks: BTreeMap<TaskState, usize>,
+    n_tasks: Table<BTreeMap<TaskState, usize>>,
     effects: Vec<Effect>,
 }
 
 impl Cluster {
-    pub(crate) fn new(info: MasterInfo, ids: Ids, rules: Rules) -> Self {
-        Cluster {
-            removals: Removals::new(rules.agent_removal_limit),
-            policy: Registry::default(),
-            rules,
-            info,
-            ids,
-            frameworks: Frameworks::default(),
-            owners: Owners::default(),
-            agents: Agents::default(),
-            offers: OrdMap::new(),
-            inverse_offers: OrdMap::new(),
-            unsent_offers: BTreeMap::new(),
-            reconciling: BTreeMap::new(),
-            last_resources: Arc::default(),
-            admitted_at_recovery: 0,
-            proven: Proven::default(),
-            asked: None,
-            confirming: BTreeMap::new(),
-            starved_since: BTreeMap::new(),
-            preempted: BTreeMap::new(),
-            has_subscribers: false,
-            fatal: None,
-            now: Time::EPOCH,
-            n_tasks: BTreeMap::new(),
-            effects: Vec::new(),
-        }
-    }
-
-    /// Sets the time of the events that follow.
+    /// Sets the current time for subsequent events.
     pub(crate) fn at(&mut self, now: Time) -> &mut Self {
         self.now = now;
         self
     }
 
-    /// The recorded effects, in order.
+    /// Takes the recorded effects, in order.
     #[cfg(test)]
     pub(crate) fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
     }
 
-    /// Exchanges the recorded effects for an empty list, whose memory is reused.
+    /// Swaps the recorded effects with an empty buffer, so that its allocation is reused.
     pub(crate) fn swap_effects(&mut self, done: &mut Vec<Effect>) {
         std::mem::swap(&mut self.effects, done);
     }
 
-    /// How many tasks are in each state. Without completed and unreachable ones.
+    /// Returns the number of tasks in each state, excluding completed and unreachable tasks.
     pub(crate) fn tasks_by_state(&self) -> &BTreeMap<TaskState, usize> {
         &self.n_tasks
     }
@@ -190,16 +167,16 @@ impl Cluster {
         self.n_tasks.get(&state).copied().unwrap_or(0)
     }
 
-    /// Compares the tables with each other. The error names the first disagreement.
-    pub(crate) fn check_invariants(&self) -> Result<(), String> {
+    /// Checks the tables for consistency. The error describes the first violation.
+    pub(crate) fn check_invariants(&self) -> Result<(), InvariantViolation> {
         let mut used: BTreeMap<(&FrameworkId, &AgentId), Resources> = BTreeMap::new();
         let mut n_tasks: BTreeMap<TaskState, usize> = BTreeMap::new();
         for (id, framework) in &self.frameworks.registered {
             if *id != framework.id || framework.info.id.as_ref() != Some(id) {
-                return Err(format!("framework {id} is stored under another id"));
+                return Err(InvariantViolation::FrameworkKey { id: id.clone() });
             }
             if framework.active && !framework.is_connected() {
-                return Err(format!("framework {id} is active but not connected"));
+                return Err(InvariantViolation::ActiveFrameworkDisconnected { id: id.clone() });
             }
             let owner = match &framework.connection {
                 Some(Connection::Driver(pid)) => self.frameworks.of_driver(pid),
@@ -207,16 +184,17 @@ impl Cluster {
                 None => Some(id),
             };
             if owner != Some(id) {
-                return Err(format!("the connection of framework {id} belongs to {owner:?}"));
+                return Err(InvariantViolation::ConnectionOwner { id: id.clone(), owner: owner.cloned() });
             }
             for (task_id, task) in &framework.tasks {
                 *n_tasks.entry(task.state()).or_default() += 1;
                 let agent = self.agents.get(&task.agent_id);
                 if !agent.is_some_and(|agent| agent.tasks.contains(&(id.clone(), task_id.clone()))) {
-                    return Err(format!(
-                        "task {task_id} of {id} is not listed by its agent {}",
-                        task.agent_id
-                    ));
+                    return Err(InvariantViolation::TaskNotOnAgent {
+                        task_id: task_id.clone(),
+                        id: id.clone(),
+                        agent_id: task.agent_id.clone(),
+                    });
                 }
                 if task.holds_resources() {
                     *used.entry((id, &task.agent_id)).or_default() += task.resources();
@@ -224,22 +202,25 @@ impl Cluster {
             }
             for ((agent_id, executor_id), executor) in &framework.executors {
                 if !self.agents.get(agent_id).is_some_and(|agent| agent.has_executor(id, executor_id)) {
-                    return Err(format!(
-                        "executor {executor_id} of {id} is not listed by its agent {agent_id}"
-                    ));
+                    return Err(InvariantViolation::ExecutorNotOnAgent {
+                        executor_id: executor_id.clone(),
+                        id: id.clone(),
+                        agent_id: agent_id.clone(),
+                    });
                 }
                 *used.entry((id, agent_id)).or_default() += &Resources::from_checked(&executor.resources);
             }
             for offer_id in &framework.offers {
                 if self.offers.get(offer_id).is_none_or(|offer| offer.framework_id() != id) {
-                    return Err(format!(
-                        "framework {id} lists offer {offer_id}, which is not an offer to it"
-                    ));
+                    return Err(InvariantViolation::FrameworkOffer {
+                        id: id.clone(),
+                        offer_id: offer_id.clone(),
+                    });
                 }
             }
         }
         if self.n_tasks.iter().any(|(state, n)| n_tasks.get(state).copied().unwrap_or(0) != *n) {
-            return Err(format!("tasks by state are {n_tasks:?}, but the counters say {:?}", self.n_tasks));
+            return Err(InvariantViolation::TaskCounts { n_tasks, counters: self.n_tasks.clone() });
         }
         used.retain(|_, resources| !resources.is_empty());
         let mut charged = 0;
@@ -248,37 +229,48 @@ impl Cluster {
                 charged += 1;
                 if used.get(&(id, agent_id)) != Some(resources) {
                     let expected = used.get(&(id, agent_id)).cloned().unwrap_or_default();
-                    return Err(format!(
-                        "framework {id} is charged {resources} on {agent_id}, but uses {expected}"
-                    ));
+                    return Err(InvariantViolation::FrameworkUsage {
+                        id: id.clone(),
+                        resources: Box::new(resources.clone()),
+                        agent_id: agent_id.clone(),
+                        expected: Box::new(expected),
+                    });
                 }
                 if self.agents.get(agent_id).and_then(|agent| agent.used.get(id)) != Some(resources) {
-                    return Err(format!("agent {agent_id} and framework {id} disagree on what is used"));
+                    return Err(InvariantViolation::UsageMismatch {
+                        agent_id: agent_id.clone(),
+                        id: id.clone(),
+                    });
                 }
             }
         }
         if charged != used.len() {
-            return Err(format!("frameworks use {} agents, but are charged for {charged}", used.len()));
+            return Err(InvariantViolation::ChargedAgents { used: used.len(), charged });
         }
-        let sums = agents::Sums::of(self.agents.registered.values().map(AsRef::as_ref));
+        let sums = agents::AgentTotals::of(self.agents.registered.values().map(AsRef::as_ref));
         if sums != self.agents.sums {
-            return Err(format!("the agents add up to {sums:?}, not to {:?}", self.agents.sums));
+            return Err(InvariantViolation::AgentSums {
+                sums: format!("{sums:?}"),
+                recorded: format!("{:?}", self.agents.sums),
+            });
         }
         for (id, agent) in &self.agents.registered {
             // While an agent is being removed, a new agent may use its address already.
-            if self.agents.at(&agent.pid) != Some(id) && !self.agents.is_changing(id) {
-                return Err(format!("agent {id} is not found at its address {}", agent.pid));
+            if self.agents.at(&agent.pid) != Some(id) && !self.agents.has_pending_write(id) {
+                return Err(InvariantViolation::AgentAddress { id: id.clone(), pid: agent.pid.clone() });
             }
             if agent.active && !agent.connected {
-                return Err(format!("agent {id} is active but not connected"));
+                return Err(InvariantViolation::ActiveAgentDisconnected { id: id.clone() });
             }
             for (framework_id, task_id) in &agent.tasks {
                 let task =
                     self.frameworks.get(framework_id).and_then(|framework| framework.tasks.get(task_id));
                 if task.is_none_or(|task| task.agent_id != *id) {
-                    return Err(format!(
-                        "agent {id} lists task {task_id} of {framework_id}, which is not on it"
-                    ));
+                    return Err(InvariantViolation::AgentTask {
+                        id: id.clone(),
+                        task_id: task_id.clone(),
+                        framework_id: framework_id.clone(),
+                    });
                 }
             }
             let mut taken = agent.total_used();
@@ -286,21 +278,25 @@ impl Cluster {
                 match self.offers.get(offer_id) {
                     Some(offer) if offer.agent_id() == id => taken += &offer.resources,
                     _ => {
-                        return Err(format!(
-                            "agent {id} lists offer {offer_id}, which is not an offer of its resources"
-                        ));
+                        return Err(InvariantViolation::AgentOffer {
+                            id: id.clone(),
+                            offer_id: offer_id.clone(),
+                        });
                     }
                 }
             }
             if !agent.operations.is_empty() && !self.agents.operating.contains(id) {
-                return Err(format!("agent {id} has operations, but is not listed with them"));
+                return Err(InvariantViolation::OperationsNotIndexed { id: id.clone() });
             }
             // A shared volume may be used and offered any number of times.
             if !agent.total.contains(&taken.unallocated().non_shared()) {
-                return Err(format!("agent {id} has {}, but more is used or offered", agent.total));
+                return Err(InvariantViolation::Overcommitted {
+                    id: id.clone(),
+                    total: Box::new(agent.total.clone()),
+                });
             }
         }
-        for (id, offer) in &self.inverse_offers {
+        for (id, offer) in self.inverse_offers.iter() {
             let (framework, agent) =
                 (self.frameworks.get(&offer.framework_id), self.agents.get(&offer.agent_id));
             let asked = framework.is_some_and(|it| it.active && it.inverse_offers.contains(id));
@@ -308,19 +304,19 @@ impl Cluster {
                 it.inverse_offers.contains(id) && it.unavailability == Some(offer.unavailability)
             });
             if !asked || !planned {
-                return Err(format!("inverse offer {id} is not known to its framework or its agent"));
+                return Err(InvariantViolation::OrphanedInverseOffer { id: id.clone() });
             }
         }
         let by_framework: usize = self.frameworks.registered.values().map(|it| it.inverse_offers.len()).sum();
         let by_agent: usize = self.agents.registered.values().map(|it| it.inverse_offers.len()).sum();
         if by_framework != self.inverse_offers.len() || by_agent != self.inverse_offers.len() {
-            return Err("frameworks or agents list inverse offers that do not exist".into());
+            return Err(InvariantViolation::DanglingInverseOffers);
         }
-        for (id, offer) in &self.offers {
+        for (id, offer) in self.offers.iter() {
             let known = self.frameworks.get(offer.framework_id()).is_some_and(|it| it.offers.contains(id))
                 && self.agents.get(offer.agent_id()).is_some_and(|it| it.offers.contains(id));
             if !known {
-                return Err(format!("offer {id} is not known to its framework or its agent"));
+                return Err(InvariantViolation::OrphanedOffer { id: id.clone() });
             }
         }
         Ok(())
@@ -334,20 +330,21 @@ impl Cluster {
         self.frameworks.get(framework_id)?.tasks.get(task_id)
     }
 
-    /// The framework, if `from` is its driver.
+    /// Returns the framework if `from` is its driver.
     pub(crate) fn framework_of(&self, id: &FrameworkId, from: &Upid) -> Option<&Framework> {
         self.frameworks.get(id).filter(|framework| framework.pid() == Some(from))
     }
 
-    /// The registered agent, if `from` is its address. Its account ends with its link: another program may have the address then.
+    /// Returns the registered agent if `from` is its PID. A disconnected agent must have authenticated again,
+    /// because another process may have taken over its address.
     pub(crate) fn agent_of(&self, id: &AgentId, from: &Upid) -> Option<&Agent> {
         self.agents
             .get(id)
-            .filter(|agent| agent.pid == *from && (agent.connected || self.has_agent_proved_itself(from)))
+            .filter(|agent| agent.pid == *from && (agent.connected || self.is_agent_authenticated(from)))
     }
 }
 
-/// A time in its protobuf form.
+/// Converts a time to its protobuf form.
 pub(crate) fn time_info(time: Time) -> TimeInfo {
     TimeInfo { nanoseconds: i64::try_from(time.as_nanos()).unwrap_or(i64::MAX) }
 }

@@ -1,51 +1,52 @@
 //! Operator requests: quotas, weights, maintenance, and draining or removing agents.
 //!
-//! A request takes effect, and is answered, when the registry has written it, or the agent if it is about reservations or volumes.
+//! A request takes effect and is answered once the registry has committed it. Reservation and volume requests
+//! are confirmed by the agent instead.
 
-use api::internal::FrameworkErrorMessage;
-use api::v1::maintenance::Schedule;
-use api::v1::offer::Operation;
-use api::v1::quota::QuotaConfig;
-use api::v1::{AgentId, DrainConfig, FrameworkId, MachineId, Resource, WeightInfo};
+use mesos_api::internal::FrameworkErrorMessage;
+use mesos_api::v1::maintenance::Schedule;
+use mesos_api::v1::offer::Operation;
+use mesos_api::v1::quota::QuotaConfig;
+use mesos_api::v1::{AgentId, DrainConfig, FrameworkId, MachineId, Resource, WeightInfo};
+use mesos_registry::{Machines, RegistryOperation, Weights};
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::{Effect, FrameworkEvent, RequestId};
-use crate::registry::{Kind, Machines, Weights};
 
-/// A request of an operator to the leading master.
+/// An operator request to the leading master.
 #[derive(Debug, Clone, PartialEq)]
 pub enum OperatorRequest {
-    /// Declare an agent gone: it can never reregister.
+    /// Mark an agent gone, so that it can never reregister.
     MarkGone(AgentId),
-    /// Let an agent become empty, and then mark it gone if the configuration says so.
+    /// Drain an agent, then mark it gone if the configuration requests that.
     Drain(AgentId, DrainConfig),
     /// Stop offering the agent's resources.
     Deactivate(AgentId),
-    /// Offer the agent's resources again.
+    /// Resume offering the agent's resources.
     Reactivate(AgentId),
-    /// Change reservations or volumes of what is free on an agent.
+    /// Apply a reservation or volume operation to an agent's unallocated resources.
     Convert(AgentId, Box<Operation>),
-    /// Set guarantees and limits of roles: all of them, or none.
+    /// Atomically set the quota guarantees and limits of roles.
     UpdateQuota {
         /// The new quotas.
         configs: Vec<QuotaConfig>,
-        /// Also if the cluster is too small, or a role uses more than its limits.
+        /// Apply even if the guarantees exceed cluster capacity, or a role already exceeds its new limits.
         force: bool,
     },
-    /// Set the quota of a role that has none. What it is guaranteed is its limit, too.
+    /// Set the quota of a role that has none. The guarantee is also the limit.
     SetQuota {
         /// The role.
         role: String,
-        /// Amounts.
+        /// The guaranteed scalar resources.
         guarantee: Vec<Resource>,
-        /// Also if the cluster is too small.
+        /// Apply even if the guarantee exceeds cluster capacity.
         force: bool,
     },
     /// Remove the quota of a role.
     RemoveQuota(String),
-    /// End a framework, with all its tasks.
+    /// Tear down a framework and kill all of its tasks.
     Teardown(FrameworkId),
-    /// Set weights of roles: all of them, or none.
+    /// Atomically set the weights of roles.
     UpdateWeights(Vec<WeightInfo>),
     /// Replace the maintenance schedule.
     UpdateSchedule(Schedule),
@@ -55,71 +56,83 @@ pub enum OperatorRequest {
     StopMaintenance(Vec<MachineId>),
 }
 
-/// Why an operator's request is refused.
+/// Why an operator request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OperatorError {
-    /// The agent never registered, or was removed or forgotten.
+    /// The agent never registered, or was removed or pruned.
     #[error("agent {0} is unknown: no registered or unreachable agent has this id")]
     Unknown(String),
     /// No framework with this id is registered.
     #[error("framework {0} is unknown: no registered framework has this id")]
     UnknownFramework(String),
-    /// The agents have less than quotas would guarantee.
-    #[error(
-        "the agents have {capacity}, and {guaranteed} would be guaranteed. Set 'force' to guarantee it nevertheless"
-    )]
-    TooMuch {
-        /// What all quotas together guarantee.
+    /// The quota guarantees would exceed cluster capacity.
+    #[error("{guaranteed} would be guaranteed, but the agents have only {capacity}, and 'force' is not set")]
+    ExceedsCapacity {
+        /// The sum of all guarantees.
         guaranteed: String,
-        /// What the agents have.
+        /// The total resources of all agents.
         capacity: String,
     },
-    /// The registry is writing another change of the agent.
+    /// A role already consumes more than its new quota limits.
+    #[error(
+        "Role '{role}' uses {consumed}, more than its new limits allow ({limits}), and 'force' is not set"
+    )]
+    ExceedsLimits {
+        /// The role.
+        role: String,
+        /// The role's quota consumption.
+        consumed: String,
+        /// The requested limits.
+        limits: String,
+    },
+    /// Another registry operation on the agent is pending.
     #[error("another change of agent {0} is being written; try again")]
-    Changing(String),
+    WritePending(String),
     /// The agent was marked gone, which is final.
     #[error("agent {0} is gone")]
     Gone(String),
     /// The agent does not support draining.
     #[error("agent {0} cannot be drained: it does not have the capability AGENT_DRAINING")]
     CannotDrain(String),
-    /// The reactivation is written, but the agent is not registered. Apache's masters call this a conflict, too.
+    /// The reactivation was persisted, but the agent is not registered. Apache Mesos also reports this as a
+    /// conflict.
     #[error("agent {0} is not registered now; it will be active when it registers again")]
     ReactivatedLater(String),
     /// The agent's machine is in the maintenance schedule.
     #[error("agent {0} cannot be drained: its machine {1} is part of the maintenance schedule")]
     InMaintenance(String, String),
-    /// Tasks use what the operation needs.
+    /// The resources that the operation needs are in use by tasks.
     #[error("the operation needs {needed} of agent {agent}, where tasks leave only {unused}")]
     InUse {
-        /// The agent.
+        /// The agent ID.
         agent: String,
-        /// What the operation would replace.
+        /// The resources that the operation would consume.
         needed: String,
-        /// What no task uses.
+        /// The resources that no task uses.
         unused: String,
     },
     /// The allocator offered the resources before it learned of the operation.
-    #[error("the resources were offered meanwhile; try again: {0}")]
-    Taken(String),
-    /// The agent has not done what the master told it.
-    #[error("agent {agent} has not done it: {why}")]
+    #[error("the resources were offered in the meantime; try again: {0}")]
+    AlreadyOffered(String),
+    /// The agent failed to apply the operation.
+    #[error("agent {agent} failed to apply the operation: {why}")]
     Failed {
-        /// The agent.
+        /// The agent ID.
         agent: String,
-        /// What it said.
+        /// The agent's error message.
         why: String,
     },
-    /// The master has told the agent, which does not answer.
+    /// The operation was sent, but the agent did not confirm it in time. It may still be applied.
     #[error("agent {0} has not confirmed it yet")]
     Unconfirmed(String),
-    /// The registry refused the change, for this reason.
+    /// Validation or the registry rejected the request, for this reason.
     #[error("{0}")]
     Refused(String),
 }
 
 impl Cluster {
-    /// Starts a request. Its answer is an [`Effect::Answer`], now or when the registry has written the change.
+    /// Starts a request. The reply is an [`Effect::Answer`], either immediately or after the change is
+    /// committed.
     pub(crate) fn operate(&mut self, asked: RequestId, request: OperatorRequest) {
         self.asked = Some(asked);
         let begun = match request {
@@ -132,25 +145,27 @@ impl Cluster {
             OperatorRequest::SetQuota { role, guarantee, force } => self.set_quota(role, &guarantee, force),
             OperatorRequest::RemoveQuota(role) => self.remove_quota(role),
             OperatorRequest::Teardown(id) if self.frameworks.get(&id).is_some() => {
-                // A driver has no other way to learn of it, and would wait for its tasks for ever.
+                // A driver has no other way to learn of the teardown, and would wait for its tasks forever.
                 let message = "Framework has been removed".to_owned();
-                self.tell(&id, FrameworkEvent::Error(FrameworkErrorMessage { message }));
+                self.send_to_framework(&id, FrameworkEvent::Error(FrameworkErrorMessage { message }));
                 self.remove_framework(&id);
                 Ok(())
             }
             OperatorRequest::Teardown(id) => Err(OperatorError::UnknownFramework(id.to_string())),
             OperatorRequest::UpdateWeights(weights) => {
-                self.change_policy(Kind::UpdateWeights(Weights { weights }))
+                self.change_policy(RegistryOperation::UpdateWeights(Weights { weights }))
             }
-            OperatorRequest::UpdateSchedule(schedule) => self.change_policy(Kind::UpdateSchedule(schedule)),
+            OperatorRequest::UpdateSchedule(schedule) => {
+                self.change_policy(RegistryOperation::UpdateSchedule(schedule))
+            }
             OperatorRequest::StartMaintenance(ids) => {
-                self.change_policy(Kind::StartMaintenance(Machines { ids }))
+                self.change_policy(RegistryOperation::StartMaintenance(Machines { ids }))
             }
             OperatorRequest::StopMaintenance(ids) => {
-                self.change_policy(Kind::StopMaintenance(Machines { ids }))
+                self.change_policy(RegistryOperation::StopMaintenance(Machines { ids }))
             }
         };
-        // `ask_registry` and `convert_free` take `asked`: then their outcome is the answer.
+        // `write_registry` and `convert_free` take `asked` and reply later. Otherwise reply now.
         if let Some(asked) = self.asked.take() {
             self.push(Effect::Answer(asked, begun));
         }

@@ -1,37 +1,42 @@
-//! Quotas, weights and maintenance: changes the registry, then the master's copy.
+//! Updates quotas, weights and maintenance state, first in the registry and then in the master's copy.
 
-use api::v1::AgentId;
+use mesos_api::v1::AgentId;
+use mesos_registry::RegistryOperation;
 
 use crate::cluster::effect::{AllocatorCall, Continuation};
 use crate::cluster::{Cluster, OperatorError, validation};
-use crate::registry::Kind;
 
 impl Cluster {
-    /// Asks the registry to change quotas, weights, the maintenance schedule or machines. The registry checks the
-    /// change, except for `--roles`.
-    pub(crate) fn change_policy(&mut self, kind: Kind) -> Result<(), OperatorError> {
+    /// Writes a change of quotas, weights, the maintenance schedule or machines to the registry. The registry
+    /// validates everything except `--roles`.
+    pub(crate) fn change_policy(&mut self, kind: RegistryOperation) -> Result<(), OperatorError> {
         let roles: Vec<&str> = match &kind {
-            Kind::UpdateQuota(quotas) => quotas.configs.iter().map(|config| config.role.as_str()).collect(),
-            Kind::UpdateWeights(weights) => weights.weights.iter().map(|weight| weight.role()).collect(),
+            RegistryOperation::UpdateQuota(quotas) => {
+                quotas.configs.iter().map(|config| config.role.as_str()).collect()
+            }
+            RegistryOperation::UpdateWeights(weights) => {
+                weights.weights.iter().map(|weight| weight.role()).collect()
+            }
             _ => Vec::new(),
         };
         for role in roles {
-            validation::framework::allowed_role(role, &self.rules).map_err(OperatorError::Refused)?;
+            validation::framework::allowed_role(role, &self.rules)
+                .map_err(|error| OperatorError::Refused(error.to_string()))?;
         }
         let then = Continuation::PolicyWritten(Box::new(kind.clone()));
-        self.ask_registry(kind, then);
+        self.write_registry(kind, then);
         Ok(())
     }
 
-    /// The registry has written the change.
-    pub(crate) fn apply_policy(&mut self, kind: Kind) {
+    /// Applies a change that the registry has committed.
+    pub(crate) fn apply_policy(&mut self, kind: RegistryOperation) {
         if let Err(refused) = self.policy.apply(&kind.clone().into()) {
-            // A bug: the registry accepted it in the same state.
+            // This would be a bug: the registry accepted the change in the same state.
             tracing::error!(%refused, "the master's copy refuses a change that the registry accepted");
             return;
         }
         match kind {
-            Kind::UpdateWeights(weights) => {
+            RegistryOperation::UpdateWeights(weights) => {
                 let set = |role: &str| weights.weights.iter().any(|weight| weight.role() == role);
                 let used =
                     self.frameworks.registered.values().any(|it| it.roles().iter().any(|role| set(role)));
@@ -43,38 +48,41 @@ impl Cluster {
                     }
                 }
             }
-            Kind::UpdateQuota(quotas) => {
+            RegistryOperation::UpdateQuota(quotas) => {
                 let Ok(all) = self.policy.quotas() else { return };
                 let mut outdated = Vec::new();
                 for config in quotas.configs {
                     let quota = all.get(&config.role).cloned().unwrap_or_default();
-                    // A limit concerns the offers of the role and those below it. What is guaranteed may be in the
-                    // offers of any role.
+                    // A limit affects offers to the role and its descendants. Guaranteed resources may be in
+                    // offers to any role.
                     let is_outdated = |role: &str| {
                         !quota.guarantees.is_empty()
                             || !quota.is_default()
-                                && (role == config.role || api::roles::is_below(role, &config.role))
+                                && (role == config.role || mesos_api::roles::is_below(role, &config.role))
                     };
                     let offers = self.offers.iter().filter(|(_, offer)| is_outdated(&offer.role));
                     outdated.extend(offers.map(|(id, _)| id.clone()));
                     self.allocator(AllocatorCall::UpdateQuota { role: config.role, quota });
                 }
-                // After the allocator knows all quotas: it may offer the resources again at once.
+                // Rescind only after the allocator has all the quotas, because it may reoffer the resources
+                // immediately.
                 for offer in outdated {
                     self.rescind_offer(&offer);
                 }
             }
-            Kind::StartMaintenance(_) => {
+            RegistryOperation::StartMaintenance(_) => {
                 for id in self.agents.registered.keys().cloned().collect::<Vec<_>>() {
                     self.shut_down_if_machine_is_down(&id);
                 }
             }
-            Kind::UpdateSchedule(_) | Kind::StopMaintenance(_) => self.apply_schedule(),
+            RegistryOperation::UpdateSchedule(_) | RegistryOperation::StopMaintenance(_) => {
+                self.apply_schedule()
+            }
             _ => {}
         }
     }
 
-    /// Sets the unavailability of each agent to that of its machine.
+    /// Copies each machine's maintenance window to its agents.
     fn apply_schedule(&mut self) {
         let changed = |agent: &crate::cluster::agents::Agent| {
             let planned =

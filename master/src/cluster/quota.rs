@@ -1,30 +1,31 @@
-//! Quotas: what operators may set, given what the cluster has and uses.
+//! Validates quota requests against cluster capacity and current usage.
 
-use api::resources::{Quantities, Resources};
-use api::v1::Resource;
-use api::v1::quota::QuotaConfig;
-use api::v1::value::Scalar;
+use mesos_api::resources::{Quantities, Resources};
+use mesos_api::v1::Resource;
+use mesos_api::v1::quota::QuotaConfig;
+use mesos_api::v1::value::Scalar;
+use mesos_registry::{Quotas, RegistryOperation};
 
 use crate::cluster::{Cluster, OperatorError};
-use crate::registry::{Kind, Quotas};
 
 impl Cluster {
-    /// Sets quotas. Without `force` the agents must have all that is guaranteed, and no role may use more than its limits.
+    /// Sets quotas. Unless `force` is set, the guarantees must fit the cluster's capacity, and no role may
+    /// already exceed its new limits.
     pub(crate) fn update_quota(
         &mut self,
         configs: Vec<QuotaConfig>,
         force: bool,
     ) -> Result<(), OperatorError> {
-        let kind = Kind::UpdateQuota(Quotas { configs });
+        let kind = RegistryOperation::UpdateQuota(Quotas { configs });
         if !force {
             self.check_quota(&kind)?;
         }
         self.change_policy(kind)
     }
 
-    fn check_quota(&self, kind: &Kind) -> Result<(), OperatorError> {
+    fn check_quota(&self, kind: &RegistryOperation) -> Result<(), OperatorError> {
         let refused = |why: String| OperatorError::Refused(why);
-        let Kind::UpdateQuota(Quotas { configs }) = kind else { return Ok(()) };
+        let RegistryOperation::UpdateQuota(Quotas { configs }) = kind else { return Ok(()) };
         let mut planned = self.policy.clone();
         planned.apply(&kind.clone().into()).map_err(|error| refused(error.to_string()))?;
         let quotas = planned.quotas().map_err(|error| refused(error.to_string()))?;
@@ -36,7 +37,7 @@ impl Cluster {
         }
         let adds = configs.iter().any(|config| !config.guarantees.is_empty());
         if adds && !capacity.contains(&guaranteed) {
-            return Err(OperatorError::TooMuch {
+            return Err(OperatorError::ExceedsCapacity {
                 guaranteed: guaranteed.to_string(),
                 capacity: capacity.to_string(),
             });
@@ -45,16 +46,18 @@ impl Cluster {
             let Some(quota) = quotas.get(&config.role) else { continue };
             let consumed = self.consumed(&config.role);
             if !quota.limits.allow(&consumed) {
-                return Err(refused(format!(
-                    "Role '{}' uses {consumed}, more than its new limits allow: {}. Set 'force' to limit it nevertheless",
-                    config.role, quota.limits
-                )));
+                return Err(OperatorError::ExceedsLimits {
+                    role: config.role.clone(),
+                    consumed: consumed.to_string(),
+                    limits: quota.limits.to_string(),
+                });
             }
         }
         Ok(())
     }
 
-    /// What counts towards the quota of a role: what tasks in it and below it use, and what is reserved for them.
+    /// Returns a role's quota consumption: the resources used by or reserved for the role and its
+    /// descendants.
     fn consumed(&self, role: &str) -> Quantities {
         let is_below = |other: &str| {
             other.strip_prefix(role).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -74,7 +77,7 @@ impl Cluster {
         consumed
     }
 
-    /// Sets the quota of a role that has none. What is guaranteed is the limit, too.
+    /// Sets the quota of a role that has none. The guarantee is also the limit.
     pub(crate) fn set_quota(
         &mut self,
         role: String,
@@ -111,7 +114,7 @@ impl Cluster {
         self.update_quota(vec![QuotaConfig { role, ..QuotaConfig::default() }], true)
     }
 
-    fn quota_of(&self, role: &str) -> Option<allocator::Quota> {
+    fn quota_of(&self, role: &str) -> Option<mesos_allocator::Quota> {
         self.policy.quotas().ok()?.remove(role)
     }
 }

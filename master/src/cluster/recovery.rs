@@ -1,29 +1,21 @@
-//! Recovers a new master from the registry, and prunes the registry's lists of lost agents.
+//! Recovers a new leader's state from the registry, and prunes old unreachable and gone agents.
 
-use std::sync::Arc;
-
-use api::v1::AgentId;
+use mesos_api::v1::AgentId;
+use mesos_registry::{ByAge, InvalidRegistry, RegistryOperation, Weights};
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::{AllocatorCall, Continuation, Effect, Timeout};
 use crate::cluster::frameworks::Owners;
-use crate::registry::{ByAge, InvalidRegistry, Kind, Weights};
 
 impl Cluster {
-    /// Recovers agents, the owners of frameworks, quotas, weights and maintenance.
+    /// Recovers agents, framework owners, quotas, weights and maintenance state.
     ///
     /// # Errors
-    /// If the registry holds an invalid quota or weight. Then nothing is changed.
-    pub(crate) fn recover(&mut self, registry: &crate::registry::Registry) -> Result<(), InvalidRegistry> {
+    ///
+    /// Fails without changing anything if the registry holds an invalid quota or weight.
+    pub(crate) fn recover(&mut self, registry: &mesos_registry::Registry) -> Result<(), InvalidRegistry> {
         let (quotas, weights) = (registry.quotas()?, registry.weights()?);
-        let time = |time: &api::v1::TimeInfo| {
-            libprocess::Time::from_nanos(u64::try_from(time.nanoseconds).unwrap_or(0))
-        };
-        self.agents.recovered =
-            registry.admitted().map(|(id, info)| (id.clone(), Arc::new(info.clone()))).collect();
-        self.agents.unreachable = registry.unreachable().map(|(id, at)| (id.clone(), time(at))).collect();
-        self.agents.gone = registry.gone().map(|(id, at)| (id.clone(), time(at))).collect();
-        self.agents.orders = registry.orders().map(|(id, orders)| (id.clone(), orders)).collect();
+        self.load_agents(registry);
         self.owners = Owners::recover(registry);
         self.policy = registry.without_agents();
         self.admitted_at_recovery = self.agents.recovered.len();
@@ -43,13 +35,13 @@ impl Cluster {
         } else if !self.rules.weights.is_empty() {
             // `--weights` applies only until the registry holds weights.
             let weights = self.rules.weights.clone();
-            let weights = Kind::UpdateWeights(Weights { weights });
-            self.ask_registry(weights.clone(), Continuation::PolicyWritten(Box::new(weights)));
+            let weights = RegistryOperation::UpdateWeights(Weights { weights });
+            self.write_registry(weights.clone(), Continuation::PolicyWritten(Box::new(weights)));
         }
         Ok(())
     }
 
-    /// Forgets unreachable and gone agents that are too old, and the oldest of them when there are too many.
+    /// Prunes unreachable and gone agents that exceed the maximum age or count, oldest first.
     pub(crate) fn collect_registry_garbage(&mut self) {
         let expired = |lost: &ByAge<libprocess::Time>| -> Vec<AgentId> {
             let excess = lost.len().saturating_sub(self.rules.registry_max_agent_count);
@@ -64,7 +56,7 @@ impl Cluster {
         if unreachable.is_empty() && gone.is_empty() {
             return;
         }
-        let prune = crate::registry::Prune { unreachable: unreachable.clone(), gone: gone.clone() };
-        self.ask_registry(Kind::Prune(prune), Continuation::Pruned { unreachable, gone });
+        let prune = mesos_registry::Prune { unreachable: unreachable.clone(), gone: gone.clone() };
+        self.write_registry(RegistryOperation::Prune(prune), Continuation::Pruned { unreachable, gone });
     }
 }

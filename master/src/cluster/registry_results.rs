@@ -1,11 +1,13 @@
-//! Continues an event when the registry has written or refused its operation.
+//! Resumes events after the registry has committed or rejected their operation.
+
+use mesos_registry::{Refused, RegistryOperation};
 
 use crate::cluster::effect::{Continuation, Effect, RequestId};
+use crate::cluster::tables::AgentTransition;
 use crate::cluster::{Cluster, OperatorError};
-use crate::registry::{Kind, Refused};
 
 impl Cluster {
-    /// The registry has written or refused an operation: the event that asked for it continues.
+    /// Runs the continuation of a registry operation, and answers the operator request, if any.
     pub(crate) fn registry_done(
         &mut self,
         then: Continuation,
@@ -14,7 +16,7 @@ impl Cluster {
     ) {
         let answer = match &then {
             Continuation::OrderWritten { id, kind }
-                if matches!(**kind, Kind::ReactivateAgent(_))
+                if matches!(**kind, RegistryOperation::ReactivateAgent(_))
                     && result.is_ok()
                     && self.agents.get(id).is_none() =>
             {
@@ -33,7 +35,7 @@ impl Cluster {
             Continuation::Admitted(pending) => self.agent_admitted(*pending, result),
             Continuation::Readmitted(pending) => self.agent_readmitted(*pending, result),
             Continuation::MarkedUnreachable { id, at, cause } => {
-                self.agents.marking_unreachable.remove(&id);
+                self.finish_transition(&id, AgentTransition::MarkUnreachable);
                 match result {
                     Ok(()) => self.agent_unreachable(&id, at, cause),
                     Err(refused) => {
@@ -42,7 +44,7 @@ impl Cluster {
                 }
             }
             Continuation::Removed { id, cause, counter } => {
-                self.agents.removing.remove(&id);
+                self.finish_transition(&id, AgentTransition::Remove);
                 match result {
                     Ok(()) => self.agent_removed(&id, cause, counter),
                     Err(refused) => {
@@ -51,7 +53,7 @@ impl Cluster {
                 }
             }
             Continuation::MarkedGone { id, at } => {
-                self.agents.marking_gone.remove(&id);
+                self.finish_transition(&id, AgentTransition::MarkGone);
                 match result {
                     Ok(()) => self.agent_gone(&id, at),
                     Err(refused) => {
@@ -60,8 +62,8 @@ impl Cluster {
                 }
             }
             Continuation::OrderWritten { id, kind } => {
-                if matches!(*kind, Kind::MarkDrained(_)) {
-                    self.agents.marking_drained.remove(&id);
+                if matches!(*kind, RegistryOperation::MarkDrained(_)) {
+                    self.finish_transition(&id, AgentTransition::MarkDrained);
                 }
                 if result.is_ok() {
                     self.apply_order(&id, &kind);
@@ -74,16 +76,7 @@ impl Cluster {
             }
             Continuation::OwnerStored { ticket, owner } => self.owner_stored(ticket, owner, result),
             Continuation::OwnerRemoved => {}
-            Continuation::Pruned { unreachable, gone } => {
-                for id in unreachable {
-                    self.agents.forget_unreachable(&id);
-                    self.agents.orders.remove(&id);
-                    self.forget_unreachable_tasks(&id);
-                }
-                for id in gone {
-                    self.agents.gone.remove(&id);
-                }
-            }
+            Continuation::Pruned { unreachable, gone } => self.prune_agents(&unreachable, &gone),
         }
     }
 }

@@ -1,22 +1,24 @@
-//! Agents and drivers whose connection is open but silent: they are stalled, cut off or dead.
+//! Handles agents and drivers whose connection is open but silent, because they are stalled, partitioned or
+//! dead.
 //!
-//! No new offers are made for them. Everything else stays, including the offers that were made: an ACCEPT may be on its way. An
-//! agent is given up when it has missed its pings (`health.rs`), a driver after [`DRIVER_TIMEOUT`].
+//! They get no new offers. All other state is kept, including outstanding offers, because an ACCEPT may be in
+//! flight. An agent is marked unreachable after it misses its pings (`health.rs`), and a driver is
+//! disconnected after [`DRIVER_TIMEOUT`].
 
 use std::time::Duration;
 
-use api::v1::{AgentId, FrameworkId};
 use libprocess::{Time, Upid};
+use mesos_api::v1::{AgentId, FrameworkId};
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::{AllocatorCall, Effect, Timeout};
 
-/// After this time an unresponsive driver counts as disconnected, and the failover timeout of its framework starts. The same
-/// time as an agent has by default.
+/// How long a driver may be unresponsive before it is disconnected and its framework's failover timeout
+/// starts. Equals the default total ping timeout of agents.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(75);
 
 impl Cluster {
-    /// The agent or driver `pid` has become silent, or answers again.
+    /// Records that the agent or driver at `pid` became unresponsive or responsive again.
     pub(crate) fn set_responsive(&mut self, pid: &Upid, is_responsive: bool) {
         if let Some(id) = self.agents.at(pid).cloned() {
             self.set_agent_responsive(&id, is_responsive);
@@ -28,17 +30,18 @@ impl Cluster {
 
     fn set_agent_responsive(&mut self, id: &AgentId, is_responsive: bool) {
         if self.agents.get(id).is_some_and(|agent| agent.connected && agent.unresponsive == is_responsive) {
-            self.agents.change(id, |agent| agent.unresponsive = !is_responsive);
+            self.set_agent_unresponsive(id, !is_responsive);
             self.update_activity(id);
         }
     }
 
-    /// Starts or stops offering an agent's resources, according to its connection and the operator's orders.
+    /// Activates or deactivates an agent in the allocator, based on its connection and on operator
+    /// deactivation.
     pub(crate) fn update_activity(&mut self, id: &AgentId) {
         let Some(agent) = self.agents.get(id) else { return };
-        let active = agent.connected && !agent.unresponsive && !self.agents.orders(id).deactivated;
+        let active = agent.connected && !agent.unresponsive && !self.agents.admin_state(id).deactivated;
         if agent.active != active {
-            self.agents.change(id, |agent| agent.active = active);
+            self.set_agent_active(id, active);
             let call = if active { AllocatorCall::ActivateAgent } else { AllocatorCall::DeactivateAgent };
             self.allocator(call(id.clone()));
         }
@@ -46,12 +49,13 @@ impl Cluster {
 
     fn set_driver_responsive(&mut self, id: FrameworkId, is_responsive: bool) {
         let since = self.now;
-        let Some(framework) = self.frameworks.get_mut(&id) else { return };
+        let Some(framework) = self.frameworks.get(&id) else { return };
         if framework.unresponsive_since.is_none() == is_responsive {
             return;
         }
-        framework.unresponsive_since = (!is_responsive).then_some(since);
-        if framework.active {
+        let active = framework.active;
+        self.set_unresponsive_since(&id, (!is_responsive).then_some(since));
+        if active {
             let call = if is_responsive {
                 AllocatorCall::ActivateFramework
             } else {
@@ -67,11 +71,11 @@ impl Cluster {
         }
     }
 
-    /// Disconnects a driver if it has not answered since then.
+    /// Disconnects a driver that has been continuously unresponsive since `since`.
     pub(crate) fn unresponsive_driver_timed_out(&mut self, id: &FrameworkId, since: Time) {
         let framework = self.frameworks.get(id).filter(|it| it.unresponsive_since == Some(since));
         if let Some(pid) = framework.and_then(|it| it.pid()).cloned() {
-            tracing::warn!(framework = %id, %pid, timeout = ?DRIVER_TIMEOUT, "the driver does not answer");
+            tracing::warn!(framework = %id, %pid, timeout = ?DRIVER_TIMEOUT, "the driver is unresponsive");
             self.driver_exited(&pid);
         }
     }

@@ -1,15 +1,15 @@
-//! Flags that say who has to prove who it is, and who may do what.
+//! The master's authentication and authorization flags.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use auth::flags::{Authenticator, Daemon, HttpFlags, limits};
-use auth::token::Key;
-use auth::{Action, Gate, Rights};
 use clap::{ArgAction, Args};
 use libprocess::http::Realm;
+use mesos_auth::flags::{Authenticator, DaemonAuthConfig, HttpFlags, limits};
+use mesos_auth::token::Key;
+use mesos_auth::{Action, AuthPolicy, Permissions};
+use mesos_http::files::MayRead;
 use serde::Serialize;
-use web::files::MayRead;
 
 use super::InvalidFlag;
 use crate::PROCESS_ID;
@@ -18,49 +18,50 @@ use crate::PROCESS_ID;
 #[derive(Clone, Debug, Default, Args, Serialize)]
 #[command(rename_all = "snake_case")]
 pub struct SecurityFlags {
-    /// The accounts: a file such as {"credentials":[{"principal":"alice","secret":"…"}]}.
+    /// File with the accepted credentials, such as {"credentials":[{"principal":"alice","secret":"…"}]}.
     #[arg(long, value_name = "FILE")]
     pub credentials: Option<PathBuf>,
-    /// Those that agents have, too.
+    /// The HTTP flags shared with agents.
     #[command(flatten)]
     #[serde(flatten)]
     pub http: HttpFlags,
-    /// Schedulers need an account for the v1 API.
+    /// Require schedulers to authenticate to the v1 HTTP API.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub authenticate_http_frameworks: bool,
-    /// Schedulers with a driver need an account.
+    /// Require scheduler drivers to authenticate.
     #[arg(long, alias = "authenticate", default_value_t = false, action = ArgAction::Set)]
     pub authenticate_frameworks: bool,
-    /// Agents need an account: their --credential.
+    /// Require agents to authenticate with their --credential.
     #[arg(long, alias = "authenticate_slaves", default_value_t = false, action = ArgAction::Set)]
     pub authenticate_agents: bool,
-    /// Agents and drivers of Apache Mesos may authenticate. Their messages are known only by name and IP address, so another
-    /// program on their machine can speak for them. Set it to false if the cluster has none.
+    /// Allow Apache Mesos agents and drivers to authenticate. Their messages are identified only by name and
+    /// IP address, so another process on their host can impersonate them. Set to false if the cluster has
+    /// none.
     #[arg(long, default_value_t = true, action = ArgAction::Set)]
     pub trust_apache_wire: bool,
-    /// How schedulers prove who they are in the v1 API: by default as other HTTP clients do.
+    /// HTTP authentication schemes for the v1 scheduler API. Defaults to the schemes of other HTTP clients.
     #[arg(long, value_name = "LIST", value_delimiter = ',', action = ArgAction::Set)]
     pub http_framework_authenticators: Vec<Authenticator>,
-    /// How agents and drivers do.
+    /// Authentication mechanism for agents and drivers.
     #[arg(long, default_value = "crammd5", value_parser = ["crammd5"])]
     pub authenticators: String,
-    /// Who decides what is allowed: the --acls.
+    /// Authorizer to use. `local` enforces --acls.
     #[arg(long, default_value = "local", value_parser = ["local"])]
     pub authorizers: String,
-    /// How many HTTP requests a second, and messages of drivers, each principal may send:
+    /// Per-principal rate limits for HTTP requests and driver messages, for example
     /// {"limits":[{"principal":"ci","qps":20,"capacity":100}],"aggregate_default_qps":50}.
     #[arg(long, value_name = "JSON")]
     pub rate_limits: Option<String>,
 }
 
-/// Who may read the log of a master, its only file.
-pub(crate) fn may_read(gate: &Gate) -> MayRead {
+/// Builds the authorization check for the master's log, the only file it serves.
+pub(crate) fn may_read(gate: &AuthPolicy) -> MayRead {
     let acls = gate.acls.clone();
-    Arc::new(move |client, _| Rights::new(acls.clone(), client.cloned()).allow(Action::AccessLog, None))
+    Arc::new(move |client, _| Permissions::new(acls.clone(), client.cloned()).allow(Action::AccessLog, None))
 }
 
 impl SecurityFlags {
-    /// Whether every kind of client must authenticate.
+    /// Returns true if every kind of client must authenticate.
     pub fn authenticates_all(&self) -> bool {
         self.http.authenticates_operators()
             && self.authenticate_http_frameworks
@@ -68,10 +69,10 @@ impl SecurityFlags {
             && self.authenticate_agents
     }
 
-    /// Reads the files.
-    pub(crate) fn read(&self) -> Result<Gate, InvalidFlag> {
+    /// Loads the credentials, key, ACLs and rate limits.
+    pub(crate) fn read(&self) -> Result<AuthPolicy, InvalidFlag> {
         let schedulers = (Realm::Of("scheduler"), self.http_framework_authenticators.clone());
-        let gate = self.http.read(Daemon {
+        let gate = self.http.read(DaemonAuthConfig {
             realms: "mesos-master",
             delegate: PROCESS_ID,
             credentials: "credentials",
@@ -81,18 +82,19 @@ impl SecurityFlags {
         })?;
         if self.trust_apache_wire && (self.authenticate_agents || self.authenticate_frameworks) {
             tracing::info!(
-                "accounts count on Apache's wire, too, which proves no sender; --trust_apache_wire=false refuses that"
+                "accepting authentication over Apache's protocol, which does not verify senders; disable with --trust_apache_wire=false"
             );
         }
         let limits = limits(self.rate_limits.as_deref())?;
-        // Masters with the same key for tokens know who is signed in at another one, or was before they started again.
+        // Deriving the session key from the token key keeps sessions valid on other masters and across
+        // restarts.
         let sessions = gate.key.as_ref().map_or_else(Key::random, |key| key.for_purpose("sessions"));
-        Ok(Gate { limits, sessions: Some(sessions), ..gate })
+        Ok(AuthPolicy { limits, sessions: Some(sessions), ..gate })
     }
 }
 
-impl From<auth::flags::InvalidFlag> for InvalidFlag {
-    fn from(invalid: auth::flags::InvalidFlag) -> InvalidFlag {
-        InvalidFlag { flag: invalid.flag, value: invalid.value, expected: invalid.why }
+impl From<mesos_auth::flags::InvalidFlag> for InvalidFlag {
+    fn from(invalid: mesos_auth::flags::InvalidFlag) -> InvalidFlag {
+        InvalidFlag { flag: invalid.flag, value: invalid.value, expected: invalid.reason }
     }
 }

@@ -1,17 +1,18 @@
-//! What flags become, and which are refused.
+//! Tests of flag parsing and validation.
 
 use super::*;
 
-fn options(change: impl Fn(&mut Flags)) -> Result<allocator::Options, String> {
+fn options(change: impl Fn(&mut Flags)) -> Result<mesos_allocator::Options, InvalidFlag> {
     let mut flags = Flags::default();
     change(&mut flags);
-    flags.allocator().map_err(|error| error.to_string())
+    flags.allocator()
 }
 
 #[test]
-fn the_allocator_is_told_what_the_flags_say() {
+fn flags_map_to_allocator_options() {
     let domain: DomainInfo =
-        api::json::from_slice(br#"{"fault_domain":{"region":{"name":"r"},"zone":{"name":"z"}}}"#).unwrap();
+        mesos_api::json::from_slice(br#"{"fault_domain":{"region":{"name":"r"},"zone":{"name":"z"}}}"#)
+            .unwrap();
     let options = options(|flags| {
         flags.allocator = "HierarchicalDRF".into();
         flags.role_sorter = "random".into();
@@ -31,12 +32,12 @@ fn the_allocator_is_told_what_the_flags_say() {
 
 #[test]
 fn the_defaults_are_the_allocators_own() {
-    let (options, own) = (options(|_| {}).unwrap(), allocator::Options::default());
+    let (options, own) = (options(|_| {}).unwrap(), mesos_allocator::Options::default());
     assert_eq!(format!("{options:?}"), format!("{own:?}"));
 }
 
 #[test]
-fn errors_say_what_would_be_right() {
+fn errors_describe_the_valid_values() {
     type Change = fn(&mut Flags);
     let wrong: [(Change, &str); 5] = [
         (
@@ -50,15 +51,15 @@ fn errors_say_what_would_be_right() {
         ),
         (
             |flags| flags.role_sorter = "random".into(),
-            "`--framework_sorter` is `drf`; it has to be that of `--role_sorter`, `random`",
+            "`--framework_sorter` is `drf`; it must match `--role_sorter`, `random`",
         ),
         (
             |flags| flags.allocator_agent_recovery_factor = f64::NAN,
-            "`--allocator_agent_recovery_factor` is `NaN`; it is a part of all agents, from 0 to 1",
+            "`--allocator_agent_recovery_factor` is `NaN`; it must be a fraction from 0 to 1",
         ),
     ];
     for (change, expected) in wrong {
-        assert_eq!(options(change).unwrap_err(), expected);
+        assert_eq!(options(change).unwrap_err().to_string(), expected);
     }
 }
 
@@ -88,7 +89,7 @@ fn rates_and_weights_are_read() {
         ("a", None, "it is a list of roles with their weights, such as `a=2,b=0.5`"),
         ("a=0", None, "the weight of `a` is a number above zero"),
         ("a=inf", None, "the weight of `a` is a number above zero"),
-        ("a=1,a=2", None, "role `a` has one weight, not two"),
+        ("a=1,a=2", None, "role `a` has more than one weight"),
         ("a=1", Some("b"), "role `a` is not among `--roles`"),
         ("=1", None, "Role name must not be empty"),
     ] {

@@ -10,38 +10,36 @@ mod store;
 pub(crate) mod subscribers;
 pub(crate) mod views;
 
+use libprocess::Context;
+use libprocess::http::{Answer, Request, Response};
+use mesos_auth::Action;
+use mesos_auth::gate::forbidden;
+use mesos_http::json::Object;
 pub use reader::{Reader, View};
 pub(crate) use store::BODY_MAX as STORE_BODY_MAX;
 pub(crate) use views::Reads;
 
-use auth::Action;
-use auth::gate::forbidden;
-use libprocess::Context;
-use libprocess::http::{Answer, Request, Response};
-
-use web::json::Object;
-
 use crate::actor::Master;
 
-/// `/health`: always 200. The actor is not asked, so that a busy master is not taken for a dead one.
+/// `/health`: always 200. Bypasses the master actor, so that a busy master is not mistaken for a dead one.
 pub(crate) fn health(_: Request) -> Answer {
     Response::ok().into()
 }
 
 /// `/version`.
 pub(crate) fn version(request: Request) -> Answer {
-    request.json(web::version_document()).into()
+    request.json(mesos_http::version_document()).into()
 }
 
 impl Master {
-    /// `/login`, for the web page.
+    /// `/login`, for the web UI.
     pub(crate) fn login(&mut self, request: Request, ctx: &mut Context<Self>) -> Response {
         self.setup.security.login(&request, ctx.now())
     }
 
-    /// `/flags`: those that have a value, and which of them differ from their defaults.
+    /// `/flags`: the flags that have a value, and which of them differ from their defaults.
     pub(crate) fn flags(&mut self, request: Request, _: &mut Context<Self>) -> Response {
-        if !self.rights(&request).allow(Action::ViewFlags, None) {
+        if !self.permissions(&request).allow(Action::ViewFlags, None) {
             return forbidden();
         }
         let mut out = Vec::new();

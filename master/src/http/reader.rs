@@ -1,34 +1,34 @@
-//! Reads the cluster, and checks requests, for processes that run beside a master and are no part of it.
+//! Cluster reads and request admission for actors that run alongside the master.
 
 use std::sync::Arc;
 
-use api::store::Store;
-use api::v1::{AgentInfo, FrameworkInfo, Task};
-use auth::Rights;
 use libprocess::http::{Answer, Request, Response};
 use libprocess::{Future, Pid, Promise};
+use mesos_api::store::Store;
+use mesos_api::v1::{AgentInfo, FrameworkInfo, Task};
+use mesos_auth::Permissions;
 use serde_json::Value;
 
 use super::redirect::no_leader;
-use super::store::OwnStore;
+use super::store::LocalStore;
 use super::views::Snapshot;
 use crate::leadership::Contender;
 
-/// Reads the cluster for a process beside the master.
+/// A handle through which an actor alongside the master reads the cluster state.
 #[derive(Clone)]
 pub struct Reader(Pid<Contender>);
 
-/// The agents, frameworks and tasks that a client may see, at one moment.
+/// A snapshot of the agents, frameworks and tasks that a client is authorized to view.
 pub struct View<'a>(&'a Snapshot);
 
 impl Reader {
-    /// Reads the cluster of the master that this process belongs to.
+    /// Creates a reader for the master that `contender` manages.
     pub fn new(contender: Pid<Contender>) -> Reader {
         Reader(contender)
     }
 
-    /// Answers a request with the JSON document that `document` makes of what the client may see. It runs on another thread, so it
-    /// does not delay the master. If another master leads, the client is redirected there.
+    /// Responds with the JSON that `document` builds from the client's view. `document` runs on another
+    /// thread, so it does not delay the master. Redirects the client if another master is the leader.
     pub fn answer(
         &self,
         request: Request,
@@ -48,16 +48,17 @@ impl Reader {
         response
     }
 
-    /// The entries that the masters keep for `owner`: a process beside the master, or an account.
+    /// The replicated key-value store of `owner`, which is an actor alongside the master or a principal.
     pub fn store(&self, owner: impl Into<String>) -> Arc<dyn Store> {
-        Arc::new(OwnStore { contender: self.0.clone(), owner: owner.into() })
+        Arc::new(LocalStore { contender: self.0.clone(), owner: owner.into() })
     }
 
-    /// Returns a request to a process beside the master together with the client's permissions.
+    /// Admits a request, and returns it together with the client's permissions.
     ///
     /// # Errors
-    /// A redirect to the leader, or a 503, if this master does not lead.
-    pub fn admit(&self, request: Request) -> Future<Result<(Request, Rights), Response>> {
+    ///
+    /// Resolves to a redirect to the leader, or to a 503, if this master is not the leader.
+    pub fn admit(&self, request: Request) -> Future<Result<(Request, Permissions), Response>> {
         let (promise, admitted) = Promise::new();
         self.0.call(move |contender, _| match contender.master() {
             Some(master) => master.call(move |master, ctx| promise.set(master.admit_request(request, ctx))),
@@ -78,7 +79,7 @@ impl View<'_> {
         self.0.frameworks.values().map(|framework| &*framework.info)
     }
 
-    /// The tasks that have not ended, with their frameworks. Without those on unreachable agents.
+    /// The non-terminal tasks with their frameworks, excluding tasks on unreachable agents.
     pub fn tasks(&self) -> impl Iterator<Item = (&FrameworkInfo, Task)> {
         self.0.frameworks.values().flat_map(|framework| {
             let live = framework.tasks.values().filter(|task| !task.state().is_terminal());

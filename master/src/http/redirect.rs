@@ -1,37 +1,47 @@
-//! Redirects to the leading master, and which master that is.
+//! Leader lookup and redirects to the leading master.
 
 use std::net::SocketAddr;
 
-use api::v1::MasterInfo;
 use libprocess::Context;
 use libprocess::http::{Request, Response, StatusCode};
-use web::json::Object;
+use mesos_api::error::ErrorCode;
+use mesos_api::v1::MasterInfo;
+use mesos_http::json::Object;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::actor::Master;
 
-/// The answer while no master is known to lead.
+/// The 503 response while no leader is known.
 pub(crate) fn no_leader() -> Response {
     Response::text(StatusCode::SERVICE_UNAVAILABLE, "No leader elected")
+        .header(ErrorCode::HEADER, &ErrorCode::NoLeader.name())
 }
 
 impl Master {
-    /// The answer to a request that only the leader answers, if this master may not act as leader.
-    pub(crate) fn turn_away(&mut self, request: &Request, ctx: &mut Context<Self>) -> Option<Response> {
-        if self.may_act(ctx) {
+    /// Returns a redirect or a 503 if this master may not act as leader, and `None` if it may serve the
+    /// request.
+    pub(crate) fn redirect_if_not_leader(
+        &mut self,
+        request: &Request,
+        ctx: &mut Context<Self>,
+    ) -> Option<Response> {
+        if self.catch_up(ctx) {
             return None;
         }
         Some(match self.leader_known() {
-            // This master leads, but its lease has run out: another one may lead by now.
+            // This master's lease has expired, so another master may have been elected.
             _ if self.serves() => no_leader(),
             _ if self.leads => {
                 Response::text(StatusCode::SERVICE_UNAVAILABLE, "Master has not finished recovery")
+                    .header(ErrorCode::HEADER, &ErrorCode::Recovering.name())
             }
             Some(leader) => redirect(&format!("{}{}", authority(leader), path_and_query(request))),
             None => no_leader(),
         })
     }
 
-    /// The leader, as far as this master knows. The registry may still name an earlier master of this node.
+    /// The leader as far as this master knows. Ignores a registry entry that names an earlier incarnation of
+    /// this master.
     pub(crate) fn leader_known(&self) -> Option<&MasterInfo> {
         let own = &self.cluster.info;
         if self.serves() {
@@ -40,25 +50,25 @@ impl Master {
         self.leadership.as_ref()?.leader.as_ref().filter(|leader| leader.pid != own.pid)
     }
 
-    /// The leader that clients are told. A master names itself only while it may act.
-    fn leader_told(&mut self, ctx: &mut Context<Self>) -> Option<&MasterInfo> {
-        if self.serves() && !self.may_act(ctx) {
+    /// The leader to report to clients. A master names itself only while its lease is valid.
+    fn catch_up_and_find_leader(&mut self, ctx: &mut Context<Self>) -> Option<&MasterInfo> {
+        if self.serves() && !self.catch_up(ctx) {
             return None;
         }
         self.leader_known()
     }
 
-    /// `/redirect`: to the leader, which may be this master.
+    /// `/redirect`: redirects to the leader, which may be this master.
     pub(crate) fn redirect(&mut self, request: Request, ctx: &mut Context<Self>) -> Response {
         if !request.rest.is_empty() {
             return Response::text(StatusCode::NOT_FOUND, "404 Not Found.");
         }
-        self.leader_told(ctx).map_or_else(no_leader, |leader| redirect(&authority(leader)))
+        self.catch_up_and_find_leader(ctx).map_or_else(no_leader, |leader| redirect(&authority(leader)))
     }
 
-    /// `/leader`: which master leads, the term, and all masters.
+    /// `/leader`: the leader, the Raft term, and all masters.
     pub(crate) fn leader(&mut self, request: Request, ctx: &mut Context<Self>) -> Response {
-        let Some(leader) = self.leader_told(ctx).cloned() else { return no_leader() };
+        let Some(leader) = self.catch_up_and_find_leader(ctx).cloned() else { return no_leader() };
         let mut out = Vec::new();
         let mut object = Object::new(&mut out);
         object.field("leader", leader.pid());
@@ -72,7 +82,7 @@ impl Master {
     }
 }
 
-/// The field `leader_info`, in Mesos's shape.
+/// Writes the `leader_info` field in the format of Apache Mesos.
 pub(crate) fn write_leader(object: &mut Object<'_>, info: &MasterInfo) {
     let mut leader = object.object("leader_info");
     leader.field("id", &info.id);
@@ -87,7 +97,7 @@ pub(crate) fn redirect(location: &str) -> Response {
     Response::new(StatusCode::TEMPORARY_REDIRECT).header("Location", location)
 }
 
-/// Without a scheme, so that a client keeps its own: http or https.
+/// A scheme-relative URL, so that the client keeps using http or https.
 fn authority(leader: &MasterInfo) -> String {
     let (hostname, port) = (leader.hostname(), leader.port);
     // A literal IPv6 address.
@@ -95,20 +105,21 @@ fn authority(leader: &MasterInfo) -> String {
 }
 
 /// The URL of the same request at another master.
-pub(crate) fn authority_and(address: SocketAddr, request: &Request) -> String {
+pub(crate) fn url_at(address: SocketAddr, request: &Request) -> String {
     format!("//{address}{}", path_and_query(request))
 }
 
-/// The path and query of the request, always with `/master` in front: clients may leave that out.
+/// The request's path and query, always with the `/master` prefix, which clients may omit.
 fn path_and_query(request: &Request) -> String {
     let below = request.rest.join("/");
     let route = request.path.trim_end_matches('/');
     let mut out = match route.strip_suffix(&below) {
         Some(route) if !below.is_empty() => {
-            let below: Vec<String> = request.rest.iter().map(|part| encoded(part, b"")).collect();
-            format!("{}{}", encoded(route, b"/"), below.join("/"))
+            let below: Vec<String> =
+                request.rest.iter().map(|part| utf8_percent_encode(part, SEGMENT).to_string()).collect();
+            format!("{}{}", utf8_percent_encode(route, PATH), below.join("/"))
         }
-        _ => encoded(&request.path, b"/"),
+        _ => utf8_percent_encode(&request.path, PATH).to_string(),
     };
     if !request.query_string.is_empty() {
         out.push('?');
@@ -117,25 +128,34 @@ fn path_and_query(request: &Request) -> String {
     out
 }
 
-/// Percent-encodes a path, so that it is safe in a header.
-fn encoded(text: &str, besides: &[u8]) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@".contains(&byte) || besides.contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    out
-}
+/// The bytes to percent-encode in a path segment: all but `pchar` of RFC 3986, section 3.3. The result is safe in a header.
+const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~')
+    .remove(b'!')
+    .remove(b'$')
+    .remove(b'&')
+    .remove(b'\'')
+    .remove(b'(')
+    .remove(b')')
+    .remove(b'*')
+    .remove(b'+')
+    .remove(b',')
+    .remove(b';')
+    .remove(b'=')
+    .remove(b':')
+    .remove(b'@');
+/// The bytes to percent-encode in a whole path.
+const PATH: &AsciiSet = &SEGMENT.remove(b'/');
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_passed_on_encoded() {
+    fn a_redirect_path_is_percent_encoded() {
         for (path, rest, query, expected) in [
             ("/master/api/v1/scheduler", vec![], "", "/master/api/v1/scheduler"),
             ("/master/tasks", vec![], "limit=5&task_id=a%20b", "/master/tasks?limit=5&task_id=a%20b"),
@@ -151,7 +171,7 @@ mod tests {
                 query: Default::default(),
                 headers: Default::default(),
                 body: Default::default(),
-                arriving: None,
+                incoming: None,
                 peer: None,
                 principal: None,
             };

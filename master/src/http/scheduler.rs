@@ -1,21 +1,23 @@
-//! `POST /api/v1/scheduler`: calls of HTTP schedulers, checked in the same order as by Apache Mesos.
+//! `POST /api/v1/scheduler`: the v1 scheduler API. Calls are validated in the same order as in Apache's
+//! `src/master/http.cpp`.
 
-use api::v1::scheduler::{Call, call};
 use libprocess::http::{Answer, Method, Request, Response, StatusCode};
 use libprocess::{Context, quoted};
+use mesos_api::v1::scheduler::{Call, call};
+use mesos_http::{EventStream, Media};
 use uuid::Uuid;
-use web::{EventStream, Media};
 
 use super::redirect::no_leader;
 use crate::actor::Master;
 use crate::cluster::effect::{Connection, OfferOptions};
 use crate::cluster::frameworks::Subscription;
-use crate::cluster::validation;
+use crate::cluster::validation::call::matching_principal;
+use crate::cluster::{UpdateRefused, validation};
 
 const STREAM_ID: &str = "Mesos-Stream-Id";
 
 impl Master {
-    /// A call of an HTTP scheduler.
+    /// Handles a call from an HTTP scheduler.
     pub(crate) fn scheduler(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         self.answer_when_allowed(request, ctx, |master, request, ctx| {
             master.try_scheduler(&request, ctx).unwrap_or_else(|refused| refused)
@@ -24,7 +26,7 @@ impl Master {
 
     fn try_scheduler(&mut self, request: &Request, ctx: &mut Context<Self>) -> Result<Response, Response> {
         let bad = |why: String| Response::text(StatusCode::BAD_REQUEST, why);
-        if let Some(elsewhere) = self.turn_away(request, ctx) {
+        if let Some(elsewhere) = self.redirect_if_not_leader(request, ctx) {
             return Err(elsewhere);
         }
         let forbidden = |why: &str| Response::text(StatusCode::FORBIDDEN, why);
@@ -36,10 +38,11 @@ impl Master {
         if request.method != Method::POST {
             return Err(Response::method_not_allowed(&[Method::POST], &request.method));
         }
-        let call = Media::of_body(request)?.decode::<Call>(&request.body).map_err(bad)?;
+        let call =
+            Media::of_body(request)?.decode::<Call>(&request.body).map_err(|error| bad(error.to_string()))?;
         validation::call::scheduler(&call, None)
             .map_err(|why| bad(format!("Failed to validate scheduler::Call: {why}")))?;
-        // An unknown number is read as UNKNOWN.
+        // An unknown enum value decodes as UNKNOWN.
         let kind = call.r#type();
         let accepted = match kind {
             call::Type::Subscribe | call::Type::ReconcileOperations => Media::accepted(request)?,
@@ -52,7 +55,8 @@ impl Master {
             }
             let mut subscribe = call.subscribe.unwrap_or_default();
             let claimed = subscribe.framework_info.principal.clone();
-            own(principal.as_deref(), claimed.as_deref()).map_err(bad)?;
+            matching_principal(principal.as_deref(), claimed.as_deref())
+                .map_err(|error| bad(error.to_string()))?;
             subscribe.framework_info.principal = claimed.or(principal);
             return Ok(self.subscribe(subscribe, accepted, ctx));
         }
@@ -61,7 +65,8 @@ impl Master {
             return Err(bad("Framework cannot be found".into()));
         };
         if principal.is_some() {
-            own(principal.as_deref(), framework.info.principal.as_deref().or(Some(""))).map_err(bad)?;
+            matching_principal(principal.as_deref(), framework.info.principal.as_deref().or(Some("")))
+                .map_err(|error| bad(error.to_string()))?;
         }
         let current = match &framework.connection {
             None => return Err(forbidden("Framework is not subscribed")),
@@ -92,8 +97,8 @@ impl Master {
                 self.act(ctx, |cluster| cluster.update_framework(&id, update.framework_info, options));
             return match updated.ok_or_else(no_leader)? {
                 Ok(()) => Ok(Response::ok()),
-                Err(refused) if refused.unauthorized => Err(forbidden(&refused.why)),
-                Err(refused) => Err(bad(refused.why)),
+                Err(UpdateRefused::Unauthorized(why)) => Err(forbidden(&why.to_string())),
+                Err(refused) => Err(bad(refused.to_string())),
             };
         }
         if self.act(ctx, |cluster| cluster.call(&id, call)).ok_or_else(no_leader)? {
@@ -103,14 +108,15 @@ impl Master {
         }
     }
 
-    /// Opens the stream before the subscription is checked: a refusal is the first and last event on it.
+    /// Opens the event stream before validating the subscription, so a rejection arrives as the stream's only
+    /// event.
     fn subscribe(&mut self, subscribe: call::Subscribe, media: Media, ctx: &mut Context<Self>) -> Response {
         let stream = ctx.uuid();
         let (response, events) = EventStream::open(media);
         let closed = events.closed();
         self.streams.open(stream, events);
         ctx.then(closed, move |master, result, ctx| {
-            // If the master itself has ended the stream, the future is abandoned.
+            // If the master closed the stream itself, the future is abandoned.
             if result.is_ok() {
                 master.stream_closed(&stream, ctx);
             }
@@ -129,17 +135,5 @@ impl Master {
             return no_leader();
         }
         response.header(STREAM_ID, &stream.to_string())
-    }
-}
-
-/// An authenticated scheduler speaks only for frameworks of its principal. Without a claim it gets its own.
-fn own(authenticated: Option<&str>, claimed: Option<&str>) -> Result<(), String> {
-    match (authenticated, claimed) {
-        (Some(own), Some(claimed)) if own != claimed => Err(format!(
-            "Authenticated principal '{}' does not match principal '{}' set in `FrameworkInfo`",
-            quoted(own),
-            quoted(claimed)
-        )),
-        _ => Ok(()),
     }
 }

@@ -1,28 +1,40 @@
-//! `/store`: entries that frameworks keep in the registry. See [`api::store`].
+//! `/store`: a key-value store for frameworks, replicated in the registry. See [`api::store`].
 
 use std::time::Duration;
 
-use api::store::{
-    CHANGE_MAX, Change, Changed, List, NAME_MAX, Query, Size, Store, StoreError, Version, WAIT_MAX,
-};
-use auth::Action;
-use auth::gate::forbidden;
 use libprocess::http::{Answer, Method, Request, Response, StatusCode};
 use libprocess::{Context, Future, Pid, Promise, Time, quoted};
+use mesos_api::store::{
+    CHANGE_MAX, List, NAME_MAX, Query, Size, Store, StoreError, Transaction, TransactionResponse, Version,
+    WAIT_MAX,
+};
+use mesos_auth::Action;
+use mesos_auth::gate::forbidden;
+use mesos_registry::{Refused, RegistrarError, RegistryOperation, StoreChange};
 use serde::Serialize;
 
 use crate::actor::Master;
 use crate::leadership::Contender;
-use crate::registry::{Kind, Refused, RegistrarError, StoreChange};
 
-/// A request to the store in this program.
-pub(crate) struct OwnStore {
+/// Why the query string of `GET /store` is malformed.
+#[derive(Debug, thiserror::Error)]
+enum QueryError {
+    #[error("`unless` and `wait` must be used together: ?unless=VERSION&wait=30secs")]
+    IncompleteWatch,
+    #[error(transparent)]
+    Version(#[from] mesos_api::store::InvalidVersion),
+    #[error(transparent)]
+    Wait(#[from] mesos_api::duration::DurationError),
+}
+
+/// An in-process client of the store.
+pub(crate) struct LocalStore {
     pub(crate) contender: Pid<Contender>,
-    /// Whose entries it has.
+    /// The owner whose entries this client accesses.
     pub(crate) owner: String,
 }
 
-/// The longest request.
+/// Maximum request body size in bytes.
 pub(crate) const BODY_MAX: usize = CHANGE_MAX;
 
 type Reply<T> = Promise<Result<T, StoreError>>;
@@ -31,29 +43,29 @@ fn unavailable<T>(why: &str) -> Result<T, StoreError> {
     Err(StoreError::Unavailable(why.to_owned()))
 }
 
-const NOT_LEADING: &str = "this master does not lead, or has not read the registry yet";
+const NOT_LEADING: &str = "this master is not the leader, or has not recovered the registry yet";
 
 impl Master {
-    /// `GET /store?prefix=…` lists the entries of an account, `POST /store` changes them.
+    /// `GET /store?prefix=…` lists the principal's entries, and `POST /store` modifies them.
     pub(crate) fn store(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
-        if let Some(elsewhere) = self.turn_away(&request, ctx) {
+        if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
-        if !self.rights(&request).allow_some(Action::RegisterFramework) {
+        if !self.permissions(&request).allow_some(Action::RegisterFramework) {
             return forbidden().into();
         }
-        // Without accounts, all frameworks share their entries.
+        // Without authentication, all frameworks share one namespace.
         let owner = request.principal.as_ref().and_then(|client| client.name.clone()).unwrap_or_default();
         if request.method == Method::GET {
             return match query(&request) {
                 Ok(query) => self.list_entries(owner, query, ctx).map(answer).into(),
-                Err(why) => Response::text(StatusCode::BAD_REQUEST, why).into(),
+                Err(why) => Response::text(StatusCode::BAD_REQUEST, why.to_string()).into(),
             };
         }
         match change(&request) {
             Ok(change) => {
                 let changed = self.change_entries(owner, change, ctx);
-                changed.map(|changed| answer(changed.map(|version| Changed { version }))).into()
+                changed.map(|changed| answer(changed.map(|version| TransactionResponse { version }))).into()
             }
             Err(refused) => refused.into(),
         }
@@ -71,7 +83,7 @@ impl Master {
         listed
     }
 
-    /// Answers at once, or when the list has changed.
+    /// Long poll: replies as soon as the entries differ from the version that the client has, or at `until`.
     fn list_later(
         &mut self,
         owner: String,
@@ -80,7 +92,7 @@ impl Master {
         promise: Reply<List>,
         ctx: &mut Context<Self>,
     ) {
-        if !self.may_act(ctx) {
+        if !self.catch_up(ctx) {
             return promise.set(unavailable(NOT_LEADING));
         }
         let of = owner.clone();
@@ -110,20 +122,20 @@ impl Master {
     fn change_entries(
         &mut self,
         owner: String,
-        change: Change,
+        change: Transaction,
         ctx: &mut Context<Self>,
     ) -> Future<Result<Version, StoreError>> {
-        if !self.may_act(ctx) {
+        if !self.catch_up(ctx) {
             return Future::ready(unavailable(NOT_LEADING));
         }
         if let Some(name) = change.set.keys().find(|name| name.is_empty() || name.len() > NAME_MAX) {
-            let why = format!("the name '{}' of an entry has not 1 to {NAME_MAX} bytes", quoted(name));
+            let why = format!("the name '{}' of an entry must be 1 to {NAME_MAX} bytes long", quoted(name));
             return Future::ready(Err(StoreError::Refused(why)));
         }
-        // 0 stands for no version.
+        // Version 0 is reserved for an absent entry.
         let version = Version(ctx.uuid().as_u64_pair().1.max(1));
         let limits = self.setup.store_limits;
-        let change = Kind::ChangeStore(StoreChange {
+        let change = RegistryOperation::ChangeStore(StoreChange {
             owner,
             version: version.0,
             expected: change.expected.into_iter().map(|(name, version)| (name, version.0)).collect(),
@@ -147,23 +159,23 @@ fn lost(error: &RegistrarError) -> String {
     format!("the change may be lost: {error}")
 }
 
-/// Reads `?prefix=…&unless=VERSION&wait=30secs`.
-fn query(request: &Request) -> Result<Query, String> {
+/// Parses `?prefix=…&unless=VERSION&wait=30secs`.
+fn query(request: &Request) -> Result<Query, QueryError> {
     let value = |name: &str| request.query.get(name).map(String::as_str);
     let changed = match (value("unless"), value("wait")) {
         (None, None) => None,
         (Some(version), Some(wait)) => {
-            let version = version.parse::<Version>().map_err(|error| error.to_string())?;
-            let wait = api::duration::parse(wait).map_err(|error| error.to_string())?;
+            let version = version.parse::<Version>()?;
+            let wait = mesos_api::duration::parse(wait)?;
             Some((version, wait))
         }
-        _ => return Err("`unless` and `wait` belong together: ?unless=VERSION&wait=30secs".to_owned()),
+        _ => return Err(QueryError::IncompleteWatch),
     };
     Ok(Query { prefix: value("prefix").unwrap_or_default().to_owned(), changed })
 }
 
-fn change(request: &Request) -> Result<Change, Response> {
-    // Web pages of others can send any other type without asking.
+fn change(request: &Request) -> Result<Transaction, Response> {
+    // CSRF protection: browsers send some other content types cross-origin without a preflight.
     let media = request.header("Content-Type").unwrap_or_default().split(';').next().unwrap_or_default();
     if !media.trim().eq_ignore_ascii_case("application/json") {
         let why = "Expecting 'Content-Type' of application/json";
@@ -176,7 +188,7 @@ fn change(request: &Request) -> Result<Change, Response> {
 
 fn answer(outcome: Result<impl Serialize, StoreError>) -> Response {
     let (status, why) = match outcome {
-        // A text and numbers can always be written.
+        // Serializing strings and numbers cannot fail.
         Ok(answer) => return Response::json(serde_json::to_vec(&answer).unwrap_or_default()),
         Err(StoreError::Conflict(why)) => (StatusCode::CONFLICT, why),
         Err(StoreError::Refused(why)) => (StatusCode::BAD_REQUEST, why),
@@ -185,8 +197,8 @@ fn answer(outcome: Result<impl Serialize, StoreError>) -> Response {
     Response::text(status, why)
 }
 
-impl OwnStore {
-    /// Asks the master of this node.
+impl LocalStore {
+    /// Runs `ask` on this node's master actor.
     fn ask<T: Send + 'static>(
         &self,
         ask: impl FnOnce(&mut Master, String, &mut Context<Master>) -> Future<Result<T, StoreError>>
@@ -199,17 +211,19 @@ impl OwnStore {
             Some(master) => master.call(move |master, ctx| promise.follow(ask(master, owner, ctx))),
             None => promise.set(unavailable(NOT_LEADING)),
         });
-        // The master ends when it loses the lead.
-        answer.outcome().map(|answer| answer.unwrap_or_else(|_| unavailable("the master has lost the lead")))
+        // The master actor terminates when it loses leadership.
+        answer
+            .outcome()
+            .map(|answer| answer.unwrap_or_else(|_| unavailable("the master has lost leadership")))
     }
 }
 
-impl Store for OwnStore {
+impl Store for LocalStore {
     fn list(&self, query: Query) -> Future<Result<List, StoreError>> {
         self.ask(move |master, owner, ctx| master.list_entries(owner, query, ctx))
     }
 
-    fn change(&self, change: Change) -> Future<Result<Version, StoreError>> {
+    fn change(&self, change: Transaction) -> Future<Result<Version, StoreError>> {
         self.ask(move |master, owner, ctx| master.change_entries(owner, change, ctx))
     }
 }

@@ -1,7 +1,7 @@
-//! The event stream of `SUBSCRIBE`: a snapshot of the cluster, then every change.
+//! The operator API's `SUBSCRIBE` stream: a snapshot of the cluster, followed by every change.
 //!
-//! A process of its own encodes each event once and gives it to all subscribers, so that they do not delay the master. What waits
-//! for a slow one is bounded.
+//! A separate actor encodes each event once and fans it out, so that subscribers do not delay the master. The
+//! backlog of a slow subscriber is bounded.
 
 mod events;
 
@@ -9,75 +9,76 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::v1::master::event::Type;
-use auth::Rights;
 use bytes::Bytes;
+use events::{event_of, of, sees};
 use libprocess::http::{Response, StatusCode};
 use libprocess::{Context, Deferred, Id, Pid, Process, Time};
-use web::{EventStream, Media};
+use mesos_api::v1::master::event::Type;
+use mesos_auth::Permissions;
+use mesos_http::{EventStream, Media};
+use mesos_registry::AgentAdminState;
 
 use super::operator::state;
 use super::views::{Snapshot, limited_agent};
 use crate::actor::Master;
-use crate::cluster::Change;
-use crate::registry::Orders;
-use events::{event_of, of, sees};
+use crate::cluster::ClusterChange;
 
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
-/// The most bytes of events that wait for a subscriber, beside the snapshot that it reads first.
+/// Maximum bytes of events queued for one subscriber, not counting its initial snapshot.
 const BACKLOG_MAX: usize = 16 << 20;
 
-/// Events are held back while more than this waits in a connection.
+/// Backpressure: events are queued here while the connection has more unread bytes than this.
 const UNREAD_MAX: usize = 4 << 20;
 
-/// How often held events are tried again.
+/// How often queued events are retried.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// The snapshot is written in pieces of this size.
-const PIECE: usize = 1 << 20;
+/// The snapshot is written in chunks of this many bytes.
+const CHUNK_BYTES: usize = 1 << 20;
 
-/// A subscriber that has something to read and reads nothing for this time is cut off: it may hold the memory of a snapshot.
-const STALLED: Duration = Duration::from_secs(60);
+/// A subscriber that reads nothing for this long while data is pending is disconnected, because it may pin a
+/// snapshot in memory.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How far a subscriber is with the snapshot.
+/// The state of a subscriber's initial snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Start {
-    /// It gets the next one that is made.
-    Waits,
-    /// It is being made.
-    Made,
-    Given,
+enum SnapshotState {
+    /// Waiting for the next snapshot to be encoded.
+    Waiting,
+    /// The snapshot is being encoded.
+    Encoding,
+    Ready,
 }
 
 struct Subscriber {
     id: u64,
     stream: EventStream,
     media: Media,
-    rights: Rights,
-    start: Start,
-    /// What is left of the snapshot. All who wait for one at the same time share it.
+    permissions: Permissions,
+    start: SnapshotState,
+    /// The unsent remainder of the snapshot. Subscribers that waited together share the buffer.
     snapshot: Bytes,
-    /// Events that it gets when it has read enough of what came before.
+    /// Events queued until the subscriber has read enough of the earlier data.
     held: VecDeque<Bytes>,
     n_held: usize,
-    /// How much it had not read, and since when.
+    /// The connection's unread byte count, and when it last changed.
     unread: (usize, Time),
 }
 
 impl Subscriber {
-    /// Whether it gets the same snapshot as others with these rights.
-    fn shares(&self, media: Media, rights: &Rights) -> bool {
-        self.media == media && (!rights.are_limited() || self.rights.name() == rights.name())
+    /// Whether this subscriber can share a snapshot encoded for `media` and `permissions`.
+    fn shares(&self, media: Media, permissions: &Permissions) -> bool {
+        self.media == media && (!permissions.are_limited() || self.permissions.name() == permissions.name())
     }
 
     fn waits(&self) -> bool {
         !self.snapshot.is_empty() || !self.held.is_empty()
     }
 
-    /// Returns false if it is gone, or reads too slowly.
+    /// Sends or queues a record. Returns false if the subscriber has disconnected or its backlog is full.
     fn write(&mut self, record: Bytes) -> bool {
-        if self.start == Start::Given && !self.waits() && self.stream.n_waiting() <= UNREAD_MAX {
+        if self.start == SnapshotState::Ready && !self.waits() && self.stream.n_waiting() <= UNREAD_MAX {
             return self.stream.write_record(record).is_ok();
         }
         self.n_held += record.len();
@@ -85,40 +86,41 @@ impl Subscriber {
         self.n_held <= BACKLOG_MAX
     }
 
-    /// Gives it more of what waits. Returns false if it is gone, or has read nothing for long.
+    /// Sends as much pending data as backpressure allows. Returns false if the subscriber has disconnected or
+    /// stalled.
     fn flush(&mut self, now: Time) -> bool {
         let unread = self.stream.n_waiting();
         if unread != self.unread.0 {
             self.unread = (unread, now);
         }
-        while self.start == Start::Given && self.stream.n_waiting() <= UNREAD_MAX {
+        while self.start == SnapshotState::Ready && self.stream.n_waiting() <= UNREAD_MAX {
             let next = if self.snapshot.is_empty() {
                 let Some(record) = self.held.pop_front() else { break };
                 self.n_held -= record.len();
                 record
             } else {
-                self.snapshot.split_to(PIECE.min(self.snapshot.len()))
+                self.snapshot.split_to(CHUNK_BYTES.min(self.snapshot.len()))
             };
             if self.stream.write_record(next).is_err() {
                 return false;
             }
         }
-        !self.waits() || self.start != Start::Given || self.unread.1 + STALLED > now
+        !self.waits() || self.start != SnapshotState::Ready || self.unread.1 + STALL_TIMEOUT > now
     }
 }
 
-/// Serves the subscribers of a leading master.
+/// The actor that serves the event subscribers of a leading master.
 pub(crate) struct Subscribers {
-    /// The oldest first.
+    /// Oldest first.
     all: VecDeque<Subscriber>,
     max: usize,
     n_ever: u64,
-    /// The latest, for those who wait for one.
+    /// The latest snapshot, for subscribers that are waiting for one.
     latest: Option<Snapshot>,
-    /// One snapshot is made at a time. Each may take hundreds of megabytes meanwhile.
-    makes: bool,
-    retries: bool,
-    /// Tells the master how many there are.
+    /// Only one snapshot is encoded at a time, because each may take hundreds of megabytes.
+    is_encoding: bool,
+    retry_scheduled: bool,
+    /// Reports the number of subscriptions ever received, and the current number, to the master.
     counted: Deferred<(u64, usize)>,
 }
 
@@ -129,7 +131,7 @@ impl Subscribers {
         &mut self,
         snapshot: Snapshot,
         media: Media,
-        rights: Rights,
+        permissions: Permissions,
         ctx: &mut Context<Self>,
     ) -> Response {
         let (response, stream) = EventStream::open(media);
@@ -138,18 +140,18 @@ impl Subscribers {
         let closed = stream.closed();
         ctx.then(closed, move |this, _, _| this.drop_if(|it| it.id == id));
         // Subscribers that still wait get this newer snapshot, too. It includes all events until now.
-        for waiting in self.all.iter_mut().filter(|it| it.start == Start::Waits) {
+        for waiting in self.all.iter_mut().filter(|it| it.start == SnapshotState::Waiting) {
             waiting.held.clear();
             waiting.n_held = 0;
         }
         self.latest = Some(snapshot);
-        let (start, unread) = (Start::Waits, (0, ctx.now()));
+        let (start, unread) = (SnapshotState::Waiting, (0, ctx.now()));
         let (snapshot, held) = (Bytes::new(), VecDeque::new());
         self.all.push_back(Subscriber {
             id,
             stream,
             media,
-            rights,
+            permissions,
             start,
             snapshot,
             held,
@@ -157,45 +159,45 @@ impl Subscribers {
             unread,
         });
         if self.all.len() > self.max {
-            tracing::info!(max = self.max, "the oldest subscriber of events is cut off for a new one");
+            tracing::info!(max = self.max, "too many event subscribers; disconnecting the oldest");
             self.all.pop_front();
         }
         self.count();
-        self.make(ctx);
+        self.encode_snapshot(ctx);
         response
     }
 
-    /// Makes the snapshot for all who wait.
-    fn make(&mut self, ctx: &mut Context<Self>) {
-        if self.makes {
+    /// Encodes the snapshot for all waiting subscribers.
+    fn encode_snapshot(&mut self, ctx: &mut Context<Self>) {
+        if self.is_encoding {
             return;
         }
         let Some(snapshot) = self.latest.take() else { return };
-        let mut wanted: Vec<(Media, Rights)> = Vec::new();
-        for waiting in self.all.iter_mut().filter(|it| it.start == Start::Waits) {
-            waiting.start = Start::Made;
-            if !wanted.iter().any(|(media, rights)| waiting.shares(*media, rights)) {
-                wanted.push((waiting.media, waiting.rights.clone()));
+        let mut wanted: Vec<(Media, Permissions)> = Vec::new();
+        for waiting in self.all.iter_mut().filter(|it| it.start == SnapshotState::Waiting) {
+            waiting.start = SnapshotState::Encoding;
+            if !wanted.iter().any(|(media, permissions)| waiting.shares(*media, permissions)) {
+                wanted.push((waiting.media, waiting.permissions.clone()));
             }
         }
-        self.makes = true;
+        self.is_encoding = true;
         let made = ctx.blocking(move || {
-            let make = |(media, rights): (Media, Rights)| {
-                let seen = snapshot.clone().limited_to(rights.clone());
+            let make = |(media, permissions): (Media, Permissions)| {
+                let seen = snapshot.clone().limited_to(permissions.clone());
                 let event = state::subscribed(&seen, HEARTBEAT.as_secs_f64(), media);
-                (media, rights, Bytes::from(api::recordio::encode(&event)))
+                (media, permissions, Bytes::from(mesos_api::recordio::encode(&event)))
             };
             wanted.into_iter().map(make).collect::<Vec<_>>()
         });
         ctx.then(made, |this, made, ctx| {
-            this.makes = false;
+            this.is_encoding = false;
             let made = made.unwrap_or_default();
             let mut started = Vec::new();
-            for subscriber in this.all.iter_mut().filter(|it| it.start == Start::Made) {
-                let own = made.iter().find(|(media, rights, _)| subscriber.shares(*media, rights));
-                subscriber.start = Start::Given;
+            for subscriber in this.all.iter_mut().filter(|it| it.start == SnapshotState::Encoding) {
+                let own = made.iter().find(|(media, permissions, _)| subscriber.shares(*media, permissions));
+                subscriber.start = SnapshotState::Ready;
                 subscriber.snapshot = own.map(|(.., snapshot)| snapshot.clone()).unwrap_or_default();
-                // Before what happened meanwhile, as clients of Apache's masters expect.
+                // The first heartbeat precedes any queued events, as clients of Apache Mesos expect.
                 let heartbeat = EventStream::record(subscriber.media, &of(Type::Heartbeat));
                 subscriber.n_held += heartbeat.len();
                 subscriber.held.push_front(heartbeat);
@@ -206,7 +208,7 @@ impl Subscribers {
                 ctx.delay(HEARTBEAT, move |this, ctx| this.heartbeat(id, ctx));
             }
             this.flush(ctx);
-            this.make(ctx);
+            this.encode_snapshot(ctx);
         });
     }
 
@@ -220,17 +222,25 @@ impl Subscribers {
         ctx.delay(HEARTBEAT, move |this, ctx| this.heartbeat(id, ctx));
     }
 
-    /// Gives an event to all.
-    fn tell(&mut self, change: &Change, user: Option<&str>, orders: Orders, ctx: &mut Context<Self>) {
-        let Some(event) = event_of(change, orders) else { return };
+    /// Sends the event for `change` to every subscriber that is authorized to view it.
+    fn publish(
+        &mut self,
+        change: &ClusterChange,
+        user: Option<&str>,
+        admin_state: AgentAdminState,
+        ctx: &mut Context<Self>,
+    ) {
+        let Some(event) = event_of(change, admin_state) else { return };
         let mut encoded: [Option<Bytes>; 2] = [None, None];
         let mut slow = Vec::new();
-        for subscriber in self.all.iter_mut().filter(|it| sees(&it.rights, change, user)) {
+        for subscriber in self.all.iter_mut().filter(|it| sees(&it.permissions, change, user)) {
             let media = subscriber.media;
             let record = match change {
-                Change::AgentAdded(agent) if subscriber.rights.are_limited() => {
-                    let seen = Arc::new(limited_agent(agent, &subscriber.rights));
-                    let Some(event) = event_of(&Change::AgentAdded(seen), orders) else { continue };
+                ClusterChange::AgentAdded(agent) if subscriber.permissions.are_limited() => {
+                    let seen = Arc::new(limited_agent(agent, &subscriber.permissions));
+                    let Some(event) = event_of(&ClusterChange::AgentAdded(seen), admin_state) else {
+                        continue;
+                    };
                     EventStream::record(media, &event)
                 }
                 _ => encoded[usize::from(media == Media::Json)]
@@ -242,17 +252,17 @@ impl Subscribers {
             }
         }
         if !slow.is_empty() {
-            tracing::info!(n = slow.len(), "cutting off subscribers of events that read too slowly");
+            tracing::info!(n = slow.len(), "disconnecting slow event subscribers");
             self.drop_if(|it| slow.contains(&it.id));
         }
         self.retry(ctx);
     }
 
     fn retry(&mut self, ctx: &mut Context<Self>) {
-        if !self.retries && self.all.iter().any(Subscriber::waits) {
-            self.retries = true;
+        if !self.retry_scheduled && self.all.iter().any(Subscriber::waits) {
+            self.retry_scheduled = true;
             ctx.delay(RETRY, |this, ctx| {
-                this.retries = false;
+                this.retry_scheduled = false;
                 this.flush(ctx);
             });
         }
@@ -280,22 +290,22 @@ impl Subscribers {
     }
 }
 
-/// The subscribers, as the master knows them.
+/// The master's handle to the subscribers actor.
 #[derive(Default)]
 pub(crate) struct Subscribed {
     process: Option<Pid<Subscribers>>,
-    /// How many the master has sent there.
+    /// The number of subscriptions dispatched to the actor so far.
     n_sent: u64,
-    /// How many are left.
+    /// The current number of subscribers.
     pub(crate) n: usize,
 }
 
 impl Master {
     pub(crate) fn start_subscribers(&mut self, ctx: &mut Context<Self>) {
         let counted = ctx.defer(|master: &mut Master, (n_seen, n): (u64, usize), _| {
-            // Some are on their way there.
-            let on_their_way = master.subscribed.n_sent.saturating_sub(n_seen);
-            master.subscribed.n = n + usize::try_from(on_their_way).unwrap_or(usize::MAX);
+            // Also count subscriptions that are still in the actor's mailbox.
+            let in_flight = master.subscribed.n_sent.saturating_sub(n_seen);
+            master.subscribed.n = n + usize::try_from(in_flight).unwrap_or(usize::MAX);
         });
         let max = self.setup.max_subscribers;
         let process = Subscribers {
@@ -303,8 +313,8 @@ impl Master {
             max,
             n_ever: 0,
             latest: None,
-            makes: false,
-            retries: false,
+            is_encoding: false,
+            retry_scheduled: false,
             counted,
         };
         match ctx.spawn(Id::prefix("subscribers"), process) {
@@ -319,7 +329,7 @@ impl Master {
     pub(crate) fn subscribe_operator(
         &mut self,
         media: Media,
-        rights: Rights,
+        permissions: Permissions,
         ctx: &mut Context<Self>,
     ) -> libprocess::http::Answer {
         let snapshot = Snapshot::of(self);
@@ -328,29 +338,29 @@ impl Master {
         };
         self.subscribed.n_sent += 1;
         self.subscribed.n += 1;
-        // Changes follow on the same way, so none is missed or told twice.
-        ctx.dispatch(process, move |it, ctx| it.subscribe(snapshot, media, rights, ctx)).into()
+        // Later changes go through the same mailbox, so none is missed or duplicated.
+        ctx.dispatch(process, move |it, ctx| it.subscribe(snapshot, media, permissions, ctx)).into()
     }
 
-    /// Tells subscribers what has changed.
-    pub(crate) fn tell_subscribers(&self, change: Change) {
+    /// Publishes a change to the subscribers.
+    pub(crate) fn publish_to_subscribers(&self, change: ClusterChange) {
         let Some(process) = self.subscribed.process.as_ref().filter(|_| self.subscribed.n > 0) else {
             return;
         };
-        let orders = match &change {
-            Change::AgentAdded(agent) => self.cluster.agents.orders(&agent.id),
-            _ => Orders::default(),
+        let admin_state = match &change {
+            ClusterChange::AgentAdded(agent) => self.cluster.agents.admin_state(&agent.id),
+            _ => AgentAdminState::default(),
         };
         let user = self.setup.security.acls.as_ref().and_then(|_| self.cluster.user_of(&change));
-        process.call(move |it, ctx| it.tell(&change, user.as_deref(), orders, ctx));
+        process.call(move |it, ctx| it.publish(&change, user.as_deref(), admin_state, ctx));
     }
 
-    /// Whether that process serves the subscribers.
+    /// Whether `pid` is the subscribers actor.
     pub(crate) fn are_subscribers(&self, pid: &libprocess::Upid) -> bool {
         self.subscribed.process.as_ref().is_some_and(|it| it.upid() == pid)
     }
 
-    pub(crate) fn end_subscribers(&mut self, ctx: &mut Context<Self>) {
+    pub(crate) fn close_subscribers(&mut self, ctx: &mut Context<Self>) {
         if let Some(process) = self.subscribed.process.take() {
             ctx.terminate(&process);
         }

@@ -1,50 +1,50 @@
-//! Announces this node's master in ZooKeeper while it leads, for the agents, frameworks and tools of Apache Mesos.
+//! Announces the leading master in ZooKeeper, for the agents, frameworks and tools of Apache Mesos.
 //!
-//! Raft decides who leads; ZooKeeper only tells it. Apache's programs follow the child with the lowest number, so only the
-//! leader has one. A new leader first creates its own and then deletes older ones of its group: nobody sees a moment without one.
+//! Raft elects the leader; ZooKeeper only publishes the result. Apache's clients follow the child znode with
+//! the lowest sequence number, so only the leader has a znode. A new leader creates its znode before it
+//! deletes older znodes of its group, so clients never observe an empty path.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::v1::MasterInfo;
-use detector::zookeeper::{Address, Error, Member, Session, members};
-use detector::{HostPort, Leader};
 use libprocess::{Context, Process};
+use mesos_api::v1::MasterInfo;
+use mesos_detector::zookeeper::{Address, Error, Member, Session, members};
+use mesos_detector::{HostPort, Leader};
+use mesos_registry::Lease;
 
-use crate::registry::Lease;
-
-/// How long one look at ZooKeeper may wait for a change. After a lost lead this much time passes at most before the
-/// announcement is taken back.
-const WAIT: Duration = Duration::from_millis(500);
-/// How soon it is tried again after an error.
+/// How long one poll may wait for a ZooKeeper watch. This bounds the delay between losing leadership and
+/// withdrawing the announcement.
+const WATCH_TIMEOUT: Duration = Duration::from_millis(500);
+/// The delay before retrying after an error.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// The process `announcer`.
+/// The `announcer` actor.
 pub(crate) struct Announcer {
     lease: Lease,
-    /// What to announce. `None` while this node's master does not lead.
-    wanted: Option<Wanted>,
-    /// `None` while they are looked at.
+    /// What to announce. `None` while this master is not the leader.
+    wanted: Option<Announcement>,
+    /// `None` while a blocking poll owns it.
     children: Option<Children>,
-    /// The last problem, which is logged once.
+    /// The last error, so that a repeated error is logged only once.
     problem: Option<String>,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Wanted {
+pub(crate) struct Announcement {
     pub(crate) info: MasterInfo,
     /// All masters of the group.
     pub(crate) masters: Vec<String>,
 }
 
-/// The children of the path.
+/// The ZooKeeper session, and this master's znode among the children of the election path.
 struct Children {
     address: Address,
     timeout: Duration,
     session: Option<Session>,
-    /// The announcement of this master: its id, and the name of the child.
+    /// This master's announcement: the master ID and the znode name.
     own: Option<(String, String)>,
-    /// Whether nothing is left to do until something changes.
+    /// Whether the znodes are as desired, so that the next poll can wait for a watch.
     is_done: bool,
 }
 
@@ -54,18 +54,18 @@ impl Announcer {
         Announcer { lease, wanted: None, children: Some(children), problem: None }
     }
 
-    pub(crate) fn want(&mut self, wanted: Option<Wanted>) {
+    pub(crate) fn set_announcement(&mut self, wanted: Option<Announcement>) {
         self.wanted = wanted;
     }
 
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn poll(&mut self, ctx: &mut Context<Self>) {
         let Some(mut children) = self.children.take() else { return };
-        // Without its lease a leader does nothing: another one may lead already.
+        // Do not announce without the lease: another master may already be the leader.
         let now = ctx.now();
         let wanted = self.wanted.clone().filter(|_| self.lease.holds(now));
         if wanted.is_none() && children.own.is_none() {
             self.children = Some(children);
-            ctx.delay(WAIT, Self::look);
+            ctx.delay(WATCH_TIMEOUT, Self::poll);
             return;
         }
         let done = ctx.blocking(move || {
@@ -77,73 +77,71 @@ impl Announcer {
             this.children = Some(children);
             let (wait, problem) = match result {
                 Ok(()) => (Duration::ZERO, None),
-                Err(problem) => (RETRY, Some(problem)),
+                Err(problem) => (RETRY, Some(problem.to_string())),
             };
             if let Some(problem) = problem.as_ref().filter(|it| this.problem.as_ref() != Some(it)) {
-                tracing::error!(
-                    problem,
-                    "this master leads, but cannot be announced in ZooKeeper; trying again"
-                );
+                tracing::error!(problem, "the leader cannot be announced in ZooKeeper; retrying");
             }
             this.problem = problem;
-            ctx.delay(wait, Self::look);
+            ctx.delay(wait, Self::poll);
         });
     }
 }
 
 impl Process for Announcer {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        self.look(ctx);
+        self.poll(ctx);
     }
 }
 
-/// What to do next with the children of the path.
+/// The next action on the election path.
 #[derive(Debug, PartialEq, Eq)]
 enum Step<'a> {
     /// Announce this master.
     Create,
-    /// Delete this child: a master of the same group has left it.
+    /// Delete this stale znode, left by a master of the same group.
     Delete(&'a Member),
-    /// Masters of another cluster are announced here.
+    /// A master of another cluster is announced at this path.
     Foreign(&'a Member),
     /// Wait for a change.
     Wait,
 }
 
-/// `children` are the masters at the path, each with whether it belongs to this group.
+/// `children` lists the znodes at the path, each with whether its master belongs to this group.
 fn next_step<'a>(children: &'a [(Member, bool)], own: Option<&str>) -> Step<'a> {
     let Some((own, _)) = children.iter().find(|(child, _)| Some(&*child.name) == own) else {
         let foreign = children.iter().find(|(_, is_ours)| !is_ours);
         return foreign.map_or(Step::Create, |(child, _)| Step::Foreign(child));
     };
-    // A higher number hides nobody. It may be that of the next leader, if this master has lost the lead while it waited for ZooKeeper.
+    // Never delete a higher sequence number. It does not shadow this master, and it may belong to the next
+    // leader if this master lost leadership while waiting for ZooKeeper.
     let left = children.iter().find(|(child, is_ours)| *is_ours && child.sequence < own.sequence);
     left.map_or(Step::Wait, |(child, _)| Step::Delete(child))
 }
 
 impl Children {
-    /// Brings the path closer to what is wanted, or waits for a change if it is so. Blocks.
-    fn update(&mut self, wanted: Option<&Wanted>) -> Result<(), String> {
+    /// Takes one step towards the desired state, or waits for a watch if it is reached. Blocks.
+    fn update(&mut self, wanted: Option<&Announcement>) -> Result<(), AnnounceError> {
         let Some(wanted) = wanted else {
-            // The end of the session deletes the announcement.
+            // Closing the session deletes the ephemeral znode.
             (self.own, self.session) = (None, None);
             return Ok(());
         };
         let result = self.announce(wanted);
-        if matches!(result, Err(Problem::ZooKeeper(_))) {
+        if matches!(result, Err(AnnounceError::ZooKeeper(_))) {
             (self.own, self.session) = (None, None);
         }
-        result.map_err(|problem| problem.to_string())
+        result
     }
 
-    fn announce(&mut self, wanted: &Wanted) -> Result<(), Problem> {
+    fn announce(&mut self, wanted: &Announcement) -> Result<(), AnnounceError> {
         let path = self.address.path().to_owned();
         let session = match &mut self.session {
             Some(session) => session,
             None => self.session.insert(Session::open(&self.address, self.timeout)?),
         };
         let own = self.own.as_ref().filter(|(id, _)| *id == wanted.info.id).map(|(_, name)| name.clone());
-        if self.is_done && own.is_some() && !session.wait(WAIT)? {
+        if self.is_done && own.is_some() && !session.wait(WATCH_TIMEOUT)? {
             return Ok(());
         }
         self.is_done = false;
@@ -160,28 +158,31 @@ impl Children {
             if own.as_ref() == Some(&child.name) {
                 children.push((child, true));
             } else if let Some(data) = session.data(&format!("{path}/{}", child.name))? {
-                let is_ours = child.read(&data).is_ok_and(|leader| is_of(&group, &leader));
+                let is_ours = child.read(&data).is_ok_and(|leader| is_member(&group, &leader));
                 children.push((child, is_ours));
             }
         }
         match next_step(&children, own.as_deref()) {
             Step::Create => {
-                let data = api::json::to_value(&wanted.info).to_string();
-                let created = session.create_numbered(&format!("{path}/json.info_"), data.as_bytes())?;
+                let data = mesos_api::json::to_value(&wanted.info).to_string();
+                let created =
+                    session.create_ephemeral_sequential(&format!("{path}/json.info_"), data.as_bytes())?;
                 let name = created.rsplit('/').next().unwrap_or_default().to_owned();
                 tracing::info!(at = %self.address, name, "announced in ZooKeeper");
                 self.own = Some((wanted.info.id.clone(), name));
             }
             Step::Delete(child) => session.delete(&format!("{path}/{}", child.name))?,
-            Step::Foreign(child) => return Err(Problem::Foreign(self.address.clone(), child.name.clone())),
+            Step::Foreign(child) => {
+                return Err(AnnounceError::Foreign(self.address.clone(), child.name.clone()));
+            }
             Step::Wait => self.is_done = true,
         }
         Ok(())
     }
 }
 
-/// Whether that master is one of the group. May ask a name server.
-fn is_of(group: &BTreeSet<HostPort>, master: &Leader) -> bool {
+/// Whether `master` is a member of `group`. May block on DNS.
+fn is_member(group: &BTreeSet<HostPort>, master: &Leader) -> bool {
     let address = master.pid.address();
     group.iter().any(|it| {
         it.port() == address.port()
@@ -191,11 +192,11 @@ fn is_of(group: &BTreeSet<HostPort>, master: &Leader) -> bool {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum Problem {
+enum AnnounceError {
     #[error(transparent)]
     ZooKeeper(#[from] Error),
     #[error(
-        "`{1}` at {0} is a master that is not in this group. Name all masters of the group with --masters, or end the \
+        "`{1}` at {0} is a master that is not in this group. Name all masters of the group with --masters, or stop the \
          other cluster first"
     )]
     Foreign(Address, String),
@@ -220,30 +221,30 @@ mod tests {
         let own = Some(&*both[1].0.name);
         assert_eq!(next_step(&both, own), Step::Delete(&both[0].0));
         assert_eq!(next_step(&both[1..], own), Step::Wait);
-        // Somebody has deleted it, or the session has expired.
+        // The znode was deleted, or the session expired.
         assert_eq!(next_step(&both[..1], own), Step::Create);
     }
 
-    /// How far a master is in one look. Anything can happen between two of these stages.
+    /// A master's progress within one poll. Any other event can interleave between stages.
     #[derive(Default)]
-    enum Look {
+    enum PollStage {
         #[default]
         Idle,
-        /// It had its lease in this term.
+        /// The master held its lease in this term.
         Begun(u64),
         Listed(u64, Vec<(Member, bool)>),
     }
 
-    /// Three masters and a ZooKeeper.
+    /// A model of three masters and ZooKeeper.
     #[derive(Default)]
     struct Model {
         seed: u64,
         leader: usize,
         term: u64,
-        looks: [Look; 3],
-        /// The last child of each master, with its term.
+        looks: [PollStage; 3],
+        /// Each master's latest znode, with its term.
         own: [Option<(u64, String)>; 3],
-        /// Each with the master that has its session. `None` if that has died.
+        /// Each znode with the master that owns its session, or `None` if that master crashed.
         children: Vec<(Member, Option<usize>)>,
         n_created: u64,
         n_deleted: u64,
@@ -256,13 +257,13 @@ mod tests {
 
         fn advance(&mut self, n: usize) {
             match std::mem::take(&mut self.looks[n]) {
-                Look::Idle if n == self.leader => self.looks[n] = Look::Begun(self.term),
-                Look::Idle => self.end_session(n),
-                Look::Begun(term) => {
+                PollStage::Idle if n == self.leader => self.looks[n] = PollStage::Begun(self.term),
+                PollStage::Idle => self.end_session(n),
+                PollStage::Begun(term) => {
                     let listed = self.children.iter().map(|(it, _)| child(it.sequence, true));
-                    self.looks[n] = Look::Listed(term, listed.collect());
+                    self.looks[n] = PollStage::Listed(term, listed.collect());
                 }
-                Look::Listed(term, listed) => match next_step(&listed, self.own(n, term).as_deref()) {
+                PollStage::Listed(term, listed) => match next_step(&listed, self.own(n, term).as_deref()) {
                     Step::Create => {
                         self.n_created += 1;
                         let (new, _) = child(self.n_created, true);
@@ -293,10 +294,10 @@ mod tests {
 
         fn end_session(&mut self, n: usize) {
             self.children.retain(|(_, of)| *of != Some(n));
-            (self.looks[n], self.own[n]) = (Look::Idle, None);
+            (self.looks[n], self.own[n]) = (PollStage::Idle, None);
         }
 
-        /// Its children stay until their session expires.
+        /// A crashed master's znodes remain until its session expires.
         fn crash(&mut self, n: usize) {
             self.children.iter_mut().for_each(|(_, of)| *of = of.filter(|of| *of != n));
             self.end_session(n);
@@ -319,7 +320,7 @@ mod tests {
                     _ => model.advance(n),
                 }
             }
-            // The leader is found even if all others hang, and no session expires.
+            // Clients find the leader even if all other masters hang and no session expires.
             (0..100).for_each(|_| model.advance(model.leader));
             let first = model.children.first().map(|(it, _)| it.name.clone());
             assert!(first.is_some() && first == model.own(model.leader, model.term), "seed {seed}");
@@ -332,7 +333,7 @@ mod tests {
     fn nothing_is_announced_beside_another_cluster() {
         let theirs = [child(3, false)];
         assert_eq!(next_step(&theirs, None), Step::Foreign(&theirs[0].0));
-        // They came later, so those who ask go on finding this one.
+        // The foreign znode has a higher sequence number, so clients still find this master.
         let later = [child(3, true), child(4, false)];
         assert_eq!(next_step(&later, Some(&later[0].0.name)), Step::Wait);
     }

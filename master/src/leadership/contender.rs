@@ -1,54 +1,57 @@
-//! The contender: learns from the registrar which master leads, starts and ends this node's master, and tells watchers.
+//! The contender: learns from the registrar which master is the leader, starts and terminates this node's
+//! master actor, and notifies leader watchers.
 //!
-//! A master leads once. When it loses the lead its process ends, and a new one without its state is the next standby. So
-//! nothing of an old lead can be acted on later, and all processes that were linked to the master hear of its end.
+//! A master actor leads for at most one term. When it loses leadership it terminates, and a fresh actor with
+//! empty state becomes the standby. State from an old term can therefore never be acted on, and every actor
+//! linked to the master is notified of its exit.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::v1::MasterInfo;
-use detector::{Leader, LeaderIs, WatchLeader};
 use libprocess::{Context, Future, Id, Pid, Process, Promise, Upid, quoted};
+use mesos_api::v1::MasterInfo;
+use mesos_detector::{Leader, LeaderIs, WatchLeader};
+use mesos_registry::{Leadership, Lease, Registrar, RegistryFailure};
 use uuid::Uuid;
 
-use super::Template;
-use super::announcer::{Announcer, Wanted};
-use crate::actor::{ALLOCATOR_ID, Ended, Master, PROCESS_ID};
+use super::MasterTemplate;
+use super::announcer::{Announcement, Announcer};
+use crate::actor::{ALLOCATOR_ID, Master, PROCESS_ID, StopReason};
 use crate::admission::Bounds;
-use crate::registry::{Leadership, Lease, Registrar};
 
-/// Agents reregister with a new leader over this time each, so that they do not all come at once.
+/// Time per agent in the window over which reregistrations with a new leader are spread, to avoid a
+/// thundering herd.
 const SPREAD_PER_AGENT: Duration = Duration::from_micros(25);
 
-/// Fewer agents than this may come at once.
+/// Clusters with fewer agents than this reregister without a spread.
 const FEW_AGENTS: usize = 1_000;
 
-/// How often a leader without its lease checks whether it has it again.
+/// How often a leader without a valid lease checks whether the lease has been renewed.
 const LEASE_CHECK: Duration = Duration::from_millis(50);
 
-/// How often the agents of the registry are counted.
+/// How often the admitted agents are counted.
 const COUNT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The process `contender`. It starts the registrar and the master of its node.
+/// The `contender` actor. Spawns and supervises this node's registrar and master.
 pub struct Contender {
-    template: Template,
+    template: MasterTemplate,
     idle: Option<Registrar>,
     lease: Lease,
     registrar: Option<Pid<Registrar>>,
     announcer: Option<Pid<Announcer>>,
-    /// The master's id. Each master of this node has its own.
+    /// The current master's ID. Each incarnation gets a new ID.
     id: Uuid,
     info: MasterInfo,
     master: Option<Pid<Master>>,
     state: State,
     leadership: Leadership,
     watchers: BTreeSet<Upid>,
-    /// Whether a watcher was refused already, so that it is logged once.
+    /// Whether a watcher has been rejected already, so that the warning is logged only once.
     has_refused: bool,
     n_agents: usize,
-    /// What the watchers were told last.
+    /// The last message sent to the watchers.
     told: Option<LeaderIs>,
-    /// Settled with the reason if the master fails.
+    /// Completed with the reason when the master fails fatally.
     fatal: Option<Promise<String>>,
 }
 
@@ -56,15 +59,15 @@ pub struct Contender {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     Standby,
-    /// It leads in that term.
-    Leads(u64),
-    /// It ends, and another one follows.
-    Ending,
+    /// The master is the leader in this term.
+    Leading(u64),
+    /// The master is terminating and will be replaced.
+    Terminating,
 }
 
 impl Contender {
     pub(crate) fn new(
-        template: Template,
+        template: MasterTemplate,
         registrar: Registrar,
         id: Uuid,
         fatal: Promise<String>,
@@ -88,36 +91,36 @@ impl Contender {
         }
     }
 
-    /// Sets other bounds than the default ones, before it is spawned.
+    /// Overrides the default resource bounds. Call this before spawning the contender.
     pub fn bounded(mut self, bounds: Bounds) -> Contender {
         self.template.setup.bounds = bounds;
         self
     }
 
-    /// The process of the present master, for tests and tools in the same program.
+    /// The current master actor, for tests and in-process tools.
     pub fn master(&self) -> Option<Pid<Master>> {
         self.master.clone()
     }
 
-    /// The process of the registrar, for tests and tools in the same program.
+    /// The registrar actor, for tests and in-process tools.
     pub fn registrar(&self) -> Option<Pid<Registrar>> {
         self.registrar.clone()
     }
 
-    /// What this node's master does. The master's own process answers.
-    pub fn in_words(&self) -> Future<String> {
+    /// A human-readable status of this node's master, obtained from the master actor.
+    pub fn status_line(&self) -> Future<String> {
         match &self.master {
-            Some(master) => master.dispatch(|master, _| master.in_words()),
+            Some(master) => master.dispatch(|master, _| master.status_line()),
             None => Future::ready("starts".to_owned()),
         }
     }
 
-    /// Whether this node's master leads. It may not serve yet.
+    /// Whether this node's master is the leader. It may still be recovering.
     pub fn leads(&self) -> bool {
-        matches!(self.state, State::Leads(_))
+        matches!(self.state, State::Leading(_))
     }
 
-    /// How many agents and drivers watch which master leads.
+    /// The number of agents and drivers that watch for leader changes.
     pub fn n_watchers(&self) -> usize {
         self.watchers.len()
     }
@@ -137,10 +140,11 @@ impl Contender {
             }
         }
         self.start_master(ctx);
-        let told = ctx.defer(|this: &mut Contender, told: Result<Leadership, String>, ctx| match told {
-            Ok(leadership) => this.leadership_changed(leadership, ctx),
-            Err(why) => this.fail(format!("the registry is out of service: {why}"), ctx),
-        });
+        let told =
+            ctx.defer(|this: &mut Contender, told: Result<Leadership, RegistryFailure>, ctx| match told {
+                Ok(leadership) => this.leadership_changed(leadership, ctx),
+                Err(why) => this.fail(format!("the registry is out of service: {why}"), ctx),
+            });
         registrar.call(move |registrar, ctx| {
             let told = move |leadership| {
                 let _ = told.call(leadership);
@@ -152,9 +156,9 @@ impl Contender {
 
     fn start_master(&mut self, ctx: &mut Context<Self>) {
         let Some(registrar) = self.registrar.clone() else { return };
-        let ended = ctx.defer(|this: &mut Contender, ended: Ended, ctx| match ended {
-            Ended::LostLead(master) => this.lost_lead(&master, ctx),
-            Ended::Failed(why) => this.fail(why, ctx),
+        let ended = ctx.defer(|this: &mut Contender, ended: StopReason, ctx| match ended {
+            StopReason::LostLead(master) => this.on_leadership_lost(&master, ctx),
+            StopReason::Failed(why) => this.fail(why, ctx),
         });
         let master = self.template.master(self.id, ended, registrar, self.lease.clone());
         match ctx.spawn(PROCESS_ID, master) {
@@ -162,7 +166,7 @@ impl Contender {
                 ctx.link(&pid);
                 self.master = Some(pid);
                 self.state = State::Standby;
-                self.tell_master();
+                self.notify_master();
             }
             Err(error) => self.fail(format!("the master cannot be started: {error}"), ctx),
         }
@@ -172,16 +176,17 @@ impl Contender {
         let changed = self.leadership != leadership;
         self.leadership = leadership;
         if changed {
-            self.tell_master();
+            self.notify_master();
         }
         match self.state {
-            // A master that leads again in another term does not know what happened between, so it ends too.
-            State::Leads(term) if !self.leadership.leads || self.leadership.term != term => {
-                tracing::warn!(term, "this master has lost the lead; a new one is on standby");
-                self.end_master(ctx);
+            // A master that is re-elected in a later term has missed what happened in between, so it is
+            // replaced too.
+            State::Leading(term) if !self.leadership.leads || self.leadership.term != term => {
+                tracing::warn!(term, "this master lost leadership; restarting on standby");
+                self.terminate_master(ctx);
             }
             State::Standby if self.leadership.leads => self.lead(),
-            State::Standby | State::Leads(_) | State::Ending => {}
+            State::Standby | State::Leading(_) | State::Terminating => {}
         }
         self.count_agents(ctx);
     }
@@ -190,29 +195,29 @@ impl Contender {
         let Some(master) = &self.master else { return };
         let term = self.leadership.term;
         tracing::info!(term, id = self.info.id, pid = %master.upid(), "this master leads");
-        self.state = State::Leads(term);
+        self.state = State::Leading(term);
         master.call(move |master, ctx| master.lead(term, ctx));
     }
 
-    fn end_master(&mut self, ctx: &mut Context<Self>) {
-        self.state = State::Ending;
-        // It does not lead any more, even if the registry still names it.
-        self.tell_watchers(ctx);
+    fn terminate_master(&mut self, ctx: &mut Context<Self>) {
+        self.state = State::Terminating;
+        // Tell the watchers now, even though the registry may still name this master as leader.
+        self.notify_watchers(ctx);
         if let Some(master) = &self.master {
             ctx.terminate(master);
         }
     }
 
-    /// The master has heard from the registrar that it does not lead, before this process has.
-    fn lost_lead(&mut self, master: &Upid, ctx: &mut Context<Self>) {
+    /// Called when the master learns from the registrar that it lost leadership before the contender does.
+    fn on_leadership_lost(&mut self, master: &Upid, ctx: &mut Context<Self>) {
         let current = self.master.as_ref().is_some_and(|it| it.upid() == master);
         if current && self.leads() {
-            tracing::warn!("another master writes the registry; this one has lost the lead");
-            self.end_master(ctx);
+            tracing::warn!("another master writes the registry; this master lost leadership");
+            self.terminate_master(ctx);
         }
     }
 
-    /// Starts the next master. The last one and its allocator have ended.
+    /// Starts the next master, once the previous master and its allocator have terminated.
     fn start_next(&mut self, ctx: &mut Context<Self>) {
         self.id = ctx.uuid();
         self.info = self.template.announce(self.id);
@@ -222,21 +227,21 @@ impl Contender {
         }
     }
 
-    fn tell_master(&self) {
+    fn notify_master(&self) {
         let Some(master) = &self.master else { return };
         let leadership = self.leadership.clone();
         master.call(move |master, ctx| master.set_leadership(leadership, ctx));
     }
 
-    /// Counts the agents of the registry, then tells the watchers which master leads, if that has changed.
+    /// Counts the admitted agents, then notifies the watchers if the leader has changed.
     fn count_agents(&mut self, ctx: &mut Context<Self>) {
         let Some(registrar) = &self.registrar else { return };
         let counted = ctx.dispatch(registrar, |registrar, _| {
-            registrar.member().map_or(0, |member| member.registry().admitted().len())
+            registrar.replica().map_or(0, |registry| registry.admitted().len())
         });
         ctx.then(counted, |this, counted, ctx| {
             this.n_agents = counted.unwrap_or(this.n_agents);
-            this.tell_watchers(ctx);
+            this.notify_watchers(ctx);
         });
     }
 
@@ -250,7 +255,7 @@ impl Contender {
     fn leader_is(&self, ctx: &Context<Self>) -> LeaderIs {
         let Leadership { term, leader, masters, .. } = &self.leadership;
         let own = |leader: &&MasterInfo| leader.pid == self.info.pid;
-        // The registry may still name an earlier master of this node.
+        // The registry may still name an earlier incarnation of this master.
         let past = |leader: &&MasterInfo| own(leader) && (leader.id != self.info.id || !self.leads());
         let leader = leader.as_ref().filter(|leader| !past(leader)).and_then(|leader| {
             let pid = Upid::parse_ip(leader.pid())?;
@@ -265,11 +270,11 @@ impl Contender {
         }
     }
 
-    fn tell_watchers(&mut self, ctx: &mut Context<Self>) {
+    fn notify_watchers(&mut self, ctx: &mut Context<Self>) {
         if let Some(announcer) = &self.announcer {
             let masters = self.leadership.masters.clone();
-            let wanted = self.leads().then(|| Wanted { info: self.info.clone(), masters });
-            announcer.call(move |announcer, _| announcer.want(wanted));
+            let wanted = self.leads().then(|| Announcement { info: self.info.clone(), masters });
+            announcer.call(move |announcer, _| announcer.set_announcement(wanted));
         }
         let message = self.leader_is(ctx);
         let changed = self.told.as_ref().is_none_or(|told| {
@@ -289,7 +294,7 @@ impl Contender {
             let n_watchers = self.watchers.len();
             if n_watchers >= self.template.setup.bounds.watchers {
                 if !std::mem::replace(&mut self.has_refused, true) {
-                    tracing::warn!(from = %quoted(from), n_watchers, "too many processes watch which master leads; more get no answer");
+                    tracing::warn!(from = %quoted(from), n_watchers, "too many leader watchers; ignoring new ones");
                 }
                 return;
             }
@@ -299,7 +304,8 @@ impl Contender {
         self.answer(from.clone(), ctx);
     }
 
-    /// Answers a watcher. A leader without its lease waits: another master may lead already.
+    /// Replies to a watcher. A leader without a valid lease defers the reply, because another master may have
+    /// been elected.
     fn answer(&mut self, to: Upid, ctx: &mut Context<Self>) {
         if !self.leads() || self.lease.holds(ctx.now()) {
             let message = self.leader_is(ctx);
@@ -312,7 +318,7 @@ impl Contender {
         });
     }
 
-    /// Ends this master and its registrar: a member without a master must not lead the group.
+    /// Terminates the master and the registrar: a Raft member without a master must not lead the group.
     fn fail(&mut self, why: String, ctx: &mut Context<Self>) {
         tracing::error!(why, "the master ends");
         if let Some(fatal) = self.fatal.take() {
@@ -321,13 +327,14 @@ impl Contender {
         ctx.terminate_self();
     }
 
-    /// A process that this one needs has ended. If the whole node is ending this one ends first, and that is no failure.
+    /// Fails after a short delay because a required actor has exited. If the whole node is shutting down, the
+    /// contender terminates within the delay and reports no failure.
     fn fail_soon(&mut self, why: String, ctx: &mut Context<Self>) {
         ctx.delay(Duration::from_millis(100), move |this, ctx| this.fail(why, ctx));
     }
 }
 
-/// The time in milliseconds over which so many agents reregister.
+/// The reregistration window for `n_agents` agents, in milliseconds.
 fn spread(n_agents: usize) -> u64 {
     if n_agents < FEW_AGENTS {
         return 0;
@@ -337,7 +344,7 @@ fn spread(n_agents: usize) -> u64 {
 }
 
 impl Process for Contender {
-    /// Every way into this actor, in one list.
+    /// Installs all of this actor's handlers and gauges.
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install(Self::watch_leader);
         ctx.pull_gauge("contender/watchers", |this| this.watchers.len() as f64);
@@ -354,13 +361,14 @@ impl Process for Contender {
         if is(self.registrar.as_ref().map(AsRef::as_ref)) {
             self.fail_soon(format!("its process {} ended", pid.id()), ctx);
         } else if is(self.master.as_ref().map(AsRef::as_ref)) {
-            if self.state == State::Ending {
-                // The next allocator has the same id, so wait for the end of this one. If there is none, `exited` comes at once.
+            if self.state == State::Terminating {
+                // The next allocator reuses the actor ID, so wait for this one to exit. If there is none,
+                // `exited` is called immediately.
                 ctx.link(&allocator);
             } else {
                 self.fail_soon("its process master ended".to_owned(), ctx);
             }
-        } else if *pid == allocator && self.state == State::Ending {
+        } else if *pid == allocator && self.state == State::Terminating {
             self.start_next(ctx);
         }
     }

@@ -1,4 +1,4 @@
-//! Leadership: whether this node's master leads, and which entry of `--masters` it is.
+//! Leadership: tracks whether this node's master is the leader, and finds its entry in `--masters`.
 
 mod announcer;
 mod contender;
@@ -6,4 +6,4 @@ mod own_address;
 mod template;
 
 pub use contender::Contender;
-pub(crate) use template::Template;
+pub(crate) use template::MasterTemplate;

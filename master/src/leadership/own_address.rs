@@ -1,14 +1,33 @@
-//! Finds the entry of `--masters` that is this master.
+//! Finds this master's own entry in `--masters`.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
-use detector::HostPort;
+use mesos_detector::HostPort;
+use mesos_registry::InitialGroup;
 
 use crate::flags::{Flags, InvalidFlag};
-use crate::registry::InitialGroup;
+
+/// Why this master cannot identify itself in `--masters`.
+#[derive(Debug, thiserror::Error)]
+enum OwnAddressError {
+    #[error("it names {master} twice; name each master once")]
+    Duplicate { master: HostPort },
+    #[error("{one} and {other} are both this master; name each master once")]
+    Ambiguous { one: HostPort, other: HostPort },
+    #[error(
+        "none of these is this master, which is at {address}{name}{unknown}; add it to the list on every master, or \
+         identify it with --port, --ip, --advertise_ip or --hostname"
+    )]
+    NotListed { address: SocketAddr, name: String, unknown: String },
+    #[error(
+        "{own} is this master, but {other} cannot reach it at {address}; set --ip or --advertise_ip to an address \
+             that the other masters can reach"
+    )]
+    Loopback { own: HostPort, other: HostPort, address: SocketAddr },
+}
 
 impl Flags {
-    /// The group that the flags name, and which member this master is. May resolve names, and so block.
+    /// The initial Raft group from the flags, and this master's entry in it. May block on DNS.
     pub(crate) fn initial_group(&self, address: SocketAddr) -> Result<InitialGroup, InvalidFlag> {
         if self.masters.is_empty() {
             return Ok(InitialGroup::Alone);
@@ -19,7 +38,11 @@ impl Flags {
         };
         let own = own(&self.masters, address, self.hostname.as_deref(), resolve, is_local)
             .and_then(|own| reachable(&self.masters, own, address, resolve))
-            .map_err(|expected| InvalidFlag { flag: "masters", value: listed(&self.masters), expected })?;
+            .map_err(|error| InvalidFlag {
+                flag: "masters",
+                value: listed(&self.masters),
+                expected: error.to_string(),
+            })?;
         Ok(InitialGroup::Masters { own, masters: self.masters.clone() })
     }
 }
@@ -28,18 +51,18 @@ fn listed(masters: &[HostPort]) -> String {
     masters.iter().map(HostPort::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// Finds the entry of the master at `address`: by port, and then by host name, by address, or because the entry is an address
-/// of this machine.
+/// Finds the entry for the master at `address`. The port must match; then the hostname, the IP address and
+/// any local IP address are tried in that order.
 fn own(
     masters: &[HostPort],
     address: SocketAddr,
     hostname: Option<&str>,
     resolve: impl Fn(&HostPort) -> std::io::Result<Vec<IpAddr>>,
     is_local: impl Fn(IpAddr) -> bool,
-) -> Result<HostPort, String> {
+) -> Result<HostPort, OwnAddressError> {
     for (n, master) in masters.iter().enumerate() {
         if masters[..n].contains(master) {
-            return Err(format!("it names {master} twice; name each master once"));
+            return Err(OwnAddressError::Duplicate { master: master.clone() });
         }
     }
     let mut unknown = Vec::new();
@@ -66,7 +89,7 @@ fn own(
             [] => {}
             [own] => return Ok(own.clone()),
             [one, other, ..] => {
-                return Err(format!("{one} and {other} are both this master; name each master once"));
+                return Err(OwnAddressError::Ambiguous { one: one.clone(), other: other.clone() });
             }
         }
     }
@@ -75,35 +98,29 @@ fn own(
         [] => String::new(),
         unknown => format!(" (could not look up {})", unknown.join("; ")),
     };
-    Err(format!(
-        "none of these is this master, which is at {address}{name}{unknown}; add it to the list on every master, or \
-         say with --port, --ip, --advertise_ip or --hostname which of them it is"
-    ))
+    Err(OwnAddressError::NotListed { address, name, unknown })
 }
 
-/// Refuses a loopback address if a master is on another machine, which could not reach it. On some systems the name of a
-/// machine resolves to a loopback address.
+/// Rejects a loopback address if another master is remote and could not reach it. On some systems the
+/// hostname resolves to a loopback address.
 fn reachable(
     masters: &[HostPort],
     own: HostPort,
     address: SocketAddr,
     resolve: impl Fn(&HostPort) -> std::io::Result<Vec<IpAddr>>,
-) -> Result<HostPort, String> {
+) -> Result<HostPort, OwnAddressError> {
     let elsewhere = |master: &&HostPort| {
         address.ip().is_loopback()
             && **master != own
             && resolve(master).is_ok_and(|ips| ips.iter().any(|ip| !ip.is_loopback()))
     };
     match masters.iter().find(elsewhere) {
-        Some(other) => Err(format!(
-            "{own} is this master, but {other} cannot reach it at {address}; say with --ip or --advertise_ip at which \
-             address others do"
-        )),
+        Some(other) => Err(OwnAddressError::Loopback { own, other: other.clone(), address }),
         None => Ok(own),
     }
 }
 
-/// Whether that is an address of this machine: only there a socket can be bound.
+/// Whether `ip` is a local address, tested by binding a socket to it.
 fn is_local(ip: IpAddr) -> bool {
     !ip.is_unspecified() && UdpSocket::bind((ip, 0)).is_ok()
 }
@@ -112,7 +129,7 @@ fn is_local(ip: IpAddr) -> bool {
 mod tests {
     use super::*;
 
-    fn found(masters: &str, address: &str, hostname: Option<&str>) -> Result<String, String> {
+    fn found(masters: &str, address: &str, hostname: Option<&str>) -> Result<String, OwnAddressError> {
         let masters: Vec<HostPort> = masters.split(',').map(|it| it.parse().unwrap()).collect();
         let resolve = |master: &HostPort| match (master.address(), master.host()) {
             (Some(address), _) => Ok(vec![address.ip()]),
@@ -125,25 +142,25 @@ mod tests {
     }
 
     #[test]
-    fn the_port_decides_then_name_address_and_machine() {
+    fn matches_by_port_then_hostname_then_address() {
         for (masters, address, hostname, own) in [
             ("127.0.0.1:5050,127.0.0.1:5060", "127.0.0.1:5060", None, "127.0.0.1:5060"),
             ("h1:5050,h3:5050", "10.0.0.1:5050", None, "h1:5050"),
             ("h1:5050,h3:5050", "10.0.0.9:5050", Some("H3"), "h3:5050"),
-            // The advertised address is not the one that the name has on this machine.
+            // The advertised address differs from what the hostname resolves to locally.
             ("h1:5050,h2:5050", "10.0.0.2:5050", None, "h2:5050"),
             ("10.0.0.1:5050,10.0.0.2:5050", "10.0.0.2:5050", None, "10.0.0.2:5050"),
         ] {
-            assert_eq!(found(masters, address, hostname).as_deref(), Ok(own), "{masters} {address}");
+            assert_eq!(found(masters, address, hostname).unwrap(), own, "{masters} {address}");
         }
     }
 
     #[test]
-    fn a_master_that_is_not_listed_hears_which_flags_help() {
-        let error = found("h1:5050,h3:5050", "10.0.0.7:5050", Some("h7")).unwrap_err();
+    fn the_error_for_an_unlisted_master_names_the_flags() {
+        let error = found("h1:5050,h3:5050", "10.0.0.7:5050", Some("h7")).unwrap_err().to_string();
         assert!(error.contains("10.0.0.7:5050, called h7"), "{error}");
         assert!(error.contains("h3: no such name") && error.contains("--hostname"), "{error}");
-        let error = found("h1:5050", "10.0.0.1:5051", None).unwrap_err();
+        let error = found("h1:5050", "10.0.0.1:5051", None).unwrap_err().to_string();
         assert!(error.contains("--port"), "{error}");
     }
 
@@ -158,7 +175,7 @@ mod tests {
             };
             reachable(&masters, masters[0].clone(), address.parse().unwrap(), resolve)
         };
-        let error = check("127.0.1.1:5050", [10, 0, 0, 2]).unwrap_err();
+        let error = check("127.0.1.1:5050", [10, 0, 0, 2]).unwrap_err().to_string();
         assert!(
             error.contains("m2:5050 cannot reach it at 127.0.1.1:5050") && error.contains("--ip"),
             "{error}"
@@ -170,7 +187,7 @@ mod tests {
     #[test]
     fn each_master_is_named_once() {
         for masters in ["h1:5050,h1:5050", "h1:5050,10.0.0.1:5050"] {
-            let error = found(masters, "10.0.0.1:5050", None).unwrap_err();
+            let error = found(masters, "10.0.0.1:5050", None).unwrap_err().to_string();
             assert!(error.contains("name each master once"), "{error}");
         }
     }

@@ -1,29 +1,29 @@
-//! The template of a node's masters: each that loses the lead is followed by a new one, made from it.
+//! The template from which a node creates a new master actor each time the previous one loses leadership.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use api::v1::{MasterInfo, master_info};
-use detector::zookeeper::Address;
 use libprocess::{Deferred, Pid, Upid};
+use mesos_api::v1::{MasterInfo, master_info};
+use mesos_detector::zookeeper::Address;
+use mesos_registry::{Lease, Registrar};
 use uuid::Uuid;
 
-use crate::actor::{Ended, Master, PROCESS_ID, Setup};
-use crate::cluster::{Cluster, Ids, Rules};
-use crate::registry::{Lease, Registrar};
+use crate::actor::{Master, MasterConfig, PROCESS_ID, StopReason};
+use crate::cluster::{Cluster, ClusterConfig, Ids};
 
-pub(crate) struct Template {
+pub(crate) struct MasterTemplate {
     pub(crate) address: libprocess::Address,
     pub(crate) hostname: Option<String>,
-    pub(crate) domain: Option<api::v1::DomainInfo>,
-    pub(crate) rules: Rules,
-    pub(crate) setup: Setup,
-    /// Where the master is announced while it leads, and after what time without a connection no more.
+    pub(crate) domain: Option<mesos_api::v1::DomainInfo>,
+    pub(crate) rules: ClusterConfig,
+    pub(crate) setup: MasterConfig,
+    /// The ZooKeeper address at which the leader is announced, and the session timeout.
     pub(crate) zookeeper: Option<(Address, Duration)>,
 }
 
-impl Template {
-    /// How a master with that id announces itself.
+impl MasterTemplate {
+    /// The `MasterInfo` of the master with this ID.
     pub(crate) fn announce(&self, id: Uuid) -> MasterInfo {
         use master_info::capability::Type;
         let address = self.address;
@@ -31,7 +31,7 @@ impl Template {
         let capability = |it: Type| master_info::Capability { r#type: Some(it.into()) };
         MasterInfo {
             id: id.to_string(),
-            // The bytes of the address in the order of the network, read as a number of this machine.
+            // The address bytes in network order, read as a native-endian integer.
             ip: match address.ip() {
                 IpAddr::V4(ip) => u32::from_ne_bytes(ip.octets()),
                 IpAddr::V6(_) => 0,
@@ -39,8 +39,8 @@ impl Template {
             port: address.port().into(),
             pid: Some(Upid::new(PROCESS_ID, address).to_string()),
             hostname: Some(hostname.clone()),
-            version: Some(web::API_LEVEL.to_owned()),
-            address: Some(api::v1::Address {
+            version: Some(mesos_http::API_LEVEL.to_owned()),
+            address: Some(mesos_api::v1::Address {
                 hostname: Some(hostname),
                 ip: Some(address.ip().to_string()),
                 port: address.port().into(),
@@ -50,11 +50,11 @@ impl Template {
         }
     }
 
-    /// A master on standby.
+    /// Creates a standby master.
     pub(crate) fn master(
         &self,
         id: Uuid,
-        ended: Deferred<Ended>,
+        ended: Deferred<StopReason>,
         registrar: Pid<Registrar>,
         lease: Lease,
     ) -> Master {

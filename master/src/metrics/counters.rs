@@ -1,10 +1,10 @@
-//! The names of the master's counters. Each is shown as 0 from the start. Counters of tasks by source and reason appear when the
-//! first is counted.
+//! The names of the master's counters, which are all registered as 0 at startup. Task counters by source and
+//! reason are created on first use.
 
 use std::borrow::Cow;
 
-use api::v1::OperationState;
-use api::v1::offer::operation::Type;
+use mesos_api::v1::OperationState;
+use mesos_api::v1::offer::operation::Type;
 
 pub(crate) const COUNTERS: &[&str] = &[
     "master/dropped_messages",
@@ -47,7 +47,7 @@ pub(crate) const COUNTERS: &[&str] = &[
     "master/slave_removals/reason_unregistered",
     "master/slave_reregistrations",
     "master/slave_reregistrations_put_off",
-    // The older names of `slave_unreachable_…`, which monitoring still reads.
+    // Legacy names of `slave_unreachable_…`, which monitoring systems still read.
     "master/slave_shutdowns_canceled",
     "master/slave_shutdowns_completed",
     "master/slave_shutdowns_scheduled",
@@ -70,7 +70,7 @@ pub(crate) const COUNTERS: &[&str] = &[
     "master/valid_status_updates",
 ];
 
-/// The operations that are counted.
+/// The operation types that have their own metrics.
 pub(crate) const OPERATIONS: [Type; 8] = [
     Type::Reserve,
     Type::Unreserve,
@@ -82,8 +82,8 @@ pub(crate) const OPERATIONS: [Type; 8] = [
     Type::DestroyDisk,
 ];
 
-/// How operations end.
-const ENDS: [OperationState; 5] = [
+/// The terminal operation states.
+const TERMINAL_STATES: [OperationState; 5] = [
     OperationState::OperationFinished,
     OperationState::OperationFailed,
     OperationState::OperationError,
@@ -91,9 +91,13 @@ const ENDS: [OperationState; 5] = [
     OperationState::OperationGoneByOperator,
 ];
 
-/// The counters of operations that ended so: of all, and of this kind.
-pub(crate) fn ended(kind: Type, state: OperationState) -> impl Iterator<Item = Cow<'static, str>> {
-    let is_counted = ENDS.contains(&state);
+/// Returns the counters for an operation that reached `state`: the overall counter and the per-type counter.
+/// Empty for non-terminal states.
+pub(crate) fn for_terminal_state(
+    kind: Type,
+    state: OperationState,
+) -> impl Iterator<Item = Cow<'static, str>> {
+    let is_counted = TERMINAL_STATES.contains(&state);
     let state = state.as_str_name().trim_start_matches("OPERATION_").to_ascii_lowercase();
     let of_kind = OPERATIONS.contains(&kind).then(|| format!("master/operations/{}/{state}", name(kind)));
     [Some(format!("master/operations/{state}")), of_kind]
@@ -103,13 +107,15 @@ pub(crate) fn ended(kind: Type, state: OperationState) -> impl Iterator<Item = C
         .map(Cow::Owned)
 }
 
-/// The name of a kind of operations in metrics.
+/// Returns the name of an operation type in metrics.
 pub(crate) fn name(kind: Type) -> String {
     kind.as_str_name().to_ascii_lowercase()
 }
 
-/// All counters that are shown from the start.
+/// Returns all counters that are registered at startup.
 pub(crate) fn all() -> impl Iterator<Item = Cow<'static, str>> {
-    let ends = OPERATIONS.into_iter().flat_map(|kind| ENDS.into_iter().flat_map(move |end| ended(kind, end)));
+    let ends = OPERATIONS
+        .into_iter()
+        .flat_map(|kind| TERMINAL_STATES.into_iter().flat_map(move |end| for_terminal_state(kind, end)));
     COUNTERS.iter().map(|name| Cow::Borrowed(*name)).chain(ends)
 }

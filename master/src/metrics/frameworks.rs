@@ -1,34 +1,37 @@
-//! Metrics of each framework, `master/frameworks/<name>/<id>/…`, and of each principal. Clients choose the names and numbers of
-//! these, so both are bounded.
+//! Per-framework metrics (`master/frameworks/<name>/<id>/…`) and per-principal metrics. Clients control their
+//! names and cardinality, so both are bounded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::v1::FrameworkId;
 use libprocess::metrics::{Counter, Gauge};
 use libprocess::{Context, QUOTED_MAX};
+use mesos_api::v1::FrameworkId;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::actor::Master;
 use crate::cluster::Cluster;
-use crate::cluster::effect::{FrameworkEvent, Metric};
+use crate::cluster::effect::{FrameworkEvent, FrameworkMetric};
 
-/// How many frameworks, and how many principals, have metrics. A framework beyond that never gets any.
+/// Maximum number of frameworks, and of principals, that have metrics. A framework added beyond the limit
+/// never gets any.
 const FRAMEWORKS_MAX: usize = 1_000;
 
-/// How many roles of a framework have a gauge that says whether they are suppressed: the first by name.
+/// Maximum number of roles per framework with a `suppressed` gauge. The first roles in alphabetical order get
+/// one.
 const ROLES_MAX: usize = 100;
 
 #[derive(Default)]
-struct Counted {
+struct MetricSet {
     prefix: String,
-    /// A framework has a few dozen of these, so a search is faster than a hash.
-    counters: Vec<(Metric, Counter)>,
-    gauges: Vec<(Metric, Gauge)>,
-    /// Whether each role is suppressed, by the name of its gauge.
+    /// A framework has only a few dozen metrics, so a linear search is faster than hashing.
+    counters: Vec<(FrameworkMetric, Counter)>,
+    gauges: Vec<(FrameworkMetric, Gauge)>,
+    /// The `suppressed` gauge of each role, by gauge name.
     roles: BTreeMap<String, Gauge>,
 }
 
-/// Finds a metric in a list, or makes it.
-fn find<T>(list: &mut Vec<(Metric, T)>, metric: Metric, make: impl FnOnce() -> T) -> &T {
+/// Finds a metric in `list`, or creates it.
+fn find<T>(list: &mut Vec<(FrameworkMetric, T)>, metric: FrameworkMetric, make: impl FnOnce() -> T) -> &T {
     let at = list.iter().position(|(known, _)| *known == metric).unwrap_or_else(|| {
         list.push((metric, make()));
         list.len() - 1
@@ -36,11 +39,11 @@ fn find<T>(list: &mut Vec<(Metric, T)>, metric: Metric, make: impl FnOnce() -> T
     &list[at].1
 }
 
-/// The metrics of all frameworks that are registered or remembered, and of the principals of their drivers.
+/// The metrics of registered and completed frameworks, and of their drivers' principals.
 #[derive(Default)]
 pub(crate) struct PerFramework {
-    /// `None` for frameworks beyond the bound.
-    frameworks: BTreeMap<FrameworkId, Option<Counted>>,
+    /// `None` for frameworks over the limit.
+    frameworks: BTreeMap<FrameworkId, Option<MetricSet>>,
     n_counted: usize,
     principals: BTreeMap<String, [Counter; 2]>,
 }
@@ -48,7 +51,7 @@ pub(crate) struct PerFramework {
 const PRINCIPAL: [&str; 2] = ["messages_received", "messages_processed"];
 
 impl PerFramework {
-    fn of(&mut self, cluster: &Cluster, id: &FrameworkId) -> Option<&mut Counted> {
+    fn get_or_register(&mut self, cluster: &Cluster, id: &FrameworkId) -> Option<&mut MetricSet> {
         let counted = self.frameworks.entry(id.clone()).or_insert_with(|| {
             if self.n_counted == FRAMEWORKS_MAX {
                 tracing::warn!(framework = %id, "no metrics for this framework: {FRAMEWORKS_MAX} others have them");
@@ -60,7 +63,7 @@ impl PerFramework {
                 || cluster.frameworks.completed.iter().find(|it| it.id == *id).map(|it| it.info.name.clone());
             let name = known.or_else(removed).unwrap_or_default();
             let prefix = format!("master/frameworks/{}/{id}/", encoded(&name));
-            Some(Counted { prefix, ..Counted::default() })
+            Some(MetricSet { prefix, ..MetricSet::default() })
         });
         counted.as_mut()
     }
@@ -69,15 +72,15 @@ impl PerFramework {
         &mut self,
         cluster: &Cluster,
         id: &FrameworkId,
-        metric: Metric,
+        metric: FrameworkMetric,
         n: usize,
         ctx: &mut Context<Master>,
     ) {
-        let Some(Counted { prefix, counters, .. }) = self.of(cluster, id) else { return };
+        let Some(MetricSet { prefix, counters, .. }) = self.get_or_register(cluster, id) else { return };
         find(counters, metric, || ctx.metrics().counter(&format!("{prefix}{metric}"))).add(n as i64);
     }
 
-    /// Counts a message of a principal's driver: when it arrives, and when it is processed.
+    /// Counts a driver message for its principal, as received or as processed.
     pub(crate) fn count_message(&mut self, principal: &str, processed: bool, ctx: &mut Context<Master>) {
         if !self.principals.contains_key(principal) {
             if self.principals.len() == FRAMEWORKS_MAX || principal.len() > QUOTED_MAX {
@@ -92,28 +95,33 @@ impl PerFramework {
         }
     }
 
-    /// Changes a gauge by `change`.
+    /// Adds `change` to a gauge.
     pub(crate) fn add(
         &mut self,
         cluster: &Cluster,
         id: &FrameworkId,
-        metric: Metric,
+        metric: FrameworkMetric,
         change: f64,
         ctx: &mut Context<Master>,
     ) {
-        let Some(Counted { prefix, gauges, .. }) = self.of(cluster, id) else { return };
+        let Some(MetricSet { prefix, gauges, .. }) = self.get_or_register(cluster, id) else { return };
         find(gauges, metric, || ctx.metrics().gauge(&format!("{prefix}{metric}"))).add(change);
     }
 
-    /// Updates the gauges of a framework's roles, and removes those of roles that it has left.
-    pub(crate) fn show_roles(&mut self, cluster: &Cluster, id: &FrameworkId, ctx: &mut Context<Master>) {
+    /// Updates the gauges of a framework's roles, and removes the gauges of roles that it has left.
+    pub(crate) fn update_role_gauges(
+        &mut self,
+        cluster: &Cluster,
+        id: &FrameworkId,
+        ctx: &mut Context<Master>,
+    ) {
         let Some(framework) = cluster.frameworks.get(id) else { return };
         let quiet: BTreeSet<&String> = framework.options.suppressed_roles.iter().collect();
         let mut roles = framework.roles();
         roles.sort_unstable();
         let roles = roles.iter().take(ROLES_MAX);
         let roles: BTreeMap<_, _> = roles.map(|role| (suppressed(role), quiet.contains(role))).collect();
-        let Some(counted) = self.of(cluster, id) else { return };
+        let Some(counted) = self.get_or_register(cluster, id) else { return };
         let prefix = &counted.prefix;
         counted.roles.retain(|name, _| {
             let kept = roles.contains_key(name);
@@ -150,26 +158,21 @@ impl PerFramework {
     }
 }
 
-/// The name of a role's gauge below the framework's. The slashes of a nested role make components there too.
+/// Returns the name of a role's gauge, relative to the framework's prefix. Slashes in a hierarchical role are
+/// not escaped.
 fn suppressed(role: &str) -> String {
     format!("roles/{role}/suppressed")
 }
 
-/// The beginning of a name as one component of a metric's name, percent-encoded but for letters, digits and `-_.`.
+/// Truncates a name and percent-encodes everything except letters, digits and `-_.`, so that it forms one
+/// component of a metric name.
 fn encoded(name: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
     let name: String = name.chars().take(QUOTED_MAX).collect();
-    let mut out = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.') {
-            out.push(char::from(byte));
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    out
+    utf8_percent_encode(&name, ESCAPED).to_string()
 }
 
-/// The counter of an event.
+/// Returns the name of an event's counter.
 pub(crate) fn event_name(event: &FrameworkEvent) -> &'static str {
     match event {
         FrameworkEvent::Registered(_) | FrameworkEvent::Reregistered(_) => "events/subscribed",

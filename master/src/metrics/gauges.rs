@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use api::v1::{OperationState, TaskState};
 use libprocess::Context;
 use libprocess::metrics::Queued;
+use mesos_api::v1::{OperationState, TaskState};
 
 use crate::actor::Master;
 use crate::cluster::Cluster;
 use crate::cluster::frameworks::Framework;
 use crate::metrics::counters::{OPERATIONS, name};
 
-/// The gauges of agents and their operations, cached until the next event.
+/// Agent and operation gauges, cached until the next event.
 #[derive(Debug, Default)]
 pub(crate) struct Gauges {
     version: Option<u64>,
@@ -19,7 +19,7 @@ pub(crate) struct Gauges {
 }
 
 const AGENTS: [&str; 4] = ["slaves_disconnected", "slaves_connected", "slaves_inactive", "slaves_active"];
-/// In the order of the agents' sums.
+/// In the same order as in `AgentTotals`.
 const RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
 
 pub(crate) fn install(ctx: &mut Context<Master>) {
@@ -64,7 +64,7 @@ pub(crate) fn install(ctx: &mut Context<Master>) {
     }
 }
 
-/// The states of operations that are not over, as metrics name them.
+/// The non-terminal operation states, with their metric names.
 const OPEN: [(&str, Option<OperationState>); 4] = [
     ("total", None),
     ("pending", Some(OperationState::OperationPending)),

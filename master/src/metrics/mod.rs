@@ -1,4 +1,4 @@
-//! The master's metrics: counters, gauges, and those of each framework.
+//! The master's counters, gauges and per-framework metrics.
 
 pub(crate) mod counters;
 mod frameworks;

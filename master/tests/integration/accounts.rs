@@ -1,4 +1,4 @@
-//! Who is let in, and what each may do: a master with accounts and access control lists.
+//! Authentication and authorization on a master with credentials and ACLs.
 
 mod agents;
 mod old_paths;
@@ -6,18 +6,19 @@ mod refusals;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::v1::master::call::Type;
-use auth::Account;
-use auth::flags::HttpFlags;
-use auth::token::Key;
 use libprocess::{Node, Time};
+use mesos_api::v1::master::call::Type;
+use mesos_auth::Account;
+use mesos_auth::flags::HttpFlags;
+use mesos_auth::token::Key;
+use mesos_testkit::eventually_is;
 use serde_json::{Value, json};
 
 use crate::operators::{next, subscribe};
 use crate::support::http::{Stream, begin, get, request};
 use crate::support::*;
 
-/// `guest` may see and change what belongs to role `dev`, and nothing else.
+/// `guest` may view and modify only what belongs to role `dev`.
 const ACLS: &str = r#"{
     "view_frameworks": [{"principals":{"values":["guest"]},"users":{"type":"NONE"}}],
     "view_tasks": [{"principals":{"values":["guest"]},"users":{"type":"NONE"}}],
@@ -51,14 +52,14 @@ const ACLS: &str = r#"{
 
 const KEY: &str = "0123456789abcdef";
 
-struct Cluster {
+struct SecuredMaster {
     node: Node,
     _directory: tempfile::TempDir,
-    _master: master::Handle,
+    _master: mesos_master::Handle,
 }
 
-impl Cluster {
-    fn start(change: impl FnOnce(&mut master::SecurityFlags)) -> Cluster {
+impl SecuredMaster {
+    fn start(change: impl FnOnce(&mut mesos_master::SecurityFlags)) -> SecuredMaster {
         let directory = tempfile::tempdir().unwrap();
         let credentials = directory.path().join("credentials");
         let accounts =
@@ -66,7 +67,7 @@ impl Cluster {
         std::fs::write(&credentials, accounts).unwrap();
         let key = directory.path().join("key");
         std::fs::write(&key, KEY).unwrap();
-        let mut security = master::SecurityFlags {
+        let mut security = mesos_master::SecurityFlags {
             credentials: Some(credentials),
             http: HttpFlags {
                 authenticate_http_readonly: true,
@@ -76,19 +77,16 @@ impl Cluster {
                 ..HttpFlags::default()
             },
             authenticate_http_frameworks: true,
-            ..master::Flags::default().security
+            ..mesos_master::Flags::default().security
         };
         change(&mut security);
         let log = directory.path().join("log");
         std::fs::write(&log, "started").unwrap();
-        let flags = master::Flags { security, external_log_file: Some(log), ..in_memory() };
+        let flags = mesos_master::Flags { security, external_log_file: Some(log), ..in_memory() };
         let node = node();
-        let master = master::start(&node, flags).unwrap();
-        let cluster = Cluster { node, _directory: directory, _master: master };
-        let started = std::time::Instant::now();
-        while cluster.ask("admin", "a", "GET", "/state", "").0 != 200 {
-            assert!(started.elapsed() < PATIENCE, "the master does not serve");
-        }
+        let master = mesos_master::start(&node, flags).unwrap();
+        let cluster = SecuredMaster { node, _directory: directory, _master: master };
+        eventually_is(TIMEOUT, "the master serves", 200, || cluster.ask("admin", "a", "GET", "/state", "").0);
         cluster
     }
 
@@ -110,7 +108,7 @@ impl Cluster {
     }
 }
 
-/// Every call, with the answers to a client without rights and to an administrator.
+/// Every operator call, with the expected status for an unauthorized client and for an administrator.
 fn calls() -> Vec<(Value, u16, u16)> {
     let agent = json!({ "value": "none" });
     let cpu = json!([{ "name": "cpus", "type": "SCALAR", "scalar": { "value": 1 },
@@ -145,7 +143,7 @@ fn calls() -> Vec<(Value, u16, u16)> {
         (of("MARK_AGENT_GONE", json!({ "agent_id": agent })), 404),
         (of("TEARDOWN", json!({ "framework_id": { "value": "none" } })), 400),
     ];
-    // These leave out what the client may not see.
+    // These calls filter their results by permission.
     let metrics = (of("GET_METRICS", json!({})), 200, 200);
     let reads = "GET_HEALTH GET_VERSION GET_LOGGING_LEVEL GET_STATE GET_AGENTS GET_FRAMEWORKS GET_EXECUTORS \
                  GET_OPERATIONS GET_TASKS GET_ROLES GET_WEIGHTS GET_MASTER GET_MAINTENANCE_STATUS GET_MAINTENANCE_SCHEDULE \
@@ -160,8 +158,8 @@ fn calls() -> Vec<(Value, u16, u16)> {
 }
 
 #[test]
-fn every_call_needs_an_account_and_a_right() {
-    let cluster = Cluster::start(|_| {});
+fn every_call_is_authenticated_and_authorized() {
+    let cluster = SecuredMaster::start(|_| {});
     let calls = calls();
     let named: BTreeSet<_> = calls.iter().filter_map(|(call, ..)| call["type"].as_str()).collect();
     let all = (1..100).filter_map(|n| Type::try_from(n).ok()).map(|kind| kind.as_str_name());
@@ -184,7 +182,7 @@ fn each_account_has_its_own_entries_in_the_store() {
     let register =
         r#"{"register_frameworks": [{"principals":{"values":["guest"]},"roles":{"type":"NONE"}}]}"#;
     for (acls, for_guest) in [(ACLS, 200), (register, 403)] {
-        let cluster = Cluster::start(|security| security.http.acls = Some(acls.to_owned()));
+        let cluster = SecuredMaster::start(|security| security.http.acls = Some(acls.to_owned()));
         let write = |name: &str, secret: &str| {
             let body = format!(r#"{{"if":{{"x":""}},"set":{{"x":"{name}"}}}}"#);
             cluster.ask(name, secret, "POST", "/store", &body).0
@@ -195,7 +193,8 @@ fn each_account_has_its_own_entries_in_the_store() {
     }
 }
 
-/// All endpoints but `/api/v1`, with the answers to a client without rights and to an administrator.
+/// Every endpoint except `/api/v1`, with the expected status for an unauthorized client and for an
+/// administrator.
 fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
     let form = |name: &str, resource: Value| {
         let encoded: String =
@@ -231,7 +230,7 @@ fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
         ("GET", "/files/read?path=/master/log&offset=0", String::new(), 200),
         ("GET", "/files/download?path=/master/log", String::new(), 200),
     ];
-    // These leave out what the client may not see.
+    // These endpoints filter their results by permission.
     let reads = "/master/state /master/state-summary /master/slaves /master/frameworks /master/tasks /master/roles \
                  /master/weights /master/quota /master/maintenance/schedule /master/maintenance/status /master/authorized \
                  /master/masters /master/views/tasks /metrics /metrics/snapshot /logging/toggle /files/debug";
@@ -254,8 +253,8 @@ fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
 }
 
 #[test]
-fn every_endpoint_needs_an_account_and_a_right() {
-    let cluster = Cluster::start(|_| {});
+fn every_endpoint_is_authenticated_and_authorized() {
+    let cluster = SecuredMaster::start(|_| {});
     let (endpoints, mut wrong) = (endpoints(), Vec::new());
     let (_, help) = cluster.ask("", "", "GET", "/help?format=json", "");
     let help: Value = serde_json::from_str(&help).unwrap();
@@ -273,10 +272,10 @@ fn every_endpoint_needs_an_account_and_a_right() {
     for (method, path, body, for_guest, for_admin) in &endpoints {
         let ask = |name: &str, secret: &str| cluster.ask(name, secret, method, path, body).0;
         let seen = [ask("", ""), ask("guest", "wrong"), ask("guest", "g"), ask("admin", "a")];
-        // The page has to ask these before somebody signs in. They tell strangers nothing else.
+        // The web UI calls these before login. They reveal nothing else to anonymous clients.
         let is_for_signing_in = ["/master/live", "/master/login"].contains(path);
-        let for_strangers = if is_for_signing_in { *for_guest } else { 401 };
-        if seen != [for_strangers, for_strangers, *for_guest, *for_admin] {
+        let for_anonymous = if is_for_signing_in { *for_guest } else { 401 };
+        if seen != [for_anonymous, for_anonymous, *for_guest, *for_admin] {
             wrong.push(format!("{method} {path}: {seen:?}"));
         }
     }
@@ -284,13 +283,13 @@ fn every_endpoint_needs_an_account_and_a_right() {
 }
 
 #[test]
-fn a_token_counts_as_its_account_until_it_ends() {
-    let cluster = Cluster::start(|_| {});
+fn a_token_authenticates_its_account_until_it_expires() {
+    let cluster = SecuredMaster::start(|_| {});
     let ask = |token: String, path: &str| {
         let authorization = format!("Bearer {token}");
         request(cluster.node.address(), "GET", path, &[("Authorization", &authorization)], b"")
     };
-    let token = |ends: f64| Key::new(KEY).of_account("guest", Time::from_secs_f64(ends));
+    let token = |ends: f64| Key::new(KEY).account_token("guest", Time::from_secs_f64(ends));
     assert_eq!(ask(token(1e9), "/authorized").status, 401);
     let one = ask(token(9e9), "/authorized?action=update_weights&object=dev").json();
     assert_eq!((one["principal"].as_str(), one["authorized"].as_bool()), (Some("guest"), Some(true)));
@@ -298,58 +297,60 @@ fn a_token_counts_as_its_account_until_it_ends() {
     assert_eq!(one["authorized"], false);
     let all = &ask(token(9e9), "/authorized").json()["actions"];
     let may = |action: &str| all.as_array().unwrap().contains(&action.into());
-    assert!(!may("drain_agents") && may("run_tasks"), "{all}");
+    assert!(!may("drain_agents"), "{all}");
+    assert!(may("run_tasks"), "{all}");
     assert_eq!(ask(token(9e9), "/authorized?action=dance").status, 400);
     let executor = Key::new(KEY).of_executor("f", "e", "c");
     assert_eq!(ask(executor, "/state").status, 401);
 }
 
 #[test]
-fn people_sign_in_on_the_web_page() {
-    let cluster = Cluster::start(|_| {});
+fn users_sign_in_to_the_web_ui() {
+    let cluster = SecuredMaster::start(|_| {});
     let ask = |method: &str, path: &str, cookie: &str, body: &str| {
         let headers = [("Content-Type", "application/json"), ("Cookie", cookie)];
         request(cluster.node.address(), method, path, &headers, body.as_bytes())
     };
-    let stranger = ask("GET", "/login", "", "").json();
-    assert_eq!(stranger["principal"], Value::Null);
-    assert!(stranger["closed"].as_array().unwrap().contains(&"readonly".into()), "{stranger}");
+    let anonymous = ask("GET", "/login", "", "").json();
+    assert_eq!(anonymous["principal"], Value::Null);
+    assert!(anonymous["closed"].as_array().unwrap().contains(&"readonly".into()), "{anonymous}");
     assert_eq!(ask("POST", "/login", "", r#"{"principal":"guest","secret":"wrong"}"#).status, 403);
     let signed_in = ask("POST", "/login", "", r#"{"principal":"guest","secret":"g"}"#);
     let cookie = signed_in.header("Set-Cookie").unwrap().split(';').next().unwrap().to_owned();
     assert_eq!(ask("GET", "/login", &cookie, "").json()["principal"], "guest");
     assert_eq!(ask("GET", "/views/agents", &cookie, "").status, 200);
     assert_eq!(ask("GET", "/authorized", &cookie, "").json()["principal"], "guest");
-    // The lists decide as for everybody else with that name.
+    // A session is subject to the same ACLs as any client with that principal.
     assert_eq!(ask("POST", "/api/v1", &cookie, r#"{"type":"GET_FLAGS"}"#).status, 403);
     assert_eq!(ask("GET", "/relay/agents/none/flags", &cookie, "").status, 403);
     assert_eq!(ask("POST", "/api/v1/scheduler", &cookie, "{}").status, 401);
 }
 
 #[test]
-fn who_asks_too_often_has_to_wait() {
+fn requests_over_the_rate_limit_are_throttled() {
     let limits = r#"{"limits":[{"principal":"guest","qps":0.01,"capacity":2}]}"#;
-    let cluster = Cluster::start(|security| security.rate_limits = Some(limits.to_owned()));
+    let cluster = SecuredMaster::start(|security| security.rate_limits = Some(limits.to_owned()));
     let account = Account::new("guest", "g").basic();
     let ask = || request(cluster.node.address(), "GET", "/slaves", &[("Authorization", &account)], b"");
     assert_eq!([ask().status, ask().status], [200, 200]);
     let refused = ask();
     let wait: u64 = refused.header("Retry-After").unwrap().parse().unwrap();
-    assert!(refused.status == 429 && (1..=100).contains(&wait), "{} {wait}", refused.status);
+    assert_eq!(refused.status, 429, "{} {wait}", refused.status);
+    assert!((1..=100).contains(&wait), "{} {wait}", refused.status);
     assert_eq!(cluster.ask("admin", "a", "GET", "/slaves", "").0, 200);
 }
 
 #[test]
-fn what_a_client_may_not_see_is_left_out() {
-    let cluster = Cluster::start(|_| {});
+fn responses_are_filtered_by_permission() {
+    let cluster = SecuredMaster::start(|_| {});
     let weights = r#"[{"role":"dev","weight":2}]"#;
     assert_eq!(cluster.ask("guest", "g", "PUT", "/weights", weights).0, 200);
     assert_eq!(cluster.ask("guest", "g", "PUT", "/weights", &weights.replace("dev", "prod")).0, 403);
     assert_eq!(cluster.ask("admin", "a", "PUT", "/weights", &weights.replace("dev", "prod")).0, 200);
     let admin = Account::new("admin", "a").basic();
-    let body = api::json::to_vec(&subscribe());
+    let body = mesos_api::json::to_vec(&subscribe());
     let mut scheduler = Stream::open_as(cluster.node.address(), "/api/v1/scheduler", &admin, &body);
-    assert!(next::<api::v1::scheduler::Event>(&mut scheduler).unwrap().subscribed.is_some());
+    assert!(next::<mesos_api::v1::scheduler::Event>(&mut scheduler).unwrap().subscribed.is_some());
     let counts = |name: &str, secret: &str| -> BTreeMap<&str, usize> {
         let read = |path: &str, key: &str| {
             let (status, text) = cluster.ask(name, secret, "GET", path, "");
@@ -365,7 +366,7 @@ fn what_a_client_may_not_see_is_left_out() {
     };
     assert_eq!(counts("admin", "a"), [("frameworks", 1), ("roles", 3), ("weights", 2)].into());
     assert_eq!(counts("guest", "g"), [("frameworks", 0), ("roles", 1), ("weights", 1)].into());
-    // Again: each gets its own document from the cache.
+    // Repeat the request: cached responses must not leak between principals.
     assert_eq!(counts("admin", "a")["frameworks"], 1);
     for (view, for_admin, for_guest) in [("frameworks", 1, 0), ("roles", 3, 1), ("masters", 1, 1)] {
         for (name, secret, expected) in [("admin", "a", for_admin), ("guest", "g", for_guest)] {
@@ -373,7 +374,7 @@ fn what_a_client_may_not_see_is_left_out() {
             assert_eq!(status, 200, "{text}");
             let seen: Value = serde_json::from_str(&text).unwrap();
             assert_eq!(seen["total"], expected, "{view} for {name}: {text}");
-            // Those who follow the list see the same.
+            // Clients that follow the list get the same filtering.
             let account = Account::new(name, secret).basic();
             let path = format!("/views/{view}?follow");
             let headers = [("Authorization", &*account)];
@@ -387,15 +388,15 @@ fn what_a_client_may_not_see_is_left_out() {
 }
 
 #[test]
-fn a_scheduler_speaks_only_for_its_own_principal() {
-    let cluster = Cluster::start(|_| {});
+fn a_scheduler_cannot_use_another_principal() {
+    let cluster = SecuredMaster::start(|_| {});
     let mut call = subscribe();
-    let open = |call: &api::v1::scheduler::Call| {
+    let open = |call: &mesos_api::v1::scheduler::Call| {
         let headers =
             [("Content-Type", "application/json"), ("Authorization", &*Account::new("guest", "g").basic())]
                 .map(|(name, value)| (name, value.to_owned()));
         let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        request(cluster.node.address(), "POST", "/api/v1/scheduler", &headers, &api::json::to_vec(call))
+        request(cluster.node.address(), "POST", "/api/v1/scheduler", &headers, &mesos_api::json::to_vec(call))
     };
     if let Some(subscribe) = &mut call.subscribe {
         subscribe.framework_info.principal = Some("admin".to_owned());
@@ -406,8 +407,8 @@ fn a_scheduler_speaks_only_for_its_own_principal() {
 }
 
 #[test]
-fn agents_and_drivers_are_heard_when_they_have_proved_who_they_are() {
-    let cluster = Cluster::start(|security| {
+fn agents_and_drivers_register_only_after_authenticating() {
+    let cluster = SecuredMaster::start(|security| {
         (security.authenticate_agents, security.authenticate_frameworks) = (true, true);
     });
     let agents = || -> usize {
@@ -418,17 +419,18 @@ fn agents_and_drivers_are_heard_when_they_have_proved_who_they_are() {
     let (agent, seen) = Agent::spawn(&cluster.node, "slave(1)", &master, None);
     let prove = |secret: &str| {
         let (account, to, process) = (Account::new("guest", secret), master.clone(), agent.upid().clone());
-        let proved =
-            agent.dispatch(move |_, ctx| auth::cram_md5::authenticate(account, &to, &process, ctx)).flatten();
-        proved.wait(PATIENCE).unwrap()
+        let proved = agent
+            .dispatch(move |_, ctx| mesos_auth::cram_md5::authenticate(account, &to, &process, ctx))
+            .flatten();
+        proved.wait(TIMEOUT).unwrap()
     };
-    assert_eq!(prove("wrong"), Err(auth::cram_md5::Refused::Wrong));
-    // The agent has repeated itself all the time.
+    assert_eq!(prove("wrong"), Err(mesos_auth::cram_md5::AuthenticationError::Wrong));
+    // The agent has been retrying the whole time.
     assert_eq!(agents(), 0);
     assert_eq!(prove("g"), Ok(()));
     let id = seen.expect("registered").to_string();
     assert_eq!(agents(), 1);
-    // Nobody reserves in another's name.
+    // A client cannot reserve under another principal.
     let reserve = |principal: &str| {
         let reservation = json!({ "type": "DYNAMIC", "role": "dev", "principal": principal });
         let cpu = json!({ "name": "cpus", "type": "SCALAR", "scalar": { "value": 1 }, "reservations": [reservation] });
@@ -440,19 +442,19 @@ fn agents_and_drivers_are_heard_when_they_have_proved_who_they_are() {
 
 #[test]
 fn a_master_does_not_start_with_accounts_that_it_cannot_read() {
-    let refused = |security: master::SecurityFlags| {
+    let refused = |security: mesos_master::SecurityFlags| {
         let node = node();
-        master::start(&node, master::Flags { security, ..in_memory() }).err().unwrap().to_string()
+        mesos_master::start(&node, mesos_master::Flags { security, ..in_memory() }).err().unwrap().to_string()
     };
-    let flags = || master::Flags::default().security;
-    let none = refused(master::SecurityFlags { authenticate_agents: true, ..flags() });
+    let flags = || mesos_master::Flags::default().security;
+    let none = refused(mesos_master::SecurityFlags { authenticate_agents: true, ..flags() });
     assert!(none.contains("`--credentials` is missing"), "{none}");
     let file = Some("/nowhere".into());
-    let missing = refused(master::SecurityFlags { credentials: file, ..flags() });
+    let missing = refused(mesos_master::SecurityFlags { credentials: file, ..flags() });
     assert!(missing.contains("No such file"), "{missing}");
     let acls = Some(r#"{"run_task":[]}"#.to_owned());
     let http = HttpFlags { acls, ..HttpFlags::default() };
-    let unknown = refused(master::SecurityFlags { http, ..flags() });
+    let unknown = refused(mesos_master::SecurityFlags { http, ..flags() });
     assert!(unknown.contains("there is no list `run_task`"), "{unknown}");
 }
 
@@ -460,9 +462,9 @@ fn a_master_does_not_start_with_accounts_that_it_cannot_read() {
 fn a_disabled_endpoint_is_closed_however_its_path_is_written() {
     let rules = r#"{"disabled_endpoints":{"paths":["/state"]}}"#;
     let http = HttpFlags { firewall_rules: Some(rules.to_owned()), ..HttpFlags::default() };
-    let security = master::SecurityFlags { http, ..master::Flags::default().security };
+    let security = mesos_master::SecurityFlags { http, ..mesos_master::Flags::default().security };
     let node = node();
-    let _master = master::start(&node, master::Flags { security, ..in_memory() }).unwrap();
+    let _master = mesos_master::start(&node, mesos_master::Flags { security, ..in_memory() }).unwrap();
     for path in ["/state", "//state", "/master/state", "//master/state", "/master//state", "/master/state/x"]
     {
         assert_eq!(get(node.address(), path).status, 403, "{path}");

@@ -1,20 +1,23 @@
-//! The master with agents and drivers that speak libprocess messages.
+//! The master with agents and drivers that use libprocess messages.
 
 use std::time::Duration;
 
+use mesos_api::internal::*;
+use mesos_api::v1::{FrameworkInfo, TaskStatus};
+use mesos_testkit::eventually;
+
 use crate::support::*;
-use api::internal::*;
-use api::v1::{FrameworkInfo, TaskStatus};
 
 #[test]
 fn a_driver_runs_a_task() {
     let node = node();
-    let master = master::start(&node, in_memory()).unwrap();
+    let master = mesos_master::start(&node, in_memory()).unwrap();
     let (_, agent) = Agent::spawn(&node, "slave(1)", master.pid.upid(), None);
     let (driver, scheduler) = Driver::spawn(&node, "scheduler", master.pid.upid(), framework());
     let agent_id = agent.expect("registered");
     let framework_id = scheduler.expect("registered");
-    assert!(agent_id.ends_with("-S0") && framework_id.ends_with("-0000"), "{agent_id} {framework_id}");
+    assert!(agent_id.ends_with("-S0"), "{agent_id} {framework_id}");
+    assert!(framework_id.ends_with("-0000"), "{agent_id} {framework_id}");
     agent.expect("run t1");
     scheduler.expect("status t1 TASK_RUNNING");
     agent.expect("acknowledged t1");
@@ -45,7 +48,7 @@ fn a_driver_runs_a_task() {
 
     Driver::send(&driver, UnregisterFrameworkMessage { framework_id: id() });
     agent.expect(&format!("shutdown framework {framework_id}"));
-    node.shutdown().wait(PATIENCE).unwrap();
+    node.shutdown().wait(TIMEOUT).unwrap();
 }
 
 #[test]
@@ -53,9 +56,10 @@ fn messages_that_wait_under_a_limit_are_bounded() {
     let limits =
         r#"{"limits":[{"principal":"many","qps":0.001,"capacity":2},{"principal":"large","qps":0.001}]}"#;
     let flags = in_memory();
-    let security = master::SecurityFlags { rate_limits: Some(limits.to_owned()), ..flags.security.clone() };
+    let security =
+        mesos_master::SecurityFlags { rate_limits: Some(limits.to_owned()), ..flags.security.clone() };
     let node = node();
-    let master = master::start(&node, master::Flags { security, ..flags }).unwrap();
+    let master = mesos_master::start(&node, mesos_master::Flags { security, ..flags }).unwrap();
     for (principal, bytes, exceeded) in [("many", 1, "capacity(2)"), ("large", 40 << 20, "64 MB")] {
         let info = FrameworkInfo { principal: Some(principal.into()), ..framework() };
         let (driver, scheduler) = Driver::spawn(&node, principal, master.pid.upid(), info);
@@ -72,18 +76,18 @@ fn messages_that_wait_under_a_limit_are_bounded() {
         let message = "error Message mesos.internal.FrameworkToExecutorMessage dropped";
         scheduler.expect(&format!("{message}: {exceeded} exceeded"));
     }
-    node.shutdown().wait(PATIENCE).unwrap();
+    node.shutdown().wait(TIMEOUT).unwrap();
 }
 
 #[test]
-fn a_silent_agent_is_given_up_and_may_return() {
+fn a_silent_agent_becomes_unreachable_and_may_return() {
     let node = node();
-    let flags = master::Flags {
+    let flags = mesos_master::Flags {
         agent_ping_timeout: Duration::from_secs(1).into(),
         max_agent_ping_timeouts: 1,
         ..in_memory()
     };
-    let master = master::start(&node, flags).unwrap();
+    let master = mesos_master::start(&node, flags).unwrap();
     let (agent, sees) = Agent::spawn(&node, "slave(1)", master.pid.upid(), None);
     let (_, scheduler) = Driver::spawn(&node, "scheduler", master.pid.upid(), framework());
     let agent_id = sees.expect("registered");
@@ -93,11 +97,11 @@ fn a_silent_agent_is_given_up_and_may_return() {
     scheduler.expect(&format!("lost {agent_id}"));
 
     node.terminate(&agent);
-    node.wait(&agent).wait(PATIENCE).unwrap();
+    node.wait(&agent).wait(TIMEOUT).unwrap();
     let (_, sees) = Agent::spawn(&node, "slave(1)", master.pid.upid(), Some(&agent_id));
     sees.expect(&format!("reregistered {agent_id}"));
     scheduler.expect("offer");
-    node.shutdown().wait(PATIENCE).unwrap();
+    node.shutdown().wait(TIMEOUT).unwrap();
 }
 
 #[test]
@@ -105,37 +109,33 @@ fn a_restarted_master_finds_its_agents() {
     let dir = tempfile::tempdir().unwrap();
     let agent_id = {
         let node = node();
-        let master = master::start(&node, in_directory(dir.path())).unwrap();
+        let master = mesos_master::start(&node, in_directory(dir.path())).unwrap();
         let (_, agent) = Agent::spawn(&node, "slave(1)", master.pid.upid(), None);
         let id = agent.expect("registered");
-        node.shutdown().wait(PATIENCE).unwrap();
+        node.shutdown().wait(TIMEOUT).unwrap();
         id
     };
     let node = node();
-    let master = master::start(&node, in_directory(dir.path())).unwrap();
-    let recovered =
-        move || master.pid.dispatch(|master, _| master.recovered_agents()).wait(PATIENCE).unwrap();
-    let deadline = std::time::Instant::now() + PATIENCE;
-    while recovered().is_empty() {
-        assert!(std::time::Instant::now() < deadline, "the registry was not recovered");
-    }
+    let master = mesos_master::start(&node, in_directory(dir.path())).unwrap();
+    let recovered = move || master.pid.dispatch(|master, _| master.recovered_agents()).wait(TIMEOUT).unwrap();
+    eventually(TIMEOUT, "the registry is recovered", || !recovered().is_empty());
     assert_eq!(recovered(), [agent_id.as_str().into()]);
-    node.shutdown().wait(PATIENCE).unwrap();
+    node.shutdown().wait(TIMEOUT).unwrap();
 }
 
 #[test]
 fn a_driver_that_is_gone_is_waited_for() {
     let node = node();
-    let master = master::start(&node, in_memory()).unwrap();
+    let master = mesos_master::start(&node, in_memory()).unwrap();
     let (_, agent) = Agent::spawn(&node, "slave(1)", master.pid.upid(), None);
-    let patient = api::v1::FrameworkInfo { failover_timeout: Some(1000.0), ..framework() };
+    let patient = mesos_api::v1::FrameworkInfo { failover_timeout: Some(1000.0), ..framework() };
     let (driver, scheduler) = Driver::spawn(&node, "scheduler", master.pid.upid(), patient.clone());
     let id = scheduler.expect("registered");
     scheduler.expect("status t1 TASK_RUNNING");
     node.terminate(&driver);
-    node.wait(&driver).wait(PATIENCE).unwrap();
+    node.wait(&driver).wait(TIMEOUT).unwrap();
 
-    let again = api::v1::FrameworkInfo { id: Some(id.as_str().into()), ..patient };
+    let again = mesos_api::v1::FrameworkInfo { id: Some(id.as_str().into()), ..patient };
     let (other, scheduler) = Driver::spawn(&node, "another", master.pid.upid(), again);
     assert_eq!(scheduler.expect("registered"), id);
     Driver::send(&other, ReconcileTasksMessage { framework_id: id.as_str().into(), ..Default::default() });
@@ -145,40 +145,40 @@ fn a_driver_that_is_gone_is_waited_for() {
     let id = hasty.1.expect("registered");
     node.terminate(&hasty.0);
     agent.expect(&format!("shutdown framework {id}"));
-    node.shutdown().wait(PATIENCE).unwrap();
+    node.shutdown().wait(TIMEOUT).unwrap();
 }
 
 #[test]
-fn flags_that_cannot_be_are_refused() {
+fn invalid_flags_are_rejected() {
     let node = node();
     for (flags, name) in [
-        (master::Flags::default(), "work_dir"),
+        (mesos_master::Flags::default(), "work_dir"),
         (
-            master::Flags { agent_ping_timeout: Duration::from_millis(10).into(), ..in_memory() },
+            mesos_master::Flags { agent_ping_timeout: Duration::from_millis(10).into(), ..in_memory() },
             "agent_ping_timeout",
         ),
         (
-            master::Flags { recovery_agent_removal_limit: "half".into(), ..in_memory() },
+            mesos_master::Flags { recovery_agent_removal_limit: "half".into(), ..in_memory() },
             "recovery_agent_removal_limit",
         ),
         (
-            master::Flags { min_allocatable_resources: "cpus".into(), ..in_memory() },
+            mesos_master::Flags { min_allocatable_resources: "cpus".into(), ..in_memory() },
             "min_allocatable_resources",
         ),
     ] {
-        let error = master::start(&node, flags).err().expect(name).to_string();
+        let error = mesos_master::start(&node, flags).err().expect(name).to_string();
         assert!(error.contains(name), "{error}");
     }
-    node.shutdown().wait(PATIENCE).unwrap();
+    node.shutdown().wait(TIMEOUT).unwrap();
 }
 
 #[test]
-fn an_unreadable_registry_ends_the_master() {
+fn an_unreadable_registry_is_fatal() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("registry"), "a file where a directory should be").unwrap();
     let node = node();
-    let master = master::start(&node, in_directory(dir.path())).unwrap();
-    let why = master.fatal.wait(PATIENCE).unwrap();
+    let master = mesos_master::start(&node, in_directory(dir.path())).unwrap();
+    let why = master.fatal.wait(TIMEOUT).unwrap();
     assert!(why.contains("registry"), "{why}");
-    node.shutdown().wait(PATIENCE).unwrap();
+    node.shutdown().wait(TIMEOUT).unwrap();
 }

@@ -1,19 +1,17 @@
-//! Three simulated masters: who leads, who stands by, and what the next leader takes over.
+//! Leader election, standby behavior and failover with three simulated masters.
 
 mod lease;
 
 use std::time::Duration;
 
-use api::internal::*;
-use api::resources::Resources;
-use api::v1::{AgentId, AgentInfo, FrameworkInfo};
-use detector::{Detector, HostPort, Leader, LeaderIs, WatchLeader};
 use libprocess::http::{Body, Method, Response, StatusCode};
 use libprocess::sim::{Seed, SimNode, Simulation};
 use libprocess::{Context, Pid, Process, Upid};
-use master::MemoryDisk;
-use master::Storage;
-use master::{Bounds, Contender, Flags, Master};
+use mesos_api::internal::*;
+use mesos_api::resources::Resources;
+use mesos_api::v1::{AgentId, AgentInfo, FrameworkInfo};
+use mesos_detector::{Detector, HostPort, Leader, LeaderIs, WatchLeader};
+use mesos_master::{Bounds, Contender, Flags, Master, MemoryDisk, Storage};
 use uuid::Uuid;
 
 const N_MASTERS: usize = 3;
@@ -74,7 +72,7 @@ impl Process for Agent {
         });
         ctx.install(|agent: &mut Agent, _: ShutdownMessage, _: &mut Context<Self>| agent.shut_down = true);
         let told = ctx.defer(|agent: &mut Agent, leader, ctx| agent.led_by(leader, ctx));
-        let masters: detector::Masters = self.masters.parse().unwrap();
+        let masters: mesos_detector::Masters = self.masters.parse().unwrap();
         let detector = Detector::new(masters, move |leader, _| {
             told.call(leader);
         });
@@ -82,33 +80,33 @@ impl Process for Agent {
     }
 }
 
-/// Asks one master who leads, and records the answers.
+/// Watches one master for leader changes and records them.
 struct Watcher {
     contender: Upid,
-    heard: Vec<LeaderIs>,
+    received: Vec<LeaderIs>,
 }
 
 impl Process for Watcher {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install(|watcher: &mut Watcher, message: LeaderIs, _: &mut Context<Self>| {
-            watcher.heard.push(message)
+            watcher.received.push(message)
         });
         ctx.send(&self.contender, WatchLeader {});
     }
 }
 
-/// Registers once as an agent and once as a driver, and records the answers.
-struct Hasty {
+/// Registers once as an agent and once as a driver, without retrying, and records the replies.
+struct OneShotClient {
     leader: Upid,
     answered: Vec<&'static str>,
 }
 
-impl Process for Hasty {
+impl Process for OneShotClient {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|it: &mut Hasty, _: FrameworkRegisteredMessage, _: &mut Context<Self>| {
+        ctx.install(|it: &mut OneShotClient, _: FrameworkRegisteredMessage, _: &mut Context<Self>| {
             it.answered.push("driver");
         });
-        ctx.install(|it: &mut Hasty, _: SlaveReregisteredMessage, _: &mut Context<Self>| {
+        ctx.install(|it: &mut OneShotClient, _: SlaveReregisteredMessage, _: &mut Context<Self>| {
             it.answered.push("agent");
         });
         let framework = FrameworkInfo { user: "u".into(), name: "f".into(), ..Default::default() };
@@ -119,7 +117,7 @@ impl Process for Hasty {
     }
 }
 
-struct World {
+struct SimulatedMasterGroup {
     sim: Simulation,
     nodes: Vec<SimNode>,
     disks: Vec<MemoryDisk>,
@@ -133,19 +131,26 @@ fn address(n: usize) -> libprocess::Address {
     ([10, 0, 0, n as u8 + 1], 5050).into()
 }
 
-impl World {
-    fn new(seed: u64, n_agents: u8) -> World {
-        World::bounded(seed, n_agents, Bounds::default())
+impl SimulatedMasterGroup {
+    fn new(seed: u64, n_agents: u8) -> SimulatedMasterGroup {
+        SimulatedMasterGroup::bounded(seed, n_agents, Bounds::default())
     }
 
-    fn bounded(seed: u64, n_agents: u8, bounds: Bounds) -> World {
+    fn bounded(seed: u64, n_agents: u8, bounds: Bounds) -> SimulatedMasterGroup {
         let mut sim = Simulation::new(Seed(seed));
         let nodes: Vec<_> =
-            (0..N_MASTERS).map(|n| sim.node_with_delegate(address(n), master::PROCESS_ID)).collect();
+            (0..N_MASTERS).map(|n| sim.node_with_delegate(address(n), mesos_master::PROCESS_ID)).collect();
         let disks = (0..N_MASTERS).map(|_| MemoryDisk::default()).collect();
         let lives = u128::from(seed) << 32;
-        let mut world =
-            World { sim, nodes, disks, contenders: Vec::new(), agents: Vec::new(), lives, bounds };
+        let mut world = SimulatedMasterGroup {
+            sim,
+            nodes,
+            disks,
+            contenders: Vec::new(),
+            agents: Vec::new(),
+            lives,
+            bounds,
+        };
         for n in 0..N_MASTERS {
             let contender = world.start(n);
             world.contenders.push(contender);
@@ -163,11 +168,12 @@ impl World {
     fn start(&mut self, n: usize) -> Pid<Contender> {
         self.lives += 1;
         let masters: Vec<HostPort> = (0..N_MASTERS).map(|n| address(n).into()).collect();
-        let flags = Flags { masters, registry: master::RegistryKind::InMemory, ..Flags::default() };
+        let flags = Flags { masters, registry: mesos_master::RegistryKind::InMemory, ..Flags::default() };
         let storage = Storage::MemoryDisk(self.disks[n].clone());
-        let prepared = master::prepare_with(address(n), Uuid::from_u128(self.lives), flags, storage).unwrap();
+        let prepared =
+            mesos_master::prepare_with(address(n), Uuid::from_u128(self.lives), flags, storage).unwrap();
         let contender = prepared.contender.bounded(self.bounds);
-        let contender = self.sim.spawn(self.nodes[n], detector::CONTENDER, contender).unwrap();
+        let contender = self.sim.spawn(self.nodes[n], mesos_detector::CONTENDER, contender).unwrap();
         self.sim.settle();
         contender
     }
@@ -187,7 +193,7 @@ impl World {
         self.sim.request(self.nodes[n], Method::GET, path, "").settled(move |response| {
             let _ = tell.send(response);
         });
-        // Some answers are made on another thread.
+        // Some responses are rendered on another thread.
         for _ in 0..100 {
             self.sim.run_for(Duration::from_micros(200));
             if let Ok(response) = told.try_recv() {
@@ -201,7 +207,7 @@ impl World {
         self.get(n, path).map(|response| response.status)
     }
 
-    /// The masters that serve.
+    /// The indices of the masters that answer `/state` with 200.
     fn serving(&mut self) -> Vec<usize> {
         (0..N_MASTERS).filter(|n| self.status(*n, "/state") == Some(StatusCode::OK)).collect()
     }
@@ -216,7 +222,7 @@ impl World {
         serving[0]
     }
 
-    fn until(&mut self, what: &str, mut done: impl FnMut(&mut World) -> bool) {
+    fn until(&mut self, what: &str, mut done: impl FnMut(&mut SimulatedMasterGroup) -> bool) {
         let mut left = 2_000;
         while !done(self) {
             assert!(left > 0, "{what}: not in time (seed {:?})", self.sim.seed());
@@ -226,7 +232,7 @@ impl World {
     }
 
     fn all_registered_with(&mut self, n: usize) -> bool {
-        let World { sim, agents, .. } = self;
+        let SimulatedMasterGroup { sim, agents, .. } = self;
         agents.iter().all(|(_, agent)| {
             let with = sim.with(agent, |agent| agent.registered.clone()).unwrap();
             with.is_some_and(|master| master.address() == address(n))
@@ -268,7 +274,7 @@ fn location(response: &Response) -> &str {
 #[test]
 fn the_next_leader_has_the_registry_and_the_old_one_becomes_standby() {
     for seed in 0..5 {
-        let mut world = World::new(seed, 4);
+        let mut world = SimulatedMasterGroup::new(seed, 4);
         let first = world.leader();
         world.until("joining", |world| world.all_registered_with(first));
         let ids: Vec<_> =
@@ -291,8 +297,8 @@ fn the_next_leader_has_the_registry_and_the_old_one_becomes_standby() {
         assert_eq!(location(&response), format!("//10.0.0.{}:5050/master/state", second + 1));
         world.sim.run_for(Duration::from_secs(30));
         assert_eq!(world.serving(), [second], "a master that returns does not disturb the leader");
-        let shut_down = |world: &mut World| {
-            let World { sim, agents, .. } = world;
+        let shut_down = |world: &mut SimulatedMasterGroup| {
+            let SimulatedMasterGroup { sim, agents, .. } = world;
             agents.iter().filter(|(_, agent)| sim.with(agent, |agent| agent.shut_down).unwrap()).count()
         };
         assert_eq!(shut_down(&mut world), 0);
@@ -301,7 +307,7 @@ fn the_next_leader_has_the_registry_and_the_old_one_becomes_standby() {
 
 #[test]
 fn a_standby_redirects_requests_for_the_leader_and_answers_the_rest() {
-    let mut world = World::new(3, 0);
+    let mut world = SimulatedMasterGroup::new(3, 0);
     let response = world.get(0, "/state").unwrap();
     assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!(text(&response), "No leader elected");
@@ -348,28 +354,32 @@ fn a_standby_redirects_requests_for_the_leader_and_answers_the_rest() {
 }
 
 #[test]
-fn a_watcher_hears_of_each_leader_and_is_forgotten_when_it_ends() {
-    let mut world = World::new(5, 0);
+fn a_watcher_is_notified_of_each_leader_and_removed_when_it_exits() {
+    let mut world = SimulatedMasterGroup::new(5, 0);
     let first = world.leader();
     let watched = (first + 1) % N_MASTERS;
     world.until("it knows who leads", |world| {
         world.status(watched, "/state") == Some(StatusCode::TEMPORARY_REDIRECT)
     });
     let node = world.sim.node(([10, 0, 2, 1], 5052).into());
-    let contender = Upid::new(detector::CONTENDER, address(watched));
-    let watcher = world.sim.spawn(node, "watcher", Watcher { contender, heard: Vec::new() }).unwrap();
-    let heard = |world: &mut World| world.sim.with(&watcher, |watcher| watcher.heard.clone()).unwrap();
-    world.until("an answer", |world| !heard(world).is_empty());
+    let contender = Upid::new(mesos_detector::CONTENDER, address(watched));
+    let watcher = world.sim.spawn(node, "watcher", Watcher { contender, received: Vec::new() }).unwrap();
+    let received = |world: &mut SimulatedMasterGroup| {
+        world.sim.with(&watcher, |watcher| watcher.received.clone()).unwrap()
+    };
+    world.until("an answer", |world| !received(world).is_empty());
     let leads = |said: &LeaderIs| said.leader.as_ref().map(|leader| leader.pid.address());
-    let answer = heard(&mut world).remove(0);
+    let answer = received(&mut world).remove(0);
     assert_eq!(leads(&answer), Some(address(first)));
     assert_eq!((answer.masters.len(), answer.spread_ms), (N_MASTERS, 0));
     assert_eq!(world.n_watchers(watched), 1);
 
     world.sim.crash(world.nodes[first]);
     let second = world.leader();
-    world.until("news", |world| heard(world).last().is_some_and(|said| leads(said) == Some(address(second))));
-    let all = heard(&mut world);
+    world.until("news", |world| {
+        received(world).last().is_some_and(|said| leads(said) == Some(address(second)))
+    });
+    let all = received(&mut world);
     assert!(all.windows(2).all(|pair| pair[0].term <= pair[1].term && pair[0] != pair[1]), "{all:?}");
     assert!(all.last().unwrap().term > answer.term);
 
@@ -380,7 +390,7 @@ fn a_watcher_hears_of_each_leader_and_is_forgotten_when_it_ends() {
 #[test]
 fn messages_wait_until_a_new_leader_has_read_its_registry() {
     for seed in 0..5 {
-        let mut world = World::new(seed, 0);
+        let mut world = SimulatedMasterGroup::new(seed, 0);
         let first = world.leader();
         world.sim.crash(world.nodes[first]);
         let mut next = None;
@@ -398,8 +408,8 @@ fn messages_wait_until_a_new_leader_has_read_its_registry() {
         let master = world.master(next).unwrap();
         let now = world.sim.now_at(world.nodes[next]);
         assert_eq!(world.sim.with(&master, |it| it.acts_as(now).map(str::to_owned)), Some(None));
-        let leader = Upid::new(master::PROCESS_ID, address(next));
-        let hasty = Hasty { leader, answered: Vec::new() };
+        let leader = Upid::new(mesos_master::PROCESS_ID, address(next));
+        let hasty = OneShotClient { leader, answered: Vec::new() };
         // On the same node, so that its messages arrive before the registry is read.
         let hasty = world.sim.spawn(world.nodes[next], "hasty", hasty).unwrap();
         world.until("both are answered", |world| {
@@ -413,32 +423,32 @@ fn messages_wait_until_a_new_leader_has_read_its_registry() {
 #[test]
 fn watchers_above_the_limit_are_refused_until_one_leaves() {
     const ROOM: usize = 3;
-    let mut world = World::bounded(6, 0, Bounds { watchers: ROOM, ..Bounds::default() });
+    let mut world = SimulatedMasterGroup::bounded(6, 0, Bounds { watchers: ROOM, ..Bounds::default() });
     let first = world.leader();
     let watched = (first + 1) % N_MASTERS;
     world.until("it knows who leads", |world| {
         world.status(watched, "/state") == Some(StatusCode::TEMPORARY_REDIRECT)
     });
-    let contender = Upid::new(detector::CONTENDER, address(watched));
+    let contender = Upid::new(mesos_detector::CONTENDER, address(watched));
     let mut watchers = Vec::new();
     for n in 0..=ROOM {
         let node = world.sim.node(([10, 0, 2, n as u8 + 1], 5052).into());
-        let watcher = Watcher { contender: contender.clone(), heard: Vec::new() };
+        let watcher = Watcher { contender: contender.clone(), received: Vec::new() };
         watchers.push((node, world.sim.spawn(node, "watcher", watcher).unwrap()));
         if n < ROOM {
             world.until("it watches", |world| world.n_watchers(watched) == n + 1);
         }
     }
     let leads = |said: &LeaderIs| said.leader.as_ref().map(|leader| leader.pid.address());
-    let told = |world: &mut World, n: usize| -> Vec<_> {
-        world.sim.with(&watchers[n].1, |watcher| watcher.heard.iter().map(leads).collect()).unwrap()
+    let told = |world: &mut SimulatedMasterGroup, n: usize| -> Vec<_> {
+        world.sim.with(&watchers[n].1, |watcher| watcher.received.iter().map(leads).collect()).unwrap()
     };
-    let ask = |world: &mut World, n: usize| {
+    let ask = |world: &mut SimulatedMasterGroup, n: usize| {
         let contender = contender.clone();
         drop(world.sim.dispatch(&watchers[n].1, move |_, ctx| ctx.send(&contender, WatchLeader {})));
     };
-    // After this time the request of watcher `n` has arrived, so it was handled before that of the first watcher.
-    let settled = |world: &mut World, n: usize| {
+    // By then the request of watcher `n` has arrived, so it was handled before the first watcher's request.
+    let settled = |world: &mut SimulatedMasterGroup, n: usize| {
         let before = told(world, 0).len();
         ask(world, n);
         world.sim.run_for(Duration::from_millis(20));
@@ -465,7 +475,7 @@ fn watchers_above_the_limit_are_refused_until_one_leaves() {
     ask(&mut world, ROOM);
     world.until("there is room for it", |world| told(world, ROOM) == [Some(address(second))]);
     assert_eq!(world.n_watchers(watched), ROOM);
-    // It hears of the next leader like the others.
+    // It is notified of the next leader like the other watchers.
     world.restart(first);
     let (cut, others): (Vec<_>, Vec<_>) =
         world.nodes.clone().into_iter().partition(|node| *node == world.nodes[second]);

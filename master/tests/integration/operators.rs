@@ -1,30 +1,31 @@
-//! The operator API and Mesos's classic endpoints: what operators read, what they set, and how they follow both.
+//! The v1 operator API and the classic endpoints: reads, writes and event subscriptions.
 
-use api::schema::Described;
-use api::v1::master::{Event, event};
-use api::v1::scheduler::{Call, call};
 use libprocess::Node;
+use mesos_api::schema::Described;
+use mesos_api::v1::master::{Event, event};
+use mesos_api::v1::scheduler::{Call, call};
+use mesos_testkit::eventually_is;
 use serde_json::{Value, json};
 
 use crate::support::http::{Scheduler, Stream, get, request};
 use crate::support::*;
 
-struct Cluster {
+struct OperatorApiFixture {
     node: Node,
     agent: String,
-    _master: master::Handle,
+    _master: mesos_master::Handle,
 }
 
-impl Cluster {
-    fn start() -> Cluster {
+impl OperatorApiFixture {
+    fn start() -> OperatorApiFixture {
         let node = node();
-        let master = master::start(&node, in_memory()).unwrap();
+        let master = mesos_master::start(&node, in_memory()).unwrap();
         let (_, agent) = Agent::spawn(&node, "slave(1)", master.pid.upid(), None);
         let agent = agent.expect("registered").to_string();
-        Cluster { node, agent, _master: master }
+        OperatorApiFixture { node, agent, _master: master }
     }
 
-    /// Sends a request, and returns the status with what was answered.
+    /// Sends a request and returns the response's status and body.
     fn ask(&self, method: &str, path: &str, body: &str) -> (u16, String) {
         let headers = [("Content-Type", "application/json")];
         let reply = request(self.node.address(), method, path, &headers, body.as_bytes());
@@ -58,7 +59,7 @@ pub(crate) fn subscribe() -> Call {
 
 #[test]
 fn what_operators_set_is_read_by_both_apis() {
-    let cluster = Cluster::start();
+    let cluster = OperatorApiFixture::start();
     let done = (200, String::new());
     assert_eq!(cluster.ask("PUT", "/weights", r#"[{"role":"a/b","weight":2}]"#), done);
     assert_eq!(cluster.read("GET_WEIGHTS"), json!({ "weight_infos": [{ "role": "a/b", "weight": 2.0 }] }));
@@ -71,7 +72,8 @@ fn what_operators_set_is_read_by_both_apis() {
     assert!(said.contains("cpus:1000 would be guaranteed"), "{said}");
     assert_eq!(cluster.ask("POST", "/master/quota", &quota.replace("VALUE", "1")), done);
     let (status, said) = cluster.ask("POST", "/quota", &quota.replace("VALUE", "1"));
-    assert!(status == 400 && said.contains("has quota already"), "{said}");
+    assert_eq!(status, 400, "{said}");
+    assert!(said.contains("has quota already"), "{said}");
     assert_eq!(cluster.read("GET_QUOTA")["status"]["configs"][0]["limits"]["cpus"]["value"], 1.0);
 
     let roles = get(cluster.node.address(), "/roles").json();
@@ -108,7 +110,7 @@ fn what_operators_set_is_read_by_both_apis() {
 
 #[test]
 fn a_limit_below_what_a_role_uses_needs_force() {
-    let cluster = Cluster::start();
+    let cluster = OperatorApiFixture::start();
     let reserve = json!({ "type": "RESERVE_RESOURCES", "reserve_resources": { "agent_id": { "value": cluster.agent },
         "resources": [{ "name": "cpus", "type": "SCALAR", "scalar": { "value": 2 },
                         "reservations": [{ "type": "DYNAMIC", "role": "a/b" }] }] } });
@@ -127,8 +129,8 @@ fn a_limit_below_what_a_role_uses_needs_force() {
 }
 
 #[test]
-fn a_foreign_page_changes_nothing() {
-    let cluster = Cluster::start();
+fn a_cross_origin_request_changes_nothing() {
+    let cluster = OperatorApiFixture::start();
     let headers = [("Content-Type", "application/json"), ("Origin", "http://evil.example")];
     for (method, path, body) in [
         (
@@ -147,7 +149,7 @@ fn a_foreign_page_changes_nothing() {
 
 #[test]
 fn subscribers_see_the_cluster_and_then_every_change() {
-    let cluster = Cluster::start();
+    let cluster = OperatorApiFixture::start();
     let mut stream = follow(&cluster.node);
     let first = next::<Event>(&mut stream).unwrap();
     let state = first.subscribed.unwrap().get_state.unwrap();
@@ -157,7 +159,8 @@ fn subscribers_see_the_cluster_and_then_every_change() {
     let scheduler = Scheduler::subscribe(cluster.node.address(), &subscribe(), false);
     let added = next::<Event>(&mut stream).unwrap().framework_added.unwrap().framework;
     assert_eq!(added.framework_info.id.unwrap().as_str(), scheduler.framework_id);
-    assert!(added.connected && added.active);
+    assert!(added.connected);
+    assert!(added.active);
     let teardown = format!("frameworkId={}", scheduler.framework_id);
     assert_eq!(cluster.ask("POST", "/teardown", &teardown).0, 200);
     assert!(next::<Event>(&mut stream).unwrap().framework_removed.is_some());
@@ -167,12 +170,9 @@ fn subscribers_see_the_cluster_and_then_every_change() {
 #[test]
 fn a_new_subscriber_replaces_the_oldest_when_there_are_too_many() {
     let node = node();
-    let flags = master::Flags { max_operator_event_stream_subscribers: 2, ..in_memory() };
-    let _master = master::start(&node, flags).unwrap();
-    let until_served = std::time::Instant::now();
-    while get(node.address(), "/state").status != 200 {
-        assert!(until_served.elapsed() < PATIENCE);
-    }
+    let flags = mesos_master::Flags { max_operator_event_stream_subscribers: 2, ..in_memory() };
+    let _master = mesos_master::start(&node, flags).unwrap();
+    eventually_is(TIMEOUT, "the master serves", 200, || get(node.address(), "/state").status);
     let open = || {
         let mut stream = follow(&node);
         assert!(next::<Event>(&mut stream).unwrap().subscribed.is_some());

@@ -2,28 +2,32 @@
 
 use std::net::SocketAddr;
 
+use libprocess::{Node, Pid};
+use mesos_api::v1::offer::{Operation, operation};
+use mesos_api::v1::scheduler::{Call, call, event};
+use mesos_api::v1::{
+    DurationInfo, Filters, FrameworkInfo, TaskState, TimeInfo, Unavailability, framework_info,
+};
+use mesos_master::Master;
+use mesos_testkit::{eventually, eventually_is};
+
 use crate::support::http::{Reply, SCHEDULER, Scheduler, get, request};
 use crate::support::*;
-use api::v1::offer::{Operation, operation};
-use api::v1::scheduler::{Call, call, event};
-use api::v1::{DurationInfo, Filters, FrameworkInfo, TaskState, TimeInfo, Unavailability, framework_info};
-use libprocess::{Node, Pid};
-use master::Master;
 
-struct Cluster {
+struct SchedulerApiFixture {
     node: Node,
     master: Pid<Master>,
-    agent: Seen,
+    agent: MessageLog,
     agent_id: String,
 }
 
-impl Cluster {
-    fn start() -> Cluster {
+impl SchedulerApiFixture {
+    fn start() -> SchedulerApiFixture {
         let node = node();
-        let master = master::start(&node, in_memory()).unwrap();
+        let master = mesos_master::start(&node, in_memory()).unwrap();
         let (_, agent) = Agent::spawn(&node, "slave(1)", master.pid.upid(), None);
         let agent_id = agent.expect("registered");
-        Cluster { node, master: master.pid, agent, agent_id }
+        SchedulerApiFixture { node, master: master.pid, agent, agent_id }
     }
 
     fn address(&self) -> SocketAddr {
@@ -31,9 +35,9 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
+impl Drop for SchedulerApiFixture {
     fn drop(&mut self) {
-        self.node.shutdown().wait(PATIENCE).unwrap();
+        self.node.shutdown().wait(TIMEOUT).unwrap();
     }
 }
 
@@ -48,7 +52,7 @@ fn subscribe(info: FrameworkInfo) -> Call {
 }
 
 fn story(protobuf: bool) {
-    let cluster = Cluster::start();
+    let cluster = SchedulerApiFixture::start();
     let mut scheduler = Scheduler::subscribe(cluster.address(), &subscribe(framework()), protobuf);
     assert_eq!(scheduler.next().unwrap().r#type(), event::Type::Heartbeat, "a heartbeat comes at once");
     let offer = scheduler.wait(event::Type::Offers).offers.unwrap().offers.remove(0);
@@ -66,7 +70,7 @@ fn story(protobuf: bool) {
     let status = scheduler.wait(event::Type::Update).update.unwrap().status;
     assert_eq!(status.state(), TaskState::TaskRunning);
     assert_eq!(status.agent_id.as_ref(), Some(&offer.agent_id));
-    let acknowledge = |status: api::v1::TaskStatus| Call {
+    let acknowledge = |status: mesos_api::v1::TaskStatus| Call {
         acknowledge: Some(call::Acknowledge {
             agent_id: status.agent_id.unwrap(),
             task_id: status.task_id,
@@ -122,7 +126,7 @@ fn a_framework_in_protobuf() {
 
 #[test]
 fn the_newest_subscription_wins() {
-    let cluster = Cluster::start();
+    let cluster = SchedulerApiFixture::start();
     let patient = FrameworkInfo { failover_timeout: Some(1000.0), ..framework() };
     let mut old = Scheduler::subscribe(cluster.address(), &subscribe(patient.clone()), false);
     let info = FrameworkInfo { id: Some(old.framework_id.as_str().into()), ..patient };
@@ -136,18 +140,15 @@ fn the_newest_subscription_wins() {
     // Closing the connection is a disconnection.
     let id = new.framework_id.clone();
     drop(new);
-    let deadline = std::time::Instant::now() + PATIENCE;
     let connected = || get(cluster.address(), "/frameworks").json()["frameworks"][0]["connected"].clone();
-    while connected() != false {
-        assert!(std::time::Instant::now() < deadline, "the framework still counts as connected");
-    }
+    eventually_is(TIMEOUT, "the framework is disconnected", false.into(), connected);
     let back = Scheduler::subscribe(cluster.address(), &subscribe(info), false);
     assert_eq!(back.framework_id, id);
 }
 
 #[test]
 fn calls_are_checked_in_order() {
-    let cluster = Cluster::start();
+    let cluster = SchedulerApiFixture::start();
     let scheduler = Scheduler::subscribe(cluster.address(), &subscribe(framework()), false);
     let json = [("Content-Type", "application/json")];
     let id = &scheduler.framework_id;
@@ -183,7 +184,7 @@ fn calls_are_checked_in_order() {
 
 #[test]
 fn documents_have_their_shapes() {
-    let cluster = Cluster::start();
+    let cluster = SchedulerApiFixture::start();
     let (_, scheduler) =
         Driver::spawn(&cluster.node, "scheduler", &cluster.node.find("master").unwrap(), framework());
     let framework_id = scheduler.expect("registered");
@@ -222,7 +223,8 @@ fn documents_have_their_shapes() {
     assert_eq!(summary["frameworks"][0]["slave_ids"][0], cluster.agent_id);
     assert_eq!(get(address, "/flags").json()["flags"]["root_submissions"], "true");
     let padded = get(address, "/state?jsonp=call").text();
-    assert!(padded.starts_with("call({") && padded.ends_with("})"));
+    assert!(padded.starts_with("call({"), "{padded}");
+    assert!(padded.ends_with("})"), "{padded}");
 
     let version = get(address, "/version").json();
     assert_eq!(version["version"], "1.11.0");
@@ -266,8 +268,8 @@ fn documents_have_their_shapes() {
 }
 
 #[test]
-fn metrics_tell_suppressed_roles_and_operations() {
-    let cluster = Cluster::start();
+fn metrics_report_suppressed_roles_and_operations() {
+    let cluster = SchedulerApiFixture::start();
     let multi_role = framework_info::capability::Type::MultiRole.into();
     let info = FrameworkInfo {
         roles: vec!["a".into(), "b/c".into()],
@@ -321,24 +323,21 @@ fn metrics_tell_suppressed_roles_and_operations() {
 
 #[test]
 fn a_subscriber_that_does_not_read_is_cut_off() {
-    let cluster = Cluster::start();
+    let cluster = SchedulerApiFixture::start();
     let idle = Scheduler::subscribe(cluster.address(), &subscribe(framework()), false);
-    // Each answer repeats the task's id: enough of them exceed what is kept for a reader.
+    // Each update repeats the task ID, so enough updates overflow the stream's buffer.
     let id = "x".repeat(250);
     let tasks = vec![call::reconcile::Task { task_id: id.as_str().into(), agent_id: None }; 3000];
     let reconcile = call::Reconcile { tasks };
-    let deadline = std::time::Instant::now() + PATIENCE;
     let status =
         || idle.call(Call { reconcile: Some(reconcile.clone()), ..of(call::Type::Reconcile) }).status;
-    while status() == 202 {
-        assert!(std::time::Instant::now() < deadline, "the master goes on writing");
-    }
+    eventually(TIMEOUT, "the master stops accepting calls", || status() != 202);
     assert_eq!(get(cluster.address(), "/health").status, 200);
 }
 
 #[test]
-fn a_framework_is_asked_to_leave_an_agent_until_it_says_for_how_long_not_to() {
-    let cluster = Cluster::start();
+fn inverse_offers_repeat_until_the_framework_sets_a_filter() {
+    let cluster = SchedulerApiFixture::start();
     let mut scheduler = Scheduler::subscribe(cluster.address(), &subscribe(framework()), false);
     let offer = scheduler.wait(event::Type::Offers).offers.unwrap().offers.remove(0);
     assert_eq!(offer.unavailability, None);
@@ -377,7 +376,7 @@ fn a_framework_is_asked_to_leave_an_agent_until_it_says_for_how_long_not_to() {
     let second = leave(&mut scheduler);
     assert_ne!(second.id, first.id);
 
-    // What was not answered is taken back when there is nothing to leave for.
+    // An unanswered inverse offer is rescinded when the maintenance is canceled.
     let id = offer.agent_id.clone();
     cluster.master.call(move |master, ctx| {
         master.set_unavailability(&id, None, ctx);

@@ -1,32 +1,31 @@
-//! A master and its agents on one thread, in virtual time, over a network that loses and delays.
+//! A master and its agents on one thread, in virtual time, over a network with loss and latency.
 
 use std::time::Duration;
 
-use api::internal::*;
-use api::resources::Resources;
-use api::v1::{AgentId, AgentInfo, FrameworkInfo};
-use detector::ComeBack;
 use libprocess::sim::{Seed, SimNode, Simulation};
 use libprocess::{Context, Pid, Process, Time, Timer, Upid};
-use master::MemoryDisk;
-use master::Storage;
-use master::{Bounds, Flags, Master, Prepared};
+use mesos_api::internal::*;
+use mesos_api::resources::Resources;
+use mesos_api::v1::{AgentId, AgentInfo, FrameworkInfo};
+use mesos_detector::RetryAfter;
+use mesos_master::{Bounds, Flags, Master, MemoryDisk, Prepared, Storage};
 use uuid::Uuid;
 
-/// An agent without tasks, which asks until it is answered, and comes back when it is told that it was lost.
+/// An agent without tasks. It retries registration until it gets a reply, and reregisters when told that it
+/// is disconnected.
 struct Agent {
     master: Upid,
     id: Option<AgentId>,
     registered: bool,
-    /// When it asks again.
+    /// The retry timer.
     asking: Option<Timer>,
-    /// How often it was registered.
+    /// Number of successful registrations and reregistrations.
     welcomed: u32,
-    /// When it was told to come back later, and after how long.
+    /// When it was told to retry later, and the delay each time.
     put_off: Vec<(Time, Duration)>,
-    /// The pings it has heard, to know that it has not been forgotten.
+    /// Number of pings received, which shows that the master still tracks it.
     pings: u32,
-    /// When the last one came.
+    /// When the last ping arrived.
     pinged: Time,
 }
 
@@ -66,7 +65,7 @@ impl Agent {
         }
     }
 
-    fn come_back(&mut self, message: ComeBack, ctx: &mut Context<Self>) {
+    fn come_back(&mut self, message: RetryAfter, ctx: &mut Context<Self>) {
         let wait = Duration::from_millis(message.after_ms);
         self.put_off.push((ctx.now(), wait));
         self.ask_after(wait, ctx);
@@ -121,7 +120,7 @@ impl Process for Agent {
     }
 }
 
-struct World {
+struct SimulatedMaster {
     sim: Simulation,
     master_node: SimNode,
     disk: MemoryDisk,
@@ -145,14 +144,14 @@ impl Process for Driver {
     }
 }
 
-fn world(seed: u64, n_agents: u16) -> World {
+fn world(seed: u64, n_agents: u16) -> SimulatedMaster {
     world_with(seed, n_agents, Flags::default())
 }
 
-fn world_with(seed: u64, n_agents: u16, flags: Flags) -> World {
+fn world_with(seed: u64, n_agents: u16, flags: Flags) -> SimulatedMaster {
     let mut sim = Simulation::new(Seed(seed));
     let address = ([10, 0, 0, 1], 5050).into();
-    let master_node = sim.node_with_delegate(address, master::PROCESS_ID);
+    let master_node = sim.node_with_delegate(address, mesos_master::PROCESS_ID);
     let disk = MemoryDisk::default();
     let master = start(&mut sim, master_node, u128::from(seed), flags, &disk, Bounds::default());
     let agents = (0..n_agents)
@@ -161,7 +160,7 @@ fn world_with(seed: u64, n_agents: u16, flags: Flags) -> World {
             (node, sim.spawn(node, "slave(1)", Agent::new(master.upid())).unwrap())
         })
         .collect();
-    World { sim, master_node, disk, master, agents }
+    SimulatedMaster { sim, master_node, disk, master, agents }
 }
 
 fn start(
@@ -172,25 +171,26 @@ fn start(
     disk: &MemoryDisk,
     bounds: Bounds,
 ) -> Pid<Master> {
-    let flags = Flags { registry: master::RegistryKind::InMemory, ..flags };
+    let flags = Flags { registry: mesos_master::RegistryKind::InMemory, ..flags };
     let (id, storage) = (Uuid::from_u128(id), Storage::MemoryDisk(disk.clone()));
-    let Prepared { contender, .. } = master::prepare_with(sim.address(node), id, flags, storage).unwrap();
-    let contender = sim.spawn(node, detector::CONTENDER, contender.bounded(bounds)).unwrap();
+    let Prepared { contender, .. } =
+        mesos_master::prepare_with(sim.address(node), id, flags, storage).unwrap();
+    let contender = sim.spawn(node, mesos_detector::CONTENDER, contender.bounded(bounds)).unwrap();
     sim.settle();
     sim.with(&contender, |contender| contender.master()).flatten().unwrap()
 }
 
-impl World {
+impl SimulatedMaster {
     fn count(&mut self, which: fn(&Master) -> usize) -> usize {
         self.sim.with(&self.master, |master| which(master)).unwrap()
     }
 
     fn all_registered(&mut self) -> bool {
-        let World { sim, agents, .. } = self;
+        let SimulatedMaster { sim, agents, .. } = self;
         agents.iter().all(|(_, agent)| sim.with(agent, |agent| agent.registered).unwrap())
     }
 
-    /// The master's machine crashes and comes back, with what was on its disk.
+    /// Crashes the master's machine and restarts it from its disk.
     fn restart_master(&mut self, bounds: Bounds) {
         self.disk.crash(false);
         self.sim.crash(self.master_node);
@@ -199,15 +199,15 @@ impl World {
         self.master = start(&mut self.sim, self.master_node, id, Flags::default(), &self.disk, bounds);
     }
 
-    /// What the master has counted so far.
+    /// Returns the value of one of the master's counters.
     fn counted(&mut self, name: &'static str) -> usize {
         let counted = self.sim.dispatch(&self.master, move |_, ctx| ctx.metrics().counter(name).get());
         self.sim.settle();
         usize::try_from(counted.wait(Duration::from_secs(5)).unwrap()).unwrap()
     }
 
-    /// Lets virtual time pass until `done`, or for `limit` at most.
-    fn until(&mut self, limit: Duration, what: &str, done: impl Fn(&mut World) -> bool) {
+    /// Advances virtual time until `done`, for at most `limit`.
+    fn until(&mut self, limit: Duration, what: &str, done: impl Fn(&mut SimulatedMaster) -> bool) {
         let mut left = limit.as_secs();
         while !done(self) {
             assert!(left > 0, "{what}: not within {limit:?} (seed {:?})", self.sim.seed());
@@ -222,7 +222,7 @@ fn agents_join_over_a_lossy_network_once_each() {
     for seed in 0..5 {
         let mut world = world(seed, 5);
         world.sim.network().loss(0.3).duplication(0.1);
-        world.until(Duration::from_secs(120), "joining", World::all_registered);
+        world.until(Duration::from_secs(120), "joining", SimulatedMaster::all_registered);
         world.sim.network().loss(0.0).duplication(0.0);
         world.sim.run_for(Duration::from_secs(60));
         assert_eq!(world.count(Master::n_agents), 5, "no agent joined twice");
@@ -232,10 +232,10 @@ fn agents_join_over_a_lossy_network_once_each() {
 }
 
 #[test]
-fn a_partitioned_agent_is_given_up_after_75_seconds_and_returns() {
+fn a_partitioned_agent_is_unreachable_after_75_seconds_and_returns() {
     for seed in 0..3 {
         let mut world = world(seed, 2);
-        world.until(Duration::from_secs(10), "joining", World::all_registered);
+        world.until(Duration::from_secs(10), "joining", SimulatedMaster::all_registered);
         let (cut, other) = (world.agents[0].0, world.agents[1].0);
         world.sim.run_for(Duration::from_secs(1));
         let master_node = world.master_node;
@@ -246,7 +246,7 @@ fn a_partitioned_agent_is_given_up_after_75_seconds_and_returns() {
         assert_eq!(world.count(Master::n_unreachable_agents), 1);
         assert_eq!(world.count(Master::n_agents), 1);
         world.sim.network().heal();
-        // What an agent does that has not heard a ping for too long.
+        // Simulate the agent's own ping timeout.
         let lost = world.agents[0].1.clone();
         drop(world.sim.dispatch(&lost, |agent, ctx| agent.lost(ctx)));
         world.until(Duration::from_secs(60), "returning", |world| {
@@ -258,11 +258,11 @@ fn a_partitioned_agent_is_given_up_after_75_seconds_and_returns() {
 }
 
 #[test]
-fn silent_agents_are_given_up_one_after_another_and_those_that_answer_are_spared() {
+fn removals_are_rate_limited_and_canceled_by_a_pong() {
     for seed in 0..3 {
         let limit = Some("1/5mins".to_owned());
         let mut world = world_with(seed, 3, Flags { agent_removal_rate_limit: limit, ..Flags::default() });
-        world.until(Duration::from_secs(10), "joining", World::all_registered);
+        world.until(Duration::from_secs(10), "joining", SimulatedMaster::all_registered);
         let agents: Vec<_> = world.agents.iter().map(|(node, _)| *node).collect();
         let master_node = world.master_node;
         world.sim.network().partition(&agents, &[master_node]);
@@ -279,10 +279,10 @@ fn silent_agents_are_given_up_one_after_another_and_those_that_answer_are_spared
 }
 
 #[test]
-fn no_agent_is_given_up_because_its_master_was_stopped() {
+fn a_paused_master_marks_no_agent_unreachable() {
     for seed in 0..3 {
         let mut world = world(seed, 2);
-        world.until(Duration::from_secs(10), "joining", World::all_registered);
+        world.until(Duration::from_secs(10), "joining", SimulatedMaster::all_registered);
         let (cut, master_node) = (world.agents[0].0, world.master_node);
         world.sim.network().partition(&[cut], &[master_node]);
         // Its connection is lost, and so are four of five pings.
@@ -296,7 +296,7 @@ fn no_agent_is_given_up_because_its_master_was_stopped() {
         world.sim.run_for(Duration::from_secs(120));
         assert_eq!((world.count(Master::n_agents), world.count(Master::n_unreachable_agents)), (2, 0));
         assert!(world.all_registered());
-        // Nor is one kept for ever that is really gone.
+        // An agent that really crashed is still marked unreachable.
         world.sim.crash(cut);
         world.sim.run_for(Duration::from_secs(95));
         assert_eq!((world.count(Master::n_agents), world.count(Master::n_unreachable_agents)), (1, 1));
@@ -304,18 +304,18 @@ fn no_agent_is_given_up_because_its_master_was_stopped() {
 }
 
 #[test]
-fn pings_are_spread_again_after_a_time_in_which_their_master_was_stopped() {
+fn pings_are_jittered_after_the_master_was_paused() {
     for seed in 0..3 {
         let mut world = world(seed, 40);
-        world.until(Duration::from_secs(10), "joining", World::all_registered);
+        world.until(Duration::from_secs(10), "joining", SimulatedMaster::all_registered);
         let master_node = world.master_node;
         world.sim.stop(master_node);
-        // All are due before it goes on.
+        // All pings are due before the master resumes.
         world.sim.run_for(Duration::from_secs(20));
         world.sim.resume(master_node);
-        world.until(Duration::from_secs(30), "coming back", World::all_registered);
+        world.until(Duration::from_secs(30), "coming back", SimulatedMaster::all_registered);
         world.sim.run_for(Duration::from_secs(45));
-        let World { sim, agents, .. } = &mut world;
+        let SimulatedMaster { sim, agents, .. } = &mut world;
         let mut pinged: Vec<_> =
             agents.iter().map(|(_, agent)| sim.with(agent, |agent| agent.pinged).unwrap()).collect();
         pinged.sort_unstable();
@@ -343,7 +343,7 @@ fn hosts_are_offered_while_they_are_on_the_whitelist() {
     let whitelist = dir.path().join("whitelist");
     std::fs::write(&whitelist, "another\n").unwrap();
     let mut world = world_with(1, 3, Flags { whitelist: Some(whitelist.clone()), ..Flags::default() });
-    world.until(Duration::from_secs(60), "joining", World::all_registered);
+    world.until(Duration::from_secs(60), "joining", SimulatedMaster::all_registered);
     let driver = Driver { master: world.master.upid().clone(), offers: 0 };
     let driver = world.sim.spawn(world.master_node, "driver", driver).unwrap();
     world.sim.run_for(Duration::from_secs(20));
@@ -356,19 +356,19 @@ fn hosts_are_offered_while_they_are_on_the_whitelist() {
 }
 
 #[test]
-fn agents_for_whom_there_is_no_room_are_told_to_come_back_one_after_another_and_do() {
+fn agents_rejected_by_a_full_queue_retry_at_staggered_times() {
     const N_AGENTS: usize = 1_200;
     const ROOM: usize = 1_000;
     let mut world = world(11, N_AGENTS as u16);
     let master_node = world.master_node;
-    // One arrives after the other; answers take the same time for each.
+    // Agents arrive one after another, and all replies have the same latency.
     let same = |time| time..time + Duration::from_nanos(1);
     world.sim.network().latency(same(Duration::from_millis(1)));
     for (n, (node, _)) in world.agents.iter().enumerate() {
         let latency = Duration::from_millis(1) + Duration::from_micros(10) * n as u32;
         world.sim.network().latency_between(*node, master_node, same(latency));
     }
-    world.until(Duration::from_secs(20), "joining", World::all_registered);
+    world.until(Duration::from_secs(20), "joining", SimulatedMaster::all_registered);
     for (_, agent) in &world.agents {
         world.sim.with(agent, |agent| agent.welcomed = 0);
     }
@@ -377,17 +377,17 @@ fn agents_for_whom_there_is_no_room_are_told_to_come_back_one_after_another_and_
     // Slow enough that all agents have arrived before the first one is handled.
     world.sim.blocking_takes(master_node, same(Duration::from_millis(20)));
     world.until(Duration::from_secs(20), "coming back", |world| {
-        let World { sim, agents, .. } = world;
+        let SimulatedMaster { sim, agents, .. } = world;
         agents.iter().all(|(_, agent)| sim.with(agent, |agent| agent.welcomed > 0).unwrap())
     });
 
-    let World { sim, agents, .. } = &mut world;
+    let SimulatedMaster { sim, agents, .. } = &mut world;
     let put_off: Vec<_> =
         agents.iter().map(|(_, it)| sim.with(it, |agent| agent.put_off.clone()).unwrap()).collect();
     let (in_time, late) = put_off.split_at(ROOM);
     assert!(in_time.iter().all(Vec::is_empty), "who came while there was room is not put off: {in_time:?}");
     assert!(late.iter().all(|times| !times.is_empty()), "who came too late is: {late:?}");
-    // How slow this master is was not known yet.
+    // The master's processing time had not been measured yet.
     assert!(late.iter().any(|times| times.len() > 1), "if there is no room then either, again: {late:?}");
     let mut all: Vec<_> = put_off.iter().flatten().copied().collect();
     all.sort();
@@ -397,7 +397,7 @@ fn agents_for_whom_there_is_no_room_are_told_to_come_back_one_after_another_and_
         "about what half of the others take: {waits:?}"
     );
     let back: Vec<_> = all.iter().map(|(at, wait)| *at + *wait).collect();
-    // Times are told in milliseconds.
+    // Retry delays have millisecond precision.
     let tick = Duration::from_millis(1);
     assert!(
         back.windows(2).all(|pair| pair[0] < pair[1] + tick),

@@ -1,28 +1,27 @@
-//! `/views/why`: does what an answer recommends, and sees the offer come.
+//! `/views/why`: following its advice must produce an offer.
 
-use std::time::Instant;
-
-use api::v1::quota::QuotaConfig;
-use api::v1::scheduler::{Call, call, event};
-use api::v1::value::Scalar;
-use api::v1::{Filters, FrameworkInfo, framework_info};
 use libprocess::Node;
-use master::OperatorRequest;
+use mesos_api::v1::quota::QuotaConfig;
+use mesos_api::v1::scheduler::{Call, call, event};
+use mesos_api::v1::value::Scalar;
+use mesos_api::v1::{Filters, FrameworkInfo, framework_info};
+use mesos_master::OperatorRequest;
+use mesos_testkit::eventually_ok;
 use serde_json::Value;
 
 use crate::support::http::{Scheduler, get};
 use crate::support::*;
 
-struct Cluster {
+struct WhyFixture {
     node: Node,
-    master: master::Handle,
+    master: mesos_master::Handle,
 }
 
-impl Cluster {
-    fn start() -> Cluster {
+impl WhyFixture {
+    fn start() -> WhyFixture {
         let node = node();
-        let master = master::start(&node, in_memory()).unwrap();
-        let cluster = Cluster { node, master };
+        let master = mesos_master::start(&node, in_memory()).unwrap();
+        let cluster = WhyFixture { node, master };
         cluster.add_agent("slave(1)");
         cluster
     }
@@ -50,18 +49,15 @@ impl Cluster {
         Scheduler::subscribe(self.node.address(), &call, false)
     }
 
-    /// Waits until the answer begins so, and returns it.
+    /// Polls until the explanation starts with `begin`, and returns the response.
+    #[track_caller]
     fn why(&self, of: &str, begin: &str) -> Value {
-        let started = Instant::now();
-        loop {
+        eventually_ok(TIMEOUT, &format!("the answer starts with `{begin}`"), || {
             let reply = get(self.node.address(), &format!("/views/why?of={of}"));
             assert_eq!(reply.status, 200, "{}", reply.text());
             let why = reply.json();
-            if why["answer"].as_str().unwrap().starts_with(begin) {
-                return why;
-            }
-            assert!(started.elapsed() < PATIENCE, "not `{begin}` but {why}");
-        }
+            if why["answer"].as_str().unwrap().starts_with(begin) { Ok(why) } else { Err(why) }
+        })
     }
 
     fn set_quota(&self, role: &str, guaranteed: &[(&str, f64)], limits: &[(&str, f64)]) {
@@ -75,7 +71,7 @@ impl Cluster {
 
     fn operate(&self, request: OperatorRequest) {
         let done = self.master.pid.dispatch(move |master, ctx| master.operate(request, ctx)).flatten();
-        done.wait(PATIENCE).unwrap().unwrap();
+        done.wait(TIMEOUT).unwrap().unwrap();
     }
 }
 
@@ -99,14 +95,14 @@ fn helps(why: &Value) -> Vec<&str> {
 
 #[test]
 fn a_framework_that_refused_everything_revives_its_offers() {
-    let cluster = Cluster::start();
+    let cluster = WhyFixture::start();
     let mut spark = cluster.subscribe("spark", "*");
     decline(&mut spark);
     let why =
         cluster.why("spark", "spark will be offered nothing in the next cycle. Its next chance comes in");
     assert_eq!(
         (why["reasons"][0]["because"].as_str(), &why["good"]),
-        (Some("spark refused what is left"), &false.into())
+        (Some("spark declined the free resources"), &false.into())
     );
     assert_eq!(helps(&why), ["spark revives its offers"]);
     spark.call(of(call::Type::Revive));
@@ -119,7 +115,7 @@ fn a_framework_that_refused_everything_revives_its_offers() {
 
 #[test]
 fn limits_and_guarantees_that_hold_offers_back_are_named() {
-    let cluster = Cluster::start();
+    let cluster = WhyFixture::start();
     cluster.set_quota("eng", &[], &[("cpus", 0.0), ("mem", 0.0)]);
     let mut spark = cluster.subscribe("spark", "eng");
     let why =
@@ -139,21 +135,21 @@ fn limits_and_guarantees_that_hold_offers_back_are_named() {
 
 #[test]
 fn another_agent_helps_if_others_hold_everything() {
-    let cluster = Cluster::start();
+    let cluster = WhyFixture::start();
     let mut first = cluster.subscribe("first", "*");
     first.wait(event::Type::Offers);
     let mut second = cluster.subscribe("second", "*");
     let why = cluster.why("second", "second will be offered nothing in the next cycle");
     assert_eq!(why["reasons"][0]["because"], "others hold everything");
     assert_eq!(why["reasons"][0]["detail"], "first on 1");
-    assert_eq!(helps(&why), ["Another agent, or tasks that end"]);
+    assert_eq!(helps(&why), ["Add an agent, or wait for tasks to finish"]);
     cluster.add_agent("slave(2)");
     second.wait(event::Type::Offers);
 }
 
 #[test]
 fn a_demand_that_no_agent_can_meet_is_explained() {
-    let cluster = Cluster::start();
+    let cluster = WhyFixture::start();
     for (demand, answer) in [
         ("cpus:64", "No agent has cpus:64. The largest has cpus:4, on localhost."),
         ("cpu:1", "No agent has a resource `cpu`. Did you mean `cpus`?"),
@@ -163,21 +159,22 @@ fn a_demand_that_no_agent_can_meet_is_explained() {
     }
     for (of, status, why) in [
         ("nobody", 404, "no framework or agent is called `nobody`"),
-        ("", 400, "say of whom"),
-        ("cpus:x", 400, "`cpus:x` is no list of resources"),
+        ("", 400, "specify a subject"),
+        ("cpus:x", 400, "`cpus:x` is not a valid resource list"),
     ] {
         let reply = get(cluster.node.address(), &format!("/views/why?of={of}"));
-        assert!(reply.status == status && reply.text().contains(why), "{} {}", reply.status, reply.text());
+        assert_eq!(reply.status, status, "{} {}", reply.status, reply.text());
+        assert!(reply.text().contains(why), "{} {}", reply.status, reply.text());
     }
 }
 
 #[test]
 fn an_unused_agent_is_offered_after_each_advice() {
-    let cluster = Cluster::start();
+    let cluster = WhyFixture::start();
     let free = "cpus:4; mem:1024 are free on localhost";
     let why = cluster.why("localhost", free);
     assert_eq!(helps(&why), ["A framework that subscribes"]);
-    let id = api::v1::AgentId::from(why["id"].as_str().unwrap());
+    let id = mesos_api::v1::AgentId::from(why["id"].as_str().unwrap());
     let mut spark = cluster.subscribe("spark", "*");
     decline(&mut spark);
 
@@ -195,13 +192,13 @@ fn an_unused_agent_is_offered_after_each_advice() {
 
 #[test]
 fn a_waiting_demand_is_met_after_the_advice() {
-    let cluster = Cluster::start();
+    let cluster = WhyFixture::start();
     let mut first = cluster.subscribe("first", "*");
     first.wait(event::Type::Offers);
     let mut second = cluster.subscribe("second", "*");
     assert_eq!(helps(&cluster.why("cpus:64", "No agent has")), ["A smaller demand, or a larger agent"]);
-    let why = cluster.why("cpus:4", "1 agent is large enough for cpus:4, but others hold too much");
-    assert_eq!(helps(&why), ["Another agent, or tasks that end"]);
+    let why = cluster.why("cpus:4", "1 agent is large enough for cpus:4, but too much is already used");
+    assert_eq!(helps(&why), ["Add an agent, or wait for tasks to finish"]);
     cluster.add_agent("slave(2)");
     let offers = second.wait(event::Type::Offers).offers.unwrap().offers;
     let cpus = offers[0].resources.iter().find(|it| it.name == "cpus").unwrap();

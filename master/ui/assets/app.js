@@ -1,9 +1,9 @@
-// The frame: which page is shown, the list of pages, and the search.
+// The app shell: routing, navigation and global search.
 
 import { render } from './vendor/preact.mjs'
 import { useEffect, useRef, useState } from './vendor/hooks.mjs'
-import { knowMasters, useConnection, useView } from './live.js'
-import { Age, Empty, Page, address, html, showKeys, useAddress, useKey } from './parts.js'
+import { setMasters, useConnection, useView } from './live.js'
+import { Age, Empty, Page, address, html, showShortcuts, useAddress, useKey } from './parts.js'
 import { Keys } from './keys.js'
 import { number } from './words.js'
 import { Overview } from './pages/overview.js'
@@ -15,14 +15,14 @@ const pages = [
   [['maintenance', 'Maintenance', 'machines', ''], ['masters', 'Masters', 'masters', ''], ['events', 'Events', '', 'e'], ['flags', 'Flags', '', '']],
 ]
 
-/** The pages of one thing. */
+/** The detail page of each list. */
 const details = { agents: 'agent', tasks: 'task', frameworks: 'framework', apps: 'app', jobs: 'job' }
 const files = new Set([...pages.flat().map(([to]) => to), 'log', 'login', 'sandbox'])
-/** The file in `pages/`, which is loaded when it is first opened. */
+/** The route's module in `pages/`, which is loaded lazily. */
 const fileOf = ([name = '', id]) => id && details[name] || (files.has(name) ? name : undefined)
 
-/** The links of Apache Mesos's own page go on working. */
-function moved(path, parameters) {
+/** Maps a URL of the Apache Mesos web UI to its equivalent here. */
+function legacyRedirect(path, parameters) {
   const [first, id, second, framework, , executor, , task] = path
   if (first === 'slaves') return address(['agents', ...path.slice(1)].map(encodeURIComponent).join('/'), Object.fromEntries(parameters))
   if (first !== 'agents') return
@@ -35,31 +35,31 @@ function moved(path, parameters) {
 
 function useTheme() {
   const root = document.documentElement.style
-  const flip = () => {
+  const toggleTheme = () => {
     const dark = root.colorScheme ? root.colorScheme === 'dark' : matchMedia('(prefers-color-scheme: dark)').matches
     localStorage.theme = root.colorScheme = dark ? 'light' : 'dark'
   }
   useEffect(() => { if (localStorage.theme) root.colorScheme = localStorage.theme }, [])
-  useKey('t', flip)
-  return flip
+  useKey('t', toggleTheme)
+  return toggleTheme
 }
 
 const signOut = () => fetch('/login', { method: 'DELETE' }).then(() => location.reload())
 
-/** Who has signed in here. */
+/** The signed-in principal, and the control for signing in or out. */
 const Account = ({ principal, closed, session }) => html`
   ${principal && html`<span class="muted">${principal}</span>`}
   ${session ? html`<button onClick=${signOut}>Sign out</button>` : !principal && closed.includes('readwrite') && html`<a href=${address('login')}>Sign in</a>`}`
 
-function Side({ summary, path }) {
+function Sidebar({ summary, path }) {
   const { live, since, error, account } = useConnection()
-  const flip = useTheme()
+  const toggleTheme = useTheme()
   return html`<header class="side">
     <div class="cluster">
       <b>${summary?.cluster ?? 'Mesos'}</b>
-      <button class="plain icon i-theme" aria-label="Switch theme" onClick=${flip}></button>
+      <button class="plain icon i-theme" aria-label="Switch theme" onClick=${toggleTheme}></button>
       <button class="plain icon i-menu" aria-label="Pages" popovertarget="pages"></button>
-      <small><span class="leader" title=${summary?.leader}><span>${summary?.leader ?? 'connecting'}</span>${summary && html` <span>leads</span>`}</span>
+      <small><span class="leader" title=${summary?.leader}><span>${summary?.leader ?? 'connecting'}</span>${summary && html` <span>(leader)</span>`}</span>
         ${live ? html`<span class="state running">live</span>` : summary && html`<span class="state warning"><${Age} at=${since} /></span>`}</small>
       ${error && html`<small class="bad">${error}</small>`}
     </div>
@@ -67,7 +67,7 @@ function Side({ summary, path }) {
     <nav class="pages" id="pages" popover aria-label="Pages">${pages.map(group => html`<div>${group.map(([to, name, count]) => html`
       <a href=${address(to)} aria-current=${(path[0] ?? '') === to ? 'page' : undefined} onClick=${() => document.querySelector('#pages:popover-open')?.hidePopover()}>${name}
         ${count && (count !== 'problems' || summary?.problems > 0) && html` <span class=${count === 'problems' ? 'bad' : ''}>${summary ? number(summary[count]?.length ?? summary[count]) : ''}</span>`}</a>`)}</div>`)}
-      <div class="own"><button onClick=${showKeys}>Settings</button>${account && html`<${Account} ...${account} />`}</div>
+      <div class="own"><button onClick=${showShortcuts}>Settings</button>${account && html`<${Account} ...${account} />`}</div>
     </nav>
   </header>`
 }
@@ -78,15 +78,15 @@ const kinds = [
   ['frameworks', row => [address(`frameworks/${row.id}`), row.name ?? row.id, row.state]],
 ]
 
-const SHOWN = 5
+const MAX_RESULTS = 5
 
-/** Names come before ids, which contain many a short word, and those that begin with the text before others. */
-function best(rows, text, link) {
+/** Ranks name matches before ID matches, because IDs contain many short strings by chance. Prefix matches rank first. */
+function topMatches(rows, text, link) {
   const place = ([, name]) => (name.toLowerCase().indexOf(text.toLowerCase()) + 1 || Infinity) + name.length / 1000
-  return [...rows].map(link).sort((one, other) => place(one) - place(other) || 0).slice(0, SHOWN)
+  return [...rows].map(link).sort((one, other) => place(one) - place(other) || 0).slice(0, MAX_RESULTS)
 }
 
-/** Finds agents, tasks and frameworks by their names and ids. */
+/** Searches agents, tasks and frameworks by name and ID. */
 function Search() {
   const [typed, type] = useState('')
   const [text, search] = useState('')
@@ -98,15 +98,15 @@ function Search() {
     const timer = setTimeout(() => { search(typed.trim()); pick(0) }, 100)
     return () => clearTimeout(timer)
   }, [typed])
-  const groups = kinds.map(([view, link]) => [view, useView(text ? { view, filter: text, rows: 4 * SHOWN } : undefined), link])
-  const found = text ? groups.flatMap(([view, shown, link]) => best(shown?.rows.values() ?? [], text, link).map(row => [view, ...row])) : []
+  const groups = kinds.map(([view, link]) => [view, useView(text ? { view, filter: text, rows: 4 * MAX_RESULTS } : undefined), link])
+  const found = text ? groups.flatMap(([view, shown, link]) => topMatches(shown?.rows.values() ?? [], text, link).map(row => [view, ...row])) : []
   useEffect(() => {
     if (!text) return list.current.hidePopover()
     const box = field.current.getBoundingClientRect()
     Object.assign(list.current.style, { left: `${box.left}px`, top: `${box.bottom + 4}px` })
     list.current.showPopover()
   }, [text])
-  // Somebody who types fast presses Enter before the masters have answered.
+  // A fast typist can press Enter before the results arrive.
   const isFound = typed.trim() === text && groups.every(([, shown]) => shown?.filter === text)
   useEffect(() => {
     if (!opens || !isFound) return
@@ -129,18 +129,18 @@ function Search() {
     <input ref=${field} type="search" aria-label="Search everything" placeholder="Search" value=${typed} onInput=${event => { type(event.target.value); open(false) }} onKeyDown=${down} />
     <kbd>/</kbd>
     <div ref=${list} class="found" popover="manual">
-      ${found.length === 0 && html`<h2>Nothing is called that.</h2>`}
+      ${found.length === 0 && html`<h2>No results.</h2>`}
       ${found.map(([view, to, name, note], n) => html`${found[n - 1]?.[0] !== view && html`<h2>${view}</h2>`}
         <a href=${to} aria-selected=${n === picked ? 'true' : undefined} onClick=${leave}>${name} <span>${note}</span></a>`)}
     </div>
   </search>`
 }
 
-const SAID_EVERY = 5000
+const ANNOUNCE_INTERVAL = 5000
 
-/** Tells people who cannot see the page of new problems, but not too often. */
-function Said({ summary }) {
-  const [text, say] = useState('')
+/** Announces new problems to screen readers, with a rate limit. */
+function Announcer({ summary }) {
+  const [text, announce] = useState('')
   const shown = useView(summary?.problems > 0 ? { view: 'problems', rows: 5 } : undefined)
   const known = useRef()
   const news = useRef([])
@@ -151,37 +151,37 @@ function Said({ summary }) {
     known.current = now
   }, [shown, summary?.problems])
   useEffect(() => {
-    const timer = setInterval(() => news.current.length && say(news.current.splice(0).join('. ')), SAID_EVERY)
+    const timer = setInterval(() => news.current.length && announce(news.current.splice(0).join('. ')), ANNOUNCE_INTERVAL)
     return () => clearInterval(timer)
   }, [])
   return html`<div class="said" role="status">${text}</div>`
 }
 
-const Nowhere = () => html`<${Page} title="There is no such page" command="mesos ui"><${Empty} title="The address is wrong."><a href="#/">Overview</a><//><//>`
+const NotFound = () => html`<${Page} title="Page not found" command="mesos ui"><${Empty} title="Check the URL."><a href="#/">Overview</a><//><//>`
 
 function App() {
   const { path, parameters } = useAddress()
-  const { isStranger } = useConnection()
+  const { needsLogin } = useConnection()
   const summary = useView({ view: 'summary' })?.document
   const [loaded, load] = useState({ '': Overview })
   useEffect(() => {
     if (!summary) return
     document.body.dataset.cluster = summary.cluster ?? summary.leader
-    knowMasters(summary.masters)
+    setMasters(summary.masters)
   }, [summary])
-  const elsewhere = moved(path, parameters)
-  const file = isStranger ? 'login' : fileOf(path)
-  // A page stays while its parts are looked at.
+  const redirect = legacyRedirect(path, parameters)
+  const file = needsLogin ? 'login' : fileOf(path)
+  // Keep the page mounted when only its tab changes.
   const key = path.slice(0, file === 'task' ? 3 : 2).join('/')
   useEffect(() => {
-    if (elsewhere) return void location.replace(elsewhere)
+    if (redirect) return void location.replace(redirect)
     if (file && !loaded[file]) import(`./pages/${file}.js`).then(page => load(all => ({ ...all, [file]: page.default })))
-  }, [file, elsewhere])
+  }, [file, redirect])
   useEffect(() => { scrollTo(0, 0) }, [key])
-  const Shown = file === undefined ? Nowhere : loaded[file]
-  const main = html`<main>${Shown && !elsewhere && html`<${Shown} key=${key} path=${path} summary=${summary} />`}</main>`
-  if (isStranger) return main
-  return html`<${Side} summary=${summary} path=${path} />${main}<${Keys} pages=${pages.flat()} /><${Said} summary=${summary} />`
+  const Shown = file === undefined ? NotFound : loaded[file]
+  const main = html`<main>${Shown && !redirect && html`<${Shown} key=${key} path=${path} summary=${summary} />`}</main>`
+  if (needsLogin) return main
+  return html`<${Sidebar} summary=${summary} path=${path} />${main}<${Keys} pages=${pages.flat()} /><${Announcer} summary=${summary} />`
 }
 
 render(html`<${App} />`, document.body)

@@ -1,10 +1,10 @@
-// The flags of a daemon: those that somebody has changed first.
+// A daemon's flags. Only the non-default flags are shown at first.
 
 import { useState } from './vendor/hooks.mjs'
 import { html } from './parts.js'
 import { plural } from './words.js'
 
-/** `flags` is the answer of `/flags`. Older daemons do not tell which were changed. */
+/** `flags` is the response of `/flags`. Older daemons do not report which flags were changed. */
 export function FlagTable({ flags: { flags, changed } }) {
   const [shows, show] = useState(false)
   const names = Object.keys(flags)
@@ -14,5 +14,5 @@ export function FlagTable({ flags: { flags, changed } }) {
     <tbody>${(shows ? names : own).map(name => html`<tr key=${name}><th scope="row"><code>--${name}</code></th>
       <td class=${own.includes(name) ? 'value' : 'value muted'}>${flags[name]}</td><td class="muted">${changed && name in changed ? changed[name] ?? '–' : ''}</td></tr>`)}</tbody>
   </table></div>
-  ${own.length < names.length && html`<div class="actions"><button onClick=${() => show(!shows)}>${shows ? 'Only changed flags' : `Show ${plural(names.length - own.length, 'flag')} with the default`}</button></div>`}`
+  ${own.length < names.length && html`<div class="actions"><button onClick=${() => show(!shows)}>${shows ? 'Show only changed flags' : `Show ${plural(names.length - own.length, 'default flag')}`}</button></div>`}`
 }

@@ -1,11 +1,11 @@
-// What the keys do, and settings.
+// Global keyboard shortcuts, and the help and settings dialog.
 
 import { useEffect, useRef } from './vendor/hooks.mjs'
-import { address, html, press, showKeys, useKey, useSetting } from './parts.js'
+import { address, html, press, showShortcuts, useKey, useSetting } from './parts.js'
 
 const help = [
-  ['/', 'filter this list'], ['/ /', 'search everything'], ['j k', 'next and previous row'], ['[ ]', 'earlier and later part'], ['Enter', 'open the row'],
-  ['l f s', 'log, files and shell of the task'], ['w', 'why a framework gets no offers'], ['.', 'to what can be done'], ['Esc', 'back'], ['t', 'switch the theme'],
+  ['/', 'filter this list'], ['/ /', 'search everything'], ['j k', 'next and previous row'], ['[ ]', 'previous and next page'], ['Enter', 'open the row'],
+  ['l f s', 'log, files and shell of the task'], ['w', 'why a framework gets no offers'], ['.', 'focus the actions'], ['Esc', 'back'], ['t', 'switch the theme'],
 ]
 
 const Setting = ({ name, on, off, children }) => {
@@ -13,14 +13,14 @@ const Setting = ({ name, on, off, children }) => {
   return html`<label class="check"><span>${children}</span><input type="checkbox" checked=${value === on} onChange=${({ target }) => set(target.checked ? on : off)} /></label>`
 }
 
-/** The first button of the picked row, or else of the page. */
+/** The first button of the selected row, or else of the page. */
 const actions = () => document.querySelector('main tr[aria-selected=true] button') ?? document.querySelector('.head .actions :is(button, a)')
 
-/** `pages` are `[address, name, , key]`. */
+/** Each entry of `pages` is `[path, name, , key]`. */
 export function Keys({ pages }) {
   const going = useRef(0)
   const all = [...help, ...pages.filter(([,,, key]) => key).map(([, name,, key]) => [`g ${key}`, name.toLowerCase()])]
-  useKey('?', showKeys)
+  useKey('?', showShortcuts)
   useKey('g', () => { going.current = Date.now() })
   useKey('.', () => actions()?.focus())
   useKey('Escape', () => history.back())
@@ -35,12 +35,12 @@ export function Keys({ pages }) {
     addEventListener('keydown', down)
     return () => removeEventListener('keydown', down)
   }, [])
-  return html`<dialog id="all-keys" aria-label="Keys and settings">
-    <form method="dialog"><h2>Keys</h2>
+  return html`<dialog id="all-keys" aria-label="Keyboard shortcuts and settings">
+    <form method="dialog"><h2>Keyboard shortcuts</h2>
       <dl class="all-keys">${all.map(([key, does]) => html`<dt>${key.split(' ').map(it => html`<kbd>${it}</kbd> `)}</dt><dd>${does}</dd>`)}</dl>
       <h2>Settings</h2>
-      <${Setting} name="keys" on="" off="off">Keys of one character<//>
-      <${Setting} name="pages" on="yes" off="">Lists have pages instead of scrolling<//>
+      <${Setting} name="keys" on="" off="off">Single-key shortcuts<//>
+      <${Setting} name="pages" on="yes" off="">Paginate lists instead of scrolling<//>
       <div class="actions"><button class="main">Close</button></div></form>
   </dialog>`
 }

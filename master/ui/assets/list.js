@@ -1,4 +1,4 @@
-// Lists: only the rows on screen exist, and the scroll bar stands for all. Or they have pages, for those who want that.
+// Virtualized lists: only the visible rows are rendered, and the scroll bar spans all rows. A setting switches to pagination.
 
 import { useEffect, useLayoutEffect, useRef, useState } from './vendor/hooks.mjs'
 import { useConnection, useView } from './live.js'
@@ -8,10 +8,10 @@ import { number, plural } from './words.js'
 const STEP = 20
 const PAGE = 50
 
-/** The rows that were opened, by the addresses of their lists. Somebody who comes back finds himself there. */
+/** The last opened row of each list, by URL, so that navigating back restores the position. */
 const opened = new Map()
 
-/** Which rows are on screen: the first and how many. */
+/** The range of rows to render, as `[first, count]`, and the row height. */
 function useRows(body, total) {
   const [range, set] = useState([0, 60])
   const [height, setHeight] = useState(28)
@@ -36,8 +36,8 @@ function useRows(body, total) {
   return [range, height]
 }
 
-/** The row that somebody goes through the list with, by keys. `ways` are the addresses to which keys lead from a row. */
-function usePicked({ body, shown, matching, height, page, turn, ways }) {
+/** Keyboard navigation. Returns the selected row's index. `keyLinks` maps each key to a function from a row to a URL. */
+function useSelectedRow({ body, shown, matching, height, page, turn, keyLinks }) {
   const [picked, pick] = useState(-1)
   const [at] = useState(location.hash)
   const returned = useRef()
@@ -49,21 +49,21 @@ function usePicked({ body, shown, matching, height, page, turn, ways }) {
     const top = body.current.getBoundingClientRect().top + place * height
     if (top < 80 || top > innerHeight - 100) scrollBy({ top: top - innerHeight / 2 })
   }
-  const follow = way => way && (() => {
+  const follow = linkOf => linkOf && (() => {
     const row = shown?.rows.get(picked)
-    const to = row && way(row)
+    const to = row && linkOf(row)
     if (!to) return
     opened.set(location.hash, picked)
     location.hash = to
   })
-  const leaf = by => page === undefined ? scrollBy({ top: by * (innerHeight - 120) }) : go((page + by) * PAGE)
+  const turnPage = by => page === undefined ? scrollBy({ top: by * (innerHeight - 120) }) : go((page + by) * PAGE)
   useKey('j', () => go(picked + 1))
   useKey('ArrowDown', () => go(picked + 1))
   useKey('k', () => go(picked - 1))
   useKey('ArrowUp', () => go(picked - 1))
-  useKey('[', () => leaf(-1))
-  useKey(']', () => leaf(1))
-  for (const key of ['Enter', 'l', 'f', 's', 'w']) useKey(key, follow(ways[key]))
+  useKey('[', () => turnPage(-1))
+  useKey(']', () => turnPage(1))
+  for (const key of ['Enter', 'l', 'f', 's', 'w']) useKey(key, follow(keyLinks[key]))
   useEffect(() => {
     if (matching === 0 || !opened.has(at)) return
     returned.current = opened.get(at)
@@ -84,17 +84,17 @@ function remember({ target }) {
   if (row) opened.set(location.hash, row.getAttribute('aria-rowindex') - 2)
 }
 
-const Space = ({ height }) => height > 0 && html`<tr class="space" aria-hidden="true"><td colspan="99" style=${{ '--height': `${height}px` }}></td></tr>`
+const Spacer = ({ height }) => height > 0 && html`<tr class="space" aria-hidden="true"><td colspan="99" style=${{ '--height': `${height}px` }}></td></tr>`
 
 /**
- * A table of a list.
+ * Renders a list view as a table.
  *
- * - `columns`: `{ title, sort, cell, class, head }`, where `head` marks the one that names the row
- * - `only`: a filter that is always in force
- * - `open`: gives the address of a row; `ways`: other addresses, by the keys `l`, `f`, `s` and `w`
- * - `paused`: nothing changes; `seen.current` gets the rows that were loaded
+ * - `columns`: `{ title, sort, cell, class, head }`, where `head` marks the row header column
+ * - `only`: a filter that is always applied
+ * - `open`: returns a row's URL; `keyLinks`: the same for the keys `l`, `f`, `s` and `w`
+ * - `paused`: stops live updates; `seen.current` receives the loaded rows
  */
-export function List({ view, columns, only = '', filter = '', sort, onSort, open, ways, empty, narrow, paused, seen }) {
+export function List({ view, columns, only = '', filter = '', sort, onSort, open, keyLinks, empty, narrow, paused, seen }) {
   const body = useRef()
   const [total, setTotal] = useState(0)
   const [hasPages] = useSetting('pages')
@@ -107,8 +107,8 @@ export function List({ view, columns, only = '', filter = '', sort, onSort, open
   if (seen) seen.current = shown?.rows
   const matching = shown?.matching ?? 0
   useEffect(() => setTotal(matching), [matching])
-  const picked = usePicked({ body, shown, matching, height, page, turn, ways: { Enter: open, ...ways } })
-  if (shown?.error) return html`<${Empty} title=${shown.title ?? 'This filter is not understood.'}>${shown.error}<//>`
+  const picked = useSelectedRow({ body, shown, matching, height, page, turn, keyLinks: { Enter: open, ...keyLinks } })
+  if (shown?.error) return html`<${Empty} title=${shown.title ?? 'Invalid filter.'}>${shown.error}<//>`
   const order = sort ?? ''
   const direction = column => order.replace('-', '') === column ? order[0] === '-' ? 'descending' : 'ascending' : undefined
   const last = Math.min(from + rows, matching)
@@ -123,25 +123,25 @@ export function List({ view, columns, only = '', filter = '', sort, onSort, open
           ? html`<button onClick=${() => onSort(order === sort ? flipped(sort) : sort)}>${title}</button>` : title}</th>`)}
       </tr></thead>
       <tbody ref=${body} onClick=${remember}>
-        ${!hasPages && html`<${Space} height=${from * height} />`}
+        ${!hasPages && html`<${Spacer} height=${from * height} />`}
         ${Array.from({ length: Math.max(0, last - from) }, (_, n) => {
           const row = shown?.rows.get(from + n)
           return html`<tr key=${from + n} aria-rowindex=${from + n + 2} aria-selected=${picked === from + n ? 'true' : undefined}>${columns.map((column, at) => html`
             <${at === head ? 'th' : 'td'} scope=${at === head ? 'row' : undefined} class=${column.class}>${row ? column.cell(row) : ''}<//>`)}</tr>`
         })}
-        ${!hasPages && html`<${Space} height=${(matching - last) * height} />`}
+        ${!hasPages && html`<${Spacer} height=${(matching - last) * height} />`}
       </tbody>
     </table></div>
-    ${hasPages && matching > PAGE && html`<nav class="actions" aria-label="Parts of this list">
-      <button disabled=${page === 0} onClick=${() => turn(page - 1)}>Earlier</button>
-      <button disabled=${last === matching} onClick=${() => turn(page + 1)}>Later</button>
+    ${hasPages && matching > PAGE && html`<nav class="actions" aria-label="Pagination">
+      <button disabled=${page === 0} onClick=${() => turn(page - 1)}>Previous</button>
+      <button disabled=${last === matching} onClick=${() => turn(page + 1)}>Next</button>
       <span class="muted">${number(from + 1)} to ${number(last)} of ${number(matching)}</span></nav>`}`}`
 }
 
 const flipped = sort => sort[0] === '-' ? sort.slice(1) : `-${sort}`
 
-/** A page that is one list, with its filter in the address. `before` is above the list. */
-export function ListPage({ view, title, path = view, columns, order, open, ways, placeholder, empty, actions, one, command, paused, seen, keys = [], before }) {
+/** A page with a single list, whose filter is stored in the URL. `before` is rendered above the list. */
+export function ListPage({ view, title, path = view, columns, order, open, keyLinks, placeholder, empty, actions, one, command, paused, seen, keys = [], before }) {
   const { parameters } = useAddress()
   const filter = parameters.get('filter') ?? ''
   const sort = parameters.get('sort') ?? undefined
@@ -171,7 +171,7 @@ export function ListPage({ view, title, path = view, columns, order, open, ways,
         <input ref=${field} type="search" aria-label="Filter" placeholder=${placeholder} value=${typed} onInput=${event => type(event.target.value)} onKeyDown=${down} />
         <kbd>/</kbd>
       </search>
-      <${List} view=${view} columns=${columns} filter=${filter} sort=${sort ?? order} open=${open} ways=${ways} narrow=${narrow} empty=${nothing} paused=${paused} seen=${seen}
+      <${List} view=${view} columns=${columns} filter=${filter} sort=${sort ?? order} open=${open} keyLinks=${keyLinks} narrow=${narrow} empty=${nothing} paused=${paused} seen=${seen}
         onSort=${sort => replaceAddress(address(path, { filter, sort }))} />
     </section>
   <//>`

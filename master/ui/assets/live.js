@@ -1,11 +1,11 @@
-// One socket for everything that is on screen. The master sends only what has changed.
+// One WebSocket carries all live views on screen. The master sends only deltas.
 
 import { useEffect, useState } from './vendor/hooks.mjs'
 
 const RETRY_MIN = 250
 const RETRY_MAX = 8000
 
-const windows = new Map()
+const subscriptions = new Map()
 const watchers = new Set()
 let socket
 let lastId = 0
@@ -13,22 +13,22 @@ let retry = RETRY_MIN
 let timer
 let hosts = [location.host]
 let nextHost = 0
-/** `isStranger`: the master shows nothing before somebody has signed in. */
-let state = { live: false, since: Date.now() / 1000, error: '', isStranger: false }
+/** `needsLogin`: the master requires authentication before it sends any data. */
+let state = { live: false, since: Date.now() / 1000, error: '', needsLogin: false }
 
-const nobody = { principal: null, closed: [], session: false }
-/** Who we are for this master, for what it wants accounts, and whether we have signed in here. */
-export const account = fetch('/login').then(answer => answer.ok ? answer.json() : nobody).catch(() => nobody)
+const anonymous = { principal: null, closed: [], session: false }
+/** The current principal, the realms that require authentication (`closed`), and whether there is a login session. */
+export const account = fetch('/login').then(response => response.ok ? response.json() : anonymous).catch(() => anonymous)
 
-function tell(change) {
+function setState(change) {
   state = { ...state, ...change }
   for (const watcher of watchers) watcher(state)
 }
 
-account.then(account => tell({ account }))
+account.then(account => setState({ account }))
 
-/** The page of another master, at the same place. */
-function goTo(host) {
+/** Redirects to the same page on another master. */
+function redirectTo(host) {
   location.replace(`${location.protocol}//${host}/${location.hash}`)
 }
 
@@ -38,31 +38,31 @@ function connect() {
   const opened = new WebSocket(`${location.protocol === 'https:' ? 'wss' : 'ws'}://${host}/live`)
   socket = opened
   opened.onopen = () => {
-    for (const [id, { query }] of windows) opened.send(JSON.stringify({ id, ...query }))
+    for (const [id, { query }] of subscriptions) opened.send(JSON.stringify({ id, ...query }))
   }
   opened.onmessage = ({ data }) => {
     const message = JSON.parse(data)
-    // A master on standby names the one that leads, if there is any.
-    if ('leader' in message) return message.leader && goTo(message.leader)
-    if (host !== location.host) return goTo(host)
-    if (message.stranger) return tell({ isStranger: true })
-    if (message.id === undefined) return tell({ error: message.error })
+    // A standby master reports the leader, if there is one.
+    if ('leader' in message) return message.leader && redirectTo(message.leader)
+    if (host !== location.host) return redirectTo(host)
+    if (message.stranger) return setState({ needsLogin: true })
+    if (message.id === undefined) return setState({ error: message.error })
     retry = RETRY_MIN
     nextHost = 0
-    if (!state.live) tell({ live: true, since: Date.now() / 1000, error: '' })
-    windows.get(message.id)?.take(message)
+    if (!state.live) setState({ live: true, since: Date.now() / 1000, error: '' })
+    subscriptions.get(message.id)?.take(message)
   }
   opened.onclose = () => {
     if (socket !== opened) return
-    if (state.live) tell({ live: false, since: Date.now() / 1000 })
-    // Once somebody has signed in, the page is loaded again.
-    if (document.hidden || state.isStranger) return
+    if (state.live) setState({ live: false, since: Date.now() / 1000 })
+    // Signing in reloads the page, so there is no need to reconnect.
+    if (document.hidden || state.needsLogin) return
     timer = setTimeout(connect, retry * (0.5 + Math.random() / 2))
     retry = Math.min(retry * 2, RETRY_MAX)
   }
 }
 
-// A page that nobody sees costs nothing.
+// Disconnect while the browser tab is hidden.
 document.addEventListener('visibilitychange', () => {
   if (document.hidden) timer = setTimeout(() => socket?.close(), 5000)
   else if (socket?.readyState !== WebSocket.OPEN) connect()
@@ -74,7 +74,7 @@ function send(message) {
   else if (!socket) connect()
 }
 
-/** Opens a window. `show` gets what it shows, now and after each change. Returns how to close it. */
+/** Subscribes to a view. Calls `show` with the initial result and after each change. Returns a function that unsubscribes. */
 function watch(query, show) {
   const id = ++lastId
   let shown = { rows: new Map() }
@@ -89,58 +89,58 @@ function watch(query, show) {
     }
     show(shown)
   }
-  windows.set(id, { query, take })
+  subscriptions.set(id, { query, take })
   send({ id, ...query })
   return () => {
-    windows.delete(id)
+    subscriptions.delete(id)
     send({ id })
   }
 }
 
-/** Lists that are not the master's. They are asked for again and again. */
-const asked = { apps: '/services/v2/views/apps' }
-const ASK_EVERY = 2000
+/** Views that the master does not serve itself. They are polled. */
+const polledViews = { apps: '/services/v2/views/apps' }
+const POLL_INTERVAL = 2000
 
-/** Calls `look` now, and every two seconds while somebody sees the page. Returns how to stop. */
-export function again(look) {
+/** Calls `look` now, and then every two seconds while the browser tab is visible. Returns a function that stops polling. */
+export function poll(look) {
   let timer
-  let isOver = false
+  let isDone = false
   const next = async () => {
     if (!document.hidden) await look()
-    if (!isOver) timer = setTimeout(next, ASK_EVERY)
+    if (!isDone) timer = setTimeout(next, POLL_INTERVAL)
   }
   next()
-  return () => { isOver = true; clearTimeout(timer) }
+  return () => { isDone = true; clearTimeout(timer) }
 }
 
-/** The same as `watch` for a list that is asked for. */
-function ask({ view, from = 0, ...query }, show) {
+/** Like `watch`, but for a polled view. */
+function pollView({ view, from = 0, ...query }, show) {
   const parameters = new URLSearchParams(Object.entries({ from, ...query }).filter(([, value]) => value !== undefined))
-  let isOver = false
-  const stop = again(async () => {
-    const answer = await fetch(`${asked[view]}?${parameters}`).catch(() => undefined)
-    const said = await answer?.json().catch(() => ({ message: answer.statusText }))
-    if (isOver || !said) return
-    if (said.rows) show({ ...said, rows: new Map(said.rows.map((row, n) => [from + n, row])), filter: query.filter })
-    else if (answer.status === 404) show({ title: 'The masters keep no services here.', error: 'Start them with --services.', rows: new Map() })
-    else show({ error: said.message, rows: new Map() })
+  let isDone = false
+  const stop = poll(async () => {
+    const response = await fetch(`${polledViews[view]}?${parameters}`).catch(() => undefined)
+    const reply = await response?.json().catch(() => ({ message: response.statusText }))
+    if (isDone || !reply) return
+    if (reply.rows) show({ ...reply, rows: new Map(reply.rows.map((row, n) => [from + n, row])), filter: query.filter })
+    else if (response.status === 404) show({ title: 'Services are not enabled.', error: 'Start the masters with --services.', rows: new Map() })
+    else show({ error: reply.message, rows: new Map() })
   })
-  return () => { isOver = true; stop() }
+  return () => { isDone = true; stop() }
 }
 
-/** A window of a list, or a document. Undefined until the first answer. What was shown before stays until then. */
+/** A range of a list, or a document. Undefined until the first response. When the query changes, the old result stays until the new result arrives. */
 export function useView(query) {
   const [shown, show] = useState()
   const key = query && JSON.stringify(query)
   useEffect(() => {
     if (!key) return
     const query = JSON.parse(key)
-    return (query.view in asked ? ask : watch)(query, show)
+    return (query.view in polledViews ? pollView : watch)(query, show)
   }, [key])
   return shown
 }
 
-/** Whether this page shows what is true now, and since when or since when not. */
+/** The connection state: whether the data is live, and when that last changed. */
 export function useConnection() {
   const [now, set] = useState(state)
   useEffect(() => {
@@ -150,19 +150,19 @@ export function useConnection() {
   return now
 }
 
-/** Where to ask when this master is gone. */
-export function knowMasters(masters) {
+/** Sets the masters to fail over to. */
+export function setMasters(masters) {
   hosts = [location.host, ...masters.filter(master => master !== location.host)]
 }
 
-/** A document of the classic API, read again when `version` changes. Without a path there is none. */
+/** Fetches a JSON endpoint, and refetches it when `version` changes. Returns undefined without a path. */
 export function useDocument(path, version) {
   const [document, set] = useState()
   useEffect(() => {
     if (!path) return set()
     const stop = new AbortController()
     fetch(path, { signal: stop.signal })
-      .then(async answer => answer.ok ? set(await answer.json()) : set({ error: await answer.text() }))
+      .then(async response => response.ok ? set(await response.json()) : set({ error: await response.text() }))
       .catch(() => {})
     return () => stop.abort()
   }, [path, version])

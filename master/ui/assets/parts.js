@@ -1,4 +1,4 @@
-// What the pages are made of.
+// Shared components and hooks.
 
 import { h } from './vendor/preact.mjs'
 import { useEffect, useLayoutEffect, useRef, useState } from './vendor/hooks.mjs'
@@ -7,14 +7,14 @@ import { clock, span } from './words.js'
 
 export const html = htm.bind(h)
 
-// ---- Addresses: #/tasks?filter=state:failed&sort=-since
+// ---- Routing: #/tasks?filter=state:failed&sort=-since
 
 export function readAddress() {
   const [path, query = ''] = location.hash.replace(/^#\/?/, '').split(/\?(.*)/s)
   return { path: path.split('/').filter(Boolean).map(decoded), parameters: new URLSearchParams(query) }
 }
 
-/** People write addresses by hand, and then a `%` may encode nothing. */
+/** A hand-written URL may contain a `%` that is not a valid escape. */
 function decoded(text) {
   try {
     return decodeURIComponent(text)
@@ -23,7 +23,7 @@ function decoded(text) {
   }
 }
 
-/** Colons and slashes stay readable, as people write such addresses by hand. */
+/** Builds a hash URL. Colons and slashes are not escaped, so the URL is easy to edit by hand. */
 export function address(path, parameters = {}) {
   const encode = text => encodeURIComponent(text).replace(/%(3A|2F|2C|22|3E|3C|20)/g, code => code === '%20' ? '+' : decodeURIComponent(code))
   const set = Object.entries(parameters).filter(([, value]) => value)
@@ -40,7 +40,7 @@ export function useAddress() {
   return at
 }
 
-/** Changes the address without a step in the history: while somebody types. */
+/** Changes the URL without adding a history entry, for example while the user types. */
 export function replaceAddress(to) {
   history.replaceState(null, '', to)
   dispatchEvent(new HashChangeEvent('hashchange'))
@@ -48,7 +48,7 @@ export function replaceAddress(to) {
 
 // ---- Time
 
-/** The time in seconds since 1970, read again every few seconds. */
+/** The current Unix time, refreshed every `every` seconds. */
 export function useNow(every = 5) {
   const [now, set] = useState(() => Date.now() / 1000)
   useEffect(() => {
@@ -63,13 +63,13 @@ export const Age = ({ at }) => {
   return at ? html`<time datetime=${new Date(at * 1000).toISOString()} title=${new Date(at * 1000).toLocaleString()}>${span(now - at)}</time>` : '–'
 }
 
-/** The time until then: `5 min`. */
-export const Left = ({ until }) => {
+/** The time remaining until `until`, such as `5 min`. */
+export const TimeLeft = ({ until }) => {
   const now = useNow()
   return html`<time datetime=${new Date(until * 1000).toISOString()} title=${new Date(until * 1000).toLocaleString()}>${span(Math.max(0, until - now))}</time>`
 }
 
-// ---- Settings, which the browser keeps
+// ---- Settings, persisted in localStorage
 
 export function useSetting(name) {
   const [value, set] = useState(localStorage[name] ?? '')
@@ -85,11 +85,11 @@ export function useSetting(name) {
   return [value, change]
 }
 
-// ---- Keys
+// ---- Keyboard shortcuts
 
 const keys = new Map()
 
-/** Calls `act` when the key is pressed, but not while somebody types. Without `act`, the key has its usual meaning. */
+/** Calls `act` when the key is pressed outside a form field. Without `act`, the key keeps its default behavior. */
 export function useKey(key, act) {
   const latest = useRef()
   latest.current = act
@@ -101,15 +101,15 @@ export function useKey(key, act) {
   }, [key, !act])
 }
 
-export const showKeys = () => document.getElementById('all-keys').showModal()
+export const showShortcuts = () => document.getElementById('all-keys').showModal()
 
 export function press(event) {
   const typing = event.target.closest?.('input, select, textarea, dialog')
   if (event.ctrlKey || event.metaKey || event.altKey || typing && event.key !== 'Escape') return
   if (typing) return typing.blur()
-  // Who speaks to the computer would press them by accident (WCAG 2.1.4).
+  // Speech input can trigger single-key shortcuts by accident (WCAG 2.1.4).
   if (event.key.length === 1 && localStorage.keys === 'off') return
-  // Enter follows the link or presses the button that has the focus.
+  // Let Enter activate the focused link or button.
   if (event.key === 'Enter' && event.target.closest?.('a, button, summary')) return
   const act = keys.get(event.key)?.at(-1)
   if (!act) return
@@ -134,7 +134,7 @@ export function Bar({ used, allocated = 0, long, tone }) {
   return html`<span class="bar ${long ? 'long' : ''}" style=${style}></span>`
 }
 
-/** A line over 15 minutes. `values` end now; `most` is the top, which may be a limit. */
+/** A sparkline of up to 15 minutes. The last of `values` is the current value. `most` is the top of the y axis, and may be a limit. */
 export function Plot({ values, points, most, tone, isLimit }) {
   const from = points - values.length + 1
   const y = value => (35 - 32 * Math.min(1, most > 0 ? value / most : 0)).toFixed(1)
@@ -146,24 +146,24 @@ export function Plot({ values, points, most, tone, isLimit }) {
 
 export const Ticks = ({ until, span }) => html`<span class="ticks">${[3, 2, 1, 0].map(part => html`<time>${clock(until - part * span / 3, span < 900)}</time>`)}</span>`
 
-// ---- The frame of a page
+// ---- Page layout
 
-/** The title of the page, and the same as a command with the page's keys. */
+/** A page with a heading, and a footer that shows the equivalent CLI command and the page's shortcuts. */
 export function Page({ title, note, actions, command, keys = [['g', 'go to']], children }) {
   const heading = useRef()
   useEffect(() => { document.title = `${title} · ${document.body.dataset.cluster ?? 'Mesos'}` }, [title])
-  // At once: a list gives the focus back to the row where somebody was.
+  // Focus synchronously, because a list then restores focus to the previously opened row.
   useLayoutEffect(() => heading.current.focus({ preventScroll: true }), [])
   return html`
     <div class="head"><h1 tabindex="-1" ref=${heading}>${title}</h1>${note && html`<p class="muted">${note}</p>`}${actions}</div>
     ${children}
     <footer class="same">
       ${command && html`<${Command} text=${command} />`}
-      <span class="keys">${keys.map(([key, does]) => html`<span><kbd>${key}</kbd> ${does}</span>`)}<button class="plain" onClick=${showKeys}><kbd>?</kbd> all keys</button></span>
+      <span class="keys">${keys.map(([key, does]) => html`<span><kbd>${key}</kbd> ${does}</span>`)}<button class="plain" onClick=${showShortcuts}><kbd>?</kbd> shortcuts</button></span>
     </footer>`
 }
 
-/** Whether it was copied a moment ago, and how to copy. */
+/** Returns `[copied, copy]`. `copied` is true for two seconds after copying. */
 export function useCopy() {
   const [copied, set] = useState(false)
   const copy = async text => {
@@ -175,7 +175,7 @@ export function useCopy() {
   return [copied, copy]
 }
 
-/** Browsers have no `navigator.clipboard` on pages without TLS. */
+/** Fallback for plain HTTP, where `navigator.clipboard` is unavailable. */
 function copyWithoutTls(text) {
   const field = document.createElement('textarea')
   field.value = text

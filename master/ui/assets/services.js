@@ -1,33 +1,33 @@
-// The schedulers of services and of jobs.
+// Client for the APIs of the service and job schedulers.
 
 import { useEffect, useState } from './vendor/hooks.mjs'
-import { account, again } from './live.js'
+import { account, poll } from './live.js'
 
-/** Asks the one that has this path. Throws what it refuses, in its words. */
-export async function ask(path, method = 'GET', body) {
-  const answer = await fetch(`${path.startsWith('/jobs') ? '/jobs/v1' : '/services/v2'}${path}`, { method, ...body && { headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) } })
-  const text = await answer.text()
-  const said = (() => { try { return JSON.parse(text) } catch { return undefined } })()
-  if (answer.ok) return said
-  const details = (said?.details ?? []).map(({ path, errors }) => `${path}: ${errors.join(', ')}`).join('; ')
-  const none = !said && answer.status === 404 && 'The masters keep no services here. Start them with --services.'
-  throw Object.assign(new Error(none || details || said?.message || text.trim() || answer.statusText), { status: answer.status })
+/** Sends a request to the scheduler that serves `path`. Throws the scheduler's error message. */
+export async function request(path, method = 'GET', body) {
+  const response = await fetch(`${path.startsWith('/jobs') ? '/jobs/v1' : '/services/v2'}${path}`, { method, ...body && { headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) } })
+  const text = await response.text()
+  const reply = (() => { try { return JSON.parse(text) } catch { return undefined } })()
+  if (response.ok) return reply
+  const details = (reply?.details ?? []).map(({ path, errors }) => `${path}: ${errors.join(', ')}`).join('; ')
+  const none = !reply && response.status === 404 && 'Services are not enabled. Start the masters with --services.'
+  throw Object.assign(new Error(none || details || reply?.message || text.trim() || response.statusText), { status: response.status })
 }
 
-/** What it answers now. `error` if it refuses. Nothing before the first answer, or without a path. */
+/** Polls `path`, and returns `{ reply, error }`. Both are undefined before the first response, or without a path. */
 export function useService(path) {
   const [state, set] = useState({})
   useEffect(() => {
     if (!path) return set({})
-    let isOver = false
-    const stop = again(() => ask(path).then(said => isOver || set({ said }), error => isOver || set(({ said }) => ({ said: error.status === 404 ? undefined : said, error }))))
-    return () => { isOver = true; stop() }
+    let isDone = false
+    const stop = poll(() => request(path).then(reply => isDone || set({ reply }), error => isDone || set(({ reply }) => ({ reply: error.status === 404 ? undefined : reply, error }))))
+    return () => { isDone = true; stop() }
   }, [path])
   return state
 }
 
-/** Whether somebody who is not signed in could change anything. */
-export function useMayDeploy() {
+/** Whether the user can make changes: either the user is signed in, or changes need no authentication. */
+export function useCanDeploy() {
   const [may, set] = useState(false)
   useEffect(() => { account.then(({ closed, principal }) => set(!closed.includes('readwrite') || Boolean(principal))) }, [])
   return may
@@ -35,13 +35,13 @@ export function useMayDeploy() {
 
 export const pathOf = id => `/apps${id.split('/').map(encodeURIComponent).join('/')}`
 
-/** Seconds since 1970, from a time such as 2015-09-25T15:13:48.343Z. */
+/** Converts a timestamp such as 2015-09-25T15:13:48.343Z to Unix time. */
 export const at = time => time ? Date.parse(time) / 1000 : undefined
 
-const own = ['tasks', 'tasksStaged', 'tasksRunning', 'tasksHealthy', 'tasksUnhealthy', 'deployments', 'lastTaskFailure', 'readinessCheckResults', 'version', 'versionInfo']
+const statusFields = ['tasks', 'tasksStaged', 'tasksRunning', 'tasksHealthy', 'tasksUnhealthy', 'deployments', 'lastTaskFailure', 'readinessCheckResults', 'version', 'versionInfo']
 
-/** What a person has defined, without what the scheduler says about it. */
-export const definition = app => Object.fromEntries(Object.entries(app).filter(([name]) => !own.includes(name)))
+/** An app's definition, without the status fields that the scheduler adds. */
+export const definition = app => Object.fromEntries(Object.entries(app).filter(([name]) => !statusFields.includes(name)))
 
 /** The persistent volumes of an app or a pod, as `files (10 MB)`. */
 export const volumesOf = service => ((service.containers ? service.volumes : service.container?.volumes) ?? [])

@@ -1,11 +1,11 @@
-// What containers use now. Their agent measures it each time it is asked.
+// Live resource usage of containers. The agent samples it on each request.
 
 import { useEffect, useRef, useState } from './vendor/hooks.mjs'
-import { useMay } from './actions/change.js'
+import { usePermissions } from './actions/change.js'
 
-const EVERY = 5000
-/** The share of a processor is known from the second answer on. */
-const SECOND_AFTER = 1000
+const POLL_INTERVAL = 5000
+/** CPU usage needs two samples, so the second sample is taken early. */
+const SECOND_SAMPLE_DELAY = 1000
 const POINTS = 181
 
 const path = (agent, parameters) => `/relay/agents/${encodeURIComponent(agent)}/containers?${new URLSearchParams({ show_nested: true, ...parameters })}`
@@ -25,33 +25,33 @@ function measured(container, before) {
   }
 }
 
-/** The containers of an agent that match, and the sums that `sum` made of each answer. Nothing, if nobody may see them. */
+/** Polls an agent's matching containers. `line` is the history of `sum` over the samples. Returns no data if the user is not authorized. */
 export function useContainers(agent, parameters, sum) {
-  const mayAsk = useMay()('view_containers', 'get_endpoints')
+  const isAuthorized = usePermissions()('view_containers', 'get_endpoints')
   const [state, set] = useState({ line: [] })
   const latest = useRef()
   latest.current = sum
-  const asked = mayAsk && agent && path(agent, parameters)
+  const url = isAuthorized && agent && path(agent, parameters)
   useEffect(() => {
-    if (!asked) return set({ line: [] })
+    if (!url) return set({ line: [] })
     let timer
-    let isOver = false
+    let isDone = false
     let before = new Map()
-    const look = async (next = EVERY) => {
-      const answer = document.hidden ? undefined : await fetch(asked).then(answer => answer.ok ? answer.json() : undefined).catch(() => undefined)
-      if (isOver) return
-      if (answer) {
-        const containers = answer.map(it => measured(it, before.get(it.container_id)))
-        before = new Map(answer.map(it => [it.container_id, it]))
-        set(({ line }) => ({ containers, line: next === EVERY ? [...line, latest.current(containers)].slice(-POINTS) : [] }))
+    const sample = async (next = POLL_INTERVAL) => {
+      const response = document.hidden ? undefined : await fetch(url).then(response => response.ok ? response.json() : undefined).catch(() => undefined)
+      if (isDone) return
+      if (response) {
+        const containers = response.map(it => measured(it, before.get(it.container_id)))
+        before = new Map(response.map(it => [it.container_id, it]))
+        set(({ line }) => ({ containers, line: next === POLL_INTERVAL ? [...line, latest.current(containers)].slice(-POINTS) : [] }))
       }
-      timer = setTimeout(look, next)
+      timer = setTimeout(sample, next)
     }
-    look(SECOND_AFTER)
-    return () => { isOver = true; clearTimeout(timer) }
-  }, [asked])
+    sample(SECOND_SAMPLE_DELAY)
+    return () => { isDone = true; clearTimeout(timer) }
+  }, [url])
   return state
 }
 
-/** So many points are on a line: those of a minute first, then of three, then of 15. */
+/** The number of points in a plot, which grows from 1 to 3 to 15 minutes. */
 export const pointsFor = line => [12, 36, 180].find(points => line.length <= points + 1) ?? 180

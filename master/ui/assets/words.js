@@ -1,4 +1,4 @@
-// Numbers and times as people read them.
+// Formatting of numbers and times.
 
 const count = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 })
 const short = new Intl.NumberFormat('en-US', { maximumFractionDigits: 1 })
@@ -10,24 +10,24 @@ export const percent = part => `${Math.round(part * 100)} %`
 
 const spans = [[86400, 'd'], [3600, 'h'], [60, 'min'], [1, 's']]
 
-/** 360 → "6 min". A unit is used from two of it on, but for days. */
+/** 360 → "6 min". Minutes start at 90 s, hours at 2 h, and days at 2 d. */
 export function span(secs) {
   const [size, unit] = spans.find(([size]) => secs >= (size === 1 ? 0 : size * 2 - (size === 60 ? 30 : 0))) ?? [1, 's']
   return `${Math.max(0, Math.round(secs / size))} ${unit}`
 }
 
-/** Seconds since 1970 → "14:02" or "14:02:11" */
+/** Unix time → "14:02" or "14:02:11" */
 export const clock = (at, seconds = false) => new Date(at * 1000)
   .toLocaleTimeString('en-GB', { hour: '2-digit', minute: '2-digit', ...seconds && { second: '2-digit' } })
 
-/** Seconds since 1970 → "Sat 19 Dec 02:00" */
+/** Unix time → "Sat 19 Dec 02:00" */
 export const day = at => new Date(at * 1000)
   .toLocaleString('en-GB', {
     weekday: 'short', day: 'numeric', month: 'short', hour: '2-digit', minute: '2-digit',
     year: Math.abs(at - Date.now() / 1000) > 180 * 86400 ? 'numeric' : undefined,
   })
 
-/** The unit in which an amount of a resource is short, and what to divide by. */
+/** The display unit for a resource amount, and its divisor. */
 export function unit(resource, largest) {
   if (resource !== 'mem' && resource !== 'disk') return { name: '', by: 1 }
   if (largest >= 1e6) return { name: 'TB', by: 1e6 }

@@ -1,7 +1,8 @@
-//! The web page: ES modules and style sheets, compressed into the program. There is no build step but this crate's.
+//! The web UI: ES modules and style sheets, compressed and embedded in the binary. There is no JavaScript
+//! build step.
 //!
-//! `assets/vendor/` holds Preact, htm and xterm.js as they were published; `vendor.sh` updates them. To work on the page, start a
-//! master with `--webui_dir=ui/assets`, edit, and reload.
+//! `assets/vendor/` holds unmodified releases of Preact, htm and xterm.js; `vendor.sh` updates them. To
+//! develop the UI, start a master with `--webui_dir=master/ui/assets`, edit the files and reload.
 
 use std::io::Read;
 
@@ -9,21 +10,22 @@ mod files {
     include!(concat!(env!("OUT_DIR"), "/files.rs"));
 }
 
-/// What the page may load: nothing from other hosts, and no code but its files. It opens WebSockets to the other masters. The
-/// terminal makes style sheets of its own.
+/// The Content Security Policy: no third-party resources and no inline scripts. WebSockets are allowed for
+/// connecting to other masters, and inline styles for the terminal.
 pub const POLICY: &str = "default-src 'self'; style-src 'self' 'unsafe-inline'; connect-src 'self' ws: wss:; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
 
-/// The name of the folder in the URLs of the files. It changes with every file, so that browsers keep them for ever.
+/// Returns the content hash used in asset URLs. It changes whenever any asset does, so browsers can cache
+/// assets indefinitely.
 pub fn version() -> &'static str {
     files::VERSION
 }
 
-/// A file of the page, compressed with gzip.
+/// Returns a gzip-compressed asset by name.
 pub fn file(name: &str) -> Option<&'static [u8]> {
     files::FILES.iter().find(|(known, _)| *known == name).map(|(_, content)| *content)
 }
 
-/// The media type of a file, by its name.
+/// Returns an asset's media type, based on its extension.
 pub fn media(name: &str) -> &'static str {
     match name.rsplit('.').next() {
         Some("html") => "text/html; charset=utf-8",
@@ -34,15 +36,15 @@ pub fn media(name: &str) -> &'static str {
     }
 }
 
-/// Unpacks a file, for clients that do not understand gzip.
-pub fn unpacked(packed: &[u8]) -> Vec<u8> {
+/// Decompresses an asset for clients that do not accept gzip.
+pub fn decompress(packed: &[u8]) -> Vec<u8> {
     let mut content = Vec::new();
-    // Never fails: the build packed it.
+    // Cannot fail, because the build script compressed the data.
     let _ = flate2::read::GzDecoder::new(packed).read_to_end(&mut content);
     content
 }
 
-/// Fills in where the page finds its files.
+/// Substitutes the versioned asset path for `{assets}` in `html`.
 pub fn index(html: &str, version: &str) -> String {
     html.replace("{assets}", &format!("assets/{version}"))
 }
@@ -51,13 +53,13 @@ pub fn index(html: &str, version: &str) -> String {
 mod tests {
     use super::*;
 
-    /// The files that a browser loads for the first page, found from `index.html` on.
+    /// Returns the assets that a browser fetches on first load, following references from `index.html`.
     fn first_load() -> Vec<&'static str> {
         let mut found = vec!["index.html"];
         let mut next = 0;
         while let Some(name) = found.get(next).copied() {
             next += 1;
-            let content = String::from_utf8(unpacked(file(name).unwrap())).unwrap();
+            let content = String::from_utf8(decompress(file(name).unwrap())).unwrap();
             let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
             let loads =
                 content.lines().filter(|line| line.starts_with("import ") || line.contains("{assets}/"));
@@ -76,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_loads_fast() {
+    fn web_ui_loads_fast() {
         let files = first_load();
         let size: usize = files.iter().map(|name| file(name).unwrap().len()).sum();
         assert!(files.contains(&"vendor/preact.mjs") && files.contains(&"ui.css"), "{files:?}");
@@ -88,7 +90,7 @@ mod tests {
 
     #[test]
     fn files_are_found_by_name() {
-        let page = String::from_utf8(unpacked(file("index.html").unwrap())).unwrap();
+        let page = String::from_utf8(decompress(file("index.html").unwrap())).unwrap();
         let page = index(&page, version());
         assert!(page.contains(&format!("assets/{}/app.js", version())) && !page.contains("{assets}"));
         assert_eq!(file("../Cargo.toml"), None);

@@ -1,45 +1,44 @@
-//! An emulated agent: it speaks the real messages with the master, and its tasks only sleep.
+//! An emulated agent. It speaks the real protocol with the master, but its tasks only sleep.
 //!
-//! It understands one command, `sleep SECONDS`, so the tasks of a scenario would run on a real agent, too.
+//! It understands one command, `sleep SECONDS`, so a scenario's tasks would also run on a real agent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::internal::*;
-use api::resources::Resources;
-use api::v1::{
+use libprocess::{Backoff, Context, Process, Timer, Upid};
+use mesos_api::internal::*;
+use mesos_api::resources::Resources;
+use mesos_api::v1::{
     AgentInfo, FrameworkId, FrameworkInfo, TaskId, TaskState, TaskStatus, agent_info, task_status,
 };
-use detector::ComeBack;
-use libprocess::{Context, Process, Timer, Upid};
+use mesos_detector::RetryAfter;
 use uuid::Uuid;
 
 use crate::scenario::seconds;
 
-/// How long it waits for an answer to its first registration. The time doubles with each further one, up to a limit.
-const RETRY: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(60);
+/// The initial registration backoff. It doubles with each attempt, up to `RETRY_MAX`.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 type TaskKey = (FrameworkId, TaskId);
 
-/// An agent without containers and checkpoints. One process can hold a hundred thousand of them.
+/// An agent without containers or checkpoints. One process can run a hundred thousand of them.
 pub struct Agent {
     master: Option<Upid>,
-    /// With an id from its first registration on.
+    /// Has an ID after the first registration.
     info: AgentInfo,
-    /// The next attempt to register, while it is not registered.
+    /// The registration retry timer, set while the agent is not registered.
     attempt: Option<Timer>,
-    /// Those that have tasks here.
+    /// The frameworks that have tasks on this agent.
     frameworks: BTreeMap<FrameworkId, Box<FrameworkInfo>>,
     tasks: BTreeMap<TaskKey, Task>,
 }
 
-/// A task, until its framework has acknowledged its end.
+/// A task, kept until its framework acknowledges the terminal status update.
 struct Task {
     resources: Resources,
-    /// Fires when it has slept long enough.
+    /// Fires when the task finishes sleeping.
     end: Option<Timer>,
-    /// The update that is not acknowledged yet, and the state to report after it.
+    /// The unacknowledged status update; `next` is the state to report after it.
     reported: Option<(TaskState, Uuid)>,
     next: Option<TaskState>,
 }
@@ -66,18 +65,18 @@ impl Process for Agent {
 }
 
 impl Agent {
-    /// Without a master it waits for [`Agent::follow`].
+    /// Creates an agent. If `master` is `None`, it waits for [`Agent::follow`].
     pub fn new(master: Option<Upid>, info: AgentInfo) -> Agent {
         Agent { master, info, attempt: None, frameworks: BTreeMap::new(), tasks: BTreeMap::new() }
     }
 
-    /// Registers with another master after a time.
+    /// Switches to another master, and registers with it after the delay `after`.
     pub fn follow(&mut self, master: Option<Upid>, after: Duration, ctx: &mut Context<Self>) {
         self.master = master;
         self.register_after(after, RETRY, ctx);
     }
 
-    /// Unregisters, and ends with its tasks.
+    /// Unregisters from the master and terminates, along with all tasks.
     pub fn leave(&mut self, ctx: &mut Context<Self>) {
         if let (Some(master), Some(slave_id)) = (&self.master, self.info.id.clone()) {
             ctx.send(master, UnregisterSlaveMessage { slave_id });
@@ -89,7 +88,7 @@ impl Agent {
         self.info.id.is_some() && self.attempt.is_none()
     }
 
-    fn register_after(&mut self, wait: Duration, retry: Duration, ctx: &mut Context<Self>) {
+    fn register_after(&mut self, wait: Duration, retry: Backoff, ctx: &mut Context<Self>) {
         self.stop_registering();
         self.attempt = Some(ctx.delay(wait, move |agent, ctx| agent.register(retry, ctx)));
     }
@@ -100,7 +99,7 @@ impl Agent {
         }
     }
 
-    fn register(&mut self, retry: Duration, ctx: &mut Context<Self>) {
+    fn register(&mut self, retry: Backoff, ctx: &mut Context<Self>) {
         use agent_info::capability::Type::{HierarchicalRole, MultiRole, ReservationRefinement};
         let Some(master) = &self.master else { return };
         let capability = |it| agent_info::Capability { r#type: Some(it as i32) };
@@ -125,11 +124,11 @@ impl Agent {
             };
             ctx.send(master, message);
         }
-        self.register_after(retry, (2 * retry).min(RETRY_MAX), ctx);
+        self.register_after(retry.delay(), retry.after(1), ctx);
     }
 
-    fn describe(&self, (framework_id, task_id): &TaskKey, task: &Task) -> api::v1::Task {
-        api::v1::Task {
+    fn describe(&self, (framework_id, task_id): &TaskKey, task: &Task) -> mesos_api::v1::Task {
+        mesos_api::v1::Task {
             name: "task".into(),
             task_id: task_id.clone(),
             framework_id: framework_id.clone(),
@@ -154,7 +153,7 @@ impl Agent {
         }
     }
 
-    /// The framework may have missed updates while it was away.
+    /// Resends pending updates, which the framework may have missed while disconnected.
     fn update_framework(&mut self, message: UpdateFrameworkMessage, ctx: &mut Context<Self>) {
         self.tasks
             .keys()
@@ -162,7 +161,7 @@ impl Agent {
             .for_each(|key| self.send_update(key, ctx));
     }
 
-    fn come_back(&mut self, message: ComeBack, ctx: &mut Context<Self>) {
+    fn come_back(&mut self, message: RetryAfter, ctx: &mut Context<Self>) {
         let wait = message.wait(ctx.rng());
         self.register_after(wait, RETRY, ctx);
     }
@@ -209,7 +208,7 @@ impl Agent {
         }
     }
 
-    /// Reports the next state of a task, if the one before it is acknowledged.
+    /// Reports a task's next state, once the previous update is acknowledged.
     fn report(&mut self, key: &TaskKey, ctx: &mut Context<Self>) {
         let Some(task) = self.tasks.get_mut(key).filter(|task| task.reported.is_none()) else { return };
         let Some(state) = task.next.take() else { return };
@@ -217,7 +216,7 @@ impl Agent {
         self.send_update(key, ctx);
     }
 
-    /// Sends the update of a task that is not acknowledged yet.
+    /// Sends the task's unacknowledged status update.
     fn send_update(&self, key: &TaskKey, ctx: &mut Context<Self>) {
         let Some(master) = self.master.as_ref().filter(|_| self.is_registered()) else { return };
         let Some((state, uuid)) = self.tasks.get(key).and_then(|task| task.reported) else { return };

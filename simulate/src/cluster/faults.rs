@@ -1,4 +1,4 @@
-//! Agents that lose their power, and those that come back.
+//! Injects agent power failures and restarts.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use super::{Cluster, RunError};
 use crate::scenario::{Scenario, mix};
 
-/// An agent and what happens to it.
+/// A scheduled failure or restart of one agent.
 struct Event {
     at: Duration,
     class: usize,
@@ -18,7 +18,7 @@ struct Event {
 }
 
 pub(super) struct Faults {
-    /// The next one is the last.
+    /// In reverse time order, so the next event is last.
     events: Vec<Event>,
 }
 
@@ -46,7 +46,7 @@ impl Faults {
         self.events.last().map_or(Duration::MAX, |event| event.at)
     }
 
-    /// Lets happen what is due.
+    /// Injects all events that are due.
     pub(super) fn inject(&mut self, cluster: &mut Cluster) -> Result<(), RunError> {
         while let Some(event) = self.events.pop_if(|event| event.at <= cluster.now()) {
             if event.is_back {

@@ -1,27 +1,26 @@
-//! The scheduler of a simulated framework, on the real driver.
+//! The scheduler of a simulated framework, running on the real scheduler driver.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::resources::Resources;
-use api::v1::framework_info::{Capability, capability};
-use api::v1::{CommandInfo, FrameworkId, FrameworkInfo, MasterInfo, Offer, TaskInfo, TaskStatus};
-use frameworks::driver::{Scheduler, SchedulerCalls, refuse_for};
 use libprocess::Time;
+use mesos_api::v1::framework_info::{Capability, capability};
+use mesos_api::v1::{CommandInfo, FrameworkId, FrameworkInfo, MasterInfo, Offer, TaskInfo, TaskStatus};
+use mesos_driver::{OfferRemainder, Scheduler, SchedulerCalls, refuse_for};
 
 use super::hosts::Hosts;
-use super::work::{Launch, Together, Work};
-use crate::scenario::{self, Arrival, Load};
+use super::work::{GangStart, JobQueue, Launch};
+use crate::scenario::{self, Arrival, Workload};
 
 type Calls<'a> = SchedulerCalls<'a, Framework>;
 
 pub(super) struct Framework {
-    pub(super) work: Work,
+    pub(super) work: JobQueue,
     arrivals: VecDeque<Arrival>,
     hosts: Arc<Hosts>,
     refuse: Duration,
-    /// For how long it refuses agents while a job waits for better ones.
+    /// The offer filter duration while a job waits for preferred agents.
     refuse_worse: Duration,
     /// The start of the run.
     began: Time,
@@ -30,7 +29,7 @@ pub(super) struct Framework {
     pub(super) error: Option<String>,
 }
 
-/// How the framework describes itself.
+/// The `FrameworkInfo` for a framework of the scenario.
 pub(super) fn info(framework: &scenario::Framework) -> FrameworkInfo {
     use capability::Type::{GpuResources, MultiRole, ReservationRefinement};
     let capability = |it| Capability { r#type: Some(it as i32) };
@@ -48,13 +47,13 @@ pub(super) fn info(framework: &scenario::Framework) -> FrameworkInfo {
 impl Framework {
     pub(super) fn new(
         framework: &scenario::Framework,
-        load: Load,
+        load: Workload,
         hosts: Arc<Hosts>,
         began: Time,
     ) -> Framework {
         let patience = load.kinds.iter().map(|jobs| jobs.patience).filter(|it| !it.is_zero()).min();
         Framework {
-            work: Work::new(&load, &hosts),
+            work: JobQueue::new(&load, &hosts),
             arrivals: load.arrivals.into(),
             hosts,
             refuse: framework.refuse,
@@ -66,12 +65,12 @@ impl Framework {
         }
     }
 
-    /// Whether all jobs have ended.
+    /// Whether all jobs have completed.
     pub(super) fn is_done(&self) -> bool {
         self.arrivals.is_empty() && self.work.is_idle()
     }
 
-    /// Jobs that are not submitted yet.
+    /// The number of jobs not submitted yet.
     pub(super) fn n_arriving(&self) -> usize {
         self.arrivals.len()
     }
@@ -88,7 +87,7 @@ impl Framework {
             is_new |= self.work.submit(next, now);
             self.arrivals.pop_front();
         }
-        // What was refused may be of use for new kinds of tasks.
+        // Declined offers may suit a new kind of task.
         if is_new || !self.wants_offers && self.work.has_waiting() {
             self.wants_offers = true;
             calls.revive(Vec::new());
@@ -107,7 +106,7 @@ impl Framework {
         }
     }
 
-    fn end_together(&mut self, done: &Together, calls: &mut Calls<'_>) {
+    fn end_together(&mut self, done: &GangStart, calls: &mut Calls<'_>) {
         for number in self.work.done_together(done) {
             calls.kill(number.to_string().into(), None, None);
         }
@@ -127,10 +126,8 @@ impl Scheduler for Framework {
         let mut unused = Vec::new();
         for offer in offers {
             let host = self.hosts.find(&offer.hostname).filter(|_| self.work.has_waiting());
-            let launches = host.map_or_else(Vec::new, |host| {
-                let offered = Resources::from_checked(&offer.resources).unallocated().non_revocable();
-                self.work.place(host, offered, now)
-            });
+            let launches =
+                host.map_or_else(Vec::new, |host| self.work.place(host, OfferRemainder::new(&offer), now));
             if launches.is_empty() {
                 unused.push(offer.id);
                 continue;
@@ -154,7 +151,7 @@ impl Scheduler for Framework {
         if let Some(together) = self.work.changed(number, status.state(), now) {
             calls.after(together.after, move |framework, calls| framework.end_together(&together, calls));
         }
-        // A task that was lost waits again.
+        // A lost task is pending again.
         if !self.wants_offers && self.work.has_waiting() {
             self.wants_offers = true;
             calls.revive(Vec::new());

@@ -1,18 +1,18 @@
-//! Which agent a host name belongs to.
+//! Maps between hostnames and simulated agents.
 
 use crate::scenario::Scenario;
 
-/// An agent: the index of its class, and its number in the whole cluster.
+/// An agent: the index of its class, and its cluster-wide number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Host {
     pub(super) class: usize,
     pub(super) number: u32,
 }
 
-/// The host names of a cluster: the name of a class, and a number.
+/// The cluster's hostnames, which have the form `CLASS-N`.
 #[derive(Clone, Debug)]
 pub(super) struct Hosts {
-    /// With the number of the first agent of each.
+    /// The name of each class, with the number of its first agent.
     classes: Vec<(String, u32)>,
     pub(super) n_hosts: u32,
 }

@@ -10,33 +10,34 @@ mod work;
 
 use std::time::Duration;
 
-use libprocess::sim::Simulation;
-use libprocess::{Pid, Time};
-
-use crate::results::{Outcome, dominant, part};
-use crate::scenario::Scenario;
 use faults::Faults;
 use framework::Framework;
-use frameworks::driver::SchedulerProcess;
+use libprocess::sim::Simulation;
+use libprocess::{Pid, Time};
+use mesos_driver::SchedulerProcess;
 use samples::Samples;
 pub use start::RunError;
 
-/// If no task runs for this long although some wait, none ever will.
+use crate::results::{Outcome, dominant, part};
+use crate::scenario::Scenario;
+
+/// The run is considered stuck if tasks are pending but none has run for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(3600);
 
-/// How far a run is.
+/// The progress of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
     /// The virtual time since the start.
     pub now: Duration,
-    /// The part that is done, from 0 to 1.
+    /// The completed fraction, from 0 to 1.
     pub done: f64,
 }
 
-/// Runs a scenario to its end. Calls `progress` now and then.
+/// Runs a scenario to completion, calling `progress` periodically.
 ///
 /// # Errors
-/// If the master refuses its flags, a quota or a framework.
+///
+/// Fails if the cluster does not start, or if the master rejects its flags, a quota or a framework.
 pub fn run(scenario: &Scenario, progress: &mut dyn FnMut(Progress)) -> Result<Outcome, RunError> {
     let mut cluster = Cluster::start(scenario)?;
     let mut samples = Samples::new(scenario.end);
@@ -77,16 +78,16 @@ struct Cluster {
     hosts: std::sync::Arc<hosts::Hosts>,
     agents: start::Agents,
     frameworks: Vec<Pid<SchedulerProcess<Framework>>>,
-    /// What all agents have together.
-    total: api::resources::Quantities,
+    /// The total resources of all agents.
+    total: mesos_api::resources::Quantities,
     n_tasks: u64,
     began: Time,
 }
 
-/// The frameworks at one moment.
+/// A snapshot of all frameworks.
 #[derive(Default)]
 struct State {
-    held: Vec<api::resources::Quantities>,
+    held: Vec<mesos_api::resources::Quantities>,
     n_running: usize,
     n_arriving: usize,
     n_finished: u64,
@@ -114,7 +115,7 @@ impl Cluster {
                 it.error.take()
             });
             let name = framework.name.get_ref();
-            if let Some(why) = seen.unwrap_or_else(|| Some("its scheduler has ended".to_owned())) {
+            if let Some(why) = seen.unwrap_or_else(|| Some("its scheduler exited".to_owned())) {
                 return Err(RunError::Framework { name: name.clone(), why });
             }
         }
@@ -150,7 +151,7 @@ impl Cluster {
 }
 
 impl State {
-    fn shares(&self, total: &api::resources::Quantities) -> Vec<f64> {
+    fn shares(&self, total: &mesos_api::resources::Quantities) -> Vec<f64> {
         self.held.iter().map(|held| dominant(held, total)).collect()
     }
 }

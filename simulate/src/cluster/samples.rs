@@ -1,16 +1,16 @@
-//! The cluster at equal distances of time, for pictures.
+//! Samples the cluster at regular intervals, for plots.
 
 use std::time::Duration;
 
-use api::resources::Quantities;
+use mesos_api::resources::Quantities;
 
 use super::State;
 use crate::results::{Sample, part};
 
-/// More points than a picture shows.
-const MOST: usize = 800;
-/// The first distance, if the end is not known. It doubles as often as needed.
-const FIRST: Duration = Duration::from_secs(1);
+/// Maximum number of samples, which is more than a plot can resolve.
+const SAMPLES_MAX: usize = 800;
+/// The initial interval if the run's length is unknown. It doubles whenever the samples exceed the maximum.
+const INITIAL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Samples {
     samples: Vec<Sample>,
@@ -20,7 +20,8 @@ pub(super) struct Samples {
 
 impl Samples {
     pub(super) fn new(end: Option<Duration>) -> Samples {
-        let interval = end.map_or(FIRST, |end| (end / MOST as u32).max(Duration::from_millis(10)));
+        let interval =
+            end.map_or(INITIAL_INTERVAL, |end| (end / SAMPLES_MAX as u32).max(Duration::from_millis(10)));
         Samples { samples: Vec::new(), interval, next: Duration::ZERO }
     }
 
@@ -42,7 +43,7 @@ impl Samples {
             shares: state.shares(total),
             used: used.collect(),
         });
-        if self.samples.len() > MOST {
+        if self.samples.len() > SAMPLES_MAX {
             let mut n = 0;
             self.samples.retain(|_| {
                 n += 1;

@@ -4,62 +4,62 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::resources::{Quantities, Resources};
-use api::v1::quota::QuotaConfig;
-use api::v1::{AgentInfo, value};
 use clap::Parser;
-use frameworks::driver::{Masters, SchedulerOptions, SchedulerProcess};
 use libprocess::sim::{Seed, SimNode, Simulation};
 use libprocess::{Pid, SpawnError};
-use master::{Flags, Master, OperatorError, OperatorRequest, Storage};
+use mesos_api::resources::{Quantities, Resources};
+use mesos_api::v1::quota::QuotaConfig;
+use mesos_api::v1::{AgentInfo, value};
+use mesos_driver::{Masters, SchedulerOptions, SchedulerProcess};
+use mesos_master::{Flags, Master, OperatorError, OperatorRequest, Storage};
 use uuid::Uuid;
 
 use super::Cluster;
 use super::agent::Agent;
 use super::framework::{self, Framework};
 use super::hosts::Hosts;
-use crate::scenario::{Load, Scenario, flag};
+use crate::scenario::{Scenario, Workload, flag};
 
-/// Within one data centre.
+/// Network latency within one data center.
 const LATENCY: std::ops::Range<Duration> = Duration::from_micros(100)..Duration::from_micros(500);
-/// How much virtual time the start may take.
+/// The startup timeout, in virtual time.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// A scenario could not be run.
+/// An error running a scenario.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The master refuses its flags.
+    /// The master failed to start, for example because of invalid flags.
     #[error("the master does not start")]
-    Master(#[from] master::StartError),
-    /// A process could not be started.
+    Master(#[from] mesos_master::StartError),
+    /// An actor could not be spawned.
     #[error("a process of the simulation could not be started")]
     Spawn(#[from] SpawnError),
-    /// The master did not get ready, or agents did not register.
+    /// The master did not become ready, or agents did not register.
     #[error("the simulated cluster is not ready after {START_TIMEOUT:?} of virtual time")]
     NotReady,
-    /// The master refuses a quota.
+    /// The master rejected a quota.
     #[error("the quota of role `{role}` is refused")]
     Quota {
         /// The role.
         role: String,
-        /// Why.
+        /// The cause.
         source: OperatorError,
     },
-    /// A framework could not go on.
-    #[error("framework `{name}` ended: {why}")]
+    /// A framework failed.
+    #[error("framework `{name}` terminated: {why}")]
     Framework {
-        /// Its name.
+        /// The framework's name.
         name: String,
-        /// Why.
+        /// The cause.
         why: String,
     },
 }
 
-/// The processes of the agents. They share a node, so that the simulated network has few connections to keep up.
+/// The agent actors. They share one node, so that the simulated network has few connections to maintain.
 pub(super) struct Agents {
     node: SimNode,
     master: Pid<Master>,
-    /// By class. `None` while one is down.
+    /// Indexed by class, then agent. `None` while an agent is down.
     pids: Vec<Vec<Option<Pid<Agent>>>>,
     infos: Vec<AgentInfo>,
 }
@@ -103,7 +103,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends an agent and its tasks without a word, as a power cut does.
+    /// Kills an agent and its tasks without notifying the master, like a power failure.
     pub(super) fn stop_agent(&mut self, class: usize, nth: u32) {
         if let Some(agent) = self.agents.pids[class][nth as usize].take() {
             self.sim.terminate(agent);
@@ -114,7 +114,7 @@ impl Cluster {
     fn wait_for_agents(&mut self) -> Result<(), RunError> {
         let end = self.sim.now() + START_TIMEOUT;
         let pids: Vec<_> = self.agents.pids.iter().flatten().flatten().cloned().collect();
-        // Most register at the same time, so only the last one that is missing has to be asked again.
+        // Most agents register at about the same time, so only the first unregistered agent is polled.
         for pid in pids {
             while !self.sim.with(&pid, |agent| agent.is_registered()).unwrap_or(false) {
                 if self.sim.now() >= end {
@@ -139,7 +139,7 @@ impl Cluster {
             };
             let request = OperatorRequest::UpdateQuota { configs: vec![config], force: true };
             let asked = self.sim.dispatch(&self.agents.master, |master, ctx| master.operate(request, ctx));
-            // The first answer is that the master has started on it.
+            // The outer future only says that the master has started the operation.
             self.sim.run_for(Duration::from_secs(1));
             let answer = asked.wait(Duration::ZERO).ok().and_then(|answer| answer.wait(Duration::ZERO).ok());
             answer.ok_or(RunError::NotReady)?.map_err(|source| RunError::Quota { role, source })?;
@@ -151,7 +151,7 @@ impl Cluster {
         let node = self.sim.node(([10, 0, 2, 1], 9000).into());
         self.began = self.sim.now();
         for framework in &scenario.frameworks {
-            let load = Load::new(scenario, framework);
+            let load = Workload::new(scenario, framework);
             self.n_tasks += load.n_tasks();
             let scheduler = Framework::new(framework, load, self.hosts.clone(), self.began);
             let master = Masters::from(self.agents.master.upid().clone());
@@ -165,10 +165,10 @@ impl Cluster {
 }
 
 fn start_master(sim: &mut Simulation, scenario: &Scenario) -> Result<Pid<Master>, RunError> {
-    let node = sim.node_with_delegate(([10, 0, 0, 1], 5050).into(), master::PROCESS_ID);
+    let node = sim.node_with_delegate(([10, 0, 0, 1], 5050).into(), mesos_master::PROCESS_ID);
     let id = Uuid::from_u128(scenario.seed.into());
-    let prepared = master::prepare_with(sim.address(node), id, flags(scenario), Storage::Memory)?;
-    let contender = sim.spawn(node, detector::CONTENDER, prepared.contender)?;
+    let prepared = mesos_master::prepare_with(sim.address(node), id, flags(scenario), Storage::Memory)?;
+    let contender = sim.spawn(node, mesos_detector::CONTENDER, prepared.contender)?;
     let leads = |sim: &mut Simulation| {
         let master = sim.with(&contender, |contender| contender.master()).flatten()?;
         let now = sim.now();
@@ -182,7 +182,7 @@ fn start_master(sim: &mut Simulation, scenario: &Scenario) -> Result<Pid<Master>
 fn flags(scenario: &Scenario) -> Flags {
     let mut args = vec!["master".to_owned(), "--registry=in_memory".to_owned()];
     if scenario.faults.is_empty() {
-        // Pings would be most of the messages, and find nothing.
+        // Without faults, pings would dominate the message count and detect nothing.
         args.push("--agent_ping_timeout=15mins".to_owned());
     }
     args.extend(scenario.master.iter().map(|(name, value)| flag(name, value.get_ref())));
@@ -195,17 +195,17 @@ fn flags(scenario: &Scenario) -> Flags {
     if !weights.is_empty() {
         args.push(format!("--weights={}", weights.join(",")));
     }
-    // The scenario was checked.
+    // The flags were validated with the scenario.
     Flags { has_lists: false, ..Flags::try_parse_from(args).unwrap_or_default() }
 }
 
-/// What all agents have together.
+/// The total resources of all agents.
 fn total(scenario: &Scenario) -> Quantities {
     let mut total = Quantities::new();
     for class in &scenario.agents {
         for (name, amount) in class.resources.scalar_quantities().iter() {
             let all = amount.thousandths().saturating_mul((*class.count.get_ref()).into());
-            total.increase(name, api::resources::Scalar::from_thousandths(all));
+            total.increase(name, mesos_api::resources::Scalar::from_thousandths(all));
         }
     }
     total
@@ -213,7 +213,7 @@ fn total(scenario: &Scenario) -> Quantities {
 
 fn amounts(resources: Option<&Resources>) -> BTreeMap<String, value::Scalar> {
     let quantities = resources.map(Resources::scalar_quantities).unwrap_or_default();
-    let amount = |(name, amount): (&api::resources::Name, api::resources::Scalar)| {
+    let amount = |(name, amount): (&mesos_api::resources::Name, mesos_api::resources::Scalar)| {
         (name.as_str().to_owned(), value::Scalar { value: amount.to_f64() })
     };
     quantities.iter().map(amount).collect()

@@ -1,98 +1,98 @@
-//! The jobs of a framework: which tasks wait, which run, and which one takes an offer.
+//! A framework's job queue: tracks pending and running tasks, and matches them to offers.
 //!
-//! Without clock or messages: [`framework`](super::framework) is the scheduler around it.
+//! It has no clock and sends no messages; [`framework`](super::framework) is the scheduler that drives it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use api::resources::{Quantities, Resources};
-use api::v1::TaskState;
-use frameworks::execute::take;
+use mesos_api::resources::{Quantities, Resources};
+use mesos_api::v1::TaskState;
+use mesos_driver::OfferRemainder;
 use rand::{Rng as _, SeedableRng as _};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::hosts::{Host, Hosts};
-use crate::results::Record;
-use crate::scenario::{Arrival, Jobs, Load};
+use crate::results::FrameworkStats;
+use crate::scenario::{Arrival, Jobs, Workload};
 
 /// Jobs are numbered in the order in which they are submitted.
 type JobNumber = usize;
 
-/// A time since the start of the run.
-type Moment = Duration;
+/// Virtual time since the start of the run.
+type VirtualTime = Duration;
 
-/// Jobs that are alike, ready to be compared with offers.
-struct Kind {
+/// A class of identical jobs, preprocessed for matching against offers.
+struct JobKind {
     jobs: Jobs,
     needs: Resources,
     amounts: Quantities,
-    /// The classes of agents that they use, and that they prefer.
+    /// The agent class that the jobs require; `prefers` is the class that they prefer.
     only: Option<usize>,
     prefers: Option<usize>,
-    /// Those with waiting tasks.
+    /// The jobs with pending tasks.
     waiting: BTreeSet<JobNumber>,
 }
 
 struct Job {
     kind: usize,
-    submitted: Moment,
+    submitted: VirtualTime,
     waiting: VecDeque<Task>,
-    /// Tasks that have not finished.
+    /// The number of unfinished tasks.
     n_left: u32,
-    /// Since when it waits for a better agent.
-    patient_since: Option<Moment>,
-    /// If its tasks work together: those that run, and how often all did.
+    /// When the job started waiting for a preferred agent (delay scheduling).
+    delayed_since: Option<VirtualTime>,
+    /// For a gang-scheduled job, its running tasks; `n_starts` counts how often the gang was complete.
     together: BTreeSet<u64>,
     n_starts: u32,
 }
 
 struct Task {
     duration: Duration,
-    /// Agents that have its input.
+    /// The agents that hold a replica of the task's input.
     replicas: Vec<u32>,
-    /// It has waited since then.
-    since: Moment,
+    /// When the task became pending.
+    since: VirtualTime,
 }
 
 struct Running {
     job: JobNumber,
     task: Task,
-    launched: Moment,
-    is_better: bool,
+    launched: VirtualTime,
+    is_preferred: bool,
 }
 
 /// A task to be launched.
 pub(super) struct Launch {
     pub(super) number: u64,
     pub(super) resources: Resources,
-    /// How long it sleeps; `None` if until it is killed.
+    /// How long the task sleeps, or `None` to sleep until killed.
     pub(super) sleeps: Option<Duration>,
 }
 
-/// All tasks of a job run. They end together, after this time.
-pub(super) struct Together {
+/// All tasks of a gang-scheduled job are running, and will finish together after `after`.
+pub(super) struct GangStart {
     pub(super) job: JobNumber,
     pub(super) start: u32,
     pub(super) after: Duration,
 }
 
-pub(super) struct Work {
-    kinds: Vec<Kind>,
-    /// The first job of each kind that has waiting tasks, with the index of the kind.
+pub(super) struct JobQueue {
+    kinds: Vec<JobKind>,
+    /// The oldest job with pending tasks of each kind, with the index of the kind.
     heads: BTreeSet<(JobNumber, usize)>,
     jobs: BTreeMap<JobNumber, Job>,
     n_jobs: usize,
     running: BTreeMap<u64, Running>,
     n_launched: u64,
     n_hosts: u32,
-    pub(super) record: Record,
+    pub(super) record: FrameworkStats,
 }
 
-impl Work {
-    pub(super) fn new(load: &Load, hosts: &Hosts) -> Work {
+impl JobQueue {
+    pub(super) fn new(load: &Workload, hosts: &Hosts) -> JobQueue {
         let class =
             |name: &Option<toml::Spanned<String>>| name.as_ref().and_then(|name| hosts.class(name.get_ref()));
-        let kind = |jobs: &Jobs| Kind {
+        let kind = |jobs: &Jobs| JobKind {
             needs: jobs.resources.get_ref().clone(),
             amounts: jobs.resources.get_ref().scalar_quantities(),
             only: class(&jobs.agents),
@@ -100,7 +100,7 @@ impl Work {
             waiting: BTreeSet::new(),
             jobs: jobs.clone(),
         };
-        Work {
+        JobQueue {
             kinds: load.kinds.iter().map(kind).collect(),
             heads: BTreeSet::new(),
             jobs: BTreeMap::new(),
@@ -108,7 +108,7 @@ impl Work {
             running: BTreeMap::new(),
             n_launched: 0,
             n_hosts: hosts.n_hosts,
-            record: Record::default(),
+            record: FrameworkStats::default(),
         }
     }
 
@@ -124,8 +124,8 @@ impl Work {
         self.jobs.is_empty()
     }
 
-    /// A job is submitted. Returns whether offers that were refused before may be of use now.
-    pub(super) fn submit(&mut self, arrival: &Arrival, now: Moment) -> bool {
+    /// Submits a job. Returns whether previously declined offers may now be useful.
+    pub(super) fn submit(&mut self, arrival: &Arrival, now: VirtualTime) -> bool {
         let kind = &self.kinds[arrival.kind].jobs;
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(arrival.seed);
         let together = arrival.durations.of(0, &mut rng);
@@ -139,7 +139,7 @@ impl Work {
             submitted: now,
             waiting: (0..arrival.n_tasks as usize).map(task).collect(),
             n_left: arrival.n_tasks,
-            patient_since: None,
+            delayed_since: None,
             together: BTreeSet::new(),
             n_starts: 0,
         };
@@ -151,7 +151,7 @@ impl Work {
         is_first
     }
 
-    /// The job has waiting tasks.
+    /// Marks the job as having pending tasks.
     fn enqueue(&mut self, number: JobNumber) {
         let Some(job) = self.jobs.get(&number) else { return };
         self.change_queue(job.kind, |waiting| waiting.insert(number));
@@ -168,11 +168,11 @@ impl Work {
         }
     }
 
-    /// Takes from an offer what tasks need. The first job goes first, and smaller ones fill what is left.
-    pub(super) fn place(&mut self, host: Host, mut offered: Resources, now: Moment) -> Vec<Launch> {
+    /// Places pending tasks on an offer, oldest job first. Smaller tasks backfill the remainder.
+    pub(super) fn place(&mut self, host: Host, mut offered: OfferRemainder, now: VirtualTime) -> Vec<Launch> {
         let mut launches = Vec::new();
-        let mut left = offered.scalar_quantities();
-        // Jobs behind one that waits for a better agent.
+        let mut left = offered.resources().scalar_quantities();
+        // Jobs queued behind a job that waits for a preferred agent.
         let mut behind: BTreeSet<(JobNumber, usize)> = BTreeSet::new();
         let mut from = (0, 0);
         while !left.is_empty() {
@@ -187,15 +187,15 @@ impl Work {
             }
             let most = launches.len() + kind.jobs.per_offer.map_or(usize::MAX / 2, |most| most as usize);
             while left.contains(&self.kinds[index].amounts) && launches.len() < most {
-                let Some((task, is_better)) = self.choose(number, host, now) else {
+                let Some((task, is_preferred)) = self.choose(number, host, now) else {
                     let next = self.kinds[index].waiting.range(number + 1..).next();
                     behind.extend(next.map(|next| (*next, index)));
                     break;
                 };
                 let kind = &self.kinds[index];
-                let Some(resources) = take(&mut offered, &kind.needs) else { break };
+                let Some(resources) = offered.take(&kind.needs) else { break };
                 left -= &kind.amounts;
-                launches.push(self.launch(number, task, is_better, resources, now));
+                launches.push(self.launch(number, task, is_preferred, resources, now));
                 if !self.kinds[index].waiting.contains(&number) {
                     break;
                 }
@@ -207,9 +207,9 @@ impl Work {
         launches
     }
 
-    /// The index of the task to run on this agent, and whether the agent is one of the better ones for it. `None` if the
-    /// job waits for a better one.
-    fn choose(&mut self, number: JobNumber, host: Host, now: Moment) -> Option<(usize, bool)> {
+    /// Picks the index of a task for this agent, and says whether the agent is a preferred one. Returns
+    /// `None` if the job keeps waiting for a preferred agent.
+    fn choose(&mut self, number: JobNumber, host: Host, now: VirtualTime) -> Option<(usize, bool)> {
         let job = self.jobs.get_mut(&number)?;
         let kind = &self.kinds[job.kind];
         let has_replicas = *kind.jobs.replicas.get_ref() > 0;
@@ -219,10 +219,10 @@ impl Work {
             None => Some(0),
         };
         if let Some(task) = better {
-            job.patient_since = None;
+            job.delayed_since = None;
             return Some((task, true));
         }
-        let since = *job.patient_since.get_or_insert(now);
+        let since = *job.delayed_since.get_or_insert(now);
         (now - since >= kind.jobs.patience).then_some((0, false))
     }
 
@@ -230,19 +230,19 @@ impl Work {
         &mut self,
         number: JobNumber,
         index: usize,
-        is_better: bool,
+        is_preferred: bool,
         resources: Resources,
-        now: Moment,
+        now: VirtualTime,
     ) -> Launch {
         self.n_launched += 1;
         let mut launch = Launch { number: self.n_launched, resources, sleeps: None };
         let Some(job) = self.jobs.get_mut(&number) else { return launch };
         let kind = &self.kinds[job.kind];
         if let Some(task) = job.waiting.remove(index) {
-            let factor = if is_better { 1.0 } else { *kind.jobs.slower.get_ref() };
+            let factor = if is_preferred { 1.0 } else { *kind.jobs.slower.get_ref() };
             launch.sleeps = (!kind.jobs.together).then(|| task.duration.mul_f64(factor));
             self.record.hold(&kind.amounts, now);
-            self.running.insert(launch.number, Running { job: number, task, launched: now, is_better });
+            self.running.insert(launch.number, Running { job: number, task, launched: now, is_preferred });
         }
         if job.waiting.is_empty() {
             let kind = job.kind;
@@ -251,16 +251,16 @@ impl Work {
         launch
     }
 
-    /// The state of a task has changed.
-    pub(super) fn changed(&mut self, number: u64, state: TaskState, now: Moment) -> Option<Together> {
+    /// Handles a task state change.
+    pub(super) fn changed(&mut self, number: u64, state: TaskState, now: VirtualTime) -> Option<GangStart> {
         if !state.is_terminal() {
             return (state == TaskState::TaskRunning).then(|| self.started(number, now)).flatten();
         }
-        let Running { job: job_number, task, launched, is_better } = self.running.remove(&number)?;
+        let Running { job: job_number, task, launched, is_preferred } = self.running.remove(&number)?;
         let job = self.jobs.get_mut(&job_number)?;
         let kind = &self.kinds[job.kind];
         self.record.release(&kind.amounts, now);
-        // Tasks that work together are killed when they are done.
+        // Gang-scheduled tasks are killed when they are done.
         let is_done = match kind.jobs.together {
             true => {
                 job.waiting.is_empty()
@@ -276,7 +276,7 @@ impl Work {
             self.enqueue(job_number);
             return None;
         }
-        self.record.finished(task.duration, now - launched, is_better);
+        self.record.finished(task.duration, now - launched, is_preferred);
         job.n_left -= 1;
         if job.n_left == 0 {
             self.record.completions.push((now - job.submitted).as_secs_f64());
@@ -285,8 +285,8 @@ impl Work {
         None
     }
 
-    /// A task runs. Returns when the others of its job do, too, if they work together.
-    fn started(&mut self, number: u64, now: Moment) -> Option<Together> {
+    /// Handles a task that has started running. Returns `Some` if that completes a gang.
+    fn started(&mut self, number: u64, now: VirtualTime) -> Option<GangStart> {
         let running = self.running.get(&number)?;
         let job = self.jobs.get_mut(&running.job)?;
         self.record.waits.push((now - running.task.since).as_secs_f64());
@@ -297,12 +297,12 @@ impl Work {
         let is_complete = job.together.len() as u32 == job.n_left;
         is_complete.then(|| {
             job.n_starts += 1;
-            Together { job: running.job, start: job.n_starts, after: running.task.duration }
+            GangStart { job: running.job, start: job.n_starts, after: running.task.duration }
         })
     }
 
-    /// The tasks to kill because they have worked together for long enough. None if one was lost in the meantime.
-    pub(super) fn done_together(&self, done: &Together) -> Vec<u64> {
+    /// The tasks to kill because their gang has run long enough. Empty if a task was lost in the meantime.
+    pub(super) fn done_together(&self, done: &GangStart) -> Vec<u64> {
         let job = self
             .jobs
             .get(&done.job)

@@ -1,11 +1,11 @@
-//! Alibaba's traces. Times are in seconds.
+//! Parses Alibaba's cluster traces. Times are in seconds.
 
 use super::tasks::Tasks;
-use super::{Fields, Sizes, resources};
+use super::{Fields, LineError, Sizes, resources};
 
-/// A line of batch_task (9 columns) or machine_meta (7). A `cpu` is a hundredth of a core, memory a hundredth of the
-/// largest machine's.
-pub(super) fn line_2018(tasks: &mut Tasks, line: &str, sizes: Sizes) -> Result<(), String> {
+/// Parses a line of batch_task (9 columns) or machine_meta (7). `plan_cpu` is in hundredths of a core, and
+/// memory in percent of the largest machine.
+pub(super) fn line_2018(tasks: &mut Tasks, line: &str, sizes: Sizes) -> Result<(), LineError> {
     let fields = Fields::new(line, ',');
     let mem = |part: Option<f64>| part.unwrap_or(0.0) / 100.0 * f64::from(sizes.mem);
     match fields.len() {
@@ -13,12 +13,12 @@ pub(super) fn line_2018(tasks: &mut Tasks, line: &str, sizes: Sizes) -> Result<(
             let (start, end) = (fields.number(5, "start_time")?, fields.number(6, "end_time")?);
             let n_tasks = fields.some_number(1, "instance_num")?.unwrap_or(0.0) as usize;
             if end < start || start <= 0.0 || n_tasks == 0 {
-                // It has not ended within the trace.
+                // The task did not finish within the trace.
                 return Ok(());
             }
             let cpus = fields.some_number(7, "plan_cpu")?.unwrap_or(0.0) / 100.0;
             let needs = resources(cpus, mem(fields.some_number(8, "plan_mem")?));
-            // The tasks of a job depend on each other. What was measured is when they could begin.
+            // The tasks of a job depend on each other, so each is submitted at its recorded start time.
             let job = format!("{}/{}", fields.text(2), fields.text(0));
             tasks.add(&job, "batch", needs, start, &vec![end - start; n_tasks]);
         }
@@ -31,13 +31,18 @@ pub(super) fn line_2018(tasks: &mut Tasks, line: &str, sizes: Sizes) -> Result<(
                 );
             }
         }
-        n => return Err(format!("expected 9 columns of batch_task or 7 of machine_meta, found {n}")),
+        n => {
+            return Err(LineError::ColumnCount {
+                expected: "9 columns of batch_task or 7 of machine_meta",
+                found: n,
+            });
+        }
     }
     Ok(())
 }
 
-/// A line of the list of pods (11 columns) or of nodes (5), with their headers.
-pub(super) fn line_gpu_2023(tasks: &mut Tasks, line: &str, _: Sizes) -> Result<(), String> {
+/// Parses a line of the pod list (11 columns) or the node list (5). Skips header lines.
+pub(super) fn line_gpu_2023(tasks: &mut Tasks, line: &str, _: Sizes) -> Result<(), LineError> {
     let fields = Fields::new(line, ',');
     if matches!(fields.text(0), "name" | "sn") {
         return Ok(());
@@ -73,7 +78,7 @@ pub(super) fn line_gpu_2023(tasks: &mut Tasks, line: &str, _: Sizes) -> Result<(
             );
             tasks.add_machine(fields.text(0), has);
         }
-        n => return Err(format!("expected 11 columns of pods or 5 of nodes, found {n}")),
+        n => return Err(LineError::ColumnCount { expected: "11 columns of pods or 5 of nodes", found: n }),
     }
     Ok(())
 }

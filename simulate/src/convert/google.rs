@@ -1,14 +1,15 @@
-//! Google's traces. Amounts are parts of the largest machine, times are in microseconds.
+//! Parses Google's cluster traces. Resources are fractions of the largest machine, and times are in
+//! microseconds.
 
 use serde_json::Value;
 
 use super::tasks::{Event, Tasks};
-use super::{Fields, Sizes, resources};
+use super::{Fields, LineError, Sizes, resources};
 
 const US: f64 = 1e6;
 
-/// A line of task_events (13 columns), machine_events (6) or job_events (8, not needed).
-pub(super) fn line_2011(tasks: &mut Tasks, line: &str, sizes: Sizes) -> Result<(), String> {
+/// Parses a line of task_events (13 columns), machine_events (6) or job_events (8, ignored).
+pub(super) fn line_2011(tasks: &mut Tasks, line: &str, sizes: Sizes) -> Result<(), LineError> {
     let fields = Fields::new(line, ',');
     match fields.len() {
         13 => {
@@ -25,7 +26,7 @@ pub(super) fn line_2011(tasks: &mut Tasks, line: &str, sizes: Sizes) -> Result<(
                 2 | 6 => Event::Evict,
                 3..=5 => Event::End,
                 7 | 8 => return Ok(()),
-                _ => return Err(format!("expected an event type from 0 to 8, found {kind}")),
+                _ => return Err(LineError::UnknownEventType2011 { kind }),
             };
             let class = format!("class-{}", fields.text(7));
             tasks.event((fields.text(2), index), event, at, &class, &needs);
@@ -37,15 +38,19 @@ pub(super) fn line_2011(tasks: &mut Tasks, line: &str, sizes: Sizes) -> Result<(
             }
         }
         8 => {}
-        n => return Err(format!("expected 13 columns of task_events or 6 of machine_events, found {n}")),
+        n => {
+            return Err(LineError::ColumnCount {
+                expected: "13 columns of task_events or 6 of machine_events",
+                found: n,
+            });
+        }
     }
     Ok(())
 }
 
-/// A line of instance_events or machine_events. Lines of collection_events are not needed.
-pub(super) fn line_2019(tasks: &mut Tasks, line: &str, sizes: Sizes) -> Result<(), String> {
-    let value: Value =
-        serde_json::from_str(line).map_err(|error| format!("expected a JSON object: {error}"))?;
+/// Parses a line of instance_events or machine_events. Lines of collection_events are ignored.
+pub(super) fn line_2019(tasks: &mut Tasks, line: &str, sizes: Sizes) -> Result<(), LineError> {
+    let value: Value = serde_json::from_str(line).map_err(|source| LineError::Json { source })?;
     let at = number(&value, "time")? / US;
     let kind = number(&value, "type")? as i64;
     let amounts = |field: &str| {
@@ -67,7 +72,7 @@ pub(super) fn line_2019(tasks: &mut Tasks, line: &str, sizes: Sizes) -> Result<(
         4 | 8 => Event::Evict,
         5..=7 => Event::End,
         9 | 10 => return Ok(()),
-        _ => return Err(format!("expected a type from 0 to 10, found {kind}")),
+        _ => return Err(LineError::UnknownEventType2019 { kind }),
     };
     let job = number(&value, "collection_id")?.to_string();
     let class = format!("class-{}", number(&value, "scheduling_class").unwrap_or(0.0));
@@ -80,11 +85,11 @@ fn needs(cpus: Option<f64>, mem: Option<f64>, sizes: Sizes) -> String {
     resources(cpus.unwrap_or(0.0) * f64::from(sizes.cpus), mem.unwrap_or(0.0) * f64::from(sizes.mem))
 }
 
-fn number(value: &Value, name: &str) -> Result<f64, String> {
-    value.get(name).and_then(as_number).ok_or_else(|| format!("expected a number `{name}`"))
+fn number(value: &Value, name: &str) -> Result<f64, LineError> {
+    value.get(name).and_then(as_number).ok_or_else(|| LineError::MissingNumber { name: name.to_owned() })
 }
 
-/// BigQuery writes large numbers as texts.
+/// BigQuery exports large numbers as strings.
 fn as_number(value: &Value) -> Option<f64> {
     value.as_f64().or_else(|| value.as_str()?.parse().ok())
 }

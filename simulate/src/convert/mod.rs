@@ -1,7 +1,7 @@
-//! Makes scenarios from the traces that others have published.
+//! Converts published cluster traces to scenarios.
 //!
-//! A file is recognized by its columns, so the files of a trace can be given in any order. Those that end in `.gz` are
-//! unpacked.
+//! Files are recognized by their columns, so the files of a trace can be given in any order. Files named
+//! `*.gz` are decompressed.
 
 mod alibaba;
 mod google;
@@ -13,24 +13,24 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
-
-use crate::scenario::trace::Job;
-use crate::scenario::{Misplaced, ScenarioError};
 use tasks::Tasks;
 
-/// A published trace.
+use crate::scenario::trace::Job;
+use crate::scenario::{InvalidLine, ScenarioError};
+
+/// The format of a published trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
     /// Google's cluster data of 2011: task_events and machine_events.
     #[value(name = "google-2011")]
     Google2011,
-    /// Google's cluster data of 2019, exported as lines of JSON: instance_events and machine_events.
+    /// Google's cluster data of 2019, exported as JSON Lines: instance_events and machine_events.
     #[value(name = "google-2019")]
     Google2019,
     /// Alibaba's cluster trace of 2018: batch_task and machine_meta.
     #[value(name = "alibaba-2018")]
     Alibaba2018,
-    /// Alibaba's GPU trace of 2023: the lists of pods and of nodes.
+    /// Alibaba's GPU trace of 2023: the pod list and the node list.
     #[value(name = "alibaba-gpu-2023")]
     AlibabaGpu2023,
     /// SWIM's samples or full traces of Hadoop jobs at Facebook.
@@ -38,42 +38,64 @@ pub enum Format {
     Swim,
 }
 
-/// What a trace leaves open.
+/// Parameters that a trace does not specify.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Sizes {
-    /// The cpus of the largest machine, where a trace has only parts of it.
+    /// CPUs of the largest machine, for traces with normalized resources.
     #[arg(long = "cpus", value_name = "CPUS", default_value_t = 64)]
     pub cpus: u32,
-    /// The memory of the largest machine in MB.
+    /// Memory of the largest machine, in MB.
     #[arg(long = "mem", value_name = "MB", default_value_t = 262_144)]
     pub mem: u32,
-    /// SWIM: the input of a task in MB.
+    /// SWIM: input size per task, in MB.
     #[arg(long = "block", value_name = "MB", default_value_t = 128)]
     pub block: u32,
-    /// SWIM: how many MB a task reads in a second.
+    /// SWIM: read throughput per task, in MB/s.
     #[arg(long = "rate", value_name = "MB/s", default_value_t = 20)]
     pub rate: u32,
 }
 
-/// A trace as this project reads it.
+/// A parsed trace.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Converted {
-    /// How many machines there are of each size.
+pub struct ConvertedTrace {
+    /// The machines, as a count and the resources of each size.
     pub agents: Vec<(u32, String)>,
-    /// The jobs in the order in which they are submitted.
+    /// The jobs, in order of submission.
     pub jobs: Vec<Job>,
-    /// Tasks that are left out, because they do not start and end in these files.
+    /// The number of tasks skipped because they do not both start and finish in these files.
     pub n_incomplete: usize,
 }
 
-/// Reads a line of a file.
-type ReadLine = fn(&mut Tasks, &str, Sizes) -> Result<(), String>;
+/// Why a line of a published trace cannot be converted.
+#[derive(Debug, thiserror::Error)]
+enum LineError {
+    #[error("expected a number as `{name}` in column {column}, found `{text}`")]
+    InvalidNumber { name: String, column: usize, text: String },
+    #[error("expected {expected}, found {found}")]
+    ColumnCount { expected: &'static str, found: usize },
+    #[error("expected an event type from 0 to 8, found {kind}")]
+    UnknownEventType2011 { kind: f64 },
+    #[error("expected a type from 0 to 10, found {kind}")]
+    UnknownEventType2019 { kind: i64 },
+    #[error("expected a JSON object: {source}")]
+    Json { source: serde_json::Error },
+    #[error("expected a number `{name}`")]
+    MissingNumber { name: String },
+}
 
-/// Reads the files of a trace.
+/// A parser for one line of a trace.
+type ReadLine = fn(&mut Tasks, &str, Sizes) -> Result<(), LineError>;
+
+/// Parses the files of a trace.
 ///
 /// # Errors
-/// If a file cannot be read, or a line is not of that format.
-pub fn convert(format: Format, files: &[impl AsRef<Path>], sizes: Sizes) -> Result<Converted, ScenarioError> {
+///
+/// Fails if a file cannot be read, or a line does not match `format`.
+pub fn convert(
+    format: Format,
+    files: &[impl AsRef<Path>],
+    sizes: Sizes,
+) -> Result<ConvertedTrace, ScenarioError> {
     let read: ReadLine = match format {
         Format::Google2011 => google::line_2011,
         Format::Google2019 => google::line_2019,
@@ -93,7 +115,7 @@ pub fn convert(format: Format, files: &[impl AsRef<Path>], sizes: Sizes) -> Resu
             let line = line.map_err(failed)?;
             if !line.trim().is_empty() {
                 read(&mut tasks, &line, sizes)
-                    .map_err(|message| Misplaced::at(n + 1, &line, &message).in_file(path))?;
+                    .map_err(|error| InvalidLine::at(n + 1, &line, &error.to_string()).in_file(path))?;
             }
         }
     }
@@ -116,19 +138,23 @@ impl<'a> Fields<'a> {
         self.0.get(n).copied().unwrap_or_default()
     }
 
-    fn number(&self, n: usize, name: &str) -> Result<f64, String> {
+    fn number(&self, n: usize, name: &str) -> Result<f64, LineError> {
         let text = self.text(n);
         let number = text.parse::<f64>().ok().filter(|it| it.is_finite());
-        number.ok_or_else(|| format!("expected a number as `{name}` in column {}, found `{text}`", n + 1))
+        number.ok_or_else(|| LineError::InvalidNumber {
+            name: name.to_owned(),
+            column: n + 1,
+            text: text.to_owned(),
+        })
     }
 
-    /// A number that the trace may not have.
-    fn some_number(&self, n: usize, name: &str) -> Result<Option<f64>, String> {
+    /// Parses an optional numeric column.
+    fn some_number(&self, n: usize, name: &str) -> Result<Option<f64>, LineError> {
         if self.text(n).is_empty() { Ok(None) } else { self.number(n, name).map(Some) }
     }
 }
 
-/// Resources with these amounts of cpus and memory, but no less than Mesos offers.
+/// Formats CPUs and memory as a resource string, raised to the minimum that Mesos offers.
 fn resources(cpus: f64, mem: f64) -> String {
     let (cpus, mem) = ((cpus.max(0.01) * 100.0).round() / 100.0, mem.max(32.0).round());
     format!("cpus:{cpus};mem:{mem}")

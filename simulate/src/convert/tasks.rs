@@ -2,22 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Converted;
+use super::ConvertedTrace;
 use crate::scenario::trace::Job;
 
-/// What happens to a task, in the words of all traces.
+/// A task event, normalized across trace formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Event {
     Submit,
     Start,
-    /// It goes back to those that wait.
+    /// The task becomes pending again.
     Evict,
     End,
 }
 
-/// A task that has not ended.
+/// A task that has not finished yet.
 #[derive(Clone, Debug, Default)]
-struct Open {
+struct UnfinishedTask {
     framework: String,
     resources: String,
     submitted: f64,
@@ -28,21 +28,21 @@ struct Open {
 pub(super) struct Tasks {
     machines: BTreeMap<String, u32>,
     machine_ids: BTreeSet<String>,
-    /// By job and index.
-    open: BTreeMap<(String, u64), Open>,
-    /// By job and what its tasks need.
+    /// Keyed by job and task index.
+    open: BTreeMap<(String, u64), UnfinishedTask>,
+    /// Keyed by job and task resources.
     jobs: BTreeMap<(String, String), Job>,
 }
 
 impl Tasks {
-    /// A machine that comes back counts once.
+    /// Adds a machine. A machine that reappears is counted once.
     pub(super) fn add_machine(&mut self, id: &str, resources: String) {
         if self.machine_ids.insert(id.to_owned()) {
             *self.machines.entry(resources).or_default() += 1;
         }
     }
 
-    /// Tasks that ran for this many seconds.
+    /// Adds tasks to a job, with their run times in seconds.
     pub(super) fn add(
         &mut self,
         job: &str,
@@ -76,7 +76,7 @@ impl Tasks {
             let Some(started) = open.started else { return };
             return self.add(task.0, &open.framework, open.resources, open.submitted, &[at - started]);
         }
-        let new = || Open { submitted: at, ..Open::default() };
+        let new = || UnfinishedTask { submitted: at, ..UnfinishedTask::default() };
         let open = self.open.entry(key).or_insert_with(new);
         framework.clone_into(&mut open.framework);
         resources.clone_into(&mut open.resources);
@@ -87,14 +87,14 @@ impl Tasks {
         }
     }
 
-    /// Time begins with the first job.
-    pub(super) fn converted(self) -> Converted {
+    /// Finishes the conversion. Times are shifted so that the first job is submitted at 0.
+    pub(super) fn converted(self) -> ConvertedTrace {
         let mut jobs: Vec<Job> = self.jobs.into_values().collect();
         jobs.sort_by(|one, other| one.submit.total_cmp(&other.submit));
         let first = jobs.first().map_or(0.0, |job| job.submit);
-        // Microseconds are the finest unit of a trace.
+        // No trace is more precise than a microsecond.
         jobs.iter_mut().for_each(|job| job.submit = ((job.submit - first) * 1e6).round() / 1e6);
         let agents = self.machines.into_iter().map(|(resources, count)| (count, resources)).collect();
-        Converted { agents, jobs, n_incomplete: self.open.len() }
+        ConvertedTrace { agents, jobs, n_incomplete: self.open.len() }
     }
 }

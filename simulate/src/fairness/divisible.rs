@@ -1,9 +1,9 @@
-//! Divides the machine between tasks that can be divided, exactly.
+//! Exact allocations for divisible tasks.
 
 use super::{Amounts, dominant};
 
-/// Gives all users tasks at speeds that keep `measure` equal, until a resource is used up. As every task needs both
-/// resources, nobody can get more then.
+/// Progressive filling: raises all users' allocations at rates that keep `measure` equal, until a resource is
+/// exhausted. Every task needs both resources, so no user can get more after that.
 pub(super) fn fill(demands: &[Amounts], measure: fn(&Amounts) -> f64) -> Vec<f64> {
     let speeds: Vec<f64> = demands.iter().map(|demand| 1.0 / measure(demand)).collect();
     let used =
@@ -12,8 +12,8 @@ pub(super) fn fill(demands: &[Amounts], measure: fn(&Amounts) -> f64) -> Vec<f64
     speeds.into_iter().map(|speed| speed * time).collect()
 }
 
-/// The equilibrium of a market in which each user spends the same on whole bundles. Prices are found by bisection: what is
-/// asked of a resource falls when its price rises.
+/// The market equilibrium when all users have equal budgets. The price is found by bisection, because demand
+/// for a resource falls as its price rises.
 pub(super) fn ceei(demands: &[Amounts]) -> Vec<f64> {
     let n = demands.len() as f64;
     let tasks = |price: f64| -> Vec<f64> {
@@ -24,7 +24,7 @@ pub(super) fn ceei(demands: &[Amounts]) -> Vec<f64> {
         demands.iter().zip(tasks(price)).map(excess).sum::<f64>() > 0.0
     };
     let (mut low, mut high) = (0.0, 1.0);
-    // Until the price has all the digits of its type.
+    // 52 iterations reach the full precision of an `f64`.
     for _ in 0..52 {
         let middle = (low + high) / 2.0;
         if asks_more_of_first(middle) {
@@ -36,7 +36,7 @@ pub(super) fn ceei(demands: &[Amounts]) -> Vec<f64> {
     tasks((low + high) / 2.0)
 }
 
-/// Each user gets the same number of slots, and a task takes as many as it needs of any resource.
+/// Each user gets the same number of slots, and a task occupies enough slots to cover its dominant resource.
 pub(super) fn slots(demands: &[Amounts], n_slots: u32) -> Vec<f64> {
     let n_slots = f64::from(n_slots);
     let each = n_slots / demands.len() as f64;

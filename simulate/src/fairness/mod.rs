@@ -1,36 +1,37 @@
-//! What makes a division of a cluster fair: four properties, measured on random demands for DRF and its alternatives.
+//! Measures the four fairness properties of DRF and its alternatives on random demands. See the DRF paper
+//! (Ghodsi et al., NSDI 2011), sections 3 to 6.
 //!
-//! There is one machine with two resources, and users whose tasks each need fixed amounts of both. All amounts are parts
-//! of the machine.
+//! The model is one machine with two resources, and users whose tasks each need a fixed amount of both. All
+//! amounts are fractions of the machine.
 
 mod divisible;
 mod properties;
 mod whole;
 
+pub use properties::Failures;
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-pub use properties::Failures;
-
-/// Amounts of the two resources, as parts of the machine.
+/// Amounts of the two resources, as fractions of the machine.
 pub type Amounts = [f64; 2];
 
-/// A way to divide the machine.
+/// An allocation policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
-    /// Dominant resource fairness: the largest part that each user has of any resource is equal.
+    /// Dominant resource fairness: equalizes the users' dominant shares.
     Drf,
-    /// The sums of the parts of all resources are equal.
+    /// Asset fairness: equalizes the sum of each user's resource shares.
     AssetFairness,
-    /// Competitive equilibrium from equal incomes: all start with equal parts of everything, and trade. The product of the
-    /// numbers of tasks is as large as possible.
+    /// Competitive equilibrium from equal incomes: users start with equal shares of everything and trade.
+    /// This maximizes the product of their task counts.
     Ceei,
-    /// The machine is cut into this many equal slots. Each user gets as many as the others, and a task takes whole ones.
+    /// The machine is split into this many equal slots. Users get equal numbers of slots, and a task occupies
+    /// whole slots.
     Slots(u32),
 }
 
 impl Policy {
-    /// The number of tasks that each user gets if tasks can be divided.
+    /// The number of tasks that each user gets if tasks are divisible.
     pub fn divide(self, demands: &[Amounts]) -> Vec<f64> {
         match self {
             Policy::Drf => divisible::fill(demands, dominant),
@@ -40,7 +41,7 @@ impl Policy {
         }
     }
 
-    /// The number of tasks that each user gets if tasks are whole.
+    /// The number of tasks that each user gets if tasks are indivisible.
     pub fn divide_whole(self, demands: &[Amounts]) -> Vec<f64> {
         match self {
             Policy::Drf => whole::fill(demands, dominant),
@@ -66,18 +67,19 @@ fn tasks_in(amounts: Amounts, demand: &Amounts) -> f64 {
     (amounts[0] / demand[0]).min(amounts[1] / demand[1])
 }
 
-/// What this many tasks use.
+/// The resources that `n_tasks` tasks use.
 fn bundle(n_tasks: f64, demand: &Amounts) -> Amounts {
     [n_tasks * demand[0], n_tasks * demand[1]]
 }
 
-/// How often and by how much a policy fails on random demands.
+/// Measures how often and by how much `policy` violates each property, on `n_problems` random problems.
+/// `is_whole` makes tasks indivisible.
 pub fn measure(policy: Policy, is_whole: bool, n_problems: u32, seed: u64) -> Failures {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let mut failures = Failures::default();
     for _ in 0..n_problems {
         let n_users = rng.random_range(2..=5);
-        // From a thousandth to a tenth of the machine, with the same probability for each order of magnitude.
+        // Log-uniform between 0.1% and 10% of the machine.
         let mut part = || 10f64.powf(rng.random_range(-3.0..-1.0));
         let demands: Vec<Amounts> = (0..n_users).map(|_| [part(), part()]).collect();
         let lies: Vec<Amounts> = (0..10).map(|_| [part(), part()]).collect();
@@ -94,7 +96,7 @@ pub fn measure(policy: Policy, is_whole: bool, n_problems: u32, seed: u64) -> Fa
 mod tests {
     use super::*;
 
-    /// The example of the paper on DRF: 9 cpus and 18 GB, tasks of ⟨1 cpu, 4 GB⟩ and ⟨3 cpus, 1 GB⟩.
+    /// The example from the DRF paper: 9 CPUs and 18 GB, with tasks of ⟨1 CPU, 4 GB⟩ and ⟨3 CPUs, 1 GB⟩.
     const EXAMPLE: [Amounts; 2] = [[1.0 / 9.0, 4.0 / 18.0], [3.0 / 9.0, 1.0 / 18.0]];
 
     #[test]
@@ -133,8 +135,8 @@ mod tests {
     #[test]
     fn with_whole_tasks_drf_fails_by_no_more_than_the_largest_tasks() {
         let drf = measure(Policy::Drf, true, 500, 1);
-        // No task needs more than a tenth of a resource. Rounding takes at most one from a user, and a lie can save that one
-        // and get another.
+        // No task needs more than a tenth of a resource. Rounding costs a user at most one task, and a lie
+        // can avoid that loss and gain one more.
         let [share, envy, efficiency, lies] = drf.worst();
         assert!(share <= 0.1 && envy <= 0.1 && efficiency == 0.0 && lies <= 0.2, "{drf:?}");
     }

@@ -1,34 +1,35 @@
-//! The four properties, and by how much a division fails them.
+//! Checks sharing incentive, envy-freeness, Pareto efficiency and strategy-proofness.
 
 use super::{Amounts, bundle, dominant, tasks_in};
 
-/// Differences below this come from rounding.
+/// Smaller differences are rounding errors.
 const TOLERANCE: f64 = 1e-6;
 
-/// How often each property failed, and by how much at most.
+/// The violations of each fairness property.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Failures {
-    /// A user would have more tasks with an equal part of the machine for himself.
+    /// Sharing incentive: a user would run more tasks on a private, equal partition of the machine.
     pub share: Failure,
-    /// A user would have more tasks with what another one has.
+    /// Envy-freeness: a user would run more tasks with another user's allocation.
     pub envy: Failure,
-    /// A user could have more without taking anything from others.
+    /// Pareto efficiency: a user could get more without reducing any other allocation.
     pub efficiency: Failure,
-    /// A user got more by a lie about what his tasks need.
+    /// Strategy-proofness: a user gained by misreporting a demand.
     pub lies: Failure,
 }
 
-/// Failures of one property.
+/// The violations of one property.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Failure {
-    /// In how many problems.
+    /// The number of problems with a violation.
     pub n: u32,
-    /// By how much at most: the dominant share of the tasks that a user should have and has not.
+    /// The largest violation, as the dominant share of the tasks that a user was denied.
     pub worst: f64,
 }
 
 impl Failure {
-    /// Adds the cases of a problem: what a user needs for a task, how many he has, and how many he would have.
+    /// Records one problem. Each case is a user's demand, actual task count, and the task count to compare it
+    /// with.
     fn add<'a>(&mut self, cases: impl Iterator<Item = (&'a Amounts, f64, f64)>) {
         let mut failed = false;
         for (demand, has, would_have) in cases.filter(|(_, has, would)| would - has > TOLERANCE * would) {
@@ -40,12 +41,12 @@ impl Failure {
 }
 
 impl Failures {
-    /// In how many problems each failed: share, envy, efficiency, lies.
+    /// The number of problems that violate each property, in the order share, envy, efficiency, lies.
     pub fn counts(&self) -> [u32; 4] {
         self.all().map(|failure| failure.n)
     }
 
-    /// By how much at most.
+    /// The largest violation of each property, in the same order as `counts`.
     pub fn worst(&self) -> [f64; 4] {
         self.all().map(|failure| failure.worst)
     }

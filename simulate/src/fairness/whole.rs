@@ -1,17 +1,18 @@
-//! Divides the machine between whole tasks.
+//! Allocations for indivisible tasks.
 
 use super::{Amounts, divisible};
 
-/// Amounts are compared with this tolerance, because sums of parts are not exact.
+/// The tolerance for comparing amounts, because floating-point sums are inexact.
 const TOLERANCE: f64 = 1e-9;
 
-/// The next task goes to the user with the smallest measure whose task fits, as the allocator's sorter does it.
+/// Repeatedly gives a task to the user with the smallest measure whose task fits, as the allocator's sorter
+/// does.
 pub(super) fn fill(demands: &[Amounts], measure: fn(&Amounts) -> f64) -> Vec<f64> {
     let measures: Vec<f64> = demands.iter().map(measure).collect();
     fill_from(vec![0.0; demands.len()], demands, |user, tasks| tasks * measures[user])
 }
 
-/// The divisible solution without fractions. What is left goes to those who are furthest below it.
+/// Rounds the divisible solution down, then gives the remainder to the users who are furthest below it.
 pub(super) fn ceei(demands: &[Amounts]) -> Vec<f64> {
     let exact = divisible::ceei(demands);
     let whole = exact.iter().map(|tasks| (tasks + TOLERANCE).floor()).collect();

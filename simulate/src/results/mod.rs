@@ -1,75 +1,75 @@
-//! What a run has measured.
+//! The measurements of a run.
 
 pub(crate) mod plot;
 mod record;
 
 use std::time::Duration;
 
-pub(crate) use record::{Record, dominant, part};
+pub(crate) use record::{FrameworkStats, dominant, part};
 
 /// The results of a run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome {
     /// The title of the scenario.
     pub title: String,
-    /// How much virtual time it took.
+    /// The length of the run, in virtual time.
     pub duration: Duration,
-    /// Why it ended before its time, if it did.
+    /// Why the run stopped early, if it did.
     pub note: Option<String>,
-    /// The part of each resource that tasks held on average.
+    /// The time-averaged fraction of each resource that tasks used, by resource name.
     pub used: Vec<(String, f64)>,
-    /// In the order of the scenario.
+    /// Per-framework results, in scenario order.
     pub frameworks: Vec<FrameworkOutcome>,
-    /// In the order of time, at equal distances.
+    /// Evenly spaced samples, in time order.
     pub samples: Vec<Sample>,
 }
 
-/// What a framework got.
+/// The results of one framework.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FrameworkOutcome {
-    /// Its name.
+    /// The framework's name.
     pub name: String,
-    /// Jobs that it submitted. Those that completed have an entry in `completions`.
+    /// The number of submitted jobs. Each completed job has an entry in `completions`.
     pub n_jobs: u64,
-    /// Tasks that finished.
+    /// The number of finished tasks.
     pub n_finished: u64,
-    /// Tasks that ended too early, and had to start again.
+    /// The number of tasks that terminated early and had to be restarted.
     pub n_lost: u64,
-    /// Tasks that finished on an agent that they prefer, or that had no preference.
+    /// The number of tasks that finished on a preferred agent, or had no preference.
     pub n_better: u64,
-    /// Offers that it got.
+    /// The number of offers received.
     pub n_offers: u64,
-    /// Offers of which it used nothing.
+    /// The number of offers declined entirely.
     pub n_refused: u64,
-    /// Its dominant share, on average.
+    /// The time-averaged dominant share.
     pub share: f64,
-    /// The part of the time in which its tasks worked, and did not wait for each other.
+    /// The fraction of task run time spent working rather than waiting for other tasks.
     pub working: f64,
-    /// Seconds that each task waited until it ran.
+    /// The time from pending to running for each task, in seconds.
     pub waits: Vec<f64>,
-    /// Seconds from the submission of each job to its end.
+    /// The time from submission to completion for each job, in seconds.
     pub completions: Vec<f64>,
-    /// After how many seconds it first used each agent.
+    /// The time at which the framework first used each agent, in seconds.
     pub reached: Vec<f64>,
 }
 
-/// The cluster at one moment.
+/// One sample of the cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
-    /// Seconds after the start.
+    /// Seconds since the start of the run.
     pub at: f64,
     /// The dominant share of each framework.
     pub shares: Vec<f64>,
-    /// The part of each resource that tasks hold.
+    /// The used fraction of each resource.
     pub used: Vec<f64>,
 }
 
-/// The mean of some values; 0 if there are none.
+/// The arithmetic mean, or 0 for an empty slice.
 pub fn mean(values: &[f64]) -> f64 {
     if values.is_empty() { 0.0 } else { values.iter().sum::<f64>() / values.len() as f64 }
 }
 
-/// The value below which this part of all lies; 0 if there are none.
+/// The nearest-rank quantile for `part` between 0 and 1, or 0 for an empty slice.
 pub fn quantile(values: &[f64], part: f64) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);

@@ -1,4 +1,4 @@
-//! Draws outcomes beside each other as SVG. All columns have the same axes.
+//! Plots outcomes side by side as SVG. All columns share the same axes.
 
 use plotters::coord::Shift;
 use plotters::coord::types::RangedCoordf64;
@@ -6,20 +6,20 @@ use plotters::prelude::*;
 
 use super::Outcome;
 
-/// Width and height of a chart in pixels, and the height of the head above each column.
+/// The width and height of a chart in pixels. `HEAD` is the height of each column's heading.
 const CHART: (u32, u32) = (640, 250);
 const HEAD: u32 = 90;
 const MARGIN: u32 = 20;
-/// Points of a curve of waiting times.
+/// The number of points in a CDF curve.
 const N_POINTS: usize = 300;
-/// Names below the title. More would not fit.
-const MOST_NAMES: usize = 8;
+/// Maximum number of legend entries that fit below the title.
+const LEGEND_ENTRIES_MAX: usize = 8;
 
 const PAPER: RGBColor = RGBColor(252, 252, 250);
 const INK: RGBColor = RGBColor(38, 43, 51);
 const FAINT: RGBColor = RGBColor(122, 128, 138);
 const GRID: RGBColor = RGBColor(228, 229, 231);
-/// Color-blind readers can distinguish the first ones.
+/// The first colors are distinguishable for color-blind readers.
 const COLORS: [RGBColor; 8] = [
     RGBColor(34, 104, 172),
     RGBColor(214, 110, 22),
@@ -34,34 +34,35 @@ const COLORS: [RGBColor; 8] = [
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 type Result<T = ()> = std::result::Result<T, DrawingAreaErrorKind<std::io::Error>>;
 
-/// The picture could not be drawn.
+/// The plot could not be rendered.
 #[derive(Debug, thiserror::Error)]
-#[error("could not draw: {0}")]
+#[error("could not draw the plot: {0}")]
 pub struct PlotError(String);
 
-/// One curve: its points and the index of its colour.
+/// One curve: its points and its color index.
 type Curve = (Vec<(f64, f64)>, usize);
 
-/// What a chart shows, and the curves of one outcome in it.
+/// A chart's caption, and the function that extracts its curves from an outcome.
 struct Panel {
     caption: &'static str,
     curves: fn(&Outcome) -> Vec<Curve>,
-    /// The values are parts of a whole.
-    is_part: bool,
+    /// Whether the y values are fractions from 0 to 1.
+    is_fraction: bool,
 }
 
 const PANELS: [Panel; 5] = [
-    Panel { caption: "dominant share of each framework", curves: shares, is_part: true },
-    Panel { caption: "part of each resource that is in use", curves: used, is_part: true },
-    Panel { caption: "part of the tasks that run after this time", curves: waits, is_part: true },
-    Panel { caption: "part of the jobs that have ended after this time", curves: completions, is_part: true },
-    Panel { caption: "offers: used, and refused (pale)", curves: offers, is_part: false },
+    Panel { caption: "dominant share of each framework", curves: shares, is_fraction: true },
+    Panel { caption: "utilization of each resource", curves: used, is_fraction: true },
+    Panel { caption: "CDF of task wait time", curves: waits, is_fraction: true },
+    Panel { caption: "CDF of job completion time", curves: completions, is_fraction: true },
+    Panel { caption: "offers: used, and declined (pale)", curves: offers, is_fraction: false },
 ];
 
-/// The text of an SVG file with a column for each outcome.
+/// Renders an SVG document with one column per outcome.
 ///
 /// # Errors
-/// If the drawing library fails.
+///
+/// Fails if the drawing backend fails.
 pub fn plot(outcomes: &[(String, Outcome)]) -> std::result::Result<String, PlotError> {
     let mut text = String::new();
     let n_columns = outcomes.len().max(1) as u32;
@@ -98,7 +99,7 @@ fn heading(area: &Area<'_>, label: &str, outcome: &Outcome) -> Result {
 
 fn names<'a>(area: &Area<'_>, names: impl Iterator<Item = &'a str>, y: i32) -> Result {
     let mut x = 4;
-    for (n, name) in names.take(MOST_NAMES).enumerate() {
+    for (n, name) in names.take(LEGEND_ENTRIES_MAX).enumerate() {
         area.draw(&Rectangle::new([(x, y + 4), (x + 10, y + 14)], color(n).filled()))?;
         write(area, name.to_owned(), (x + 15, y), 15)?;
         x += 32 + 8 * name.chars().count() as i32;
@@ -111,10 +112,10 @@ fn write(area: &Area<'_>, text: String, at: (i32, i32), size: u32) -> Result {
 }
 
 fn chart(area: &Area<'_>, panel: &Panel, outcome: &Outcome, (most_x, most_y): (f64, f64)) -> Result {
-    let is_time = panel.is_part;
+    let is_time = panel.is_fraction;
     let (unit, name) = if is_time { unit(most_x) } else { (1.0, "") };
     let xs = 0.0..(most_x / unit).max(f64::MIN_POSITIVE);
-    let ys = 0.0..if panel.is_part { 1.02 } else { (most_y * 1.05).max(1.0) };
+    let ys = 0.0..if panel.is_fraction { 1.02 } else { (most_y * 1.05).max(1.0) };
     let mut chart = ChartBuilder::on(area)
         .margin(6)
         .margin_right(24)
@@ -142,7 +143,7 @@ fn chart(area: &Area<'_>, panel: &Panel, outcome: &Outcome, (most_x, most_y): (f
 
 type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<RangedCoordf64, RangedCoordf64>>;
 
-/// The offers of a framework: all, and on top of them those that it used.
+/// Draws a framework's offers: a pale bar for all offers, overlaid with a solid bar for the used offers.
 fn bars(chart: &mut Chart<'_, '_>, points: Vec<(f64, f64)>, n: usize) -> Result {
     for (nth, (x, y)) in points.into_iter().enumerate() {
         let style = if nth == 0 { color(n).mix(0.3).filled() } else { color(n).filled() };
@@ -155,7 +156,7 @@ fn color(n: usize) -> RGBColor {
     COLORS[n % COLORS.len()]
 }
 
-/// A unit of time for this many seconds, and its name.
+/// A suitable time unit for an axis of this length, as seconds per unit and name.
 fn unit(seconds: f64) -> (f64, &'static str) {
     match seconds {
         s if s > 4.0 * 86_400.0 => (86_400.0, "days"),
@@ -176,11 +177,11 @@ fn used(outcome: &Outcome) -> Vec<Curve> {
 }
 
 fn waits(outcome: &Outcome) -> Vec<Curve> {
-    outcome.frameworks.iter().enumerate().map(|(n, it)| (parts(&it.waits), n)).collect()
+    outcome.frameworks.iter().enumerate().map(|(n, it)| (cdf(&it.waits), n)).collect()
 }
 
 fn completions(outcome: &Outcome) -> Vec<Curve> {
-    outcome.frameworks.iter().enumerate().map(|(n, it)| (parts(&it.completions), n)).collect()
+    outcome.frameworks.iter().enumerate().map(|(n, it)| (cdf(&it.completions), n)).collect()
 }
 
 fn offers(outcome: &Outcome) -> Vec<Curve> {
@@ -192,8 +193,8 @@ fn offers(outcome: &Outcome) -> Vec<Curve> {
     frameworks.map(|(n, it)| of(n, it.n_offers, it.n_offers - it.n_refused)).collect()
 }
 
-/// Which part of the values is below each of some of them.
-fn parts(values: &[f64]) -> Vec<(f64, f64)> {
+/// The empirical CDF of `values`, downsampled to about `N_POINTS` points.
+fn cdf(values: &[f64]) -> Vec<(f64, f64)> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     let Some(last) = sorted.len().checked_sub(1) else { return Vec::new() };

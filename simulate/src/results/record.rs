@@ -1,15 +1,15 @@
-//! What a framework counts while it runs.
+//! Statistics that a framework collects during a run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::resources::{Name, Quantities, Scalar};
+use mesos_api::resources::{Name, Quantities, Scalar};
 
 use super::FrameworkOutcome;
 
-/// What a framework counts while it runs. Times are since the start of the run.
+/// One framework's statistics. Times are relative to the start of the run.
 #[derive(Debug, Default)]
-pub(crate) struct Record {
+pub(crate) struct FrameworkStats {
     pub(crate) n_jobs: u64,
     pub(crate) n_lost: u64,
     pub(crate) n_offers: u64,
@@ -20,15 +20,15 @@ pub(crate) struct Record {
     n_better: u64,
     worked_s: f64,
     held_s: f64,
-    /// When it first used each agent.
+    /// When the framework first used each agent.
     reached: BTreeMap<u32, f64>,
-    /// What its tasks hold now, since when, and the sum of amounts times seconds before.
+    /// The resources in use, unchanged since `since`. `sums` is their integral up to then, in amount-seconds.
     held: Quantities,
     since: Duration,
     sums: BTreeMap<Name, f64>,
 }
 
-impl Record {
+impl FrameworkStats {
     pub(crate) fn hold(&mut self, amounts: &Quantities, now: Duration) {
         self.add_up(now);
         self.held += amounts;
@@ -49,15 +49,15 @@ impl Record {
         }
     }
 
-    /// A task has worked for a time, and held its resources for another.
-    pub(crate) fn finished(&mut self, worked: Duration, held: Duration, is_better: bool) {
+    /// Records a finished task, which did useful work for `worked` and held its resources for `held`.
+    pub(crate) fn finished(&mut self, worked: Duration, held: Duration, is_preferred: bool) {
         self.n_finished += 1;
-        self.n_better += u64::from(is_better);
+        self.n_better += u64::from(is_preferred);
         self.worked_s += worked.as_secs_f64();
         self.held_s += held.as_secs_f64();
     }
 
-    /// It uses this agent.
+    /// Records that the framework used this agent.
     pub(crate) fn reach(&mut self, host: u32, now: Duration) {
         self.reached.entry(host).or_insert(now.as_secs_f64());
     }
@@ -70,7 +70,7 @@ impl Record {
         self.n_finished
     }
 
-    /// The amounts of each resource that it held until `now`, on average.
+    /// The time-averaged amount of each resource in use until `now`.
     pub(crate) fn average(&mut self, now: Duration) -> Vec<(Name, f64)> {
         self.add_up(now);
         let seconds = now.as_secs_f64().max(f64::MIN_POSITIVE);

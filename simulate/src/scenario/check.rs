@@ -1,19 +1,19 @@
-//! Checks what the types of a scenario cannot: names that refer to nothing, and tasks that fit nowhere.
+//! Semantic validation of a scenario, such as dangling names and tasks that fit on no agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use api::resources::Quantities;
 use clap::Parser;
-use master::Flags;
+use mesos_api::resources::Quantities;
+use mesos_master::Flags;
 use toml::Spanned;
 
 use super::{Agents, Jobs, Scenario};
 
-/// As many as a master is known to serve.
-const MOST_AGENTS: u64 = 100_000;
+/// The largest cluster that a master is known to handle.
+const AGENTS_MAX: u64 = 100_000;
 
-/// The flags of a master that make a difference here. Others would open files or connections.
+/// The master flags that affect a simulation. Other flags could open files or connections.
 const FLAGS: [&str; 16] = [
     "agent_ping_timeout",
     "agent_removal_rate_limit",
@@ -83,8 +83,8 @@ impl Scenario {
                 return Err((class.name.span(), format!("expected another name: `{name}` is taken")));
             }
             n_agents += u64::from(*class.count.get_ref());
-            if *class.count.get_ref() == 0 || n_agents > MOST_AGENTS {
-                let message = format!("expected 1 to {MOST_AGENTS} agents together, found {n_agents}");
+            if *class.count.get_ref() == 0 || n_agents > AGENTS_MAX {
+                let message = format!("expected 1 to {AGENTS_MAX} agents together, found {n_agents}");
                 return Err((class.count.span(), message));
             }
         }
@@ -102,7 +102,7 @@ impl Scenario {
             if !names.insert(name) {
                 return Err((framework.name.span(), format!("expected another name: `{name}` is taken")));
             }
-            if let Err(error) = api::roles::validate(framework.role()) {
+            if let Err(error) = mesos_api::roles::validate(framework.role()) {
                 return Err((framework.name.span(), format!("expected the name of a role: {error}")));
             }
             if let Some(weight) = &framework.weight {
@@ -173,7 +173,7 @@ impl Scenario {
     }
 }
 
-/// The largest amounts that any agent has.
+/// Describes the largest amount of each resource on any agent.
 fn most(classes: &[Agents]) -> String {
     let mut most = Quantities::new();
     for class in classes {
@@ -184,7 +184,7 @@ fn most(classes: &[Agents]) -> String {
     format!("the largest have {most}")
 }
 
-/// A flag as on the command line.
+/// Formats a flag as `--name=value`.
 pub(crate) fn flag(name: &str, value: &toml::Value) -> String {
     match value {
         toml::Value::String(text) => format!("--{name}={text}"),

@@ -1,4 +1,4 @@
-//! Turns an entry with `copies` into that many entries.
+//! Expands each entry with `copies` into that many entries.
 
 use std::ops::Range;
 
@@ -6,8 +6,8 @@ use toml::Spanned;
 
 use super::{Agents, Framework, Scenario};
 
-/// More would not fit into a table or picture.
-const MOST: u32 = 1_000;
+/// More copies would not fit into a table or plot.
+const COPIES_MAX: u32 = 1_000;
 
 type Fault = (Range<usize>, String);
 
@@ -43,8 +43,8 @@ fn copies<T: Clone>(
 ) -> Result<Vec<T>, Fault> {
     match copies {
         None => Ok(vec![one.clone()]),
-        Some(n) if (1..=MOST).contains(n.get_ref()) => Ok((1..=*n.get_ref()).map(copy).collect()),
-        Some(n) => Err((n.span(), format!("expected 1 to {MOST} copies, found {}", n.get_ref()))),
+        Some(n) if (1..=COPIES_MAX).contains(n.get_ref()) => Ok((1..=*n.get_ref()).map(copy).collect()),
+        Some(n) => Err((n.span(), format!("expected 1 to {COPIES_MAX} copies, found {}", n.get_ref()))),
     }
 }
 

@@ -6,25 +6,42 @@ use rand::Rng;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
-/// A distribution. Durations are in seconds.
+/// A probability distribution. Durations are in seconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Draw {
-    /// Always the same.
+    /// A constant.
     Constant(f64),
     /// Exponential, with this mean.
     Exponential(f64),
     /// Uniform between two numbers.
     Uniform(f64, f64),
-    /// The logarithm is normal: its median, and the standard deviation of the logarithm.
+    /// Log-normal, with this median and this standard deviation of the logarithm.
     LogNormal(f64, f64),
-    /// Pareto: the least, and the exponent. Below 2 the variance is infinite.
+    /// Pareto, with this minimum and shape exponent. The variance is infinite for exponents up to 2.
     Pareto(f64, f64),
 }
 
+/// Why a text does not describe a distribution.
+#[derive(Debug, thiserror::Error)]
+enum DrawError {
+    #[error("expected a number above zero, found `{text}`")]
+    NotPositive { text: String },
+    #[error("expected the smaller one first, found `{text}`")]
+    ReversedBounds { text: String },
+    #[error(
+        "expected one value, or `exponential MEAN`, `uniform LEAST MOST`, `lognormal MEDIAN DEVIATION` or `pareto LEAST EXPONENT`, found `{text}`"
+    )]
+    UnknownDistribution { text: String },
+    #[error("expected a number, found `{text}`")]
+    InvalidNumber { text: String },
+    #[error(transparent)]
+    Duration(#[from] mesos_api::duration::DurationError),
+}
+
 impl Draw {
-    /// Draws a number.
+    /// Samples a number.
     pub fn draw(&self, rng: &mut impl Rng) -> f64 {
-        // Above zero and at most one, so that its logarithm is finite.
+        // In (0, 1], so that its logarithm is finite.
         let mut unit = || 1.0 - rng.random::<f64>();
         match *self {
             Draw::Constant(value) => value,
@@ -38,34 +55,32 @@ impl Draw {
         }
     }
 
-    /// Draws a duration.
+    /// Samples a duration.
     pub fn duration(&self, rng: &mut impl Rng) -> Duration {
         seconds(self.draw(rng))
     }
 
-    fn parse(text: &str, value: fn(&str) -> Result<f64, String>) -> Result<Draw, String> {
+    fn parse(text: &str, value: fn(&str) -> Result<f64, DrawError>) -> Result<Draw, DrawError> {
         let words: Vec<&str> = text.split_whitespace().collect();
         let number = |text: &str| {
             let number = text.parse::<f64>().ok().filter(|it| it.is_finite() && *it > 0.0);
-            number.ok_or_else(|| format!("expected a number above zero, found `{text}`"))
+            number.ok_or_else(|| DrawError::NotPositive { text: text.to_owned() })
         };
         match words[..] {
             [only] => Ok(Draw::Constant(value(only)?)),
             ["exponential", mean] => Ok(Draw::Exponential(value(mean)?)),
             ["uniform", least, most] => match (value(least)?, value(most)?) {
                 (least, most) if least <= most => Ok(Draw::Uniform(least, most)),
-                _ => Err(format!("expected the smaller one first, found `{text}`")),
+                _ => Err(DrawError::ReversedBounds { text: text.to_owned() }),
             },
             ["lognormal", median, deviation] => Ok(Draw::LogNormal(value(median)?, number(deviation)?)),
             ["pareto", least, exponent] => Ok(Draw::Pareto(value(least)?, number(exponent)?)),
-            _ => Err(format!(
-                "expected one value, or `exponential MEAN`, `uniform LEAST MOST`, `lognormal MEDIAN DEVIATION` or `pareto LEAST EXPONENT`, found `{text}`"
-            )),
+            _ => Err(DrawError::UnknownDistribution { text: text.to_owned() }),
         }
     }
 }
 
-/// A duration of that many seconds, at most 100 years.
+/// Converts seconds to a `Duration`, clamped to between 0 and 100 years.
 pub fn seconds(seconds: f64) -> Duration {
     const MOST: f64 = 100.0 * 365.0 * 86_400.0;
     Duration::from_secs_f64(if seconds > 0.0 { seconds.min(MOST) } else { 0.0 })
@@ -81,7 +96,7 @@ pub(super) fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Draw, 
     }
     let value = |text: &str| {
         let number = text.parse::<f64>().ok().filter(|it| it.is_finite() && *it >= 0.0);
-        number.ok_or_else(|| format!("expected a number, found `{text}`"))
+        number.ok_or_else(|| DrawError::InvalidNumber { text: text.to_owned() })
     };
     match Count::deserialize(deserializer)? {
         Count::Number(number) => Ok(Draw::Constant(number.into())),
@@ -92,14 +107,14 @@ pub(super) fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Draw, 
 /// A duration, such as `"5mins"` or `"exponential 5mins"`.
 pub(super) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Draw, D::Error> {
     let value =
-        |text: &str| api::duration::parse(text).map(|it| it.as_secs_f64()).map_err(|it| it.to_string());
+        |text: &str| mesos_api::duration::parse(text).map(|it| it.as_secs_f64()).map_err(DrawError::from);
     let text = String::deserialize(deserializer)?;
     Draw::parse(&text, value).map_err(D::Error::custom)
 }
 
 /// A fixed duration, such as `"5mins"`.
 pub(super) fn span<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-    api::duration::parse(&String::deserialize(deserializer)?).map_err(D::Error::custom)
+    mesos_api::duration::parse(&String::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
 /// Like [`span`], for a field that may be absent.
@@ -115,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mean_of_many_is_that_of_the_distribution() {
+    fn the_sample_mean_matches_the_distribution() {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
         let cases = [
             (Draw::Constant(3.0), 3.0),
@@ -123,7 +138,7 @@ mod tests {
             (Draw::Uniform(1.0, 4.0), 2.5),
             // The mean of a lognormal distribution is its median times e^(σ²/2).
             (Draw::LogNormal(2.0, 0.5), 2.0 * 0.125f64.exp()),
-            // That of a Pareto distribution is least · α / (α − 1).
+            // The mean of a Pareto distribution is its minimum times α / (α − 1).
             (Draw::Pareto(1.0, 3.0), 1.5),
         ];
         for (draw, mean) in cases {
@@ -135,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_beyond_all_bounds_are_cut_off() {
+    fn out_of_range_durations_are_clamped() {
         assert_eq!(seconds(-1.0), Duration::ZERO);
         assert_eq!(seconds(f64::NAN), Duration::ZERO);
         assert!(seconds(f64::INFINITY) < Duration::from_secs(4_000_000_000));

@@ -1,11 +1,10 @@
-//! What is wrong with a file, and in which line.
+//! Errors in scenario and trace files, with line numbers.
 
-use std::fmt;
-use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
-/// A scenario or trace cannot be used.
+/// An error reading a scenario or a trace.
 #[derive(Debug, thiserror::Error)]
 pub enum ScenarioError {
     /// The file cannot be read.
@@ -13,30 +12,30 @@ pub enum ScenarioError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// Something in it is wrong.
+    /// A line of the file is invalid.
     #[error("`{path}`, {fault}")]
-    Misplaced {
+    InvalidLine {
         /// The file.
         path: PathBuf,
-        /// Where and what.
-        fault: Misplaced,
+        /// The line and the error message.
+        fault: InvalidLine,
     },
 }
 
-/// A line, and what was expected there.
+/// An invalid line, and what was expected there.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Misplaced {
+pub struct InvalidLine {
     line: usize,
     text: String,
     message: String,
 }
 
-impl std::error::Error for Misplaced {}
+impl std::error::Error for InvalidLine {}
 
-impl fmt::Display for Misplaced {
+impl fmt::Display for InvalidLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "line {}: {}", self.line, self.message)?;
         if !self.text.is_empty() {
@@ -46,25 +45,25 @@ impl fmt::Display for Misplaced {
     }
 }
 
-impl Misplaced {
-    /// At these bytes of `text`.
-    pub(super) fn new(text: &str, at: Range<usize>, message: &str) -> Misplaced {
+impl InvalidLine {
+    /// An error at a byte range of `text`.
+    pub(super) fn new(text: &str, at: Range<usize>, message: &str) -> InvalidLine {
         let before = text.get(..at.start).unwrap_or(text);
-        Misplaced::in_line(text, before.matches('\n').count() + 1, message)
+        InvalidLine::in_line(text, before.matches('\n').count() + 1, message)
     }
 
-    /// In this line of `text`. The first is 1.
-    pub(super) fn in_line(text: &str, line: usize, message: &str) -> Misplaced {
-        Misplaced::at(line, text.lines().nth(line - 1).unwrap_or_default(), message)
+    /// An error at a 1-based line number of `text`.
+    pub(super) fn in_line(text: &str, line: usize, message: &str) -> InvalidLine {
+        InvalidLine::at(line, text.lines().nth(line - 1).unwrap_or_default(), message)
     }
 
-    /// In a line with this text.
-    pub(crate) fn at(line: usize, text: &str, message: &str) -> Misplaced {
-        Misplaced { line, text: text.trim().chars().take(120).collect(), message: message.to_owned() }
+    /// An error at line `line`, whose content is `text`.
+    pub(crate) fn at(line: usize, text: &str, message: &str) -> InvalidLine {
+        InvalidLine { line, text: text.trim().chars().take(120).collect(), message: message.to_owned() }
     }
 
     pub(crate) fn in_file(self, path: &Path) -> ScenarioError {
-        ScenarioError::Misplaced { path: path.to_owned(), fault: self }
+        ScenarioError::InvalidLine { path: path.to_owned(), fault: self }
     }
 }
 

@@ -1,30 +1,30 @@
-//! The jobs of a framework, in the order in which they are submitted.
+//! Generates a framework's workload: its jobs, in order of submission.
 //!
-//! **Invariant:** a job depends only on the seed, its framework and its number. So a change of one framework, or of the
-//! cluster, does not change the load of the others, and two runs can be compared.
+//! **Invariant:** a job depends only on the seed, its framework and its number. Changing one framework or the
+//! cluster therefore leaves the other workloads unchanged, so runs are comparable.
 
 use std::time::Duration;
 
-use api::resources::Resources;
+use mesos_api::resources::Resources;
 use rand::SeedableRng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use toml::Spanned;
 
 use super::{Draw, Framework, Jobs, Scenario, seconds};
 
-/// More would need more memory than a machine usually has.
-const MOST_TASKS: f64 = 10_000_000.0;
+/// Maximum tasks per job. More would exceed a typical machine's memory.
+const TASKS_MAX: f64 = 10_000_000.0;
 
 /// A job to be submitted.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Arrival {
-    /// After the start of the run.
+    /// The submission time, relative to the start of the run.
     pub(crate) at: Duration,
-    /// The index of its kind in [`Load::kinds`].
+    /// The index of its kind in [`Workload::kinds`].
     pub(crate) kind: usize,
     pub(crate) n_tasks: u32,
     pub(crate) durations: Durations,
-    /// For what is random in its tasks.
+    /// The seed for the job's tasks.
     pub(crate) seed: u64,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct Arrival {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Durations {
     Drawn(Draw),
-    /// Seconds of each task.
+    /// The run time of each task, in seconds.
     Given(Vec<f64>),
 }
 
@@ -45,30 +45,30 @@ impl Durations {
     }
 }
 
-/// What a framework has to do.
+/// A framework's workload.
 #[derive(Clone, Debug)]
-pub(crate) struct Load {
+pub(crate) struct Workload {
     pub(crate) kinds: Vec<Jobs>,
     pub(crate) arrivals: Vec<Arrival>,
 }
 
-impl Load {
-    pub(crate) fn new(scenario: &Scenario, framework: &Framework) -> Load {
+impl Workload {
+    pub(crate) fn new(scenario: &Scenario, framework: &Framework) -> Workload {
         let mut arrivals = framework.traced.clone();
         for (kind, jobs) in framework.jobs.iter().enumerate() {
             let seed = mix(scenario.seed, framework.name.get_ref(), kind as u64);
             let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
             let mut at = jobs.first;
             for n in 0..jobs.count {
-                let n_tasks = jobs.tasks.draw(&mut rng).round().clamp(1.0, MOST_TASKS) as u32;
+                let n_tasks = jobs.tasks.draw(&mut rng).round().clamp(1.0, TASKS_MAX) as u32;
                 let (durations, seed) = (Durations::Drawn(jobs.duration), mix(seed, "job", n.into()));
                 arrivals.push(Arrival { at, kind, n_tasks, durations, seed });
                 at = at.saturating_add(jobs.every.duration(&mut rng));
             }
         }
-        // Stable: jobs of one instant keep the order of the file.
+        // A stable sort, so that simultaneous jobs keep their order in the file.
         arrivals.sort_by_key(|arrival| arrival.at);
-        Load { kinds: framework.jobs.clone(), arrivals }
+        Workload { kinds: framework.jobs.clone(), arrivals }
     }
 
     pub(crate) fn n_tasks(&self) -> u64 {
@@ -77,7 +77,7 @@ impl Load {
 }
 
 impl Jobs {
-    /// For jobs of a trace, which say themselves when they come and how long they run.
+    /// The job kind for traced jobs, which carry their own submission times and durations.
     pub(super) fn of_trace(resources: Resources) -> Jobs {
         Jobs {
             count: 0,
@@ -97,7 +97,7 @@ impl Jobs {
     }
 }
 
-/// A seed that depends on all of these.
+/// Derives a seed from a parent seed, a name and a number.
 pub(crate) fn mix(seed: u64, name: &str, n: u64) -> u64 {
     let numbers = seed.to_le_bytes().into_iter().chain(n.to_le_bytes());
     // FNV-1a. The generators mix their seeds further.

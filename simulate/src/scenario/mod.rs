@@ -1,7 +1,7 @@
-//! The file that describes a cluster, its frameworks and its faults.
+//! The scenario file: a TOML description of a cluster, its frameworks and its faults.
 //!
-//! **Invariant:** whatever a file can get wrong is found here, before the cluster runs, with the line and what was
-//! expected.
+//! **Invariant:** every error in a file is detected here, before the cluster runs, and is reported with its
+//! line and what was expected.
 
 mod check;
 mod copies;
@@ -15,156 +15,158 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::resources::Resources;
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer};
-use toml::Spanned;
-
 pub(crate) use check::flag;
 pub use draw::{Draw, seconds};
-pub use error::{Misplaced, ScenarioError};
-pub(crate) use load::{Arrival, Durations, Load, mix};
+pub use error::{InvalidLine, ScenarioError};
+pub(crate) use load::{Arrival, Durations, Workload, mix};
+use mesos_api::resources::Resources;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
 pub use sweep::{Sweep, SweepError};
+use toml::Spanned;
 
-/// A cluster, and what happens to it.
+/// A cluster, its workload and its faults.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {
-    /// Shown above the results.
+    /// The title shown above the results.
     #[serde(default)]
     pub title: String,
-    /// Decides everything that is random.
+    /// The seed for all randomness. Defaults to 1.
     #[serde(default = "first_seed")]
     pub seed: u64,
-    /// When it ends. By default, when all jobs have.
+    /// The virtual time at which the run stops. By default it stops when all jobs have completed.
     #[serde(default, deserialize_with = "draw::some_span")]
     pub end: Option<Duration>,
-    /// It also ends when all jobs of this framework have.
+    /// Also stop when all jobs of this framework have completed.
     pub until: Option<Spanned<String>>,
     /// Flags of `mesos master` that concern the allocator, agents and roles.
     #[serde(default)]
     pub master: BTreeMap<String, Spanned<toml::Value>>,
-    /// Classes of equal agents.
+    /// Classes of identical agents.
     pub agents: Vec<Agents>,
-    /// Who uses the cluster.
+    /// The frameworks that use the cluster.
     #[serde(default)]
     pub frameworks: Vec<Framework>,
-    /// What breaks.
+    /// The faults to inject.
     #[serde(default)]
     pub faults: Vec<Fault>,
-    /// More jobs: a file as [`trace`] describes it. Its path is relative to that of the scenario.
+    /// A file with additional jobs in the [`trace`] format, relative to the scenario file.
     pub trace: Option<Spanned<PathBuf>>,
 }
 
-/// Agents that are equal.
+/// A class of identical agents.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Agents {
-    /// Their host names begin with it.
+    /// The class name, which is also the hostname prefix.
     pub name: Spanned<String>,
-    /// How many there are.
+    /// The number of agents. Defaults to 1.
     #[serde(default = "one")]
     pub count: Spanned<u32>,
-    /// How many such classes there are: `NAME-1`, `NAME-2` and so on.
+    /// Replicates the class as `NAME-1`, `NAME-2` and so on.
     pub copies: Option<Spanned<u32>>,
-    /// What each has, such as `cpus:8;mem:32768`. May be reserved: `cpus(ads):2`.
+    /// The resources of each agent, such as `cpus:8;mem:32768`. May include reservations: `cpus(ads):2`.
     #[serde(deserialize_with = "resources")]
     pub resources: Resources,
 }
 
-/// A framework, its place in the cluster and its jobs.
+/// A framework, its role configuration and its jobs.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Framework {
-    /// Its name.
+    /// The framework's name.
     pub name: Spanned<String>,
-    /// How many such frameworks there are: `NAME-1`, `NAME-2` and so on. A `#` in the names of agents stands for the number.
+    /// Replicates the framework as `NAME-1`, `NAME-2` and so on. A `#` in an agent class name is replaced
+    /// with the copy's number.
     pub copies: Option<Spanned<u32>>,
-    /// Its role. By default, its name.
+    /// The framework's role. Defaults to its name.
     pub role: Option<String>,
-    /// The weight of its role.
+    /// The role's weight.
     pub weight: Option<Spanned<f64>>,
-    /// What its role is guaranteed.
+    /// The role's quota guarantee.
     #[serde(default, deserialize_with = "some_resources")]
     pub guarantee: Option<Resources>,
-    /// What its role may use at most.
+    /// The role's quota limit.
     #[serde(default, deserialize_with = "some_resources")]
     pub limit: Option<Resources>,
-    /// For how long it refuses what it does not use. Apache's default is 5 s.
+    /// The filter duration for declined resources. Defaults to 5 s, as in Apache Mesos.
     #[serde(default = "five_seconds", deserialize_with = "draw::span")]
     pub refuse: Duration,
-    /// Its jobs.
+    /// The framework's jobs.
     #[serde(default)]
     pub jobs: Vec<Jobs>,
-    /// Its jobs in the trace.
+    /// The framework's jobs from the trace file.
     #[serde(skip)]
     pub(crate) traced: Vec<Arrival>,
 }
 
-/// Jobs that are alike.
+/// A series of jobs with the same parameters.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Jobs {
-    /// How many there are.
+    /// The number of jobs. Defaults to 1.
     #[serde(default = "one_job")]
     pub count: u32,
-    /// When the first one is submitted.
+    /// The submission time of the first job.
     #[serde(default, deserialize_with = "draw::span")]
     pub first: Duration,
-    /// The time from one to the next.
+    /// The time between submissions. Defaults to 0.
     #[serde(default = "at_once", deserialize_with = "draw::duration")]
     pub every: Draw,
-    /// The number of tasks in each.
+    /// The number of tasks per job. Defaults to 1.
     #[serde(default = "one_task", deserialize_with = "draw::count")]
     pub tasks: Draw,
-    /// What each task needs.
+    /// The resources per task.
     #[serde(deserialize_with = "spanned_resources")]
     pub resources: Spanned<Resources>,
     /// How long a task runs.
     #[serde(deserialize_with = "draw::duration")]
     pub duration: Draw,
-    /// The tasks of a job work only once all of them run, and then end together, as those of MPI do.
+    /// Gang scheduling, as for MPI: a job's tasks start working only when all are running, and then finish
+    /// together.
     #[serde(default)]
     pub together: bool,
-    /// How many tasks a job launches on one offer at most. By default, as many as fit.
+    /// The maximum number of tasks that a job launches per offer. Defaults to as many as fit.
     pub per_offer: Option<u32>,
     /// Tasks run only on agents of this class.
     pub agents: Option<Spanned<String>>,
-    /// Tasks run better on agents of this class.
+    /// Tasks prefer agents of this class.
     pub prefers: Option<Spanned<String>>,
-    /// The input of each task is on this many agents. It runs better there.
+    /// The number of agents that hold each task's input. The task prefers those agents.
     #[serde(default = "none")]
     pub replicas: Spanned<u32>,
-    /// How long a job waits for better agents before it takes others.
+    /// Delay scheduling: how long a job waits for preferred agents before it accepts others.
     #[serde(default, deserialize_with = "draw::span")]
     pub patience: Duration,
-    /// By how much longer tasks run on other agents.
+    /// The slowdown factor for tasks on non-preferred agents. Defaults to 1.
     #[serde(default = "as_long")]
     pub slower: Spanned<f64>,
 }
 
-/// Something breaks.
+/// A power failure of some agents.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Fault {
-    /// When.
+    /// The time of the failure, relative to the start of the run.
     #[serde(deserialize_with = "draw::span")]
     pub at: Duration,
-    /// Agents of this class lose their power, with all that they run.
+    /// The class of the agents that fail, together with all their tasks.
     pub agents: Spanned<String>,
-    /// How many of them.
+    /// The number of agents that fail. Defaults to 1.
     #[serde(default = "one")]
     pub count: Spanned<u32>,
-    /// After what time they are back. By default, never.
+    /// How long the agents stay down. Defaults to forever.
     #[serde(default, deserialize_with = "draw::some_span")]
     pub lasts: Option<Duration>,
 }
 
 impl Scenario {
-    /// Reads a file. `changes` replace values in it, as [`Sweep`] describes.
+    /// Reads a scenario file and its trace. `changes` override values in it, as described for [`Sweep`].
     ///
     /// # Errors
-    /// If it cannot be read, or describes no cluster that could run.
+    ///
+    /// Fails if either file cannot be read or is invalid.
     pub fn read(path: &Path, changes: &[(&str, &str)]) -> Result<Scenario, ScenarioError> {
         let text = error::read(path)?;
         let mut scenario = Scenario::parse(&text, changes).map_err(|fault| fault.in_file(path))?;
@@ -175,28 +177,31 @@ impl Scenario {
         Ok(scenario)
     }
 
-    /// Reads the text of a file that has no trace.
+    /// Parses a scenario, without reading its trace file.
     ///
     /// # Errors
-    /// If it describes no cluster that could run.
-    pub fn parse(text: &str, changes: &[(&str, &str)]) -> Result<Scenario, Misplaced> {
+    ///
+    /// Fails if the text is not a valid scenario, or if a change names unknown agents or an unknown
+    /// framework.
+    pub fn parse(text: &str, changes: &[(&str, &str)]) -> Result<Scenario, InvalidLine> {
         let mut text = text.to_owned();
         for (key, value) in changes {
             text = sweep::set(&text, key, value)?;
         }
-        let at =
-            |error: toml::de::Error| Misplaced::new(&text, error.span().unwrap_or_default(), error.message());
+        let at = |error: toml::de::Error| {
+            InvalidLine::new(&text, error.span().unwrap_or_default(), error.message())
+        };
         let mut scenario: Scenario = toml::from_str(&text).map_err(at)?;
         scenario
             .expand()
             .and_then(|()| scenario.check())
-            .map_err(|(span, message)| Misplaced::new(&text, span, &message))?;
+            .map_err(|(span, message)| InvalidLine::new(&text, span, &message))?;
         Ok(scenario)
     }
 }
 
 impl Framework {
-    /// Its role.
+    /// The framework's role, which defaults to its name.
     pub fn role(&self) -> &str {
         self.role.as_deref().unwrap_or(self.name.get_ref())
     }

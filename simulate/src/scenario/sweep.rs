@@ -1,4 +1,4 @@
-//! Replaces values in the text of a scenario, so that one file gives several runs.
+//! Parameter sweeps: overrides values in a scenario's text, so that one file yields several runs.
 
 use std::ops::Range;
 use std::str::FromStr;
@@ -6,10 +6,10 @@ use std::str::FromStr;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::error::Misplaced;
+use super::error::InvalidLine;
 
-/// The fields of `[[frameworks.jobs]]`. All others of a framework are its own.
-const OF_JOBS: [&str; 13] = [
+/// The fields of `[[frameworks.jobs]]`. Any other field belongs to the framework itself.
+const JOB_FIELDS: [&str; 13] = [
     "count",
     "first",
     "every",
@@ -25,18 +25,19 @@ const OF_JOBS: [&str; 13] = [
     "slower",
 ];
 
-/// A value to try several times: `weight.ads=1,2,4`, `master.allocation_interval=1secs,5secs`, `seed=1,2,3`.
+/// A parameter sweep: `weight.ads=1,2,4`, `master.allocation_interval=1secs,5secs`, `seed=1,2,3`.
 ///
-/// `FIELD.NAME` is the field of the agents or of the framework with that name, or of all its jobs.
+/// `FIELD.NAME` selects a field of the agent class or framework with that name, or of all jobs of that
+/// framework.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sweep {
-    /// What is changed.
+    /// The parameter to override.
     pub key: String,
-    /// To what, one after the other.
+    /// The values to try, one per run.
     pub values: Vec<String>,
 }
 
-/// Not `KEY=VALUE,…`.
+/// The text does not have the form `KEY=VALUE,…`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected FIELD.NAME=VALUE,VALUE such as weight.ads=1,2,4, found `{0}`")]
 pub struct SweepError(String);
@@ -54,26 +55,27 @@ impl FromStr for Sweep {
     }
 }
 
-/// The text with another value for `key`.
-pub(super) fn set(text: &str, key: &str, value: &str) -> Result<String, Misplaced> {
-    let at = |error: toml::de::Error| Misplaced::new(text, error.span().unwrap_or_default(), error.message());
+/// Returns `text` with `key` set to `value`.
+pub(super) fn set(text: &str, key: &str, value: &str) -> Result<String, InvalidLine> {
+    let at =
+        |error: toml::de::Error| InvalidLine::new(text, error.span().unwrap_or_default(), error.message());
     let file = DeTable::parse(text).map_err(at)?;
     let file = file.get_ref();
     let places = match key.split_once('.') {
-        // The first lines belong to no table.
+        // Top-level keys must come before the first table.
         None => vec![match place(file, key) {
             Place::New(_, field) => Place::New(0, field),
             place => place,
         }],
         Some(("master", flag)) => match find(file, "master").and_then(|it| it.get_ref().as_table()) {
             Some(master) => vec![place(master, flag)],
-            // At the end of the file a new table is never inside another.
+            // A table appended at the end of the file cannot land inside another table.
             None => return Ok(format!("{text}\n[master]\n{flag} = {}\n", literal(value, true))),
         },
         Some((field, name)) => {
             let frameworks = tables(file, "frameworks").find(|it| is_named(it, name));
             match frameworks {
-                Some(framework) if OF_JOBS.contains(&field) => {
+                Some(framework) if JOB_FIELDS.contains(&field) => {
                     tables(framework, "jobs").map(|jobs| place(jobs, field)).collect()
                 }
                 Some(framework) => vec![place(framework, field)],
@@ -87,10 +89,10 @@ pub(super) fn set(text: &str, key: &str, value: &str) -> Result<String, Misplace
     if places.is_empty() {
         let message =
             format!("expected agents or a framework with jobs for `{key}`, and found none of that name");
-        return Err(Misplaced::in_line(text, 1, &message));
+        return Err(InvalidLine::in_line(text, 1, &message));
     }
     let mut text = text.to_owned();
-    // From the last one, so that the places before it stay where they are.
+    // Edit back to front, so that earlier offsets stay valid.
     for place in places.into_iter().rev() {
         match place {
             Place::Value(span, is_text) => text.replace_range(span, &literal(value, is_text)),
@@ -101,9 +103,9 @@ pub(super) fn set(text: &str, key: &str, value: &str) -> Result<String, Misplace
 }
 
 enum Place<'a> {
-    /// The bytes of a value, and whether it is a text.
+    /// The byte range of an existing value, and whether it is a string.
     Value(Range<usize>, bool),
-    /// Where a new line for this field goes.
+    /// The offset at which to insert a line for this field.
     New(usize, &'a str),
 }
 
@@ -127,7 +129,7 @@ fn is_named(table: &DeTable<'_>, name: &str) -> bool {
     find(table, "name").and_then(|it| it.get_ref().as_str()) == Some(name)
 }
 
-/// A value as TOML has it: a number or `true` as it is, anything else as a text.
+/// Formats a TOML literal: numbers and booleans verbatim, anything else as a string.
 fn literal(value: &str, is_text: bool) -> String {
     let is_plain = value.parse::<f64>().is_ok() || matches!(value, "true" | "false");
     match is_plain && !is_text {

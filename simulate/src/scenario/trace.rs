@@ -1,4 +1,4 @@
-//! A trace: one job a line, with a header.
+//! The trace format: CSV with a header and one job per line.
 //!
 //! ```text
 //! submit,framework,tasks,durations,resources
@@ -6,59 +6,75 @@
 //! 14,ads,3,300 310 20,cpus:1;mem:1024
 //! ```
 //!
-//! `submit` and `durations` are in seconds, one for all tasks or one for each. Frameworks that the scenario does not describe get their defaults.
+//! `submit` and `durations` are in seconds. `durations` has either one value for all tasks, or one value per
+//! task. Frameworks that the scenario does not define get default settings.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use api::resources::{Quantities, Resources};
+use mesos_api::resources::{Quantities, Resources};
 use toml::Spanned;
 
-use super::error::{self, Misplaced};
+use super::error::{self, InvalidLine};
 use super::{Arrival, Durations, Framework, Jobs, Scenario, ScenarioError, mix, seconds};
 
 /// The first line of a trace.
 pub const HEADER: &str = "submit,framework,tasks,durations,resources";
 
-/// The most tasks of one job.
-const MOST_TASKS: usize = 10_000_000;
+/// Maximum tasks per job.
+const TASKS_MAX: usize = 10_000_000;
 
-/// One line.
+/// One line of a trace.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Job {
-    /// Seconds after the start.
+    /// The submission time, in seconds since the start of the run.
     pub submit: f64,
-    /// Who submits it.
+    /// The name of the submitting framework.
     pub framework: String,
-    /// Seconds that each task runs.
+    /// The run time of each task, in seconds.
     pub durations: Vec<f64>,
-    /// What each task needs, such as `cpus:1;mem:1024`.
+    /// The resources per task, such as `cpus:1;mem:1024`.
     pub resources: String,
 }
 
+/// Why a line of a trace is not a job.
+#[derive(Debug, thiserror::Error)]
+enum JobError {
+    #[error("expected the five fields {HEADER}, found {found}")]
+    FieldCount { found: usize },
+    #[error("expected `{name}` in seconds, found `{text}`")]
+    InvalidSeconds { name: String, text: String },
+    #[error("expected the name of a framework, found nothing")]
+    MissingFramework,
+    #[error("expected 1 to {TASKS_MAX} tasks, found `{tasks}`")]
+    InvalidTaskCount { tasks: String },
+    #[error("expected 1 or {n_tasks} durations, found {found}")]
+    DurationCount { n_tasks: usize, found: usize },
+}
+
 impl Job {
-    /// Reads a line.
-    fn parse(line: &str) -> Result<Job, String> {
+    /// Parses one line.
+    fn parse(line: &str) -> Result<Job, JobError> {
         let fields: Vec<&str> = line.split(',').map(str::trim).collect();
         let [submit, framework, tasks, durations, resources] = fields[..] else {
-            return Err(format!("expected the five fields {HEADER}, found {}", fields.len()));
+            return Err(JobError::FieldCount { found: fields.len() });
         };
         let number = |name: &str, text: &str| {
             let number = text.parse::<f64>().ok().filter(|it| it.is_finite() && *it >= 0.0);
-            number.ok_or_else(|| format!("expected `{name}` in seconds, found `{text}`"))
+            number.ok_or_else(|| JobError::InvalidSeconds { name: name.to_owned(), text: text.to_owned() })
         };
         if framework.is_empty() {
-            return Err("expected the name of a framework, found nothing".into());
+            return Err(JobError::MissingFramework);
         }
-        let n_tasks = tasks.parse::<usize>().ok().filter(|n| (1..=MOST_TASKS).contains(n));
-        let n_tasks = n_tasks.ok_or_else(|| format!("expected 1 to {MOST_TASKS} tasks, found `{tasks}`"))?;
+        let n_tasks = tasks.parse::<usize>().ok().filter(|n| (1..=TASKS_MAX).contains(n));
+        let n_tasks = n_tasks.ok_or_else(|| JobError::InvalidTaskCount { tasks: tasks.to_owned() })?;
         let mut durations: Vec<f64> =
             durations.split_whitespace().map(|text| number("durations", text)).collect::<Result<_, _>>()?;
         if let [all] = durations[..] {
             durations = vec![all; n_tasks];
         }
         if durations.len() != n_tasks {
-            return Err(format!("expected 1 or {n_tasks} durations, found {}", durations.len()));
+            return Err(JobError::DurationCount { n_tasks, found: durations.len() });
         }
         Ok(Job {
             submit: number("submit", submit)?,
@@ -69,7 +85,7 @@ impl Job {
     }
 }
 
-/// A line of a trace.
+/// Formats the job as a trace line.
 impl std::fmt::Display for Job {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Job { submit, framework, durations, resources } = self;
@@ -88,22 +104,22 @@ impl Scenario {
         let text = error::read(path)?;
         let largest: Vec<Quantities> =
             self.agents.iter().map(|it| it.resources.scalar_quantities()).collect();
-        // The index of each framework, and of each kind of task in it.
+        // The index of each framework, and of each job kind within a framework.
         let mut frameworks: BTreeMap<String, usize> = BTreeMap::new();
         let mut kinds: BTreeMap<(usize, String), usize> = BTreeMap::new();
         for (n, framework) in self.frameworks.iter().enumerate() {
             frameworks.insert(framework.name.get_ref().clone(), n);
         }
         for (n, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
-            let misplaced = |message: &str| Misplaced::in_line(&text, n + 1, message).in_file(path);
+            let misplaced = |message: &str| InvalidLine::in_line(&text, n + 1, message).in_file(path);
             if n == 0 {
                 match line.trim() == HEADER {
                     true => continue,
                     false => return Err(misplaced(&format!("expected `{HEADER}`"))),
                 }
             }
-            let job = Job::parse(line).map_err(|message| misplaced(&message))?;
-            if let Err(error) = api::roles::validate(&job.framework) {
+            let job = Job::parse(line).map_err(|error| misplaced(&error.to_string()))?;
+            if let Err(error) = mesos_api::roles::validate(&job.framework) {
                 return Err(misplaced(&format!("expected the name of a role as framework: {error}")));
             }
             let index = *frameworks.entry(job.framework.clone()).or_insert_with(|| {
@@ -138,7 +154,7 @@ impl Scenario {
 }
 
 impl Framework {
-    /// One about which only its name is known.
+    /// A framework with default settings.
     fn plain(name: &str) -> Framework {
         Framework {
             name: Spanned::new(0..0, name.to_owned()),

@@ -1,7 +1,7 @@
-//! What is wrong with a file is said with its line and what was expected.
+//! Errors in scenario files name the line and what was expected.
 
 use expect_test::{Expect, expect};
-use simulate::scenario::{Draw, Scenario, Sweep};
+use mesos_simulate::scenario::{Draw, Scenario, Sweep};
 
 const GOOD: &str = r#"
 [[agents]]
@@ -112,7 +112,7 @@ fn errors_name_the_line_and_what_was_expected() {
 }
 
 #[test]
-fn a_sweep_changes_values_where_they_are_and_adds_those_that_are_not() {
+fn a_sweep_overrides_existing_values_and_adds_missing_ones() {
     let parse = |key, value| Scenario::parse(GOOD, &[(key, value)]);
     let weight = parse("weight.ads", "2").unwrap().frameworks[0].weight.clone();
     assert_eq!(weight.map(|it| it.into_inner()), Some(2.0));

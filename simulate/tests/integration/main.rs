@@ -1,4 +1,4 @@
-//! Scenarios and traces, from their files to their outcomes.
+//! End-to-end tests of scenarios and traces.
 #![allow(clippy::unwrap_used, missing_docs)] // A test.
 
 mod files;

@@ -1,14 +1,15 @@
-//! What `docs/paper/README.md` says beside table 2, with its scenarios. They are shortened, because this is a debug build.
+//! Checks the claims in `docs/paper/README.md` other than table 2. The scenarios are shortened, because this
+//! is a debug build.
 
 use std::path::Path;
 
-use simulate::scenario::Scenario;
-use simulate::{Outcome, mean, quantile};
+use mesos_simulate::scenario::Scenario;
+use mesos_simulate::{Outcome, mean, quantile};
 
 fn run(scenario: &str, changes: &[(&str, &str)]) -> Outcome {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../docs/paper/{scenario}.toml"));
     let scenario = Scenario::read(&path, changes).unwrap_or_else(|error| panic!("{error}"));
-    simulate::run(&scenario, &mut |_| {}).unwrap()
+    mesos_simulate::run(&scenario, &mut |_| {}).unwrap()
 }
 
 #[test]
@@ -56,7 +57,7 @@ fn less_than_the_largest_task_is_left_of_an_agent() {
 }
 
 #[test]
-fn jobs_end_sooner_in_a_shared_cluster_than_in_a_quarter_of_it() {
+fn jobs_finish_sooner_in_a_shared_cluster_than_in_a_quarter_of_it() {
     let changes = [
         ("count.facebook", "5"),
         ("count.large", "1"),
@@ -85,7 +86,7 @@ fn waiting_for_a_node_with_the_data_makes_tasks_local() {
 }
 
 #[test]
-fn preemption_gives_a_role_its_guarantee_back() {
+fn preemption_restores_a_guarantee() {
     let [without, with] = ["false", "true"].map(|on| run("preemption", &[("master.preemption", on)]));
     let n_lost = |outcome: &Outcome| [0, 1].map(|n| outcome.frameworks[n].n_lost);
     let [web, batch] = n_lost(&without);

@@ -1,7 +1,7 @@
 //! Small clusters, run as `mesos simulate` runs them.
 
-use simulate::scenario::Scenario;
-use simulate::{Outcome, mean, plot};
+use mesos_simulate::scenario::Scenario;
+use mesos_simulate::{Outcome, mean, plot};
 
 const TWO_TEAMS: &str = r#"
 title = "Two teams"
@@ -34,11 +34,11 @@ duration = "exponential 1mins"
 
 fn run(text: &str, changes: &[(&str, &str)]) -> Outcome {
     let scenario = Scenario::parse(text, changes).unwrap_or_else(|error| panic!("{error}"));
-    simulate::run(&scenario, &mut |_| {}).unwrap()
+    mesos_simulate::run(&scenario, &mut |_| {}).unwrap()
 }
 
 #[test]
-fn all_jobs_end_and_the_shares_are_equal() {
+fn all_jobs_complete_and_the_shares_are_equal() {
     let outcome = run(TWO_TEAMS, &[]);
     assert_eq!(outcome.note, None);
     for framework in &outcome.frameworks {
@@ -46,7 +46,7 @@ fn all_jobs_end_and_the_shares_are_equal() {
         assert_eq!(framework.waits.len() as u64, framework.n_finished);
         assert!(framework.working > 0.99, "{}", framework.working);
     }
-    // While both have more to do than there is room for, each has half of the cluster.
+    // While both frameworks have a backlog, each gets half of the cluster.
     let busy =
         outcome.samples.iter().filter(|it| it.used[0] > 0.98 && it.shares.iter().all(|share| *share > 0.2));
     let shares: Vec<f64> = busy.map(|it| it.shares[0]).collect();
@@ -68,12 +68,12 @@ fn a_weight_of_two_gives_twice_the_share() {
     let endless = TWO_TEAMS.replace("\"uniform 50 150\"", "3000").replace("title", "end = \"1hrs\"\ntitle");
     let outcome = run(&endless, &[("weight.ads", "2")]);
     let [ads, web] = [0, 1].map(|n| outcome.frameworks[n].share);
-    // A part of the cluster has 80 slots, so shares change in steps of more than one percent.
+    // The cluster has 80 slots, so shares change in steps of more than one percent.
     assert!((ads / web - 2.0).abs() < 0.15, "{ads} {web}");
 }
 
 #[test]
-fn a_limit_is_kept_and_a_guarantee_is_given() {
+fn quota_limits_and_guarantees_are_enforced() {
     let endless = TWO_TEAMS.replace("\"uniform 50 150\"", "3000").replace("title", "end = \"20mins\"\ntitle");
     let limited = run(&endless, &[("limit.ads", "cpus:8;mem:8192")]);
     assert!(limited.samples.iter().all(|it| it.shares[0] < 0.1001), "{:?}", limited.frameworks[0].share);
@@ -92,7 +92,7 @@ fn tasks_of_a_lost_agent_run_again() {
 }
 
 #[test]
-fn tasks_that_work_together_wait_for_each_other() {
+fn gang_scheduled_tasks_wait_for_each_other() {
     let text =
         TWO_TEAMS.replacen("duration = \"exponential 1mins\"", "duration = \"1mins\"\ntogether = true", 1);
     let outcome = run(&text.replacen("\"uniform 50 150\"", "\"uniform 20 60\"", 1), &[]);
@@ -102,7 +102,7 @@ fn tasks_that_work_together_wait_for_each_other() {
 }
 
 #[test]
-fn a_cluster_in_which_nothing_can_happen_any_more_ends() {
+fn a_stuck_run_stops_early() {
     let text = TWO_TEAMS.replace("name = \"web\"", "name = \"web\"\nlimit = \"cpus:0.5;mem:8192\"");
     let outcome = run(&text, &[]);
     assert!(outcome.note.is_some_and(|note| note.contains("nothing runs")));

@@ -1,17 +1,18 @@
-//! Table 2 of the Mesos paper: how long a framework waits for its k slots, how long its job takes, and how well it uses
-//! what it holds. The scenarios are those of `docs/paper`.
+//! Reproduces table 2 of the Mesos paper (Hindman et al., NSDI 2011): ramp-up time, completion time and
+//! utilization for a framework entitled to k slots. The scenarios are in `docs/paper`.
 
 use std::path::Path;
 
-use simulate::scenario::Scenario;
-use simulate::{Outcome, mean};
+use mesos_simulate::scenario::Scenario;
+use mesos_simulate::{Outcome, mean};
 
-/// The number of slots, the mean time of the others' tasks, and the job's time with all slots in units of that.
+/// K is the number of slots, T the mean task duration of the other frameworks, and BETA the job's run time on
+/// all slots, in units of T.
 const K: u32 = 100;
 const T: f64 = 100.0;
 const BETA: f64 = 1.0;
 
-/// What a scenario gave, in units of T.
+/// The measurements of a scenario, in units of T.
 #[derive(Debug)]
 struct Measured {
     ramp_up: f64,
@@ -19,7 +20,7 @@ struct Measured {
     utilisation: f64,
 }
 
-/// The means over this many seeds.
+/// Measures a scenario, averaged over `n_seeds` seeds.
 fn measure(scenario: &str, changes: &[(&str, &str)], n_seeds: u64) -> Measured {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../docs/paper/{scenario}.toml"));
     let run = |seed: u64| -> (f64, Outcome) {
@@ -27,7 +28,7 @@ fn measure(scenario: &str, changes: &[(&str, &str)], n_seeds: u64) -> Measured {
         let changes: Vec<_> = changes.iter().copied().chain([("seed", seed.as_str())]).collect();
         let scenario = Scenario::read(&path, &changes).unwrap();
         let first = scenario.frameworks[1].jobs[0].first.as_secs_f64();
-        (first, simulate::run(&scenario, &mut |_| {}).unwrap())
+        (first, mesos_simulate::run(&scenario, &mut |_| {}).unwrap())
     };
     let runs: Vec<_> = (1..=n_seeds).map(run).collect();
     let over_all = |of: &dyn Fn(f64, &Outcome) -> f64| {
@@ -42,17 +43,19 @@ fn measure(scenario: &str, changes: &[(&str, &str)], n_seeds: u64) -> Measured {
     measured
 }
 
-/// The mean of the longest of k exponential times with mean 1 is this, and not ln k, which is its limit.
+/// The k-th harmonic number: the exact mean of the maximum of k unit exponentials, which the paper
+/// approximates as ln k.
 fn harmonic(k: u32) -> f64 {
     (1..=k).map(|n| 1.0 / f64::from(n)).sum()
 }
 
-/// What the paper's model leaves out: a slot waits up to 20 ms for its next offer, which is 1 % of a task of T/50, and the
-/// slots are not infinitely many, which is another 1 %.
+/// The tolerance for effects outside the paper's model: a slot waits up to 20 ms for its next offer, which is
+/// 1 % of a task of T/50, and the number of slots is finite, which adds another 1 %.
 const MODEL: f64 = 0.025;
 
-/// The standard deviation of the longest of many exponential times with mean 1 is π/√6. This is three standard errors for
-/// the mean over that many seeds, so one right program in some hundred would fail, if seeds were not fixed.
+/// Three standard errors of the mean over `n_seeds` seeds. The maximum of many unit exponentials has a
+/// standard deviation of π/√6. With random seeds, a correct implementation would fail once in a few hundred
+/// runs.
 fn noise(n_seeds: u64) -> f64 {
     3.0 * 1.2825 / (n_seeds as f64).sqrt()
 }
@@ -87,8 +90,9 @@ fn elastic_framework_among_exponential_tasks() {
     // The work done by then is a sum over k independent slots, so its noise is that of one slot divided by √k.
     near("completion", it.completion, c, MODEL * c + noise(SEEDS * u64::from(K)));
     near("utilisation", it.utilisation, 1.0, MODEL);
-    // It ended before it had all slots. A job that is long enough gets them when a rigid one does: the same seed gives the
-    // others the same tasks. That this is after T ln k is tested below.
+    // The job completed before it had all slots. A long enough job ramps up at the same time as a rigid job,
+    // because the same seed gives the other frameworks the same tasks. A test below checks that this time is
+    // T ln k.
     let changes = [("tasks.f", "1000"), ("duration.f", "100secs"), ("master.allocation_interval", "100ms")];
     let long = measure("elastic-exponential", &changes, 2);
     let rigid = measure("rigid-exponential", &[], 2);
@@ -111,9 +115,9 @@ fn rigid_framework_among_exponential_tasks() {
     let h = harmonic(K);
     near("ramp-up", it.ramp_up, h, MODEL * h + noise(SEEDS));
     near("completion", it.completion, h + BETA, MODEL * h + noise(SEEDS));
-    // Each slot is held from the time it came, 1 on average, until all have come.
+    // Each slot is held from its acquisition, at time 1 on average, until all slots are acquired.
     let utilisation = BETA / (h - 1.0 + BETA);
-    // The time until all have come is the noisy part of the denominator.
+    // The ramp-up time is the noisy part of the denominator.
     let relative = noise(SEEDS) / (h - 1.0 + BETA);
     near("utilisation", it.utilisation, utilisation, utilisation * (MODEL + 1.5 * relative));
 }

@@ -1,13 +1,13 @@
-//! Published traces, in small files of the same form.
+//! Converts small files in the formats of the published traces.
 
 use std::path::PathBuf;
 
-use simulate::convert::{Converted, Format, Sizes, convert};
-use simulate::scenario::{Scenario, trace};
+use mesos_simulate::convert::{ConvertedTrace, Format, Sizes, convert};
+use mesos_simulate::scenario::{Scenario, ScenarioError, trace};
 
 const SIZES: Sizes = Sizes { cpus: 64, mem: 65_536, block: 128, rate: 20 };
 
-fn read(format: Format, files: &[&str]) -> Result<Converted, String> {
+fn read(format: Format, files: &[&str]) -> Result<ConvertedTrace, ScenarioError> {
     let dir = tempfile::tempdir().unwrap();
     let write = |(n, text): (usize, &&str)| -> PathBuf {
         let path = dir.path().join(format!("{n}.csv"));
@@ -15,10 +15,10 @@ fn read(format: Format, files: &[&str]) -> Result<Converted, String> {
         path
     };
     let paths: Vec<_> = files.iter().enumerate().map(write).collect();
-    convert(format, &paths, SIZES).map_err(|error| error.to_string())
+    convert(format, &paths, SIZES)
 }
 
-fn lines(converted: &Converted) -> Vec<String> {
+fn lines(converted: &ConvertedTrace) -> Vec<String> {
     converted.jobs.iter().map(|job| job.to_string()).collect()
 }
 
@@ -40,7 +40,7 @@ fn google_2011() {
     assert_eq!(lines(&converted), ["0,class-2,2,60 30,cpus:8;mem:4096"]);
     assert_eq!(converted.agents, [(2, "cpus:32;mem:32768".into()), (1, "cpus:64;mem:65536".into())]);
     assert_eq!(converted.n_incomplete, 1);
-    let error = read(Format::Google2011, &["1,2,3\n"]).unwrap_err();
+    let error = read(Format::Google2011, &["1,2,3\n"]).unwrap_err().to_string();
     assert!(
         error.contains("line 1: expected 13 columns of task_events or 6 of machine_events, found 3"),
         "{error}"
@@ -99,10 +99,10 @@ fn a_trace_runs_beside_the_jobs_of_its_scenario() {
     let path = dir.path().join("cluster.toml");
     let text = "trace = \"jobs.csv\"\n[[agents]]\nname = \"node\"\nresources = \"cpus:4;mem:1024\"\n";
     std::fs::write(&path, text).unwrap();
-    let outcome = simulate::run(&Scenario::read(&path, &[]).unwrap(), &mut |_| {}).unwrap();
+    let outcome = mesos_simulate::run(&Scenario::read(&path, &[]).unwrap(), &mut |_| {}).unwrap();
     let finished: Vec<_> = outcome.frameworks.iter().map(|it| (it.name.as_str(), it.n_finished)).collect();
     assert_eq!(finished, [("ads", 4), ("web", 2)]);
-    // It waits 5 s for the other one, and then for the next offers.
+    // The job waits 5 s for the other job, and then for the next offers.
     assert!((35.0..39.0).contains(&outcome.frameworks[1].completions[0]), "{outcome:?}");
 
     std::fs::write(dir.path().join("jobs.csv"), format!("{}\n0,ads,4,10\n", trace::HEADER)).unwrap();

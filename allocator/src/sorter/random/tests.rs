@@ -21,7 +21,7 @@ fn sorter(clients: &[(&str, f64)]) -> Sorter<usize> {
     sorter
 }
 
-/// How often each client got the turn number `turn`, from 0, in thousandths of all draws.
+/// Checks how often each client is drawn at the 0-based position `turn`, in thousandths of all draws.
 fn check_turn(sorter: &Sorter<usize>, turn: usize, expected: &[(usize, f64)]) {
     const N: usize = 20_000;
     let mut rng = rng(7);
@@ -36,11 +36,11 @@ fn check_turn(sorter: &Sorter<usize>, turn: usize, expected: &[(usize, f64)]) {
 }
 
 #[test]
-fn the_first_turn_goes_by_weight() {
+fn first_draw_is_weighted() {
     let weights = [1.0, 2.0, 3.0, 4.0, 5.0];
     let sorter = sorter(&[("a", 1.0), ("b", 2.0), ("c", 3.0), ("d", 4.0), ("e", 5.0)]);
     check_turn(&sorter, 0, &[0, 1, 2, 3, 4].map(|client| (client, weights[client] / 15.0)));
-    // The second turn goes by weight among the others.
+    // The second draw is weighted among the remaining clients.
     let second = |client: usize| -> f64 {
         let firsts = (0..5).filter(|first| *first != client);
         firsts.map(|first| weights[first] / 15.0 * weights[client] / (15.0 - weights[first])).sum()
@@ -72,7 +72,7 @@ fn only_active_siblings_share_a_parents_weight() {
 }
 
 #[test]
-fn light_clients_get_their_turn_after_a_very_heavy_one() {
+fn light_clients_are_drawn_after_a_very_heavy_one() {
     let sorter = sorter(&[("a", 1e300), ("b", 1e-300), ("c", 1e-300), ("d", 1e-300)]);
     check_turn(&sorter, 0, &[(0, 1.0)]);
     check_turn(&sorter, 1, &[(0, 0.0), (1, 1.0 / 3.0), (2, 1.0 / 3.0), (3, 1.0 / 3.0)]);
@@ -92,7 +92,7 @@ fn a_thousand_clients_are_drawn_once_each() {
 }
 
 #[test]
-fn without_active_clients_there_are_no_turns() {
+fn no_draws_without_active_clients() {
     let mut sorter = sorter(&[("a", 1.0)]);
     sorter.deactivate(0);
     assert_eq!(sorter.turns(&mut rng(1)).next(), None);

@@ -1,4 +1,4 @@
-use api::resources::Name;
+use mesos_api::resources::Name;
 
 use super::*;
 use crate::sorter::{Amounts, SorterKind};

@@ -1,4 +1,4 @@
-//! Properties of the sorter over random histories.
+//! Property tests of the sorter over random operation sequences.
 
 use proptest::prelude::*;
 use rand::SeedableRng;
@@ -35,8 +35,8 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// The order is always that of a full sort, whether the sorter refreshes after every step or rarely. In random
-    /// order, each active client has one turn and no other client has any.
+    /// The incremental order always equals a full sort, however often the sorter is refreshed. The random
+    /// order yields each active client exactly once, and no inactive client.
     #[test]
     fn the_lazy_order_is_the_full_order(steps in prop::collection::vec(step(), 1..120)) {
         let mut pool = Pool::default();
@@ -80,14 +80,14 @@ proptest! {
             active.sort_unstable();
             prop_assert_eq!(turns, active);
             for sorter in [&lazy, &eager, &random] {
-                sorter.check_invariants(&pool).map_err(TestCaseError::fail)?;
+                sorter.check_invariants(&pool)?;
             }
         }
     }
 
-    /// Shares and ranks are those computed from the clients alone.
+    /// Shares and ranks equal the values recomputed from the clients.
     #[test]
-    fn shares_are_those_recomputed_from_scratch(
+    fn shares_match_full_recomputation(
         steps in prop::collection::vec(step(), 1..120),
         kind in prop_oneof![Just(SorterKind::Drf), Just(SorterKind::Random)],
     ) {
@@ -137,7 +137,7 @@ proptest! {
             for path in PATHS.iter().copied().chain(["g/h"]) {
                 prop_assert_eq!(sorter.weighted_share(path, &pool), shares.get(path).copied(), "{}", path);
             }
-            sorter.check_invariants(&pool).map_err(TestCaseError::fail)?;
+            sorter.check_invariants(&pool)?;
         }
         sorter.refresh(&pool);
         if kind == SorterKind::Drf {
@@ -160,21 +160,21 @@ proptest! {
     }
 }
 
-/// The same clients without a tree: shares are computed each time.
+/// A reference model without a tree, which recomputes shares on every query.
 #[derive(Default)]
 struct Model {
-    clients: BTreeMap<&'static str, Known>,
+    clients: BTreeMap<&'static str, ModelClient>,
     weights: BTreeMap<String, f64>,
     total: [f64; 2],
 }
 
 #[derive(Default)]
-struct Known {
+struct ModelClient {
     held: [f64; 2],
 }
 
 impl Model {
-    fn change(&mut self, client: usize, f: impl Fn(&mut Known)) {
+    fn change(&mut self, client: usize, f: impl Fn(&mut ModelClient)) {
         self.clients.get_mut(PATHS[client]).into_iter().for_each(f);
     }
 

@@ -1,4 +1,4 @@
-//! The descriptions of agents and frameworks, from the words of a script.
+//! Builds `AgentInfo` and `FrameworkInfo` messages from script arguments.
 
 use super::*;
 
@@ -24,7 +24,7 @@ pub(crate) fn agent_capabilities(old: bool) -> Vec<agent_info::Capability> {
     types.iter().map(|it| agent_info::Capability { r#type: Some(*it as i32) }).collect()
 }
 
-/// The options of a framework, from the words of its statement.
+/// Parses a framework's options from the arguments of its statement.
 pub(super) fn framework_options(words: &[&str], info: &FrameworkInfo) -> FrameworkOptions {
     let option = |name: &str| words.iter().find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
     let suppressed_roles = names(option("suppressed").unwrap_or_default());
@@ -44,7 +44,7 @@ pub(super) fn framework_options(words: &[&str], info: &FrameworkInfo) -> Framewo
     );
     let groups = format!(r#"{{"groups": [{{"attribute_constraints": [{constraint}]}}]}}"#);
     let constraints = format!(r#"{{"role_constraints": {{"{}": {groups}}}}}"#, roles[0]);
-    let constraints: OfferConstraints = api::json::from_slice(constraints.as_bytes()).unwrap();
+    let constraints: OfferConstraints = mesos_api::json::from_slice(constraints.as_bytes()).unwrap();
     let constraints = Constraints::compile(&constraints, &roles).unwrap().into();
     FrameworkOptions { suppressed_roles, constraints }
 }
@@ -79,7 +79,7 @@ pub(crate) fn framework_info(words: &[&str]) -> FrameworkInfo {
     if let Some(sets) = option("min") {
         let sets = parse_min_allocatable_resources(sets).unwrap();
         let scalar = |amount: f64| value::Scalar { value: amount };
-        let quantities = |set: &api::resources::Quantities| offer_filters::ResourceQuantities {
+        let quantities = |set: &mesos_api::resources::Quantities| offer_filters::ResourceQuantities {
             quantities: set.iter().map(|(name, it)| (name.to_string(), scalar(it.to_f64()))).collect(),
         };
         let filters = OfferFilters {

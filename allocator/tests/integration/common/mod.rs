@@ -1,22 +1,22 @@
-//! Runs scripts of simple statements on an allocator. Only this module of the tests knows the allocator's calls.
+//! A small script language for driving an allocator. It keeps the tests independent of the allocator's API.
 
 mod infos;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use allocator::constraints::Constraints;
-use allocator::{
+use libprocess::Time;
+use mesos_allocator::constraints::Constraints;
+use mesos_allocator::{
     Allocation, Allocator, Conversion, FrameworkOptions, Options, Quota, parse_min_allocatable_resources,
 };
-use api::resources::{Entry, Resources, Scalar};
-use api::v1::allocator::InverseOfferStatus;
-use api::v1::scheduler::OfferConstraints;
-use api::v1::{
+use mesos_api::resources::{Entry, Resources, Scalar};
+use mesos_api::v1::allocator::InverseOfferStatus;
+use mesos_api::v1::scheduler::OfferConstraints;
+use mesos_api::v1::{
     AgentId, AgentInfo, Attribute, DomainInfo, Filters, FrameworkId, FrameworkInfo, OfferFilters,
     Unavailability, Volume, agent_info, domain_info, framework_info, offer_filters, resource, value,
 };
-use libprocess::Time;
 use rand::SeedableRng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
@@ -25,17 +25,17 @@ pub(crate) use self::infos::*;
 /// Runs a script and compares its output.
 #[track_caller]
 pub(crate) fn check(script: &str, expected: expect_test::Expect) {
-    expected.assert_eq(&Cluster::default().run(script));
+    expected.assert_eq(&AllocatorFixture::default().run(script));
 }
 
 /// [`check`] with other options.
 #[track_caller]
 pub(crate) fn check_with(options: Options, script: &str, expected: expect_test::Expect) {
-    expected.assert_eq(&Cluster::new(options, 1).run(script));
+    expected.assert_eq(&AllocatorFixture::new(options, 1).run(script));
 }
 
-/// An allocator, and what its master would remember.
-pub(crate) struct Cluster {
+/// An allocator plus the state that a master would track.
+pub(crate) struct AllocatorFixture {
     pub(crate) allocator: Allocator,
     pub(crate) now: Time,
     pub(crate) rng: Xoshiro256PlusPlus,
@@ -45,9 +45,9 @@ pub(crate) struct Cluster {
     pub(crate) held: BTreeMap<(String, String), Resources>,
 }
 
-impl Default for Cluster {
-    fn default() -> Cluster {
-        Cluster::new(Options::default(), 1)
+impl Default for AllocatorFixture {
+    fn default() -> AllocatorFixture {
+        AllocatorFixture::new(Options::default(), 1)
     }
 }
 
@@ -59,8 +59,8 @@ pub(crate) fn agent_id(id: &str) -> AgentId {
     AgentId::from(id)
 }
 
-/// Resources as Mesos writes them. In addition `cpus~:1` is revocable, `disk#v(r):5` the persistent volume `v`,
-/// `disk%v(r):5` a shared one, and `disk@v:5` a whole disk mounted at `v`.
+/// Parses resources in Mesos's syntax, with extensions: `cpus~:1` is revocable, `disk#v(r):5` is the
+/// persistent volume `v`, `disk%v(r):5` is a shared volume, and `disk@v:5` is a MOUNT disk at `v`.
 pub(crate) fn resources(text: &str) -> Resources {
     let items = text.split(';').map(str::trim).filter(|item| !item.is_empty());
     items.map(item).fold(Resources::new(), |sum, item| sum + &item)
@@ -114,7 +114,7 @@ fn item(text: &str) -> Resources {
     Resources::from_checked(&messages)
 }
 
-/// Reads guarantees `g=cpus:1;mem:2` and limits `l=cpus:1`. Without both there is no quota.
+/// Parses guarantees (`g=cpus:1;mem:2`) and limits (`l=cpus:1`). With neither, returns the default quota.
 pub(crate) fn quota(words: &[&str]) -> Quota {
     let amounts = |name: &str| {
         let text = words.iter().find_map(|it| it.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default();
@@ -129,7 +129,7 @@ pub(crate) fn quota(words: &[&str]) -> Quota {
     Quota { guarantees: amounts("g"), limits: limits.collect() }
 }
 
-/// `FRAMEWORK,ROLE,RESOURCES`: what a framework has, allocated to the role.
+/// Parses `FRAMEWORK,ROLE,RESOURCES` into a framework and its resources, allocated to the role.
 pub(crate) fn used(text: &str) -> (String, Resources) {
     let (framework, rest) = text.split_once(',').unwrap();
     let (role, held) = rest.split_once(',').unwrap();
@@ -140,9 +140,9 @@ pub(crate) fn names(list: &str) -> BTreeSet<String> {
     list.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-impl Cluster {
-    pub(crate) fn new(options: Options, seed: u64) -> Cluster {
-        Cluster {
+impl AllocatorFixture {
+    pub(crate) fn new(options: Options, seed: u64) -> AllocatorFixture {
+        AllocatorFixture {
             allocator: Allocator::new(options),
             now: Time::from_secs_f64(1000.0),
             rng: Xoshiro256PlusPlus::seed_from_u64(seed),
@@ -221,7 +221,7 @@ impl Cluster {
                     self.allocator.update_framework(&fid, &info, &options)
                 }
             }
-            // As after a failover of the master: it is new, and holds what it held.
+            // Simulates a master failover: re-adds the framework with the resources it held.
             "failover" => self.allocator.remove_framework(&fid).and_then(|()| {
                 let info = framework_info(&words);
                 self.frameworks.insert(id.to_owned(), info.clone());
@@ -290,7 +290,7 @@ impl Cluster {
                 Ok(())
             }
             "unavailable" => self.allocator.update_unavailability(&aid, Some(&Unavailability::default())),
-            // The last answers of frameworks to inverse offers.
+            // Prints the frameworks that have responded to inverse offers.
             "statuses" => {
                 for (agent, statuses) in self.allocator.inverse_offer_statuses() {
                     let frameworks: Vec<&str> = statuses.keys().map(|it| it.value.as_str()).collect();
@@ -361,14 +361,14 @@ impl Cluster {
         held.map(|((_, agent), held)| (agent_id(agent), held.clone())).collect()
     }
 
-    /// Gives back everything, or `part` of it: `first` is the first entry, `half` is half of every amount.
+    /// Recovers everything, or only `part`: `first` is the first entry, and `half` is half of every amount.
     pub(crate) fn recover(
         &mut self,
         framework: &str,
         agent: &str,
         part: &str,
         refuse_seconds: Option<f64>,
-    ) -> Result<(), allocator::AllocatorError> {
+    ) -> Result<(), mesos_allocator::AllocatorError> {
         let held = self.held.entry((framework.to_owned(), agent.to_owned())).or_default();
         let part = match (part, held.allocation_role().map(str::to_owned)) {
             ("", _) => held.clone(),

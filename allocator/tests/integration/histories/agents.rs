@@ -1,12 +1,12 @@
-//! Agents: adding, changing and removing them, and which frameworks may use them.
+//! Adding, updating and removing agents, and which frameworks are eligible for them.
 
-use allocator::Options;
 use expect_test::expect;
+use mesos_allocator::Options;
 
 use crate::common::{check, check_with};
 
 #[test]
-fn a_removed_agent_takes_everything_with_it() {
+fn removing_an_agent_removes_its_allocations() {
     check(
         "framework f role=r | agent a1 cpus:1;mem:100 | agent a2 cpus:3;mem:300 | run
          decline f a1 60 | remove_agent a1 | remove_agent a2 | share r | roles
@@ -36,7 +36,7 @@ fn a_deactivated_agent_is_not_offered() {
 }
 
 #[test]
-fn what_comes_back_to_an_agent_that_shrank_is_not_offered_beyond_its_total() {
+fn recovered_resources_are_capped_at_a_shrunken_total() {
     check(
         "framework f role=r | agent a1 cpus:8;mem:800 | run
          total a1 cpus:2;mem:800 | run
@@ -54,7 +54,7 @@ fn what_comes_back_to_an_agent_that_shrank_is_not_offered_beyond_its_total() {
 }
 
 #[test]
-fn the_whitelist_goes_by_hostname() {
+fn whitelist_matches_hostnames() {
     check(
         "framework f role=r | agent a1 cpus:1;mem:100 host=h1 | agent a2 cpus:1;mem:100 host=h2
          whitelist h2 | run | whitelist none | cycle | whitelist all | run | cycle",

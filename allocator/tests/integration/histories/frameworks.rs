@@ -19,7 +19,7 @@ fn a_removed_framework_frees_what_it_held() {
 }
 
 #[test]
-fn an_inactive_framework_gets_nothing_and_its_role_takes_no_turn() {
+fn inactive_framework_and_its_role_get_no_offers() {
     check(
         "framework f role=r inactive | framework g role=s | agent a1 cpus:1;mem:100 | run
          activate f | agent a2 cpus:1;mem:100 | run",
@@ -31,7 +31,7 @@ fn an_inactive_framework_gets_nothing_and_its_role_takes_no_turn() {
 }
 
 #[test]
-fn a_framework_is_tracked_in_a_role_that_it_left_while_it_holds_something_there() {
+fn framework_is_tracked_in_unsubscribed_role_while_it_holds_resources() {
     check(
         "framework f role=a | agent a1 cpus:1;mem:100 | run
          update_framework f role=b | roles | share a
@@ -64,7 +64,7 @@ fn resources_of_an_unknown_framework_are_not_offered_and_count_once_it_is_added(
 }
 
 #[test]
-fn resources_of_a_framework_that_never_came_back_can_be_recovered() {
+fn resources_of_a_framework_that_never_reregistered_can_be_recovered() {
     check(
         "agent a1 cpus:4;mem:400 used=f,r,cpus:3;mem:300 | framework g role=s | run
          recover f a1 cpus:2 | cycle | recover f a1 | cycle",
@@ -84,17 +84,17 @@ fn invalid_calls_are_refused_and_change_nothing() {
          weight r 0 | weight r -1 | weight r NaN | weight r/ 2
          decline f a1 5 cpus:2",
         expect![[r#"
-            error: framework f was added already; update it instead
+            error: framework f was already added; update it instead
             error: `x/y` cannot be a framework id: it must not be empty or `.`, nor contain `/`
             error: `a//b` is not a role: components between `/` must not be empty or `.`, and it must not be too long
-            error: agent a1 was added already; update it instead
+            error: agent a1 was already added; update it instead
             f <- a1 cpus:1; mem:100
             error: `.` is not a role: components between `/` must not be empty or `.`, and it must not be too long
             error: agent a2 is not known to the allocator; add it first
             error: framework g is not known to the allocator; add it first
-            error: weight 0 of role `r` has to be a finite number above zero
-            error: weight -1 of role `r` has to be a finite number above zero
-            error: weight NaN of role `r` has to be a finite number above zero
+            error: weight 0 of role `r` must be a positive finite number
+            error: weight -1 of role `r` must be a positive finite number
+            error: weight NaN of role `r` must be a positive finite number
             error: `r/` is not a role: components between `/` must not be empty or `.`, and it must not be too long
             error: framework f does not hold `cpus(allocated: r):2` in role `r` on agent a1
         "#]],

@@ -71,7 +71,7 @@ fn any_change_of_an_agent_drops_its_inverse_filters() {
 }
 
 #[test]
-fn the_last_answers_are_kept_until_the_plan_changes() {
+fn inverse_offer_statuses_are_kept_until_the_schedule_changes() {
     check(
         "framework f role=r | framework g role=r | agent a cpus:4;mem:64 used=g,r,cpus:1 | run
          unavailable a | run | statuses | answer f a | answer g a | statuses | remove_framework g | statuses

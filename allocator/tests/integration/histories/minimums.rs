@@ -1,7 +1,7 @@
 //! The minimum amounts of an offer.
 
-use allocator::Options;
 use expect_test::expect;
+use mesos_allocator::Options;
 
 use crate::common::{check, check_with};
 

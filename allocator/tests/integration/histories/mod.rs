@@ -1,13 +1,13 @@
-//! The behaviour of the allocator as scripts: events in words, and the expected offers.
+//! Scripted scenarios: sequences of events with the expected offers.
 
 mod agents;
 mod candidates;
 mod frameworks;
 mod maintenance;
 mod minimums;
+mod offer_filters;
 mod operations;
 mod quota;
 mod recovery;
-mod refusals;
 mod resources;
-mod turns;
+mod sort_order;

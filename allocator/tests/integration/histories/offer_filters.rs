@@ -1,4 +1,4 @@
-//! Refusals, and what ends them.
+//! Offer filters, their expiry and their removal.
 
 use expect_test::expect;
 
@@ -56,7 +56,7 @@ fn less_than_was_declined_stays_declined() {
 }
 
 #[test]
-fn a_refusal_lasts_at_least_the_interval_and_zero_is_none() {
+fn filter_lasts_at_least_one_interval_unless_zero() {
     check(
         "agent a1 cpus:4;mem:4000 | framework f role=r | run
          decline f a1 0.1 | advance 999 | cycle | advance 2 | cycle
@@ -71,7 +71,7 @@ fn a_refusal_lasts_at_least_the_interval_and_zero_is_none() {
 }
 
 #[test]
-fn a_refusal_with_an_invalid_time_lasts_five_seconds_and_the_longest_a_year() {
+fn filter_duration_defaults_to_five_seconds_and_is_capped_at_a_year() {
     check(
         "agent a1 cpus:4;mem:4000 | framework f role=r | run
          decline f a1 -1 | advance 5000 | cycle | advance 1 | cycle
@@ -93,7 +93,7 @@ fn a_refusal_with_an_invalid_time_lasts_five_seconds_and_the_longest_a_year() {
 }
 
 #[test]
-fn several_refusals_of_one_agent_hold_side_by_side() {
+fn several_filters_on_one_agent_coexist() {
     check(
         "agent a1 cpus:4;mem:4000 | framework f role=r | run
          decline f a1 10 cpus:4 | cycle
@@ -113,7 +113,7 @@ fn several_refusals_of_one_agent_hold_side_by_side() {
 }
 
 #[test]
-fn a_larger_but_shorter_refusal_does_not_end_a_longer_one() {
+fn larger_but_shorter_filter_does_not_replace_a_longer_one() {
     check(
         "agent a1 cpus:4;mem:4000 | framework f role=r | run
          decline f a1 100 cpus:4 | recover f a1 | cycle
@@ -145,7 +145,7 @@ fn a_framework_that_got_nothing_of_a_part_is_offered_the_whole_agent() {
 }
 
 #[test]
-fn a_task_that_ends_leaves_no_refusal() {
+fn finished_task_installs_no_filter() {
     check(
         "agent a1 cpus:4;mem:4000 | framework f role=r | run | recover f a1 | cycle",
         expect![[r#"
@@ -156,7 +156,7 @@ fn a_task_that_ends_leaves_no_refusal() {
 }
 
 #[test]
-fn a_refusal_is_for_one_framework_in_one_role() {
+fn filter_applies_to_one_framework_and_role() {
     check(
         "agent a1 cpus:4;mem:4000 | framework f role=a,b | run
          decline f a1 60 | cycle
@@ -172,7 +172,7 @@ fn a_refusal_is_for_one_framework_in_one_role() {
 }
 
 #[test]
-fn changed_attributes_drop_refusals_of_that_agent_only() {
+fn changed_attributes_drop_filters_on_that_agent_only() {
     check(
         "framework f role=r | agent a1 cpus:1;mem:100 | agent a2 cpus:1;mem:100 | run
          decline f a1 60 | decline f a2 60 | cycle
@@ -188,7 +188,7 @@ fn changed_attributes_drop_refusals_of_that_agent_only() {
 }
 
 #[test]
-fn deactivating_a_framework_drops_its_refusals() {
+fn deactivating_a_framework_drops_its_filters() {
     check(
         "framework f role=r | agent a1 cpus:1;mem:100 | run
          decline f a1 60 | deactivate f | cycle | activate f | run",
@@ -218,7 +218,7 @@ fn suppressed_roles_get_nothing_until_revived() {
 }
 
 #[test]
-fn suppressing_keeps_refusals_and_reviving_drops_them() {
+fn suppress_keeps_filters_and_revive_drops_them() {
     check(
         "framework f role=r | agent a1 cpus:1;mem:100 | run
          decline f a1 60 | suppress f | roles | revive f | roles | run",
@@ -232,7 +232,7 @@ fn suppressing_keeps_refusals_and_reviving_drops_them() {
 }
 
 #[test]
-fn reviving_one_role_keeps_the_refusals_of_another() {
+fn reviving_one_role_keeps_filters_in_other_roles() {
     check(
         "framework f role=a,b | agent a1 cpus:1;mem:100 | run
          decline f a1 60 | cycle | decline f a1 60
@@ -248,7 +248,7 @@ fn reviving_one_role_keeps_the_refusals_of_another() {
 }
 
 #[test]
-fn unsuppressing_by_an_update_drops_refusals_and_waits_for_the_interval() {
+fn unsuppressing_by_update_drops_filters_and_waits_for_the_interval() {
     check(
         "framework f role=r | agent a1 cpus:1;mem:100 | run
          decline f a1 60 | update_framework f role=r suppressed=r | cycle
@@ -263,7 +263,7 @@ fn unsuppressing_by_an_update_drops_refusals_and_waits_for_the_interval() {
 }
 
 #[test]
-fn a_role_that_was_left_forgets_its_refusals() {
+fn leaving_a_role_drops_its_filters() {
     check(
         "framework f role=a | agent a1 cpus:1;mem:100 | run | decline f a1 60 | cycle
          update_framework f role=b suppressed=b | update_framework f role=a | cycle",

@@ -1,8 +1,9 @@
 //! Operations: reservations and volumes.
 
 use expect_test::expect;
+use mesos_allocator::AllocatorError;
 
-use crate::common::{Cluster, agent_id, check, framework_id};
+use crate::common::{AllocatorFixture, agent_id, check, framework_id};
 
 #[test]
 fn a_framework_keeps_what_it_reserves_and_only_its_role_is_offered_it() {
@@ -63,9 +64,10 @@ fn an_operator_reserves_what_is_free() {
 
 #[test]
 fn operations_are_on_resources_of_one_role() {
+    use mesos_allocator::Conversion;
+
     use crate::common::resources;
-    use allocator::Conversion;
-    let mut cluster = Cluster::default();
+    let mut cluster = AllocatorFixture::default();
     cluster.run("framework f role=r,s | agent a cpus:4;mem:64 | run");
     let conversion = |role: &str| Conversion {
         consumed: resources("cpus:1").allocated(role),
@@ -73,11 +75,11 @@ fn operations_are_on_resources_of_one_role() {
     };
     let both = [conversion("r"), conversion("s")];
     let error = cluster.allocator.update_allocation(&framework_id("f"), &agent_id("a"), &both).unwrap_err();
-    assert_eq!(error.to_string(), "operations on agent a have to be on resources allocated to one role");
+    assert_eq!(error, AllocatorError::SeveralRoles("a".to_owned()));
     let nobodys = Conversion { consumed: resources("cpus:1"), converted: resources("cpus(r):1") };
     let nobodys = [nobodys];
     let error =
         cluster.allocator.update_allocation(&framework_id("f"), &agent_id("a"), &nobodys).unwrap_err();
-    assert!(error.to_string().contains("has to be allocated to a role"), "{error}");
+    assert!(matches!(error, AllocatorError::NotAllocated { .. }), "{error}");
     cluster.allocator.check_invariants().unwrap();
 }

@@ -1,7 +1,7 @@
-//! Quota: guarantees, limits, and what is held back.
+//! Quota guarantees, limits and headroom.
 
-use allocator::Options;
 use expect_test::expect;
+use mesos_allocator::Options;
 
 use crate::common::{check, check_with};
 
@@ -11,7 +11,7 @@ fn scraps() -> Options {
 }
 
 #[test]
-fn an_agent_is_cut_at_the_limit_and_at_the_headroom() {
+fn offers_are_trimmed_to_limit_and_headroom() {
     check(
         "framework fq role=q | framework fd role=d | quota q g=cpus:10 l=cpus:12
          agent a cpus:15;mem:15000;ports:[1-9] | run",
@@ -65,7 +65,7 @@ fn reservations_count_towards_the_guarantee() {
 }
 
 #[test]
-fn a_limit_of_a_role_binds_the_roles_below_it() {
+fn limit_applies_to_descendant_roles() {
     check(
         "framework f1 role=q/x | framework f2 role=q/y | quota q l=cpus:4;mem:1000
          agent a1 cpus:3;mem:600 | agent a2 cpus:3;mem:600 | agent a3 cpus:3;mem:600 | cycle
@@ -93,7 +93,7 @@ fn reserved_resources_are_offered_though_the_headroom_takes_all_cpus() {
 }
 
 #[test]
-fn what_a_limit_held_back_is_offered_when_it_is_raised_or_something_comes_back() {
+fn held_back_resources_are_offered_after_limit_increase_or_recovery() {
     check(
         "framework f role=q | quota q l=cpus:2;mem:100
          agent a1 cpus:4;mem:64 | agent a2 cpus:4;mem:64 | cycle | cycle
@@ -128,7 +128,7 @@ fn what_the_headroom_held_back_is_offered_when_the_guarantee_is_met_or_removed()
 }
 
 #[test]
-fn a_refusal_holds_when_quota_cuts_the_same_offer_again() {
+fn offer_filter_applies_to_a_quota_trimmed_offer() {
     check(
         "framework f role=q | quota q l=cpus:2;mem:1000 | agent a cpus:4;mem:64 | cycle
          decline f a 60 | cycle | total a cpus:8;mem:64 | cycle | quota q l=cpus:3;mem:1000 | cycle",
@@ -158,7 +158,7 @@ fn quota_is_for_top_level_roles_and_a_guarantee_is_within_the_limit() {
     check(
         "quota q/x g=cpus:1 | quota q g=cpus:2 l=cpus:1 | quota /x g=cpus:1",
         expect![[r#"
-            error: `q/x` has a parent role; set the quota of the top-level role, which counts for all roles below it
+            error: `q/x` has a parent role; set the quota of the top-level role, which applies to all its descendants
             error: role `q` cannot be guaranteed cpus:2, as its limit is 1
             error: `/x` is not a role: components between `/` must not be empty or `.`, and it must not be too long
         "#]],

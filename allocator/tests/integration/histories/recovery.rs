@@ -1,4 +1,4 @@
-//! The wait for agents after a failover.
+//! Suspending allocation until agents reregister after a master failover.
 
 use expect_test::expect;
 

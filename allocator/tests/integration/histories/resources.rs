@@ -5,7 +5,7 @@ use expect_test::expect;
 use crate::common::check;
 
 #[test]
-fn reserved_resources_go_to_their_role_and_those_below_it() {
+fn reserved_resources_are_offered_to_their_role_and_its_descendants() {
     check(
         "agent a1 cpus(x):4;cpus:1;mem:100 | framework f role=r | run
          recover f a1 | suppress f | framework g role=x/y | run",
@@ -41,7 +41,7 @@ fn refined_reservations_are_left_out_for_frameworks_without_the_capability() {
 }
 
 #[test]
-fn what_is_reserved_dynamically_goes_to_its_role_only() {
+fn dynamic_reservations_are_offered_only_to_their_role() {
     check(
         "framework f role=r | framework g role=s | agent a cpus:1;mem:64 | run
          convert f a r cpus:1 -> cpus^r:1 | recover f a | suppress f | cycle | revive f | cycle",

@@ -1,8 +1,8 @@
 //! The order in which roles and frameworks are served.
 
-use allocator::Options;
-use allocator::sorter::SorterKind;
 use expect_test::expect;
+use mesos_allocator::Options;
+use mesos_allocator::sorter::SorterKind;
 
 use crate::common::{check, check_with};
 
@@ -151,7 +151,7 @@ fn revocable_and_reserved_resources_count_towards_the_totals_of_shares() {
 }
 
 #[test]
-fn random_turns_do_not_depend_on_shares() {
+fn random_order_ignores_shares() {
     check_with(
         Options { sorter: SorterKind::Random, ..Options::default() },
         "framework f role=r | framework g role=s | quota s l=cpus:2;mem:128

@@ -1,9 +1,9 @@
-//! The naive cycle: which framework is offered what.
+//! The naive allocation cycle.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::resources::{Entry, Limits, Name, Quantities, Resources, Scalar};
+use mesos_api::resources::{Entry, Limits, Name, Quantities, Resources, Scalar};
 use rand::RngCore;
 
 use super::Naive;
@@ -13,10 +13,10 @@ use super::order::is_within;
 pub(crate) type Offers = BTreeMap<(String, String, String), Resources>;
 
 /// Inverse offers, by framework and agent.
-pub(crate) type Asked = BTreeSet<(String, String)>;
+pub(crate) type InverseOffers = BTreeSet<(String, String)>;
 
-/// Cuts or drops entries until each name has at most its `bound`; `None` is no bound. Divisible entries come first,
-/// then larger ones, then by text.
+/// Shrinks or drops entries until each name is within its `bound` (`None` is unbounded). Divisible entries
+/// sort first, then larger entries, then by text.
 fn cut(resources: &Resources, bound: impl Fn(&Name) -> Option<Scalar>) -> Resources {
     let mut entries: Vec<Entry> = resources.iter().cloned().collect();
     entries.sort_by_key(|entry| (!entry.is_divisible(), Reverse(entry.scalar()), entry.to_string()));
@@ -36,19 +36,19 @@ fn top_level(role: &str) -> &str {
     role.split('/').next().unwrap_or(role)
 }
 
-/// The part that quota counts: scalars, neither reserved nor revocable.
+/// Returns the part that quota counts: unreserved, non-revocable scalars.
 fn counted(resources: &Resources) -> Resources {
     resources.unreserved().non_revocable().scalars()
 }
 
 impl Naive {
-    /// One run: "offers; clear candidates", nothing while paused.
-    pub(crate) fn cycle(&mut self, rng: &mut impl RngCore) -> (Offers, Asked) {
+    /// Runs one cycle and clears the candidates. Does nothing while paused.
+    pub(crate) fn cycle(&mut self, rng: &mut impl RngCore) -> (Offers, InverseOffers) {
         let mut offers = Offers::new();
         if self.paused || self.recovering.is_some() {
-            return (offers, Asked::new());
+            return (offers, InverseOffers::new());
         }
-        // A refusal that ends now still holds.
+        // A filter that expires exactly now still applies.
         self.refusals.retain(|refusal| refusal.until >= self.now);
         let all = std::mem::take(&mut self.all_are_candidates);
         let some = std::mem::take(&mut self.candidates);
@@ -62,8 +62,8 @@ impl Naive {
         let in_order = |rng: &mut dyn RngCore| {
             let seed = rng.next_u64();
             let mut agents = agents.clone();
-            agents.sort_by_key(|(_, joined)| (allocator::order_key(seed, *joined), *joined));
-            agents.into_iter().map(move |(id, joined)| (id, allocator::turns_seed(seed, joined)))
+            agents.sort_by_key(|(_, joined)| (mesos_allocator::order_key(seed, *joined), *joined));
+            agents.into_iter().map(move |(id, joined)| (id, mesos_allocator::turns_seed(seed, joined)))
         };
         if self.quotas.values().any(|quota| !quota.guarantees.is_empty()) {
             for (agent, seed) in in_order(rng) {
@@ -73,14 +73,14 @@ impl Naive {
         for (agent, seed) in in_order(rng) {
             self.give_fair_shares(&agent, seed, &mut offers);
         }
-        let asked = self.ask_to_leave(|agent| all || some.contains(agent));
+        let asked = self.make_inverse_offers(|agent| all || some.contains(agent));
         (offers, asked)
     }
 
-    /// "Inverse offers go to every active framework holding resources on a candidate agent with maintenance,
-    /// when none is outstanding and no filter applies."
-    fn ask_to_leave(&mut self, is_candidate: impl Fn(&str) -> bool) -> Asked {
-        let mut asked = Asked::new();
+    /// Makes an inverse offer to every active framework that holds resources on a candidate agent with
+    /// maintenance, unless one is outstanding or filtered.
+    fn make_inverse_offers(&mut self, is_candidate: impl Fn(&str) -> bool) -> InverseOffers {
+        let mut asked = InverseOffers::new();
         self.inverse_refusals.retain(|(_, until)| *until >= self.now);
         for (framework, agent) in self.held.keys() {
             let pair = (framework.clone(), agent.clone());
@@ -96,7 +96,7 @@ impl Naive {
         asked
     }
 
-    /// Stage 1. Frameworks of a role below one with guarantees are served for these too.
+    /// Stage 1. Frameworks in descendants of a role with guarantees also count towards those guarantees.
     fn give_guarantees(&mut self, agent: &str, seed: u64, offers: &mut Offers) {
         for (role, framework) in self.turns(seed) {
             if let Some(offer) = self.guaranteed(&framework, &role, agent, offers) {
@@ -114,7 +114,7 @@ impl Naive {
         }
     }
 
-    /// What a framework would be offered of an agent if no other came before, in either stage.
+    /// Returns what a framework would be offered from an agent in either stage if it sorted first.
     pub(crate) fn alone(&self, framework: &str, role: &str, agent: &str) -> Option<Resources> {
         let state = &self.agents[agent];
         let listed = self.whitelist.as_ref().is_none_or(|it| it.contains(&state.info.hostname));
@@ -134,7 +134,7 @@ impl Naive {
         if guar.is_empty() {
             return None;
         }
-        // "Reserved to exactly this role", and what is unreserved and not counted by quota.
+        // Reservations for exactly this role, and unreserved resources that quota does not count.
         let others = avail.filter(|entry| {
             if entry.is_reserved() {
                 entry.is_reserved_to(role)
@@ -145,7 +145,7 @@ impl Naive {
         let extra = quota_res - &guar;
         let limits = self.limits(top_level(role)) - &guar.scalar_quantities();
         let extra = self.cut_to_headroom(&cut(&extra, |name| limits.get(name)));
-        self.worth_it(framework, role, agent, others + &guar + &extra)
+        self.if_offerable(framework, role, agent, others + &guar + &extra)
     }
 
     fn fair(&self, framework: &str, role: &str, agent: &str, offers: &Offers) -> Option<Resources> {
@@ -159,24 +159,24 @@ impl Naive {
         let whole = (others.clone() + &within).scalar_quantities();
         let offer = others + &extra;
         let left = offer.scalar_quantities();
-        let scrap =
+        let remainder =
             [Name::CPUS, Name::MEM].iter().any(|name| !whole.get(name).is_zero() && left.get(name).is_zero());
-        if scrap && !self.rules.headroom_scraps && self.own_minimums(framework, role).is_none() {
+        if remainder && !self.rules.headroom_scraps && self.own_minimums(framework, role).is_none() {
             // The headroom never holds back reserved or revocable resources.
             let others = avail.filter(|entry| entry.is_reserved() || entry.is_revocable());
-            return self.worth_it(framework, role, agent, others);
+            return self.if_offerable(framework, role, agent, others);
         }
-        self.worth_it(framework, role, agent, offer)
+        self.if_offerable(framework, role, agent, offer)
     }
 
-    /// "Skip if not allocatable or filtered."
-    fn worth_it(&self, framework: &str, role: &str, agent: &str, offer: Resources) -> Option<Resources> {
+    /// Returns the offer if it is allocatable and not filtered.
+    fn if_offerable(&self, framework: &str, role: &str, agent: &str, offer: Resources) -> Option<Resources> {
         let good = self.is_allocatable(framework, role, &offer)
             && self.refused_until(framework, role, agent, &offer).is_none();
         good.then_some(offer)
     }
 
-    /// What of the agent could go to the framework in that role, before quotas are looked at.
+    /// Returns the agent's resources that the framework is eligible for in this role, ignoring quota.
     fn for_framework(&self, framework: &str, role: &str, agent: &str, offers: &Offers) -> Option<Resources> {
         let mut avail = self.available(agent).filter(|entry| entry.is_allocatable_to(role));
         for ((on, _, _), offer) in offers {
@@ -200,7 +200,7 @@ impl Naive {
 
     // --- Quota -----------------------------------------------------------------------------------------
 
-    /// What is missing of a role's guarantees.
+    /// Returns the unsatisfied part of a role's guarantees.
     pub(crate) fn unsatisfied(&self, top: &str) -> Quantities {
         match self.quotas.get(top) {
             Some(quota) => quota.guarantees.clone() - &self.consumed(top),
@@ -208,9 +208,9 @@ impl Naive {
         }
     }
 
-    /// "If the limits of a role leave less than the minimum amounts of an offer, its frameworks take no turns.
-    /// Frameworks that set their own minimum amounts or take revocable resources still do." By share it would get
-    /// nothing anyway; by lottery, the draw depends on who takes part.
+    /// A role's frameworks are parked if its limits leave less than the minimum amounts of an offer, unless
+    /// they set their own minimums or accept revocable resources. Under DRF a parked framework would get
+    /// nothing anyway, but the random order depends on who takes part.
     pub(super) fn is_parked(&self, framework: &str, role: &str) -> bool {
         let top = top_level(role);
         let left = self.limits(top);
@@ -230,7 +230,7 @@ impl Naive {
             && !self.takes_revocable(framework)
     }
 
-    /// What a role's limits leave.
+    /// Returns the amounts remaining under a role's limits.
     fn limits(&self, top: &str) -> Limits {
         match self.quotas.get(top) {
             Some(quota) => quota.limits.clone() - &self.consumed(top),
@@ -258,7 +258,7 @@ impl Naive {
     }
 }
 
-/// The same shared resource, whatever the number of copies.
+/// Returns true if both are the same shared resource, regardless of the number of copies.
 fn is_same(left: &Entry, right: &Entry) -> bool {
     let one = |entry: &Entry| Resources::from_iter([entry.clone()]);
     left.is_shared() && (one(left).contains_entry(right) || one(right).contains_entry(left))

@@ -1,12 +1,12 @@
-//! The naive allocator's events, and what each changes at once.
+//! The naive allocator's event handlers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::resources::Resources;
-use api::v1::{AgentInfo, agent_info};
+use mesos_api::resources::Resources;
+use mesos_api::v1::{AgentInfo, agent_info};
 
-use super::{Agent, Followed, Framework, Naive, Quota, Refusal, permitted, roles_of};
+use super::{Accepted, Agent, Framework, Naive, OfferFilter, Quota, permitted, roles_of};
 
 fn refusal_duration(seconds: f64) -> Option<Duration> {
     match seconds {
@@ -16,7 +16,8 @@ fn refusal_duration(seconds: f64) -> Option<Duration> {
     }
 }
 
-/// Whether the operation would create a shared volume again. `total` is the agent's total without what it consumes.
+/// Returns true if the operation would duplicate a shared volume. `total` is the agent's total minus the
+/// consumed resources.
 fn makes_shared_again(total: &Resources, converted: &Resources) -> bool {
     let there: Vec<_> = total.iter().filter(|it| it.is_shared()).collect();
     converted.iter().filter(|it| it.is_shared()).any(|it| there.contains(&it))
@@ -32,7 +33,7 @@ impl Naive {
         capabilities: &[agent_info::Capability],
         total: Resources,
         used: &[(String, Resources)],
-    ) -> Followed {
+    ) -> Accepted {
         if self.agents.contains_key(id) {
             return false;
         }
@@ -48,7 +49,7 @@ impl Naive {
         true
     }
 
-    pub(crate) fn remove_agent(&mut self, id: &str) -> Followed {
+    pub(crate) fn remove_agent(&mut self, id: &str) -> Accepted {
         self.plan(id, false);
         self.held.retain(|(_, agent), _| agent != id);
         self.refusals.retain(|refusal| refusal.agent != id);
@@ -58,14 +59,14 @@ impl Naive {
         known
     }
 
-    /// "Changed attributes drop all filters of that agent"; a candidate "only if anything changed".
+    /// Changed attributes drop all filters on the agent. It becomes a candidate only if something changed.
     pub(crate) fn update_agent(
         &mut self,
         id: &str,
         info: AgentInfo,
         total: Option<Resources>,
         capabilities: Option<&[agent_info::Capability]>,
-    ) -> Followed {
+    ) -> Accepted {
         let Some(agent) = self.agents.get_mut(id) else { return false };
         let before = agent.clone();
         agent.info = info;
@@ -85,13 +86,13 @@ impl Naive {
         true
     }
 
-    /// "Total grows", and frameworks hold `used` of it.
+    /// Grows the agent's total. Frameworks already hold `used`.
     pub(crate) fn add_resource_provider(
         &mut self,
         id: &str,
         total: &Resources,
         used: &[(String, Resources)],
-    ) -> Followed {
+    ) -> Accepted {
         let Some(agent) = self.agents.get_mut(id) else { return false };
         agent.total += total;
         for (framework, resources) in used {
@@ -100,19 +101,19 @@ impl Naive {
         true
     }
 
-    pub(crate) fn set_agent_active(&mut self, id: &str, active: bool) -> Followed {
+    pub(crate) fn set_agent_active(&mut self, id: &str, active: bool) -> Accepted {
         self.agents.get_mut(id).map(|agent| agent.active = active).is_some()
     }
 
     // --- Frameworks ------------------------------------------------------------------------------------
 
-    /// Agents that brought their own list of what the framework holds are left out of `used`.
+    /// Entries of `used` are skipped for agents that already reported the framework's usage.
     pub(crate) fn add_framework(
         &mut self,
         id: &str,
         framework: Framework,
         used: &[(String, Resources)],
-    ) -> Followed {
+    ) -> Accepted {
         if self.frameworks.contains_key(id) {
             return false;
         }
@@ -133,7 +134,7 @@ impl Naive {
         true
     }
 
-    pub(crate) fn remove_framework(&mut self, id: &str) -> Followed {
+    pub(crate) fn remove_framework(&mut self, id: &str) -> Accepted {
         self.held.retain(|(framework, _), _| framework != id || !self.frameworks.contains_key(id));
         self.refusals.retain(|refusal| refusal.framework != id);
         self.inverse_refusals.retain(|((framework, _), _)| framework != id);
@@ -143,15 +144,15 @@ impl Naive {
         known
     }
 
-    pub(crate) fn activate_framework(&mut self, id: &str) -> Followed {
+    pub(crate) fn activate_framework(&mut self, id: &str) -> Accepted {
         let Some(framework) = self.frameworks.get_mut(id) else { return false };
         framework.active = true;
         self.all_are_candidates = true;
         true
     }
 
-    /// "Clears offer and inverse-offer filters."
-    pub(crate) fn deactivate_framework(&mut self, id: &str) -> Followed {
+    /// Also clears offer filters and inverse offer filters.
+    pub(crate) fn deactivate_framework(&mut self, id: &str) -> Accepted {
         let Some(framework) = self.frameworks.get_mut(id) else { return false };
         framework.active = false;
         self.refusals.retain(|refusal| refusal.framework != id);
@@ -159,9 +160,9 @@ impl Naive {
         true
     }
 
-    /// "Removed roles: drop filters, untrack when nothing is allocated; revive newly unsuppressed." Whether it is
-    /// active stays as it is.
-    pub(crate) fn update_framework(&mut self, id: &str, new: Framework) -> Followed {
+    /// Drops the filters of removed roles, untracks those roles once nothing is allocated, and revives newly
+    /// unsuppressed roles. Does not change whether the framework is active.
+    pub(crate) fn update_framework(&mut self, id: &str, new: Framework) -> Accepted {
         let Some(framework) = self.frameworks.get_mut(id) else { return false };
         let (left, joined) = (roles_of(&framework.info), roles_of(&new.info));
         let unsuppressed =
@@ -172,7 +173,7 @@ impl Naive {
         if left.iter().any(|role| joined.contains(role) && unsuppressed(role)) {
             self.inverse_refusals.retain(|((framework, _), _)| framework != id);
         }
-        // First it leaves, then it joins: a role without other frameworks starts from nothing.
+        // Leave before joining, so that a role without other frameworks starts afresh.
         let mut staying = new.info.clone();
         permitted::set_roles(&mut staying, left.intersection(&joined));
         let info = new.info.clone();
@@ -185,16 +186,17 @@ impl Naive {
         true
     }
 
-    /// No roles means all roles.
-    pub(crate) fn suppress(&mut self, id: &str, roles: &BTreeSet<String>) -> Followed {
+    /// An empty set means all roles.
+    pub(crate) fn suppress(&mut self, id: &str, roles: &BTreeSet<String>) -> Accepted {
         let Some(framework) = self.frameworks.get_mut(id) else { return false };
         let meant = |role: &String| roles.is_empty() || roles.contains(role);
         framework.suppressed.extend(roles_of(&framework.info).into_iter().filter(meant));
         true
     }
 
-    /// "Activate, delete the offer filters of those roles and all inverse filters of the framework, then run."
-    pub(crate) fn revive(&mut self, id: &str, roles: &BTreeSet<String>) -> Followed {
+    /// Unsuppresses the roles, removes their offer filters and all of the framework's inverse offer filters,
+    /// and triggers a cycle.
+    pub(crate) fn revive(&mut self, id: &str, roles: &BTreeSet<String>) -> Accepted {
         let Some(framework) = self.frameworks.get_mut(id) else { return false };
         let subscribed = roles_of(&framework.info);
         let meant = |role: &String| subscribed.contains(role) && (roles.is_empty() || roles.contains(role));
@@ -221,14 +223,15 @@ impl Naive {
         }
     }
 
-    /// "Give back; optional refuse filter; unknown framework or agent tolerated." No run.
+    /// Recovers resources and optionally installs a filter, without triggering a cycle. Tolerates an unknown
+    /// framework or agent.
     pub(crate) fn recover(
         &mut self,
         framework: &str,
         agent: &str,
         resources: &Resources,
         refuse_seconds: Option<f64>,
-    ) -> Followed {
+    ) -> Accepted {
         let key = (framework.to_owned(), agent.to_owned());
         let Some(held) = self.held.get_mut(&key) else {
             let known = self.agents.contains_key(agent) && self.frameworks.contains_key(framework);
@@ -248,9 +251,10 @@ impl Naive {
         true
     }
 
-    /// "0: no filter; negative or invalid: 5 s; above 365 days: 365 days; then raised to the interval." A client
-    /// without turns cannot refuse. A framework has at most 16 refusals of one agent, without those that another one
-    /// covers; then the one that ends first is forgotten.
+    /// Installs a filter. Zero seconds means no filter, an invalid duration means 5 s, and the result is
+    /// clamped between the interval and 365 days. An inactive client gets no filter. A framework has at most
+    /// 16 filters per agent, not counting subsumed filters; beyond that, the filter that expires first is
+    /// evicted.
     fn refuse(
         &mut self,
         framework: &str,
@@ -264,8 +268,8 @@ impl Naive {
             return;
         }
         let until = self.now + duration.max(self.rules.interval);
-        let same = |it: &Refusal| it.framework == framework && it.agent == agent && it.role == role;
-        let mine = |it: &&Refusal| same(it);
+        let same = |it: &OfferFilter| it.framework == framework && it.agent == agent && it.role == role;
+        let mine = |it: &&OfferFilter| same(it);
         if self.refusals.iter().filter(mine).any(|it| it.until >= until && it.resources.contains(&resources))
         {
             return;
@@ -277,16 +281,16 @@ impl Naive {
             self.refusals.remove(first.unwrap_or_default());
         }
         let (framework, role, agent) = (framework.to_owned(), role.to_owned(), agent.to_owned());
-        self.refusals.push(Refusal { framework, role, agent, resources, until });
+        self.refusals.push(OfferFilter { framework, role, agent, resources, until });
     }
 
-    /// What a framework holds turns into something else, and the agent's total with it.
+    /// Converts resources that a framework holds, and updates the agent's total.
     pub(crate) fn convert_held(
         &mut self,
         framework: &str,
         agent: &str,
         conversions: &[(Resources, Resources)],
-    ) -> Followed {
+    ) -> Accepted {
         let key = (framework.to_owned(), agent.to_owned());
         let (Some(mut held), Some(state)) = (self.held.get(&key).cloned(), self.agents.get_mut(agent)) else {
             return false;
@@ -314,12 +318,12 @@ impl Naive {
         true
     }
 
-    /// "Fails if they cannot be applied to `available`, otherwise the total changes."
+    /// Converts available resources and updates the total. Fails if they are not available.
     pub(crate) fn convert_available(
         &mut self,
         agent: &str,
         conversions: &[(Resources, Resources)],
-    ) -> Followed {
+    ) -> Accepted {
         if !self.agents.contains_key(agent) {
             return false;
         }
@@ -350,8 +354,8 @@ impl Naive {
         self.inverse_refusals.retain(|((_, refused), _)| refused != agent);
     }
 
-    /// "Replaces maintenance, drops inverse filters of the agent"; the agent is a candidate.
-    pub(crate) fn update_unavailability(&mut self, agent: &str, unavailable: bool) -> Followed {
+    /// Replaces the maintenance, drops the agent's inverse offer filters and makes it a candidate.
+    pub(crate) fn update_unavailability(&mut self, agent: &str, unavailable: bool) -> Accepted {
         if !self.agents.contains_key(agent) {
             return false;
         }
@@ -360,13 +364,14 @@ impl Naive {
         true
     }
 
-    /// "Clears the outstanding mark; optional filter", not raised to the interval.
+    /// Clears the outstanding inverse offer and optionally installs a filter, which is not rounded up to the
+    /// interval.
     pub(crate) fn answer_inverse_offer(
         &mut self,
         framework: &str,
         agent: &str,
         seconds: Option<f64>,
-    ) -> Followed {
+    ) -> Accepted {
         if !self.agents.contains_key(agent) || !self.frameworks.contains_key(framework) {
             return false;
         }
@@ -389,21 +394,22 @@ impl Naive {
     }
 
     /// Only top-level roles have a quota, and no guarantee is above its limit.
-    fn is_quota_good(role: &str, quota: &Quota) -> bool {
+    fn is_valid_quota(role: &str, quota: &Quota) -> bool {
         let within = |(name, amount)| quota.limits.get(name).is_none_or(|limit| amount <= limit);
         !role.contains('/') && quota.guarantees.iter().all(within)
     }
 
-    pub(crate) fn update_quota(&mut self, role: &str, quota: Quota) -> Followed {
-        let good = Naive::is_quota_good(role, &quota);
+    pub(crate) fn update_quota(&mut self, role: &str, quota: Quota) -> Accepted {
+        let good = Naive::is_valid_quota(role, &quota);
         if good {
             self.quotas.insert(role.to_owned(), quota);
         }
         good
     }
 
-    /// "Quotas are set; if the expected number is 0 no hold; else until that many agents have been added."
-    pub(crate) fn recover_cluster(&mut self, n_agents: usize, role: &str, quota: Quota) -> Followed {
+    /// Sets the quota and suspends allocation until the expected number of agents, if nonzero, has been
+    /// added.
+    pub(crate) fn recover_cluster(&mut self, n_agents: usize, role: &str, quota: Quota) -> Accepted {
         let promises = !quota.guarantees.is_empty() || !quota.limits.is_empty();
         let good = self.update_quota(role, quota);
         if good && promises {

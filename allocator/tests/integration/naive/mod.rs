@@ -1,7 +1,8 @@
-//! A naive allocator: it follows the rules step by step, stores only events, and computes everything else each time.
+//! A naive reference allocator that follows the rules literally, stores minimal state and recomputes
+//! everything else.
 //!
-//! It is far too slow for a cluster. With the real allocator it shares only the arithmetic of resources, the order of
-//! agents and random turns. An error in these is not found by comparing the two.
+//! It is far too slow for a cluster. It shares only resource arithmetic, the agent order and the random
+//! sorter with the real allocator, so differential tests cannot find bugs in those parts.
 
 mod cycle;
 mod events;
@@ -12,23 +13,22 @@ pub(crate) mod scripts;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::resources::{Limits, Quantities, Resources};
-use api::v1::{AgentInfo, FrameworkInfo, agent_info};
+pub(crate) use cycle::{InverseOffers, Offers};
 use libprocess::Time;
-
-pub(crate) use cycle::{Asked, Offers};
+use mesos_api::resources::{Limits, Quantities, Resources};
+use mesos_api::v1::{AgentInfo, FrameworkInfo, agent_info};
 pub(crate) use permitted::roles_of;
 
-/// What the operator set.
+/// The operator's configuration.
 #[derive(Clone, Debug)]
-pub(crate) struct Rules {
+pub(crate) struct NaiveConfig {
     pub(crate) interval: Duration,
     pub(crate) minimums: Vec<Quantities>,
     pub(crate) excluded: BTreeSet<String>,
     pub(crate) filter_gpus: bool,
     pub(crate) region: Option<String>,
     pub(crate) headroom_scraps: bool,
-    /// Turns are random.
+    /// True for the random sorter.
     pub(crate) by_lot: bool,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Framework {
     pub(crate) info: FrameworkInfo,
     pub(crate) active: bool,
     pub(crate) suppressed: BTreeSet<String>,
-    /// By role, the attribute that agents need; with `!` before it, they must not have it.
+    /// The attribute that agents must have, by role. A leading `!` negates it.
     pub(crate) wanted: BTreeMap<String, String>,
 }
 
@@ -57,9 +57,9 @@ pub(crate) struct Quota {
     pub(crate) limits: Limits,
 }
 
-/// "Not this, nor any part of it, until then."
+/// An offer filter, which hides the resources and any subset until it expires.
 #[derive(Clone, Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct OfferFilter {
     framework: String,
     role: String,
     agent: String,
@@ -71,38 +71,38 @@ pub(crate) struct Refusal {
 pub(crate) type Client = (String, String);
 
 pub(crate) struct Naive {
-    pub(crate) rules: Rules,
+    pub(crate) rules: NaiveConfig,
     pub(crate) now: Time,
     pub(crate) agents: BTreeMap<String, Agent>,
     pub(crate) frameworks: BTreeMap<String, Framework>,
     /// By framework and agent, each entry allocated to its role. The framework may not be added yet.
     pub(crate) held: BTreeMap<(String, String), Resources>,
-    pub(crate) refusals: Vec<Refusal>,
+    pub(crate) refusals: Vec<OfferFilter>,
     pub(crate) weights: BTreeMap<String, f64>,
-    /// Of top-level roles.
+    /// Quotas by top-level role.
     pub(crate) quotas: BTreeMap<String, Quota>,
     pub(crate) whitelist: Option<BTreeSet<String>>,
     paused: bool,
     /// After a failover: the number of agents to wait for.
     pub(crate) recovering: Option<usize>,
-    /// Agents that are going to be unavailable.
+    /// Agents with scheduled maintenance.
     maintained: BTreeSet<String>,
-    /// Inverse offers without an answer, by framework and agent.
-    asked: Asked,
+    /// Outstanding inverse offers, by framework and agent.
+    asked: InverseOffers,
     inverse_refusals: Vec<((String, String), Time)>,
     all_are_candidates: bool,
     candidates: BTreeSet<String>,
     n_joined: u64,
-    /// How often something was allocated at a node of the tree of roles or below. A virtual leaf is `role/.`.
+    /// The number of allocations in each subtree of the role tree. A virtual leaf is `role/.`.
     role_counts: BTreeMap<String, u64>,
     client_counts: BTreeMap<Client, u64>,
 }
 
-/// Whether the event was accepted. The allocator has to agree.
-pub(crate) type Followed = bool;
+/// Whether the event was accepted. The real allocator must agree.
+pub(crate) type Accepted = bool;
 
 impl Naive {
-    pub(crate) fn new(rules: Rules) -> Naive {
+    pub(crate) fn new(rules: NaiveConfig) -> Naive {
         Naive {
             rules,
             now: Time::EPOCH,
@@ -116,7 +116,7 @@ impl Naive {
             paused: false,
             recovering: None,
             maintained: BTreeSet::new(),
-            asked: Asked::new(),
+            asked: InverseOffers::new(),
             inverse_refusals: Vec::new(),
             all_are_candidates: false,
             candidates: BTreeSet::new(),
@@ -128,7 +128,7 @@ impl Naive {
 
     // --- Computed state --------------------------------------------------------------------------------
 
-    /// "Total without what is held, and all shared resources of the total."
+    /// Returns the total minus held resources, plus all shared resources.
     pub(crate) fn available(&self, agent: &str) -> Resources {
         let total = &self.agents[agent].total;
         let mut available = total.non_shared();
@@ -154,7 +154,7 @@ impl Naive {
             .is_some_and(|it| it.active && roles_of(&it.info).contains(role) && !it.suppressed.contains(role))
     }
 
-    /// "A framework is tracked under a role if subscribed or still holding resources there."
+    /// A framework is tracked under a role while it is subscribed or holds resources there.
     pub(crate) fn clients(&self) -> BTreeSet<Client> {
         let mut clients = BTreeSet::new();
         for (id, framework) in &self.frameworks {
@@ -165,8 +165,8 @@ impl Naive {
         clients
     }
 
-    /// What a role and all below it have, as quotas count it: "offered or allocated, unreserved and not
-    /// revocable, and all reservations, allocated or not". Scalars only.
+    /// Returns the scalar quota consumption of a role and its descendants: unreserved, non-revocable
+    /// resources that are offered or allocated, plus all reservations.
     pub(crate) fn consumed(&self, above: &str) -> Quantities {
         let below = |role: &str| order::is_within(role, above);
         let mut consumed = Quantities::new();

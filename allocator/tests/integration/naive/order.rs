@@ -1,10 +1,10 @@
-//! The naive order of turns: shares, and numbers of allocations.
+//! The naive sort order, by share and allocation count.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use allocator::sorter::{Sorter, SorterKind};
-use api::resources::Quantities;
+use mesos_allocator::sorter::{Sorter, SorterKind};
+use mesos_api::resources::Quantities;
 use rand::SeedableRng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
@@ -17,7 +17,7 @@ fn compare(left: &Rank, right: &Rank) -> Ordering {
     left.0.total_cmp(&right.0).then(left.1.cmp(&right.1)).then(left.2.cmp(&right.2))
 }
 
-/// Whether `path` is `above` or below it.
+/// Returns true if `path` is `above` or a descendant of it.
 pub(super) fn is_within(path: &str, above: &str) -> bool {
     path == above || path.strip_prefix(above).is_some_and(|rest| rest.starts_with('/'))
 }
@@ -25,13 +25,13 @@ pub(super) fn is_within(path: &str, above: &str) -> bool {
 fn draw(
     mut sorter: Sorter<usize>,
     names: BTreeSet<String>,
-    takes_turns: impl Fn(&str) -> bool,
+    is_active_client: impl Fn(&str) -> bool,
     seed: u64,
 ) -> Vec<String> {
     let names: Vec<String> = names.into_iter().collect();
     for (client, name) in names.iter().enumerate() {
         sorter.add(name, client);
-        if takes_turns(name) {
+        if is_active_client(name) {
             sorter.activate(client);
         }
     }
@@ -44,7 +44,7 @@ impl Naive {
         self.agents.values().fold(Quantities::new(), |sum, agent| sum + &agent.total.scalar_quantities())
     }
 
-    /// "Max over resource names in the pool total, not excluded, of allocated / total."
+    /// Returns the maximum of allocated / total over all resource names that are not excluded.
     fn share(&self, held: &Quantities) -> f64 {
         let pool = self.pool();
         let counts = |name: &str| !self.rules.excluded.contains(name);
@@ -55,23 +55,24 @@ impl Naive {
         fractions.fold(0.0, f64::max)
     }
 
-    /// The scalars a framework holds in a role. What is shared counts once for each agent it is on.
+    /// Returns the scalars that a framework holds in a role. A shared resource counts once per agent.
     fn held_by_client(&self, role: &str, framework: &str) -> Quantities {
         self.agents.keys().fold(Quantities::new(), |sum, agent| {
             sum + &self.held_in(framework, agent, role).scalar_quantities()
         })
     }
 
-    /// The same for all frameworks in a role. What is shared counts once for all of them.
+    /// Returns the scalars that all frameworks in a role hold. A shared resource counts once across all of
+    /// them.
     fn held_by_role(&self, role: &str) -> Quantities {
         self.agents.keys().fold(Quantities::new(), |sum, agent| {
-            let mut held = api::resources::Resources::new();
+            let mut held = mesos_api::resources::Resources::new();
             self.frameworks.keys().for_each(|framework| held += &self.held_in(framework, agent, role));
             sum + &held.scalar_quantities()
         })
     }
 
-    /// Of a node of the tree of roles: a role and all below it, or a virtual leaf.
+    /// Returns the weighted share of a subtree or virtual leaf of the role tree.
     pub(crate) fn weighted_share(&self, node: &str) -> f64 {
         let roles: BTreeSet<String> = self.clients().into_iter().map(|(role, _)| role).collect();
         let leaf = node.strip_suffix("/.");
@@ -81,13 +82,13 @@ impl Naive {
         self.share(&held) / self.weights.get(node).copied().unwrap_or(1.0)
     }
 
-    /// Roles and their frameworks, in the order of their turns at an agent.
+    /// Returns the (role, framework) pairs in the order in which they are served at an agent.
     pub(super) fn turns(&self, seed: u64) -> Vec<(String, String)> {
-        let roles = if self.rules.by_lot { self.roles_by_lot(seed) } else { self.roles_in_order() };
+        let roles = if self.rules.by_lot { self.roles_in_random_order(seed) } else { self.roles_in_order() };
         let mut turns = Vec::new();
         for (n, role) in (0..).zip(roles) {
             let frameworks = if self.rules.by_lot {
-                self.frameworks_by_lot(&role, allocator::order_key(seed, n))
+                self.frameworks_in_random_order(&role, mesos_allocator::order_key(seed, n))
             } else {
                 self.frameworks_in_order(&role)
             };
@@ -96,25 +97,25 @@ impl Naive {
         turns
     }
 
-    fn takes_turns(&self, framework: &str, role: &str) -> bool {
+    fn is_active_client(&self, framework: &str, role: &str) -> bool {
         self.wants_offers(framework, role) && !self.is_parked(framework, role)
     }
 
-    /// All roles that take turns, in a new random order.
-    fn roles_by_lot(&self, seed: u64) -> Vec<String> {
+    /// Returns the active roles in a new random order.
+    fn roles_in_random_order(&self, seed: u64) -> Vec<String> {
         let roles: BTreeSet<String> = self.clients().into_iter().map(|(role, _)| role).collect();
-        let takes_turns = |role: &str| self.frameworks.keys().any(|it| self.takes_turns(it, role));
+        let is_active_client = |role: &str| self.frameworks.keys().any(|it| self.is_active_client(it, role));
         let mut sorter = Sorter::new(SorterKind::Random);
         self.weights.iter().for_each(|(path, weight)| sorter.set_weight(path, *weight));
-        draw(sorter, roles, takes_turns, seed)
+        draw(sorter, roles, is_active_client, seed)
     }
 
-    fn frameworks_by_lot(&self, role: &str, seed: u64) -> Vec<String> {
+    fn frameworks_in_random_order(&self, role: &str, seed: u64) -> Vec<String> {
         let ids = self.frameworks.keys().cloned().collect();
-        draw(Sorter::new(SorterKind::Random), ids, |id| self.takes_turns(id, role), seed)
+        draw(Sorter::new(SorterKind::Random), ids, |id| self.is_active_client(id, role), seed)
     }
 
-    /// Roles with active frameworks, in the order of their turns.
+    /// Returns the roles with active frameworks, in DRF order.
     fn roles_in_order(&self) -> Vec<String> {
         let roles: BTreeSet<String> = self.clients().into_iter().map(|(role, _)| role).collect();
         let mut order = Vec::new();
@@ -123,8 +124,8 @@ impl Naive {
         order
     }
 
-    /// Depth first through the tree of roles. A role that has roles below it competes with them as the
-    /// virtual leaf `.`, whose weight is 1.
+    /// Traverses the role tree depth first. A role with children competes with them as the virtual leaf `.`,
+    /// whose weight is 1.
     fn order_below(&self, parent: &str, roles: &BTreeSet<String>, order: &mut Vec<String>) {
         let mut children: BTreeSet<String> = BTreeSet::new();
         for role in roles {
@@ -155,7 +156,7 @@ impl Naive {
         }
     }
 
-    /// Active frameworks of a role, in the order of their turns.
+    /// Returns a role's active frameworks, in DRF order.
     fn frameworks_in_order(&self, role: &str) -> Vec<String> {
         let mut ranked: Vec<Rank> = Vec::new();
         for id in self.frameworks.keys().filter(|id| self.wants_offers(id, role)) {
@@ -166,8 +167,8 @@ impl Naive {
         ranked.into_iter().map(|(_, _, id)| id).collect()
     }
 
-    /// The one thing that is not recomputed: "the number of `allocated` calls on the node and through it on
-    /// its ancestors".
+    /// Increments the allocation count of a node and its ancestors. This is the only value that is not
+    /// recomputed.
     pub(super) fn count_allocation(&mut self, framework: &str, role: &str) {
         *self.client_counts.entry((role.to_owned(), framework.to_owned())).or_default() += 1;
         for (path, count) in &mut self.role_counts {
@@ -177,8 +178,8 @@ impl Naive {
         }
     }
 
-    /// Follows the nodes that appear and disappear with roles. A leaf that becomes an inner node hands its
-    /// count to its virtual leaf; one that becomes a leaf again keeps the count of the inner node.
+    /// Adds and removes nodes to match the roles. A leaf that becomes an inner node passes its count to its
+    /// virtual leaf. An inner node that becomes a leaf again keeps its own count.
     pub(super) fn track(&mut self) {
         let clients = self.clients();
         self.client_counts.retain(|client, _| clients.contains(client));

@@ -1,13 +1,12 @@
-//! The naive checks of what a framework may be offered: capabilities, reservations, minimum amounts.
+//! The naive eligibility checks: capabilities, reservations and minimum amounts.
 
 use std::collections::BTreeSet;
 
-use api::resources::{Entry, Quantities, Resources};
-use api::v1::{FrameworkInfo, agent_info, framework_info};
-
 use libprocess::Time;
+use mesos_api::resources::{Entry, Quantities, Resources};
+use mesos_api::v1::{FrameworkInfo, agent_info, framework_info};
 
-use super::{Naive, Refusal};
+use super::{Naive, OfferFilter};
 
 fn can(framework: &FrameworkInfo, what: framework_info::capability::Type) -> bool {
     framework.capabilities.iter().any(|it| it.r#type() == what)
@@ -22,8 +21,7 @@ pub(crate) fn roles_of(info: &FrameworkInfo) -> BTreeSet<String> {
     }
 }
 
-/// The same framework with these roles. One with a single role gets the capability for several, of which it may then
-/// have none.
+/// Sets the framework's roles. A single-role framework gains MULTI_ROLE, so that the list may be empty.
 pub(super) fn set_roles<'a>(info: &mut FrameworkInfo, roles: impl Iterator<Item = &'a String>) {
     use framework_info::capability::Type;
     info.roles = roles.cloned().collect();
@@ -33,17 +31,17 @@ pub(super) fn set_roles<'a>(info: &mut FrameworkInfo, roles: impl Iterator<Item 
 }
 
 impl Naive {
-    /// Whether the framework understands the agent, and the agent the framework.
+    /// Returns true if the framework and the agent are compatible.
     pub(crate) fn is_capable(&self, id: &str, role: &str, agent: &str) -> bool {
         use agent_info::capability::Type as AgentType;
         use framework_info::capability::Type;
         let (framework, agent) = (&self.frameworks[id].info, &self.agents[agent]);
         let agent_can = |what: AgentType| agent.capabilities.iter().any(|it| it.r#type() == what);
-        // "Agent has gpus, framework lacks GPU_RESOURCES, filter_gpu_resources: whole agent withheld."
+        // With `filter_gpu_resources`, an agent with gpus requires GPU_RESOURCES.
         if self.rules.filter_gpus && !agent.total.gpus().is_zero() && !can(framework, Type::GpuResources) {
             return false;
         }
-        // "Agent's region is not master's region, framework lacks REGION_AWARE: whole agent withheld."
+        // An agent outside the master's region requires REGION_AWARE.
         let domain = agent.info.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref());
         if let (Some(domain), Some(region)) = (domain, &self.rules.region)
             && domain.region.name != *region
@@ -51,7 +49,7 @@ impl Naive {
         {
             return false;
         }
-        // "Offer constraints: attribute text_equals or text_not_equals."
+        // Offer constraints: `text_equals` or `text_not_equals` on the attribute.
         let text = agent.info.attributes.iter().find(|it| it.name == "attribute");
         let text = text.map(|it| it.text.as_ref().map_or("", |text| &text.value));
         if let Some(wanted) = self.frameworks[id].wanted.get(role)
@@ -59,15 +57,16 @@ impl Naive {
         {
             return false;
         }
-        // "Framework MULTI_ROLE, agent lacks it: filtered."
+        // A MULTI_ROLE framework requires a MULTI_ROLE agent.
         if can(framework, Type::MultiRole) && !agent_can(AgentType::MultiRole) {
             return false;
         }
-        // "Role contains `/`, agent lacks HIERARCHICAL_ROLE: filtered."
+        // A nested role requires a HIERARCHICAL_ROLE agent.
         !role.contains('/') || agent_can(AgentType::HierarchicalRole)
     }
 
-    /// "Shared, revocable, refined-reservation resources stripped from the offer."
+    /// Strips shared, revocable and refined-reservation resources that the framework lacks the capability
+    /// for.
     pub(crate) fn understood(&self, framework: &str, resources: &Resources) -> Resources {
         use framework_info::capability::Type;
         let info = &self.frameworks[framework].info;
@@ -86,21 +85,21 @@ impl Naive {
     pub(super) fn own_minimums(&self, framework: &str, role: &str) -> Option<Vec<Quantities>> {
         let filters = self.frameworks[framework].info.offer_filters.get(role)?;
         let sets = &filters.min_allocatable_resources.as_ref()?.quantities;
-        let amounts = |set: &api::v1::offer_filters::ResourceQuantities| {
-            api::resources::amounts(&set.quantities).unwrap_or_default().into_iter().collect()
+        let amounts = |set: &mesos_api::v1::offer_filters::ResourceQuantities| {
+            mesos_api::resources::amounts(&set.quantities).unwrap_or_default().into_iter().collect()
         };
         Some(sets.iter().map(amounts).collect())
     }
 
-    /// "Non-empty, and satisfies at least one set of minimum quantities": the framework's if it named some
-    /// ("an empty list accepts everything"), else the operator's.
+    /// Returns true if the offer is nonempty and satisfies at least one set of minimum quantities: the
+    /// framework's if it has set any (an empty list accepts everything), otherwise the operator's.
     pub(super) fn is_allocatable(&self, framework: &str, role: &str, offer: &Resources) -> bool {
         let minimums = self.own_minimums(framework, role).unwrap_or_else(|| self.rules.minimums.clone());
         let quantities = offer.quantities();
         !offer.is_empty() && (minimums.is_empty() || minimums.iter().any(|it| quantities.contains(it)))
     }
 
-    /// Until when an offer is refused: a refusal "hides an offer O iff R contains O".
+    /// Returns the latest expiry of the filters that contain the offer.
     pub(crate) fn refused_until(
         &self,
         framework: &str,
@@ -108,9 +107,9 @@ impl Naive {
         agent: &str,
         offer: &Resources,
     ) -> Option<Time> {
-        let by = |it: &&Refusal| it.framework == framework && it.role == role && it.agent == agent;
-        // A refusal that ends now still holds.
-        let by = |it: &&Refusal| by(it) && it.until >= self.now;
+        let by = |it: &&OfferFilter| it.framework == framework && it.role == role && it.agent == agent;
+        // A filter that expires exactly now still applies.
+        let by = |it: &&OfferFilter| by(it) && it.until >= self.now;
         let hiding = self.refusals.iter().filter(by).filter(|it| it.resources.contains(offer));
         hiding.map(|it| it.until).max()
     }

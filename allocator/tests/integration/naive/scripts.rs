@@ -1,10 +1,10 @@
-//! Random scripts in the words of `common`, and options to run them with.
+//! Generates random scripts in the language of `common`, and options to run them with.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
-use allocator::sorter::SorterKind;
-use allocator::{Options, parse_min_allocatable_resources};
+use mesos_allocator::sorter::SorterKind;
+use mesos_allocator::{Options, parse_min_allocatable_resources};
 use proptest::prelude::*;
 
 /// One line of a script.
@@ -194,7 +194,7 @@ fn time_passes() -> impl Strategy<Value = String> {
     ]
 }
 
-/// Some frameworks give back what they hold on one agent, or a part of it.
+/// Some frameworks release all or part of what they hold on one agent.
 fn return_some() -> impl Strategy<Value = Vec<String>> {
     let who = prop::sample::subsequence(vec!["f0", "f1", "f2", "f3"], 1..5);
     let how = one_of(&["-1", "-1", "0", "0.5", "0.5", "3", "7", "100", "recover"]);
@@ -228,7 +228,7 @@ pub(crate) fn history() -> impl Strategy<Value = Vec<Statement>> {
     prop::collection::vec(step, 1..60).prop_map(|steps| steps.into_iter().flatten().map(Statement).collect())
 }
 
-/// The options of the operator, in words.
+/// The operator's options, in script syntax.
 #[derive(Clone)]
 pub(crate) struct Settings(pub(crate) String);
 

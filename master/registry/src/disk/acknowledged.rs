@@ -1,7 +1,7 @@
-//! The number of the last acknowledged write, in a file beside the log.
+//! Records the sequence number of the last acknowledged write, in a file next to the log.
 //!
-//! A crash may tear the last write of the log. Nobody was told of that write, so it is dropped. A log that lost
-//! acknowledged writes looks the same from inside; the number in this file tells the two cases apart.
+//! A crash may tear the last write to the log. That write was never acknowledged, so it can be dropped. A log
+//! that has lost acknowledged writes looks the same from the inside; this number distinguishes the two cases.
 
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::Path;
@@ -14,21 +14,21 @@ const SLOT: usize = 24;
 /// The first bytes of each slot.
 const MAGIC: u64 = 0x6d65_736f_7377_6d31;
 
-/// The file has two slots, which are written in turn: a torn write leaves the other slot intact.
-pub(super) struct Acknowledged<F: FileSystem> {
+/// The file has two slots that are written alternately, so a torn write leaves the other slot intact.
+pub(super) struct AckWatermark<F: FileSystem> {
     file: Arc<F::Handle>,
     writer: F::Writer,
 }
 
-impl<F: FileSystem> Acknowledged<F> {
+impl<F: FileSystem> AckWatermark<F> {
     /// Opens or creates the file.
     pub(super) fn open(files: &F, path: &Path) -> io::Result<Self> {
         let file = Arc::new(files.create(path)?);
         let writer = files.new_writer(Arc::clone(&file))?;
-        Ok(Acknowledged { file, writer })
+        Ok(AckWatermark { file, writer })
     }
 
-    /// Stores the number of a write that is about to be acknowledged, and syncs the file.
+    /// Records a write that is about to be acknowledged, and fsyncs the file.
     pub(super) fn set(&mut self, write: u64) -> io::Result<()> {
         self.writer.seek(SeekFrom::Start(write % 2 * SLOT as u64))?;
         self.writer.write_all(&encode(write))?;
@@ -71,7 +71,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::registry::disk::System;
+    use crate::disk::System;
 
     #[test]
     fn the_number_survives_reopening_and_a_torn_write() {
@@ -79,10 +79,10 @@ mod tests {
         let path = dir.path().join("acknowledged");
         let stored = || read(&mut fs::File::open(&path).unwrap()).unwrap();
         for write in 1..=3 {
-            Acknowledged::open(&System, &path).unwrap().set(write).unwrap();
+            AckWatermark::open(&System, &path).unwrap().set(write).unwrap();
             assert_eq!(stored(), Some(write));
         }
-        // 3 is odd, so it is in the second slot. When that is torn, the first one counts.
+        // Write 3 is in the second slot. If that slot is torn, the first slot is used.
         let mut bytes = fs::read(&path).unwrap();
         bytes[SLOT + 18] ^= 1;
         fs::write(&path, &bytes).unwrap();

@@ -1,4 +1,4 @@
-//! Files that can be protected from changes, and that remember their first error.
+//! A file system wrapper for raft-engine that can suppress writes and latches the first I/O error.
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 
-use crate::registry::disk::log::LogError;
+use crate::disk::log::LogError;
 
-/// File, action and cause of an error.
+/// The file, action and cause of an I/O error.
 type Failure = (PathBuf, &'static str, Arc<io::Error>);
 
-/// Keeps the first error. Afterwards every action fails with it.
+/// Latches the first error. Every later action fails with that error.
 #[derive(Clone, Default)]
 struct FirstError(Arc<Mutex<Option<Failure>>>);
 
@@ -39,22 +39,23 @@ impl FirstError {
     }
 }
 
-/// Wraps the files that raft-engine uses.
+/// Wraps the file system that raft-engine uses.
 ///
-/// A *read-only* guard changes nothing: writes, truncations and deletions only seem to happen. While the engine opens a
-/// log, it cuts off what it cannot read. Whether that is allowed has to be decided first.
+/// A *read-only* guard turns writes, truncations and deletions into no-ops that report success. The engine
+/// truncates whatever it cannot read while opening a log, and whether that is safe must be decided first.
 ///
-/// The first error prevents all further use: after a failed sync nobody knows what is on the disk. The engine panics
-/// when a sync fails, so it never sees the error. Callers of the engine use [`Guard::check`] afterwards.
-pub(crate) struct Guard<F> {
+/// The first error poisons the guard, because the disk contents are unknown after a failed fsync. The engine
+/// panics when an fsync fails, so the guard hides that error from it. Callers must use
+/// [`GuardedFileSystem::check`] after each engine call.
+pub(crate) struct GuardedFileSystem<F> {
     files: Arc<F>,
     read_only: bool,
     first_error: FirstError,
 }
 
-impl<F> Clone for Guard<F> {
+impl<F> Clone for GuardedFileSystem<F> {
     fn clone(&self) -> Self {
-        Guard {
+        GuardedFileSystem {
             files: Arc::clone(&self.files),
             read_only: self.read_only,
             first_error: self.first_error.clone(),
@@ -62,13 +63,13 @@ impl<F> Clone for Guard<F> {
     }
 }
 
-impl<F> Guard<F> {
+impl<F> GuardedFileSystem<F> {
     pub(crate) fn new(files: Arc<F>) -> Self {
-        Guard { files, read_only: false, first_error: FirstError::default() }
+        GuardedFileSystem { files, read_only: false, first_error: FirstError::default() }
     }
 
     pub(crate) fn read_only(files: Arc<F>) -> Self {
-        Guard { files, read_only: true, first_error: FirstError::default() }
+        GuardedFileSystem { files, read_only: true, first_error: FirstError::default() }
     }
 
     /// Returns the first error, if there was one.
@@ -85,7 +86,7 @@ impl<F> Guard<F> {
         GuardedFile {
             inner: inner.map(Arc::new),
             path: path.into(),
-            // The engine truncates damaged files even when it has opened them for reading only.
+            // The engine truncates damaged files even if it opened them read-only.
             read_only: self.read_only || permission == Permission::ReadOnly,
             end: AtomicUsize::new(usize::MAX),
             first_error: self.first_error.clone(),
@@ -93,13 +94,13 @@ impl<F> Guard<F> {
     }
 }
 
-/// A file of a [`Guard`].
+/// A file opened through a [`GuardedFileSystem`].
 pub(crate) struct GuardedFile<H> {
-    /// `None` for a file that a read-only guard only seemed to create.
+    /// `None` for a file whose creation a read-only guard suppressed.
     inner: Option<Arc<H>>,
     path: PathBuf,
     read_only: bool,
-    /// The length after a truncation that only seemed to happen.
+    /// The apparent length after a suppressed truncation.
     end: AtomicUsize,
     first_error: FirstError,
 }
@@ -126,7 +127,7 @@ impl<H: Handle> Handle for GuardedFile<H> {
 
     fn sync(&self) -> io::Result<()> {
         if let Some(file) = self.inner.as_ref().filter(|_| !self.read_only) {
-            // The engine would panic. The guard keeps the error.
+            // Returning the error would panic the engine, so it is only latched.
             let _ = self.first_error.run(&self.path, "sync", || file.sync());
         }
         Ok(())
@@ -211,7 +212,7 @@ impl<H: Handle, I: WriteExt> WriteExt for GuardedCursor<H, I> {
         Ok(())
     }
 
-    /// Only a hint: a full disk shows when it is written.
+    /// Preallocation is only a hint, so its error is not latched. A full disk is detected by the write.
     fn allocate(&mut self, offset: usize, length: usize) -> io::Result<()> {
         match &mut self.inner {
             Some(inner) if self.file.first_error.0.lock().is_none() => inner.allocate(offset, length),
@@ -220,7 +221,7 @@ impl<H: Handle, I: WriteExt> WriteExt for GuardedCursor<H, I> {
     }
 }
 
-impl<F: FileSystem> FileSystem for Guard<F> {
+impl<F: FileSystem> FileSystem for GuardedFileSystem<F> {
     type Handle = GuardedFile<F::Handle>;
     type Reader = GuardedCursor<F::Handle, F::Reader>;
     type Writer = GuardedCursor<F::Handle, F::Writer>;

@@ -1,20 +1,35 @@
-//! The registry of Apache's masters: from the answer of the one that leads, or from the log of a stopped one.
+//! Imports the registry of Apache Mesos, from the leader's HTTP response or from the replicated log of a
+//! stopped master.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use api::internal::Registry as RegistryProto;
-use api::resources::upgrade_all;
+use mesos_api::internal::Registry as RegistryProto;
+use mesos_api::resources::upgrade_all;
 use prost::Message;
 use rusty_leveldb::{DB, LdbIterator, Options};
 
-use super::restore::{RestoreError, found};
-use crate::registry::raft::Stored;
-use crate::registry::state::{AGENT_DRAINING, QUOTA_V2, Registry};
+use super::restore::{RestoreError, bootstrap_from};
+use crate::raft::Stored;
+use crate::state::{AGENT_DRAINING, QUOTA_V2, Registry};
 
-/// Why the registry of Apache's masters was not read.
+/// Why the LevelDB files of Apache's replicated log cannot be read.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error("the record `{key}` is malformed ({error})")]
+    MalformedRecord {
+        key: String,
+        #[source]
+        error: prost::DecodeError,
+    },
+    #[error(transparent)]
+    Copy(#[from] io::Error),
+    #[error(transparent)]
+    LevelDb(#[from] rusty_leveldb::Status),
+}
+
+/// An error importing the registry of Apache Mesos.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     /// A file of the log cannot be read.
@@ -22,24 +37,24 @@ pub enum ImportError {
     Log {
         /// The directory of the log.
         path: PathBuf,
-        /// What is wrong with it.
-        what: String,
+        /// The cause.
+        what: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// It does not describe a registry.
-    #[error("this is no registry of Apache Mesos: {0}")]
+    /// The input is not a valid registry.
+    #[error("not a valid Apache Mesos registry: {0}")]
     Invalid(String),
-    /// A newer master wrote it.
+    /// The registry requires a master capability that this version lacks.
     #[error("a master needs the capability `{0}` to use this registry, and this version does not have it")]
     Capability(String),
-    /// A standby has answered, or a master without agents.
-    #[error("the registry is empty; ask the master that leads")]
+    /// The registry is empty, for example because the response came from a standby.
+    #[error("the registry is empty; query the leading master")]
     Empty,
     /// The new registry cannot be written.
     #[error(transparent)]
     Restore(#[from] RestoreError),
 }
 
-/// The kinds of [`Record`] and [`Action`] that matter here.
+/// The protobuf enum values used by [`Record`], [`Action`] and `Operation`.
 const ACTION: i32 = 2;
 const METADATA: i32 = 3;
 const VOTING: i32 = 1;
@@ -49,7 +64,7 @@ const SNAPSHOT: i32 = 1;
 const EXPUNGE: i32 = 2;
 const DIFF: i32 = 3;
 
-/// A value in Apache's log.
+/// A LevelDB value in Apache's replicated log. See its `src/messages/log.proto`.
 #[derive(Clone, PartialEq, Message)]
 struct Record {
     #[prost(int32, tag = "1")]
@@ -66,12 +81,12 @@ struct Metadata {
     status: i32,
 }
 
-/// A position of the log.
+/// The action at one log position.
 #[derive(Clone, PartialEq, Message)]
 struct Action {
     #[prost(uint64, tag = "1")]
     position: u64,
-    /// Whether a majority has it.
+    /// Whether the action is committed (learned, in Paxos terms).
     #[prost(bool, optional, tag = "4")]
     learned: Option<bool>,
     #[prost(int32, optional, tag = "5")]
@@ -94,7 +109,7 @@ struct Truncate {
     to: u64,
 }
 
-/// What an append does to the variables that the log keeps.
+/// An appended operation on the log's state variables. See Apache's `src/messages/state.proto`.
 #[derive(Clone, PartialEq, Message)]
 struct Operation {
     #[prost(int32, tag = "1")]
@@ -125,22 +140,33 @@ struct Entry {
     value: Vec<u8>,
 }
 
-/// Writes the registry that Apache's leader has answered at `/registrar(1)/registry`, as that of a new group whose only
-/// member is the master at `own`. Blocks.
+/// Imports the JSON that the Apache Mesos leader serves at `/registrar(1)/registry`. Creates the directory
+/// `registry` for a new Raft group whose only member is the master at `own`. Blocks.
+///
+/// # Errors
+///
+/// Fails if the JSON is invalid, the registry is empty or requires an unsupported capability, or `registry`
+/// exists or cannot be written.
 pub fn import_answer(answer: &[u8], registry: &Path, own: &str) -> Result<Registry, ImportError> {
-    let proto = api::json::from_slice(answer).map_err(|error| ImportError::Invalid(error.to_string()))?;
+    let proto =
+        mesos_api::json::from_slice(answer).map_err(|error| ImportError::Invalid(error.to_string()))?;
     import(proto, registry, own)
 }
 
-/// The same from a directory `<work_dir>/replicated_log` of Apache's last leader, which has ended. Does not change it.
+/// Like `import_answer`, but reads `<work_dir>/replicated_log` of the last Apache Mesos leader, which must be
+/// stopped. Does not modify `log`.
+///
+/// # Errors
+///
+/// Fails as `import_answer` does, and with `ImportError::Log` if the log cannot be copied or read.
 pub fn import_log(log: &Path, registry: &Path, own: &str) -> Result<Registry, ImportError> {
-    // Opening a LevelDB changes its files.
+    // Work on a copy, because opening a LevelDB modifies its files.
     let mut copy = registry.as_os_str().to_owned();
     copy.push(".importing");
     let copy = PathBuf::from(copy);
-    let read = copy_files(log, &copy).map_err(|error| error.to_string()).and_then(|()| records(&copy));
+    let read = copy_files(log, &copy).map_err(ReadError::from).and_then(|()| records(&copy));
     let _ = fs::remove_dir_all(&copy);
-    let records = read.map_err(|what| ImportError::Log { path: log.into(), what })?;
+    let records = read.map_err(|what| ImportError::Log { path: log.into(), what: what.into() })?;
     import(last_registry(records)?, registry, own)
 }
 
@@ -155,14 +181,20 @@ fn import(mut proto: RegistryProto, registry: &Path, own: &str) -> Result<Regist
     }
     proto.resource_provider_registry = None;
     for slave in proto.slaves.iter_mut().flat_map(|slaves| &mut slaves.slaves) {
-        // Apache's masters keep them in the form of Mesos before 1.4.
+        // Apache's masters store resources in the pre-reservation-refinement format (before Mesos 1.4).
         upgrade_all(&mut slave.info.resources).map_err(|error| ImportError::Invalid(error.to_string()))?;
     }
     let new: Vec<_> = proto.quota_configs.iter().map(|config| config.role.clone()).collect();
     proto.quotas.retain(|quota| !new.iter().any(|role| role == quota.info.role()));
     let mut stored = Stored::default();
     stored.snapshot.image.registry = proto.encode_to_vec().into();
-    Ok(found(&stored, "the imported registry".as_ref(), registry, own, uuid::Uuid::new_v4().as_u64_pair())?)
+    Ok(bootstrap_from(
+        &stored,
+        "the imported registry".as_ref(),
+        registry,
+        own,
+        uuid::Uuid::new_v4().as_u64_pair(),
+    )?)
 }
 
 fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
@@ -180,26 +212,27 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// All records, in the order of their positions.
-fn records(log: &Path) -> Result<Vec<Record>, String> {
+fn records(log: &Path) -> Result<Vec<Record>, ReadError> {
     let options = Options { create_if_missing: false, ..Options::default() };
-    let mut database = DB::open(log, options).map_err(|error| error.to_string())?;
-    let mut iterator = database.new_iter().map_err(|error| error.to_string())?;
+    let mut database = DB::open(log, options)?;
+    let mut iterator = database.new_iter()?;
     let mut records = Vec::new();
     while let Some((key, value)) = iterator.next() {
-        let record = Record::decode(&*value).map_err(|error| {
-            format!("the record `{}` is malformed ({error})", String::from_utf8_lossy(&key))
+        let record = Record::decode(&*value).map_err(|error| ReadError::MalformedRecord {
+            key: String::from_utf8_lossy(&key).to_string(),
+            error,
         })?;
         records.push(record);
     }
     Ok(records)
 }
 
-/// The registry after the last change that a majority had.
+/// The registry as of the last learned action.
 fn last_registry(records: Vec<Record>) -> Result<RegistryProto, ImportError> {
     let invalid = |what: &str| ImportError::Invalid(what.to_owned());
     let metadata = records.iter().rev().find(|record| record.r#type == METADATA);
     if metadata.and_then(|record| record.metadata.as_ref()).is_none_or(|it| it.status != VOTING) {
-        return Err(invalid("the master of this log had no vote; take the log of the one that led last"));
+        return Err(invalid("this replica was not voting; use the log of the last leader"));
     }
     let actions = records.into_iter().filter(|record| record.r#type == ACTION);
     let learned = actions.filter_map(|record| record.action).filter(|action| action.learned());
@@ -217,7 +250,9 @@ fn last_registry(records: Vec<Record>) -> Result<RegistryProto, ImportError> {
                 registry = Some(entry.value)
             }
             (EXPUNGE, _, Some(expunge)) if expunge.name == "registry" => registry = None,
-            (DIFF, ..) => return Err(invalid("it holds differences, which masters of Mesos never write")),
+            (DIFF, ..) => {
+                return Err(invalid("it contains DIFF operations, which Mesos masters never write"));
+            }
             _ => {}
         }
     }
@@ -229,7 +264,7 @@ fn last_registry(records: Vec<Record>) -> Result<RegistryProto, ImportError> {
 mod tests {
     use super::*;
 
-    /// The answer of a leader of Mesos 1.11, shortened.
+    /// An abridged response from a Mesos 1.11 leader.
     const ANSWER: &str = r#"{"master":{"info":{"id":"m","ip":16777343,"port":5050}},
         "slaves":{"slaves":[{"info":{"hostname":"a1","port":5051,"id":{"value":"old-S0"},"resources":[
             {"name":"cpus","type":"SCALAR","scalar":{"value":4.0},"role":"*"},
@@ -251,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_becomes_a_registry() {
+    fn an_http_response_is_imported() {
         let directory = tempfile::tempdir().unwrap();
         let registry = directory.path().join("registry");
         check(&import_answer(ANSWER.as_bytes(), &registry, "m1:5050").unwrap());
@@ -271,7 +306,8 @@ mod tests {
         Operation { r#type: SNAPSHOT, snapshot: Some(Snapshot { entry }), expunge: None }
     }
 
-    /// Writes a log as Apache's master does: the keys are positions, the first record is its state.
+    /// Writes a log as Apache's master does: keys are positions, and the first record is the replica's
+    /// metadata.
     fn write_log(path: &Path, status: i32, actions: Vec<Action>) {
         let mut database = DB::open(path, Options::default()).unwrap();
         let metadata = Record { r#type: METADATA, metadata: Some(Metadata { status }), action: None };
@@ -285,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_registry_of_a_log_that_a_majority_had_is_imported() {
+    fn the_last_learned_registry_is_imported() {
         let directory = tempfile::tempdir().unwrap();
         let (log, registry) = (directory.path().join("replicated_log"), directory.path().join("registry"));
         let append = |position, learned, operation: Operation| Action {
@@ -302,7 +338,7 @@ mod tests {
             append: None,
             truncate: Some(Truncate { to }),
         };
-        let proto: RegistryProto = api::json::from_slice(ANSWER.as_bytes()).unwrap();
+        let proto: RegistryProto = mesos_api::json::from_slice(ANSWER.as_bytes()).unwrap();
         let later = RegistryProto { weights: Vec::new(), ..proto.clone() };
         let actions = vec![
             append(1, true, snapshot("registry", b"overwritten".to_vec())),
@@ -324,12 +360,12 @@ mod tests {
     }
 
     #[test]
-    fn a_log_without_a_vote_is_refused() {
+    fn a_non_voting_replica_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let (log, registry) = (directory.path().join("replicated_log"), directory.path().join("registry"));
         write_log(&log, 2, Vec::new());
         let error = import_log(&log, &registry, "m1:5050").unwrap_err().to_string();
-        assert!(error.contains("led last"), "{error}");
+        assert!(error.contains("last leader"), "{error}");
         let error = import_log(directory.path(), &registry, "m1:5050").unwrap_err();
         assert!(matches!(error, ImportError::Log { .. }), "{error}");
     }

@@ -1,4 +1,4 @@
-//! A disk in memory, for simulations. It can fail, and lose the last write in a crash.
+//! An in-memory disk for simulations. It can fail writes, and lose the last write in a crash.
 
 use std::io;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::{Disk, Job, LogError};
-use crate::registry::raft::{Stored, Write};
+use crate::raft::{Stored, Write};
 
 #[derive(Debug, Default)]
 struct Content {
@@ -25,8 +25,8 @@ impl Content {
     }
 }
 
-/// A disk in memory. Clones share their content, so it can outlive its master. A write is there as a whole or not at
-/// all, as with the log on a real disk.
+/// An in-memory disk. Clones share their contents, so it can outlive its master. Writes are atomic, as in the
+/// on-disk log.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryDisk {
     content: Arc<Mutex<Content>>,
@@ -37,7 +37,7 @@ impl MemoryDisk {
         self.content.lock().durable.clone()
     }
 
-    /// The power fails. `keep_unsynced` decides whether a write that was not acknowledged is there afterwards.
+    /// Simulates a power failure. `keep_unsynced` decides whether an unacknowledged write survives.
     pub fn crash(&self, keep_unsynced: bool) {
         let mut content = self.content.lock();
         if keep_unsynced {
@@ -46,7 +46,7 @@ impl MemoryDisk {
         content.unsynced = None;
     }
 
-    /// From now on writes fail with `errno`, or succeed again. A failed write may be there after a crash.
+    /// Makes writes fail with `errno`, or succeed again if `None`. A failed write may still survive a crash.
     #[cfg(test)]
     pub(crate) fn fail_writes(&self, errno: Option<i32>) {
         self.content.lock().errno = errno;

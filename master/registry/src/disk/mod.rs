@@ -1,14 +1,14 @@
-//! The log of a member on its disk.
+//! Durable storage for a member's Raft log.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `log` | writes the Raft log with raft-engine, and checks it at the start |
-//! | `acknowledged` | the number of the last acknowledged write, in a file of its own |
-//! | `guard` | can protect the files from changes, and keeps the first error |
-//! | `system` | the files of the operating system |
-//! | `memory` | a disk in memory, for simulations |
-//! | `restore` | makes a new group from a copy of a registry |
-//! | `import` | makes a new group from the registry of Apache's masters |
+//! | `log` | writes the Raft log with raft-engine, and verifies it at startup |
+//! | `acknowledged` | the sequence number of the last acknowledged write, in a separate file |
+//! | `guard` | a file system wrapper with a read-only mode, which latches the first I/O error |
+//! | `system` | the real file system |
+//! | `memory` | an in-memory disk for simulations |
+//! | `restore` | bootstraps a new group from a backup of a registry |
+//! | `import` | bootstraps a new group from the registry of Apache Mesos |
 
 mod acknowledged;
 #[cfg(test)]
@@ -22,27 +22,27 @@ mod restarts;
 mod restore;
 mod system;
 
+use guard::GuardedFileSystem;
 pub use import::{ImportError, import_answer, import_log};
-pub(super) use log::{Log, LogError};
+pub(super) use log::Log;
+pub use log::LogError;
 pub use memory::MemoryDisk;
 pub use restore::{RestoreError, restore};
-
-use guard::Guard;
 use system::System;
 
-use crate::registry::raft::{Members, Stored, Write};
+use crate::raft::{Members, Stored, Write};
 
-/// A write to carry out on a thread that may block. It is durable when the job returns `Ok`.
+/// A write to run on a blocking thread. The write is durable once the job returns `Ok`.
 pub(crate) type Job = Box<dyn FnOnce() -> Result<(), LogError> + Send>;
 
 /// Where a member stores its log.
 pub(crate) trait Disk: Send {
-    /// Prepares a write. Finish each job before the next one is made.
+    /// Prepares a write. Each job must finish before the next is submitted.
     fn submit(&mut self, write: Write) -> Job;
 }
 
-/// Founds a group on the disk of its member `id`. Blocks.
-pub(super) fn found_group(members: &Members, id: u64, disk: &mut dyn Disk) -> Result<Stored, LogError> {
+/// Writes the initial state of a new group to the disk of member `id`. Blocks.
+pub(super) fn bootstrap_group(members: &Members, id: u64, disk: &mut dyn Disk) -> Result<Stored, LogError> {
     let write = members.first_write(id);
     let mut stored = Stored::default();
     stored.apply(write.clone());

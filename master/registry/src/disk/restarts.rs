@@ -1,17 +1,17 @@
-//! A single member on a real disk: restarts after crashes, torn writes and damage.
+//! Restart tests on a real disk: crashes, torn writes and corruption.
 
 use std::fs;
 use std::path::Path;
 
-use api::v1::{AgentId, AgentInfo};
 use libprocess::Time;
+use mesos_api::v1::{AgentId, AgentInfo};
 use raft::eraftpb::HardState;
 
-use super::{Disk as _, Log, found_group};
-use crate::registry::raft::{Member, Members, Outcomes, Write};
-use crate::registry::state::{Batch, Kind, Operation, Refused, Registry};
+use super::{Disk as _, Log, bootstrap_group};
+use crate::raft::{Member, Members, Outcomes, Write};
+use crate::state::{Batch, Operation, Refused, Registry, RegistryOperation};
 
-/// A member with its log. After each call all its output is carried out.
+/// A member and its log. Every call processes all of the member's output before it returns.
 struct Replica {
     member: Member,
     log: Log,
@@ -27,7 +27,8 @@ impl Replica {
     fn open_with(path: &Path, snapshot_after: usize) -> Result<Self, Failure> {
         let (mut log, mut stored) = Log::open(path, 1)?;
         if stored.is_unused() {
-            stored = found_group(&Members { group: 1, by_id: [(1, "m1:5050".into())].into() }, 1, &mut log)?;
+            stored =
+                bootstrap_group(&Members { group: 1, by_id: [(1, "m1:5050".into())].into() }, 1, &mut log)?;
         }
         let member = Member::new(stored, 7, snapshot_after, Time::default())?;
         let mut replica = Replica { member, log };
@@ -39,7 +40,7 @@ impl Replica {
     fn drive(&mut self) -> Result<Vec<Outcomes>, Failure> {
         let mut outcomes = Vec::new();
         loop {
-            let output = self.member.output()?;
+            let output = self.member.take_output()?;
             outcomes.extend(output.applied.into_iter().map(|applied| applied.outcomes));
             let is_idle = output.write.is_none() && output.snapshot.is_none();
             if let Some(write) = output.write {
@@ -67,7 +68,7 @@ impl Replica {
 
 fn admit(n: usize) -> Operation {
     let id = Some(AgentId::from(format!("agent-{n:04}")));
-    Kind::AdmitAgent(AgentInfo { hostname: "host".into(), id, ..Default::default() }).into()
+    RegistryOperation::AdmitAgent(AgentInfo { hostname: "host".into(), id, ..Default::default() }).into()
 }
 
 fn names(replica: &Replica) -> Vec<String> {
@@ -146,7 +147,7 @@ fn log_files(dir: &Path) -> Vec<std::path::PathBuf> {
 }
 
 #[test]
-fn a_log_that_lost_its_end_is_refused() {
+fn a_truncated_log_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut replica = Replica::open(dir.path()).unwrap();
     for n in 0..5 {
@@ -193,8 +194,9 @@ fn a_torn_write_that_was_not_acknowledged_is_dropped() {
 
 #[test]
 fn a_snapshot_of_the_leader_replaces_a_longer_log_at_once() {
-    use crate::registry::raft::{StoredSnapshot, Write};
     use raft::eraftpb::{Entry, HardState};
+
+    use crate::raft::{StoredSnapshot, Write};
 
     let entries = |term, from: u64, to: u64| -> Vec<Entry> {
         (from..=to).map(|index| Entry { index, term, ..Default::default() }).collect()
@@ -208,7 +210,7 @@ fn a_snapshot_of_the_leader_replaces_a_longer_log_at_once() {
     let (mut log, _) = Log::open(dir.path(), 1).unwrap();
     let hard_state = Some(HardState { term: 1, ..Default::default() });
     log.submit(Write { entries: entries(1, 1, 9), hard_state, ..Default::default() })().unwrap();
-    // A shorter list of entries replaces entries that were never committed.
+    // A shorter append overwrites entries that were never committed.
     log.submit(Write { entries: entries(2, 8, 8), ..Default::default() })().unwrap();
     for index in [5, 20, 30] {
         let snapshot = StoredSnapshot { index, term: 3, voters: vec![1, 2, 3], ..Default::default() };
@@ -225,13 +227,14 @@ fn a_snapshot_of_the_leader_replaces_a_longer_log_at_once() {
 /// Three registrars with real connections and disks.
 #[test]
 fn the_next_leader_has_what_the_last_one_acknowledged() {
-    use detector::HostPort;
-    use libprocess::{Id, Node};
     use std::collections::BTreeMap;
     use std::sync::mpsc;
     use std::time::Duration;
 
-    use crate::registry::{InitialGroup, Registrar, RegistrarError, Storage};
+    use libprocess::{Id, Node};
+    use mesos_detector::HostPort;
+
+    use crate::{InitialGroup, Registrar, RegistrarError, Storage};
 
     let deadline = Duration::from_secs(20);
     let dirs: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
@@ -277,7 +280,7 @@ fn the_next_leader_has_what_the_last_one_acknowledged() {
                     assert_eq!(outcome, Ok(()));
                     acknowledged.push(id);
                 }
-                // On a busy machine it may lose the lead.
+                // On a loaded machine the leader may lose leadership.
                 Err(error) => assert!(matches!(error, RegistrarError::NotLeading { .. }), "{error}"),
             }
         }
@@ -291,7 +294,7 @@ fn a_copy_becomes_the_registry_of_a_new_group_of_one() {
     use super::restore::{RestoreError, restore_as};
 
     let dir = tempfile::tempdir().unwrap();
-    // Once with a recent snapshot, and once with entries after the first one.
+    // Once with a recent snapshot, and once with only the bootstrap snapshot followed by entries.
     for (name, snapshot_after) in [("old", 400), ("older", 1 << 20)] {
         let (old, new) = (dir.path().join(name), dir.path().join(format!("new-{name}")));
         let mut replica = Replica::open_with(&old, snapshot_after).unwrap();
@@ -321,7 +324,7 @@ fn a_copy_becomes_the_registry_of_a_new_group_of_one() {
     assert!(!nothing.exists() && !target.exists());
 }
 
-/// No candidate can exceed such a term, so a group that has it can elect nobody.
+/// No candidate can exceed such a term, so a group that inherited it could never elect a leader.
 #[test]
 fn a_restored_group_does_not_take_over_an_impossible_term() {
     let dir = tempfile::tempdir().unwrap();

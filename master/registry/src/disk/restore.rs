@@ -1,16 +1,15 @@
-//! Restores a registry from a copy, after a majority of the masters' disks is lost.
+//! Restores a registry from a backup, after the disks of a majority of masters are lost.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use super::Disk as _;
 use super::log::{Log, LogError, sync_directory};
-use crate::registry::raft::{Members, Stored};
-use crate::registry::state::Registry;
+use crate::raft::{Members, Stored};
+use crate::state::Registry;
 
-/// Why a registry was not restored.
+/// An error restoring a registry.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// The copy cannot be read, or the new registry cannot be written.
@@ -22,23 +21,27 @@ pub enum RestoreError {
     /// The registry in the copy cannot be used.
     #[error("the registry in `{path}` cannot be used: {what}")]
     Unusable {
-        /// The copy.
+        /// The path of the copy.
         path: PathBuf,
-        /// What is wrong with it.
-        what: String,
+        /// The cause.
+        what: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The master has a registry already.
-    #[error("`{0}` is there already; stop its master, and move the directory away")]
+    /// The target directory already exists.
+    #[error("`{0}` already exists; stop its master, and move the directory away")]
     Occupied(PathBuf),
 }
 
-/// Writes the registry in `copy` to the new directory `registry`, as that of a new group whose only member is the
-/// master at `own`. Does not change the copy. Blocks.
+/// Restores the registry in `copy` into the new directory `registry`, for a new Raft group whose only member
+/// is the master at `own`. Does not modify the copy. Blocks.
+///
+/// # Errors
+///
+/// Fails if the copy is missing, corrupt or unusable, or if `registry` exists or cannot be written.
 pub fn restore(copy: &Path, registry: &Path, own: &str) -> Result<Registry, RestoreError> {
     restore_as(copy, registry, own, uuid::Uuid::new_v4().as_u64_pair())
 }
 
-/// `group` and `id` are the numbers of the group and of its member. No other group or member has them.
+/// Like `restore`, with explicit group and member IDs, which must be globally unique.
 pub(super) fn restore_as(
     copy: &Path,
     registry: &Path,
@@ -46,11 +49,12 @@ pub(super) fn restore_as(
     (group, id): (u64, u64),
 ) -> Result<Registry, RestoreError> {
     let stored = Log::read(copy)?.ok_or_else(|| RestoreError::Empty(copy.into()))?;
-    found(&stored, copy, registry, own, (group, id))
+    bootstrap_from(&stored, copy, registry, own, (group, id))
 }
 
-/// Writes what is `stored`, which comes from `source`, to the new directory `registry`.
-pub(super) fn found(
+/// Bootstraps a single-member group in the new directory `registry` from `stored`. `source` is used only in
+/// errors.
+pub(super) fn bootstrap_from(
     stored: &Stored,
     source: &Path,
     registry: &Path,
@@ -64,14 +68,14 @@ pub(super) fn found(
         Ok(true) => return Err(RestoreError::Occupied(registry.into())),
         Err(source) => return Err(disk_error("look for", registry, source).into()),
     }
-    // The number 0 means no group, and no member.
+    // ID 0 is reserved for "no group" and "no member".
     let (group, id) = (group.max(1), id.max(1));
     let members = Members { group, by_id: [(id, own.to_owned())].into() };
     let (write, state_machine) = stored
         .first_write_of(members, id)
-        .map_err(|what| RestoreError::Unusable { path: source.into(), what })?;
-    // A master would take an unfinished directory for an empty one, and found a group. So the directory gets its name
-    // when it is complete.
+        .map_err(|what| RestoreError::Unusable { path: source.into(), what: what.into() })?;
+    // A master would mistake a half-written directory for an empty one and bootstrap a new group, so write to
+    // a temporary directory and rename it.
     let mut name = registry.as_os_str().to_owned();
     name.push(".restoring");
     let unfinished = PathBuf::from(name);

@@ -1,4 +1,4 @@
-//! The files of the operating system, as raft-engine uses them.
+//! raft-engine's `FileSystem` trait, implemented on the real file system.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -9,28 +9,28 @@ use std::sync::Arc;
 use nix::fcntl::{FallocateFlags, fallocate};
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 
-/// raft-engine has the same, but its errors hide the cause that the system named.
+/// Replaces raft-engine's default file system, whose errors hide the underlying OS error.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct System;
 
-pub(crate) struct Opened(File);
+pub(crate) struct SystemFile(File);
 
 pub(crate) struct Cursor {
-    file: Arc<Opened>,
+    file: Arc<SystemFile>,
     offset: u64,
 }
 
 impl FileSystem for System {
-    type Handle = Opened;
+    type Handle = SystemFile;
     type Reader = Cursor;
     type Writer = Cursor;
 
-    fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<Opened> {
-        OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path).map(Opened)
+    fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<SystemFile> {
+        OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path).map(SystemFile)
     }
 
-    fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<Opened> {
-        OpenOptions::new().read(true).write(permission == Permission::ReadWrite).open(path).map(Opened)
+    fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<SystemFile> {
+        OpenOptions::new().read(true).write(permission == Permission::ReadWrite).open(path).map(SystemFile)
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
@@ -41,16 +41,16 @@ impl FileSystem for System {
         std::fs::rename(from, to)
     }
 
-    fn new_reader(&self, file: Arc<Opened>) -> io::Result<Cursor> {
+    fn new_reader(&self, file: Arc<SystemFile>) -> io::Result<Cursor> {
         Ok(Cursor { file, offset: 0 })
     }
 
-    fn new_writer(&self, file: Arc<Opened>) -> io::Result<Cursor> {
+    fn new_writer(&self, file: Arc<SystemFile>) -> io::Result<Cursor> {
         Ok(Cursor { file, offset: 0 })
     }
 }
 
-impl Handle for Opened {
+impl Handle for SystemFile {
     fn truncate(&self, length: usize) -> io::Result<()> {
         self.0.set_len(length as u64)
     }
@@ -105,7 +105,8 @@ impl WriteExt for Cursor {
         Ok(())
     }
 
-    /// Reserves room, so that a synced write need not change the length of the file as well. Some file systems cannot.
+    /// Preallocates space, so that an fsynced write need not also update the file size. Not all file systems
+    /// support this. See fallocate(2).
     fn allocate(&mut self, offset: usize, length: usize) -> io::Result<()> {
         let (Ok(offset), Ok(length)) = (offset.try_into(), length.try_into()) else { return Ok(()) };
         fallocate(&self.file.0, FallocateFlags::empty(), offset, length).map_err(io::Error::from)

@@ -1,38 +1,47 @@
-//! The first write of a new group: with an empty registry, or with that of an old group.
+//! The first write of a new group, with an empty registry or with the registry of an old group.
 
 use prost::Message as _;
 use raft::eraftpb::{EntryType, HardState};
 
-use super::state_machine::{Members, StateMachine};
+use super::state_machine::{Members, ReplayError, StateMachine};
 use super::stored::{Stored, StoredSnapshot, Write};
 use super::validate::MAX_TERMS_AHEAD;
-use crate::registry::state::Batch;
+use crate::state::Batch;
 
 impl Members {
-    /// What founds this group on the disk of its member `id`. The other members get the group from the leader.
+    /// The write that bootstraps this group on member `id`. The other members receive the state from the
+    /// leader.
     pub(crate) fn first_write(&self, id: u64) -> Write {
         first_write(&StateMachine { members: self.clone(), ..StateMachine::default() }, 1, id)
     }
 }
 
 impl Stored {
-    /// What founds the group of `members` on the disk of its member `id`, with the registry of this disk; and its state
-    /// machine. The error says why this disk cannot be used.
+    /// The write that bootstraps the group `members` on member `id` with this disk's registry, and the
+    /// resulting state machine.
     ///
-    /// All entries are applied. Some may never have been committed, but no committed one may be missing.
-    pub(crate) fn first_write_of(&self, members: Members, id: u64) -> Result<(Write, StateMachine), String> {
+    /// Applies all entries. Some may never have been committed, but no committed entry may be lost.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the snapshot or an entry cannot be decoded.
+    pub(crate) fn first_write_of(
+        &self,
+        members: Members,
+        id: u64,
+    ) -> Result<(Write, StateMachine), ReplayError> {
         let mut state_machine = StateMachine::from_image(&self.snapshot.image)?;
         for entry in &self.entries {
-            // Entries without data begin a term, or move a member.
+            // Empty entries start a term or update a member's address.
             if entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty() {
                 let batch = Batch::decode(entry.data.as_ref())
-                    .map_err(|error| format!("entry {} is no batch of operations ({error})", entry.index))?;
+                    .map_err(|error| ReplayError::Batch { index: entry.index, error })?;
                 state_machine.apply(&batch, entry.term);
             }
         }
         state_machine.members = members;
-        // Agents and drivers believe the highest term that they heard of, so the new group continues the old terms. No
-        // election reaches a term above the limit: it came from a wrong message.
+        // Agents and drivers follow the highest term that they have seen, so the new group continues from the
+        // old terms. A term above the limit cannot come from an election, only from a bogus message.
         let terms =
             self.entries.iter().map(|entry| entry.term).chain([self.snapshot.term, self.hard_state.term]);
         let term = terms.filter(|term| *term <= MAX_TERMS_AHEAD).max().unwrap_or(0) + 1;
@@ -40,8 +49,8 @@ impl Stored {
     }
 }
 
-/// A snapshot as the first entry. A member that joins later lacks it, so the leader sends it a snapshot, which names
-/// the members.
+/// Starts the log with a snapshot at index 1. A member that joins later lacks that index, so the leader sends
+/// it a snapshot, which includes the membership.
 fn first_write(state_machine: &StateMachine, term: u64, member_id: u64) -> Write {
     let snapshot = StoredSnapshot {
         index: 1,

@@ -1,13 +1,23 @@
-//! Decodes what raft-rs encodes with protobuf 2.
+//! Safe decoding of raft-rs messages, which use the protobuf 2 crate.
 //!
-//! protobuf 2 overflows the stack on deeply nested groups (RUSTSEC-2024-0437). prost refuses more than 100 levels. So
-//! it decodes the same bytes first, including every message in which protobuf 2 would follow a group.
+//! protobuf 2 overflows the stack on deeply nested groups (RUSTSEC-2024-0437). prost rejects more than 100
+//! levels of nesting, so it decodes the same bytes first, descending into every message in which protobuf 2
+//! would follow a group.
 
 use prost::Message as _;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeV2, Message};
 
-/// The messages inside a Raft message, without their fields.
+/// Why bytes are not a valid Raft message.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DecodeError {
+    #[error(transparent)]
+    Prost(#[from] prost::DecodeError),
+    #[error(transparent)]
+    Protobuf(#[from] protobuf::ProtobufError),
+}
+
+/// The nesting structure of a Raft message, without its scalar fields.
 #[derive(Clone, PartialEq, prost::Message)]
 struct MessageShape {
     #[prost(message, repeated, tag = "7")]
@@ -34,15 +44,15 @@ struct ChangeShape {
     changes: Vec<()>,
 }
 
-pub(crate) fn message(bytes: &[u8]) -> Result<Message, String> {
-    MessageShape::decode(bytes).map_err(|error| error.to_string())?;
-    Message::parse_from_bytes(bytes).map_err(|error| error.to_string())
+pub(crate) fn message(bytes: &[u8]) -> Result<Message, DecodeError> {
+    MessageShape::decode(bytes)?;
+    Ok(Message::parse_from_bytes(bytes)?)
 }
 
-/// Decodes the change of the group in a log entry.
-pub(super) fn conf_change(bytes: &[u8]) -> Result<ConfChangeV2, String> {
-    ChangeShape::decode(bytes).map_err(|error| error.to_string())?;
-    ConfChangeV2::parse_from_bytes(bytes).map_err(|error| error.to_string())
+/// Decodes the configuration change in a log entry.
+pub(super) fn conf_change(bytes: &[u8]) -> Result<ConfChangeV2, DecodeError> {
+    ChangeShape::decode(bytes)?;
+    Ok(ConfChangeV2::parse_from_bytes(bytes)?)
 }
 
 #[cfg(test)]
@@ -54,11 +64,11 @@ mod tests {
     /// An unknown field with 100,000 nested groups.
     fn nested() -> Vec<u8> {
         const DEPTH: usize = 100_000;
-        // Start and end of a group in field 100.
+        // The start-group and end-group tags of field 100.
         [[0xa3, 0x06].repeat(DEPTH), [0xa4, 0x06].repeat(DEPTH)].concat()
     }
 
-    /// A field that contains a message.
+    /// Encodes a length-delimited field.
     fn field(number: u8, content: &[u8]) -> Vec<u8> {
         let mut bytes = vec![number << 3 | 2];
         prost::encoding::encode_varint(content.len() as u64, &mut bytes);
@@ -71,11 +81,11 @@ mod tests {
         let conf_state = field(1, &groups);
         let metadata = field(2, &conf_state);
         for bytes in [groups.clone(), field(7, &groups), field(9, &groups), field(9, &field(2, &groups))] {
-            assert!(message(&bytes).unwrap_err().contains("recursion"));
+            assert!(message(&bytes).unwrap_err().to_string().contains("recursion"));
         }
-        assert!(message(&field(9, &metadata)).unwrap_err().contains("recursion"));
+        assert!(message(&field(9, &metadata)).unwrap_err().to_string().contains("recursion"));
         for bytes in [groups.clone(), field(2, &groups)] {
-            assert!(conf_change(&bytes).unwrap_err().contains("recursion"));
+            assert!(conf_change(&bytes).unwrap_err().to_string().contains("recursion"));
         }
     }
 
@@ -86,6 +96,6 @@ mod tests {
         let mut snapshot = Snapshot::default();
         snapshot.mut_metadata().mut_conf_state().voters = vec![1, 2, 3];
         sent.set_snapshot(snapshot);
-        assert_eq!(message(&sent.write_to_bytes().unwrap()), Ok(sent));
+        assert_eq!(message(&sent.write_to_bytes().unwrap()).unwrap(), sent);
     }
 }

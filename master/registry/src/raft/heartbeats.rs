@@ -1,4 +1,5 @@
-//! How long the lease of a leader lasts, from the heartbeats that a majority has answered.
+//! Derives the leader lease from the heartbeats that a quorum has acknowledged. See section 6.4.1 of the Raft
+//! dissertation (Ongaro, 2014).
 
 use std::collections::VecDeque;
 
@@ -11,13 +12,13 @@ use super::LEASE;
 pub(super) struct Heartbeats {
     /// 0 before the first term.
     pub(super) term: u64,
-    /// Those without an answer yet: number and time of sending.
+    /// The sequence number and send time of each unacknowledged heartbeat.
     unanswered: VecDeque<(u64, Time)>,
     n_sent: u64,
     lease_until: Option<Time>,
-    /// The leader has offered the lead to another member. From then on members may vote in spite of their promise to
-    /// this leader, at any time in this term. So the lease never comes back in this term.
-    lead_offered: bool,
+    /// Whether a leadership transfer was started. From then on, members may vote at any time in this term
+    /// despite their promise to this leader, so the lease is never renewed in this term.
+    transfer_started: bool,
 }
 
 impl Heartbeats {
@@ -25,10 +26,10 @@ impl Heartbeats {
         Heartbeats { term, ..Heartbeats::default() }
     }
 
-    /// Records that a heartbeat is sent now. Returns the mark that its answers bear, or `None` when no heartbeat can
-    /// extend the lease.
+    /// Records a heartbeat sent at `now`. Returns the context that its acknowledgements will carry, or `None`
+    /// if the lease can no longer be extended.
     pub(super) fn send(&mut self, now: Time) -> Option<Vec<u8>> {
-        if self.lead_offered {
+        if self.transfer_started {
             return None;
         }
         self.n_sent += 1;
@@ -36,7 +37,7 @@ impl Heartbeats {
         Some(self.n_sent.to_be_bytes().to_vec())
     }
 
-    /// A majority has answered the heartbeat with this mark.
+    /// Extends the lease, because a quorum has acknowledged the heartbeat with context `mark`.
     pub(super) fn answered(&mut self, mark: &[u8]) {
         let Ok(answered) = mark.try_into().map(u64::from_be_bytes) else { return };
         while let Some(&(number, sent)) = self.unanswered.front()
@@ -49,17 +50,17 @@ impl Heartbeats {
         }
     }
 
-    pub(super) fn offer_lead(&mut self) {
-        self.lead_offered = true;
+    pub(super) fn start_transfer(&mut self) {
+        self.transfer_started = true;
     }
 
-    /// Whether the lead was offered in this term. Before the first entry of a new term is applied, these heartbeats may
-    /// still be those of an earlier term.
-    pub(super) fn lead_was_offered(&self, term: u64) -> bool {
-        self.lead_offered && self.term == term
+    /// Whether a leadership transfer was started in `term`. Until the first entry of a new term is applied,
+    /// `self` may still belong to an earlier term.
+    pub(super) fn transfer_was_started(&self, term: u64) -> bool {
+        self.transfer_started && self.term == term
     }
 
     pub(super) fn lease_until(&self) -> Option<Time> {
-        self.lease_until.filter(|_| !self.lead_offered)
+        self.lease_until.filter(|_| !self.transfer_started)
     }
 }

@@ -1,47 +1,49 @@
-//! The lease of the leader: until when this master may act. Every thread can read it at any time.
+//! The leader lease: the time until which this master may act as leader. Any thread can read it without
+//! locking.
 //!
-//! This is an exception to the rule that actors share no state. The master needs the lease at the moment
-//! when it acts. A message to the registrar would wait behind other events, and its answer could be old after a pause of
-//! the process. Only the registrar writes the lease. A reader that sees an old value sees an earlier end.
+//! This is an exception to the rule that actors share no state. The master needs the lease at the moment it
+//! acts. A message to the registrar would queue behind other events, and the reply could be stale after a
+//! process pause. Only the registrar writes the lease, and a stale read can only yield an earlier expiry.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use libprocess::Time;
 
-/// Whether this master may act as leader. Comes from [`Registrar::lease`](crate::registry::Registrar::lease).
+/// A read handle to the leader lease, obtained from [`Registrar::lease`](crate::Registrar::lease).
 #[derive(Debug, Clone)]
-pub(crate) struct Lease {
-    granted: Arc<Granted>,
-    /// The term in which it is valid; `None` for every term.
+pub struct Lease {
+    granted: Arc<LeaseState>,
+    /// The only term in which this handle is valid, or `None` for any term.
     only: Option<u64>,
 }
 
 #[derive(Debug, Default)]
-struct Granted {
-    /// Nanoseconds of [`Time`]; 0 without a lease. Written after `term`, and read before it.
+struct LeaseState {
+    /// The expiry as nanoseconds of [`Time`], or 0 without a lease. Written after `term`, and read before it.
     until: AtomicU64,
     term: AtomicU64,
 }
 
 impl Lease {
-    /// A lease that is valid in one term only. Another master may have led between two terms of this one.
-    pub(crate) fn in_term(self, term: u64) -> Lease {
+    /// Restricts the lease to one term. Another master may have been leader between two terms of this master.
+    pub fn in_term(self, term: u64) -> Lease {
         Lease { only: Some(term), ..self }
     }
 
-    /// Whether it is certain at `now`, by this node's clock, that no other master has been elected.
-    pub(crate) fn holds(&self, now: Time) -> bool {
+    /// Whether the lease is valid at `now` by this node's clock, which guarantees that no other master has
+    /// been elected.
+    pub fn holds(&self, now: Time) -> bool {
         now < self.until() && self.only.is_none_or(|term| term == self.granted.term.load(Ordering::Acquire))
     }
 
-    /// The epoch when this master does not lead; the end of time when it leads alone.
+    /// The expiry: the epoch if this master is not the leader, and the maximum time if it is the only voter.
     pub(crate) fn until(&self) -> Time {
         Time::from_nanos(self.granted.until.load(Ordering::Acquire))
     }
 }
 
-/// Writes the lease. Dropping it ends the lease.
+/// The write handle to the lease. Dropping it revokes the lease.
 #[derive(Debug)]
 pub(crate) struct LeaseWriter {
     lease: Lease,
@@ -56,25 +58,25 @@ impl LeaseWriter {
         self.lease.clone()
     }
 
-    /// `until` is the end of the lease in `term`; `None` ends the lease.
+    /// Sets the expiry of the lease in `term`. `None` revokes the lease.
     pub(crate) fn set(&mut self, term: u64, until: Option<Time>) {
         let granted = &self.lease.granted;
         if granted.term.load(Ordering::Relaxed) != term {
-            // So no reader combines the end of one term's lease with another term.
+            // Clear the expiry first, so that no reader pairs one term's expiry with another term.
             granted.until.store(0, Ordering::Release);
             granted.term.store(term, Ordering::Release);
         }
         granted.until.store(until.unwrap_or_default().as_nanos(), Ordering::Release);
     }
 
-    pub(crate) fn end(&mut self) {
+    pub(crate) fn revoke(&mut self) {
         self.lease.granted.until.store(0, Ordering::Release);
     }
 }
 
 impl Drop for LeaseWriter {
     fn drop(&mut self) {
-        self.end();
+        self.revoke();
     }
 }
 
@@ -83,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_ends_by_the_clock_and_with_its_writer() {
+    fn a_lease_expires_and_is_revoked_with_its_writer() {
         let mut grant = LeaseWriter::new();
         let lease = grant.lease();
         assert!(!lease.holds(Time::EPOCH));

@@ -1,4 +1,4 @@
-//! The Raft log in memory. raft-rs reads it at any time, also while the disk is busy.
+//! The in-memory Raft log, which raft-rs can read at any time, even while a disk write is in progress.
 
 use std::cell::Cell;
 
@@ -8,19 +8,20 @@ use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::stored::{Stored, StoredSnapshot, append_entries};
 
-/// The number of entries before a snapshot that stay in memory. Members that lack only these need no snapshot.
-const KEPT: u64 = 1024;
-/// The most bytes of these. One change of the store may have megabytes.
-const KEPT_BYTES: usize = 8 << 20;
+/// The number of entries retained before a snapshot, so that slightly lagging members can catch up without
+/// it.
+const RETAINED_ENTRIES: u64 = 1024;
+/// The size limit for those entries. A single store change can be several megabytes.
+const RETAINED_BYTES: usize = 8 << 20;
 
-/// The log up to its end, including entries that are not durable yet.
+/// The log, including entries that are not durable yet.
 pub(super) struct LogCache {
     pub(super) hard_state: HardState,
     pub(super) snapshot: StoredSnapshot,
     /// Index and term of the entry before the first one in `entries`.
     before: (u64, u64),
     entries: Vec<Entry>,
-    /// A member needs a newer snapshot than `snapshot`.
+    /// Set when a member needs a newer snapshot than `snapshot`.
     wants_snapshot: Cell<bool>,
 }
 
@@ -39,22 +40,22 @@ impl LogCache {
         append_entries(&mut self.entries, entries);
     }
 
-    /// Replaces the whole log by a snapshot from the leader.
+    /// Replaces the whole log with a snapshot from the leader.
     pub(super) fn install(&mut self, snapshot: StoredSnapshot) {
         self.before = (snapshot.index, snapshot.term);
         self.entries.clear();
         self.snapshot = snapshot;
     }
 
-    /// Replaces old entries by a snapshot that this member made.
+    /// Discards old entries that a local snapshot covers.
     pub(super) fn compact(&mut self, snapshot: StoredSnapshot) {
         let mut n_bytes = 0;
         let replaced = self.entries.iter().rev().skip_while(|entry| entry.index > snapshot.index);
         let fitting = replaced.take_while(|entry| {
             n_bytes += entry.data.len();
-            n_bytes <= KEPT_BYTES
+            n_bytes <= RETAINED_BYTES
         });
-        let until = snapshot.index.saturating_sub(KEPT.min(fitting.count() as u64));
+        let until = snapshot.index.saturating_sub(RETAINED_ENTRIES.min(fitting.count() as u64));
         self.snapshot = snapshot;
         self.wants_snapshot.set(false);
         let n_old = self.entries.partition_point(|entry| entry.index <= until);
@@ -123,7 +124,7 @@ impl Storage for LogCache {
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         let conf_state: ConfState = self.snapshot.conf_state();
-        // A member ignores a snapshot in which it is no member.
+        // A member ignores a snapshot whose configuration does not include it.
         let members = [&conf_state.voters, &conf_state.learners, &conf_state.voters_outgoing];
         let is_member = members.into_iter().flatten().any(|id| *id == to);
         if self.snapshot.index < request_index || self.snapshot.index == 0 || !is_member {
@@ -145,8 +146,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_stays_before_a_snapshot_is_limited_in_number_and_size() {
-        for (size, n_kept) in [(1, KEPT), (1 << 20, 8)] {
+    fn retained_entries_are_limited_in_number_and_size() {
+        for (size, n_kept) in [(1, RETAINED_ENTRIES), (1 << 20, 8)] {
             let mut log = LogCache::new(Stored::default());
             let entry = Entry { data: vec![0; size].into(), ..Entry::default() };
             log.append((1..=2_010).map(|index| Entry { index, ..entry.clone() }).collect());

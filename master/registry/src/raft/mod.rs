@@ -1,20 +1,21 @@
-//! Raft: each master has one [`Member`]. A member only decides; the registrar writes and sends what it asks for.
+//! Raft consensus (Ongaro and Ousterhout, 2014), built on raft-rs. Each master has one [`Member`], which only
+//! makes decisions; the registrar performs the writes and sends that it asks for.
 //!
 //! | file | contents |
 //! | --- | --- |
-//! | `member` | the protocol: what to write, what to send, who leads, how the group changes |
-//! | `founding` | the first write of a new group |
-//! | `heartbeats` | how long the lease of a leader lasts |
-//! | `lease` | the lease, readable from every thread |
-//! | `validate` | refuses messages that no correct member sends |
-//! | `decode` | decodes what raft-rs encodes |
-//! | `log_cache` | the log in memory, where raft-rs reads it |
-//! | `stored` | what a member writes to its disk |
-//! | `state_machine` | the replicated state: the registry and the members |
-//! | `snapshot_pieces` | transfers snapshots in pieces |
+//! | `member` | the protocol: log replication, elections and membership changes |
+//! | `bootstrap` | the first write of a new group |
+//! | `heartbeats` | derives the leader lease from acknowledged heartbeats |
+//! | `lease` | the lease, readable from any thread |
+//! | `validate` | rejects messages that no correct member would send |
+//! | `decode` | safe decoding of raft-rs messages |
+//! | `log_cache` | the in-memory log that raft-rs reads |
+//! | `stored` | a member's persistent state |
+//! | `state_machine` | the replicated state: the registry and the membership |
+//! | `snapshot_pieces` | chunked snapshot transfer |
 
+mod bootstrap;
 pub(super) mod decode;
-mod founding;
 mod heartbeats;
 mod lease;
 mod log_cache;
@@ -26,27 +27,30 @@ mod validate;
 
 use std::time::Duration;
 
-pub(crate) use lease::Lease;
+pub use lease::Lease;
 pub(super) use lease::LeaseWriter;
-pub(super) use member::{Applied, GroupChange, Member, Output, Role, SnapshotJob};
-pub(super) use snapshot_pieces::{Incoming, Outgoing, Piece, PieceReceived, Progress};
+pub(super) use member::{AppliedBatch, ConfigChange, Member, Output, Role, SnapshotJob};
+pub(super) use snapshot_pieces::{
+    IncomingSnapshot, OutgoingSnapshot, SnapshotPiece, SnapshotPieceReceived, TransferProgress,
+};
 pub(super) use state_machine::Members;
 #[cfg(test)]
 pub(super) use state_machine::{Image, Outcomes, StateMachine};
 pub(super) use stored::{Stored, StoredSnapshot, Write};
 
-/// A member's time advances in ticks of this length.
+/// The length of one Raft tick.
 pub(super) const TICK: Duration = Duration::from_millis(50);
 
-/// The number of ticks between two heartbeats of a leader.
+/// The heartbeat interval, in ticks.
 pub(super) const HEARTBEAT_TICKS: usize = 2;
 
-/// The shortest election timeout. For this time after a message of its leader, a member neither starts an election nor
-/// gives a vote. Each member draws its own timeout between this and twice as much.
+/// The minimum election timeout, in ticks. For this long after a message from its leader, a member neither
+/// campaigns nor votes. Each member picks a random timeout between this value and twice this value.
 pub(super) const ELECTION_TICKS: usize = 16;
 
-/// How long a leader may act after it sent a heartbeat that a majority answered.
+/// The lease duration, measured from sending a heartbeat that a quorum then acknowledges.
 ///
-/// A member that answers gives no vote for `ELECTION_TICKS` of its own ticks. The first tick may follow at once, so at
-/// least `ELECTION_TICKS - 1` whole ticks pass. The lease is a tenth shorter, because clocks run at different speeds.
+/// A member that acknowledges does not vote for `ELECTION_TICKS` of its own ticks. The first tick may follow
+/// immediately, so at least `ELECTION_TICKS - 1` full ticks pass. The lease is 10% shorter than that, to
+/// allow for clock drift.
 pub(super) const LEASE: Duration = Duration::from_millis((ELECTION_TICKS as u64 - 1) * 50 * 9 / 10);

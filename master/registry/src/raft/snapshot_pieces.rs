@@ -1,24 +1,24 @@
-//! Transfers a snapshot in pieces. The receipt for one piece requests the next, so neither side nor the connection
-//! holds more than one piece in addition to the snapshot.
+//! Chunked, stop-and-wait snapshot transfer. The acknowledgement of one piece requests the next, so at most
+//! one piece is buffered in addition to the snapshot.
 
 use serde::{Deserialize, Serialize};
 
 const PIECE_BYTES: usize = 256 << 10;
 
-/// A receiver refuses larger snapshots.
+/// A receiver rejects larger snapshots.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 
-/// A piece without a receipt is sent again after this time.
+/// Ticks after which an unacknowledged piece is retransmitted.
 const RESEND_TICKS: u32 = 10;
 
-/// How often a piece is sent before the transfer is given up. Then Raft starts a new one.
+/// Transmissions of one piece before the transfer is abandoned. Raft then starts a new transfer.
 const ATTEMPTS: u32 = 6;
 
-/// A part of an encoded snapshot message.
+/// One chunk of an encoded snapshot message.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, libprocess::Message)]
-#[message(name = "mesos.raft.SnapshotPiece")]
-pub(crate) struct Piece {
-    /// The number of the group.
+#[message(name = "mesos.raft.SnapshotPiece", codec = libprocess::codec::bincode)]
+pub(crate) struct SnapshotPiece {
+    /// The group ID.
     pub(crate) group: u64,
     pub(crate) from: u64,
     pub(crate) to: u64,
@@ -28,11 +28,11 @@ pub(crate) struct Piece {
     bytes: Vec<u8>,
 }
 
-/// The receipt for a [`Piece`].
+/// The acknowledgement of a [`SnapshotPiece`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, libprocess::Message)]
-#[message(name = "mesos.raft.SnapshotPieceReceived")]
-pub(crate) struct PieceReceived {
-    /// The member that received it.
+#[message(name = "mesos.raft.SnapshotPieceReceived", codec = libprocess::codec::bincode)]
+pub(crate) struct SnapshotPieceReceived {
+    /// The ID of the receiving member.
     pub(crate) by: u64,
     transfer: u64,
     /// Bytes received so far.
@@ -40,14 +40,14 @@ pub(crate) struct PieceReceived {
 }
 
 #[cfg(test)]
-impl PieceReceived {
-    pub(crate) fn new(by: u64, transfer: u64, length: u64) -> PieceReceived {
-        PieceReceived { by, transfer, length }
+impl SnapshotPieceReceived {
+    pub(crate) fn new(by: u64, transfer: u64, length: u64) -> SnapshotPieceReceived {
+        SnapshotPieceReceived { by, transfer, length }
     }
 }
 
 /// A snapshot that is being sent.
-pub(crate) struct Outgoing {
+pub(crate) struct OutgoingSnapshot {
     transfer: u64,
     group: u64,
     from: u64,
@@ -59,15 +59,15 @@ pub(crate) struct Outgoing {
     attempts: u32,
 }
 
-impl Outgoing {
-    pub(crate) fn new(transfer: u64, group: u64, from: u64, to: u64, bytes: Vec<u8>) -> Outgoing {
-        Outgoing { transfer, group, from, to, bytes, received: 0, waited: 0, attempts: 1 }
+impl OutgoingSnapshot {
+    pub(crate) fn new(transfer: u64, group: u64, from: u64, to: u64, bytes: Vec<u8>) -> OutgoingSnapshot {
+        OutgoingSnapshot { transfer, group, from, to, bytes, received: 0, waited: 0, attempts: 1 }
     }
 
     /// The next piece to send.
-    pub(crate) fn piece(&self) -> Piece {
+    pub(crate) fn piece(&self) -> SnapshotPiece {
         let end = self.bytes.len().min(self.received + PIECE_BYTES);
-        Piece {
+        SnapshotPiece {
             group: self.group,
             from: self.from,
             to: self.to,
@@ -78,8 +78,8 @@ impl Outgoing {
         }
     }
 
-    /// Takes a receipt; returns `None` when it is an old one.
-    pub(crate) fn receipt(&mut self, receipt: &PieceReceived) -> Option<Progress> {
+    /// Processes an acknowledgement. Returns `None` if it is stale.
+    pub(crate) fn receipt(&mut self, receipt: &SnapshotPieceReceived) -> Option<TransferProgress> {
         let length = usize::try_from(receipt.length).ok()?;
         if receipt.transfer != self.transfer || length <= self.received || length > self.bytes.len() {
             return None;
@@ -87,11 +87,12 @@ impl Outgoing {
         self.received = length;
         self.waited = 0;
         self.attempts = 1;
-        Some(if length == self.bytes.len() { Progress::Complete } else { Progress::Partial })
+        Some(if length == self.bytes.len() { TransferProgress::Complete } else { TransferProgress::Partial })
     }
 
-    /// Call this every tick. Returns the piece to send again, if it is time, or an error to give up the transfer.
-    pub(crate) fn tick(&mut self) -> Result<Option<Piece>, ()> {
+    /// Call this on every tick. Returns the piece if it is due for retransmission, or an error if the
+    /// transfer must be abandoned.
+    pub(crate) fn tick(&mut self) -> Result<Option<SnapshotPiece>, ()> {
         self.waited += 1;
         if self.waited < RESEND_TICKS {
             return Ok(None);
@@ -103,24 +104,25 @@ impl Outgoing {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub(crate) enum TransferProgress {
     Partial,
     Complete,
 }
 
 /// A snapshot that is being received.
 #[derive(Default)]
-pub(crate) struct Incoming {
+pub(crate) struct IncomingSnapshot {
     transfer: u64,
     total: u64,
     received: u64,
-    /// Empty again when the snapshot is complete.
+    /// Emptied when the snapshot is complete.
     bytes: Vec<u8>,
 }
 
-impl Incoming {
-    /// Takes a piece. Returns the receipt to send, and the snapshot message if it is complete now.
-    pub(crate) fn take(&mut self, piece: Piece) -> Option<(PieceReceived, Option<Vec<u8>>)> {
+impl IncomingSnapshot {
+    /// Processes a piece. Returns the acknowledgement to send, and the snapshot message if it is now
+    /// complete.
+    pub(crate) fn take(&mut self, piece: SnapshotPiece) -> Option<(SnapshotPieceReceived, Option<Vec<u8>>)> {
         if piece.total > SNAPSHOT_BYTES_MAX || piece.bytes.len() > PIECE_BYTES {
             return None;
         }
@@ -128,7 +130,11 @@ impl Incoming {
             if piece.offset != 0 {
                 return None;
             }
-            *self = Incoming { transfer: piece.transfer, total: piece.total, ..Incoming::default() };
+            *self = IncomingSnapshot {
+                transfer: piece.transfer,
+                total: piece.total,
+                ..IncomingSnapshot::default()
+            };
         }
         let (mut complete, by) = (None, piece.to);
         let length = piece.bytes.len() as u64;
@@ -139,7 +145,7 @@ impl Incoming {
                 complete = Some(std::mem::take(&mut self.bytes));
             }
         }
-        Some((PieceReceived { by, transfer: self.transfer, length: self.received }, complete))
+        Some((SnapshotPieceReceived { by, transfer: self.transfer, length: self.received }, complete))
     }
 }
 
@@ -150,8 +156,8 @@ mod tests {
     #[test]
     fn lost_and_repeated_pieces_produce_the_snapshot_once() {
         let bytes: Vec<u8> = (0..PIECE_BYTES * 3 + 7).map(|n| n as u8).collect();
-        let mut outgoing = Outgoing::new(5, 1, 2, 3, bytes.clone());
-        let mut incoming = Incoming::default();
+        let mut outgoing = OutgoingSnapshot::new(5, 1, 2, 3, bytes.clone());
+        let mut incoming = IncomingSnapshot::default();
         let mut messages = Vec::new();
         let mut n = 0;
         loop {
@@ -164,7 +170,7 @@ mod tests {
             if n % 2 == 0 {
                 continue; // The receipt is lost, the piece is sent again.
             }
-            if outgoing.receipt(&receipt) == Some(Progress::Complete) {
+            if outgoing.receipt(&receipt) == Some(TransferProgress::Complete) {
                 break;
             }
         }
@@ -172,15 +178,15 @@ mod tests {
     }
 
     #[test]
-    fn a_transfer_without_receipts_ends_and_a_large_snapshot_is_refused() {
-        let mut outgoing = Outgoing::new(5, 1, 2, 3, vec![1]);
+    fn unacknowledged_transfers_abort_and_large_snapshots_are_rejected() {
+        let mut outgoing = OutgoingSnapshot::new(5, 1, 2, 3, vec![1]);
         let mut sent = 1;
         while let Ok(piece) = outgoing.tick() {
             sent += u32::from(piece.is_some());
         }
         assert_eq!(sent, ATTEMPTS);
         let total = SNAPSHOT_BYTES_MAX + 1;
-        let huge = Piece { group: 1, from: 2, to: 3, transfer: 1, offset: 0, total, bytes: vec![0] };
-        assert!(Incoming::default().take(huge).is_none());
+        let huge = SnapshotPiece { group: 1, from: 2, to: 3, transfer: 1, offset: 0, total, bytes: vec![0] };
+        assert!(IncomingSnapshot::default().take(huge).is_none());
     }
 }

@@ -1,38 +1,83 @@
-//! The replicated state machine: the registry, and the members of the group.
+//! The replicated state machine: the registry and the group's membership.
 
 use std::collections::BTreeMap;
 
-use api::internal::Registry as RegistryProto;
 use bytes::Bytes;
+use mesos_api::internal::Registry as RegistryProto;
 use prost::Message as _;
 
-use crate::registry::state::{Batch, FrameworkOwner, Kind, Refused, Registry};
+use crate::state::{Batch, FrameworkOwner, Refused, Registry, RegistryOperation};
+
+/// Why a snapshot or a log entry cannot be applied to the state machine.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReplayError {
+    #[error("the registry in the snapshot cannot be read ({error})")]
+    UndecodableRegistry {
+        #[source]
+        error: prost::DecodeError,
+    },
+    #[error("the registry in the snapshot is invalid: {error}")]
+    InvalidRegistry {
+        #[source]
+        error: Refused,
+    },
+    #[error("the entries in the snapshot cannot be read ({error})")]
+    UndecodableStore {
+        #[source]
+        error: prost::DecodeError,
+    },
+    #[error("a snapshot cannot be read ({error})")]
+    Snapshot {
+        #[source]
+        error: prost::DecodeError,
+    },
+    #[error("entry {index} is a v1 configuration change, which masters never write")]
+    LegacyConfChange { index: u64 },
+    #[error("entry {index} is not a batch of operations ({error})")]
+    Batch {
+        index: u64,
+        #[source]
+        error: prost::DecodeError,
+    },
+    #[error("entry {index} changes the group, but cannot be read ({error})")]
+    ConfChange {
+        index: u64,
+        #[source]
+        error: super::decode::DecodeError,
+    },
+    #[error("entry {index} moves a member, but cannot be read ({error})")]
+    AddressChange {
+        index: u64,
+        #[source]
+        error: prost::DecodeError,
+    },
+}
 
 /// The outcome of each operation of a batch, in order.
 pub(crate) type Outcomes = Vec<Result<(), Refused>>;
 
-/// The members of a group. Also part of a log entry that adds or moves members.
+/// The membership of a group. Also the payload of log entries that add members or change their addresses.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Members {
-    /// The number of the group, drawn when it was founded; 0 while there is no group.
+    /// The group ID, chosen randomly at bootstrap. 0 means no group.
     #[prost(uint64, tag = "1")]
     pub(crate) group: u64,
-    /// By number: the address of the member's master, as `host:port`.
+    /// The `host:port` address of each member, by member ID.
     #[prost(btree_map = "uint64, string", tag = "2")]
     pub(crate) by_id: BTreeMap<u64, String>,
 }
 
-/// A state machine as bytes. Clones share them: they may be a hundred megabytes.
+/// A serialized state machine. Clones share the bytes, which may reach a hundred megabytes.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Image {
-    /// The registry in the format of Mesos.
+    /// The registry, in the protobuf format of Apache Mesos.
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) registry: Bytes,
     #[prost(uint64, tag = "2")]
     pub(crate) master_term: u64,
     #[prost(message, required, tag = "3")]
     pub(crate) members: Members,
-    /// The entries of frameworks.
+    /// The frameworks' key-value store.
     #[prost(bytes = "bytes", tag = "4")]
     pub(crate) store: Bytes,
     #[prost(message, repeated, tag = "5")]
@@ -42,17 +87,17 @@ pub(crate) struct Image {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct StateMachine {
     pub(crate) registry: Registry,
-    /// The term of the leader that [`Registry::master`] names; 0 when there was none yet.
+    /// The term of the leader recorded in [`Registry::master`], or 0 if there has been none.
     pub(crate) master_term: u64,
     pub(crate) members: Members,
 }
 
 impl StateMachine {
-    /// Applies the batch of a log entry of `term`. The same batches produce the same state machine.
+    /// Applies the batch of a log entry from `term`. Deterministic.
     pub(super) fn apply(&mut self, batch: &Batch, term: u64) -> Outcomes {
         let apply = |operation| {
             self.registry.apply(operation)?;
-            if matches!(operation.kind, Some(Kind::Recover(_))) {
+            if matches!(operation.kind, Some(RegistryOperation::Recover(_))) {
                 self.master_term = term;
             }
             Ok(())
@@ -60,7 +105,7 @@ impl StateMachine {
         batch.operations.iter().map(apply).collect()
     }
 
-    /// Adds or moves the members in `changed`; then removes all for which `stays` is false.
+    /// Inserts or updates the members in `changed`, then removes every member for which `stays` is false.
     pub(super) fn change_members(&mut self, changed: Members, stays: impl Fn(u64) -> bool) {
         self.members.by_id.extend(changed.by_id);
         self.members.by_id.retain(|id, _| stays(*id));
@@ -76,16 +121,16 @@ impl StateMachine {
         }
     }
 
-    /// The error says what is wrong with the image.
-    pub(super) fn from_image(image: &Image) -> Result<StateMachine, String> {
+    /// Deserializes a state machine. The error describes what is wrong with the image.
+    pub(super) fn from_image(image: &Image) -> Result<StateMachine, ReplayError> {
         let registry = RegistryProto::decode(&*image.registry)
-            .map_err(|error| format!("the registry in the snapshot cannot be read ({error})"))?;
-        let registry = Registry::from_proto(registry)
-            .map_err(|error| format!("the registry in the snapshot is invalid: {error}"))?;
+            .map_err(|error| ReplayError::UndecodableRegistry { error })?;
+        let registry =
+            Registry::from_proto(registry).map_err(|error| ReplayError::InvalidRegistry { error })?;
         let registry = registry
             .with_owners(&image.owners)
             .with_store(&image.store)
-            .map_err(|error| format!("the entries in the snapshot cannot be read ({error})"))?;
+            .map_err(|error| ReplayError::UndecodableStore { error })?;
         Ok(StateMachine { registry, master_term: image.master_term, members: image.members.clone() })
     }
 }
@@ -98,7 +143,7 @@ mod tests {
     fn a_snapshot_has_the_owners_of_frameworks() {
         let mut state = StateMachine::default();
         let owner = FrameworkOwner { id: "f".into(), principal: Some("bob".into()), since: 1 };
-        state.registry.apply(&Kind::AddOwner(owner).into()).unwrap();
+        state.registry.apply(&RegistryOperation::AddOwner(owner).into()).unwrap();
         let image = Image::decode(&*state.to_image().encode_to_vec()).unwrap();
         assert_eq!(StateMachine::from_image(&image).unwrap().registry.owners().count(), 1);
     }

@@ -1,13 +1,13 @@
-//! What a member writes to its disk: snapshot, log entries, term and vote.
+//! A member's persistent state: snapshot, log entries, term and vote.
 
 use raft::eraftpb::{ConfState, Entry, HardState};
 
 use super::state_machine::Image;
 
-/// The state machine and the group at one index of the log. The entries up to there are no longer needed.
+/// The state machine and configuration at one log index. Replaces all entries up to that index.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct StoredSnapshot {
-    /// The last entry that the snapshot covers; 0 while the member belongs to no group.
+    /// The index of the last entry covered, or 0 while the member belongs to no group.
     #[prost(uint64, tag = "1")]
     pub(crate) index: u64,
     /// The term of that entry.
@@ -17,13 +17,13 @@ pub(crate) struct StoredSnapshot {
     pub(crate) voters: Vec<u64>,
     #[prost(uint64, repeated, tag = "4")]
     pub(crate) learners: Vec<u64>,
-    /// During a change of the group: the voters before the change.
+    /// In a joint configuration, the old voters.
     #[prost(uint64, repeated, tag = "5")]
     pub(crate) voters_outgoing: Vec<u64>,
-    /// During a change of the group: the voters that become learners.
+    /// In a joint configuration, the voters that will become learners.
     #[prost(uint64, repeated, tag = "6")]
     pub(crate) learners_next: Vec<u64>,
-    /// The number of the member that owns this disk.
+    /// The ID of the member that owns this disk.
     #[prost(uint64, tag = "7")]
     pub(crate) member_id: u64,
     #[prost(message, required, tag = "8")]
@@ -32,7 +32,7 @@ pub(crate) struct StoredSnapshot {
 
 impl StoredSnapshot {
     pub(super) fn new(index: u64, term: u64, group: &ConfState, member_id: u64, image: Image) -> Self {
-        // raft-rs lists members in random order, but equal snapshots have equal bytes.
+        // raft-rs lists members in arbitrary order. Sort them, so that equal snapshots encode identically.
         let sorted = |ids: &[u64]| {
             let mut ids = ids.to_vec();
             ids.sort_unstable();
@@ -50,7 +50,7 @@ impl StoredSnapshot {
         }
     }
 
-    /// The members in the form of raft-rs.
+    /// The configuration as a raft-rs `ConfState`.
     pub(super) fn conf_state(&self) -> ConfState {
         ConfState {
             voters: self.voters.clone(),
@@ -62,18 +62,18 @@ impl StoredSnapshot {
     }
 }
 
-/// Everything on a member's disk.
+/// The complete contents of a member's disk.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Stored {
     /// Term, vote and commit index.
     pub(crate) hard_state: HardState,
     pub(crate) snapshot: StoredSnapshot,
-    /// The entries after the snapshot, without a gap.
+    /// The contiguous entries that follow the snapshot.
     pub(crate) entries: Vec<Entry>,
 }
 
 impl Stored {
-    /// Whether the member has never belonged to a group, nor voted.
+    /// Whether the member has never joined a group or voted.
     pub(crate) fn is_unused(&self) -> bool {
         self.snapshot.index == 0 && self.hard_state.term == 0
     }
@@ -99,10 +99,10 @@ impl Stored {
 pub(crate) struct Write {
     /// A snapshot from the leader. It replaces the whole log.
     pub(crate) install: Option<StoredSnapshot>,
-    /// They replace the entries of the log from the index of the first one on.
+    /// Entries to append. Existing entries at or after the first new index are discarded.
     pub(crate) entries: Vec<Entry>,
     pub(crate) hard_state: Option<HardState>,
-    /// A snapshot that this member made. It replaces the entries that it covers.
+    /// A local snapshot. It replaces the entries that it covers.
     pub(crate) compact: Option<StoredSnapshot>,
 }
 
@@ -114,10 +114,10 @@ impl Write {
             && self.compact.is_none()
     }
 
-    /// Adds a later write. The result has the same effect as both writes in order.
+    /// Merges a later write into `self`, with the same effect as applying both in order.
     pub(super) fn append(&mut self, later: Write) {
         if let Some(install) = later.install {
-            // The snapshot replaces them.
+            // The snapshot supersedes the earlier entries and compaction.
             self.entries.clear();
             self.compact = None;
             self.install = Some(install);
@@ -128,7 +128,7 @@ impl Write {
     }
 }
 
-/// Appends to a Raft log: new entries replace the old ones from the first new index on.
+/// Appends to a Raft log, first truncating it at the first new index.
 pub(super) fn append_entries(log: &mut Vec<Entry>, new: Vec<Entry>) {
     if let Some(first) = new.first().map(|entry| entry.index) {
         log.truncate(log.partition_point(|entry| entry.index < first));

@@ -1,5 +1,5 @@
-//! Refuses Raft messages that no correct member sends. raft-rs trusts its peers, and panics on some wrong messages.
-//! A peer may be damaged, or run another version.
+//! Rejects Raft messages that no correct member would send. raft-rs trusts its peers and panics on some
+//! malformed messages, but a peer may be faulty or run another version.
 
 use prost::Message as _;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType, Snapshot};
@@ -8,16 +8,16 @@ use raft::{Raft, StateRole};
 use super::decode;
 use super::log_cache::LogCache;
 use super::state_machine::{Image, Members, StateMachine};
-use crate::registry::state::Batch;
+use crate::state::Batch;
 
-/// A message's term is at most so far ahead of the receiver's. Elections are at least 0.8 s apart, so a member would
-/// have to be away for a century to miss more of them.
+/// How far a message's term may be ahead of the receiver's. Elections are at least 0.8 s apart, so a member
+/// would have to be offline for a century to miss more terms.
 pub(super) const MAX_TERMS_AHEAD: u64 = 1 << 32;
 
-/// The largest term and index, so that additions do not overflow.
+/// The maximum term and index, so that additions cannot overflow.
 const LARGEST: u64 = 1 << 62;
 
-/// Whether a correct member may send this message to the member `own`.
+/// Whether a correct peer could have sent `message` to the member `own`.
 pub(super) fn is_valid(message: &Message, own: &Raft<LogCache>) -> bool {
     let log = &own.raft_log;
     let (term, last) = (message.term, log.last_index());
@@ -29,21 +29,21 @@ pub(super) fn is_valid(message: &Message, own: &Raft<LogCache>) -> bool {
         return false;
     }
     let leads = own.state == StateRole::Leader;
-    // The only voter elects itself, so nobody else leads its group.
+    // A sole voter elects itself, so its group cannot have another leader.
     let follows = !(own.prs().is_singleton() && own.prs().conf().voters().contains(own.id));
-    // A member starts an election, and so gets these answers, only when its log is durable.
+    // A member campaigns, and therefore receives vote responses, only when its log is durable.
     let is_flushed = log.persisted == last;
     match message.get_msg_type() {
         MessageType::MsgAppend => {
-            // To raft-rs, an entry that it does not have is of term 0.
+            // raft-rs treats a missing entry as having term 0.
             follows
                 && (message.index == 0) == (message.log_term == 0)
-                // A member without a group needs a snapshot first: it names the members.
+                // A member without a group first needs a snapshot, which carries the membership.
                 && (message.index > 0 || message.entries.is_empty() || !waits)
-                && follow(message.index, message.log_term, term, &message.entries)
+                && are_consecutive(message.index, message.log_term, term, &message.entries)
                 && message.entries.iter().all(is_readable)
         }
-        // An answer names only entries that the leader has sent.
+        // A response can refer only to entries that the leader has sent.
         MessageType::MsgAppendResponse => {
             !leads || (message.index <= last && message.commit <= last && message.request_snapshot == 0)
         }
@@ -58,7 +58,7 @@ pub(super) fn is_valid(message: &Message, own: &Raft<LogCache>) -> bool {
             follows && message.commit <= message.index
         }
         MessageType::MsgRequestVoteResponse | MessageType::MsgRequestPreVoteResponse => is_flushed,
-        // Only the leader can offer the lead.
+        // Only the current leader can transfer leadership.
         MessageType::MsgTimeoutNow => {
             follows && is_flushed && term == own.term && message.from == own.leader_id
         }
@@ -79,8 +79,8 @@ fn is_readable(entry: &Entry) -> bool {
     }
 }
 
-/// Whether indexes rise by one and terms do not fall.
-fn follow(mut index: u64, mut term: u64, newest: u64, entries: &[Entry]) -> bool {
+/// Whether indexes are consecutive, and terms are non-decreasing and at most `newest`.
+fn are_consecutive(mut index: u64, mut term: u64, newest: u64, entries: &[Entry]) -> bool {
     entries.iter().all(|entry| {
         let follows = entry.index == index + 1 && entry.term >= term.max(1) && entry.term <= newest;
         (index, term) = (entry.index, entry.term);

@@ -1,50 +1,84 @@
-//! Founds the group. Masters with unused disks ask each other who they are. The first master in the list founds the
-//! group when all others have answered that their disks are unused too, and that their lists are the same. The others
-//! get the group from its leader, like any member that is behind.
+//! Bootstraps the Raft group. Masters with unused disks exchange `Hello` messages. The first master in the
+//! list bootstraps the group once all others have confirmed that their disks are unused too and that their
+//! lists are identical. The others then receive the state from the leader, like any lagging member.
 //!
-//! A master that is ready promises to join the founder's group, and ignores all other groups while it runs. So if two
-//! groups begin with the same masters, because a disk was lost meanwhile, at most one of them gets a majority.
+//! A master that is ready promises to join the bootstrapping master's group, and ignores all other groups for
+//! as long as it runs. If two groups are bootstrapped with the same masters, because a disk was lost in
+//! between, at most one of them gets a quorum.
 //!
-//! A master answers everybody who asks. It promises itself only to a master in its own list, or to a group that such a
-//! master, asked by this one, names as its own.
+//! A master replies to every `Hello`. It makes a promise only to a master in its own list, or to a group that
+//! such a master reported as its own when asked.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detector::HostPort;
 use libprocess::{Context, Time, Upid};
+use mesos_detector::HostPort;
 
 use super::messages::{Hello, Introduction, Purpose};
 use super::peers::REGISTRAR;
 use super::{Open, Registrar, State};
-use crate::registry::disk::found_group;
-use crate::registry::raft::{Member, Members, Role};
+use crate::disk::bootstrap_group;
+use crate::raft::{Member, Members, Role};
 
-/// How often a master without a group asks the others.
-const ASK_INTERVAL: Duration = Duration::from_millis(500);
+/// Why this master cannot bootstrap a new Raft group now.
+#[derive(Debug, thiserror::Error)]
+enum BootstrapBlocked {
+    #[error("it waits for the leader of its group, which is {group}")]
+    WaitingForLeader { group: String },
+    #[error(
+        "the group of {group} knows this master with another disk. To add it with this disk, run `mesos \
+                     masters add {own} --master={at}`"
+    )]
+    KnownWithOtherDisk { group: String, own: String, at: String },
+    #[error(
+        "the group of {group} does not know this master. To add it, run `mesos masters add {own} \
+                     --master={at}`"
+    )]
+    NotMember { group: String, own: String, at: String },
+    #[error(
+        "master {at} was started with --masters={theirs}, this one with --masters={ours}; start all with the same list"
+    )]
+    MasterListsDiffer { at: String, theirs: String, ours: String },
+    #[error("it waits for {founder} to bootstrap the group")]
+    WaitingForFirstMaster { founder: String },
+    #[error("it was a member of another Raft group; remove its directory")]
+    OwnDiskUsed,
+    #[error("a group is bootstrapped when all its masters run; {missing} did not answer")]
+    MastersMissing { missing: String },
+    #[error("master {at} was a member of another Raft group; remove its directory")]
+    PeerDiskUsed { at: String },
+    #[error("master {at} has not been contacted by this master yet, or has promised to join another group")]
+    NotPromised { at: String },
+    #[error("the directory of master {at} is a copy of another one; remove it")]
+    CopiedDisk { at: String },
+}
 
-/// A member without a leader for this time asks the others whether it still belongs to the group.
-const LEADERLESS: Duration = Duration::from_secs(5);
+/// How often a master without a group sends `Hello` to the others.
+const HELLO_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Older answers do not count.
+/// After this long without a leader, a member asks the others whether it is still in the group.
+const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Older introductions are ignored.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(3);
 
-/// The masters of the group to be founded, from `--masters`.
+/// The masters of the group to bootstrap, from `--masters`.
 #[derive(Debug, Clone)]
 pub enum InitialGroup {
-    /// This master alone.
+    /// A single-master group.
     Alone,
-    /// Several masters.
+    /// A group of several masters.
     Masters {
-        /// The entry of this master.
+        /// This master's entry in the list.
         own: HostPort,
-        /// All masters; the same list on each.
+        /// All masters. Every master must have the same list.
         masters: Vec<HostPort>,
     },
 }
 
 impl InitialGroup {
-    /// The masters, sorted and without duplicates; none when this master is alone.
+    /// The masters, sorted and deduplicated. Empty for `Alone`.
     pub(super) fn masters(&self) -> Vec<HostPort> {
         let InitialGroup::Masters { own, masters } = self else { return Vec::new() };
         let mut masters: Vec<_> = masters.iter().chain([own]).cloned().collect();
@@ -54,26 +88,27 @@ impl InitialGroup {
     }
 }
 
-/// What this master has learned from the others' answers.
+/// What this master has learned from the other masters' introductions.
 #[derive(Default)]
 pub(super) struct Discovery {
-    /// The number of the group that this master would found.
+    /// The ID of the group that this master would bootstrap.
     pub(super) new_group: u64,
     /// The group that this master has promised to join.
     pub(super) promised: Option<u64>,
-    /// The promised group exists. Now no founder can claim this master for another group.
+    /// The promised group is known to exist, so no bootstrapping master can claim this master for another
+    /// group.
     pub(super) group_exists: bool,
-    /// The last answer of each master, by address.
+    /// The latest introduction from each master, by address.
     answers: BTreeMap<String, (Introduction, Time)>,
     asked_at: Option<Time>,
-    /// When this master last knew a leader, or else when it started.
+    /// When this master last knew a leader, or when it started.
     led_at: Option<Time>,
-    /// Why this master takes no part in a group.
+    /// Why this master is not participating in a group.
     pub(super) why_inactive: Option<String>,
 }
 
 impl Discovery {
-    /// The members that other masters name and this one may not know.
+    /// The addresses of members that other masters report, and that this master may not know yet.
     pub(super) fn named_members(&self, member: &Member) -> impl Iterator<Item = &String> {
         let (group, applied) = (member.members().group, member.applied());
         let is_news = move |answer: &&Introduction| {
@@ -83,7 +118,7 @@ impl Discovery {
         answers.flat_map(|answer| answer.members.iter().map(|(_, at)| at))
     }
 
-    /// Whether a master has recently answered that it is a member of this group.
+    /// Whether any master has recently reported being a member of `group`.
     fn has_member_of(&self, group: u64, now: Time) -> bool {
         let mut current = self.answers.values().filter(|(_, at)| now - *at <= ANSWER_AGE_MAX);
         current.any(|(answer, _)| answer.group == group && !answer.members.is_empty())
@@ -91,7 +126,7 @@ impl Discovery {
 }
 
 impl Registrar {
-    /// Asks the other masters who they are, while this one has no group or no leader.
+    /// Polls the other masters with `Hello` while this master has no group or no leader.
     pub(super) fn discover(&mut self, ctx: &mut Context<Self>) {
         let now = ctx.now();
         let State::Open(open) = &self.state else { return };
@@ -104,15 +139,15 @@ impl Registrar {
             let applied = open.member.applied();
             self.discovery.answers.retain(|_, (answer, _)| answer.applied > applied);
             if self.discovery.why_inactive.take().is_some() {
-                tracing::info!("this master takes part in its group");
+                tracing::info!("this master is a member of its Raft group");
             }
             return;
         }
         let led_at = *self.discovery.led_at.get_or_insert(now);
-        if !waits && now - led_at < LEADERLESS {
+        if !waits && now - led_at < LEADERLESS_TIMEOUT {
             return;
         }
-        if self.discovery.asked_at.is_some_and(|asked| now - asked < ASK_INTERVAL) {
+        if self.discovery.asked_at.is_some_and(|asked| now - asked < HELLO_INTERVAL) {
             return;
         }
         self.discovery.asked_at = Some(now);
@@ -124,10 +159,10 @@ impl Registrar {
                 registrars.iter().for_each(|registrar| this.send_hello(&master, registrar, ctx));
             });
         }
-        self.found_or_explain(ctx);
+        self.bootstrap_or_explain(ctx);
     }
 
-    /// Asks a master, at one of its addresses, who it is.
+    /// Sends `Hello` to one of the addresses of `master`.
     pub(super) fn send_hello(&mut self, master: &HostPort, at: &Upid, ctx: &mut Context<Self>) {
         let Some(nonce) = self.known_masters.nonce(master) else { return };
         let (group, own, masters) = (self.discovery.new_group, self.own_address(ctx), self.listed_masters());
@@ -172,11 +207,12 @@ impl Registrar {
             return false;
         }
         match hello.purpose {
-            // An operator told the leader to add this master. A master that this one asked has to confirm the group.
+            // An operator asked the leader to add this master. A master that this master polled must confirm
+            // the group.
             Purpose::Add => {
                 self.known_masters.include(from) && self.discovery.has_member_of(hello.group, now)
             }
-            // Only the first master in the list may found a group.
+            // Only the first master in the list may bootstrap a group.
             Purpose::Found => {
                 let masters = self.initial_group.masters();
                 let is_first = masters.first().is_some_and(|first| {
@@ -199,17 +235,17 @@ impl Registrar {
         };
         let now = ctx.now();
         if self.peers.get(introduction.id).is_some() {
-            self.peers.heard(introduction.id, from, now);
+            self.peers.record_contact(introduction.id, from, now);
         }
         self.discovery.answers.insert(master.to_string(), (introduction, now));
         self.update_known_masters(ctx);
         if self.member().is_some_and(|member| member.waits_for_group() || member.leader().is_none()) {
-            self.found_or_explain(ctx);
+            self.bootstrap_or_explain(ctx);
         }
     }
 
-    /// Founds the group if all masters are ready; otherwise reports why this master is in no group.
-    fn found_or_explain(&mut self, ctx: &mut Context<Self>) {
+    /// Bootstraps the group if all masters are ready. Otherwise reports why this master is in no group.
+    fn bootstrap_or_explain(&mut self, ctx: &mut Context<Self>) {
         let State::Open(open) = &self.state else { return };
         if !open.member.waits_for_group() {
             if self.was_removed(&open.member) {
@@ -222,19 +258,19 @@ impl Registrar {
             return;
         }
         match self.initial_members(&open.member, ctx) {
-            Ok(members) => self.found(members, ctx),
-            Err(why) => self.report_inactive(why),
+            Ok(members) => self.bootstrap(members, ctx),
+            Err(why) => self.report_inactive(why.to_string()),
         }
     }
 
     fn report_inactive(&mut self, why: String) {
         if self.discovery.why_inactive.as_ref() != Some(&why) {
-            tracing::warn!(why, "this master takes no part in a group");
+            tracing::warn!(why, "this master has not joined a Raft group");
             self.discovery.why_inactive = Some(why);
         }
     }
 
-    /// Whether this master's own log, or a member with a longer log, says that it is no member any more.
+    /// Whether this master's own log, or a member with a longer log, shows that it has been removed.
     fn was_removed(&self, member: &Member) -> bool {
         let id = member.id();
         let mut answers = self.discovery.answers.values().map(|(answer, _)| answer);
@@ -247,8 +283,8 @@ impl Registrar {
             })
     }
 
-    /// The members of the group that this master can found now; or why it cannot.
-    fn initial_members(&self, member: &Member, ctx: &Context<Self>) -> Result<Members, String> {
+    /// The members of the group that this master can bootstrap now, or why it cannot.
+    fn initial_members(&self, member: &Member, ctx: &Context<Self>) -> Result<Members, BootstrapBlocked> {
         let (own, masters, id) = (self.own_address(ctx), self.listed_masters(), member.id());
         let current = self.discovery.answers.iter().filter(|(_, (_, at))| ctx.now() - *at <= ANSWER_AGE_MAX);
         let answers: BTreeMap<_, _> = current.map(|(at, (answer, _))| (at, answer)).collect();
@@ -256,64 +292,56 @@ impl Registrar {
             let group: Vec<_> = answer.members.iter().map(|(_, at)| at.as_str()).collect();
             let group = group.join(", ");
             return Err(match answer.members.iter().find(|(other, at)| *other == id || *at == own) {
-                Some((known, _)) if *known == id => {
-                    format!("it waits for the leader of its group, which is {group}")
+                Some((known, _)) if *known == id => BootstrapBlocked::WaitingForLeader { group },
+                Some(_) => {
+                    BootstrapBlocked::KnownWithOtherDisk { group, own: own.clone(), at: at.to_string() }
                 }
-                Some(_) => format!(
-                    "the group of {group} knows this master with another disk. To add it with this disk, run `mesos \
-                     masters add {own} --master={at}`"
-                ),
-                None => format!(
-                    "the group of {group} does not know this master. To add it, run `mesos masters add {own} \
-                     --master={at}`"
-                ),
+                None => BootstrapBlocked::NotMember { group, own: own.clone(), at: at.to_string() },
             });
         }
         if let Some((at, answer)) = answers.iter().find(|(_, answer)| answer.masters != masters) {
-            return Err(format!(
-                "master {at} was started with --masters={}, this one with --masters={}; start all with the same list",
-                answer.masters.join(","),
-                masters.join(",")
-            ));
+            return Err(BootstrapBlocked::MasterListsDiffer {
+                at: at.to_string(),
+                theirs: answer.masters.join(","),
+                ours: masters.join(","),
+            });
         }
         if let Some(founder) = masters.first().filter(|founder| **founder != own) {
-            return Err(format!("it waits until {founder} founds the group"));
+            return Err(BootstrapBlocked::WaitingForFirstMaster { founder: founder.clone() });
         }
         if !member.is_unused() {
-            return Err("it has taken part in another group; remove its directory".to_owned());
+            return Err(BootstrapBlocked::OwnDiskUsed);
         }
         let others = || masters.iter().filter(|master| **master != own);
         let missing: Vec<_> = others().filter(|at| !answers.contains_key(at)).map(String::as_str).collect();
         if !missing.is_empty() {
             let missing = missing.join(", ");
-            return Err(format!("a group is founded when all its masters run; {missing} did not answer"));
+            return Err(BootstrapBlocked::MastersMissing { missing });
         }
         if let Some((at, _)) = answers.iter().find(|(_, answer)| !answer.unused) {
-            return Err(format!("master {at} has taken part in another group; remove its directory"));
+            return Err(BootstrapBlocked::PeerDiskUsed { at: at.to_string() });
         }
         let has_promised = |answer: &Introduction| answer.promised == Some(self.discovery.new_group);
         if let Some((at, _)) = answers.iter().find(|(_, answer)| !has_promised(answer)) {
-            return Err(format!(
-                "master {at} has not heard from this one yet, or has promised to join another group"
-            ));
+            return Err(BootstrapBlocked::NotPromised { at: at.to_string() });
         }
         let mut members = Members { group: self.discovery.new_group, by_id: [(id, own.clone())].into() };
         for (at, answer) in answers {
             if members.by_id.insert(answer.id, at.clone()).is_some() {
-                return Err(format!("the directory of master {at} is a copy of another one; remove it"));
+                return Err(BootstrapBlocked::CopiedDisk { at: at.clone() });
             }
         }
         Ok(members)
     }
 
-    fn found(&mut self, members: Members, ctx: &mut Context<Self>) {
+    fn bootstrap(&mut self, members: Members, ctx: &mut Context<Self>) {
         let State::Open(open) = std::mem::replace(&mut self.state, State::Opening) else { return };
-        tracing::info!(masters = ?members.by_id.values(), "all masters are ready; this one founds the group");
+        tracing::info!(masters = ?members.by_id.values(), "all masters are ready; bootstrapping the group");
         let Open { member, mut disk } = *open;
         let id = member.id();
         let founded = ctx.blocking(move || {
-            let stored = found_group(&members, id, &mut *disk);
-            stored.map(|stored| (disk, stored)).map_err(|error| error.to_string())
+            let stored = bootstrap_group(&members, id, &mut *disk);
+            stored.map(|stored| (disk, stored))
         });
         self.start_member(founded, ctx);
     }

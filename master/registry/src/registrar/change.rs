@@ -1,67 +1,67 @@
-//! Adds and removes masters, and transfers the lead, one change at a time. Each step depends only on the current state
-//! of the group. So the next leader continues a half-done change when an operator asks again.
+//! Adds masters, removes masters and transfers leadership, one change at a time. Each step depends only on
+//! the group's current state, so the next leader resumes a partial change when the operator retries.
 
 mod error;
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use detector::HostPort;
+pub use error::ChangeError;
 use libprocess::{Context, Future, Promise, Time};
+use mesos_detector::HostPort;
 
 use super::messages::{Hello, Introduction, Purpose};
 use super::{Registrar, State};
-use crate::registry::raft::{GroupChange, Member, Role};
-pub(crate) use error::ChangeError;
+use crate::raft::{ConfigChange, Member, Role};
 
-/// The largest group.
+/// The maximum group size.
 const MEMBERS_MAX: usize = 9;
 
-/// How long a new master may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a new master may take to respond.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a new master is asked.
-const ASK_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval between `Hello` messages to a new master.
+const HELLO_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long a change may take. For a new member: how long its log may make no progress.
+/// The timeout of a change. When adding a member, the timer restarts whenever its log makes progress.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long another master may take to become leader.
+/// The timeout of a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A member that sent something within this time is up.
-const HEARD_WITHIN: Duration = Duration::from_millis(1_500);
+/// A member counts as up if a message from it arrived within this time.
+const CONTACT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// A member has caught up when it lacks at most this many entries.
+/// A member has caught up when it lags by at most this many entries.
 const BEHIND_MAX: u64 = 64;
 
-/// The change that is under way.
-pub(super) struct Change {
-    goal: Goal,
+/// The change in progress.
+pub(super) struct PendingChange {
+    goal: ChangeGoal,
     promise: Promise<Changed>,
-    /// The term in which it began.
+    /// The term in which the change started.
     term: u64,
     deadline: Time,
 }
 
 #[derive(Debug, Clone)]
-enum Goal {
-    /// The new master says who it is, and promises to join the group.
+enum ChangeGoal {
+    /// Waiting for the new master to identify itself and promise to join the group.
     Ask {
         host_port: HostPort,
         nonce: u64,
         asked_at: Option<Time>,
-        /// It has answered, but has not promised yet.
+        /// The master has responded, but has not promised to join yet.
         has_answered: bool,
     },
-    /// The new member has a vote, and the member `instead_of` has left.
+    /// Done when the new member is a voter and `instead_of` has been removed.
     Add {
         id: u64,
         host_port: String,
         instead_of: Option<u64>,
         matched: u64,
     },
-    /// The log has the new address of a member.
+    /// Done when the member's new address is in the log.
     Move {
         id: u64,
         host_port: String,
@@ -69,8 +69,8 @@ enum Goal {
     Remove {
         id: u64,
     },
-    /// Another member leads. `before_removal`: this leader is to be removed, which the operator has to ask of the next
-    /// one.
+    /// Done when the other member is the leader. `before_removal` means that this leader is to be removed,
+    /// which the operator must then request from the new leader.
     Transfer {
         id: u64,
         host_port: String,
@@ -81,31 +81,34 @@ enum Goal {
 type Changed = Result<(), ChangeError>;
 
 impl Registrar {
-    /// Adds a master to the group. It first gets the log, and a vote when it has caught up. If it was a member with
-    /// another disk, the old member leaves at the same time. If it is a member that has moved, its address changes.
+    /// Adds a master to the group. It joins as a learner and is promoted once it has caught up. If it was a
+    /// member with another disk, the old member is removed at promotion. If it is an existing member that has
+    /// moved, its address is updated.
     ///
-    /// It is safe to ask again.
-    pub(crate) fn add(&mut self, master: HostPort, ctx: &mut Context<Self>) -> Future<Changed> {
+    /// Safe to retry.
+    pub fn add(&mut self, master: HostPort, ctx: &mut Context<Self>) -> Future<Changed> {
         let nonce = ctx.uuid().as_u64_pair().1;
         let added = self.begin_change(ctx, |this, ctx| {
             let own = this.own_address(ctx);
             if master.to_string() == own {
                 return Err(ChangeError::AlreadyMember(own));
             }
-            let goal = Goal::Ask { host_port: master, nonce, asked_at: None, has_answered: false };
-            Ok((goal, ANSWER_TIMEOUT))
+            let goal = ChangeGoal::Ask { host_port: master, nonce, asked_at: None, has_answered: false };
+            Ok((goal, HELLO_TIMEOUT))
         });
         self.ask_new_master(ctx);
         added
     }
 
-    /// Asks the new master who it is, until it has promised to join the group.
+    /// Sends `Hello` to the new master periodically, until it has promised to join the group.
     pub(super) fn ask_new_master(&mut self, ctx: &mut Context<Self>) {
         let now = ctx.now();
-        let Some(Change { goal: Goal::Ask { host_port, nonce, asked_at, .. }, .. }) = &mut self.change else {
+        let Some(PendingChange { goal: ChangeGoal::Ask { host_port, nonce, asked_at, .. }, .. }) =
+            &mut self.change
+        else {
             return;
         };
-        if asked_at.is_some_and(|asked| now - asked < ASK_INTERVAL) {
+        if asked_at.is_some_and(|asked| now - asked < HELLO_INTERVAL) {
             return;
         }
         *asked_at = Some(now);
@@ -120,9 +123,9 @@ impl Registrar {
         });
     }
 
-    /// Removes a master from the group. A leader that is to be removed first transfers the lead, and names the next
-    /// leader, which has to be asked for the removal.
-    pub(crate) fn remove(&mut self, master: HostPort, ctx: &mut Context<Self>) -> Future<Changed> {
+    /// Removes a master from the group. To remove itself, a leader transfers leadership and fails with
+    /// `NotLeading`, so that the caller retries at the new leader.
+    pub fn remove(&mut self, master: HostPort, ctx: &mut Context<Self>) -> Future<Changed> {
         self.begin_change(ctx, |this, ctx| {
             let host_port = master.to_string();
             let now = ctx.now();
@@ -141,19 +144,19 @@ impl Registrar {
                 }
             }
             if id != member.id() {
-                return Ok((Goal::Remove { id }, CHANGE_TIMEOUT));
+                return Ok((ChangeGoal::Remove { id }, CHANGE_TIMEOUT));
             }
             let others = left.iter().filter(|id| this.is_up(member, **id, now) && **id != member.id());
             let next = others.max_by_key(|id| (member.matched(**id), Reverse(**id))).copied();
             let id = next.ok_or(ChangeError::Busy)?;
             let host_port = this.host_port(member, id, ctx);
             this.transfer_lead(id, &host_port)?;
-            Ok((Goal::Transfer { id, host_port, before_removal: true }, TRANSFER_TIMEOUT))
+            Ok((ChangeGoal::Transfer { id, host_port, before_removal: true }, TRANSFER_TIMEOUT))
         })
     }
 
-    /// Lets another master lead.
-    pub(crate) fn transfer(&mut self, master: HostPort, ctx: &mut Context<Self>) -> Future<Changed> {
+    /// Transfers leadership to `master`.
+    pub fn transfer(&mut self, master: HostPort, ctx: &mut Context<Self>) -> Future<Changed> {
         self.begin_change(ctx, |this, ctx| {
             let host_port = master.to_string();
             let member = this.member().ok_or(ChangeError::Busy)?;
@@ -166,7 +169,7 @@ impl Registrar {
                 }
                 this.transfer_lead(id, &host_port)?;
             }
-            Ok((Goal::Transfer { id, host_port, before_removal: false }, TRANSFER_TIMEOUT))
+            Ok((ChangeGoal::Transfer { id, host_port, before_removal: false }, TRANSFER_TIMEOUT))
         })
     }
 
@@ -182,7 +185,7 @@ impl Registrar {
     fn begin_change(
         &mut self,
         ctx: &mut Context<Self>,
-        goal: impl FnOnce(&mut Self, &mut Context<Self>) -> Result<(Goal, Duration), ChangeError>,
+        goal: impl FnOnce(&mut Self, &mut Context<Self>) -> Result<(ChangeGoal, Duration), ChangeError>,
     ) -> Future<Changed> {
         let (promise, future) = Promise::new();
         let begun = match &self.state {
@@ -198,7 +201,7 @@ impl Registrar {
         };
         match begun {
             Ok(((goal, timeout), term)) => {
-                self.change = Some(Change { goal, promise, term, deadline: ctx.now() + timeout });
+                self.change = Some(PendingChange { goal, promise, term, deadline: ctx.now() + timeout });
                 self.drive(ctx);
                 self.keep_ticking(ctx);
             }
@@ -218,17 +221,18 @@ impl Registrar {
         })
     }
 
-    /// A member whose disk hangs still answers heartbeats, but is about to end.
+    /// Whether a member is up. A member with a hung disk counts as down: it still answers heartbeats, but is
+    /// about to exit.
     fn is_up(&self, member: &Member, id: u64, now: Time) -> bool {
-        let heard = self.peers.get(id).and_then(|peer| peer.writes_since.or(peer.heard));
-        id == member.id() || heard.is_some_and(|heard| now - heard <= HEARD_WITHIN)
+        let last_contact = self.peers.get(id).and_then(|peer| peer.writes_since.or(peer.last_contact));
+        id == member.id() || last_contact.is_some_and(|last_contact| now - last_contact <= CONTACT_TIMEOUT)
     }
 
-    /// The new master has answered [`Registrar::ask_new_master`].
+    /// Handles the new master's reply to [`Registrar::ask_new_master`].
     pub(super) fn new_master_answered(&mut self, introduction: Introduction, ctx: &mut Context<Self>) {
         let is_up = self.member().is_some_and(|member| self.is_up(member, introduction.id, ctx.now()));
         let (Some(change), State::Open(open)) = (&mut self.change, &mut self.state) else { return };
-        let Goal::Ask { host_port, nonce, has_answered, .. } = &mut change.goal else { return };
+        let ChangeGoal::Ask { host_port, nonce, has_answered, .. } = &mut change.goal else { return };
         if introduction.nonce != *nonce {
             return;
         }
@@ -236,13 +240,13 @@ impl Registrar {
         let members = member.members().clone();
         let role = member.role(id);
         let outcome = match role {
-            // The member that it replaces may still be needed.
+            // The member that it replaces may still be needed, so wait until the change has settled.
             Role::Voter if !member.group_is_settled() => Ok(()),
-            // A member that is up at its known address has not moved: the operator used another name for it.
+            // A member that is up at its known address has not moved; the operator used an alias for it.
             Role::Voter if !is_up && members.by_id.get(&id) != Some(&host_port) => {
                 tracing::info!(master = host_port, id, "a master has a new address");
                 if member.propose_address(id, &host_port) {
-                    change.goal = Goal::Move { id, host_port };
+                    change.goal = ChangeGoal::Move { id, host_port };
                     change.deadline = ctx.now() + CHANGE_TIMEOUT;
                 }
                 return self.drive(ctx);
@@ -257,23 +261,23 @@ impl Registrar {
             Role::NotMember | Role::Learner => Ok(()),
         };
         if let Err(error) = outcome {
-            return self.end_change(Err(error));
+            return self.finish_change(Err(error));
         }
         let mut others = members.by_id.iter().filter(|(other, at)| **other != id && **at == host_port);
         let instead_of = others.next().map(|(other, _)| *other);
         tracing::info!(master = host_port, id, ?instead_of, ?role, "a master is being added to the group");
-        change.goal = Goal::Add { id, host_port, instead_of, matched: 0 };
+        change.goal = ChangeGoal::Add { id, host_port, instead_of, matched: 0 };
         change.deadline = ctx.now() + CHANGE_TIMEOUT;
         self.drive(ctx);
     }
 
-    pub(super) fn end_change(&mut self, outcome: Changed) {
+    pub(super) fn finish_change(&mut self, outcome: Changed) {
         if let Some(change) = self.change.take() {
             change.promise.set(outcome);
         }
     }
 
-    /// Takes the next step of the change, if there is one to take.
+    /// Advances the change in progress, if any.
     pub(super) fn continue_change(&mut self, now: Time) {
         if self.change.is_none() {
             return;
@@ -284,7 +288,7 @@ impl Registrar {
         let is_late = now >= change.deadline;
         let lost_lead = !member.leads() || member.term() != change.term;
         let outcome = match &mut change.goal {
-            Goal::Transfer { id, host_port, before_removal } => {
+            ChangeGoal::Transfer { id, host_port, before_removal } => {
                 if member.leader() != Some(*id) {
                     (is_late || (lost_lead && leader.is_some()))
                         .then(|| Err(ChangeError::NotTaken(host_port.clone())))
@@ -295,7 +299,7 @@ impl Registrar {
                 }
             }
             _ if lost_lead => Some(Err(ChangeError::NotLeading { leader })),
-            Goal::Ask { host_port, has_answered, .. } => is_late.then(|| {
+            ChangeGoal::Ask { host_port, has_answered, .. } => is_late.then(|| {
                 let master = host_port.to_string();
                 Err(if *has_answered {
                     ChangeError::NotPromised(master)
@@ -303,7 +307,7 @@ impl Registrar {
                     ChangeError::NoAnswer(master)
                 })
             }),
-            Goal::Add { id, host_port, instead_of, matched } => {
+            ChangeGoal::Add { id, host_port, instead_of, matched } => {
                 let now_matched = member.matched(*id).unwrap_or(0);
                 if now_matched > *matched {
                     *matched = now_matched;
@@ -314,34 +318,34 @@ impl Registrar {
                     Role::Voter => is_late.then_some(Err(ChangeError::Unsettled)),
                     Role::NotMember => {
                         let host_port = host_port.clone();
-                        member.propose_change(&GroupChange::AddLearner { id: *id, host_port });
+                        member.propose_change(&ConfigChange::AddLearner { id: *id, host_port });
                         is_late.then_some(Err(ChangeError::Unsettled))
                     }
                     Role::Learner => {
                         if *matched > 0 && *matched + BEHIND_MAX >= member.last_index() {
                             let instead_of = *instead_of;
-                            member.propose_change(&GroupChange::GiveVote { id: *id, instead_of });
+                            member.propose_change(&ConfigChange::PromoteLearner { id: *id, instead_of });
                         }
                         is_late.then(|| Err(ChangeError::Behind(host_port.clone())))
                     }
                 }
             }
-            Goal::Move { id, host_port } => {
+            ChangeGoal::Move { id, host_port } => {
                 let is_known = member.members().by_id.get(id) == Some(host_port);
                 if is_known { Some(Ok(())) } else { is_late.then_some(Err(ChangeError::Unsettled)) }
             }
-            Goal::Remove { id } => match member.role(*id) {
+            ChangeGoal::Remove { id } => match member.role(*id) {
                 Role::NotMember if member.group_is_settled() => Some(Ok(())),
                 role => {
                     if role != Role::NotMember {
-                        member.propose_change(&GroupChange::Remove { id: *id });
+                        member.propose_change(&ConfigChange::Remove { id: *id });
                     }
                     is_late.then_some(Err(ChangeError::Unsettled))
                 }
             },
         };
         if let Some(outcome) = outcome {
-            self.end_change(outcome);
+            self.finish_change(outcome);
         }
     }
 }

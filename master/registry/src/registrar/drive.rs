@@ -1,15 +1,17 @@
-//! What follows every event: proposes operations, writes, sends and answers.
+//! The driver loop that runs after every event: proposes operations, starts writes, sends messages and
+//! replies to callers.
 
 use std::time::Duration;
 
 use libprocess::Context;
 use prost::Message as _;
 
+use super::failure::{RegistryFailure, SharedError};
 use super::{Registrar, RegistrarError, State, reject};
-use crate::registry::raft::{Applied, Member, Output, SnapshotJob, TICK, Write};
-use crate::registry::state::Batch;
+use crate::raft::{AppliedBatch, Member, Output, SnapshotJob, TICK, Write};
+use crate::state::Batch;
 
-/// A log entry ends with the operation that makes it larger than this, in bytes.
+/// The soft size limit of a log entry, in bytes. The operation that exceeds it is the last in the batch.
 const ENTRY_BYTES: usize = 512 << 10;
 
 impl Registrar {
@@ -17,7 +19,7 @@ impl Registrar {
         self.is_ticking = false;
         let State::Open(open) = &mut self.state else { return };
         open.member.tick(ctx.now());
-        let mut given_up = Vec::new();
+        let mut abandoned = Vec::new();
         for (&to, outgoing) in &mut self.outgoing {
             match outgoing.tick() {
                 Ok(Some(piece)) => {
@@ -26,10 +28,10 @@ impl Registrar {
                     }
                 }
                 Ok(None) => {}
-                Err(()) => given_up.push(to),
+                Err(()) => abandoned.push(to),
             }
         }
-        for to in given_up {
+        for to in abandoned {
             self.outgoing.remove(&to);
             open.member.snapshot_sent(to, false);
         }
@@ -39,7 +41,7 @@ impl Registrar {
         self.drive(ctx);
     }
 
-    /// Schedules the next tick, unless no timeout is under way.
+    /// Schedules the next tick, unless one is scheduled or there is no timeout to track.
     pub(super) fn keep_ticking(&mut self, ctx: &mut Context<Self>) {
         let State::Open(open) = &self.state else { return };
         if !self.is_ticking && (open.member.needs_ticks() || self.change.is_some()) {
@@ -48,7 +50,7 @@ impl Registrar {
         }
     }
 
-    /// Proposes what waits, and does what the member asks for. Call this after every event.
+    /// Proposes queued operations and executes the member's output. Call this after every event.
     pub(super) fn drive(&mut self, ctx: &mut Context<Self>) {
         self.propose();
         self.continue_change(ctx.now());
@@ -57,11 +59,11 @@ impl Registrar {
         if let Some(own) = own {
             open.member.announce(&own);
         }
-        let Output { messages, write, applied, snapshot } = match open.member.output() {
+        let Output { messages, write, applied, snapshot } = match open.member.take_output() {
             Ok(output) => output,
-            Err(error) => return self.fail(&error.to_string()),
+            Err(error) => return self.fail(RegistryFailure::Raft(SharedError::new(error))),
         };
-        // Before a message leaves that allows another member to be elected.
+        // Update the lease before sending any message that lets another member be elected.
         self.lease.set(open.member.term(), open.member.lease_until());
         self.update_members(ctx);
         for message in messages {
@@ -71,7 +73,7 @@ impl Registrar {
             self.write(write, ctx);
         }
         if !applied.is_empty() {
-            self.tell_watchers();
+            self.wake_watchers();
         }
         for batch in applied {
             self.answer(batch, ctx);
@@ -83,7 +85,7 @@ impl Registrar {
         self.notify_listener(ctx);
     }
 
-    /// Takes over a change of the group or of the members' addresses.
+    /// Applies a changed membership or member address to the peer table.
     fn update_members(&mut self, ctx: &mut Context<Self>) {
         let State::Open(open) = &self.state else { return };
         let key = Some(open.member.n_changes());
@@ -114,7 +116,8 @@ impl Registrar {
             recovery.proposed_in = Some(member.term());
             self.queue.insert(0, (recovery.operation.clone(), None));
         }
-        // While a leader offers its lead to another member, Raft accepts no proposals. The offer may fail.
+        // Raft rejects proposals during a leadership transfer. Keep them queued, because the transfer may
+        // fail.
         if member.is_writing() || member.is_transferring() {
             return;
         }
@@ -149,13 +152,10 @@ impl Registrar {
         let written = ctx.blocking(job);
         self.disk_access += 1;
         let (access, at_most) = (self.disk_access, self.store_timeout);
-        // The disk may hang. A master that cannot write must not seem to work.
+        // The disk may hang. A master that cannot write must fail rather than appear healthy.
         ctx.timeout(at_most, move |this, _| {
             if this.disk_access == access && matches!(this.state, State::Open(_)) {
-                this.fail(&format!(
-                    "writing the registry took longer than {}",
-                    api::duration::format(at_most)
-                ));
+                this.fail(RegistryFailure::WriteTimeout(at_most));
             }
         });
         ctx.then(written, move |this, result, ctx| {
@@ -170,8 +170,8 @@ impl Registrar {
                     open.member.persisted();
                     this.drive(ctx);
                 }
-                Ok(Err(error)) => this.fail(&error.to_string()),
-                Err(_) => this.fail("writing the registry panicked"),
+                Ok(Err(error)) => this.fail(RegistryFailure::Log(SharedError::new(error))),
+                Err(_) => this.fail(RegistryFailure::WritePanicked),
             }
         });
     }
@@ -185,15 +185,15 @@ impl Registrar {
                     open.member.snapshot_made(made);
                     this.drive(ctx);
                 }
-                Err(_) => this.fail("making a snapshot of the registry panicked"),
+                Err(_) => this.fail(RegistryFailure::SnapshotPanicked),
             }
         });
     }
 
-    fn answer(&mut self, batch: Applied, ctx: &mut Context<Self>) {
+    fn answer(&mut self, batch: AppliedBatch, ctx: &mut Context<Self>) {
         let Some((term, callers)) = self.proposed.remove(&batch.index) else { return };
         if term != batch.term {
-            // The batch of another leader replaced this one.
+            // Another leader's entry overwrote this batch.
             return reject(callers, &RegistrarError::NotLeading { leader: None });
         }
         for (caller, outcome) in callers.into_iter().zip(batch.outcomes) {

@@ -1,23 +1,24 @@
-//! The masters whose messages this one accepts, and the addresses of their registrars. They are the members of its
-//! group, the masters in its `--masters`, and the members that one of these names.
+//! The masters whose messages are accepted, and the addresses of their registrars: the members of the group,
+//! the masters in `--masters`, and any members that those report.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detector::HostPort;
 use libprocess::{Context, Upid};
+use mesos_detector::HostPort;
 
 use super::Registrar;
 use super::peers::REGISTRAR;
 
-/// Further addresses of a name are ignored.
+/// Maximum number of addresses used per hostname.
 const ADDRESSES_MAX: usize = 4;
 
 struct KnownMaster {
-    /// Marks questions to this master. Nobody else can guess it, so an answer with it comes from this master.
+    /// Sent in `Hello` to this master. It cannot be guessed, so a reply that echoes it comes from this
+    /// master.
     nonce: u64,
-    /// The registrars at the addresses of the master's name.
+    /// The registrars at the addresses that the master's hostname resolves to.
     resolved: Vec<Upid>,
-    /// The registrar at the address that the master's node announces, as its own answer says.
+    /// The registrar at the advertised address that the master reported in its introduction.
     announced: Option<Upid>,
 }
 
@@ -30,12 +31,12 @@ impl KnownMaster {
 #[derive(Default)]
 pub(super) struct KnownMasters {
     by_address: BTreeMap<HostPort, KnownMaster>,
-    /// Those whose names are being resolved.
+    /// Masters with a DNS lookup in progress.
     resolving: BTreeSet<HostPort>,
 }
 
 impl KnownMasters {
-    /// Whether the registrar is that of a known master. The link has proved the sender's address.
+    /// Whether `registrar` belongs to a known master. The link layer has verified the sender's address.
     pub(super) fn include(&self, registrar: &Upid) -> bool {
         self.by_address.values().any(|known| known.is(registrar))
     }
@@ -48,7 +49,7 @@ impl KnownMasters {
         self.by_address.get(master).map(|known| known.nonce)
     }
 
-    /// Returns the master that answered, and remembers the address that its node announces.
+    /// Identifies the master that replied by its nonce, and records its advertised address.
     pub(super) fn answered(&mut self, nonce: u64, announced: Upid) -> Option<HostPort> {
         let (master, known) = self.by_address.iter_mut().find(|(_, known)| known.nonce == nonce)?;
         known.announced = Some(announced);
@@ -77,7 +78,8 @@ impl Registrar {
         }
     }
 
-    /// Resolves a master's name and calls `then` with its registrars, unless the name is being resolved already.
+    /// Resolves a master's hostname and calls `then` with its registrars. Does nothing if a lookup is already
+    /// in progress.
     pub(super) fn resolve(
         &mut self,
         master: HostPort,

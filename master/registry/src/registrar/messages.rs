@@ -1,4 +1,4 @@
-//! Messages between registrars, except the pieces of snapshots.
+//! Messages between registrars, except for snapshot transfer.
 
 use std::net::SocketAddr;
 
@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 /// A message between two Raft members.
 #[derive(Debug, Clone, Serialize, Deserialize, libprocess::Message)]
-#[message(name = "mesos.raft.Message")]
+#[message(name = "mesos.raft.Message", codec = libprocess::codec::bincode)]
 pub(crate) struct RaftMessage {
-    /// The number of the group. `bytes` names sender and receiver.
+    /// The group ID. The sender and receiver IDs are inside `bytes`.
     pub(crate) group: u64,
     /// Protobuf, encoded by raft-rs.
     pub(crate) bytes: Vec<u8>,
@@ -17,7 +17,7 @@ pub(crate) struct RaftMessage {
 /// Why a master sends [`Hello`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Purpose {
-    /// To found a group with the receiver.
+    /// To bootstrap a group with the receiver.
     Found,
     /// To add the receiver to the sender's group.
     Add,
@@ -25,45 +25,45 @@ pub(crate) enum Purpose {
     Ask,
 }
 
-/// Asks a master who it is.
+/// Asks a master to identify itself.
 #[derive(Debug, Clone, Serialize, Deserialize, libprocess::Message)]
-#[message(name = "mesos.raft.Hello")]
+#[message(name = "mesos.raft.Hello", codec = libprocess::codec::bincode)]
 pub(crate) struct Hello {
-    /// The answer repeats it.
+    /// Echoed in the reply.
     pub(crate) nonce: u64,
     /// The `host:port` of the sender.
     pub(crate) own: String,
     pub(crate) purpose: Purpose,
-    /// The group that the sender wants to found, or leads.
+    /// The group that the sender wants to bootstrap, or leads.
     pub(crate) group: u64,
     /// The sender's `--masters`.
     pub(crate) masters: Vec<String>,
 }
 
-/// The answer to [`Hello`].
+/// The reply to [`Hello`].
 #[derive(Debug, Clone, Serialize, Deserialize, libprocess::Message)]
-#[message(name = "mesos.raft.Introduction")]
+#[message(name = "mesos.raft.Introduction", codec = libprocess::codec::bincode)]
 pub(crate) struct Introduction {
     pub(crate) nonce: u64,
-    /// The number of the sender as a member.
+    /// The sender's member ID.
     pub(crate) id: u64,
-    /// The address that the sender's node announces.
+    /// The advertised address of the sender's node.
     pub(crate) address: SocketAddr,
-    /// Whether the sender has never belonged to a group, nor voted.
+    /// Whether the sender has never joined a group or voted.
     pub(crate) unused: bool,
     /// The group that the sender has promised to join. It ignores all others.
     pub(crate) promised: Option<u64>,
     /// The sender's `--masters`.
     pub(crate) masters: Vec<String>,
-    /// The sender's group; 0 for none.
+    /// The sender's group ID, or 0 for none.
     pub(crate) group: u64,
-    /// The last entry that the sender has applied.
+    /// The index of the sender's last applied entry.
     pub(crate) applied: u64,
-    /// The members of that group: number and `host:port`.
+    /// The members of that group, as ID and `host:port`.
     pub(crate) members: Vec<(u64, String)>,
 }
 
-/// The most masters in a valid message.
+/// Maximum number of masters in a valid message.
 const MASTERS_MAX: usize = 64;
 
 const ADDRESS_BYTES_MAX: usize = 300;
@@ -90,8 +90,8 @@ mod tests {
 
     use super::*;
 
-    /// The bytes are from the first version. Later versions have to read them, and to write what the first version
-    /// reads.
+    /// Wire compatibility: these bytes come from the first release. Later versions must decode them, and
+    /// encode what the first release can decode.
     #[test]
     fn messages_of_the_first_version_are_read() {
         let raft = RaftMessage { group: 9, bytes: vec![1, 2, 3] };
@@ -125,7 +125,7 @@ mod tests {
         let read = M::decode(&bytes).unwrap();
         assert_eq!(format!("{read:?}"), format!("{message:?}"));
         let mut out = Vec::new();
-        message.encode(&mut out);
+        message.encode(&mut out).unwrap();
         assert_eq!(out[..bytes.len()], bytes, "{}", M::name());
     }
 }

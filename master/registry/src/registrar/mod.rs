@@ -1,21 +1,22 @@
-//! The actor that keeps the registry: it runs a Raft member, its disk, and the queue of operations. One write runs at a
-//! time; operations that arrive meanwhile form the next batch.
+//! The registrar actor, which owns the registry: a Raft member, its disk, and the queue of operations. One
+//! write is in flight at a time; operations that arrive in the meantime form the next batch.
 //!
 //! | file | contents |
 //! | --- | --- |
 //! | `opening` | opens the disk and starts the member |
-//! | `drive` | follows every event: proposes, writes, sends, answers |
+//! | `drive` | runs after every event: proposes, writes, sends and replies |
 //! | `transport` | sends and receives Raft messages and snapshots |
-//! | `peers` | the addresses of the members, and links to them |
+//! | `peers` | the members' addresses, and links to them |
 //! | `known_masters` | the masters whose messages are accepted |
-//! | `founding` | how a group is founded |
-//! | `change` | adds and removes masters, and transfers the lead |
-//! | `watchers` | who waits for a change of a framework's entries |
-//! | `status` | what the registrar reports about its group and the registry |
+//! | `bootstrap` | bootstraps a new group |
+//! | `change` | adds and removes masters, and transfers leadership |
+//! | `watchers` | long polls on the frameworks' key-value store |
+//! | `status` | status reports about the group and the registry |
 
+mod bootstrap;
 mod change;
 mod drive;
-mod founding;
+mod failure;
 mod known_masters;
 pub(super) mod messages;
 mod opening;
@@ -29,50 +30,53 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::v1::MasterInfo;
+use bootstrap::Discovery;
+pub use bootstrap::InitialGroup;
+pub use change::ChangeError;
+use change::PendingChange;
+pub use failure::{RegistryFailure, SharedError};
+use known_masters::KnownMasters;
 use libprocess::http::{Realm, Response, RouteOptions};
 use libprocess::{Context, Future, Process, Promise, Time, Upid};
-
-use super::disk::Disk;
-use super::raft::{Incoming, Lease, LeaseWriter, Member, Outgoing};
-use super::state::{Kind, Operation, Refused, Registry};
-use change::Change;
-pub(crate) use change::ChangeError;
-use founding::Discovery;
-pub use founding::InitialGroup;
-use known_masters::KnownMasters;
+use mesos_api::v1::MasterInfo;
 use peers::Peers;
-pub(crate) use status::{Leadership, MemberStatus};
+pub use status::{Leadership, MemberStatus};
 pub use storage::Storage;
 use watchers::Watchers;
 
-/// A snapshot replaces the log when the log has at least this many bytes.
+use super::disk::Disk;
+use super::raft::{IncomingSnapshot, Lease, LeaseWriter, Member, OutgoingSnapshot};
+use super::state::{Operation, Refused, Registry, RegistryOperation};
+
+/// The minimum log size, in bytes, at which a snapshot is taken.
 const SNAPSHOT_AFTER: usize = 1 << 20;
 
-/// Why an operation has no outcome.
+/// Why the registrar cannot report the outcome of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RegistrarError {
+    /// Neither [`Registrar::open`] nor [`Registrar::recover`] has been called.
     #[error("the registry has not been recovered yet")]
     NotRecovered,
-    /// This master does not lead. If it lost the lead, nobody knows whether the operation will take effect.
+    /// This master is not the leader. If it lost leadership during the operation, the operation may still
+    /// take effect.
     #[error(
         "this master does not lead its group{}; ask the leader",
         leader.as_ref().map_or(", and knows no leader".to_owned(), |leader| format!(", {leader} does"))
     )]
     NotLeading {
-        /// The registrar of the leader, if it is known.
+        /// The UPID of the leader's registrar, if known.
         leader: Option<String>,
     },
-    /// The disk failed, so the state of the registry is unknown. The master has to end.
+    /// The disk failed, so the state of the registry is unknown. The master must exit.
     #[error("the registry is out of service: {0}")]
-    Failed(String),
+    Failed(RegistryFailure),
 }
 
 enum State {
     Closed,
     Opening,
     Open(Box<Open>),
-    Failed(String),
+    Failed(RegistryFailure),
 }
 
 struct Open {
@@ -82,10 +86,10 @@ struct Open {
 
 type Reply<T> = Promise<Result<T, RegistrarError>>;
 
-/// Who waits for the outcome of an operation; nobody for the operation of a [`Recovery`].
+/// The reply channel of an operation. `None` for the operation of a [`Recovery`].
 type Caller = Option<Reply<Result<(), Refused>>>;
 
-/// A call of [`Registrar::recover`] that waits.
+/// A pending call of [`Registrar::recover`].
 struct Recovery {
     operation: Operation,
     reply: Reply<Registry>,
@@ -94,14 +98,15 @@ struct Recovery {
     proposed_in: Option<u64>,
 }
 
-/// What [`Leadership`] depends on: the term, whether this member leads, the leader, and [`Member::n_changes`]. `None`
-/// while the registry is not open.
+/// The inputs of [`Leadership`]: the term, whether this member leads, the leader, and [`Member::n_changes`].
+/// `None` while the registry is not open.
 type LeadershipKey = Option<(u64, bool, Option<u64>, u64)>;
 
-/// Hears of each new [`Leadership`]. An error is the last thing that it hears: why the registry is out of service.
-type Listener = Box<dyn Fn(Result<Leadership, String>) + Send>;
+/// Called with each new [`Leadership`]. An error, which says why the registry is out of service, is always
+/// the last call.
+type Listener = Box<dyn Fn(Result<Leadership, RegistryFailure>) + Send>;
 
-/// The registry as a process. Spawn it with the id prefix `registrar`.
+/// The actor that replicates and stores the registry. Spawn it with the ID prefix `registrar`.
 pub struct Registrar {
     storage: Storage,
     initial_group: InitialGroup,
@@ -111,38 +116,39 @@ pub struct Registrar {
     state: State,
     lease: LeaseWriter,
     listener: Option<Listener>,
-    /// The last one that the listener heard of, and its key.
+    /// The last value passed to the listener; `leadership_key` holds its inputs.
     leadership: Option<Leadership>,
     leadership_key: Option<LeadershipKey>,
     /// Operations for the next batches.
     queue: Vec<(Operation, Caller)>,
-    /// By index in the log: the term of a proposed batch, and who waits for its outcomes.
+    /// Proposed batches by log index, each with its term and its callers.
     proposed: BTreeMap<u64, (u64, Vec<Caller>)>,
     recovery: Option<Recovery>,
-    /// Requests for `/registry`.
+    /// Pending requests for `/registry`.
     readers: Vec<Promise<Response>>,
-    /// The number of the last access to the disk. A timeout of an earlier access is ignored.
+    /// The sequence number of the latest disk access. Timeouts of earlier accesses are ignored.
     disk_access: u64,
     /// Whether a tick is scheduled.
     is_ticking: bool,
     peers: Peers,
     known_masters: KnownMasters,
-    /// The value of [`Member::n_changes`] that `peers` and `known_masters` include.
+    /// The value of [`Member::n_changes`] that `peers` and `known_masters` reflect.
     members_key: Option<u64>,
     /// Snapshots that are being sent, by receiver.
-    outgoing: BTreeMap<u64, Outgoing>,
+    outgoing: BTreeMap<u64, OutgoingSnapshot>,
     /// The snapshot that is being received, and its sender.
-    incoming: Option<(u64, Incoming)>,
+    incoming: Option<(u64, IncomingSnapshot)>,
     discovery: Discovery,
-    change: Option<Change>,
+    change: Option<PendingChange>,
     watchers: Watchers,
-    /// The size of the registry in bytes, with the index of the last operation that it includes.
+    /// The cached registry size in bytes, with the applied index at which it was computed.
     size: Cell<Option<(u64, usize)>>,
 }
 
 impl Registrar {
-    /// A registrar that keeps the registry in `storage`. An access that takes longer than its timeout puts it out of
-    /// service. `initial_group` counts only while the storage is unused; afterwards the storage names the group.
+    /// Creates a registrar that keeps the registry in `storage`. A read that exceeds `fetch_timeout`, or a
+    /// write that exceeds `store_timeout`, puts it out of service. `initial_group` is used only while the
+    /// storage is unused; after that, the stored membership applies.
     pub fn new(
         storage: Storage,
         initial_group: InitialGroup,
@@ -178,20 +184,22 @@ impl Registrar {
         }
     }
 
-    /// Makes a snapshot after that many bytes of log instead of a megabyte.
+    /// Sets the minimum log size for a snapshot, in bytes. The default is 1 MiB.
     pub fn snapshot_after(self, bytes: usize) -> Self {
         Registrar { snapshot_after: bytes, ..self }
     }
 
-    pub(crate) fn lease(&self) -> Lease {
+    /// A handle to the leader lease, which any thread can read.
+    pub fn lease(&self) -> Lease {
         self.lease.lease()
     }
 
-    /// Opens the disk and joins the group. `listener` hears the current [`Leadership`] at once, and each new one. An
-    /// error is the last thing that it hears: the registry is out of service, and the program should end.
-    pub(crate) fn open(
+    /// Opens the disk and joins the group. `listener` is called immediately with the current [`Leadership`],
+    /// and again on each change. An error is the last call: the registry is out of service, and the process
+    /// should exit.
+    pub fn open(
         &mut self,
-        listener: impl Fn(Result<Leadership, String>) + Send + 'static,
+        listener: impl Fn(Result<Leadership, RegistryFailure>) + Send + 'static,
         ctx: &mut Context<Self>,
     ) {
         if let State::Failed(why) = &self.state {
@@ -205,10 +213,14 @@ impl Registrar {
         self.notify_listener(ctx);
     }
 
-    /// Records in the registry that the master `info` leads; returns the registry. Fails with
-    /// [`RegistrarError::NotLeading`] when this master does not lead, or loses the lead before the record is committed.
+    /// Records `info` as the leading master, and returns the registry.
     ///
-    /// Without a call of `open`, this opens the registry and waits until this master leads.
+    /// If `open` has not been called, opens the registry and waits until this master is the leader.
+    ///
+    /// # Errors
+    ///
+    /// [`RegistrarError::NotLeading`] if this master is not the leader, or loses leadership before the record
+    /// is committed. `RegistrarError::Failed` if the registry is out of service.
     pub fn recover(
         &mut self,
         info: MasterInfo,
@@ -220,7 +232,7 @@ impl Registrar {
             return future;
         }
         self.abort_recovery();
-        let operation = Kind::Recover(info).into();
+        let operation = RegistryOperation::Recover(info).into();
         self.recovery = Some(Recovery { operation, reply, began: ctx.now(), proposed_in: None });
         if matches!(self.state, State::Closed) {
             self.open_disk(ctx);
@@ -236,7 +248,14 @@ impl Registrar {
         }
     }
 
-    /// Writes an operation. The future brings its outcome once a majority has it on disk.
+    /// Replicates an operation. The future resolves to its outcome once a quorum has fsynced it and it has
+    /// been applied.
+    ///
+    /// # Errors
+    ///
+    /// The outer error means that there is no outcome; if leadership was lost or the disk failed, the
+    /// operation may still take effect. The inner error means that the registry rejected the operation and is
+    /// unchanged.
     pub fn apply(
         &mut self,
         operation: Operation,
@@ -254,6 +273,11 @@ impl Registrar {
         future
     }
 
+    /// This master's replica of the registry, or `None` while it is not open. A follower's replica may be stale.
+    pub fn replica(&self) -> Option<&Registry> {
+        self.member().map(Member::registry)
+    }
+
     /// The Raft member, while the registry is open.
     pub(crate) fn member(&self) -> Option<&Member> {
         match &self.state {
@@ -262,26 +286,26 @@ impl Registrar {
         }
     }
 
-    /// Answers everybody who waits for an operation that it has no outcome.
+    /// Fails all queued and proposed operations with `error`.
     fn reject_operations(&mut self, error: &RegistrarError) {
         let proposed = std::mem::take(&mut self.proposed).into_values().flat_map(|(_, callers)| callers);
         let queued = std::mem::take(&mut self.queue).into_iter().map(|(_, caller)| caller);
         reject(proposed.chain(queued), error);
     }
 
-    fn fail(&mut self, why: &str) {
-        tracing::error!(why, "the registry is out of service");
-        self.lease.end();
-        self.state = State::Failed(why.to_owned());
+    fn fail(&mut self, why: RegistryFailure) {
+        tracing::error!(why = why.to_string(), "the registry is out of service");
+        self.lease.revoke();
+        self.state = State::Failed(why.clone());
         if let Some(listener) = self.listener.take() {
-            listener(Err(why.to_owned()));
+            listener(Err(why.clone()));
         }
-        let error = RegistrarError::Failed(why.to_owned());
+        let error = RegistrarError::Failed(why.clone());
         self.reject_operations(&error);
         if let Some(recovery) = self.recovery.take() {
             recovery.reply.set(Err(error));
         }
-        self.end_change(Err(ChangeError::Failed(why.to_owned())));
+        self.finish_change(Err(ChangeError::Failed(why)));
         self.readers.clear();
         self.outgoing.clear();
         self.incoming = None;
@@ -322,7 +346,8 @@ impl Process for Registrar {
         self.peer_lost(pid, ctx);
     }
 
-    /// Raft repeats what is lost, and has no use for old messages. A new connection also recovers sooner from an outage.
+    /// Reconnects and drops the backlog. Raft retransmits lost messages and has no use for stale ones, and a
+    /// new connection recovers faster from an outage.
     fn unresponsive(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         ctx.link_reconnect(pid);
     }

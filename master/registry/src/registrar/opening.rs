@@ -2,35 +2,35 @@
 
 use libprocess::{Context, Future};
 
-use super::{Open, Registrar, State};
-use crate::registry::disk::{Disk, found_group};
-use crate::registry::raft::{Member, Members, Stored};
+use super::{Open, Registrar, RegistryFailure, SharedError, State};
+use crate::disk::{Disk, LogError, bootstrap_group};
+use crate::raft::{Member, Members, Stored};
 
-/// A disk and its content, or why it cannot be used.
-pub(super) type Opened = Result<(Box<dyn Disk>, Stored), String>;
+/// An open disk with its contents, or an error message.
+pub(super) type Opened = Result<(Box<dyn Disk>, Stored), LogError>;
 
 impl Registrar {
     pub(super) fn open_disk(&mut self, ctx: &mut Context<Self>) {
         self.state = State::Opening;
-        // The number 0 means no member, and no group.
+        // ID 0 is reserved for "no member" and "no group".
         let id = ctx.uuid().as_u64_pair().0.max(1);
         let group = ctx.uuid().as_u64_pair().1.max(1);
         self.discovery.new_group = group;
         let (storage, own) = (self.storage.clone(), self.own_address(ctx));
         let is_alone = self.initial_group.masters().iter().all(|master| master.to_string() == own);
         let opened = ctx.blocking(move || {
-            let (mut disk, mut stored) = storage.open(id).map_err(|error| error.to_string())?;
+            let (mut disk, mut stored) = storage.open(id)?;
             if is_alone && stored.is_unused() {
                 let id = stored.snapshot.member_id;
                 let members = Members { group, by_id: [(id, own)].into() };
-                stored = found_group(&members, id, &mut *disk).map_err(|error| error.to_string())?;
+                stored = bootstrap_group(&members, id, &mut *disk)?;
             }
             Ok((disk, stored))
         });
         self.start_member(opened, ctx);
     }
 
-    /// Starts the member when the disk is open.
+    /// Starts the member once the disk is open.
     pub(super) fn start_member(&mut self, opened: Future<Opened>, ctx: &mut Context<Self>) {
         self.disk_access += 1;
         let access = self.disk_access;
@@ -38,8 +38,7 @@ impl Registrar {
             let is_opening = matches!(this.state, State::Opening) && this.disk_access == access;
             let is_alone = this.member().is_some_and(Member::is_only_voter);
             if is_opening || (is_alone && this.recovery.is_some()) {
-                let at_most = api::duration::format(this.fetch_timeout);
-                this.fail(&format!("reading the registry took longer than {at_most}"));
+                this.fail(RegistryFailure::ReadTimeout(this.fetch_timeout));
             }
         });
         ctx.then(opened, |this, result, ctx| {
@@ -48,15 +47,16 @@ impl Registrar {
             }
             let (disk, stored) = match result {
                 Ok(Ok(opened)) => opened,
-                Ok(Err(error)) => return this.fail(&error),
-                Err(_) => return this.fail("opening the registry panicked"),
+                Ok(Err(error)) => return this.fail(RegistryFailure::Log(SharedError::new(error))),
+                Err(_) => return this.fail(RegistryFailure::OpenPanicked),
             };
-            // Only the founder of a new group knows it, so it becomes leader without waiting.
-            let has_founded =
+            // Only the bootstrapping master knows of the new group, so it campaigns without waiting for a
+            // timeout.
+            let has_bootstrapped =
                 stored.snapshot.index == 1 && stored.entries.is_empty() && stored.hard_state.term == 1;
             let seed = ctx.uuid().as_u64_pair().0;
             let member = Member::new(stored, seed, this.snapshot_after, ctx.now()).and_then(|mut member| {
-                if has_founded && !member.is_raft_leader() {
+                if has_bootstrapped && !member.is_raft_leader() {
                     member.campaign()?;
                 }
                 Ok(member)
@@ -70,7 +70,7 @@ impl Registrar {
                     this.answer_readers(ctx);
                     this.drive(ctx);
                 }
-                Err(error) => this.fail(&error.to_string()),
+                Err(error) => this.fail(RegistryFailure::Raft(SharedError::new(error))),
             }
         });
     }

@@ -1,24 +1,25 @@
-//! The addresses of the other members' registrars, and links to them. A member is known by its number, because its
-//! address may change. The address of its last message counts; before the first one, the address in the log.
+//! The addresses of the other members' registrars, and links to them. Members are identified by ID, because
+//! addresses may change. Messages go to the source address of a member's latest message, or initially to its
+//! address in the log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detector::HostPort;
 use libprocess::{Context, Time, Upid};
+use mesos_detector::HostPort;
 
 use super::{Registrar, State};
 
-/// The id of the registrar on each master's node.
+/// The actor ID of the registrar on each master's node.
 pub(super) const REGISTRAR: &str = "registrar(1)";
 
-/// A member that is silent for this time is asked who it is, at all its addresses in turn.
-const SILENCE: Duration = Duration::from_secs(2);
+/// A member that is silent for this long is probed with `Hello`, round-robin over its addresses.
+const PROBE_AFTER: Duration = Duration::from_secs(2);
 
-/// How long to wait before a broken link is renewed.
-const RELINK: Duration = Duration::from_millis(500);
+/// The delay before a broken link is re-established.
+const RELINK_DELAY: Duration = Duration::from_millis(500);
 
-/// The most peers that are kept although this member's log does not list them. They joined after the end of its log.
+/// Maximum number of tracked peers that are not in this member's log, because they joined at a later index.
 const UNLISTED_MAX: usize = 16;
 
 #[derive(Default)]
@@ -27,8 +28,8 @@ pub(super) struct Peer {
     host_port: Option<HostPort>,
     pub(super) upid: Option<Upid>,
     /// The time of its last message.
-    pub(super) heard: Option<Time>,
-    /// Since when it has only answered heartbeats, because it waits for its disk.
+    pub(super) last_contact: Option<Time>,
+    /// Since when the peer has been waiting for its disk and answering only heartbeats.
     pub(super) writes_since: Option<Time>,
     asked_at: Option<Time>,
     n_asked: usize,
@@ -38,18 +39,18 @@ pub(super) struct Peer {
 
 impl Peer {
     fn is_silent(&self, now: Time) -> bool {
-        self.heard.is_none_or(|heard| now - heard >= SILENCE)
+        self.last_contact.is_none_or(|last_contact| now - last_contact >= PROBE_AFTER)
     }
 }
 
-/// The other members, by number. Only messages from known masters get here.
+/// The other members, by ID. Only messages from known masters are recorded here.
 #[derive(Default)]
 pub(super) struct Peers {
     by_id: BTreeMap<u64, Peer>,
 }
 
 impl Peers {
-    /// Takes over the members' addresses from the log.
+    /// Updates the members' addresses from the log.
     pub(super) fn update(&mut self, members: &BTreeMap<u64, String>) {
         for peer in self.by_id.values_mut() {
             peer.host_port = None;
@@ -68,30 +69,30 @@ impl Peers {
         self.by_id.get(&id)?.upid.as_ref()
     }
 
-    /// A message of the member `id` came from there.
-    pub(super) fn heard(&mut self, id: u64, from: &Upid, now: Time) {
+    /// Records a message from member `id`, and its source address.
+    pub(super) fn record_contact(&mut self, id: u64, from: &Upid, now: Time) {
         if !self.by_id.contains_key(&id) {
             self.limit_unlisted(1);
         }
         let peer = self.by_id.entry(id).or_default();
-        peer.heard = Some(now);
+        peer.last_contact = Some(now);
         if peer.upid.as_ref() != Some(from) {
             peer.upid = Some(from.clone());
         }
     }
 
-    /// Notes whether the last Raft message of a member came in the middle of a write.
-    pub(super) fn note_writing(&mut self, id: u64, is_writing: bool, now: Time) {
+    /// Records whether the member's latest Raft message was sent during a disk write.
+    pub(super) fn record_writing(&mut self, id: u64, is_writing: bool, now: Time) {
         if let Some(peer) = self.by_id.get_mut(&id) {
             peer.writes_since = is_writing.then(|| peer.writes_since.unwrap_or(now));
         }
     }
 
-    /// Forgets the unlisted peers that were silent longest, until `n_new` more are allowed.
+    /// Evicts the least recently heard unlisted peers, until there is room for `n_new` more.
     fn limit_unlisted(&mut self, n_new: usize) {
         loop {
             let unlisted = self.by_id.iter().filter(|(_, peer)| peer.host_port.is_none());
-            let mut unlisted: Vec<_> = unlisted.map(|(id, peer)| (peer.heard, *id)).collect();
+            let mut unlisted: Vec<_> = unlisted.map(|(id, peer)| (peer.last_contact, *id)).collect();
             if unlisted.len() + n_new <= UNLISTED_MAX {
                 return;
             }
@@ -102,7 +103,7 @@ impl Peers {
 }
 
 impl Registrar {
-    /// Asks silent members who they are, and links to all members.
+    /// Probes silent members, and links to all members.
     pub(super) fn check_peers(&mut self, ctx: &mut Context<Self>) {
         let State::Open(open) = &self.state else { return };
         let (own, now) = (open.member.id(), ctx.now());
@@ -110,7 +111,7 @@ impl Registrar {
         for (&id, peer) in self.peers.by_id.iter_mut().filter(|(id, _)| **id != own) {
             if let Some(host_port) = &peer.host_port
                 && peer.is_silent(now)
-                && peer.asked_at.is_none_or(|asked| now - asked >= SILENCE)
+                && peer.asked_at.is_none_or(|asked| now - asked >= PROBE_AFTER)
             {
                 peer.asked_at = Some(now);
                 peer.n_asked += 1;
@@ -133,10 +134,11 @@ impl Registrar {
         }
     }
 
-    /// The answer may come from another address, and may name members that this one does not know yet.
+    /// Probes a silent member. The reply may come from another address, and may list members that this master
+    /// does not know yet.
     fn ask_silent_peer(&mut self, id: u64, master: &HostPort, registrars: &[Upid], ctx: &mut Context<Self>) {
         let Some(peer) = self.peers.by_id.get_mut(&id) else { return };
-        // One address at a time, in turn.
+        // One address at a time, round-robin.
         let turn = peer.n_asked.checked_rem(registrars.len()).and_then(|turn| registrars.get(turn));
         if let Some(registrar) = turn
             && peer.is_silent(ctx.now())
@@ -152,7 +154,7 @@ impl Registrar {
         for (&id, peer) in &mut self.peers.by_id {
             if peer.linked.as_ref() == Some(upid) {
                 peer.linked = None;
-                peer.link_not_before = ctx.now() + RELINK;
+                peer.link_not_before = ctx.now() + RELINK_DELAY;
                 open.member.unreachable(id);
             }
         }

@@ -1,44 +1,48 @@
-//! What the registrar reports about its group and the registry.
+//! Status reports about the Raft group and the registry.
 
 use std::sync::Arc;
 
-use api::v1::MasterInfo;
-use detector::HostPort;
 use libprocess::http::{Answer, Request, Response};
 use libprocess::{Context, Promise, Upid};
+use mesos_api::v1::MasterInfo;
+use mesos_detector::HostPort;
 
 use super::{InitialGroup, Registrar, State};
-use crate::registry::raft::{Member, Role};
+use crate::raft::{Member, Role};
 
-/// Which master leads, as far as this one knows.
+/// This master's view of the current leadership.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Leadership {
-    /// The number of the last election. At most one master leads in each term.
-    pub(crate) term: u64,
-    /// Whether this master leads. Whether it may act now, the [`Lease`](crate::registry::Lease) tells.
-    pub(crate) leads: bool,
-    /// The leader of the term, once it has written itself to the registry.
-    pub(crate) leader: Option<MasterInfo>,
+pub struct Leadership {
+    /// The current Raft term. Each term has at most one leader.
+    pub term: u64,
+    /// Whether this master is the leader. It may act only while its [`Lease`](crate::Lease) is
+    /// valid.
+    pub leads: bool,
+    /// The leader of the term, once it has recorded itself in the registry.
+    pub leader: Option<MasterInfo>,
     /// The masters of the group as `host:port`, sorted.
-    pub(crate) masters: Vec<String>,
+    pub masters: Vec<String>,
 }
 
-/// One member of the group, as the master that is asked knows it.
+/// One member of the group, as seen by the reporting master.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct MemberStatus {
-    pub(crate) host_port: String,
-    pub(crate) id: u64,
-    /// Whether it has a vote. A new member gets one when it has caught up.
-    pub(crate) voter: bool,
-    pub(crate) leader: bool,
-    /// The last entry that it has; only a leader knows that of others.
-    pub(crate) matched: Option<u64>,
-    /// `None` for the master that is asked, and for members that it never heard from.
-    pub(crate) heard_ms_ago: Option<u64>,
+pub struct MemberStatus {
+    /// The member's address, as `host:port`.
+    pub host_port: String,
+    /// The member's Raft node ID, chosen at random when its log is created.
+    pub id: u64,
+    /// Whether the member is a voter. A new member is promoted once it has caught up.
+    pub voter: bool,
+    /// Whether the member is the current leader.
+    pub leader: bool,
+    /// The member's match index. Only the leader knows it.
+    pub matched: Option<u64>,
+    /// `None` for the reporting master, and for members that it has never heard from.
+    pub heard_ms_ago: Option<u64>,
 }
 
 impl Registrar {
-    /// The registrar of the leader, if it is known.
+    /// The UPID of the leader's registrar, or else its `host:port`, if the leader is known.
     pub(super) fn leader(&self) -> Option<String> {
         let (member, leader) = (self.member()?, self.member()?.leader()?);
         let upid = self.peers.upid(leader).map(Upid::to_string);
@@ -53,7 +57,7 @@ impl Registrar {
         }
     }
 
-    /// The size of the registry in bytes. It is computed once after each change, because there may be many thousand agents.
+    /// The registry size in bytes. Cached per applied index, because there may be thousands of agents.
     pub(super) fn registry_size(&self) -> usize {
         let Some(member) = self.member() else { return 0 };
         let applied = member.applied();
@@ -67,22 +71,22 @@ impl Registrar {
         size
     }
 
-    /// Why this master takes no part in a group.
-    pub(crate) fn why_inactive(&self) -> Option<&str> {
+    /// Why this master is not participating in a group.
+    pub fn why_inactive(&self) -> Option<&str> {
         self.discovery.why_inactive.as_deref()
     }
 
-    /// The members of the group that this master knows; none while it belongs to no group.
-    pub(crate) fn members(&self, ctx: &Context<Self>) -> Vec<MemberStatus> {
+    /// The members of the group. Empty while this master belongs to no group.
+    pub fn members(&self, ctx: &Context<Self>) -> Vec<MemberStatus> {
         let Some(member) = self.member() else { return Vec::new() };
-        let heard = |id| self.peers.get(id).and_then(|peer| peer.heard);
+        let last_contact = |id| self.peers.get(id).and_then(|peer| peer.last_contact);
         let status = |id| MemberStatus {
             host_port: self.host_port(member, id, ctx),
             id,
             voter: member.role(id) == Role::Voter,
             leader: member.leader() == Some(id),
             matched: member.matched(id),
-            heard_ms_ago: heard(id).map(|at| (ctx.now() - at).as_millis() as u64),
+            heard_ms_ago: last_contact(id).map(|at| (ctx.now() - at).as_millis() as u64),
         };
         member.ids().into_iter().map(status).collect()
     }
@@ -117,7 +121,7 @@ impl Registrar {
         }
     }
 
-    /// Tells the listener who leads, if that has changed.
+    /// Notifies the listener if the leadership has changed.
     pub(super) fn notify_listener(&mut self, ctx: &Context<Self>) {
         let key = self.member().map(|it| (it.term(), it.leads(), it.leader(), it.n_changes()));
         if self.listener.is_none() || self.leadership_key == Some(key) {
@@ -133,7 +137,7 @@ impl Registrar {
         }
     }
 
-    /// Answers requests for `/registry`, once the registry is open.
+    /// Responds to pending `/registry` requests, if the registry is open.
     pub(super) fn answer_readers(&mut self, ctx: &mut Context<Self>) {
         let State::Open(open) = &self.state else { return };
         let readers = std::mem::take(&mut self.readers);
@@ -144,9 +148,9 @@ impl Registrar {
         drop(ctx.blocking(move || {
             let mut registry = state_machine.registry.to_proto();
             for agent in registry.slaves.iter_mut().flat_map(|it| &mut it.slaves) {
-                agent.info.resources.iter_mut().for_each(api::resources::to_endpoint);
+                agent.info.resources.iter_mut().for_each(mesos_api::resources::to_endpoint);
             }
-            let json = api::json::to_vec(&registry);
+            let json = mesos_api::json::to_vec(&registry);
             for reader in readers {
                 reader.set(Response::json(json.clone()));
             }

@@ -1,23 +1,23 @@
-//! Where a registrar keeps its registry.
+//! Storage backends for the registry.
 
 use std::path::PathBuf;
 
-use crate::registry::disk::{Disk, Log, LogError, MemoryDisk};
-use crate::registry::raft::{Stored, StoredSnapshot, Write};
+use crate::disk::{Disk, Log, LogError, MemoryDisk};
+use crate::raft::{Stored, StoredSnapshot, Write};
 
-/// Where the registry is kept.
+/// Where the registry is stored.
 #[derive(Debug, Clone)]
 pub enum Storage {
-    /// In memory, until the master ends. For tests and trials.
+    /// In memory, lost when the master exits. For tests and experiments.
     Memory,
-    /// In memory that outlives the master. For simulations.
+    /// On an in-memory disk that outlives the master. For simulations.
     MemoryDisk(MemoryDisk),
-    /// In that directory.
+    /// On disk, in this directory.
     Directory(PathBuf),
 }
 
 impl Storage {
-    /// Opens the storage. If it is unused, it becomes the disk of the member `id`.
+    /// Opens the storage. Unused storage is initialized for member `id`.
     pub(super) fn open(&self, id: u64) -> Result<(Box<dyn Disk>, Stored), LogError> {
         let mut disk = match self {
             Storage::Memory => MemoryDisk::default(),

@@ -6,7 +6,9 @@ use raft::eraftpb::{Message, MessageType};
 
 use super::messages::RaftMessage;
 use super::{Registrar, State};
-use crate::registry::raft::{Incoming, Outgoing, Piece, PieceReceived, Progress, decode};
+use crate::raft::{
+    IncomingSnapshot, OutgoingSnapshot, SnapshotPiece, SnapshotPieceReceived, TransferProgress, decode,
+};
 
 impl Registrar {
     pub(super) fn raft_message(&mut self, from: &Upid, message: RaftMessage, ctx: &mut Context<Self>) {
@@ -19,16 +21,16 @@ impl Registrar {
         let own_group = self.group();
         let State::Open(open) = &mut self.state else { return };
         let Ok(message) = decode::message(bytes) else { return };
-        // The sender need not be a member as far as this one knows: this member may be behind.
+        // The sender need not be in the local configuration, because this member may be lagging.
         let (from, own) = (message.from, open.member.id());
         if message.to != own || from == 0 || from == own || own_group.is_some_and(|own| own != group) {
             return;
         }
-        self.peers.heard(from, at, ctx.now());
+        self.peers.record_contact(from, at, ctx.now());
         let is_writing = message.get_msg_type() == MessageType::MsgHeartbeatResponse && message.commit == 0;
-        self.peers.note_writing(from, is_writing, ctx.now());
+        self.peers.record_writing(from, is_writing, ctx.now());
         if open.member.waits_for_group() {
-            // A restart forgets the promise, but the group still counts on this master.
+            // The promise is not persisted, but after a restart the group still counts on this master.
             self.discovery.promised = Some(group);
             self.discovery.group_exists = true;
         }
@@ -36,8 +38,8 @@ impl Registrar {
         self.drive(ctx);
     }
 
-    /// The only group whose messages this member accepts. `None` accepts every group: this member waits for one, and
-    /// has promised to join none.
+    /// The only group whose messages this member accepts. `None` accepts any group, while this member has
+    /// neither joined one nor promised to.
     fn group(&self) -> Option<u64> {
         match self.member() {
             Some(member) if !member.waits_for_group() => Some(member.members().group),
@@ -53,7 +55,7 @@ impl Registrar {
         let Ok(bytes) = message.write_to_bytes() else { return };
         if message.get_msg_type() == MessageType::MsgSnapshot {
             let transfer = ctx.uuid().as_u64_pair().0;
-            let outgoing = Outgoing::new(transfer, group, own, message.to, bytes);
+            let outgoing = OutgoingSnapshot::new(transfer, group, own, message.to, bytes);
             ctx.send(upid, outgoing.piece());
             self.outgoing.insert(message.to, outgoing);
         } else {
@@ -61,7 +63,7 @@ impl Registrar {
         }
     }
 
-    pub(super) fn piece(&mut self, at: &Upid, piece: Piece, ctx: &mut Context<Self>) {
+    pub(super) fn piece(&mut self, at: &Upid, piece: SnapshotPiece, ctx: &mut Context<Self>) {
         let Some(member) = self.member() else { return };
         let (group, from) = (piece.group, piece.from);
         if !self.known_masters.include(at)
@@ -72,7 +74,7 @@ impl Registrar {
         }
         // Only the leader sends snapshots, so a transfer from another sender is obsolete.
         if self.incoming.as_ref().is_none_or(|(sender, _)| *sender != from) {
-            self.incoming = Some((from, Incoming::default()));
+            self.incoming = Some((from, IncomingSnapshot::default()));
         }
         let Some((_, incoming)) = &mut self.incoming else { return };
         let Some((receipt, snapshot)) = incoming.take(piece) else { return };
@@ -82,7 +84,12 @@ impl Registrar {
         }
     }
 
-    pub(super) fn piece_received(&mut self, at: &Upid, receipt: PieceReceived, ctx: &mut Context<Self>) {
+    pub(super) fn piece_received(
+        &mut self,
+        at: &Upid,
+        receipt: SnapshotPieceReceived,
+        ctx: &mut Context<Self>,
+    ) {
         if !self.known_masters.include(at) {
             return;
         }
@@ -91,8 +98,8 @@ impl Registrar {
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         match outgoing.receipt(&receipt) {
             None => {}
-            Some(Progress::Partial) => ctx.send(at, outgoing.piece()),
-            Some(Progress::Complete) => {
+            Some(TransferProgress::Partial) => ctx.send(at, outgoing.piece()),
+            Some(TransferProgress::Complete) => {
                 self.outgoing.remove(&to);
                 open.member.snapshot_sent(to, true);
                 self.drive(ctx);

@@ -1,17 +1,17 @@
-//! Those who wait for a change of an account's entries.
+//! Long polls that wait for a change to a principal's store entries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::store::Version;
 use libprocess::{Context, Future, Promise};
+use mesos_api::store::Version;
 
 use super::Registrar;
-use crate::registry::state::Entries;
+use crate::state::Entries;
 
-/// How many may wait for a change. More only wait for a while.
+/// Maximum number of watchers. Beyond that, a watch degrades to a short delay.
 const WATCHERS_MAX: usize = 10_000;
-const WHILE: Duration = Duration::from_secs(1);
+const OVERLOAD_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Watchers {
@@ -26,13 +26,13 @@ struct Watcher {
 }
 
 impl Registrar {
-    /// The entries of an account, as far as this member has applied the log. `None` while the registry is not open.
-    pub(crate) fn entries_of(&self, owner: &str) -> Option<Entries> {
+    /// A principal's entries as of the last applied index. `None` while the registry is not open.
+    pub fn entries_of(&self, owner: &str) -> Option<Entries> {
         Some(self.member()?.registry().entries_of(owner))
     }
 
-    /// Settled when the entries of an account have another version than `seen`, or after `at_most`.
-    pub(crate) fn watch_entries(
+    /// Resolves when the version of the principal's entries differs from `seen`, or after `at_most`.
+    pub fn watch_entries(
         &mut self,
         owner: String,
         seen: Version,
@@ -41,32 +41,33 @@ impl Registrar {
     ) -> Future<()> {
         let (changed, future) = Promise::new();
         if self.watchers.waiting.len() >= WATCHERS_MAX {
-            ctx.delay(at_most.min(WHILE), move |_, _| changed.set(()));
+            ctx.delay(at_most.min(OVERLOAD_DELAY), move |_, _| changed.set(()));
             return future;
         }
         self.watchers.n_watchers += 1;
         let id = self.watchers.n_watchers;
         self.watchers.waiting.insert(id, Watcher { owner, seen, changed });
-        // A watcher may conclude that the holder of a lease is dead, which could not write while this master was stalled.
-        ctx.timeout(at_most, move |this, _| this.watchers.end(id));
-        self.tell_watchers();
+        // Use `timeout`, which allows for stalls: a watcher may conclude that a lease holder is dead, yet the
+        // holder could not write while this master was stalled.
+        ctx.timeout(at_most, move |this, _| this.watchers.wake(id));
+        self.wake_watchers();
         future
     }
 
-    /// Call this after operations were applied.
-    pub(super) fn tell_watchers(&mut self) {
+    /// Wakes the watchers whose entries have changed. Call this after applying operations.
+    pub(super) fn wake_watchers(&mut self) {
         let changed = |watcher: &Watcher| {
             self.entries_of(&watcher.owner).is_none_or(|entries| entries.version != watcher.seen)
         };
         let ids = self.watchers.waiting.iter().filter(|(_, watcher)| changed(watcher)).map(|(id, _)| *id);
         for id in ids.collect::<Vec<_>>() {
-            self.watchers.end(id);
+            self.watchers.wake(id);
         }
     }
 }
 
 impl Watchers {
-    fn end(&mut self, id: u64) {
+    fn wake(&mut self, id: u64) {
         if let Some(watcher) = self.waiting.remove(&id) {
             watcher.changed.set(());
         }

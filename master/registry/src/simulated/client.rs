@@ -1,16 +1,16 @@
-//! A client that admits and removes agents, and repeats each request until it has an outcome.
+//! A simulated client that admits and removes agents, and retries each request until it gets an outcome.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::v1::AgentInfo;
+use mesos_api::v1::AgentInfo;
 use rand::Rng as _;
 
 use super::{Group, Request, agent};
-use crate::registry::{Kind, Refused};
+use crate::{Refused, RegistryOperation};
 
 impl Group {
-    /// Admits a new agent, or changes one whose last change is acknowledged.
+    /// Admits a new agent, or changes an agent whose last change was acknowledged.
     pub(super) fn request(&mut self) {
         let idle: Vec<usize> =
             self.acknowledged.keys().copied().filter(|n| !self.requested.contains_key(n)).collect();
@@ -22,18 +22,22 @@ impl Group {
             (n, !self.acknowledged[&n])
         };
         let info = AgentInfo { id: Some(agent(n)), hostname: "h".repeat(100), ..Default::default() };
-        let kind = if admit { Kind::AdmitAgent(info) } else { Kind::RemoveAgent(agent(n)) };
+        let kind = if admit {
+            RegistryOperation::AdmitAgent(info)
+        } else {
+            RegistryOperation::RemoveAgent(agent(n))
+        };
         self.requested.insert(n, admit);
         self.requests.push(Request { agent: n, kind, n_asked: 0, answer: Arc::default(), asked_at: None });
     }
 
-    /// Looks for answers, and repeats requests without one.
+    /// Collects responses, and retries requests that have none.
     pub(super) fn poll_client(&mut self) {
         let now = self.sim.now();
         for mut request in std::mem::take(&mut self.requests) {
             let answer = request.answer.lock().take();
             if let Some(Ok(Ok(outcome))) = answer {
-                // An earlier attempt without an answer may have taken effect.
+                // An earlier attempt that got no response may have taken effect.
                 let is_done = match &outcome {
                     Ok(()) => true,
                     Err(Refused::AlreadyAdmitted(_) | Refused::NotAdmitted(_)) => request.n_asked > 1,

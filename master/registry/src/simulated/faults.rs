@@ -18,7 +18,7 @@ impl Group {
         self.run_for(more);
     }
 
-    /// Crashes a member and starts it again at once.
+    /// Crashes a member and restarts it immediately.
     pub(super) fn restart(&mut self, n: usize) {
         if self.pids[n].is_some() {
             self.crash(n);
@@ -26,7 +26,7 @@ impl Group {
         }
     }
 
-    /// Cuts a member off from all others.
+    /// Partitions a member from all others.
     pub(super) fn isolate(&mut self, n: usize) {
         let mut others = self.nodes.clone();
         let one = others.remove(n);
@@ -70,7 +70,7 @@ impl Group {
                 (0..size).for_each(|n| self.crash(n));
                 (0..size).for_each(|n| self.start(n));
             }
-            // The leader is cut off, and members that answered its heartbeats restart.
+            // The leader is partitioned, and members that acknowledged its heartbeats restart.
             11 | 12 => {
                 if let Some(leader) = self.leader() {
                     let others = (0..size).filter(|n| *n != leader);
@@ -82,8 +82,8 @@ impl Group {
                     others.into_iter().for_each(|n| self.restart(n));
                 }
             }
-            // Some members are cut off from the leader until they start an election. Then the leader is cut off from
-            // all, and a member that still followed it restarts.
+            // Some members are partitioned from the leader until they start an election. Then the leader is
+            // isolated completely, and a member that still followed it restarts.
             13 => {
                 if let Some(leader) = self.leader() {
                     let first = self.rng.random_range(1..size);

@@ -1,4 +1,4 @@
-//! Faults of one machine: a slow or failing disk, a clock at another speed, a pause, a link that breaks and returns.
+//! Single-machine faults: a slow or failing disk, clock drift, a pause, and a flapping link.
 
 use std::time::Duration;
 
@@ -6,13 +6,13 @@ use nix::libc::{EIO, ENOSPC};
 use rand::Rng as _;
 
 use super::Group;
-use crate::registry::raft::LEASE;
+use crate::raft::LEASE;
 
-/// The speeds of the clocks. The fastest is at most a tenth faster than the slowest, as the lease allows.
+/// Clock rates. The fastest is at most about 10% faster than the slowest, which the lease tolerates.
 const RATES: std::ops::Range<f64> = 0.95..1.05;
 
 impl Group {
-    /// Gives each machine a clock with its own time and speed.
+    /// Gives each machine's clock a random offset and rate.
     pub(super) fn set_clocks(&mut self) {
         for node in self.nodes.clone() {
             let (rate, ahead) = (self.rng.random_range(RATES), self.rng.random_range(0..100_000));
@@ -52,7 +52,7 @@ impl Group {
         }
     }
 
-    /// Makes all disks work, and fast.
+    /// Clears all disk errors and delays.
     pub(super) fn heal_machines(&mut self) {
         for n in 0..self.nodes.len() {
             self.disks[n].fail_writes(None);
@@ -62,7 +62,7 @@ impl Group {
 
     /// Why a member is out of service.
     pub(super) fn failure(&self, n: usize) -> Option<String> {
-        self.reports[n].lock().as_ref()?.as_ref().err().cloned()
+        self.reports[n].lock().as_ref()?.as_ref().err().map(ToString::to_string)
     }
 
     /// Restarts members that are out of service.
@@ -85,8 +85,8 @@ impl Group {
     }
 }
 
-/// Cuts the leader off while the clocks of the others run `rate` times as fast; returns how long two members may act as
-/// leader.
+/// Partitions the leader while the other clocks run `rate` times as fast. Returns how long two members may
+/// both act as leader.
 fn two_leaders(seed: u64, rate: f64) -> Duration {
     let mut group = Group::unstarted(seed, 3, 0);
     (0..3).for_each(|n| group.start(n));
@@ -107,7 +107,7 @@ fn two_leaders(seed: u64, rate: f64) -> Duration {
     both
 }
 
-/// The lease allows clocks that differ by a tenth. This also shows that the check can detect two leaders.
+/// The lease tolerates 10% clock drift. This test also proves that the check can detect two leaders.
 #[test]
 fn two_leaders_exist_only_when_clocks_differ_by_more_than_the_lease_allows() {
     let n_seeds = |rate| (0..20).filter(|seed| !two_leaders(*seed, rate).is_zero()).count();
@@ -116,8 +116,8 @@ fn two_leaders_exist_only_when_clocks_differ_by_more_than_the_lease_allows() {
     assert!(seen > 3, "only {seen} of 20");
 }
 
-/// When a machine is suspended together with its clock, no process can notice. Then two leaders may act for the rest of
-/// the lease, as `docs/failover.md` says.
+/// A process cannot detect that its machine was suspended together with its clock. Two leaders may then act
+/// for the rest of the lease, as documented in `docs/failover.md`.
 #[test]
 fn a_leader_suspended_with_its_clock_may_act_for_the_rest_of_its_lease() {
     let mut n_seen = 0;

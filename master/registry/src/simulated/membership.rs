@@ -1,4 +1,4 @@
-//! Single changes of a group without other faults.
+//! Individual membership changes, without other faults.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,13 +7,13 @@ use libprocess::{Context, Future};
 use parking_lot::Mutex;
 
 use super::{Group, at};
-use crate::registry::raft::Role;
-use crate::registry::{ChangeError, Registrar};
+use crate::raft::Role;
+use crate::{ChangeError, Registrar};
 
 type Changed = Result<(), ChangeError>;
 
 impl Group {
-    /// A group with a leader, other masters that may join, and the number of the leader.
+    /// A group with an elected leader, and `n_others` masters that may join. Also returns the leader's index.
     fn with_leader(size: usize, n_others: usize) -> (Group, usize) {
         let mut group = Group::new(3, size, n_others);
         group.run_for(Duration::from_secs(3));
@@ -21,7 +21,7 @@ impl Group {
         (group, leader)
     }
 
-    /// Asks a master for a change, and waits for the answer.
+    /// Requests a change from master `n`, and waits for the result.
     pub(super) fn ask_for(
         &mut self,
         n: usize,
@@ -48,7 +48,7 @@ impl Group {
 }
 
 #[test]
-fn the_lead_is_transferred_at_once() {
+fn leadership_is_transferred_immediately() {
     let (mut group, leader) = Group::with_leader(3, 0);
     let next = (leader + 1) % 3;
     let began = group.sim.now();
@@ -64,7 +64,7 @@ fn a_transfer_that_fails_ends_the_term() {
     let (mut group, leader) = Group::with_leader(3, 0);
     let next = (leader + 1) % 3;
     let term = group.look(leader, |member| member.term());
-    // The next leader gets the offer, but nobody gets its messages.
+    // The transfer target receives `MsgTimeoutNow`, but all its outgoing messages are dropped.
     for n in 0..3 {
         if n != next {
             let (from, to) = (group.nodes[next], group.nodes[n]);
@@ -97,9 +97,9 @@ fn a_master_on_an_empty_disk_has_no_vote_until_it_is_added() {
     assert_eq!(again, Err(ChangeError::AlreadyMember(at(n).to_string())));
 }
 
-/// The first message that it gets comes from a leader that joined meanwhile, at an unknown address.
+/// Its first message comes from a leader that joined in the meantime, at an unknown address.
 #[test]
-fn a_master_that_was_away_finds_the_group_as_it_is_now() {
+fn a_returning_master_finds_the_current_group() {
     let (mut group, first) = Group::with_leader(3, 1);
     let (away, gone) = ((first + 1) % 3, (first + 2) % 3);
     group.isolate(away);
@@ -114,7 +114,7 @@ fn a_master_that_was_away_finds_the_group_as_it_is_now() {
 }
 
 #[test]
-fn a_master_that_was_away_needs_the_new_list_if_all_that_it_knew_are_gone() {
+fn a_returning_master_needs_a_new_list_if_all_peers_were_replaced() {
     let (mut group, first) = Group::with_leader(3, 1);
     let (away, gone) = ((first + 1) % 3, (first + 2) % 3);
     group.isolate(away);
@@ -123,7 +123,7 @@ fn a_master_that_was_away_needs_the_new_list_if_all_that_it_knew_are_gone() {
     [gone, first].into_iter().for_each(|n| group.crash(n));
     group.sim.network().heal();
     group.run_for(Duration::from_secs(20));
-    assert_eq!(group.leader(), None, "nobody is obeyed for a name that he claims");
+    assert_eq!(group.leader(), None, "a claimed name must not be trusted");
     assert!(group.give_new_list());
     group.run_for(Duration::from_secs(5));
     assert_eq!(group.leader(), Some(3));
@@ -145,7 +145,7 @@ fn a_member_that_moved_takes_part_once_the_group_knows_its_address() {
 }
 
 #[test]
-fn a_leader_that_is_removed_transfers_the_lead_first() {
+fn a_removed_leader_transfers_leadership_first() {
     let (mut group, first) = Group::with_leader(3, 0);
     let answer = group.ask_for(first, move |it, ctx| it.remove(at(first), ctx));
     let Err(ChangeError::NotLeading { leader: Some(leader) }) = answer else { panic!("{answer:?}") };
@@ -166,10 +166,10 @@ fn impossible_changes_are_refused_with_the_reason() {
     group.crash(3);
     let no_answer = group.ask_for(leader, |it, ctx| it.add(at(3), ctx));
     assert_eq!(no_answer, Err(ChangeError::NoAnswer(at(3).to_string())));
-    let stranger = group.ask_for(leader, |it, ctx| it.remove(at(3), ctx));
+    let spoofer = group.ask_for(leader, |it, ctx| it.remove(at(3), ctx));
     assert!(
-        matches!(&stranger, Err(ChangeError::NotMember { members, .. }) if members.len() == 3),
-        "{stranger:?}"
+        matches!(&spoofer, Err(ChangeError::NotMember { members, .. }) if members.len() == 3),
+        "{spoofer:?}"
     );
     let elsewhere = group.ask_for(other, |it, ctx| it.add(at(3), ctx));
     assert!(matches!(elsewhere, Err(ChangeError::NotLeading { leader: Some(_) })), "{elsewhere:?}");
@@ -184,7 +184,7 @@ fn impossible_changes_are_refused_with_the_reason() {
 }
 
 #[test]
-fn slow_disks_do_not_end_the_lead_but_keep_a_master_from_being_removed() {
+fn slow_disks_keep_the_leader_but_block_removals() {
     let (mut group, leader) = Group::with_leader(3, 0);
     let others = [1, 2].map(|n| (leader + n) % 3);
     for n in others {

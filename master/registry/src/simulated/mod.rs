@@ -1,7 +1,7 @@
-//! Simulated groups of registrars, founded on empty disks. Members crash, with and without their last unsynced write.
-//! Disks fail, are slow, or are lost. Clocks differ, machines stop and continue, the network splits, loses and delays
-//! messages. Meanwhile a client admits and removes agents, and an operator adds, removes and replaces masters and
-//! transfers the lead.
+//! Deterministic simulation of registrar groups, bootstrapped on empty disks. Members crash, keeping or
+//! losing their last unsynced write. Disks fail, slow down or are wiped. Clocks drift, machines pause and
+//! resume, and the network partitions, drops and delays messages. Meanwhile a client admits and removes
+//! agents, and an operator adds, removes and replaces masters and transfers leadership.
 //!
 //! `REGISTRY_SEEDS=10000 cargo test -p mesos-master --lib registry::simulated` runs that many seeds;
 //! `REGISTRY_SEED=17` runs one.
@@ -11,46 +11,49 @@ mod faults;
 mod machine_faults;
 mod membership;
 mod operator;
-mod strangers;
+mod spoofing;
 mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::v1::{AgentId, MasterInfo};
-use detector::HostPort;
 use libprocess::sim::{Seed, SimNode, Simulation};
 use libprocess::{Id, Pid, Time};
+use mesos_api::v1::{AgentId, MasterInfo};
+use mesos_detector::HostPort;
+use operator::Operator;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
+use spoofing::Spoofer;
 
 use super::disk::MemoryDisk;
 use super::raft::{Member, StateMachine};
-use super::{InitialGroup, Kind, Leadership, Lease, Refused, Registrar, RegistrarError, Storage};
-use operator::Operator;
-use strangers::Stranger;
+use super::{
+    InitialGroup, Leadership, Lease, Refused, Registrar, RegistrarError, RegistryOperation, Storage,
+};
+use crate::RegistryFailure;
 
-/// How long faults occur.
+/// How long faults are injected.
 const FAULTS: Duration = Duration::from_secs(14);
 
-/// Within this time after the last fault the group has to settle: see [`Group::settled`].
+/// The group must converge within this time after the last fault. See [`Group::settled`].
 const SETTLE: Duration = Duration::from_secs(20);
 
 type Answered = Result<Result<Result<(), Refused>, RegistrarError>, ()>;
 
-/// An operation that the client repeats until it has an outcome.
+/// An operation that the client retries until it gets an outcome.
 struct Request {
     agent: usize,
-    kind: Kind,
+    kind: RegistryOperation,
     n_asked: usize,
-    /// The answer to the last attempt.
+    /// The response to the latest attempt.
     answer: Arc<Mutex<Option<Answered>>>,
     asked_at: Option<Time>,
 }
 
-type Report = Arc<Mutex<Option<Result<Leadership, String>>>>;
+type Report = Arc<Mutex<Option<Result<Leadership, RegistryFailure>>>>;
 
 struct Group {
     sim: Simulation,
@@ -67,16 +70,16 @@ struct Group {
     n_agents: usize,
     /// For each agent: whether its last acknowledged change admitted it (true) or removed it (false).
     acknowledged: BTreeMap<usize, bool>,
-    /// The same for changes that are not acknowledged yet.
+    /// Like `acknowledged`, for changes that are still pending.
     requested: BTreeMap<usize, bool>,
-    /// By index: term and data of the entry that the first member applied there.
+    /// The term and data of the first entry that any member applied at each index.
     log: BTreeMap<u64, (u64, Vec<u8>)>,
     /// For each member: the last entry that was compared with `log`.
     seen: Vec<u64>,
     n_acknowledged: usize,
     n_leaders: usize,
     last_leader: Option<(usize, u64)>,
-    stranger: Option<Pid<Stranger>>,
+    spoofer: Option<Pid<Spoofer>>,
 }
 
 fn agent(n: usize) -> AgentId {
@@ -92,7 +95,7 @@ fn admitted(state_machine: &StateMachine, n: usize) -> bool {
 }
 
 impl Group {
-    /// A group of `size` members, and other masters that may join.
+    /// A group of `size` members, and `n_others` masters that may join.
     fn new(seed: u64, size: usize, n_others: usize) -> Group {
         let mut group = Group::unstarted(seed, size, n_others);
         group.set_clocks();
@@ -100,7 +103,7 @@ impl Group {
         group
     }
 
-    /// The same, with equal clocks, before any master starts.
+    /// Like `new`, but with identical clocks and no master started.
     fn unstarted(seed: u64, size: usize, n_others: usize) -> Group {
         let mut sim = Simulation::new(Seed(seed));
         sim.keep_no_log();
@@ -125,7 +128,7 @@ impl Group {
             n_acknowledged: 0,
             n_leaders: 0,
             last_leader: None,
-            stranger: None,
+            spoofer: None,
         }
     }
 
@@ -144,7 +147,7 @@ impl Group {
             let info = MasterInfo { id: format!("master-{n}-{term}"), ..Default::default() };
             drop(back.dispatch(|registrar, ctx| registrar.recover(info, ctx)));
         };
-        let hear = move |leadership: Result<Leadership, String>| {
+        let hear = move |leadership: Result<Leadership, RegistryFailure>| {
             let led = told.lock().as_ref().and_then(|it| it.as_ref().ok().map(|it| (it.leads, it.term)));
             if let Ok(Leadership { leads: true, term, .. }) = leadership
                 && led != Some((true, term))
@@ -277,7 +280,7 @@ impl Group {
         members
     }
 
-    /// The state of all members, for the text of a failed assertion.
+    /// The state of all members, for assertion messages.
     fn describe(&mut self) -> String {
         use std::fmt::Write as _;
         let mut text = format!("{:?}, {} requests", self.operator, self.requests.len());
@@ -305,7 +308,8 @@ impl Group {
         text
     }
 
-    /// One leader, equal registries, every master a member, and no open request.
+    /// Whether there is one leader, all registries are equal, every master is a member, and no request is
+    /// pending.
     fn settled(&mut self) -> bool {
         let size = self.nodes.len();
         let mut all: Vec<_> = (0..size).map(|n| at(n).to_string()).collect();

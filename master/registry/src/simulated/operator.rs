@@ -1,5 +1,5 @@
-//! An operator that changes the masters, one change at a time, and repeats each request until it succeeds. A master
-//! whose disk is lost gets an empty one and is added again.
+//! A simulated operator that makes one membership change at a time, and retries it until it succeeds. A
+//! master that lost its disk is restarted with an empty disk and added again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,14 +9,14 @@ use parking_lot::Mutex;
 use rand::Rng as _;
 
 use super::{Group, at};
-use crate::registry::ChangeError;
-use crate::registry::disk::MemoryDisk;
-use crate::registry::raft::{Member, Role};
+use crate::ChangeError;
+use crate::disk::MemoryDisk;
+use crate::raft::{Member, Role};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Goal {
     Add(usize),
-    /// Then it gets an empty disk.
+    /// Remove the master, then wipe its disk.
     Remove(usize),
     Transfer(usize),
 }
@@ -29,7 +29,7 @@ pub(super) struct Operator {
     n_asked: usize,
     answer: Arc<Mutex<Option<Answer>>>,
     asked: Option<Time>,
-    /// Completed changes: masters added, masters removed, leads transferred.
+    /// Counts of completed additions, removals and leadership transfers.
     pub(super) done: [usize; 3],
 }
 
@@ -47,14 +47,14 @@ impl Group {
         self.start(n);
     }
 
-    /// Begins a random change.
+    /// Starts a random change.
     pub(super) fn operate(&mut self) {
         if self.operator.goal.is_some() || self.n_leaders == 0 {
             return;
         }
         let n = self.rng.random_range(0..self.nodes.len());
         let is_member = self.is_member(n);
-        // In a group of two, both are needed.
+        // A group of two needs both members for a quorum.
         let can_lose = is_member && self.members().len() > 2;
         let goal = match self.rng.random_range(0..4) {
             0 if can_lose => Goal::Remove(n),
@@ -68,7 +68,7 @@ impl Group {
         self.begin(goal);
     }
 
-    /// After the last fault: adds masters that are no members.
+    /// After the last fault, adds the masters that are not members.
     pub(super) fn complete(&mut self) {
         if self.operator.goal.is_some() || self.leader().is_none() {
             return;
@@ -78,8 +78,9 @@ impl Group {
         }
     }
 
-    /// The last master has joined the group, but only it knows that. Gives the others a list that has it, and restarts them: until
-    /// then they take it for a stranger. Returns false, and does nothing, in any other situation.
+    /// Handles the case where the last master has joined the group, but no other master knows it. Restarts
+    /// the others with a `--masters` list that includes it; until then they ignore its messages. In any other
+    /// case, does nothing and returns false.
     pub(super) fn give_new_list(&mut self) -> bool {
         let last = self.nodes.len() - 1;
         let has_it = |member: &Member| member.members().by_id.values().any(|it| *it == at(last).to_string());
@@ -97,14 +98,14 @@ impl Group {
         self.operator = Operator { goal: Some(goal), done, ..Operator::default() };
     }
 
-    /// Whether the master has a vote, according to the leader; without a leader, according to itself.
+    /// Whether master `n` is a voter according to the leader, or according to itself if there is no leader.
     fn is_member(&mut self, n: usize) -> bool {
         let Some(id) = self.look(n, |member| member.id()) else { return true };
         let judge = self.leader().unwrap_or(n);
         self.look(judge, |member| member.role(id)) == Some(Role::Voter)
     }
 
-    /// Looks for the answer, and asks again without one.
+    /// Collects the response, and retries if there is none.
     pub(super) fn poll_operator(&mut self) {
         let Some(goal) = self.operator.goal else { return };
         let now = self.sim.now();
@@ -121,7 +122,7 @@ impl Group {
                 self.wipe(n);
                 false
             }
-            // It led when it should be removed, or no majority is up.
+            // The master to remove was the leader, or no quorum is up.
             (_, Goal::Remove(_)) => false,
             (_, Goal::Transfer(_)) => self.operator.n_asked > 5,
             _ => false,

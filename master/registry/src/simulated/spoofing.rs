@@ -1,4 +1,4 @@
-//! A node that is no master, and sends all messages of registrars, with the right numbers of group and members.
+//! A node that is not a master and spoofs every registrar message, with valid group and member IDs.
 
 use libprocess::{Context, Id, Pid, Process, Upid};
 use protobuf::Message as _;
@@ -6,14 +6,14 @@ use raft::eraftpb::{Entry, Message, MessageType, Snapshot};
 use rand::Rng as _;
 
 use super::{Duration, Group, at};
-use crate::registry::raft::{Outgoing, PieceReceived};
-use crate::registry::registrar::messages::{Hello, Introduction, Purpose, RaftMessage};
+use crate::raft::{OutgoingSnapshot, SnapshotPieceReceived};
+use crate::registrar::messages::{Hello, Introduction, Purpose, RaftMessage};
 
-pub(super) struct Stranger;
+pub(super) struct Spoofer;
 
-impl Process for Stranger {}
+impl Process for Spoofer {}
 
-/// The Raft messages that it sends.
+/// The spoofed Raft message types.
 const KINDS: [MessageType; 9] = [
     MessageType::MsgHeartbeat,
     MessageType::MsgAppend,
@@ -29,17 +29,17 @@ const KINDS: [MessageType; 9] = [
 const N_MESSAGES: usize = KINDS.len() + 6;
 
 impl Group {
-    pub(super) fn stranger(&mut self) -> Pid<Stranger> {
-        if let Some(pid) = &self.stranger {
+    pub(super) fn spoofer(&mut self) -> Pid<Spoofer> {
+        if let Some(pid) = &self.spoofer {
             return pid.clone();
         }
         let node = self.sim.node("10.0.0.200:5050".parse().unwrap());
-        let pid = self.sim.spawn(node, Id::prefix("registrar"), Stranger).unwrap();
-        self.stranger.insert(pid).clone()
+        let pid = self.sim.spawn(node, Id::prefix("registrar"), Spoofer).unwrap();
+        self.spoofer.insert(pid).clone()
     }
 
-    /// Sends one of its messages to master `n`, with the number of the leader or of no member.
-    pub(super) fn send_as_stranger(&mut self, n: usize, message_kind: usize) {
+    /// Sends one spoofed message to master `n`, with the leader's ID or an unknown ID as sender.
+    pub(super) fn send_spoofed(&mut self, n: usize, message_kind: usize) {
         let known = self.rng.random_bool(0.5);
         let Some((id, leader, group, term, last)) = self.look(n, |member| {
             let group = member.members().group;
@@ -48,10 +48,10 @@ impl Group {
             return;
         };
         let from = leader.filter(|leader| known && *leader != id).unwrap_or(4_711);
-        let stranger = self.stranger();
+        let spoofer = self.spoofer();
         let (to, own) = (Upid::new("registrar(1)", at(n).address().unwrap()), at(0).to_string());
         let masters: Vec<_> = self.founders.iter().map(ToString::to_string).collect();
-        let send = move |_: &mut Stranger, ctx: &mut Context<Stranger>| match message_kind
+        let send = move |_: &mut Spoofer, ctx: &mut Context<Spoofer>| match message_kind
             .checked_sub(KINDS.len())
         {
             None => {
@@ -66,10 +66,10 @@ impl Group {
                 metadata.mut_conf_state().voters = vec![id, from];
                 message.set_snapshot(snapshot);
                 let bytes = message.write_to_bytes().unwrap();
-                ctx.send(&to, Outgoing::new(7, group, from, id, bytes.clone()).piece());
+                ctx.send(&to, OutgoingSnapshot::new(7, group, from, id, bytes.clone()).piece());
                 ctx.send(&to, RaftMessage { group, bytes });
             }
-            Some(0) => ctx.send(&to, PieceReceived::new(from, 7, 1)),
+            Some(0) => ctx.send(&to, SnapshotPieceReceived::new(from, 7, 1)),
             Some(other @ 1..4) => {
                 let purpose = [Purpose::Found, Purpose::Add, Purpose::Ask][other - 1];
                 ctx.send(&to, Hello { nonce: 1, own, purpose, group, masters });
@@ -85,17 +85,17 @@ impl Group {
                 ctx.send(&to, introduction);
             }
         };
-        drop(self.sim.dispatch(&stranger, send));
+        drop(self.sim.dispatch(&spoofer, send));
     }
 
     pub(super) fn disturb(&mut self) {
         let (n, kind) = (self.rng.random_range(0..self.nodes.len()), self.rng.random_range(0..N_MESSAGES));
-        self.send_as_stranger(n, kind);
+        self.send_spoofed(n, kind);
     }
 }
 
 #[test]
-fn a_group_ignores_strangers() {
+fn a_group_ignores_spoofed_messages() {
     let mut group = Group::new(5, 3, 1);
     group.run_for(Duration::from_secs(3));
     let seen = |group: &mut Group| {
@@ -106,13 +106,13 @@ fn a_group_ignores_strangers() {
     let disks: Vec<_> = group.disks.iter().map(|disk| disk.load()).collect();
     for _ in 0..4 {
         for n in 0..4 {
-            (0..N_MESSAGES).for_each(|kind| group.send_as_stranger(n, kind));
+            (0..N_MESSAGES).for_each(|kind| group.send_spoofed(n, kind));
         }
         group.run_for(Duration::from_secs(1));
     }
     assert_eq!(seen(&mut group), before);
     assert_eq!(group.disks.iter().map(|disk| disk.load()).collect::<Vec<_>>(), disks);
-    // The fourth master has promised nothing to the stranger, so the group can add it.
+    // The fourth master has promised nothing to the spoofer, so the group can add it.
     let leader = group.leader().unwrap();
     assert_eq!(group.ask_for(leader, |it, ctx| it.add(at(3), ctx)), Ok(()));
 }

@@ -1,19 +1,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::v1::AgentInfo;
+use mesos_api::v1::AgentInfo;
 use parking_lot::Mutex;
 use rand::Rng as _;
 
 use super::{FAULTS, Group, SETTLE, agent};
-use crate::registry::raft::{ELECTION_TICKS, LEASE, TICK};
-use crate::registry::{Kind, Operation, RegistrarError};
+use crate::raft::{ELECTION_TICKS, LEASE, TICK};
+use crate::{Operation, RegistrarError, RegistryOperation};
 
-/// Runs one group. Returns the number of acknowledged operations, of leaders, and of completed changes, and a digest of
-/// all events.
+/// Simulates one group. Returns the numbers of acknowledged operations, leaders and completed changes, and a
+/// digest of all events.
 fn live(seed: u64, size: usize) -> (usize, usize, [usize; 3], u64) {
     let mut group = Group::new(seed, size, 1);
-    // Half of the groups are founded without faults.
+    // Half of the groups bootstrap without faults.
     if seed.is_multiple_of(2) {
         group.run_for(Duration::from_secs(3));
     }
@@ -93,13 +93,13 @@ fn a_seed_replays() {
 }
 
 #[test]
-fn a_member_that_does_not_lead_names_the_leader() {
+fn a_follower_names_the_leader() {
     let mut group = Group::new(1, 3, 0);
     group.run_for(Duration::from_secs(4));
     let leader = group.leader().expect("a group without faults has a leader");
     let leader_upid = group.pids[leader].as_ref().map(|pid| pid.upid().to_string());
     let follower = group.pids[(leader + 1) % 3].clone().unwrap();
-    let operation = Operation::from(Kind::RemoveAgent(agent(1)));
+    let operation = Operation::from(RegistryOperation::RemoveAgent(agent(1)));
     let answer = Arc::new(Mutex::new(None));
     let answered = Arc::clone(&answer);
     group
@@ -122,7 +122,7 @@ fn many_operations_can_wait_at_once() {
         let outcomes = Arc::clone(&outcomes);
         let info = AgentInfo { id: Some(agent(n)), ..Default::default() };
         let asked = group.sim.dispatch(&pid, move |registrar, ctx| {
-            registrar.apply(Operation::from(Kind::AdmitAgent(info)), ctx)
+            registrar.apply(Operation::from(RegistryOperation::AdmitAgent(info)), ctx)
         });
         asked.flatten().settled(move |result| outcomes.lock().push(result.ok()));
     }
@@ -132,10 +132,10 @@ fn many_operations_can_wait_at_once() {
     assert!(outcomes.iter().all(|outcome| *outcome == Some(Ok(Ok(())))));
 }
 
-/// From the loss of the leader until the next one may act: an election timeout, two rounds of votes, and an entry. One
-/// election in 150 is split and takes another timeout.
+/// Failover takes an election timeout, the pre-vote and vote rounds, and one committed entry. One election in
+/// 150 is a split vote and takes another timeout.
 #[test]
-fn the_next_leader_comes_within_two_seconds() {
+fn a_new_leader_is_elected_within_two_seconds() {
     let mut took = Vec::new();
     for seed in 0..20 {
         let mut group = Group::new(seed, 3, 0);
@@ -156,7 +156,7 @@ fn the_next_leader_comes_within_two_seconds() {
 
 /// See `docs/failover.md` for the calculation.
 #[test]
-fn a_lease_ends_before_members_may_vote_again() {
+fn a_lease_expires_before_members_may_vote_again() {
     let promised = TICK * (ELECTION_TICKS as u32 - 1);
     assert!(LEASE.mul_f64(1.1) < promised, "{LEASE:?} of {promised:?}");
 }

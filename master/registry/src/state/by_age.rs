@@ -1,14 +1,14 @@
-//! A map of agents that remembers the order of insertion.
+//! An insertion-ordered map keyed by agent ID.
 
 use std::fmt;
 
-use api::v1::AgentId;
 use imbl::OrdMap;
+use mesos_api::v1::AgentId;
 
-/// A map from agents to values, ordered by the time of insertion. The cost of a change does not depend on the size, and
-/// a clone shares everything with its original.
+/// A persistent map from agent IDs to values, in insertion order. Updates take logarithmic time, and clones
+/// share their structure.
 #[derive(Clone)]
-pub(crate) struct ByAge<V> {
+pub struct ByAge<V> {
     by_id: OrdMap<AgentId, (u64, V)>,
     by_age: OrdMap<u64, AgentId>,
     next: u64,
@@ -21,8 +21,8 @@ impl<V> Default for ByAge<V> {
 }
 
 impl<V: Clone> ByAge<V> {
-    /// Inserts an agent as the youngest, even if the map contains it already.
-    pub(crate) fn insert(&mut self, id: AgentId, value: V) {
+    /// Inserts an agent as the newest entry, even if it is already present.
+    pub fn insert(&mut self, id: AgentId, value: V) {
         if let Some((age, _)) = self.by_id.insert(id.clone(), (self.next, value)) {
             self.by_age.remove(&age);
         }
@@ -30,58 +30,61 @@ impl<V: Clone> ByAge<V> {
         self.next += 1;
     }
 
-    pub(crate) fn remove(&mut self, id: &AgentId) -> Option<V> {
+    /// Removes an agent and returns its value, if it is present.
+    pub fn remove(&mut self, id: &AgentId) -> Option<V> {
         let (age, value) = self.by_id.remove(id)?;
         self.by_age.remove(&age);
         Some(value)
     }
 
     /// Removes the oldest agent.
-    pub(crate) fn pop(&mut self) -> Option<(AgentId, V)> {
+    pub fn pop(&mut self) -> Option<(AgentId, V)> {
         let id = self.by_age.get_min()?.1.clone();
         self.remove(&id).map(|value| (id, value))
     }
 
-    pub(crate) fn get(&self, id: &AgentId) -> Option<&V> {
+    /// The value of an agent, if it is present.
+    pub fn get(&self, id: &AgentId) -> Option<&V> {
         self.by_id.get(id).map(|(_, value)| value)
     }
 
-    /// The age of the agent stays the same.
-    pub(crate) fn get_mut(&mut self, id: &AgentId) -> Option<&mut V> {
+    /// Does not change the agent's position.
+    pub fn get_mut(&mut self, id: &AgentId) -> Option<&mut V> {
         self.by_id.get_mut(id).map(|(_, value)| value)
     }
 
-    pub(crate) fn contains_key(&self, id: &AgentId) -> bool {
+    /// Whether the agent is present.
+    pub fn contains_key(&self, id: &AgentId) -> bool {
         self.by_id.contains_key(id)
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// The number of agents.
+    pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether there are no agents.
+    pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
-    /// The oldest first.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&AgentId, &V)> {
+    /// Oldest first.
+    pub fn iter(&self) -> impl Iterator<Item = (&AgentId, &V)> {
         self.by_age.values().filter_map(|id| Some((id, self.get(id)?)))
     }
 
-    #[cfg(test)]
-    /// The oldest first.
-    #[cfg(test)]
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &AgentId> {
+    /// Oldest first.
+    pub fn keys(&self) -> impl Iterator<Item = &AgentId> {
         self.by_age.values()
     }
 
-    /// The oldest first.
+    /// Oldest first.
     pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
         self.iter().map(|(_, value)| value)
     }
 }
 
-/// The same agents in the same order.
+/// Equal if the entries and their order are equal.
 impl<V: Clone + PartialEq> PartialEq for ByAge<V> {
     fn eq(&self, other: &Self) -> bool {
         self.len() == other.len() && self.iter().eq(other.iter())

@@ -1,55 +1,62 @@
-//! Draining and deactivating agents. These orders stay in force until an operator revokes them, also when the agent is
-//! unreachable for a while, and under every master.
+//! Agent draining and deactivation. This state persists across unreachability and master failover, until an
+//! operator reactivates the agent.
 
 use std::sync::Arc;
 
-use api::v1::{AgentId, DrainInfo, DrainState};
+use mesos_api::v1::{AgentId, DrainInfo, DrainState};
 
-use super::operation::{Drain, Kind};
-use super::{AGENT_DRAINING, Orders, Refused, Registry, orders_of};
+use super::operation::{Drain, RegistryOperation};
+use super::{AGENT_DRAINING, AgentAdminState, Refused, Registry, to_admin_state};
 
-impl Orders {
-    /// The orders for agent `id` once an operation has changed them.
+impl AgentAdminState {
+    /// The drain and deactivation state of agent `id` after an operation.
     ///
     /// # Errors
-    /// If the operation does not fit the present orders.
-    pub(crate) fn after(self, id: &AgentId, kind: &Kind) -> Result<Orders, Refused> {
+    ///
+    /// Fails if the operation is not valid in the current state.
+    pub fn after(self, id: &AgentId, kind: &RegistryOperation) -> Result<AgentAdminState, Refused> {
         let is_draining = self.drain.is_some_and(|drain| drain.state() == DrainState::Draining);
         let drain = |state: DrainState, config| Some(DrainInfo { state: state.into(), config });
         match (kind, self.drain) {
-            (Kind::DrainAgent(Drain { config, .. }), _) => {
-                Ok(Orders { drain: drain(DrainState::Draining, *config), deactivated: true })
+            (RegistryOperation::DrainAgent(Drain { config, .. }), _) => {
+                Ok(AgentAdminState { drain: drain(DrainState::Draining, *config), deactivated: true })
             }
-            (Kind::MarkDrained(_), Some(old)) if is_draining => {
-                Ok(Orders { drain: drain(DrainState::Drained, old.config), ..self })
+            (RegistryOperation::MarkDrained(_), Some(old)) if is_draining => {
+                Ok(AgentAdminState { drain: drain(DrainState::Drained, old.config), ..self })
             }
-            (Kind::MarkDrained(_), _) => Err(Refused::NotDraining(id.to_string())),
-            (Kind::DeactivateAgent(_), _) => Ok(Orders { deactivated: true, ..self }),
-            (Kind::ReactivateAgent(_), _) if is_draining => Err(Refused::StillDraining(id.to_string())),
-            (Kind::ReactivateAgent(_), _) if !self.any() => Err(Refused::NotDeactivated(id.to_string())),
-            (Kind::ReactivateAgent(_), _) => Ok(Orders::default()),
+            (RegistryOperation::MarkDrained(_), _) => Err(Refused::NotDraining(id.to_string())),
+            (RegistryOperation::DeactivateAgent(_), _) => Ok(AgentAdminState { deactivated: true, ..self }),
+            (RegistryOperation::ReactivateAgent(_), _) if is_draining => {
+                Err(Refused::StillDraining(id.to_string()))
+            }
+            (RegistryOperation::ReactivateAgent(_), _) if !self.any() => {
+                Err(Refused::NotDeactivated(id.to_string()))
+            }
+            (RegistryOperation::ReactivateAgent(_), _) => Ok(AgentAdminState::default()),
             _ => Ok(self),
         }
     }
 }
 
 impl Registry {
-    /// The agents with orders.
-    pub(crate) fn orders(&self) -> impl Iterator<Item = (&AgentId, Orders)> {
+    /// The agents that are draining, drained or deactivated.
+    pub fn admin_states(&self) -> impl Iterator<Item = (&AgentId, AgentAdminState)> {
         let admitted =
-            self.admitted.iter().map(|(id, slave)| (id, orders_of(slave.drain_info, slave.deactivated)));
-        let unreachable =
-            self.unreachable.iter().map(|(id, slave)| (id, orders_of(slave.drain_info, slave.deactivated)));
-        admitted.chain(unreachable).filter(|(_, orders)| orders.any())
+            self.admitted.iter().map(|(id, slave)| (id, to_admin_state(slave.drain_info, slave.deactivated)));
+        let unreachable = self
+            .unreachable
+            .iter()
+            .map(|(id, slave)| (id, to_admin_state(slave.drain_info, slave.deactivated)));
+        admitted.chain(unreachable).filter(|(_, admin_state)| admin_state.any())
     }
 
-    /// The orders for an admitted or unreachable agent.
-    pub(super) fn orders_for(&self, id: &AgentId) -> Result<Orders, Refused> {
+    /// The drain and deactivation state of an admitted or unreachable agent.
+    pub(super) fn admin_state(&self, id: &AgentId) -> Result<AgentAdminState, Refused> {
         if let Some(slave) = self.admitted.get(id) {
-            return Ok(orders_of(slave.drain_info, slave.deactivated));
+            return Ok(to_admin_state(slave.drain_info, slave.deactivated));
         }
         if let Some(slave) = self.unreachable.get(id) {
-            return Ok(orders_of(slave.drain_info, slave.deactivated));
+            return Ok(to_admin_state(slave.drain_info, slave.deactivated));
         }
         Err(if self.gone.contains_key(id) {
             Refused::AlreadyGone(id.to_string())
@@ -59,8 +66,8 @@ impl Registry {
     }
 
     /// Drains, deactivates or reactivates an agent.
-    pub(super) fn order(&mut self, id: &AgentId, kind: &Kind) -> Result<(), Refused> {
-        let old = self.orders_for(id)?;
+    pub(super) fn order(&mut self, id: &AgentId, kind: &RegistryOperation) -> Result<(), Refused> {
+        let old = self.admin_state(id)?;
         let new = old.after(id, kind)?;
         let deactivated = new.deactivated.then_some(true);
         if let Some(slave) = self.admitted.get_mut(id) {
@@ -74,9 +81,9 @@ impl Registry {
         Ok(())
     }
 
-    /// The agent with these orders is removed.
-    pub(super) fn forget_orders(&mut self, orders: Orders) {
-        if orders.any() {
+    /// Updates the count and the required capability when an agent in this state is removed.
+    pub(super) fn forget_admin_state(&mut self, admin_state: AgentAdminState) {
+        if admin_state.any() {
             self.n_ordered = self.n_ordered.saturating_sub(1);
             self.require(AGENT_DRAINING, self.n_ordered > 0);
         }
@@ -85,12 +92,12 @@ impl Registry {
 
 #[cfg(test)]
 mod tests {
-    use api::v1::{AgentInfo, DrainConfig, DurationInfo, TimeInfo};
+    use mesos_api::v1::{AgentInfo, DrainConfig, DurationInfo, TimeInfo};
 
     use super::*;
-    use crate::registry::state::operation::{Marked, Prune};
+    use crate::state::operation::{Marked, Prune};
 
-    /// Applies operations in order, and compares the orders and required capabilities after each one.
+    /// Applies operations in order, and checks the agents' states and the required capabilities after each.
     fn check(story: &[(&str, &str)]) {
         let mut registry = Registry::default();
         for (step, expected) in story {
@@ -102,29 +109,29 @@ mod tests {
             let config = DrainConfig { max_grace_period, mark_gone: None };
             let outcome = registry.apply(
                 &match what {
-                    "admit" => Kind::AdmitAgent(info),
-                    "lose" => Kind::MarkUnreachable(marked),
-                    "return" => Kind::MarkReachable(info),
-                    "update" => Kind::UpdateAgent(AgentInfo { hostname: "new".into(), ..info }),
-                    "remove" => Kind::RemoveAgent(id),
-                    "gone" => Kind::MarkGone(marked),
-                    "prune" => Kind::Prune(Prune { unreachable: vec![id], gone: vec![] }),
-                    "drain" => Kind::DrainAgent(Drain { agent_id: id, config }),
-                    "drained" => Kind::MarkDrained(id),
-                    "deactivate" => Kind::DeactivateAgent(id),
-                    "reactivate" => Kind::ReactivateAgent(id),
+                    "admit" => RegistryOperation::AdmitAgent(info),
+                    "lose" => RegistryOperation::MarkUnreachable(marked),
+                    "return" => RegistryOperation::MarkReachable(info),
+                    "update" => RegistryOperation::UpdateAgent(AgentInfo { hostname: "new".into(), ..info }),
+                    "remove" => RegistryOperation::RemoveAgent(id),
+                    "gone" => RegistryOperation::MarkGone(marked),
+                    "prune" => RegistryOperation::Prune(Prune { unreachable: vec![id], gone: vec![] }),
+                    "drain" => RegistryOperation::DrainAgent(Drain { agent_id: id, config }),
+                    "drained" => RegistryOperation::MarkDrained(id),
+                    "deactivate" => RegistryOperation::DeactivateAgent(id),
+                    "reactivate" => RegistryOperation::ReactivateAgent(id),
                     other => panic!("{other}"),
                 }
                 .into(),
             );
             let mut seen: Vec<String> = registry
-                .orders()
-                .map(|(id, orders)| {
-                    let drain = orders.drain.map(|it| {
+                .admin_states()
+                .map(|(id, admin_state)| {
+                    let drain = admin_state.drain.map(|it| {
                         assert_eq!(it.config, config);
                         format!(" {}", it.state().as_str_name())
                     });
-                    let off = if orders.deactivated { " off" } else { "" };
+                    let off = if admin_state.deactivated { " off" } else { "" };
                     format!("{id}{off}{}", drain.unwrap_or_default())
                 })
                 .collect();
@@ -153,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn only_admitted_and_unreachable_agents_have_orders() {
+    fn only_admitted_and_unreachable_agents_can_be_drained() {
         check(&[
             ("drain x", "agent x is neither admitted nor unreachable"),
             ("drained x", "agent x is neither admitted nor unreachable"),
@@ -174,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn orders_stay_while_an_agent_is_unreachable_or_changes() {
+    fn drain_state_survives_unreachability_and_updates() {
         check(&[
             ("admit a", ""),
             ("admit b", ""),
@@ -191,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn the_capability_is_required_while_any_agent_has_orders() {
+    fn the_capability_is_required_while_any_agent_is_deactivated() {
         for leave in ["remove a", "gone a"] {
             check(&[
                 ("admit a", ""),

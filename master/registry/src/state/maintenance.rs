@@ -5,23 +5,25 @@ use std::fmt;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use api::internal::registry::Machine;
-use api::v1::maintenance::Schedule;
-use api::v1::{MachineId, MachineInfo, Unavailability, machine_info::Mode};
+use mesos_api::internal::registry::Machine;
+use mesos_api::v1::machine_info::Mode;
+use mesos_api::v1::maintenance::Schedule;
+use mesos_api::v1::{MachineId, MachineInfo, Unavailability};
 
 use super::operation::Machines;
 use super::{Refused, Registry};
 
-/// Identifies a machine. Two keys are equal when the same fields have the same values; host names ignore case.
+/// Identifies a machine. Keys are equal if both fields are equal; hostnames are case-insensitive.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct MachineKey {
+pub struct MachineKey {
     hostname: Option<String>,
     ip: Option<String>,
 }
 
 impl MachineKey {
-    pub(crate) fn of(id: &MachineId) -> MachineKey {
-        // Some clients send an empty text for an absent one.
+    /// Normalizes a machine ID for use as a map key.
+    pub fn of(id: &MachineId) -> MachineKey {
+        // Some clients send an empty string for an unset field.
         let set = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
         MachineKey { hostname: set(&id.hostname).map(|it| it.to_ascii_lowercase()), ip: set(&id.ip) }
     }
@@ -37,7 +39,7 @@ impl fmt::Display for MachineKey {
     }
 }
 
-/// Returns the key of a valid machine.
+/// Validates a machine ID and returns its key.
 fn checked(id: &MachineId) -> Result<MachineKey, Refused> {
     let key = MachineKey::of(id);
     if key.hostname.is_none() && key.ip.is_none() {
@@ -53,21 +55,22 @@ fn checked(id: &MachineId) -> Result<MachineKey, Refused> {
 
 impl Registry {
     /// The machines in the maintenance schedule.
-    pub(crate) fn machines(&self) -> impl Iterator<Item = (&MachineKey, &MachineInfo)> {
+    pub fn machines(&self) -> impl Iterator<Item = (&MachineKey, &MachineInfo)> {
         self.machines.iter().map(|(key, machine)| (key, &machine.info))
     }
 
     /// A machine in the maintenance schedule.
-    pub(crate) fn machine(&self, key: &MachineKey) -> Option<&MachineInfo> {
+    pub fn machine(&self, key: &MachineKey) -> Option<&MachineInfo> {
         self.machines.get(key).map(|machine| &machine.info)
     }
 
-    pub(crate) fn has_machines(&self) -> bool {
+    /// Whether any machine is scheduled for maintenance or down.
+    pub fn has_machines(&self) -> bool {
         !self.machines.is_empty()
     }
 
     /// The maintenance schedule, if there is one.
-    pub(crate) fn schedule(&self) -> Option<&Schedule> {
+    pub fn schedule(&self) -> Option<&Schedule> {
         self.rest.schedules.first()
     }
 
@@ -118,7 +121,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Returns the machines sorted, if all are scheduled and in `mode`.
+    /// Checks that all machines are scheduled and in `mode`, and returns their sorted keys.
     fn check_mode(&self, machines: &Machines, mode: Mode) -> Result<Vec<MachineKey>, Refused> {
         if machines.ids.is_empty() {
             return Err(Refused::invalid("no machine is named; name at least one"));
@@ -147,7 +150,7 @@ impl Registry {
     }
 }
 
-/// The unavailability of each machine in a schedule.
+/// Validates a schedule, and returns the unavailability of each machine.
 fn planned(schedule: &Schedule) -> Result<BTreeMap<MachineKey, (&MachineId, Unavailability)>, Refused> {
     let mut planned = BTreeMap::new();
     for window in &schedule.windows {
@@ -174,10 +177,10 @@ fn planned(schedule: &Schedule) -> Result<BTreeMap<MachineKey, (&MachineId, Unav
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::registry::Kind;
+    use crate::RegistryOperation;
 
-    fn schedule(json: &str) -> Kind {
-        Kind::UpdateSchedule(api::json::from_slice(json.as_bytes()).unwrap())
+    fn schedule(json: &str) -> RegistryOperation {
+        RegistryOperation::UpdateSchedule(mesos_api::json::from_slice(json.as_bytes()).unwrap())
     }
 
     fn machines(names: &[&str]) -> Machines {
@@ -188,15 +191,15 @@ mod tests {
         Machines { ids: names.iter().map(id).collect() }
     }
 
-    fn down(names: &[&str]) -> Kind {
-        Kind::StartMaintenance(machines(names))
+    fn down(names: &[&str]) -> RegistryOperation {
+        RegistryOperation::StartMaintenance(machines(names))
     }
 
-    fn up(names: &[&str]) -> Kind {
-        Kind::StopMaintenance(machines(names))
+    fn up(names: &[&str]) -> RegistryOperation {
+        RegistryOperation::StopMaintenance(machines(names))
     }
 
-    fn check(steps: Vec<(Kind, &str)>) {
+    fn check(steps: Vec<(RegistryOperation, &str)>) {
         let mut registry = Registry::default();
         for (kind, expected) in steps {
             let before = registry.clone();

@@ -1,8 +1,8 @@
-//! The registry: the agents of the cluster, and what operators decided. It is a state machine without I/O. The Raft log
-//! decides the order of its operations.
+//! The registry: the cluster's agents and the operator-defined configuration. It is a state machine without
+//! I/O, whose operations are ordered by the Raft log.
 //!
-//! There may be many thousand agents, and every reader and every snapshot makes a clone. So a clone shares all
-//! unchanged parts, and an operation costs only what it changes.
+//! There may be thousands of agents, and every reader and snapshot takes a clone. The registry therefore uses
+//! persistent data structures: clones share unchanged parts, and an operation pays only for what it changes.
 
 mod by_age;
 mod drain;
@@ -14,63 +14,84 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use by_age::ByAge;
-pub(crate) use maintenance::MachineKey;
-pub use operation::Kind;
-pub(crate) use operation::{Batch, Drain, Machines, Marked, Operation, Prune, Quotas, Weights};
-pub(crate) use owners::FrameworkOwner;
-pub(crate) use quotas::InvalidRegistry;
-pub(crate) use store::{Entries, StoreChange};
-
 use std::sync::Arc;
 
-use api::internal::Registry as RegistryProto;
-use api::internal::registry::{
+pub use by_age::ByAge;
+use imbl::OrdMap;
+pub use maintenance::MachineKey;
+use mesos_api::internal::Registry as RegistryProto;
+use mesos_api::internal::registry::{
     GoneSlave, GoneSlaves, Machine, Machines as MachinesProto, Master, MinimumCapability, Slave, Slaves,
     UnreachableSlave, UnreachableSlaves,
 };
-use api::store::Version;
-use api::v1::{AgentId, AgentInfo, DrainInfo, FrameworkId, TimeInfo};
-use imbl::OrdMap;
+use mesos_api::store::Version;
+use mesos_api::v1::{AgentId, AgentInfo, DrainInfo, FrameworkId, TimeInfo};
+pub(crate) use operation::Batch;
+pub use operation::{Drain, Machines, Marked, Operation, Prune, Quotas, RegistryOperation, Weights};
+pub use owners::FrameworkOwner;
 use prost::Message as _;
+pub use quotas::{InvalidRegistry, QuotaError, WeightError};
+pub use store::{Entries, StoreChange};
 
-/// The capability that a master needs to respect draining and deactivated agents.
-pub(crate) const AGENT_DRAINING: &str = "AGENT_DRAINING";
+/// The master capability required while any agent is draining or deactivated.
+pub const AGENT_DRAINING: &str = "AGENT_DRAINING";
 
-/// The capability that a master needs to respect quotas whose limits differ from their guarantees.
-pub(crate) const QUOTA_V2: &str = "QUOTA_V2";
+/// The master capability required by quotas whose limits differ from their guarantees.
+pub const QUOTA_V2: &str = "QUOTA_V2";
 
-/// The capability that a master needs to keep the entries of frameworks.
-pub(crate) const STORE: &str = "STORE";
+/// The master capability required by the frameworks' key-value store.
+pub const STORE: &str = "STORE";
 
-/// Why an operation changed nothing.
+/// Why the registry rejected an operation. The registry is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
+    /// An agent with this ID is already admitted.
     #[error("agent {0} is already admitted")]
     AlreadyAdmitted(String),
+    /// The operation requires an admitted agent.
     #[error("agent {0} is not admitted")]
     NotAdmitted(String),
+    /// The agent was marked gone, which is irreversible.
     #[error("agent {0} is already marked gone")]
     AlreadyGone(String),
+    /// The `AgentInfo` lacks its `id` field.
     #[error("the agent information has no id")]
     NoId,
+    /// [`Operation::kind`] is `None`.
     #[error("a newer master wrote this operation, and this master does not know its kind")]
     UnknownKind,
+    /// The operation requires an admitted or unreachable agent.
     #[error("agent {0} is neither admitted nor unreachable")]
     Unknown(String),
+    /// Only a draining agent can be marked drained.
     #[error("agent {0} is not draining")]
     NotDraining(String),
+    /// Only a deactivated agent can be reactivated.
     #[error("agent {0} is not deactivated")]
     NotDeactivated(String),
+    /// An agent cannot be reactivated until draining has finished.
     #[error("agent {0} is still draining; it can be reactivated when it is drained")]
     StillDraining(String),
+    /// A compare-and-set on the store failed.
     #[error("the entry `{}` has {}", libprocess::quoted(name), match *version {
         Version::NONE => "no version: it does not exist".to_owned(),
         version => format!("the version {version}"),
     })]
-    OtherVersion { name: String, version: Version },
+    OtherVersion {
+        /// The entry whose version differs from the expected one.
+        name: String,
+        /// The entry's current version; `Version::NONE` if the entry does not exist.
+        version: Version,
+    },
+    /// The change would exceed the account's storage limits.
     #[error("an account may have {entries} entries with {bytes} bytes here")]
-    StoreFull { entries: u64, bytes: u64 },
+    StoreFull {
+        /// The maximum number of entries.
+        entries: u64,
+        /// The maximum total size, in bytes.
+        bytes: u64,
+    },
+    /// The framework ID belongs to another principal.
     #[error("Changing framework's principal is not allowed.")]
     OtherOwner,
     /// An invalid quota, weight, maintenance schedule or machine.
@@ -79,7 +100,7 @@ pub enum Refused {
 }
 
 impl Refused {
-    /// The reason may quote what an operator sent, so its length is limited.
+    /// Truncates the reason, because it may quote operator input.
     pub(super) fn invalid(why: impl Into<String>) -> Refused {
         const LONGEST: usize = 500;
         let mut why = why.into();
@@ -91,92 +112,95 @@ impl Refused {
     }
 }
 
-/// What operators ordered for an agent.
+/// The drain and deactivation state that operators have set for an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Orders {
+pub struct AgentAdminState {
     /// The agent is draining, or drained.
-    pub(crate) drain: Option<DrainInfo>,
-    /// The agent gets no offers.
-    pub(crate) deactivated: bool,
+    pub drain: Option<DrainInfo>,
+    /// The agent's resources are not offered.
+    pub deactivated: bool,
 }
 
-impl Orders {
-    pub(crate) fn any(&self) -> bool {
+impl AgentAdminState {
+    /// Whether the agent is draining, drained or deactivated.
+    pub fn any(&self) -> bool {
         self.drain.is_some() || self.deactivated
     }
 }
 
-/// The agents of the cluster, and what operators decided.
+/// The replicated cluster state: agents, quotas, weights, maintenance, and framework owners and store
+/// entries.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Registry {
     pub(super) admitted: OrdMap<AgentId, Arc<Slave>>,
-    /// Sorted by the time when they became unreachable. The oldest are forgotten first.
+    /// Ordered by when the agents became unreachable. The oldest are pruned first.
     pub(super) unreachable: ByAge<UnreachableSlave>,
     pub(super) gone: ByAge<TimeInfo>,
-    /// The number of admitted and unreachable agents with [`Orders`].
+    /// The number of admitted and unreachable agents that are draining, drained or deactivated.
     pub(super) n_ordered: usize,
     /// The machines in the maintenance schedule, including those that are down.
     pub(super) machines: OrdMap<MachineKey, Arc<Machine>>,
     pub(super) store: store::Store,
     pub(super) owners: OrdMap<FrameworkId, FrameworkOwner>,
-    /// Everything else: master, quotas, weights, maintenance schedule, and fields that this master does not know.
+    /// Everything else: master, quotas, weights, maintenance schedule, and fields that this master does not
+    /// use.
     pub(super) rest: Arc<RegistryProto>,
 }
 
 impl Registry {
-    /// The last master that led.
-    pub(crate) fn master(&self) -> Option<&api::v1::MasterInfo> {
+    /// The most recent leader.
+    pub(crate) fn master(&self) -> Option<&mesos_api::v1::MasterInfo> {
         self.rest.master.as_ref().map(|master| &master.info)
     }
 
-    /// The registered agents.
+    /// The admitted agents.
     pub fn admitted(&self) -> impl ExactSizeIterator<Item = (&AgentId, &AgentInfo)> {
         self.admitted.iter().map(|(id, slave)| (id, &slave.info))
     }
 
-    /// The unreachable agents, and since when, the oldest first.
+    /// The unreachable agents with the time at which they were marked, oldest first.
     pub fn unreachable(&self) -> impl Iterator<Item = (&AgentId, &TimeInfo)> {
         self.unreachable.iter().map(|(id, slave)| (id, &slave.timestamp))
     }
 
-    /// The agents that an operator marked gone, and when, the oldest first.
+    /// The agents that an operator marked gone, with the time, oldest first.
     pub fn gone(&self) -> impl Iterator<Item = (&AgentId, &TimeInfo)> {
         self.gone.iter()
     }
 
     /// The capabilities that a master needs to work with this registry.
-    pub(crate) fn minimum_capabilities(&self) -> impl Iterator<Item = &str> {
+    pub fn minimum_capabilities(&self) -> impl Iterator<Item = &str> {
         self.rest.minimum_capabilities.iter().map(|minimum| minimum.capability.as_str())
     }
 
-    /// Quotas, weights and maintenance, without agents.
-    pub(crate) fn without_agents(&self) -> Registry {
+    /// A copy with the quotas, weights and maintenance state, but no agents.
+    pub fn without_agents(&self) -> Registry {
         Registry { machines: self.machines.clone(), rest: self.rest.clone(), ..Registry::default() }
     }
 
-    /// Applies one operation. The same operations in the same order produce the same registry.
-    pub(crate) fn apply(&mut self, operation: &Operation) -> Result<(), Refused> {
+    /// Applies one operation. Deterministic: the same sequence of operations produces the same registry.
+    pub fn apply(&mut self, operation: &Operation) -> Result<(), Refused> {
         let kind = operation.kind.as_ref().ok_or(Refused::UnknownKind)?;
         match kind {
-            Kind::Recover(info) => {
+            RegistryOperation::Recover(info) => {
                 Arc::make_mut(&mut self.rest).master = Some(Master { info: info.clone() });
                 Ok(())
             }
-            Kind::AdmitAgent(info) => {
+            RegistryOperation::AdmitAgent(info) => {
                 let id = self.not_gone(info)?;
                 if self.admitted.contains_key(&id) {
                     return Err(Refused::AlreadyAdmitted(id.to_string()));
                 }
-                self.admit(id, info.clone(), Orders::default());
+                self.admit(id, info.clone(), AgentAdminState::default());
                 Ok(())
             }
-            Kind::UpdateAgent(info) => {
+            RegistryOperation::UpdateAgent(info) => {
                 let id = self.not_gone(info)?;
                 let slave = self.admitted.get_mut(&id).ok_or_else(|| Refused::NotAdmitted(id.to_string()))?;
                 Arc::make_mut(slave).info = info.clone();
                 Ok(())
             }
-            Kind::MarkUnreachable(marked) => {
+            RegistryOperation::MarkUnreachable(marked) => {
                 let slave = self.remove(&marked.agent_id)?;
                 self.unreachable.insert(
                     marked.agent_id.clone(),
@@ -189,34 +213,36 @@ impl Registry {
                 );
                 Ok(())
             }
-            Kind::MarkReachable(info) => {
+            RegistryOperation::MarkReachable(info) => {
                 let id = self.not_gone(info)?;
                 if self.admitted.contains_key(&id) {
                     return Ok(());
                 }
-                // Orders for the agent stay in force when it returns.
-                let orders =
-                    self.unreachable.remove(&id).map(|slave| orders_of(slave.drain_info, slave.deactivated));
-                self.admit(id, info.clone(), orders.unwrap_or_default());
+                // The drain and deactivation state survives the agent's return.
+                let admin_state = self
+                    .unreachable
+                    .remove(&id)
+                    .map(|slave| to_admin_state(slave.drain_info, slave.deactivated));
+                self.admit(id, info.clone(), admin_state.unwrap_or_default());
                 Ok(())
             }
-            Kind::RemoveAgent(id) => {
+            RegistryOperation::RemoveAgent(id) => {
                 let slave = self.remove(id)?;
-                self.forget_orders(orders_of(slave.drain_info, slave.deactivated));
+                self.forget_admin_state(to_admin_state(slave.drain_info, slave.deactivated));
                 Ok(())
             }
-            Kind::MarkGone(marked) => {
+            RegistryOperation::MarkGone(marked) => {
                 let id = &marked.agent_id;
-                self.forget_orders(self.orders_for(id)?);
+                self.forget_admin_state(self.admin_state(id)?);
                 self.admitted.remove(id);
                 self.unreachable.remove(id);
                 self.gone.insert(id.clone(), marked.time);
                 Ok(())
             }
-            Kind::Prune(prune) => {
+            RegistryOperation::Prune(prune) => {
                 for id in &prune.unreachable {
                     if let Some(slave) = self.unreachable.remove(id) {
-                        self.forget_orders(orders_of(slave.drain_info, slave.deactivated));
+                        self.forget_admin_state(to_admin_state(slave.drain_info, slave.deactivated));
                     }
                 }
                 for id in &prune.gone {
@@ -224,26 +250,26 @@ impl Registry {
                 }
                 Ok(())
             }
-            Kind::UpdateQuota(quotas) => self.update_quota(quotas),
-            Kind::UpdateWeights(weights) => self.update_weights(weights),
-            Kind::UpdateSchedule(schedule) => self.update_schedule(schedule),
-            Kind::StartMaintenance(machines) => self.start_maintenance(machines),
-            Kind::StopMaintenance(machines) => self.stop_maintenance(machines),
-            Kind::ChangeStore(change) => self.change_store(change),
-            Kind::AddOwner(owner) => self.add_owner(owner),
-            Kind::RemoveOwner(id) => {
+            RegistryOperation::UpdateQuota(quotas) => self.update_quota(quotas),
+            RegistryOperation::UpdateWeights(weights) => self.update_weights(weights),
+            RegistryOperation::UpdateSchedule(schedule) => self.update_schedule(schedule),
+            RegistryOperation::StartMaintenance(machines) => self.start_maintenance(machines),
+            RegistryOperation::StopMaintenance(machines) => self.stop_maintenance(machines),
+            RegistryOperation::ChangeStore(change) => self.change_store(change),
+            RegistryOperation::AddOwner(owner) => self.add_owner(owner),
+            RegistryOperation::RemoveOwner(id) => {
                 self.owners.remove(id);
                 Ok(())
             }
-            Kind::DrainAgent(Drain { agent_id: id, .. })
-            | Kind::MarkDrained(id)
-            | Kind::DeactivateAgent(id)
-            | Kind::ReactivateAgent(id) => self.order(id, kind),
+            RegistryOperation::DrainAgent(Drain { agent_id: id, .. })
+            | RegistryOperation::MarkDrained(id)
+            | RegistryOperation::DeactivateAgent(id)
+            | RegistryOperation::ReactivateAgent(id) => self.order(id, kind),
         }
     }
 
-    fn admit(&mut self, id: AgentId, info: AgentInfo, orders: Orders) {
-        let Orders { drain, deactivated } = orders;
+    fn admit(&mut self, id: AgentId, info: AgentInfo, admin_state: AgentAdminState) {
+        let AgentAdminState { drain, deactivated } = admin_state;
         let slave = Slave { info, drain_info: drain, deactivated: deactivated.then_some(true) };
         self.admitted.insert(id, Arc::new(slave));
     }
@@ -252,13 +278,13 @@ impl Registry {
         self.admitted.remove(id).ok_or_else(|| Refused::NotAdmitted(id.to_string()))
     }
 
-    /// Returns the id of an agent that is not marked gone.
+    /// Returns the agent's ID, or an error if the agent is marked gone.
     fn not_gone(&self, info: &AgentInfo) -> Result<AgentId, Refused> {
         let id = id_of(info)?;
         if self.gone.contains_key(&id) { Err(Refused::AlreadyGone(id.to_string())) } else { Ok(id) }
     }
 
-    /// Adds a capability that masters need, or removes it.
+    /// Adds or removes a minimum master capability.
     pub(super) fn require(&mut self, capability: &str, required: bool) {
         if self.minimum_capabilities().any(|it| it == capability) == required {
             return;
@@ -271,7 +297,8 @@ impl Registry {
         }
     }
 
-    /// The registry in the format of Mesos, which has neither the entries nor the owners of frameworks.
+    /// The registry in the protobuf format of Apache Mesos, which lacks the store entries and framework
+    /// owners.
     pub(crate) fn to_proto(&self) -> RegistryProto {
         let machines: Vec<_> = self.machines.values().map(|machine| Machine::clone(machine)).collect();
         RegistryProto {
@@ -291,7 +318,7 @@ impl Registry {
         }
     }
 
-    /// The size in bytes, without the few that separate the agents.
+    /// The encoded size in bytes, excluding the framing of each agent.
     pub(crate) fn size(&self) -> usize {
         let admitted: usize = self.admitted.values().map(|slave| slave.encoded_len()).sum();
         let unreachable: usize = self.unreachable.values().map(|slave| slave.encoded_len()).sum();
@@ -301,15 +328,20 @@ impl Registry {
         self.rest.encoded_len() + admitted + unreachable + gone + machines + owners + self.store_size()
     }
 
-    pub(crate) fn from_proto(mut proto: RegistryProto) -> Result<Self, Refused> {
+    /// Builds a registry from Apache's `Registry` message (`src/master/registry.proto`).
+    ///
+    /// # Errors
+    /// [`Refused::NoId`] if an admitted agent has no ID.
+    pub fn from_proto(mut proto: RegistryProto) -> Result<Self, Refused> {
         let mut admitted = OrdMap::new();
         let mut n_ordered = 0;
         for slave in proto.slaves.take().unwrap_or_default().slaves {
-            n_ordered += usize::from(orders_of(slave.drain_info, slave.deactivated).any());
+            n_ordered += usize::from(to_admin_state(slave.drain_info, slave.deactivated).any());
             admitted.insert(id_of(&slave.info)?, Arc::new(slave));
         }
         let unreachable = proto.unreachable.take().unwrap_or_default().slaves;
-        let of_unreachable = |slave: &&UnreachableSlave| orders_of(slave.drain_info, slave.deactivated).any();
+        let of_unreachable =
+            |slave: &&UnreachableSlave| to_admin_state(slave.drain_info, slave.deactivated).any();
         n_ordered += unreachable.iter().filter(of_unreachable).count();
         let gone = proto.gone.take().unwrap_or_default().slaves;
         let machines = proto.machines.take().unwrap_or_default().machines;
@@ -326,8 +358,8 @@ impl Registry {
     }
 }
 
-pub(super) fn orders_of(drain: Option<DrainInfo>, deactivated: Option<bool>) -> Orders {
-    Orders { drain, deactivated: deactivated.unwrap_or(false) }
+pub(super) fn to_admin_state(drain: Option<DrainInfo>, deactivated: Option<bool>) -> AgentAdminState {
+    AgentAdminState { drain, deactivated: deactivated.unwrap_or(false) }
 }
 
 fn id_of(info: &AgentInfo) -> Result<AgentId, Refused> {

@@ -1,136 +1,158 @@
-//! The operations that change the registry. They are entries of the Raft log, so their protobuf tags never change.
+//! Registry operations. They are stored in the Raft log, so their protobuf tags must never change.
+
+use mesos_api::v1::maintenance::Schedule;
+use mesos_api::v1::quota::QuotaConfig;
+use mesos_api::v1::{
+    AgentId, AgentInfo, DrainConfig, FrameworkId, MachineId, MasterInfo, TimeInfo, WeightInfo,
+};
 
 use super::owners::FrameworkOwner;
 use super::store::StoreChange;
-use api::v1::maintenance::Schedule;
-use api::v1::quota::QuotaConfig;
-use api::v1::{AgentId, AgentInfo, DrainConfig, FrameworkId, MachineId, MasterInfo, TimeInfo, WeightInfo};
 
-/// A log entry: the operations that were queued while the previous entry was written.
+/// The payload of a log entry: the operations that were queued while the previous entry was being written.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Batch {
     #[prost(message, repeated, tag = "1")]
     pub(crate) operations: Vec<Operation>,
 }
 
-/// One change of the registry. It includes the time, so that every replica and every replay produces the same registry.
+/// One change to the registry. Timestamps are part of the operation, so that every replica and every replay
+/// produces the same registry.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Operation {
-    /// Absent only when a newer master wrote a kind that this one does not know.
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20")]
-    pub kind: Option<Kind>,
+    /// `None` only if a newer master wrote an operation that this version does not know.
+    #[prost(
+        oneof = "RegistryOperation",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
+    )]
+    pub kind: Option<RegistryOperation>,
 }
 
-/// What an [`Operation`] does. A refused operation changes nothing.
+/// The payload of an [`Operation`]. A rejected operation leaves the registry unchanged. Apache's counterparts
+/// are in `src/master/registry_operations.cpp`.
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub enum Kind {
-    /// Records which master leads.
+pub enum RegistryOperation {
+    /// Records the leading master.
     #[prost(message, tag = "1")]
     Recover(MasterInfo),
-    /// A new agent registers. Refused when its id is already admitted.
+    /// Admits a newly registered agent. Rejected if its ID is already admitted.
     #[prost(message, tag = "2")]
     AdmitAgent(AgentInfo),
-    /// An admitted agent came back with different information. Refused when it is not admitted.
+    /// Updates the info of a reregistered agent. Rejected if it is not admitted.
     #[prost(message, tag = "3")]
     UpdateAgent(AgentInfo),
-    /// An admitted agent stopped answering. Refused when it is not admitted.
+    /// Marks an agent unreachable. Rejected if it is not admitted.
     #[prost(message, tag = "4")]
     MarkUnreachable(Marked),
-    /// An agent that is not admitted came back, known or unknown. Refused when it was marked gone.
+    /// Admits a returning agent, whether unreachable or unknown. Rejected if it is marked gone.
     #[prost(message, tag = "5")]
     MarkReachable(AgentInfo),
-    /// An admitted agent leaves for good. Refused when it is not admitted.
+    /// Removes an agent permanently. Rejected if it is not admitted.
     #[prost(message, tag = "6")]
     RemoveAgent(AgentId),
-    /// An operator marks an admitted or unreachable agent gone.
+    /// Marks an admitted or unreachable agent gone, at an operator's request.
     #[prost(message, tag = "7")]
     MarkGone(Marked),
-    /// Forgets old unreachable and gone agents.
+    /// Garbage-collects old unreachable and gone agents.
     #[prost(message, tag = "8")]
     Prune(Prune),
-    /// Sets quotas, all or none. A quota without guarantees and limits removes that of its role.
+    /// Sets quotas atomically. A config without guarantees and limits removes the role's quota.
     #[prost(message, tag = "9")]
     UpdateQuota(Quotas),
-    /// Sets weights, all or none.
+    /// Sets weights atomically.
     #[prost(message, tag = "10")]
     UpdateWeights(Weights),
-    /// Replaces the maintenance schedule. Refused when it lacks a machine that is down.
+    /// Replaces the maintenance schedule. Rejected if it omits a machine that is down.
     #[prost(message, tag = "11")]
     UpdateSchedule(Schedule),
-    /// Scheduled machines go down. Refused when one of them is not scheduled, or is already down.
+    /// Moves scheduled machines to DOWN mode. Rejected if any is unscheduled or already down.
     #[prost(message, tag = "12")]
     StartMaintenance(Machines),
-    /// Machines come up and leave the schedule. Refused when one of them is not down.
+    /// Brings machines up and removes them from the schedule. Rejected if any is not down.
     #[prost(message, tag = "13")]
     StopMaintenance(Machines),
     /// Drains and deactivates an admitted or unreachable agent.
     #[prost(message, tag = "14")]
     DrainAgent(Drain),
-    /// A draining agent has become empty. Refused when it is not draining.
+    /// Marks an agent drained once it has no tasks left. Rejected if it is not draining.
     #[prost(message, tag = "15")]
     MarkDrained(AgentId),
     /// Deactivates an admitted or unreachable agent.
     #[prost(message, tag = "16")]
     DeactivateAgent(AgentId),
-    /// Reactivates an agent. Refused when it is active, or still draining.
+    /// Reactivates an agent. Rejected if it is active or still draining.
     #[prost(message, tag = "17")]
     ReactivateAgent(AgentId),
-    /// A framework changes its entries. Refused when one has another version than it says, or when there are too many.
+    /// Modifies a principal's store entries. Rejected on a version mismatch, or if a limit would be exceeded.
     #[prost(message, tag = "18")]
     ChangeStore(StoreChange),
-    /// A framework subscribes. Refused when its id belongs to another principal.
+    /// Records the principal of a subscribing framework. Rejected if its ID belongs to another principal.
     #[prost(message, tag = "19")]
     AddOwner(FrameworkOwner),
-    /// A framework was removed.
+    /// Deletes the owner record of a removed framework.
     #[prost(message, tag = "20")]
     RemoveOwner(FrameworkId),
 }
 
+/// The argument of [`RegistryOperation::MarkUnreachable`] and [`RegistryOperation::MarkGone`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Marked {
+    /// The agent to mark.
     #[prost(message, required, tag = "1")]
     pub agent_id: AgentId,
     #[prost(message, required, tag = "2")]
-    /// When the master decided it.
+    /// When the master marked the agent.
     pub time: TimeInfo,
 }
 
+/// The argument of [`RegistryOperation::Prune`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Prune {
+    /// The agents to delete from the list of unreachable agents.
     #[prost(message, repeated, tag = "1")]
     pub unreachable: Vec<AgentId>,
+    /// The agents to delete from the list of gone agents.
     #[prost(message, repeated, tag = "2")]
     pub gone: Vec<AgentId>,
 }
 
+/// The argument of [`RegistryOperation::UpdateQuota`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Quotas {
+    /// At most one quota per role. Roles that are not listed keep their quota.
     #[prost(message, repeated, tag = "1")]
     pub configs: Vec<QuotaConfig>,
 }
 
+/// The argument of [`RegistryOperation::UpdateWeights`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Weights {
+    /// At most one weight per role. Roles that are not listed keep their weight.
     #[prost(message, repeated, tag = "1")]
     pub weights: Vec<WeightInfo>,
 }
 
+/// The argument of [`RegistryOperation::StartMaintenance`] and [`RegistryOperation::StopMaintenance`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Machines {
+    /// The machines whose maintenance mode changes.
     #[prost(message, repeated, tag = "1")]
     pub ids: Vec<MachineId>,
 }
 
+/// The argument of [`RegistryOperation::DrainAgent`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Drain {
+    /// The agent to drain.
     #[prost(message, required, tag = "1")]
     pub agent_id: AgentId,
+    /// The maximum kill grace period, and whether to mark the agent gone afterwards.
     #[prost(message, required, tag = "2")]
     pub config: DrainConfig,
 }
 
-impl From<Kind> for Operation {
-    fn from(kind: Kind) -> Self {
+impl From<RegistryOperation> for Operation {
+    fn from(kind: RegistryOperation) -> Self {
         Operation { kind: Some(kind) }
     }
 }

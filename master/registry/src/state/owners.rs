@@ -1,25 +1,28 @@
-//! The owners of frameworks. A new leader knows no frameworks until their agents or schedulers return, so without these
-//! records any account could subscribe with the id of another account's framework.
+//! Records which principal owns each framework. A new leader knows no frameworks until their agents or
+//! schedulers reregister, so without these records any principal could subscribe with the ID of another
+//! principal's framework.
 
-use api::v1::FrameworkId;
+use mesos_api::v1::FrameworkId;
 
 use super::{Refused, Registry};
 
 /// The principal that a framework belongs to.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct FrameworkOwner {
+    /// The framework that the principal owns.
     #[prost(message, required, tag = "1")]
     pub id: FrameworkId,
-    /// Absent for a framework that runs inside a master without an account.
+    /// `None` for a framework that runs inside a master without a principal.
     #[prost(string, optional, tag = "2")]
     pub principal: Option<String>,
-    /// When the master stored it, in nanoseconds since the Unix epoch.
+    /// When the master stored the record, in nanoseconds since the Unix epoch.
     #[prost(uint64, tag = "3")]
     pub since: u64,
 }
 
 impl Registry {
-    pub(crate) fn owners(&self) -> impl Iterator<Item = &FrameworkOwner> {
+    /// The recorded owner of each framework.
+    pub fn owners(&self) -> impl Iterator<Item = &FrameworkOwner> {
         self.owners.values()
     }
 
@@ -29,8 +32,8 @@ impl Registry {
         if stored.principal == owner.principal { Ok(()) } else { Err(Refused::OtherOwner) }
     }
 
-    /// The same registry with the owners of a snapshot.
-    pub(crate) fn with_owners(self, owners: &[FrameworkOwner]) -> Registry {
+    /// Restores the framework owners from a snapshot.
+    pub fn with_owners(self, owners: &[FrameworkOwner]) -> Registry {
         Registry { owners: owners.iter().map(|it| (it.id.clone(), it.clone())).collect(), ..self }
     }
 }

@@ -3,40 +3,85 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use allocator::Quota;
-use api::internal::registry::Weight;
-use api::resources::{Limits, Resources, amounts, upgrade_all};
-use api::v1::WeightInfo;
-use api::v1::quota::QuotaConfig;
+use mesos_allocator::Quota;
+use mesos_api::internal::registry::Weight;
+use mesos_api::resources::{Limits, Quantities, ResourceError, Resources, amounts, upgrade_all};
+use mesos_api::roles::RoleError;
+use mesos_api::v1::WeightInfo;
+use mesos_api::v1::quota::QuotaConfig;
 
 use super::operation::{Quotas, Weights};
 use super::{QUOTA_V2, Refused};
-use crate::registry::Registry;
+use crate::Registry;
 
-/// The largest guarantee or limit of `mem` and `disk`: an exbibyte, in mebibytes.
+/// Why the quota of a role is invalid.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+#[allow(missing_docs)] // The messages describe the variants and their fields.
+pub enum QuotaError {
+    #[error("`{name}` is {amount}, more than {most}")]
+    TooLarge { name: String, amount: f64, most: f64 },
+    #[error("only top-level roles have quota")]
+    NestedRole,
+    #[error("{guarantees} is guaranteed, but the limit is {limits}")]
+    GuaranteeAboveLimit { guarantees: Box<Quantities>, limits: Box<Limits> },
+    #[error("the role is listed twice")]
+    Duplicate,
+    #[error(transparent)]
+    InvalidRole(#[from] RoleError),
+    #[error(transparent)]
+    InvalidResource(#[from] ResourceError),
+}
+
+/// Why the weight of a role is invalid.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+#[allow(missing_docs)] // The messages describe the variants and their fields.
+pub enum WeightError {
+    #[error("{weight} is not a finite number above zero")]
+    NotPositive { weight: f64 },
+    #[error("the role is listed twice")]
+    Duplicate,
+    #[error(transparent)]
+    InvalidRole(#[from] RoleError),
+}
+
+/// The maximum guarantee or limit for `mem` and `disk`: 1 EiB, in MiB.
 const BYTES_MAX: f64 = (1u64 << 40) as f64;
 
-/// The largest guarantee or limit of other resources.
+/// The maximum guarantee or limit for other resources.
 const AMOUNT_MAX: f64 = 1e12;
 
 /// The registry holds an invalid quota or weight. A master that ignored it could break a guarantee.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
-pub(crate) enum InvalidRegistry {
+pub enum InvalidRegistry {
+    /// A stored quota is invalid.
     #[error("the quota of role `{role}` in the registry is invalid: {why}")]
-    Quota { role: String, why: String },
+    Quota {
+        /// The role that has the quota.
+        role: String,
+        /// The rule that the quota violates.
+        #[source]
+        why: QuotaError,
+    },
+    /// A stored weight is invalid.
     #[error("the weight of role `{role}` in the registry is invalid: {why}")]
-    Weight { role: String, why: String },
+    Weight {
+        /// The role that has the weight.
+        role: String,
+        /// The rule that the weight violates.
+        #[source]
+        why: WeightError,
+    },
 }
 
 impl Registry {
-    /// The quotas by role. In the old format a quota has only guarantees, which are also its limits.
-    pub(crate) fn quotas(&self) -> Result<BTreeMap<String, Quota>, InvalidRegistry> {
+    /// The quotas by role. A legacy quota has only guarantees, which are also its limits.
+    pub fn quotas(&self) -> Result<BTreeMap<String, Quota>, InvalidRegistry> {
         let mut quotas = BTreeMap::new();
         for old in &self.rest.quotas {
             let role = old.info.role();
             let mut guarantee = old.info.guarantee.clone();
             let quota = upgrade_all(&mut guarantee).and_then(|()| Resources::try_from(&guarantee));
-            let quota = quota.map_err(|error| error.to_string());
+            let quota = quota.map_err(QuotaError::from);
             let quota = quota.map(|guarantee| {
                 let guarantees = guarantee.scalar_quantities();
                 let limits = guarantees.iter().map(|(name, amount)| (name.clone(), amount)).collect();
@@ -50,11 +95,11 @@ impl Registry {
         Ok(quotas)
     }
 
-    /// The weights that operators set.
-    pub(crate) fn weights(&self) -> Result<Vec<WeightInfo>, InvalidRegistry> {
+    /// The explicitly set role weights.
+    pub fn weights(&self) -> Result<Vec<WeightInfo>, InvalidRegistry> {
         let weights = self.rest.weights.iter().map(|weight| {
             let info = &weight.info;
-            let invalid = |why: String| InvalidRegistry::Weight { role: info.role().to_owned(), why };
+            let invalid = |why| InvalidRegistry::Weight { role: info.role().to_owned(), why };
             check_weight(info).map_err(invalid)?;
             Ok(info.clone())
         });
@@ -69,11 +114,11 @@ impl Registry {
         for config in &quotas.configs {
             let role = config.role.as_str();
             let invalid =
-                |why: String| Refused::invalid(format!("the quota of role `{role}` is invalid: {why}"));
+                |why: QuotaError| Refused::invalid(format!("the quota of role `{role}` is invalid: {why}"));
             let quota = quota_of(config).map_err(invalid)?;
             check_quota(role, &quota).map_err(invalid)?;
             if !roles.insert(role) {
-                return Err(invalid("it is given twice".into()));
+                return Err(invalid(QuotaError::Duplicate));
             }
             changes.push((config, quota.is_default()));
         }
@@ -98,10 +143,10 @@ impl Registry {
         for info in &weights.weights {
             let role = info.role();
             let invalid =
-                |why: String| Refused::invalid(format!("the weight of role `{role}` is invalid: {why}"));
+                |why: WeightError| Refused::invalid(format!("the weight of role `{role}` is invalid: {why}"));
             check_weight(info).map_err(invalid)?;
             if !roles.insert(role) {
-                return Err(invalid("it is given twice".into()));
+                return Err(invalid(WeightError::Duplicate));
             }
         }
         let all = &mut Arc::make_mut(&mut self.rest).weights;
@@ -115,61 +160,64 @@ impl Registry {
     }
 }
 
-/// Converts a quota to the type of the allocator.
-fn quota_of(config: &QuotaConfig) -> Result<Quota, String> {
+/// Converts a quota config to the allocator's type.
+fn quota_of(config: &QuotaConfig) -> Result<Quota, QuotaError> {
     for (name, amount) in config.guarantees.iter().chain(&config.limits) {
         let most = if matches!(name.as_str(), "mem" | "disk") { BYTES_MAX } else { AMOUNT_MAX };
         if amount.value > most {
-            return Err(format!("`{name}` is {}, more than {most}", amount.value));
+            return Err(QuotaError::TooLarge { name: name.clone(), amount: amount.value, most });
         }
     }
-    let guarantees = amounts(&config.guarantees).map_err(|error| error.to_string())?;
-    let limits = amounts(&config.limits).map_err(|error| error.to_string())?;
+    let guarantees = amounts(&config.guarantees)?;
+    let limits = amounts(&config.limits)?;
     Ok(Quota { guarantees: guarantees.into_iter().collect(), limits: limits.into_iter().collect::<Limits>() })
 }
 
-fn check_quota(role: &str, quota: &Quota) -> Result<(), String> {
-    api::roles::validate(role).map_err(|error| error.to_string())?;
+fn check_quota(role: &str, quota: &Quota) -> Result<(), QuotaError> {
+    mesos_api::roles::validate(role)?;
     if role.contains('/') {
-        return Err("only top-level roles have quota".into());
+        return Err(QuotaError::NestedRole);
     }
     if !quota.limits.allow(&quota.guarantees) {
-        return Err(format!("{} is guaranteed, but the limit is {}", quota.guarantees, quota.limits));
+        return Err(QuotaError::GuaranteeAboveLimit {
+            guarantees: Box::new(quota.guarantees.clone()),
+            limits: Box::new(quota.limits.clone()),
+        });
     }
     Ok(())
 }
 
-fn check_weight(info: &WeightInfo) -> Result<(), String> {
-    api::roles::validate(info.role()).map_err(|error| error.to_string())?;
+fn check_weight(info: &WeightInfo) -> Result<(), WeightError> {
+    mesos_api::roles::validate(info.role())?;
     if info.weight.is_finite() && info.weight > 0.0 {
         Ok(())
     } else {
-        Err(format!("{} is not a finite number above zero", info.weight))
+        Err(WeightError::NotPositive { weight: info.weight })
     }
 }
 
 fn add(
     quotas: &mut BTreeMap<String, Quota>,
     role: &str,
-    quota: Result<Quota, String>,
+    quota: Result<Quota, QuotaError>,
 ) -> Result<(), InvalidRegistry> {
-    let invalid = |why: String| InvalidRegistry::Quota { role: role.to_owned(), why };
+    let invalid = |why| InvalidRegistry::Quota { role: role.to_owned(), why };
     let quota = quota.map_err(invalid)?;
     check_quota(role, &quota).map_err(invalid)?;
     match quotas.insert(role.to_owned(), quota) {
         None => Ok(()),
-        Some(_) => Err(invalid("it is given twice".into())),
+        Some(_) => Err(invalid(QuotaError::Duplicate)),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use api::internal::Registry as RegistryProto;
+    use mesos_api::internal::Registry as RegistryProto;
 
     use super::*;
 
     fn check(json: &str) -> String {
-        let proto: RegistryProto = api::json::from_slice(json.as_bytes()).unwrap();
+        let proto: RegistryProto = mesos_api::json::from_slice(json.as_bytes()).unwrap();
         let registry = Registry::from_proto(proto).unwrap();
         let quotas = registry.quotas().map(|quotas| {
             let one = |(role, quota): (&String, &Quota)| {
@@ -214,7 +262,7 @@ mod tests {
             ),
             (
                 r#"{"quota_configs": [{"role": "a"}], "quotas": [{"info": {"role": "a"}}]}"#,
-                "the quota of role `a` in the registry is invalid: it is given twice | ",
+                "the quota of role `a` in the registry is invalid: the role is listed twice | ",
             ),
             (
                 r#"{"weights": [{"info": {"role": "a", "weight": 0}}]}"#,
@@ -226,15 +274,15 @@ mod tests {
     }
 
     fn config(json: &str) -> QuotaConfig {
-        api::json::from_slice(json.as_bytes()).unwrap()
+        mesos_api::json::from_slice(json.as_bytes()).unwrap()
     }
 
     fn weight(role: &str, weight: f64) -> WeightInfo {
         WeightInfo { role: Some(role.into()), weight }
     }
 
-    /// Applies operations in order, and compares the result of each.
-    fn apply(registry: &mut Registry, steps: Vec<(crate::registry::Kind, &str)>) {
+    /// Applies operations in order, and checks the result of each.
+    fn apply(registry: &mut Registry, steps: Vec<(crate::RegistryOperation, &str)>) {
         for (kind, expected) in steps {
             let before = registry.clone();
             let outcome = registry.apply(&kind.clone().into());
@@ -273,12 +321,13 @@ mod tests {
     #[test]
     fn quotas_are_set_changed_and_removed() {
         let set = |configs: &[&str]| {
-            crate::registry::Kind::UpdateQuota(Quotas {
+            crate::RegistryOperation::UpdateQuota(Quotas {
                 configs: configs.iter().map(|it| config(it)).collect(),
             })
         };
         let proto = r#"{"quotas": [{"info": {"role": "b"}}, {"info": {"role": "c"}}]}"#;
-        let mut registry = Registry::from_proto(api::json::from_slice(proto.as_bytes()).unwrap()).unwrap();
+        let mut registry =
+            Registry::from_proto(mesos_api::json::from_slice(proto.as_bytes()).unwrap()).unwrap();
         let most = format!(
             r#"{{"role": "z", "limits": {{"mem": {{"value": {BYTES_MAX}}}, "x": {{"value": {AMOUNT_MAX}}}}}}}"#
         );
@@ -331,7 +380,7 @@ mod tests {
                 ),
                 (
                     set(&[r#"{"role": "a"}"#, r#"{"role": "a"}"#]),
-                    "the quota of role `a` is invalid: it is given twice",
+                    "the quota of role `a` is invalid: the role is listed twice",
                 ),
             ],
         );
@@ -340,7 +389,7 @@ mod tests {
             limit.value = f64::NAN;
         }
         let refused =
-            registry.apply(&crate::registry::Kind::UpdateQuota(Quotas { configs: vec![infinite] }).into());
+            registry.apply(&crate::RegistryOperation::UpdateQuota(Quotas { configs: vec![infinite] }).into());
         assert!(refused.unwrap_err().to_string().contains("NaN"));
     }
 
@@ -348,7 +397,7 @@ mod tests {
     fn weights_are_set_and_changed() {
         let set = |weights: &[(&str, f64)]| {
             let weights = weights.iter().map(|(role, it)| weight(role, *it)).collect();
-            crate::registry::Kind::UpdateWeights(Weights { weights })
+            crate::RegistryOperation::UpdateWeights(Weights { weights })
         };
         apply(
             &mut Registry::default(),
@@ -365,7 +414,10 @@ mod tests {
                     "the weight of role `d` is invalid: inf is not a finite number above zero",
                 ),
                 (set(&[("", 1.0)]), "the weight of role `` is invalid: Role name must not be empty"),
-                (set(&[("d", 1.0), ("d", 2.0)]), "the weight of role `d` is invalid: it is given twice"),
+                (
+                    set(&[("d", 1.0), ("d", 2.0)]),
+                    "the weight of role `d` is invalid: the role is listed twice",
+                ),
             ],
         );
     }

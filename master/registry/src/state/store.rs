@@ -1,49 +1,54 @@
-//! The store: entries that frameworks keep in the registry. Each account has its own.
+//! A key-value store that frameworks keep in the registry, with one namespace per principal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::store::{Entry, List, Size, Version};
 use imbl::OrdMap;
+use mesos_api::store::{Entry, List, Size, Version};
 use prost::Message as _;
 
 use super::{Refused, Registry, STORE};
 
-/// The entries of all accounts, by the names of the accounts.
+/// The entries of all principals, by principal name.
 pub(super) type Store = OrdMap<String, Entries>;
 
-/// The entries of one account. To clone them is cheap.
+/// The entries of one principal. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Entries {
+pub struct Entries {
     by_name: OrdMap<String, Arc<Entry>>,
-    /// The sum of the versions of all entries. As versions are random numbers, it changes with each change.
-    pub(crate) version: Version,
+    /// The wrapping sum of all entry versions. Versions are random, so the sum changes with every
+    /// modification.
+    pub version: Version,
     n_bytes: u64,
 }
 
-/// Changes the entries of an account: all of them, or none.
+/// An atomic compare-and-set on the entries of one principal.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct StoreChange {
+    /// The account that owns the entries; empty if authentication is disabled.
     #[prost(string, tag = "1")]
     pub owner: String,
-    /// The version of all entries that it sets: a random number.
+    /// The random version assigned to every entry that this change sets.
     #[prost(fixed64, tag = "2")]
     pub version: u64,
-    /// The versions that entries must have; 0 if there must be none.
+    /// The versions that entries must currently have. 0 requires the entry to be absent.
     #[prost(btree_map = "string, fixed64", tag = "3")]
     pub expected: BTreeMap<String, u64>,
+    /// The entries to create or overwrite, as name and value.
     #[prost(btree_map = "string, string", tag = "4")]
     pub set: BTreeMap<String, String>,
+    /// The names of the entries to delete.
     #[prost(string, repeated, tag = "5")]
     pub delete: Vec<String>,
-    /// What the account may have after the change. All members use the limits of the leader.
+    /// The principal's limits. They are part of the operation, so that all members apply the leader's limits.
     #[prost(uint64, tag = "6")]
     pub max_entries: u64,
+    /// The maximum total size of the account's entries after the change, in bytes.
     #[prost(uint64, tag = "7")]
     pub max_bytes: u64,
 }
 
-/// The entries of all accounts in a snapshot.
+/// The entries of all principals in a snapshot.
 #[derive(Clone, PartialEq, prost::Message)]
 struct StoreImage {
     #[prost(message, repeated, tag = "1")]
@@ -63,26 +68,27 @@ struct Stored {
 }
 
 impl Entries {
-    /// Those whose names begin with `prefix`.
+    /// The entries whose names start with `prefix`.
     pub(crate) fn below<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a String, &'a Arc<Entry>)> {
         self.by_name.range(prefix.to_owned()..).take_while(move |(name, _)| name.starts_with(prefix))
     }
 
-    /// The version of the list of these entries.
-    pub(crate) fn version_below(&self, prefix: &str) -> Version {
+    /// The combined version of the entries whose names start with `prefix`.
+    pub fn version_below(&self, prefix: &str) -> Version {
         match prefix {
             "" => self.version,
             _ => self.below(prefix).fold(Version::NONE, |sum, (_, entry)| add(sum, entry.version)),
         }
     }
 
-    pub(crate) fn list(&self, prefix: &str) -> List {
+    /// The entries whose names start with `prefix`, and their combined version. `room` is not filled in.
+    pub fn list(&self, prefix: &str) -> List {
         let entries = self.below(prefix).map(|(name, entry)| (name.clone(), Entry::clone(entry)));
         List { version: self.version_below(prefix), entries: entries.collect(), room: None }
     }
 
-    /// How much more there may be within these limits.
-    pub(crate) fn room(&self, limits: Size) -> Size {
+    /// The remaining capacity within `limits`.
+    pub fn room(&self, limits: Size) -> Size {
         let entries = limits.entries.saturating_sub(self.by_name.len() as u64);
         Size { entries, bytes: limits.bytes.saturating_sub(self.n_bytes) }
     }
@@ -111,7 +117,7 @@ fn size(name: &str, entry: &Entry) -> u64 {
 }
 
 impl Registry {
-    /// The entries of an account.
+    /// The entries of a principal.
     pub(crate) fn entries_of(&self, owner: &str) -> Entries {
         self.store.get(owner).cloned().unwrap_or_default()
     }
@@ -130,7 +136,7 @@ impl Registry {
             after.set(name.clone(), Entry { version: Version(change.version), value: value.clone() });
         }
         let (n_before, n_after) = (before.by_name.len() as u64, after.by_name.len() as u64);
-        // What makes the store smaller is always possible.
+        // A change that does not grow the store is allowed even above the limits.
         if n_after > change.max_entries.max(n_before) || after.n_bytes > change.max_bytes.max(before.n_bytes)
         {
             let (entries, bytes) = (change.max_entries, change.max_bytes);
@@ -144,16 +150,16 @@ impl Registry {
         Ok(())
     }
 
-    /// The entries of all accounts, for a snapshot.
+    /// Encodes the entries of all principals for a snapshot.
     pub(crate) fn encoded_store(&self) -> Vec<u8> {
-        // An entry has four tags, its lengths and its version. A vector that grows would be copied again and again.
+        // Preallocate, including each entry's four tags, lengths and version, to avoid repeated reallocation.
         let around = |(owner, entries): (&String, &Entries)| entries.by_name.len() * (owner.len() + 24);
         let mut encoded =
             Vec::with_capacity(self.store_size() + self.store.iter().map(around).sum::<usize>());
         for (owner, entries) in &self.store {
             for (name, entry) in &entries.by_name {
                 let (owner, name, value) = (owner.clone(), name.clone(), entry.value.clone());
-                // The field of a `StoreImage`, without a copy of all entries.
+                // Encodes the repeated field of `StoreImage` directly, to avoid copying all entries first.
                 prost::encoding::message::encode(
                     1,
                     &Stored { owner, name, version: entry.version.0, value },
@@ -164,7 +170,7 @@ impl Registry {
         encoded
     }
 
-    /// The same registry with the entries of a snapshot.
+    /// Restores the store entries from a snapshot.
     pub(crate) fn with_store(mut self, encoded: &[u8]) -> Result<Registry, prost::DecodeError> {
         for Stored { owner, name, version, value } in StoreImage::decode(encoded)?.entries {
             let entry = Entry { version: Version(version), value };
@@ -182,7 +188,7 @@ impl Registry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::registry::state::{Kind, Operation};
+    use crate::state::{Operation, RegistryOperation};
 
     fn change(version: u64, set: &[(&str, &str)], delete: &[&str], expected: &[(&str, u64)]) -> StoreChange {
         StoreChange {
@@ -197,7 +203,7 @@ mod tests {
     }
 
     fn apply(registry: &mut Registry, change: StoreChange) -> Result<(), Refused> {
-        registry.apply(&Operation::from(Kind::ChangeStore(change)))
+        registry.apply(&Operation::from(RegistryOperation::ChangeStore(change)))
     }
 
     fn shown(registry: &Registry, prefix: &str) -> String {
@@ -207,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_takes_effect_as_a_whole_or_not_at_all() {
+    fn a_change_is_atomic() {
         let mut registry = Registry::default();
         apply(&mut registry, change(1, &[("a/1", "x"), ("a/2", "y"), ("b", "z")], &[], &[("a/1", 0)]))
             .unwrap();
@@ -221,14 +227,14 @@ mod tests {
     }
 
     #[test]
-    fn an_account_has_so_many_entries_and_bytes() {
+    fn entry_and_byte_limits_are_enforced() {
         let mut registry = Registry::default();
         let full = Err(Refused::StoreFull { entries: 3, bytes: 20 });
         let four = [("a", ""), ("b", ""), ("c", ""), ("d", "")];
         assert_eq!(apply(&mut registry, change(1, &four, &[], &[])), full);
         assert_eq!(apply(&mut registry, change(1, &[("a", "12345678901234567890")], &[], &[])), full);
         apply(&mut registry, change(1, &four[..3], &[], &[])).unwrap();
-        // With smaller limits, it can only become smaller.
+        // Above the limits, the store can only shrink.
         let smaller = |change| StoreChange { max_entries: 1, ..change };
         assert!(apply(&mut registry, smaller(change(2, &[("d", "")], &[], &[]))).is_err());
         apply(&mut registry, smaller(change(2, &[("d", "")], &["a", "b"], &[]))).unwrap();

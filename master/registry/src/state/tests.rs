@@ -1,7 +1,7 @@
-//! Operations on agents, and their cost.
+//! Tests of agent operations and their cost.
 
 use super::*;
-use crate::registry::state::operation::{Marked, Prune};
+use crate::state::operation::{Marked, Prune};
 
 fn agent(id: &str) -> AgentInfo {
     AgentInfo { hostname: "h".into(), id: Some(AgentId::from(id)), ..Default::default() }
@@ -16,7 +16,7 @@ fn marked(agent: &str, nanoseconds: i64) -> Marked {
 }
 
 /// Lists the outcome of each operation, then the agents in the registry.
-fn check(operations: Vec<Kind>, expected: expect_test::Expect) {
+fn check(operations: Vec<RegistryOperation>, expected: expect_test::Expect) {
     let mut registry = Registry::default();
     let mut out = String::new();
     for kind in operations {
@@ -39,7 +39,7 @@ fn check(operations: Vec<Kind>, expected: expect_test::Expect) {
 #[test]
 fn an_agent_is_admitted_once() {
     check(
-        vec![Kind::AdmitAgent(agent("a")), Kind::AdmitAgent(agent("a"))],
+        vec![RegistryOperation::AdmitAgent(agent("a")), RegistryOperation::AdmitAgent(agent("a"))],
         expect_test::expect![[r#"
                 ok
                 agent a is already admitted
@@ -52,10 +52,10 @@ fn an_agent_is_admitted_once() {
 fn only_admitted_agents_are_updated_removed_or_marked_unreachable() {
     check(
         vec![
-            Kind::UpdateAgent(agent("a")),
-            Kind::RemoveAgent(id("a")),
-            Kind::MarkUnreachable(marked("a", 1)),
-            Kind::AdmitAgent(AgentInfo::default()),
+            RegistryOperation::UpdateAgent(agent("a")),
+            RegistryOperation::RemoveAgent(id("a")),
+            RegistryOperation::MarkUnreachable(marked("a", 1)),
+            RegistryOperation::AdmitAgent(AgentInfo::default()),
         ],
         expect_test::expect![[r#"
                 agent a is not admitted
@@ -71,13 +71,13 @@ fn only_admitted_agents_are_updated_removed_or_marked_unreachable() {
 fn an_unreachable_agent_becomes_reachable() {
     check(
         vec![
-            Kind::AdmitAgent(agent("a")),
-            Kind::AdmitAgent(agent("b")),
-            Kind::MarkUnreachable(marked("b", 1)),
-            Kind::MarkUnreachable(marked("a", 2)),
-            Kind::MarkReachable(agent("a")),
-            Kind::MarkReachable(agent("a")),
-            Kind::MarkReachable(agent("c")),
+            RegistryOperation::AdmitAgent(agent("a")),
+            RegistryOperation::AdmitAgent(agent("b")),
+            RegistryOperation::MarkUnreachable(marked("b", 1)),
+            RegistryOperation::MarkUnreachable(marked("a", 2)),
+            RegistryOperation::MarkReachable(agent("a")),
+            RegistryOperation::MarkReachable(agent("a")),
+            RegistryOperation::MarkReachable(agent("c")),
         ],
         expect_test::expect![[r#"
                 ok
@@ -96,16 +96,16 @@ fn an_unreachable_agent_becomes_reachable() {
 fn an_agent_stays_gone_until_it_is_pruned() {
     check(
         vec![
-            Kind::AdmitAgent(agent("a")),
-            Kind::AdmitAgent(agent("b")),
-            Kind::AdmitAgent(agent("c")),
-            Kind::MarkUnreachable(marked("b", 1)),
-            Kind::MarkUnreachable(marked("c", 1)),
-            Kind::MarkGone(marked("a", 2)),
-            Kind::MarkGone(marked("b", 3)),
-            Kind::MarkGone(marked("a", 4)),
-            Kind::MarkGone(marked("x", 4)),
-            Kind::Prune(Prune { unreachable: vec![id("c")], gone: vec![id("a"), id("nobody")] }),
+            RegistryOperation::AdmitAgent(agent("a")),
+            RegistryOperation::AdmitAgent(agent("b")),
+            RegistryOperation::AdmitAgent(agent("c")),
+            RegistryOperation::MarkUnreachable(marked("b", 1)),
+            RegistryOperation::MarkUnreachable(marked("c", 1)),
+            RegistryOperation::MarkGone(marked("a", 2)),
+            RegistryOperation::MarkGone(marked("b", 3)),
+            RegistryOperation::MarkGone(marked("a", 4)),
+            RegistryOperation::MarkGone(marked("x", 4)),
+            RegistryOperation::Prune(Prune { unreachable: vec![id("c")], gone: vec![id("a"), id("nobody")] }),
         ],
         expect_test::expect![[r#"
                 ok
@@ -124,16 +124,16 @@ fn an_agent_stays_gone_until_it_is_pruned() {
 }
 
 #[test]
-fn gone_agents_never_come_back() {
+fn gone_agents_are_never_readmitted() {
     check(
         vec![
-            Kind::AdmitAgent(agent("a")),
-            Kind::MarkGone(marked("a", 1)),
-            Kind::MarkReachable(agent("a")),
-            Kind::AdmitAgent(agent("a")),
-            Kind::UpdateAgent(agent("a")),
-            Kind::Prune(Prune { unreachable: vec![], gone: vec![id("a")] }),
-            Kind::MarkReachable(agent("a")),
+            RegistryOperation::AdmitAgent(agent("a")),
+            RegistryOperation::MarkGone(marked("a", 1)),
+            RegistryOperation::MarkReachable(agent("a")),
+            RegistryOperation::AdmitAgent(agent("a")),
+            RegistryOperation::UpdateAgent(agent("a")),
+            RegistryOperation::Prune(Prune { unreachable: vec![], gone: vec![id("a")] }),
+            RegistryOperation::MarkReachable(agent("a")),
         ],
         expect_test::expect![[r#"
                 ok
@@ -154,7 +154,8 @@ fn the_reason_of_a_refusal_has_a_limited_length() {
     assert!(long.len() < 510 && long.ends_with("ä..."), "{}", long.len());
 }
 
-/// The fastest of several rounds in which agents become unreachable and return. A clone exists during each operation.
+/// The fastest of several rounds of marking agents unreachable and reachable, with a clone alive during each
+/// operation.
 #[allow(clippy::disallowed_methods)] // Measures this machine.
 fn fastest_round(n_agents: usize) -> std::time::Duration {
     let slaves = (0..n_agents).map(|n| Slave { info: agent(&format!("a{n}")), ..Slave::default() }).collect();
@@ -164,14 +165,14 @@ fn fastest_round(n_agents: usize) -> std::time::Duration {
         let began = std::time::Instant::now();
         for n in 0..200 {
             let (name, reader) = (format!("a{n}"), registry.clone());
-            registry.apply(&Kind::MarkUnreachable(marked(&name, n)).into()).unwrap();
-            registry.apply(&Kind::DeactivateAgent(id(&name)).into()).unwrap();
+            registry.apply(&RegistryOperation::MarkUnreachable(marked(&name, n)).into()).unwrap();
+            registry.apply(&RegistryOperation::DeactivateAgent(id(&name)).into()).unwrap();
             drop(reader);
         }
         for n in 0..200 {
             let (name, reader) = (format!("a{n}"), registry.clone());
-            registry.apply(&Kind::MarkReachable(agent(&name)).into()).unwrap();
-            registry.apply(&Kind::ReactivateAgent(id(&name)).into()).unwrap();
+            registry.apply(&RegistryOperation::MarkReachable(agent(&name)).into()).unwrap();
+            registry.apply(&RegistryOperation::ReactivateAgent(id(&name)).into()).unwrap();
             drop(reader);
         }
         began.elapsed()

@@ -1,4 +1,4 @@
-//! Agents: the table of all agents, and the events that change it.
+//! The agent table and the events that modify it.
 
 mod drain;
 mod register;
@@ -9,32 +9,31 @@ mod sums;
 mod unreachable;
 mod update;
 
-pub(crate) use register::total;
-pub(crate) use reregistration::Reregistration;
-pub(crate) use sums::{Sums, sum};
-pub(crate) use unreachable::Removals;
-
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::{Add, Sub};
 use std::sync::Arc;
 
-use api::internal::RegisterSlaveMessage;
-use api::resources::Resources;
-use api::v1::{
-    Address, AgentId, AgentInfo, ExecutorId, ExecutorInfo, FrameworkId, MachineId, OfferId, Operation,
-    TaskId, Unavailability, Url, agent_info,
-};
 use imbl::{OrdMap, OrdSet};
 use indexmap::IndexSet;
 use libprocess::{Time, Upid};
+use mesos_api::internal::RegisterSlaveMessage;
+use mesos_api::resources::Resources;
+use mesos_api::v1::{
+    Address, AgentId, AgentInfo, ExecutorId, ExecutorInfo, FrameworkId, MachineId, OfferId, Operation,
+    TaskId, Unavailability, Url, agent_info,
+};
+use mesos_registry::{AgentAdminState, ByAge, MachineKey};
+pub(crate) use register::total;
+pub(crate) use reregistration::Reregistration;
+pub(crate) use sums::{AgentTotals, sum};
+pub(crate) use unreachable::RemovalQueue;
 
 use crate::cluster::capabilities::AgentCapabilities;
-use crate::registry::{ByAge, MachineKey, Orders};
 
-/// How many removed agents are remembered.
+/// Maximum number of removed agent IDs to remember.
 const REMOVED_MAX: usize = 100_000;
 
-/// A registered agent. Cloning one is cheap: its collections share their structure with the clone.
+/// A registered agent. Cloning is cheap, because its collections use structural sharing.
 #[derive(Debug, Clone)]
 pub(crate) struct Agent {
     pub id: AgentId,
@@ -42,40 +41,40 @@ pub(crate) struct Agent {
     pub info: Arc<AgentInfo>,
     pub pid: Upid,
     pub version: String,
-    /// For the allocator and operators.
+    /// The capabilities as reported, for the allocator and the operator API.
     pub capability_list: Vec<agent_info::Capability>,
-    /// Read from `capability_list`.
+    /// Parsed from `capability_list`.
     pub capabilities: AgentCapabilities,
-    /// Whether its link is intact, as far as the master knows.
+    /// Whether the link to the agent is up, as far as the master knows.
     pub connected: bool,
-    /// Its link is intact, but has been silent for seconds.
+    /// The link is up but has been silent for several seconds.
     pub unresponsive: bool,
     /// Whether its resources are offered: it is connected and responsive, and no operator deactivated it.
     pub active: bool,
-    /// How often it connected. A timer of an earlier disconnection is recognized by it.
+    /// Connection counter, used to recognize stale timers from an earlier disconnection.
     pub connection: u64,
     /// When it registered with this master.
     pub registered: Time,
-    /// When it reregistered last.
+    /// When it last reregistered.
     pub reregistered: Option<Time>,
     pub total: Resources,
-    /// What the tasks and executors of each framework use.
+    /// Resources used by each framework's tasks and executors.
     pub used: OrdMap<FrameworkId, Resources>,
     pub executors: OrdMap<FrameworkId, OrdMap<ExecutorId, Arc<ExecutorInfo>>>,
-    /// The frameworks have the records.
+    /// IDs only. The task records are stored in their frameworks.
     pub tasks: OrdSet<(FrameworkId, TaskId)>,
     pub offers: OrdSet<OfferId>,
-    /// Its planned maintenance.
+    /// The planned maintenance window.
     pub unavailability: Option<Unavailability>,
     pub inverse_offers: OrdSet<OfferId>,
-    /// Operations on its resources that are not over, by uuid.
+    /// Outstanding operations on the agent's resources, by UUID.
     pub operations: OrdMap<Vec<u8>, Arc<Operation>>,
-    /// Tasks that their frameworks killed. The kill is repeated when the agent reregisters, because it may have been
+    /// Tasks with a pending kill. The kill is resent when the agent reregisters, because it may have been
     /// lost.
     pub killed: OrdSet<(FrameworkId, TaskId)>,
-    /// The version of its resources that operations and launches refer to.
-    pub resource_version: Option<api::v1::Uuid>,
-    /// When this master first told it to drain, if it is draining or drained.
+    /// The resource version that operations and launches refer to.
+    pub resource_version: Option<mesos_api::v1::Uuid>,
+    /// When this master first sent the drain request, if the agent is draining or drained.
     pub drain_sent: Option<Time>,
 }
 
@@ -115,13 +114,13 @@ impl Agent {
     }
 }
 
-/// The machine of an agent, as the maintenance schedule names it.
+/// Returns the key of the agent's machine in the maintenance schedule.
 pub(crate) fn machine_of(info: &AgentInfo, pid: &Upid) -> MachineKey {
     let ip = Some(pid.address().ip().to_string());
     MachineKey::of(&MachineId { hostname: Some(info.hostname.clone()), ip })
 }
 
-/// A new agent, while the registry writes its admission.
+/// A registration waiting for its registry write.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct PendingRegistration {
     pub pid: Upid,
@@ -129,7 +128,7 @@ pub(crate) struct PendingRegistration {
     pub message: RegisterSlaveMessage,
 }
 
-/// An agent that reregisters, while the registry writes what changed.
+/// A reregistration waiting for its registry write.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct PendingReregistration {
     pub pid: Upid,
@@ -140,7 +139,7 @@ pub(crate) struct PendingReregistration {
 /// Agents whose reregistration waits for the registry.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Reregistering {
-    /// The size of each agent's message.
+    /// The size in bytes of each agent's message.
     sizes: BTreeMap<AgentId, usize>,
     n_bytes: usize,
 }
@@ -188,11 +187,12 @@ impl Sub for Load {
     }
 }
 
-/// An agent when it became unreachable.
+/// A snapshot of an agent from when it became unreachable.
 #[derive(Debug, Clone)]
 pub(crate) struct LostAgent {
     pub info: Arc<AgentInfo>,
-    /// With its tasks. `None` if it had not reregistered since the last failover.
+    /// The agent's last state, including its tasks. `None` if it had not reregistered since the last
+    /// failover.
     pub last: Option<Arc<Agent>>,
 }
 
@@ -200,29 +200,30 @@ pub(crate) struct LostAgent {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Agents {
     pub registered: OrdMap<AgentId, Arc<Agent>>,
-    pub sums: Sums,
-    /// The registry had them when this master took over, and they have not reregistered.
+    pub sums: AgentTotals,
+    /// Agents recovered from the registry at failover that have not reregistered yet.
     pub recovered: OrdMap<AgentId, Arc<AgentInfo>>,
-    /// All registered agents with operations, and some that have had any.
+    /// A superset of the registered agents that have operations.
     pub operating: BTreeSet<AgentId>,
-    /// Never iterated: the order of a hash map is not defined.
+    /// Never iterated, because hash map order is nondeterministic.
     by_pid: HashMap<Upid, AgentId>,
-    /// New agents, while the registry writes their admission.
+    /// New agents whose admission is being written to the registry.
     pub registering: BTreeSet<Upid>,
     pub reregistering: Reregistering,
-    /// In this set and the next three are agents about which the registry writes.
+    /// This set and the next three hold agents with a pending registry operation.
     pub removing: BTreeSet<AgentId>,
     pub marking_unreachable: BTreeSet<AgentId>,
     pub marking_gone: BTreeSet<AgentId>,
     pub marking_drained: BTreeSet<AgentId>,
-    /// Since when; the oldest first.
+    /// When each agent became unreachable, oldest first.
     pub unreachable: ByAge<Time>,
-    /// What is known of the unreachable agents, for readers. Nothing of those that an earlier master lost.
+    /// Snapshots of unreachable agents, for read endpoints. Excludes agents that an earlier master marked
+    /// unreachable.
     pub lost: OrdMap<AgentId, LostAgent>,
-    /// Since when; the oldest first.
+    /// When each agent was marked gone, oldest first.
     pub gone: ByAge<Time>,
-    /// Which agents operators drain or deactivated, registered or not.
-    pub orders: OrdMap<AgentId, Orders>,
+    /// Drain and deactivation state set by operators, for registered and unregistered agents.
+    pub admin_states: OrdMap<AgentId, AgentAdminState>,
     /// The tasks of each unreachable agent.
     pub unreachable_tasks: BTreeMap<AgentId, BTreeSet<(FrameworkId, TaskId)>>,
     removed: IndexSet<AgentId>,
@@ -233,17 +234,18 @@ impl Agents {
         self.registered.get(id).map(Arc::as_ref)
     }
 
-    /// Readers that hold the agent keep the old version. Not for changes that concern [`Sums`].
+    /// Copy-on-write: readers that hold the agent keep the old version. Do not use for changes that affect
+    /// [`AgentTotals`].
     pub(crate) fn get_mut(&mut self, id: &AgentId) -> Option<&mut Agent> {
         self.registered.get_mut(id).map(Arc::make_mut)
     }
 
-    /// For a change of what an agent's frameworks use.
-    pub(crate) fn with_sums(&mut self, id: &AgentId) -> Option<(&mut Agent, &mut Sums)> {
+    /// Returns the agent and the cluster totals, for updating used resources in both.
+    pub(crate) fn with_sums(&mut self, id: &AgentId) -> Option<(&mut Agent, &mut AgentTotals)> {
         Some((self.registered.get_mut(id).map(Arc::make_mut)?, &mut self.sums))
     }
 
-    /// Changes an agent's resources, or whether it is connected or active.
+    /// Modifies an agent's resources or its connected or active state, and keeps the cluster totals in sync.
     pub(crate) fn change<R>(&mut self, id: &AgentId, change: impl FnOnce(&mut Agent) -> R) -> Option<R> {
         let (agent, sums) = self.with_sums(id)?;
         sums.count(agent, -1);
@@ -252,7 +254,7 @@ impl Agents {
         Some(result)
     }
 
-    /// The agent registered at an address.
+    /// Returns the ID of the agent registered at `pid`.
     pub(crate) fn at(&self, pid: &Upid) -> Option<&AgentId> {
         self.by_pid.get(pid)
     }
@@ -278,7 +280,6 @@ impl Agents {
         }
     }
 
-    /// Changes the address of an agent.
     pub(crate) fn set_address(&mut self, id: &AgentId, pid: Upid) {
         if let Some(agent) = self.registered.get_mut(id).map(Arc::make_mut) {
             let old = std::mem::replace(&mut agent.pid, pid.clone());
@@ -287,7 +288,7 @@ impl Agents {
         }
     }
 
-    /// Removes an agent, and remembers that.
+    /// Removes an agent and records its ID as removed.
     pub(crate) fn remove(&mut self, id: &AgentId) -> Option<Arc<Agent>> {
         let agent = self.registered.remove(id)?;
         self.sums.count(&agent, -1);
@@ -297,19 +298,19 @@ impl Agents {
         Some(agent)
     }
 
-    /// The agents that have operations, without a look at all the others.
+    /// Iterates over the agents that have operations, without scanning all agents.
     pub(crate) fn with_operations(&self) -> impl Iterator<Item = &Agent> {
         self.operating.iter().filter_map(|id| self.get(id)).filter(|agent| !agent.operations.is_empty())
     }
 
-    /// Frees an address, unless another agent uses it already.
+    /// Removes `pid` from the index, unless another agent has taken it over.
     fn free_address(&mut self, pid: &Upid, id: &AgentId) {
         if self.by_pid.get(pid) == Some(id) {
             self.by_pid.remove(pid);
         }
     }
 
-    /// Messages of a removed agent are ignored until it registers again.
+    /// Records an agent as removed. Its messages are ignored until it registers again.
     pub(crate) fn remember_removed(&mut self, id: &AgentId) {
         self.removed.insert(id.clone());
         if self.removed.len() > REMOVED_MAX {
@@ -317,20 +318,20 @@ impl Agents {
         }
     }
 
-    /// Whether an agent was removed, as far as that is remembered.
+    /// Returns true if the agent is among the last `REMOVED_MAX` removed agents.
     pub(crate) fn is_removed(&self, id: &AgentId) -> bool {
         self.removed.contains(id)
     }
 
-    /// Whether the registry is writing a change of the agent.
-    pub(crate) fn is_changing(&self, id: &AgentId) -> bool {
+    /// Returns true if a registry operation on the agent is pending.
+    pub(crate) fn has_pending_write(&self, id: &AgentId) -> bool {
         self.reregistering.contains(id)
             || self.removing.contains(id)
             || self.marking_unreachable.contains(id)
             || self.marking_gone.contains(id)
     }
 
-    pub(crate) fn orders(&self, id: &AgentId) -> Orders {
-        self.orders.get(id).copied().unwrap_or_default()
+    pub(crate) fn admin_state(&self, id: &AgentId) -> AgentAdminState {
+        self.admin_states.get(id).copied().unwrap_or_default()
     }
 }

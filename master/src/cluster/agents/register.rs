@@ -2,29 +2,29 @@
 
 use std::sync::Arc;
 
-use api::internal::{MasterSlaveConnection, RegisterSlaveMessage, SlaveRegisteredMessage};
-use api::resources::{Resources, upgrade_all};
-use api::v1::{AgentId, AgentInfo, Resource};
 use imbl::{OrdMap, OrdSet};
 use libprocess::{Upid, quoted};
+use mesos_api::internal::{MasterSlaveConnection, RegisterSlaveMessage, SlaveRegisteredMessage};
+use mesos_api::resources::{Resources, upgrade_all};
+use mesos_api::v1::{AgentId, AgentInfo, Resource};
+use mesos_registry::{Refused, RegistryOperation};
 
-use crate::cluster::Cluster;
 use crate::cluster::agents::{Agent, PendingRegistration};
 use crate::cluster::capabilities::AgentCapabilities;
 use crate::cluster::effect::{AgentMessage, Continuation};
-use crate::cluster::validation;
-use crate::registry::{Kind, Refused};
+use crate::cluster::validation::agent::AgentError;
+use crate::cluster::{Cluster, validation};
 
 impl Cluster {
-    /// A new agent registers. It repeats the message until it gets an answer.
+    /// Handles `RegisterSlaveMessage`. The agent retries until it gets a reply.
     pub(crate) fn register_agent(&mut self, from: &Upid, mut message: RegisterSlaveMessage) {
         self.count("master/messages_register_slave");
-        if self.agents.registering.contains(from) || !self.has_agent_proved_itself(from) {
+        if self.agents.registering.contains(from) || !self.is_agent_authenticated(from) {
             return;
         }
         let checked = validation::agent::register(&message).and_then(|()| {
-            upgrade_all(&mut message.slave.resources).map_err(|error| error.to_string())?;
-            upgrade_all(&mut message.checkpointed_resources).map_err(|error| error.to_string())?;
+            upgrade_all(&mut message.slave.resources)?;
+            upgrade_all(&mut message.checkpointed_resources)?;
             self.admissible(&message.slave, message.version.as_deref())
         });
         if let Err(why) = checked {
@@ -37,7 +37,8 @@ impl Cluster {
             return self.shut_down(from, "Machine is `DOWN`");
         }
         if let Some(id) = self.agents.at(from).cloned() {
-            // A different version means that the agent was restarted, and that its link has not been seen to break.
+            // A different resource version means that the agent restarted before the master saw its link
+            // break.
             let repeats = |agent: &Agent| {
                 let versions = agent.resource_version.as_ref().zip(message.resource_version_uuid.as_ref());
                 agent.connected && versions.is_none_or(|(known, sent)| known == sent)
@@ -48,44 +49,40 @@ impl Cluster {
             }
             self.remove_other_agent_at(from, None);
         }
-        // The reply waits for the registry. If this master replied first and then failed, the next one would not know
-        // the agent, and its tasks would be orphans.
+        // Reply only after the registry write. If this master replied first and then failed, the next leader
+        // would not know the agent, and its tasks would be orphaned.
         let id = self.ids.next_agent();
         message.slave.id = Some(id.clone());
-        self.agents.registering.insert(from.clone());
-        let admission = Kind::AdmitAgent(message.slave.clone());
-        self.ask_registry(
+        self.begin_registration(from);
+        let admission = RegistryOperation::AdmitAgent(message.slave.clone());
+        self.write_registry(
             admission,
             Continuation::Admitted(Box::new(PendingRegistration { pid: from.clone(), id, message })),
         );
     }
 
-    /// Refuses a registration. A new agent that exceeds a limit is shut down, because every retry would fail. Others
-    /// are ignored: they retry, and an operator may have removed the cause by then.
+    /// Rejects a registration. A new agent that exceeds a limit is shut down, because every retry would fail.
+    /// Other agents are ignored: they retry, and an operator may have fixed the cause by then.
     pub(crate) fn refuse_agent(
         &mut self,
         from: &Upid,
         info: &AgentInfo,
         checkpointed: &[Resource],
-        why: &str,
+        why: &AgentError,
     ) {
         if info.id.is_none() && validation::limits::agent(info, checkpointed).is_err() {
-            return self.shut_down(from, why);
+            return self.shut_down(from, &why.to_string());
         }
-        tracing::warn!(from = %quoted(from), why, "ignoring the registration of an agent");
+        tracing::warn!(from = %quoted(from), why = why.to_string(), "ignoring the registration of an agent");
     }
 
-    pub(crate) fn admissible(&self, info: &AgentInfo, version: Option<&str>) -> Result<(), String> {
+    pub(crate) fn admissible(&self, info: &AgentInfo, version: Option<&str>) -> Result<(), AgentError> {
         validation::agent::version(version.unwrap_or_default())?;
         if info.domain.is_some() && self.info.domain.is_none() {
-            return Err(
-                "the agent has a domain but the master has none; start the master with --domain".into()
-            );
+            return Err(AgentError::UnexpectedDomain);
         }
         if info.domain.is_none() && self.rules.require_agent_domain {
-            return Err(
-                "the agent has no domain but this master requires one; start the agent with --domain".into(),
-            );
+            return Err(AgentError::MissingDomain);
         }
         Ok(())
     }
@@ -97,7 +94,7 @@ impl Cluster {
         })
     }
 
-    /// Tells an agent how long it may wait for a ping before it reregisters.
+    /// Builds the message that tells an agent how long to wait for a ping before reregistering.
     pub(crate) fn connection(&self) -> MasterSlaveConnection {
         MasterSlaveConnection {
             total_ping_timeout_seconds: Some(self.rules.total_ping_timeout.as_secs_f64()),
@@ -106,14 +103,14 @@ impl Cluster {
 
     pub(crate) fn agent_admitted(&mut self, pending: PendingRegistration, result: Result<(), Refused>) {
         let PendingRegistration { pid, id, message } = pending;
-        self.agents.registering.remove(&pid);
+        self.finish_registration(&pid);
         if let Err(refused) = result {
             tracing::error!(agent = %id, %refused, "the registry refused to admit an agent");
             return;
         }
         tracing::info!(agent = %id, %pid, hostname = message.slave.hostname, "agent registered");
         self.count("master/slave_registrations");
-        // Another agent may have reregistered at this address while the registry wrote.
+        // Another agent may have reregistered at this address during the registry write.
         self.remove_other_agent_at(&pid, Some(&id));
         self.replace_recovered(&message.slave);
         let total = total(&message.slave, &message.checkpointed_resources);
@@ -131,13 +128,14 @@ impl Cluster {
         self.shut_down_if_machine_is_down(&id);
     }
 
-    /// The resources of an agent that gets no operations, as the master knows them. The agent may have missed a reservation
-    /// that its framework already uses. Other agents report what became of each operation.
+    /// Returns the master's view of the total resources of an agent that does not track operations. Such an
+    /// agent may have missed a reservation that a framework already uses. Returns `None` for other agents,
+    /// which report each operation's outcome.
     pub(crate) fn expected_total(
         &self,
         id: &AgentId,
         info: &AgentInfo,
-        capabilities: &[api::v1::agent_info::Capability],
+        capabilities: &[mesos_api::v1::agent_info::Capability],
     ) -> Option<Resources> {
         let agent = self.agents.get(id).filter(|_| !AgentCapabilities::of(capabilities).tracks_operations)?;
         Some(total(info, &agent.total.checkpointed().to_messages()))
@@ -148,9 +146,9 @@ impl Cluster {
         pid: Upid,
         info: Arc<AgentInfo>,
         version: Option<String>,
-        capabilities: Vec<api::v1::agent_info::Capability>,
+        capabilities: Vec<mesos_api::v1::agent_info::Capability>,
         total: Resources,
-        resource_version: Option<api::v1::Uuid>,
+        resource_version: Option<mesos_api::v1::Uuid>,
     ) -> Agent {
         Agent {
             id: info.id.clone().unwrap_or_default(),
@@ -180,11 +178,12 @@ impl Cluster {
     }
 }
 
-/// The resources that an agent's flags name, with later reservations and volumes.
-pub(crate) fn total(info: &AgentInfo, checkpointed: &[api::v1::Resource]) -> Resources {
+/// Returns the agent's configured resources with its checkpointed reservations and persistent volumes
+/// applied.
+pub(crate) fn total(info: &AgentInfo, checkpointed: &[mesos_api::v1::Resource]) -> Resources {
     let mut total = Resources::from_checked(&info.resources);
     for entry in Resources::from_checked(checkpointed).iter() {
-        // A reservation or volume replaces what it was made of.
+        // A reservation or volume replaces the resources it was created from.
         let plain: Resources = std::iter::once(entry.clone().before_operations()).collect();
         if total.contains(&plain) {
             total -= &plain;

@@ -1,36 +1,37 @@
-//! Agents disconnect, become unreachable, or unregister.
+//! Handles agents that disconnect, become unreachable, or unregister.
 
-use api::v1::task_status::Reason;
-use api::v1::{AgentId, FrameworkId, OperationState, TaskState};
 use libprocess::Upid;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{AgentId, FrameworkId, OperationState, TaskState};
+use mesos_registry::{AgentAdminState, Marked, RegistryOperation};
 
 use crate::cluster::agents::LostAgent;
 use crate::cluster::effect::{AllocatorCall, Continuation, Effect, Timeout};
-use crate::cluster::{Change, Cluster, time_info};
-use crate::registry::{Kind, Marked};
+use crate::cluster::tables::AgentTransition;
+use crate::cluster::{Cluster, ClusterChange, time_info};
 
 impl Cluster {
-    /// The agent has exited, or its connection was closed.
+    /// Handles a broken link: the agent exited or its connection closed.
     pub(crate) fn agent_exited(&mut self, pid: &Upid) {
-        self.forget_proof(pid);
+        self.clear_authentication(pid);
         let Some(id) = self.agents.at(pid).cloned() else { return };
         let Some(agent) = self.agents.get(&id).filter(|agent| agent.connected) else { return };
         tracing::info!(agent = %id, %pid, "agent disconnected");
         let (connection, was_active) = (agent.connection, agent.active);
-        self.agents
-            .change(&id, |agent| (agent.connected, agent.unresponsive, agent.active) = (false, false, false));
+        self.record_disconnection(&id);
         if was_active {
             self.allocator(AllocatorCall::DeactivateAgent(id.clone()));
         }
         self.rescind_offers_of_agent(&id);
         self.push(Effect::ObserveConnection { agent_id: id.clone(), pid: None });
-        self.end_tasks_without_checkpoint(&id);
+        self.lose_non_checkpointing_tasks(&id);
         let then = Timeout::AgentReregistration { id, connection };
         self.push(Effect::Delay { after: self.rules.agent_reregister_timeout, then });
     }
 
-    /// Ends the tasks of frameworks without checkpointing: their executors end with the agent's process.
-    pub(crate) fn end_tasks_without_checkpoint(&mut self, id: &AgentId) {
+    /// Marks the tasks of non-checkpointing frameworks lost. Their executors do not outlive the agent
+    /// process.
+    pub(crate) fn lose_non_checkpointing_tasks(&mut self, id: &AgentId) {
         let Some(agent) = self.agents.get(id) else { return };
         let without_checkpoint = |framework_id: &FrameworkId| {
             self.frameworks.get(framework_id).is_some_and(|framework| !framework.info.checkpoint())
@@ -50,7 +51,7 @@ impl Cluster {
             })
             .collect();
         for (framework_id, task_id) in tasks {
-            self.end_task(
+            self.terminate_task(
                 &framework_id,
                 &task_id,
                 TaskState::TaskLost,
@@ -63,30 +64,28 @@ impl Cluster {
         }
     }
 
-    /// Asks the registry to mark an agent unreachable. Returns false if the agent is unknown, gone or already
-    /// changing.
+    /// Asks the registry to mark an agent unreachable. Returns false if the agent is unknown, gone, or has a
+    /// pending registry operation.
     pub(crate) fn mark_unreachable(&mut self, id: &AgentId, cause: &'static str) -> bool {
         let known = self.agents.get(id).is_some() || self.agents.recovered.contains_key(id);
-        if !known || self.agents.is_changing(id) || self.agents.gone.contains_key(id) {
+        if !known || self.agents.has_pending_write(id) || self.agents.gone.contains_key(id) {
             return false;
         }
         tracing::info!(agent = %id, cause, "marking agent unreachable");
-        self.agents.marking_unreachable.insert(id.clone());
+        self.begin_transition(id, AgentTransition::MarkUnreachable);
         let time = time_info(self.now);
-        let marked = Kind::MarkUnreachable(Marked { agent_id: id.clone(), time });
-        self.ask_registry(marked, Continuation::MarkedUnreachable { id: id.clone(), at: self.now, cause });
+        let marked = RegistryOperation::MarkUnreachable(Marked { agent_id: id.clone(), time });
+        self.write_registry(marked, Continuation::MarkedUnreachable { id: id.clone(), at: self.now, cause });
         true
     }
 
     pub(crate) fn agent_unreachable(&mut self, id: &AgentId, at: libprocess::Time, cause: &str) {
         self.count("master/slave_removals");
         self.count("master/slave_removals/reason_unhealthy");
-        if let Some(info) = self.agents.recovered.remove(id) {
+        if let Some(info) = self.take_recovered_agent(id) {
             self.count("master/recovery_slave_removals");
-            self.agents.unreachable.insert(id.clone(), at);
-            self.agents.lost.insert(id.clone(), LostAgent { info, last: None });
-            self.agents.remember_removed(id);
-            return self.tell_agent_lost(id);
+            self.record_unreachable(id, at, LostAgent { info, last: None });
+            return self.broadcast_agent_lost(id);
         }
         let Some(agent) = self.agents.registered.get(id).cloned() else { return };
         let (pid, tasks) = (agent.pid.clone(), agent.tasks.clone());
@@ -103,25 +102,20 @@ impl Cluster {
             let mut update = self.master_update(framework_id, &task, state, Reason::AgentRemoved, message);
             update.status.unreachable_time = Some(unreachable_time);
             self.update_task(framework_id, task_id, &update);
-            // It may return with its agent, even if the framework is told that it is lost.
+            // Keep the task as unreachable. It may return with its agent, even if the framework was sent
+            // TASK_LOST.
             if let Some(task) = self.detach_task(framework_id, task_id) {
-                let bound = self.rules.max_unreachable_tasks;
-                if let Some(framework) = self.frameworks.get_mut(framework_id) {
-                    framework.unreachable_tasks.insert(task, bound);
-                }
-                let remembered = self.agents.unreachable_tasks.entry(id.clone()).or_default();
-                remembered.insert((framework_id.clone(), task_id.clone()));
+                self.add_unreachable_task(task);
             }
             self.forward(update);
         }
         self.lose_operations(id, OperationState::OperationUnreachable);
-        self.drop_agent(id, &pid, Change::AgentLost);
-        self.agents.unreachable.insert(id.clone(), at);
-        self.agents.lost.insert(id.clone(), LostAgent { info: agent.info.clone(), last: Some(agent) });
-        self.tell_agent_lost(id);
+        self.drop_agent(id, &pid, ClusterChange::AgentLost);
+        self.record_unreachable(id, at, LostAgent { info: agent.info.clone(), last: Some(agent) });
+        self.broadcast_agent_lost(id);
     }
 
-    /// An agent leaves the cluster for good.
+    /// Handles an agent that leaves the cluster permanently.
     pub(crate) fn unregister_agent(&mut self, from: &Upid, id: &AgentId) {
         self.count("master/messages_unregister_slave");
         if self.agent_of(id, from).is_some() {
@@ -136,10 +130,10 @@ impl Cluster {
         self.count(counter);
         for (framework_id, task_id) in &tasks {
             let message = format!("Agent {id} removed: {cause}");
-            self.end_task(framework_id, task_id, TaskState::TaskLost, Reason::AgentRemoved, &message);
+            self.terminate_task(framework_id, task_id, TaskState::TaskLost, Reason::AgentRemoved, &message);
         }
-        self.drop_agent(id, &agent_pid, Change::AgentRemoved);
-        self.agents.orders.remove(id);
-        self.tell_agent_lost(id);
+        self.drop_agent(id, &agent_pid, ClusterChange::AgentRemoved);
+        self.set_admin_state(id, AgentAdminState::default());
+        self.broadcast_agent_lost(id);
     }
 }

@@ -1,62 +1,70 @@
-//! Reregisters agents that are still registered, that were lost, or that an earlier master had.
+//! Reregisters agents that are still registered, were marked unreachable, or were recovered after a failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use api::internal::{
+use imbl::OrdSet;
+use libprocess::{Time, Upid, quoted};
+use mesos_api::internal::{
     KillTaskMessage, ReconcileTasksMessage, ShutdownExecutorMessage, ShutdownFrameworkMessage,
     SlaveReregisteredMessage,
 };
-use api::resources::{Resources, upgrade_all};
-use api::v1::task_status::Reason;
-use api::v1::{AgentId, ExecutorInfo, FrameworkId, Task, TaskId, TaskStatus};
-use imbl::OrdSet;
-use libprocess::{Time, Upid, quoted};
+use mesos_api::resources::{Resources, upgrade_all};
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{AgentId, ExecutorInfo, FrameworkId, Task, TaskId, TaskStatus};
+use mesos_registry::{Refused, RegistryOperation};
 
 use super::drain::GONE;
 use crate::cluster::Cluster;
-use crate::cluster::agents::PendingReregistration;
-use crate::cluster::agents::Reregistration;
-use crate::cluster::capabilities::AgentCapabilities;
+use crate::cluster::agents::{PendingReregistration, Reregistration};
 use crate::cluster::effect::{AgentMessage, AllocatorCall, Continuation, Effect};
 use crate::cluster::tasks::TaskRecord;
-use crate::registry::{Kind, Refused};
 
 impl Cluster {
     #[cfg(test)]
-    pub(crate) fn reregister_agent(&mut self, from: &Upid, message: api::internal::ReregisterSlaveMessage) {
+    pub(crate) fn reregister_agent(
+        &mut self,
+        from: &Upid,
+        message: mesos_api::internal::ReregisterSlaveMessage,
+    ) {
         match Reregistration::read(&prost::Message::encode_to_vec(&message)) {
-            Ok(reregistration) => self.agent_returns(from, self.now, reregistration),
+            Ok(reregistration) => self.handle_reregistration(from, self.now, reregistration),
             Err(error) => {
                 tracing::error!(from = %quoted(from), %error, "ignoring the reregistration of an agent");
             }
         }
     }
 
-    /// An agent reregisters with the id it got from this master or an earlier one. `arrived` is when it asked to.
-    pub(crate) fn agent_returns(&mut self, from: &Upid, arrived: Time, reregistration: Reregistration) {
+    /// Handles the reregistration of an agent with an ID from this master or an earlier one. `arrived` is
+    /// when the message was received.
+    pub(crate) fn handle_reregistration(
+        &mut self,
+        from: &Upid,
+        arrived: Time,
+        reregistration: Reregistration,
+    ) {
         let (message, info) = (&reregistration.message, &reregistration.info);
         self.count("master/messages_reregister_slave");
         let Some(id) = info.id.clone() else {
             tracing::warn!(from = %quoted(from), "ignoring the reregistration of an agent without an id");
             return;
         };
-        // The agent repeats the message until it gets an answer. By then the registry has written the change, or has
-        // admitted the agent that registers at this address.
-        if self.agents.is_changing(&id) || self.agents.registering.contains(from) {
+        // The agent retries until it gets a reply. By then the pending registry write, for this agent or for
+        // a new one at this address, has completed.
+        if self.agents.has_pending_write(&id) || self.agents.registering.contains(from) {
             return;
         }
-        if !self.has_agent_proved_itself(from) {
+        if !self.is_agent_authenticated(from) {
             return;
         }
-        // An agent with this id is connected from another address. Either the sender only claims the id, or the
-        // master has not noticed yet that the old link broke. In the second case a later attempt succeeds.
+        // An agent with this ID is connected from another address. Either the sender is spoofing the ID, or
+        // the master has not yet noticed that the old link broke, in which case a retry will succeed.
         if let Some(agent) = self.agents.get(&id).filter(|it| it.connected && it.pid != *from) {
             let (from, at) = (quoted(from), &agent.pid);
             return tracing::warn!(%from, agent = %id, %at, "ignoring the reregistration of an agent: it is connected from another address");
         }
-        // While this message waited, its sender ended, and another agent registered at the address. If the other one is
-        // older after all, a later attempt succeeds.
+        // While this message was queued, its sender exited and another agent registered at the same address.
+        // If that agent is in fact the older one, a retry will succeed.
         let here = self.agents.at(from).filter(|it| **it != id).and_then(|it| self.agents.get(it));
         if let Some(newer) = here.filter(|it| arrived < it.reregistered.unwrap_or(it.registered)) {
             let from = quoted(from);
@@ -80,24 +88,24 @@ impl Cluster {
             if agent.pid.address().ip() != from.address().ip() || agent.info.hostname != info.hostname {
                 return self.shut_down(from, "Agent attempted to reregister with different IP / hostname");
             }
-            (agent.info != *info).then(|| Kind::UpdateAgent((**info).clone()))
+            (agent.info != *info).then(|| RegistryOperation::UpdateAgent((**info).clone()))
         } else if let Some(recovered) = self.agents.recovered.get(&id) {
-            (recovered != info).then(|| Kind::UpdateAgent((**info).clone()))
+            (recovered != info).then(|| RegistryOperation::UpdateAgent((**info).clone()))
         } else {
-            Some(Kind::MarkReachable((**info).clone()))
+            Some(RegistryOperation::MarkReachable((**info).clone()))
         };
         let pending = PendingReregistration { pid: from.clone(), id: id.clone(), reregistration };
         match operation {
             None => self.agent_readmitted(pending, Ok(())),
             Some(kind) => {
-                self.agents.reregistering.insert(id, pending.reregistration.n_bytes);
-                self.ask_registry(kind, Continuation::Readmitted(Box::new(pending)));
+                self.begin_reregistration(id, pending.reregistration.n_bytes);
+                self.write_registry(kind, Continuation::Readmitted(Box::new(pending)));
             }
         }
     }
 
     pub(crate) fn agent_readmitted(&mut self, pending: PendingReregistration, result: Result<(), Refused>) {
-        self.agents.reregistering.remove(&pending.id);
+        self.finish_reregistration(&pending.id);
         if let Err(refused) = result {
             tracing::error!(agent = %pending.id, %refused, "the registry refused the reregistration of an agent");
             if matches!(refused, Refused::AlreadyGone(_)) {
@@ -118,7 +126,7 @@ impl Cluster {
         self.shut_down_if_machine_is_down(&id);
     }
 
-    /// Adds an agent that is not registered, with everything on it.
+    /// Adds a reregistering agent that is not in the table, along with its frameworks, executors and tasks.
     pub(crate) fn add_returned_agent(&mut self, pending: PendingReregistration) {
         let PendingReregistration {
             pid,
@@ -128,7 +136,7 @@ impl Cluster {
         tracing::info!(agent = %id, %pid, tasks = tasks.len(), "agent reregistered");
         self.remove_other_agent_at(&pid, Some(&id));
         self.cancel_removal(&id);
-        let expected = self.agents.recovered.remove(&id).is_some();
+        let expected = self.take_recovered_agent(&id).is_some();
         for info in &message.frameworks {
             let Some(framework_id) = &info.id else { continue };
             if self.frameworks.get(framework_id).is_none() && !self.frameworks.is_completed(framework_id) {
@@ -166,7 +174,7 @@ impl Cluster {
             }),
         );
         for task in duplicates {
-            // The framework used the id again while this agent was unreachable.
+            // The framework reused the task ID while this agent was unreachable.
             tracing::warn!(task = %task.task_id, agent = %id, "killing a task: its framework has another task with the same id");
             let (framework_id, task_id) = (task.framework_id.clone(), task.task_id.clone());
             let kill = KillTaskMessage { framework_id, task_id, kill_policy: None };
@@ -177,24 +185,24 @@ impl Cluster {
             if self.frameworks.get(&framework_id).is_none() {
                 self.send(&pid, AgentMessage::ShutdownFramework(ShutdownFrameworkMessage { framework_id }));
             } else if expected {
-                // The framework has ended on that agent only. If the agent was not expected, this master knows these
-                // tasks.
+                // The framework completed on that agent only. Import the tasks only for a recovered agent;
+                // otherwise this master already knows them.
                 self.remember_completed(&framework_id, &id, completed.tasks);
             }
         }
         self.update_frameworks_on_agent(&pid, &message.frameworks);
-        self.repeat_drain(&id);
+        self.resend_drain(&id);
     }
 
-    /// Tells frameworks that tasks are running that were perhaps reported lost.
+    /// Sends status updates for tasks that may have been reported lost or unreachable.
     fn report_returned_tasks(&mut self, id: &AgentId, tasks: &[Arc<TaskRecord>]) {
         let mut reappeared = BTreeMap::<&FrameworkId, BTreeSet<&TaskId>>::new();
         for task in tasks {
-            let Some(framework) = self.frameworks.get_mut(&task.framework_id) else { continue };
+            let Some(framework) = self.frameworks.get(&task.framework_id) else { continue };
             if framework.tasks.contains_key(&task.task_id) {
                 continue;
             }
-            framework.unreachable_tasks.remove_on(&task.task_id, id);
+            self.take_unreachable_task(id, &task.framework_id, &task.task_id);
             reappeared.entry(&task.framework_id).or_default().insert(&task.task_id);
             let update = self.master_update(
                 &task.framework_id,
@@ -205,18 +213,14 @@ impl Cluster {
             );
             self.forward(update);
         }
-        // One pass for all tasks: a framework may have a hundred thousand completed ones.
+        // Filter in one pass, because a framework may have 100,000 completed tasks.
         for (framework_id, task_ids) in reappeared {
-            if let Some(framework) = self.frameworks.get_mut(framework_id) {
-                framework.completed_tasks.retain(|it| !task_ids.contains(&it.task_id));
-            }
+            self.remove_completed_tasks(framework_id, &task_ids);
         }
     }
 
-    /// Adds tasks that ended before this master took over.
+    /// Imports tasks that completed before this master took over.
     fn remember_completed(&mut self, framework_id: &FrameworkId, id: &AgentId, tasks: Vec<Task>) {
-        let bound = self.rules.max_completed_tasks;
-        let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
         for mut task in tasks {
             let valid =
                 upgrade_all(&mut task.resources).is_ok() && Resources::try_from(&task.resources).is_ok();
@@ -225,17 +229,21 @@ impl Cluster {
                 && task.agent_id == *id
                 && task.state().is_terminal()
             {
-                framework.complete(Arc::new(TaskRecord::from(task)), bound);
+                self.add_completed_task(framework_id, Arc::new(TaskRecord::from(task)));
             }
         }
     }
 
-    /// Sends an agent the info of each framework on it, or shuts down the framework there if it is unknown.
-    pub(crate) fn update_frameworks_on_agent(&mut self, pid: &Upid, frameworks: &[api::v1::FrameworkInfo]) {
+    /// Sends the agent the current info of each of its frameworks, and shuts down unknown frameworks on it.
+    pub(crate) fn update_frameworks_on_agent(
+        &mut self,
+        pid: &Upid,
+        frameworks: &[mesos_api::v1::FrameworkInfo],
+    ) {
         for info in frameworks {
             let Some(framework_id) = &info.id else { continue };
             if let Some(framework) = self.frameworks.get(framework_id) {
-                // The info of a recovered framework came from agents.
+                // The info of a recovered framework came from agents, so there is nothing new to send.
                 if !framework.recovered {
                     self.send_framework(framework_id, std::slice::from_ref(pid));
                 }
@@ -246,7 +254,7 @@ impl Cluster {
         }
     }
 
-    /// Updates an agent that is still registered, and corrects what differs between agent and master.
+    /// Updates a reregistering agent that is still in the table, and reconciles its state with the master's.
     pub(crate) fn update_returned_agent(&mut self, pending: PendingReregistration) {
         let PendingReregistration {
             pid,
@@ -257,33 +265,20 @@ impl Cluster {
         self.cancel_removal(&id);
         if self.agents.get(&id).is_some_and(|agent| agent.pid != pid) {
             self.remove_other_agent_at(&pid, Some(&id));
-            self.agents.set_address(&id, pid.clone());
+            self.set_agent_address(&id, pid.clone());
         }
         self.push(Effect::Link(pid.clone()));
-        let (now, capabilities) = (self.now, message.agent_capabilities.clone());
+        let capabilities = message.agent_capabilities.clone();
         let expected = self.expected_total(&id, &info, &capabilities);
         let has_missed_some = expected.as_ref().is_some_and(|expected| *expected != total);
         let total = expected.unwrap_or(total);
-        let deactivated = self.agents.orders(&id).deactivated;
+        let deactivated = self.agents.admin_state(&id).deactivated;
         if self.agents.get(&id).is_some_and(|agent| agent.total != total) {
-            // The offers name the old resources.
+            // Outstanding offers refer to the old resources.
             self.rescind_offers_of_agent(&id);
         }
         let Some(was_connected) = self.agents.get(&id).map(|agent| agent.connected) else { return };
-        self.agents.change(&id, |agent| {
-            agent.connected = true;
-            agent.reregistered = Some(now);
-            agent.version = message.version.clone().unwrap_or_default();
-            agent.capabilities = AgentCapabilities::of(&capabilities);
-            agent.capability_list.clone_from(&capabilities);
-            agent.info = info.clone();
-            agent.total = total.clone();
-            agent.resource_version.clone_from(&message.resource_version_uuid);
-            if !was_connected {
-                agent.connection += 1;
-                agent.active = !deactivated;
-            }
-        });
+        self.record_reregistration(&id, &message, info.clone(), total.clone());
         self.allocator(AllocatorCall::UpdateAgent { id: id.clone(), info, total, capabilities });
 
         let reconciliations = self.missing_tasks(&id, &task_ids);
@@ -301,17 +296,17 @@ impl Cluster {
         }
         self.kill_lost_tasks(&id, &pid, &tasks, &message.executor_infos);
         self.remove_missing_executors(&id, &message.executor_infos);
-        self.repeat_kills(&id, &pid);
+        self.resend_kills(&id, &pid);
         self.push(Effect::ObserveConnection { agent_id: id.clone(), pid: Some(pid.clone()) });
         if !was_connected && !deactivated {
             self.allocator(AllocatorCall::ActivateAgent(id.clone()));
         }
         self.update_frameworks_on_agent(&pid, &message.frameworks);
-        self.repeat_drain(&id);
+        self.resend_drain(&id);
     }
 
-    /// Kills tasks and executors that still run although their framework was told that they are lost. Without
-    /// checkpointing they count as lost when the agent's connection breaks, but the agent may still run.
+    /// Kills tasks and executors that were reported lost but are still running. Non-checkpointing tasks are
+    /// marked lost when the agent disconnects, even though the agent may be alive.
     fn kill_lost_tasks(
         &mut self,
         id: &AgentId,
@@ -342,7 +337,8 @@ impl Cluster {
         }
     }
 
-    /// The master's tasks that the agent did not list, by framework. The agent answers with their states.
+    /// Builds per-framework reconciliation requests for the tasks that the master knows and the agent did not
+    /// report. The agent replies with their states.
     pub(crate) fn missing_tasks(
         &self,
         id: &AgentId,
@@ -382,7 +378,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn repeat_kills(&mut self, id: &AgentId, pid: &Upid) {
+    pub(crate) fn resend_kills(&mut self, id: &AgentId, pid: &Upid) {
         let killed = self.agents.get(id).map(|agent| agent.killed.clone()).unwrap_or_default();
         for (framework_id, task_id) in killed {
             if self.task(&framework_id, &task_id).is_some_and(|task| !task.state().is_terminal()) {

@@ -1,53 +1,57 @@
-//! Reads and checks the message of an agent that reregisters.
+//! Decodes and validates agent reregistration messages.
 //!
-//! This needs no state of the cluster, so other threads do it, for many agents at once.
+//! This needs no cluster state, so it runs on worker threads, in batches.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::internal::ReregisterSlaveMessage;
-use api::resources::{ResourceError, Resources, upgrade_all};
-use api::v1::resource::AllocationInfo;
-use api::v1::{AgentInfo, FrameworkId, TaskId};
-use api::wire::{self, WireValue};
 use imbl::{OrdMap, OrdSet};
+use mesos_api::internal::ReregisterSlaveMessage;
+use mesos_api::resources::{ResourceError, Resources, upgrade_all};
+use mesos_api::v1::resource::AllocationInfo;
+use mesos_api::v1::{AgentInfo, FrameworkId, TaskId};
+use mesos_api::wire;
+use mesos_api::wire::WireValue;
 
 use crate::cluster::agents::sum;
 use crate::cluster::frameworks::single_role;
-use crate::cluster::tasks::{ListedTasks, TaskRecord};
-use crate::cluster::validation::{self, Invalid};
+use crate::cluster::tasks::{TaskDecoder, TaskRecord};
+use crate::cluster::validation;
+use crate::cluster::validation::agent::AgentError;
 
 /// The field number of `tasks` in a `ReregisterSlaveMessage`.
 const TASKS: u32 = 3;
 
-/// A `ReregisterSlaveMessage`, read and checked.
+/// A decoded and validated `ReregisterSlaveMessage`.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Reregistration {
-    /// Without `slave` and `tasks`, which are below.
+    /// The message without `slave` and `tasks`, which are moved to the fields below.
     pub(crate) message: Box<ReregisterSlaveMessage>,
     pub(crate) info: Arc<AgentInfo>,
     /// Sorted by framework; empty when the message is invalid.
     pub(crate) tasks: Vec<Arc<TaskRecord>>,
     /// The ids of `tasks`.
     pub(crate) task_ids: OrdSet<(FrameworkId, TaskId)>,
-    /// What the tasks of each framework use.
+    /// Resources used by each framework's tasks.
     pub(crate) used: OrdMap<FrameworkId, Resources>,
     /// The agent's resources; empty when the message is invalid.
     pub(crate) total: Resources,
-    /// The result of all checks that need no state.
-    pub(crate) valid: Result<(), Invalid>,
+    /// The result of stateless validation.
+    pub(crate) valid: Result<(), AgentError>,
     /// The size of the encoded message.
     pub(crate) n_bytes: usize,
 }
 
 impl Reregistration {
-    /// Decodes and checks a `ReregisterSlaveMessage`. Converts resources to the current format and tasks to records.
+    /// Decodes and validates a `ReregisterSlaveMessage`. Upgrades resources to the current format and
+    /// converts tasks to records.
     ///
     /// # Errors
-    /// If `body` is not such a message.
+    ///
+    /// Fails if `body` cannot be decoded. Validation errors are stored in `valid` instead.
     pub(crate) fn read(body: &[u8]) -> Result<Self, wire::DecodeError> {
         wire::check::<ReregisterSlaveMessage>(body)?;
-        // Tasks are most of the message and are read in a faster way.
+        // Tasks make up most of the message, so they use a faster, specialized decoder.
         let (mut listed, mut others) = (Vec::new(), Vec::new());
         for field in wire::fields(body) {
             match (field.number, field.value) {
@@ -71,7 +75,7 @@ impl Reregistration {
     }
 }
 
-/// What the tasks of each framework use. Frameworks that use nothing are left out.
+/// Sums task resources per framework, omitting frameworks that use none. `tasks` must be sorted by framework.
 fn used(tasks: &[Arc<TaskRecord>]) -> OrdMap<FrameworkId, Resources> {
     let of_one = |tasks: &[Arc<TaskRecord>]| {
         let framework_id = tasks.first()?.framework_id.clone();
@@ -81,13 +85,16 @@ fn used(tasks: &[Arc<TaskRecord>]) -> OrdMap<FrameworkId, Resources> {
     tasks.chunk_by(|one, next| one.framework_id == next.framework_id).filter_map(of_one).collect()
 }
 
-/// Checks the message and its tasks, whose bytes are `listed`, and converts both to the current format.
-fn prepare(message: &mut ReregisterSlaveMessage, listed: &[&[u8]]) -> Result<Vec<Arc<TaskRecord>>, Invalid> {
+/// Validates the message and its encoded tasks (`listed`), and upgrades both to the current format.
+fn prepare(
+    message: &mut ReregisterSlaveMessage,
+    listed: &[&[u8]],
+) -> Result<Vec<Arc<TaskRecord>>, AgentError> {
     validation::agent::reregister(message)?;
-    upgrade(message).map_err(|error| error.to_string())?;
+    upgrade(message)?;
     let roles = single_roles(message);
     fill_roles(message, &roles);
-    let mut reader = ListedTasks::new(&roles);
+    let mut reader = TaskDecoder::new(&roles);
     let tasks = listed.iter().map(|task| reader.read(task).map(Arc::new));
     let mut tasks: Vec<_> = tasks.collect::<Result<_, _>>()?;
     validation::agent::listed_tasks(message, &tasks)?;
@@ -101,7 +108,7 @@ fn upgrade(message: &mut ReregisterSlaveMessage) -> Result<(), ResourceError> {
     message.executor_infos.iter_mut().try_for_each(|executor| upgrade_all(&mut executor.resources))
 }
 
-/// The role of each framework that has a single one. Old agents do not name it in allocated resources.
+/// Returns the role of each single-role framework. Old agents omit the role from allocated resources.
 fn single_roles(message: &ReregisterSlaveMessage) -> BTreeMap<FrameworkId, String> {
     message.frameworks.iter().filter_map(|info| Some((info.id.clone()?, single_role(info)?))).collect()
 }
@@ -117,11 +124,12 @@ fn fill_roles(message: &mut ReregisterSlaveMessage, roles: &BTreeMap<FrameworkId
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use api::v1::framework_info::{Capability, capability};
-    use api::v1::value::Scalar;
-    use api::v1::{ExecutorInfo, FrameworkInfo, Task, TaskState};
+    use mesos_api::v1::framework_info::{Capability, capability};
+    use mesos_api::v1::value::Scalar;
+    use mesos_api::v1::{ExecutorInfo, FrameworkInfo, Task, TaskState};
     use prost::Message as _;
+
+    use super::*;
 
     fn framework(id: &str, multi_role: bool) -> FrameworkInfo {
         let capabilities = if multi_role {
@@ -209,7 +217,7 @@ mod tests {
             (vec![wrong], "Invalid resources: "),
         ] {
             let reregistration = read(&message(tasks));
-            let why = reregistration.valid.unwrap_err();
+            let why = reregistration.valid.unwrap_err().to_string();
             assert!(why.contains(expected), "{why}");
             assert!(
                 reregistration.tasks.is_empty()
@@ -247,7 +255,7 @@ mod tests {
             Reregistration::read(&cut[..cut.len() - 1])
                 .unwrap_err()
                 .to_string()
-                .contains("the bytes end too early")
+                .contains("unexpected end of input")
         );
     }
 }

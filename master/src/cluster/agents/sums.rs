@@ -1,34 +1,35 @@
-//! What all agents have and use together. It is kept up to date, because a walk over 100,000 agents would delay offers.
+//! Cluster-wide resource totals. They are maintained incrementally, because scanning 100,000 agents would
+//! delay offers.
 
-use api::resources::{Name, Resources};
-use api::v1::FrameworkId;
+use mesos_api::resources::{Name, Resources};
+use mesos_api::v1::FrameworkId;
 
 use super::Agent;
 
-/// The resources that metrics and the web page show.
+/// The resources shown in metrics and the web UI.
 const NAMES: [Name; 4] = [Name::CPUS, Name::MEM, Name::DISK, Name::GPUS];
 
-/// Thousandths of cpus, mem, disk and gpus: first those that are not revocable, then those that are. Wide enough for agents
-/// that report the largest amount.
+/// Amounts in thousandths, indexed by resource (cpus, mem, disk, gpus) and then by revocability. `i128`
+/// cannot overflow even if agents report the maximum amount.
 type Amounts = [[i128; 2]; 4];
 
-/// Sums over registered agents.
+/// Totals over all registered agents.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Sums {
+pub(crate) struct AgentTotals {
     pub total: Amounts,
     pub used: Amounts,
     pub n_disconnected: i128,
     pub n_inactive: i128,
 }
 
-impl Sums {
-    pub(crate) fn of<'a>(agents: impl Iterator<Item = &'a Agent>) -> Sums {
-        let mut sums = Sums::default();
+impl AgentTotals {
+    pub(crate) fn of<'a>(agents: impl Iterator<Item = &'a Agent>) -> AgentTotals {
+        let mut sums = AgentTotals::default();
         agents.for_each(|agent| sums.count(agent, 1));
         sums
     }
 
-    /// Adds an agent, or takes it out with a `sign` of -1.
+    /// Adds an agent to the totals, or subtracts it if `sign` is -1.
     pub(super) fn count(&mut self, agent: &Agent, sign: i128) {
         add(&mut self.total, &agent.total, sign);
         agent.used.values().for_each(|used| add(&mut self.used, used, sign));
@@ -36,7 +37,8 @@ impl Sums {
         self.n_inactive += sign * i128::from(!agent.active);
     }
 
-    /// Changes what a framework uses on an agent. The change itself cannot be added: copies of a shared volume count once.
+    /// Modifies a framework's usage on an agent. The totals are updated from the old and new usage rather
+    /// than the delta, because copies of a shared volume count once.
     pub(crate) fn change_used(
         &mut self,
         agent: &mut Agent,

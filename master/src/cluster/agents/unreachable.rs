@@ -1,61 +1,61 @@
-//! Marks agents unreachable, one after another, within the rate limit that the operator sets.
+//! Marks agents unreachable one at a time, subject to `--agent_removal_rate_limit`.
 //!
-//! The limit covers agents that do not answer pings and agents that do not reregister in time. An agent that returns
-//! before its turn stays registered.
+//! The limit covers agents that miss pings and agents that do not reregister in time. An agent that recovers
+//! while it is queued stays registered.
 
 use std::time::Duration;
 
-use api::v1::{AgentId, AgentInfo};
 use libprocess::Limiter;
+use mesos_api::v1::{AgentId, AgentInfo};
+use mesos_registry::ByAge;
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::{Effect, Timeout};
-use crate::registry::ByAge;
 
 /// Why an agent is marked unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cause {
-    /// It does not answer pings.
+    /// The agent missed too many pings.
     Unhealthy,
-    /// It did not reregister after connection number `connection` broke.
+    /// The agent did not reregister after connection number `connection` broke.
     Disconnected { connection: u64 },
-    /// The registry had it when this master took over, and it did not reregister.
+    /// The agent was recovered from the registry at failover and did not reregister.
     Missing,
-    /// The same, but a new agent has registered from its host and port.
+    /// The agent was recovered from the registry, but a new agent registered from its host and port.
     Replaced,
 }
 
-/// Agents that wait to be marked unreachable.
+/// The rate-limited queue of agents to mark unreachable.
 #[derive(Debug, Default)]
-pub(crate) struct Removals {
+pub(crate) struct RemovalQueue {
     limiter: Option<Limiter>,
     waiting: ByAge<Cause>,
-    /// The next permit is reserved; [`Timeout::Removal`] tells when it may be used.
+    /// The next permit is reserved. [`Timeout::Removal`] fires when it becomes usable.
     permit_due: bool,
 }
 
-impl Removals {
-    /// `limit` is a number of agents per duration; `None` is no limit.
+impl RemovalQueue {
+    /// `limit` is a number of agents per duration. `None` means unlimited.
     pub(crate) fn new(limit: Option<(u32, Duration)>) -> Self {
         let limiter = limit.map(|(agents, per)| Limiter::new(agents, per));
-        Removals { limiter, ..Removals::default() }
+        RemovalQueue { limiter, ..RemovalQueue::default() }
     }
 
-    /// Returns whether the agent waited.
+    /// Dequeues an agent. Returns true if it was queued.
     pub(crate) fn cancel(&mut self, id: &AgentId) -> bool {
         self.waiting.remove(id).is_some()
     }
 }
 
 impl Cluster {
-    /// An agent has not answered its pings for too long.
-    pub(crate) fn agent_is_silent(&mut self, id: &AgentId) {
+    /// Handles an agent that missed too many pings.
+    pub(crate) fn agent_pings_timed_out(&mut self, id: &AgentId) {
         self.schedule_removal(id, Cause::Unhealthy);
     }
 
-    /// An agent answers its pings again.
+    /// Handles an agent that responds to pings again.
     pub(crate) fn agent_answered(&mut self, id: &AgentId) {
-        // A disconnected agent has to reregister: an answer is not enough.
+        // A pong is not enough for a disconnected agent, which must reregister.
         if self.removals.waiting.get(id) == Some(&Cause::Unhealthy) {
             self.cancel_removal(id);
         }
@@ -66,8 +66,8 @@ impl Cluster {
         self.schedule_removal(id, Cause::Disconnected { connection });
     }
 
-    /// The time to reregister after a failover is over: missing agents become unreachable. If too many are missing,
-    /// the fault is more likely here, and the master ends.
+    /// Handles the reregistration timeout after a failover by marking missing agents unreachable. If too many
+    /// are missing, the fault more likely lies with this master, so it exits instead.
     pub(crate) fn recovery_timed_out(&mut self) {
         let missing: Vec<AgentId> = self.agents.recovered.keys().cloned().collect();
         if missing.is_empty() {
@@ -89,8 +89,9 @@ impl Cluster {
         }
     }
 
-    /// An agent that restarted without its id during a failover does not reregister. Its frameworks need not wait for
-    /// that until the time to reregister is over.
+    /// Schedules the removal of recovered agents with the same host and port as `new`. An agent that
+    /// restarted without its ID during a failover never reregisters, so its frameworks need not wait for the
+    /// timeout.
     pub(super) fn replace_recovered(&mut self, new: &AgentInfo) {
         let same_address = |it: &AgentInfo| it.port == new.port && it.hostname == new.hostname;
         let recovered =
@@ -101,7 +102,7 @@ impl Cluster {
         }
     }
 
-    /// The reserved permit may be used now.
+    /// Uses the reserved permit, which is now due.
     pub(crate) fn removal_permitted(&mut self) {
         self.removals.permit_due = false;
         self.use_permit();
@@ -109,11 +110,11 @@ impl Cluster {
     }
 
     fn schedule_removal(&mut self, id: &AgentId, cause: Cause) {
-        if self.agents.is_changing(id) || !self.still_applies(id, cause) {
+        if self.agents.has_pending_write(id) || !self.still_applies(id, cause) {
             return;
         }
         if let Some(earlier) = self.removals.waiting.get_mut(id) {
-            // From now on an answered ping does not cancel the removal.
+            // Upgrade the cause, so that a pong no longer cancels the removal.
             if *earlier == Cause::Unhealthy {
                 *earlier = cause;
             }
@@ -139,7 +140,7 @@ impl Cluster {
         }
     }
 
-    /// Marks the first agent unreachable whose cause still applies.
+    /// Marks unreachable the first queued agent whose cause still applies.
     fn use_permit(&mut self) {
         while let Some((id, cause)) = self.removals.waiting.pop() {
             let text = match cause {

@@ -1,14 +1,14 @@
 //! Updates the resources of a registered agent.
 
-use api::internal::UpdateSlaveMessage;
-use api::resources::{Resources, upgrade_all};
 use libprocess::Upid;
+use mesos_api::internal::UpdateSlaveMessage;
+use mesos_api::resources::{Resources, upgrade_all};
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::AllocatorCall;
 
 impl Cluster {
-    /// An agent reports its oversubscribed resources.
+    /// Handles `UpdateSlaveMessage`, which reports an agent's oversubscribed resources and operations.
     pub(crate) fn update_agent(&mut self, from: &Upid, message: UpdateSlaveMessage) {
         self.count("master/messages_update_slave");
         let id = &message.slave_id;
@@ -33,10 +33,7 @@ impl Cluster {
         let changed = total != agent.total;
         let (info, capabilities, offers) =
             (agent.info.clone(), agent.capability_list.clone(), agent.offers.clone());
-        self.agents.change(id, |agent| {
-            agent.total = total.clone();
-            agent.resource_version = message.resource_version_uuid.or(agent.resource_version.take());
-        });
+        self.set_agent_resources(id, total.clone(), message.resource_version_uuid);
         if let Some(reported) = message.operations {
             self.compare_operations(id, reported.operations);
         }

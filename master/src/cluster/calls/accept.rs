@@ -1,26 +1,48 @@
-//! ACCEPT: launches tasks on offered resources, and changes their reservations and volumes. The rest returns to the
-//! allocator, with a filter.
+//! ACCEPT: launches tasks on offered resources, and applies reservation and volume operations. Unused
+//! resources return to the allocator with an offer filter.
 
-use api::internal::{ResourceVersionUuid, RunTaskGroupMessage, RunTaskMessage};
-use api::resources::{Resources, downgrade_all, upgrade_all};
-use api::v1::offer::{Operation, operation};
-use api::v1::resource::AllocationInfo;
-use api::v1::scheduler::call::Accept;
-use api::v1::task_status::Reason;
-use api::v1::{
+use mesos_api::internal::{ResourceVersionUuid, RunTaskGroupMessage, RunTaskMessage};
+use mesos_api::resources::{Resources, downgrade_all, upgrade_all};
+use mesos_api::v1::offer::{Operation, operation};
+use mesos_api::v1::resource::AllocationInfo;
+use mesos_api::v1::scheduler::call::Accept;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{
     AgentId, ExecutorInfo, FrameworkId, FrameworkInfo, OperationState, OperationStatus, Resource, TaskInfo,
     TaskState,
 };
 
-use super::not_launched::NotLaunched;
-use crate::cluster::Cluster;
+use super::not_launched::RejectedTasks;
 use crate::cluster::agents::Agent;
-use crate::cluster::effect::{AgentMessage, AllocatorCall, Connection, Metric};
-use crate::cluster::reservations::Hand;
+use crate::cluster::authorization::AuthorizationError;
+use crate::cluster::effect::{AgentMessage, AllocatorCall, Connection, FrameworkMetric};
+use crate::cluster::reservations::{AcceptedResources, OperationError};
 use crate::cluster::tasks::TaskRecord;
-use crate::cluster::validation;
 use crate::cluster::validation::health::infer_health_check_type;
-use crate::cluster::validation::task::LaunchTarget;
+use crate::cluster::validation::task::{LaunchTarget, TaskError};
+use crate::cluster::{Cluster, validation};
+
+/// Why a task or a task group is not launched.
+#[derive(Debug, thiserror::Error)]
+enum LaunchError {
+    #[error("A {kind} operation must not have an id")]
+    OperationId { kind: &'static str },
+    #[error(transparent)]
+    NotRegistered(#[from] NotRegistered),
+    #[error(transparent)]
+    Unauthorized(#[from] AuthorizationError),
+    #[error(transparent)]
+    Invalid(#[from] TaskError),
+}
+
+/// The framework or the agent of an operation is not registered.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotRegistered {
+    #[error("The framework is not registered")]
+    Framework,
+    #[error("The agent is not registered")]
+    Agent,
+}
 
 impl Cluster {
     pub(crate) fn accept(&mut self, framework_id: &FrameworkId, accept: Accept) {
@@ -40,7 +62,7 @@ impl Cluster {
         };
         let agent_id = offers[0].agent_id().clone();
         if !self.agents.get(&agent_id).is_some_and(|agent| agent.connected) {
-            // Not reached today: an agent's offers are rescinded when it disconnects.
+            // Currently unreachable, because an agent's offers are rescinded when it disconnects.
             for id in &offer_ids {
                 self.discard_offer(id, None);
             }
@@ -61,14 +83,14 @@ impl Cluster {
         self.count_of(framework_id, "offers/accepted", offers.len());
         let role = offers[0].role.clone();
         let offered = remaining.clone();
-        let mut hand = Hand { all: remaining.clone(), remaining, resized: Resources::new() };
+        let mut accepted = AcceptedResources { all: remaining.clone(), remaining, resized: Resources::new() };
         for operation in operations {
-            self.carry_out(framework_id, &agent_id, &role, operation, &mut hand);
+            self.apply_operation(framework_id, &agent_id, &role, operation, &mut accepted);
         }
-        let Hand { all, remaining, resized } = hand;
+        let AcceptedResources { all, remaining, resized } = accepted;
         let used = all - &remaining - &resized;
-        // The allocator gets the filter before anything else returns. Otherwise it could offer the same resources
-        // again.
+        // Set the filter before recovering anything else. Otherwise the allocator could reoffer the same
+        // resources.
         let declined = remaining.filter(|entry| offered.contains_entry(entry));
         let changed = remaining - &declined + &resized;
         self.recover_offered(framework_id, &agent_id, declined, Some(filters));
@@ -82,44 +104,48 @@ impl Cluster {
         }
     }
 
-    fn carry_out(
+    fn apply_operation(
         &mut self,
         framework_id: &FrameworkId,
         agent_id: &AgentId,
         role: &str,
         mut operation: Operation,
-        hand: &mut Hand,
+        accepted: &mut AcceptedResources,
     ) {
         use operation::Type;
         let has_id = operation.id.is_some();
         let kind = operation.r#type();
         if !matches!(kind, Type::Launch | Type::LaunchGroup) {
-            match self.convert_offered(framework_id, agent_id, role, &mut operation, hand) {
+            match self.convert_offered(framework_id, agent_id, role, &mut operation, accepted) {
                 Ok(()) => self.count_operation(framework_id, kind),
-                Err(why) => self.fail_operation(framework_id, operation.id, kind, &why),
+                Err(why) => self.fail_operation(framework_id, operation.id, kind, &why.to_string()),
             }
             return;
         }
         let launch = operation.launch.iter().flat_map(|it| &it.task_infos);
         let group = operation.launch_group.iter().flat_map(|it| &it.task_group.tasks);
-        self.share(framework_id, agent_id, role, launch.chain(group), hand);
-        let remaining = &mut hand.remaining;
+        self.share(framework_id, agent_id, role, launch.chain(group), accepted);
+        let remaining = &mut accepted.remaining;
         match (kind, operation.launch, operation.launch_group) {
             (kind @ Type::Launch, Some(launch), _) => {
                 self.count_operation(framework_id, kind);
-                let mut refused = NotLaunched::default();
+                let mut refused = RejectedTasks::default();
                 for mut task in launch.task_infos {
                     let result = if has_id {
-                        Err((Reason::TaskInvalid, "A LAUNCH operation must not have an id".to_owned()))
+                        Err(LaunchError::OperationId { kind: kind.as_str_name() })
                     } else {
                         let allowed = self.authorize(framework_id, &task, task.executor.as_ref());
-                        allowed.map_err(|why| (Reason::TaskUnauthorized, why)).and_then(|()| {
-                            let launched = self.launch(framework_id, agent_id, role, &mut task, remaining);
-                            launched.map_err(|why| (Reason::TaskInvalid, why))
-                        })
+                        allowed
+                            .map_err(LaunchError::from)
+                            .and_then(|()| self.launch(framework_id, agent_id, role, &mut task, remaining))
                     };
-                    if let Err((reason, why)) = result {
-                        refused.note(&task, &why);
+                    if let Err(error) = result {
+                        let reason = match error {
+                            LaunchError::Unauthorized(_) => Reason::TaskUnauthorized,
+                            _ => Reason::TaskInvalid,
+                        };
+                        let why = error.to_string();
+                        refused.record(&task, &why);
                         self.reject_task(
                             framework_id,
                             &task,
@@ -136,24 +162,32 @@ impl Cluster {
                 self.count_operation(framework_id, kind);
                 let operation::LaunchGroup { mut executor, task_group: mut group } = launch;
                 let result = if has_id {
-                    let why = "A LAUNCH_GROUP operation must not have an id".to_owned();
-                    Err((Reason::TaskGroupInvalid, why))
+                    Err(LaunchError::OperationId { kind: kind.as_str_name() })
                 } else {
                     let allowed = group
                         .tasks
                         .iter()
                         .try_for_each(|task| self.authorize(framework_id, task, Some(&executor)));
-                    allowed.map_err(|why| (Reason::TaskGroupUnauthorized, why)).and_then(|()| {
-                        let tasks = &mut group.tasks;
-                        let launched =
-                            self.launch_group(framework_id, agent_id, role, &mut executor, tasks, remaining);
-                        launched.map_err(|why| (Reason::TaskGroupInvalid, why))
+                    allowed.map_err(LaunchError::from).and_then(|()| {
+                        self.launch_group(
+                            framework_id,
+                            agent_id,
+                            role,
+                            &mut executor,
+                            &mut group.tasks,
+                            remaining,
+                        )
                     })
                 };
-                if let Err((reason, why)) = result {
-                    let mut refused = NotLaunched::default();
+                if let Err(error) = result {
+                    let reason = match error {
+                        LaunchError::Unauthorized(_) => Reason::TaskGroupUnauthorized,
+                        _ => Reason::TaskGroupInvalid,
+                    };
+                    let why = error.to_string();
+                    let mut refused = RejectedTasks::default();
                     for task in &group.tasks {
-                        refused.note(task, &why);
+                        refused.record(task, &why);
                         self.reject_task(
                             framework_id,
                             task,
@@ -167,22 +201,20 @@ impl Cluster {
                 }
             }
             _ => {
-                let name = kind.as_str_name();
-                let why =
-                    format!("The operation is of type {name} but has no '{}'", name.to_ascii_lowercase());
+                let why = OperationError::MissingBody { kind }.to_string();
                 self.fail_operation(framework_id, operation.id, kind, &why);
             }
         }
     }
 
-    /// Several tasks may use a shared volume that was offered once.
+    /// Adds copies of shared volumes, so that several tasks can use a volume that was offered once.
     fn share<'a>(
         &mut self,
         framework_id: &FrameworkId,
         agent_id: &AgentId,
         role: &str,
         tasks: impl Iterator<Item = &'a TaskInfo>,
-        hand: &mut Hand,
+        accepted: &mut AcceptedResources,
     ) {
         let mut needed = Resources::new();
         for task in tasks.filter(|task| task.resources.iter().any(|it| it.shared.is_some())) {
@@ -190,19 +222,19 @@ impl Cluster {
         }
         let copies = |of: &Resources, wanted: &Resource| {
             let found = of.iter().find(|entry| entry.is_shared() && Resource::from(*entry) == *wanted);
-            found.map_or(0, api::resources::Entry::copies)
+            found.map_or(0, mesos_api::resources::Entry::copies)
         };
         let mut missing = Resources::new();
         for entry in &needed {
             let one = Resource::from(entry);
-            let more = entry.copies().saturating_sub(copies(&hand.remaining, &one));
-            if copies(&hand.all, &one) > 0 && more > 0 {
+            let more = entry.copies().saturating_sub(copies(&accepted.remaining, &one));
+            if copies(&accepted.all, &one) > 0 && more > 0 {
                 missing += &Resources::from_checked(std::iter::repeat_n(&one, more as usize));
             }
         }
         if !missing.is_empty() {
-            hand.all += &missing;
-            hand.remaining += &missing;
+            accepted.all += &missing;
+            accepted.remaining += &missing;
             let (framework_id, agent_id) = (framework_id.clone(), agent_id.clone());
             self.allocator(AllocatorCall::Share { framework_id, agent_id, resources: missing });
         }
@@ -213,7 +245,7 @@ impl Cluster {
         framework_id: &FrameworkId,
         task: &TaskInfo,
         executor: Option<&ExecutorInfo>,
-    ) -> Result<(), String> {
+    ) -> Result<(), AuthorizationError> {
         self.frameworks.get(framework_id).map_or(Ok(()), |it| self.authorize_task(it, task, executor))
     }
 
@@ -224,7 +256,7 @@ impl Cluster {
         role: &str,
         task: &mut TaskInfo,
         remaining: &mut Resources,
-    ) -> Result<(), String> {
+    ) -> Result<(), LaunchError> {
         prepare(task, role)?;
         if let Some(executor) = &mut task.executor {
             // Frameworks may omit their id here.
@@ -265,15 +297,15 @@ impl Cluster {
         executor: &mut ExecutorInfo,
         tasks: &mut [TaskInfo],
         remaining: &mut Resources,
-    ) -> Result<(), String> {
-        validation::limits::group(executor, tasks.len())?;
+    ) -> Result<(), LaunchError> {
+        validation::limits::group(executor, tasks.len()).map_err(TaskError::from)?;
         prepare_resources(&mut executor.resources, role)?;
         for task in tasks.iter_mut() {
             prepare(task, role)?;
             task.executor.get_or_insert_with(|| executor.clone());
         }
         let (framework, agent) = self.framework_and_agent(framework_id, agent_id)?;
-        let group = api::v1::TaskGroupInfo { tasks: tasks.to_vec() };
+        let group = mesos_api::v1::TaskGroupInfo { tasks: tasks.to_vec() };
         validation::task::group(executor, &group, LaunchTarget { framework, agent, available: remaining })?;
 
         let launch_executor = !agent.has_executor(framework_id, &executor.executor_id);
@@ -307,9 +339,9 @@ impl Cluster {
         &self,
         framework_id: &FrameworkId,
         agent_id: &AgentId,
-    ) -> Result<(&crate::cluster::frameworks::Framework, &Agent), String> {
-        let framework = self.frameworks.get(framework_id).ok_or("The framework is not registered")?;
-        let agent = self.agents.get(agent_id).ok_or("The agent is not registered")?;
+    ) -> Result<(&crate::cluster::frameworks::Framework, &Agent), NotRegistered> {
+        let framework = self.frameworks.get(framework_id).ok_or(NotRegistered::Framework)?;
+        let agent = self.agents.get(agent_id).ok_or(NotRegistered::Agent)?;
         Ok((framework, agent))
     }
 
@@ -332,7 +364,7 @@ impl Cluster {
 
     fn count_operation(&mut self, framework_id: &FrameworkId, kind: operation::Type) {
         self.count_of(framework_id, "operations", 1);
-        self.count_of(framework_id, Metric::of_kind("operations/", kind.as_str_name()), 1);
+        self.count_of(framework_id, FrameworkMetric::of_kind("operations/", kind.as_str_name()), 1);
     }
 
     /// Rejects all operations of an ACCEPT.
@@ -346,7 +378,7 @@ impl Cluster {
     ) {
         let aware = self.frameworks.get(framework_id).is_some_and(|it| it.capabilities.partition_aware);
         let state = if aware { TaskState::TaskDropped } else { TaskState::TaskLost };
-        let mut refused = NotLaunched::default();
+        let mut refused = RejectedTasks::default();
         for operation in operations {
             let kind = operation.r#type();
             let tasks: Vec<TaskInfo> = match (kind, operation.launch, operation.launch_group) {
@@ -359,18 +391,19 @@ impl Cluster {
             };
             for task in tasks {
                 let agent_id = agent_id.unwrap_or(&task.agent_id);
-                refused.note(&task, why);
+                refused.record(&task, why);
                 self.reject_task(framework_id, &task, Some(agent_id), state, reason, why);
             }
         }
         refused.log(framework_id);
     }
 
-    /// Only HTTP schedulers are told, and only if the operation has an id. Drivers have no event for operations.
+    /// Reports a failed operation. Only an HTTP scheduler is notified, and only if the operation has an ID.
+    /// Drivers have no event for operations.
     fn fail_operation(
         &mut self,
         framework_id: &FrameworkId,
-        id: Option<api::v1::OperationId>,
+        id: Option<mesos_api::v1::OperationId>,
         kind: operation::Type,
         why: &str,
     ) {
@@ -378,14 +411,14 @@ impl Cluster {
         use operation::Type;
         // Launches are counted by the states of their tasks.
         if !matches!(kind, Type::Launch | Type::LaunchGroup) {
-            self.count_end_of_operation(kind, OperationState::OperationError);
+            self.count_terminal_operation(kind, OperationState::OperationError);
         }
         let by_stream = matches!(
             self.frameworks.get(framework_id).and_then(|it| it.connection.as_ref()),
             Some(Connection::Stream(_))
         );
         if let Some(id) = id.filter(|_| by_stream) {
-            self.tell_operation(
+            self.send_operation_status(
                 framework_id,
                 OperationStatus {
                     operation_id: Some(id),
@@ -398,8 +431,8 @@ impl Cluster {
     }
 }
 
-/// Fills in what a framework may omit.
-fn prepare(task: &mut TaskInfo, role: &str) -> Result<(), String> {
+/// Fills in the fields that a framework may omit.
+fn prepare(task: &mut TaskInfo, role: &str) -> Result<(), TaskError> {
     prepare_resources(&mut task.resources, role)?;
     if let Some(executor) = &mut task.executor {
         prepare_resources(&mut executor.resources, role)?;
@@ -410,8 +443,8 @@ fn prepare(task: &mut TaskInfo, role: &str) -> Result<(), String> {
     Ok(())
 }
 
-pub(crate) fn prepare_resources(resources: &mut [Resource], role: &str) -> Result<(), String> {
-    upgrade_all(resources).map_err(|error| format!("Task uses invalid resources: {error}"))?;
+pub(crate) fn prepare_resources(resources: &mut [Resource], role: &str) -> Result<(), TaskError> {
+    upgrade_all(resources).map_err(|error| TaskError::InvalidResources { error: error.into() })?;
     for resource in resources {
         resource.allocation_info.get_or_insert_with(|| AllocationInfo { role: Some(role.to_owned()) });
     }
@@ -435,7 +468,7 @@ pub(crate) fn adapt_resources(resources: &mut [Resource], agent: &Agent) {
     if !agent.capabilities.reservation_refinement
         && let Err(error) = downgrade_all(resources)
     {
-        // A bug: such an agent has no refined reservations.
+        // This would be a bug: such an agent has no refined reservations.
         tracing::error!(agent = %agent.id, %error, "resources cannot be converted to the agent's format");
     }
 }

@@ -1,8 +1,8 @@
-//! ACKNOWLEDGE: a framework has processed a status update, so the agent sends the next one.
+//! ACKNOWLEDGE: forwards a status update acknowledgement to the agent, which then sends the next update.
 
-use api::internal::StatusUpdateAcknowledgementMessage;
-use api::v1::FrameworkId;
-use api::v1::scheduler::call::Acknowledge;
+use mesos_api::internal::StatusUpdateAcknowledgementMessage;
+use mesos_api::v1::FrameworkId;
+use mesos_api::v1::scheduler::call::Acknowledge;
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::AgentMessage;
@@ -17,7 +17,7 @@ impl Cluster {
         };
         if let Some(task) = self.task(framework_id, &task_id) {
             let Some(forwarded) = task.forwarded_uuid() else {
-                // No update has been sent that needs an acknowledgement.
+                // No update is waiting for an acknowledgement.
                 return self.count("master/invalid_status_update_acknowledgements");
             };
             if task.forwarded_state().is_terminal() && forwarded == uuid {

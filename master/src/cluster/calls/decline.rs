@@ -1,7 +1,7 @@
 //! DECLINE: returns offers to the allocator, with a filter.
 
-use api::v1::FrameworkId;
-use api::v1::scheduler::call::Decline;
+use mesos_api::v1::FrameworkId;
+use mesos_api::v1::scheduler::call::Decline;
 
 use crate::cluster::Cluster;
 

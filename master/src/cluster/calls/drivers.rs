@@ -1,21 +1,21 @@
-//! Converts messages of drivers to scheduler calls.
+//! Converts scheduler driver messages to scheduler calls.
 //!
-//! Old drivers have one message for each call, newer ones send a `Call`. Both end in the functions for HTTP
-//! schedulers.
+//! Old drivers use a separate message type for each call, and newer drivers send a `Call`. Both are handled
+//! by the same functions as the calls of HTTP schedulers.
 
-use api::internal::*;
-use api::v0;
-use api::v1::scheduler::{Call, call};
-use api::v1::{FrameworkId, offer::operation};
 use libprocess::{Upid, quoted};
+use mesos_api::internal::*;
+use mesos_api::v0;
+use mesos_api::v1::FrameworkId;
+use mesos_api::v1::offer::operation;
+use mesos_api::v1::scheduler::{Call, call};
 
-use crate::cluster::Cluster;
 use crate::cluster::effect::{Connection, OfferOptions};
 use crate::cluster::frameworks::Subscription;
-use crate::cluster::validation;
+use crate::cluster::{Cluster, validation};
 
 impl Cluster {
-    /// A driver without an id subscribes.
+    /// Subscribes a driver that has no framework ID yet.
     pub(crate) fn register_framework(&mut self, from: &Upid, message: RegisterFrameworkMessage) {
         let connection = Connection::Driver(from.clone());
         let mut info = message.framework;
@@ -26,7 +26,7 @@ impl Cluster {
         self.subscribe(Subscription { connection, info, force: false, options: OfferOptions::default() });
     }
 
-    /// A driver with an id subscribes, and may replace another driver.
+    /// Subscribes a driver with an existing framework ID. It may replace another driver.
     pub(crate) fn reregister_framework(&mut self, from: &Upid, message: ReregisterFrameworkMessage) {
         let connection = Connection::Driver(from.clone());
         let info = message.framework;
@@ -41,7 +41,7 @@ impl Cluster {
         });
     }
 
-    /// A newer driver's call. Only SUBSCRIBE differs from that of an HTTP scheduler.
+    /// Handles a `Call` from a newer driver. Only SUBSCRIBE differs from the HTTP API.
     pub(crate) fn driver_call(&mut self, from: &Upid, message: v0::scheduler::Call) {
         if message.r#type() == v0::scheduler::call::Type::Subscribe {
             return self.driver_subscribe(from, message);
@@ -76,14 +76,14 @@ impl Cluster {
         let options =
             OfferOptions { suppressed_roles: update.suppressed_roles, constraints: update.offer_constraints };
         if let Err(refused) = self.update_framework(id, update.framework_info, options) {
-            self.refuse(Connection::Driver(from.clone()), refused.why);
+            self.refuse(Connection::Driver(from.clone()), refused);
         }
     }
 
-    /// Carries out a call if it comes from the driver of its framework.
+    /// Executes a call if the sender is the framework's driver.
     fn call_of_driver(&mut self, from: &Upid, call: Call) {
         if let Err(why) = validation::call::scheduler(&call, None) {
-            return tracing::warn!(from = %quoted(from), why, "ignoring an invalid call of a driver");
+            return tracing::warn!(from = %quoted(from), why = why.to_string(), "ignoring an invalid call of a driver");
         }
         let Some(id) = call.framework_id.clone() else { return };
         match self.frameworks.get(&id) {
@@ -118,7 +118,7 @@ impl Cluster {
         self.call_of_driver(from, Call { request, ..new_call(message.framework_id, call::Type::Request) });
     }
 
-    /// Without tasks the message declines the offers.
+    /// Handles `LaunchTasksMessage`. An empty task list declines the offers.
     pub(crate) fn launch_tasks(&mut self, from: &Upid, message: LaunchTasksMessage) {
         let LaunchTasksMessage { framework_id, tasks, filters, offer_ids } = message;
         let filters = Some(filters);
@@ -159,7 +159,7 @@ impl Cluster {
     }
 
     pub(crate) fn reconcile_tasks(&mut self, from: &Upid, message: ReconcileTasksMessage) {
-        let task = |status: api::v1::TaskStatus| call::reconcile::Task {
+        let task = |status: mesos_api::v1::TaskStatus| call::reconcile::Task {
             task_id: status.task_id,
             agent_id: status.agent_id,
         };
@@ -179,8 +179,8 @@ fn new_call(framework_id: FrameworkId, kind: call::Type) -> Call {
     Call { framework_id: Some(framework_id), r#type: Some(kind.into()), ..Call::default() }
 }
 
-fn launch(task_infos: Vec<api::v1::TaskInfo>) -> api::v1::offer::Operation {
-    api::v1::offer::Operation {
+fn launch(task_infos: Vec<mesos_api::v1::TaskInfo>) -> mesos_api::v1::offer::Operation {
+    mesos_api::v1::offer::Operation {
         r#type: Some(operation::Type::Launch.into()),
         launch: Some(operation::Launch { task_infos }),
         ..Default::default()
@@ -190,7 +190,7 @@ fn launch(task_infos: Vec<api::v1::TaskInfo>) -> api::v1::offer::Operation {
 fn v1_call(message: v0::scheduler::Call) -> Call {
     Call {
         framework_id: message.framework_id,
-        // The types have the same numbers.
+        // The v0 and v1 enums use the same numbers.
         r#type: message.r#type,
         subscribe: None,
         accept: message.accept,

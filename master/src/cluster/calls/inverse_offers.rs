@@ -1,8 +1,8 @@
-//! ACCEPT_INVERSE_OFFERS and DECLINE_INVERSE_OFFERS: answers to planned maintenance.
+//! ACCEPT_INVERSE_OFFERS and DECLINE_INVERSE_OFFERS: a framework's response to planned maintenance.
 
-use api::v1::FrameworkId;
-use api::v1::allocator::inverse_offer_status::Status;
-use api::v1::scheduler::call::{AcceptInverseOffers, DeclineInverseOffers};
+use mesos_api::v1::FrameworkId;
+use mesos_api::v1::allocator::inverse_offer_status::Status;
+use mesos_api::v1::scheduler::call::{AcceptInverseOffers, DeclineInverseOffers};
 
 use crate::cluster::Cluster;
 

@@ -1,9 +1,8 @@
-//! KILL: tells an agent to end a task. A status update reports the outcome.
-
-use api::v1::FrameworkId;
-use api::v1::scheduler::call::Kill;
+//! KILL: asks an agent to kill a task. A status update reports the outcome.
 
 use libprocess::quoted;
+use mesos_api::v1::FrameworkId;
+use mesos_api::v1::scheduler::call::Kill;
 
 use crate::cluster::Cluster;
 
@@ -12,7 +11,7 @@ impl Cluster {
         self.count("master/messages_kill_task");
         let Kill { task_id, agent_id, kill_policy } = kill;
         let Some(task) = self.task(framework_id, &task_id) else {
-            // The task is unknown: the framework is told its state, as by RECONCILE.
+            // The task is unknown, so reply as for RECONCILE.
             return self.reconcile_task(framework_id, &task_id, agent_id.as_ref());
         };
         if agent_id.as_ref().is_some_and(|id| *id != task.agent_id) {

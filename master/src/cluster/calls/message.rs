@@ -1,8 +1,8 @@
-//! MESSAGE: sends data from a scheduler to an executor. It may be lost.
+//! MESSAGE: forwards data from a scheduler to an executor. Delivery is best-effort.
 
-use api::internal::FrameworkToExecutorMessage;
-use api::v1::FrameworkId;
-use api::v1::scheduler::call::Message;
+use mesos_api::internal::FrameworkToExecutorMessage;
+use mesos_api::v1::FrameworkId;
+use mesos_api::v1::scheduler::call::Message;
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::AgentMessage;

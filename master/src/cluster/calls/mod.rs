@@ -1,4 +1,4 @@
-//! Scheduler calls, one file each, from HTTP schedulers and from drivers.
+//! Handlers for the calls of HTTP schedulers and drivers, one file per call.
 
 mod accept;
 mod acknowledge;
@@ -13,18 +13,18 @@ mod revive;
 mod shutdown;
 mod update_framework;
 
-pub(crate) use accept::{adapt_resources, prepare_resources};
-
+pub(crate) use accept::{NotRegistered, adapt_resources, prepare_resources};
+use mesos_api::v1::FrameworkId;
+use mesos_api::v1::scheduler::Call;
+use mesos_api::v1::scheduler::call::Type;
 pub(super) use reconcile::Reconciliation;
-
-use api::v1::FrameworkId;
-use api::v1::scheduler::{Call, call::Type};
+pub(crate) use update_framework::UpdateRefused;
 
 use crate::cluster::Cluster;
 
 impl Cluster {
-    /// Carries out a valid call. Returns false for an unknown type, and for SUBSCRIBE and UPDATE_FRAMEWORK: these
-    /// have an answer and functions of their own.
+    /// Executes a validated call. Returns false for an unknown type, and for SUBSCRIBE and UPDATE_FRAMEWORK,
+    /// which return a response and have their own entry points.
     pub(crate) fn call(&mut self, framework_id: &FrameworkId, call: Call) -> bool {
         let kind = call.r#type();
         self.count_call(framework_id, kind);
@@ -58,7 +58,7 @@ impl Cluster {
                 self.reconcile_operations(framework_id, call.reconcile_operations.unwrap_or_default());
             }
             Type::Message => self.message(framework_id, call.message.unwrap_or_default()),
-            // The allocator ignores requests, like Apache's.
+            // The allocator ignores resource requests, as in Apache Mesos.
             Type::Request => self.count("master/messages_resource_request"),
             Type::Subscribe | Type::UpdateFramework | Type::Unknown => return false,
         }

@@ -1,17 +1,17 @@
-//! Logs the rejected tasks of an operation in one line: there may be thousands, mostly with one reason.
+//! Logs an operation's rejected tasks in one line. There may be thousands, usually with the same reason.
 
-use api::v1::{FrameworkId, TaskInfo};
 use libprocess::quoted;
+use mesos_api::v1::{FrameworkId, TaskInfo};
 
 #[derive(Default)]
-pub(super) struct NotLaunched {
+pub(super) struct RejectedTasks {
     n_tasks: usize,
-    /// The id of the first task, and the reason.
+    /// The ID of the first rejected task, and the reason.
     first: String,
 }
 
-impl NotLaunched {
-    pub(super) fn note(&mut self, task: &TaskInfo, why: &str) {
+impl RejectedTasks {
+    pub(super) fn record(&mut self, task: &TaskInfo, why: &str) {
         if self.n_tasks == 0 {
             self.first = format!("{}: {why}", quoted(&task.task_id));
         }
@@ -19,7 +19,7 @@ impl NotLaunched {
     }
 
     pub(super) fn log(&self, framework_id: &FrameworkId) {
-        let NotLaunched { n_tasks, first } = self;
+        let RejectedTasks { n_tasks, first } = self;
         if *n_tasks > 0 {
             tracing::info!(framework = %framework_id, n_tasks, first, "tasks not launched");
         }

@@ -1,29 +1,30 @@
-//! RECONCILE: tells a framework the states of its tasks.
+//! RECONCILE: sends a framework the current states of its tasks.
 
 use std::time::Duration;
 
-use api::v1::task_status::Reason;
-use api::v1::{AgentId, FrameworkId, TaskId, TaskState, TimeInfo};
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{AgentId, FrameworkId, TaskId, TaskState, TimeInfo};
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::{Effect, Timeout};
 use crate::cluster::tasks::{MasterStatus, TaskRecord};
 
-/// How many states a framework gets at once when it asks for all, and the time until it gets more. A million would hold up the master
-/// for seconds, and overflow the connection.
+/// Batch size for implicit reconciliation, and the pause between batches. A million updates at once would
+/// block the master for seconds and overflow the connection's buffer.
 const STATES_MAX: usize = 2_000;
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// How far a framework has been told the states of all its tasks.
+/// The progress of a framework's implicit reconciliation.
 #[derive(Debug, Default)]
 pub(crate) struct Reconciliation {
     next: TaskId,
-    /// It has asked again meanwhile.
+    /// The framework requested another reconciliation while this one was running.
     repeats: bool,
 }
 
 impl Cluster {
-    /// Answers for `tasks`, or for all tasks if the list is empty.
+    /// Reconciles `tasks` (explicit reconciliation), or all tasks if the list is empty (implicit
+    /// reconciliation).
     pub(crate) fn reconcile(&mut self, framework_id: &FrameworkId, tasks: &[(TaskId, Option<AgentId>)]) {
         self.count("master/messages_reconcile_tasks");
         if tasks.is_empty() {
@@ -37,12 +38,12 @@ impl Cluster {
         }
     }
 
-    /// Answers for the next part of all tasks.
+    /// Sends the next batch of an implicit reconciliation.
     pub(crate) fn send_states(&mut self, id: &FrameworkId) {
         let Reconciliation { next, repeats } = self.reconciling.remove(id).unwrap_or_default();
         let Some(all) = self.frameworks.get(id).map(|framework| framework.tasks.clone()) else { return };
         let mut tasks = all.range(next..);
-        tasks.by_ref().take(STATES_MAX).for_each(|(_, task)| self.tell_latest(id, task));
+        tasks.by_ref().take(STATES_MAX).for_each(|(_, task)| self.send_latest_state(id, task));
         let rest = tasks.next().map(|(next, _)| Reconciliation { next: next.clone(), repeats });
         if let Some(rest) = rest.or(repeats.then(Reconciliation::default)) {
             self.reconciling.insert(id.clone(), rest);
@@ -50,7 +51,8 @@ impl Cluster {
         }
     }
 
-    /// Answers for one task. There is no answer while its agent may still reregister: the framework asks again.
+    /// Reconciles one task. Sends nothing while the task's agent may still reregister; the framework is
+    /// expected to retry.
     pub(crate) fn reconcile_task(
         &mut self,
         framework_id: &FrameworkId,
@@ -58,7 +60,7 @@ impl Cluster {
         agent_id: Option<&AgentId>,
     ) {
         if let Some(task) = self.task(framework_id, task_id).cloned() {
-            return self.tell_latest(framework_id, &task);
+            return self.send_latest_state(framework_id, &task);
         }
         let may_return = match agent_id {
             Some(id) => self.agents.recovered.contains_key(id),
@@ -95,7 +97,7 @@ impl Cluster {
         self.forward(update);
     }
 
-    fn tell_latest(&mut self, framework_id: &FrameworkId, task: &TaskRecord) {
+    fn send_latest_state(&mut self, framework_id: &FrameworkId, task: &TaskRecord) {
         let state = task.forwarded_state();
         let mut update = self.master_update(
             framework_id,

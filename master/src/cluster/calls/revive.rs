@@ -1,11 +1,10 @@
-//! REVIVE and SUPPRESS: start and stop offers for roles of a framework.
-
-use api::v1::FrameworkId;
+//! REVIVE and SUPPRESS: resume and pause offers for a framework's roles.
 
 use libprocess::quoted;
+use mesos_api::v1::FrameworkId;
 
 use crate::cluster::Cluster;
-use crate::cluster::effect::{AllocatorCall, Effect};
+use crate::cluster::effect::AllocatorCall;
 
 impl Cluster {
     pub(crate) fn revive(&mut self, framework_id: &FrameworkId, roles: Vec<String>) {
@@ -24,7 +23,7 @@ impl Cluster {
         }
     }
 
-    /// Whether the framework has all these roles. A call that names another one is ignored as a whole.
+    /// Returns true if the framework is subscribed to all of `roles`. Otherwise the whole call is ignored.
     fn has_roles(&self, framework_id: &FrameworkId, roles: &[String]) -> bool {
         let Some(framework) = self.frameworks.get(framework_id) else { return false };
         let own = framework.roles();
@@ -33,16 +32,5 @@ impl Cluster {
             tracing::warn!(framework = %framework_id, role = %quoted(role), "ignoring a call for a role the framework is not subscribed to");
         }
         foreign.is_none()
-    }
-
-    fn set_suppressed(&mut self, framework_id: &FrameworkId, roles: &[String], suppressed: bool) {
-        let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
-        let roles = if roles.is_empty() { framework.roles() } else { roles.to_vec() };
-        let options = std::sync::Arc::make_mut(&mut framework.options);
-        options.suppressed_roles.retain(|role| !roles.contains(role));
-        if suppressed {
-            options.suppressed_roles.extend(roles);
-        }
-        self.push(Effect::ShowRoles(framework_id.clone()));
     }
 }

@@ -1,10 +1,9 @@
-//! SHUTDOWN: tells an agent to end an executor and all its tasks.
-
-use api::internal::ShutdownExecutorMessage;
-use api::v1::FrameworkId;
-use api::v1::scheduler::call::Shutdown;
+//! SHUTDOWN: asks an agent to shut down an executor and all of its tasks.
 
 use libprocess::quoted;
+use mesos_api::internal::ShutdownExecutorMessage;
+use mesos_api::v1::FrameworkId;
+use mesos_api::v1::scheduler::call::Shutdown;
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::AgentMessage;

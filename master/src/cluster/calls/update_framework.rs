@@ -1,17 +1,22 @@
-//! UPDATE_FRAMEWORK: replaces the info and options of a framework, or changes nothing.
+//! UPDATE_FRAMEWORK: atomically replaces a framework's info and options.
 
-use api::v1::{FrameworkId, FrameworkInfo};
+use mesos_api::v1::{FrameworkId, FrameworkInfo};
 
+use crate::cluster::authorization::AuthorizationError;
 use crate::cluster::effect::OfferOptions;
-use crate::cluster::validation;
-use crate::cluster::{Change, Cluster};
+use crate::cluster::validation::framework::FrameworkError;
+use crate::cluster::{Cluster, ClusterChange, validation};
 
 /// Why an update was refused.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct UpdateRefused {
-    pub why: String,
-    /// The framework may not have one of the roles.
-    pub unauthorized: bool,
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UpdateRefused {
+    #[error("Framework cannot be found")]
+    UnknownFramework,
+    #[error("'UpdateFramework.framework_info' is not valid: {0}")]
+    Invalid(#[from] FrameworkError),
+    /// The framework is not authorized for one of the roles.
+    #[error(transparent)]
+    Unauthorized(#[from] AuthorizationError),
 }
 
 impl Cluster {
@@ -21,22 +26,16 @@ impl Cluster {
         info: FrameworkInfo,
         options: OfferOptions,
     ) -> Result<(), UpdateRefused> {
-        self.count_call(id, api::v1::scheduler::call::Type::UpdateFramework);
-        let refused = |why: String, unauthorized| UpdateRefused { why, unauthorized };
-        let old = match self.frameworks.get(id) {
-            Some(framework) => framework.info.clone(),
-            None => return Err(refused("Framework cannot be found".into(), false)),
-        };
-        let invalid = |why| refused(format!("'UpdateFramework.framework_info' is not valid: {why}"), false);
-        validation::framework::info(&info, &self.rules)
-            .and_then(|()| validation::framework::update(&old, &info))
-            .map_err(invalid)?;
-        self.authorize_roles(&info).map_err(|why| refused(why, true))?;
-        // Last, because it compiles regular expressions.
-        validation::framework::options(&info, &options, &self.rules).map_err(invalid)?;
+        self.count_call(id, mesos_api::v1::scheduler::call::Type::UpdateFramework);
+        let old = &self.frameworks.get(id).ok_or(UpdateRefused::UnknownFramework)?.info;
+        validation::framework::info(&info, &self.rules)?;
+        validation::framework::update(old, &info)?;
+        self.authorize_roles(&info)?;
+        // Validate this last, because compiling regular expressions is expensive.
+        validation::framework::options(&info, &options, &self.rules)?;
         if self.change_framework(id, info, options) {
             self.broadcast_framework(id);
-            self.framework_changed(id, Change::FrameworkUpdated);
+            self.framework_changed(id, ClusterChange::FrameworkUpdated);
         }
         Ok(())
     }

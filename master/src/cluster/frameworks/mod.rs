@@ -1,68 +1,67 @@
-//! Frameworks: the table of all frameworks, and the events that change it.
+//! The framework table and the events that modify it.
 
 mod owners;
 mod subscribe;
 
-pub(crate) use owners::Owners;
-pub(crate) use subscribe::Subscription;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::resources::Resources;
-use api::v1::{AgentId, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo, OfferId, TaskId};
 use imbl::{OrdMap, OrdSet, Vector};
 use libprocess::{Time, Upid};
+use mesos_allocator::FrameworkOptions;
+use mesos_allocator::constraints::{Constraints, RegexLimits};
+use mesos_api::resources::Resources;
+use mesos_api::v1::{AgentId, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo, OfferId, TaskId};
+pub(crate) use owners::Owners;
+pub(crate) use subscribe::Subscription;
 use uuid::Uuid;
 
 use crate::cluster::agents::sum;
 use crate::cluster::capabilities::FrameworkCapabilities;
 use crate::cluster::effect::{Connection, OfferOptions};
 use crate::cluster::tasks::TaskRecord;
-use allocator::FrameworkOptions;
-use allocator::constraints::{Constraints, RegexLimits};
 
-/// A framework. Cloning one copies no tasks: its collections share their structure with the clone.
+/// A framework. Cloning copies no tasks, because its collections use structural sharing.
 #[derive(Debug, Clone)]
 pub(crate) struct Framework {
     pub id: FrameworkId,
     /// With `id` set.
     pub info: Arc<FrameworkInfo>,
-    /// Read from `info`.
+    /// Parsed from `info`.
     pub capabilities: FrameworkCapabilities,
     pub options: Arc<OfferOptions>,
     /// `None` while it is disconnected.
     pub connection: Option<Connection>,
-    /// It has not subscribed with this master: agents reported it.
+    /// The framework was reported by agents and has not subscribed with this master yet.
     pub recovered: bool,
     /// Whether it gets offers.
     pub active: bool,
-    /// Since when the connection of its driver is open but silent.
+    /// When the driver's connection went silent while staying open.
     pub unresponsive_since: Option<Time>,
-    /// How often it subscribed. A timer of an earlier disconnection is recognized by it.
+    /// Subscription counter, used to recognize stale timers from an earlier disconnection.
     pub subscription: u64,
-    /// When this master first knew of it.
+    /// When this master first learned of the framework.
     pub registered: Time,
-    /// When it subscribed last, if not for the first time.
+    /// When it last resubscribed.
     pub reregistered: Option<Time>,
     /// When it was removed.
     pub unregistered: Option<Time>,
-    /// Tasks that run, or whose end was not acknowledged.
+    /// Non-terminal tasks, and terminal tasks whose update is not acknowledged yet.
     pub tasks: OrdMap<TaskId, Arc<TaskRecord>>,
     /// Tasks on unreachable agents.
     pub unreachable_tasks: BoundedTasks,
-    /// The oldest first.
+    /// Oldest first.
     pub completed_tasks: Vector<Arc<TaskRecord>>,
     pub executors: OrdMap<(AgentId, ExecutorId), Arc<ExecutorInfo>>,
     pub offers: OrdSet<OfferId>,
-    /// When it got its last offer.
+    /// When it was last sent an offer.
     pub offered: Option<Time>,
     pub inverse_offers: OrdSet<OfferId>,
-    /// What its tasks and executors use on each agent.
+    /// Resources used by its tasks and executors on each agent.
     pub used: OrdMap<AgentId, Resources>,
 }
 
-/// A map of tasks that drops the oldest when it is full.
+/// A bounded map of tasks that evicts the oldest entry.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct BoundedTasks {
     by_id: OrdMap<TaskId, (u64, Arc<TaskRecord>)>,
@@ -71,7 +70,7 @@ pub(crate) struct BoundedTasks {
 }
 
 impl BoundedTasks {
-    /// Adds a task; with more than `bound` tasks the oldest is dropped.
+    /// Inserts a task, evicting the oldest tasks beyond `bound`.
     pub(crate) fn insert(&mut self, task: Arc<TaskRecord>, bound: usize) {
         let id = task.task_id.clone();
         self.remove(&id);
@@ -90,7 +89,7 @@ impl BoundedTasks {
         Some(task)
     }
 
-    /// Removes a task if it was on that agent.
+    /// Removes a task only if it is on `agent_id`.
     pub(crate) fn remove_on(&mut self, id: &TaskId, agent_id: &AgentId) -> Option<Arc<TaskRecord>> {
         self.by_id.get(id).filter(|(_, task)| task.agent_id == *agent_id)?;
         self.remove(id)
@@ -119,7 +118,7 @@ impl BoundedTasks {
 }
 
 impl Framework {
-    /// A framework without a connection.
+    /// Creates a disconnected framework.
     pub(crate) fn new(id: FrameworkId, mut info: FrameworkInfo, options: OfferOptions, now: Time) -> Self {
         info.id = Some(id.clone());
         let capabilities = FrameworkCapabilities::of(&info.capabilities);
@@ -155,7 +154,7 @@ impl Framework {
         roles_of(&self.info, self.capabilities)
     }
 
-    /// The address of its driver, if it uses one.
+    /// Returns the driver's PID, if the framework is connected through a driver.
     pub(crate) fn pid(&self) -> Option<&Upid> {
         match &self.connection {
             Some(Connection::Driver(pid)) => Some(pid),
@@ -167,7 +166,7 @@ impl Framework {
         sum(self.used.values())
     }
 
-    /// Adds a completed task; with more than `bound` the oldest is dropped.
+    /// Records a completed task, evicting the oldest tasks beyond `bound`.
     pub(crate) fn complete(&mut self, task: Arc<TaskRecord>, bound: usize) {
         self.completed_tasks.push_back(task);
         while self.completed_tasks.len() > bound {
@@ -176,7 +175,7 @@ impl Framework {
     }
 }
 
-/// Converts options for the allocator. Constraints were checked before, and are compiled here.
+/// Converts offer options for the allocator. Compiles the constraints, which must already be validated.
 pub(crate) fn framework_options(
     info: &FrameworkInfo,
     options: OfferOptions,
@@ -191,13 +190,13 @@ pub(crate) fn framework_options(
     }
 }
 
-/// The roles an info subscribes to.
+/// Returns the roles that `info` subscribes to.
 pub(crate) fn roles_of(info: &FrameworkInfo, capabilities: FrameworkCapabilities) -> Vec<String> {
     #[allow(deprecated)]
     if capabilities.multi_role { info.roles.clone() } else { vec![info.role().to_owned()] }
 }
 
-/// The role of a framework that can have only one.
+/// Returns the role of a framework that lacks the MULTI_ROLE capability.
 pub(crate) fn single_role(info: &FrameworkInfo) -> Option<String> {
     let capabilities = FrameworkCapabilities::of(&info.capabilities);
     if capabilities.multi_role { None } else { roles_of(info, capabilities).pop() }
@@ -206,9 +205,9 @@ pub(crate) fn single_role(info: &FrameworkInfo) -> Option<String> {
 /// All frameworks, and their connections.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Frameworks {
-    /// Without the completed ones.
+    /// Excludes completed frameworks.
     pub registered: OrdMap<FrameworkId, Arc<Framework>>,
-    /// The oldest first.
+    /// Oldest first.
     pub completed: Vector<Arc<Framework>>,
     by_driver: BTreeMap<Upid, FrameworkId>,
     by_stream: BTreeMap<Uuid, FrameworkId>,
@@ -219,7 +218,7 @@ impl Frameworks {
         self.registered.get(id).map(Arc::as_ref)
     }
 
-    /// Readers that hold the framework keep the old version.
+    /// Copy-on-write: readers that hold the framework keep the old version.
     pub(crate) fn get_mut(&mut self, id: &FrameworkId) -> Option<&mut Framework> {
         self.registered.get_mut(id).map(Arc::make_mut)
     }
@@ -232,12 +231,12 @@ impl Frameworks {
         self.by_stream.get(stream)
     }
 
-    /// The principal of the framework whose driver has this address.
+    /// Returns the principal of the framework whose driver is `pid`.
     pub(crate) fn principal_at(&self, pid: &Upid) -> Option<&str> {
         self.get(self.of_driver(pid)?)?.info.principal.as_deref()
     }
 
-    /// Whether a framework was removed, as far as that is remembered.
+    /// Returns true if the framework is in the bounded list of completed frameworks.
     pub(crate) fn is_completed(&self, id: &FrameworkId) -> bool {
         self.completed.iter().any(|framework| framework.id == *id)
     }
@@ -246,7 +245,7 @@ impl Frameworks {
         self.registered.insert(framework.id.clone(), Arc::new(framework));
     }
 
-    /// Replaces the connection of a framework.
+    /// Replaces a framework's connection and updates the indexes.
     pub(crate) fn connect(&mut self, id: &FrameworkId, connection: Option<Connection>) {
         let Some(framework) = self.registered.get_mut(id).map(Arc::make_mut) else { return };
         match std::mem::replace(&mut framework.connection, connection.clone()) {
@@ -261,7 +260,8 @@ impl Frameworks {
         }
     }
 
-    /// Moves a framework to the completed ones. With more than `bound` the oldest are dropped, and returned.
+    /// Moves a framework to the completed list. Returns the IDs of the oldest frameworks evicted beyond
+    /// `bound`.
     pub(crate) fn complete(&mut self, id: &FrameworkId, bound: usize) -> Vec<FrameworkId> {
         self.connect(id, None);
         let mut forgotten = Vec::new();
@@ -276,8 +276,9 @@ impl Frameworks {
 
 #[cfg(test)]
 mod tests {
+    use mesos_api::v1::Task;
+
     use super::*;
-    use api::v1::Task;
 
     #[test]
     fn bounded_tasks_drop_the_oldest() {

@@ -1,20 +1,20 @@
-//! Stores the owner of a framework in the registry before its scheduler is told that it has subscribed.
+//! Persists a framework's owner in the registry before its subscription is confirmed.
 
 use std::collections::BTreeMap;
 
-use api::v1::{FrameworkId, FrameworkInfo};
+use mesos_api::v1::{FrameworkId, FrameworkInfo};
+use mesos_registry::{FrameworkOwner, Refused, Registry, RegistryOperation};
 
 use super::Subscription;
 use crate::cluster::Cluster;
 use crate::cluster::effect::{Connection, Continuation};
-use crate::registry::{FrameworkOwner, Kind, Refused, Registry};
 
-/// The most frameworks whose owners are stored.
+/// Maximum number of stored owner records.
 const OWNERS_MAX: usize = 100_000;
-/// The same for one principal, so that one account cannot displace the records of another.
+/// Maximum number of owner records per principal, so that one account cannot displace another's records.
 const PER_PRINCIPAL_MAX: usize = 10_000;
 
-/// Why a framework cannot be stored with its owner.
+/// An owner record limit was reached.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum TooManyFrameworks {
     #[error("A principal may have {0} frameworks; tear down some of them")]
@@ -41,7 +41,7 @@ impl Owners {
         self.stored.get(id)
     }
 
-    /// Whether an id is stored, or is being stored.
+    /// Returns true if the framework's owner is stored or being stored.
     pub(super) fn has(&self, id: &FrameworkId) -> bool {
         self.stored.contains_key(id) || self.pending.values().any(|(pending, _)| pending == id)
     }
@@ -55,8 +55,8 @@ impl Owners {
         self.pending.retain(|_, (_, it)| it.connection != *connection);
     }
 
-    /// The record to evict before another one is stored for `principal`, if a limit is reached: the oldest one whose
-    /// framework has not returned since a failover. Nothing else removes such records.
+    /// Picks a record to evict if storing another for `principal` would exceed a limit: the oldest record
+    /// whose framework has not returned since a failover. Nothing else removes such records.
     fn to_evict(
         &self,
         principal: Option<&str>,
@@ -83,8 +83,8 @@ impl Owners {
 }
 
 impl Cluster {
-    /// Whether the framework's owner has to be stored first. Where drivers need no account, everybody can claim to have
-    /// no principal, so a record of that would protect nothing.
+    /// Returns true if the framework's owner must be stored first. If drivers need not authenticate, anyone
+    /// can claim to have no principal, so storing that would protect nothing.
     pub(super) fn needs_owner(&self, id: &FrameworkId, info: &FrameworkInfo) -> bool {
         (info.principal.is_some() || self.rules.authenticate_drivers) && self.owners.get(id).is_none()
     }
@@ -102,10 +102,13 @@ impl Cluster {
         let ticket = self.owners.next_ticket;
         self.owners.next_ticket += 1;
         self.owners.pending.insert(ticket, (id, subscription));
-        self.ask_registry(Kind::AddOwner(owner.clone()), Continuation::OwnerStored { ticket, owner });
+        self.write_registry(
+            RegistryOperation::AddOwner(owner.clone()),
+            Continuation::OwnerStored { ticket, owner },
+        );
     }
 
-    /// The registry has stored or refused an owner.
+    /// Continues a subscription after the registry has stored or rejected its owner.
     pub(crate) fn owner_stored(&mut self, ticket: u64, owner: FrameworkOwner, result: Result<(), Refused>) {
         let id = owner.id.clone();
         let pending = self.owners.pending.remove(&ticket).map(|(_, subscription)| subscription);
@@ -117,7 +120,8 @@ impl Cluster {
             (Some(subscription), Err(refused)) => self.refuse(subscription.connection, refused.to_string()),
             (None, _) => {}
         }
-        // The scheduler left or was refused in the meantime, so there is no framework whose removal would delete the record.
+        // If the scheduler disconnected or was rejected in the meantime, no framework removal will ever
+        // delete the record.
         let is_awaited = self.owners.pending.values().any(|(pending, _)| *pending == id);
         if self.frameworks.get(&id).is_none() && !is_awaited {
             self.remove_owner(&id);
@@ -126,7 +130,7 @@ impl Cluster {
 
     pub(super) fn remove_owner(&mut self, id: &FrameworkId) {
         if self.owners.stored.remove(id).is_some() {
-            self.ask_registry(Kind::RemoveOwner(id.clone()), Continuation::OwnerRemoved);
+            self.write_registry(RegistryOperation::RemoveOwner(id.clone()), Continuation::OwnerRemoved);
         }
     }
 }

@@ -1,21 +1,37 @@
-//! Frameworks subscribe, disconnect, fail over and are removed.
+//! The framework lifecycle: subscription, disconnection, failover and removal.
 
 use std::time::Duration;
 
-use api::internal::{FrameworkRegisteredMessage, FrameworkReregisteredMessage, ShutdownFrameworkMessage};
-use api::v1::task_status::Reason;
-use api::v1::{FrameworkId, FrameworkInfo, TaskState};
 use libprocess::{Upid, quoted};
+use mesos_api::internal::{
+    FrameworkRegisteredMessage, FrameworkReregisteredMessage, ShutdownFrameworkMessage,
+};
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{FrameworkId, FrameworkInfo, TaskState};
 use uuid::Uuid;
 
+use crate::cluster::authentication::AuthenticationError;
+use crate::cluster::authorization::AuthorizationError;
 use crate::cluster::effect::{
     AgentMessage, AllocatorCall, Connection, Effect, FrameworkEvent, OfferOptions, Timeout,
 };
 use crate::cluster::frameworks::Framework;
 use crate::cluster::tasks::TaskRecord;
-use crate::cluster::validation;
-use crate::cluster::{Change, Cluster};
-use crate::registry::Refused;
+use crate::cluster::validation::framework::FrameworkError;
+use crate::cluster::{Cluster, ClusterChange, validation};
+
+/// Why a subscription is rejected. The scheduler receives the text in an ERROR event.
+#[derive(Debug, thiserror::Error)]
+enum SubscribeError {
+    #[error("Framework has been removed")]
+    Removed,
+    #[error(transparent)]
+    Unauthenticated(#[from] AuthenticationError),
+    #[error(transparent)]
+    Unauthorized(#[from] AuthorizationError),
+    #[error(transparent)]
+    Invalid(#[from] FrameworkError),
+}
 
 /// A request to subscribe.
 #[derive(Debug, Clone)]
@@ -23,15 +39,15 @@ pub(crate) struct Subscription {
     pub connection: Connection,
     /// With `id` set if the framework subscribed before.
     pub info: FrameworkInfo,
-    /// Whether a driver may replace another one. A stream always may.
+    /// Whether a driver may replace a connected scheduler. An HTTP subscription always may.
     pub force: bool,
     pub options: OfferOptions,
 }
 
 impl Cluster {
-    /// A framework subscribes for the first time, or again.
+    /// Handles a first subscription or a resubscription.
     pub(crate) fn subscribe(&mut self, mut subscription: Subscription) {
-        // Drivers send an empty id for none.
+        // Drivers send an empty ID when they have none.
         if subscription.info.id.as_ref().is_some_and(|id| id.value.is_empty()) {
             subscription.info.id = None;
         }
@@ -44,7 +60,7 @@ impl Cluster {
         if let Err(why) = self.check_subscription(&mut subscription) {
             return self.refuse(subscription.connection, why);
         }
-        // Drivers repeat the request until they get an answer.
+        // Drivers retry until they get a reply, so ignore duplicates.
         if self.owners.is_waiting(&subscription.connection) {
             return;
         }
@@ -53,9 +69,9 @@ impl Cluster {
             && let Some(id) = self.frameworks.of_driver(pid).cloned()
         {
             let event = self.registered_event(&id);
-            return self.tell(&id, event);
+            return self.send_to_framework(&id, event);
         }
-        let id = subscription.info.id.clone().unwrap_or_else(|| self.unused_framework_id());
+        let id = subscription.info.id.clone().unwrap_or_else(|| self.allocate_framework_id());
         if self.needs_owner(&id, &subscription.info) {
             self.store_owner(id, subscription);
         } else {
@@ -64,27 +80,29 @@ impl Cluster {
     }
 
     /// Validates and authorizes a subscription, and fills in the principal of an authenticated driver.
-    fn check_subscription(&self, subscription: &mut Subscription) -> Result<(), String> {
+    fn check_subscription(&self, subscription: &mut Subscription) -> Result<(), SubscribeError> {
         let Subscription { connection, info, options, .. } = subscription;
         self.identify_driver(connection, info)?;
         validation::framework::info(info, &self.rules)?;
         if info.id.as_ref().is_some_and(|id| self.frameworks.is_completed(id)) {
-            return Err("Framework has been removed".to_owned());
+            return Err(SubscribeError::Removed);
         }
         self.authorize_roles(info)?;
         // After authorization, because it compiles regular expressions.
         validation::framework::options(info, options, &self.rules)?;
         let Some(id) = &info.id else { return Ok(()) };
         if self.owners.get(id).is_some_and(|owner| owner.principal != info.principal) {
-            return Err(Refused::OtherOwner.to_string());
+            return Err(FrameworkError::PrincipalChanged.into());
         }
-        self.frameworks
-            .get(id)
-            .map_or(Ok(()), |it| validation::framework::unchanged_principal(&it.info, info))
+        if let Some(framework) = self.frameworks.get(id) {
+            validation::framework::unchanged_principal(&framework.info, info)?;
+        }
+        Ok(())
     }
 
-    /// Ids are predictable, and a scheduler may have chosen the next one for itself.
-    fn unused_framework_id(&mut self) -> FrameworkId {
+    /// Generates an unused framework ID. IDs are predictable, so a scheduler may already have claimed the
+    /// next one.
+    fn allocate_framework_id(&mut self) -> FrameworkId {
         loop {
             let id = self.ids.next_framework();
             if self.frameworks.get(&id).is_none()
@@ -108,20 +126,18 @@ impl Cluster {
         if subscription.info.id.is_none() && self.frameworks.get(&id).is_none() {
             self.subscribe_new(id, subscription);
         } else {
-            self.subscribe_again(id, subscription);
+            self.resubscribe(id, subscription);
         }
     }
 
     fn subscribe_new(&mut self, id: FrameworkId, subscription: Subscription) {
         let Subscription { connection, info, options, .. } = subscription;
-        tracing::info!(framework = %id, name = %quoted(&info.name), "framework subscribes");
-        self.frameworks.insert(Framework::new(id.clone(), info.clone(), options.clone(), self.now));
+        tracing::info!(framework = %id, name = %quoted(&info.name), "framework subscribed");
+        self.insert_framework(Framework::new(id.clone(), info.clone(), options.clone(), self.now));
         self.connect_framework(&id, connection);
-        if let Some(framework) = self.frameworks.get_mut(&id) {
-            framework.active = true;
-        }
-        self.framework_changed(&id, Change::FrameworkAdded);
-        self.push(Effect::ShowRoles(id.clone()));
+        self.set_framework_active(&id, true);
+        self.framework_changed(&id, ClusterChange::FrameworkAdded);
+        self.push(Effect::UpdateRoleMetrics(id.clone()));
         let info = Box::new(self.frameworks.get(&id).map(|it| (*it.info).clone()).unwrap_or(info));
         self.allocator(AllocatorCall::AddFramework {
             id: id.clone(),
@@ -131,10 +147,10 @@ impl Cluster {
             options,
         });
         let event = self.registered_event(&id);
-        self.welcome(&id, event);
+        self.confirm_subscription(&id, event);
     }
 
-    fn subscribe_again(&mut self, id: FrameworkId, subscription: Subscription) {
+    fn resubscribe(&mut self, id: FrameworkId, subscription: Subscription) {
         let Subscription { connection, mut info, force, options } = subscription;
         if let Connection::Driver(pid) = &connection
             && self.frameworks.of_driver(pid).is_some_and(|other| *other != id)
@@ -143,14 +159,14 @@ impl Cluster {
             return;
         }
         if self.frameworks.get(&id).is_none() {
-            // It subscribed with an earlier master, or chose its own id.
+            // The framework subscribed with an earlier master, or chose its own ID.
             self.recover_framework(&id, info.clone());
         }
         let Some(framework) = self.frameworks.get(&id) else { return };
         if let Err(why) = validation::framework::unchanged_principal(&framework.info, &info) {
             return self.refuse(connection, why);
         }
-        // These two cannot change, because running tasks were started with them.
+        // These two fields are immutable, because running tasks were launched with them.
         info.user = framework.info.user.clone();
         info.checkpoint = framework.info.checkpoint;
         let (recovered, old) = (framework.recovered, framework.connection.clone());
@@ -158,28 +174,27 @@ impl Cluster {
         if !recovered && !takes_over && old.is_some() && old.as_ref() != Some(&connection) {
             return self.refuse(connection, "Framework failed over");
         }
-        tracing::info!(framework = %id, recovered, "framework subscribes again");
+        tracing::info!(framework = %id, recovered, "framework resubscribed");
         self.change_framework(&id, info, options);
 
         if let Some(old) = old.filter(|old| *old != connection && takes_over) {
             self.refuse(old, "Framework failed over");
         }
-        // A scheduler that takes over does not know the old offers, so it need not be told.
+        // A scheduler that takes over has never seen the old offers, so it needs no rescind events.
         self.withdraw_offers_of_framework(&id, !takes_over);
         let by_driver = matches!(connection, Connection::Driver(_));
         self.connect_framework(&id, connection);
-        if let Some(framework) = self.frameworks.get_mut(&id) {
-            framework.active = true;
-        }
-        self.framework_changed(&id, Change::FrameworkUpdated);
+        self.set_framework_active(&id, true);
+        self.framework_changed(&id, ClusterChange::FrameworkUpdated);
         self.allocator(AllocatorCall::ActivateFramework(id.clone()));
-        // Drivers call `registered` on their scheduler if the master did not know it, and else `reregistered`.
+        // The event selects whether a driver calls `registered` (the scheduler is new to this master) or
+        // `reregistered`.
         let event = if (recovered && by_driver) || (!recovered && takes_over) {
             self.registered_event(&id)
         } else {
             self.reregistered_event(&id)
         };
-        self.welcome(&id, event);
+        self.confirm_subscription(&id, event);
         self.broadcast_framework(&id);
     }
 
@@ -197,8 +212,8 @@ impl Cluster {
         })
     }
 
-    fn welcome(&mut self, id: &FrameworkId, event: FrameworkEvent) {
-        self.tell(id, event);
+    fn confirm_subscription(&mut self, id: &FrameworkId, event: FrameworkEvent) {
+        self.send_to_framework(id, event);
         if let Some(Connection::Stream(stream)) = self.frameworks.get(id).and_then(|it| it.connection.clone())
         {
             self.push(Effect::Heartbeat(stream));
@@ -209,33 +224,26 @@ impl Cluster {
         if let Connection::Driver(pid) = &connection {
             self.push(Effect::Link(pid.clone()));
         }
-        self.count_call(id, api::v1::scheduler::call::Type::Subscribe);
+        self.count_call(id, mesos_api::v1::scheduler::call::Type::Subscribe);
         self.set_connection(id, Some(connection));
-        let now = self.now;
-        if let Some(framework) = self.frameworks.get_mut(id) {
-            framework.subscription += 1;
-            if framework.subscription > 1 || framework.recovered {
-                framework.reregistered = Some(now);
-            }
-            framework.recovered = false;
-        }
+        self.record_subscription(id);
     }
 
-    /// The link to a driver broke.
+    /// Handles a broken link to a driver.
     pub(crate) fn driver_exited(&mut self, pid: &Upid) {
-        self.forget_proof(pid);
+        self.clear_authentication(pid);
         self.owners.cancel(&Connection::Driver(pid.clone()));
         if let Some(id) = self.frameworks.of_driver(pid).cloned() {
-            // If only the connection broke, the driver learns from this that it has to subscribe again.
-            let event = FrameworkEvent::Error(api::internal::FrameworkErrorMessage {
+            // If the driver is still alive, this error makes it resubscribe.
+            let event = FrameworkEvent::Error(mesos_api::internal::FrameworkErrorMessage {
                 message: "Framework disconnected".into(),
             });
-            self.tell(&id, event);
+            self.send_to_framework(&id, event);
             self.disconnect_framework(&id);
         }
     }
 
-    /// The client closed a stream, or read it too slowly.
+    /// Handles a stream that the client closed or read too slowly.
     pub(crate) fn stream_closed(&mut self, stream: &Uuid) {
         self.owners.cancel(&Connection::Stream(*stream));
         if let Some(id) = self.frameworks.of_stream(stream).cloned() {
@@ -247,24 +255,23 @@ impl Cluster {
         tracing::info!(framework = %id, "framework disconnected");
         self.set_connection(id, None);
         self.deactivate_framework(id, false);
-        self.framework_changed(id, Change::FrameworkDisconnected);
+        self.framework_changed(id, ClusterChange::FrameworkDisconnected);
         let Some(framework) = self.frameworks.get(id) else { return };
         let after = Duration::try_from_secs_f64(framework.info.failover_timeout()).unwrap_or(Duration::MAX);
         let then = Timeout::FrameworkFailover { id: id.clone(), subscription: framework.subscription };
         self.push(Effect::Delay { after, then });
     }
 
-    /// Stops offers to a framework and withdraws the ones it has. `tell` says whether it is told.
-    pub(crate) fn deactivate_framework(&mut self, id: &FrameworkId, tell: bool) {
-        if let Some(framework) = self.frameworks.get_mut(id)
-            && std::mem::replace(&mut framework.active, false)
-        {
+    /// Stops offers to a framework and withdraws its outstanding offers. Sends rescind events if `notify` is
+    /// true.
+    pub(crate) fn deactivate_framework(&mut self, id: &FrameworkId, notify: bool) {
+        if self.set_framework_active(id, false) {
             self.allocator(AllocatorCall::DeactivateFramework(id.clone()));
         }
-        self.withdraw_offers_of_framework(id, tell);
+        self.withdraw_offers_of_framework(id, notify);
     }
 
-    /// A driver asks for no more offers.
+    /// Handles a driver's request to stop receiving offers.
     pub(crate) fn deactivate_driver(&mut self, id: &FrameworkId, from: &Upid) {
         self.count("master/messages_deactivate_framework");
         if self.framework_of(id, from).is_some_and(|framework| framework.active) {
@@ -272,11 +279,11 @@ impl Cluster {
         }
     }
 
-    /// A disconnected framework had time to subscribe again.
+    /// Removes a framework that has not resubscribed within its failover timeout.
     pub(crate) fn failover_timed_out(&mut self, id: &FrameworkId, subscription: u64) {
         let waits = |it: &Framework| !it.is_connected() && it.subscription == subscription;
         if self.frameworks.get(id).is_some_and(waits) {
-            tracing::info!(framework = %id, "framework did not subscribe again in time");
+            tracing::info!(framework = %id, "framework did not resubscribe within its failover timeout");
             self.remove_framework(id);
         }
     }
@@ -290,41 +297,36 @@ impl Cluster {
             _ => None,
         };
         self.deactivate_framework(id, false);
-        let agents = self.agents_to_tell_of(id);
+        let agents = self.agents_to_notify(id);
         for pid in agents {
             self.send(
                 &pid,
                 AgentMessage::ShutdownFramework(ShutdownFrameworkMessage { framework_id: id.clone() }),
             );
         }
-        self.end_tasks(id);
+        self.mark_tasks_killed(id);
         let executors = self.frameworks.get(id).map(|it| it.executors.clone()).unwrap_or_default();
         for (agent_id, executor_id) in executors.keys() {
             self.remove_executor(id, agent_id, executor_id);
         }
         self.acknowledge_operations_of(id);
         self.allocator(AllocatorCall::RemoveFramework(id.clone()));
-        let draining: Vec<_> = self.agents.orders.keys().cloned().collect();
+        let draining: Vec<_> = self.agents.admin_states.keys().cloned().collect();
         for agent_id in draining {
             self.check_drained(&agent_id);
         }
-        let now = self.now;
-        if let Some(framework) = self.frameworks.get_mut(id) {
-            framework.unregistered = Some(now);
-        }
+        self.record_unregistration(id);
         self.set_connection(id, None);
-        self.framework_changed(id, Change::FrameworkRemoved);
+        self.framework_changed(id, ClusterChange::FrameworkRemoved);
         self.remove_owner(id);
-        for forgotten in self.frameworks.complete(id, self.rules.max_completed_frameworks) {
-            self.push(Effect::StopCounting(forgotten));
-        }
+        self.complete_framework(id);
         if let Some(stream) = stream {
-            self.push(Effect::Hangup(stream));
+            self.push(Effect::CloseStream(stream));
         }
     }
 
-    /// Marks all tasks of a removed framework as killed, without telling it.
-    fn end_tasks(&mut self, id: &FrameworkId) {
+    /// Marks all tasks of a removed framework as killed, without sending status updates.
+    fn mark_tasks_killed(&mut self, id: &FrameworkId) {
         let Some(framework) = self.frameworks.get(id) else { return };
         let message = format!("Framework {id} removed");
         let tasks: Vec<_> = framework.tasks.values().cloned().collect();
@@ -340,7 +342,6 @@ impl Cluster {
             self.update_task(id, &task.task_id, &update);
             self.remove_task(id, &task.task_id);
         }
-        let bound = self.rules.max_completed_tasks;
         for mut task in lost {
             let update = self.master_update(
                 id,
@@ -350,13 +351,11 @@ impl Cluster {
                 message.clone(),
             );
             if TaskRecord::update(&mut task, &update).changed {
-                self.tell_hooks_of_end(&task);
+                self.run_task_end_hooks(&task);
             }
             self.forget_unreachable_task(&task.agent_id, id, &task.task_id);
-            if let Some(framework) = self.frameworks.get_mut(id) {
-                framework.unreachable_tasks.remove(&task.task_id);
-                framework.complete(task, bound);
-            }
+            self.take_unreachable_task(&task.agent_id, id, &task.task_id);
+            self.add_completed_task(id, task);
         }
     }
 }

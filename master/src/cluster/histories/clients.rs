@@ -1,4 +1,4 @@
-//! Simulated frameworks, and what each knows of its tasks.
+//! Simulated frameworks and their view of their tasks.
 
 use super::*;
 
@@ -6,21 +6,21 @@ use super::*;
 pub(super) struct Client {
     pub(super) info: FrameworkInfo,
     pub(super) tasks: BTreeMap<TaskId, KnownTask>,
-    /// How many failovers there were when it subscribed last.
+    /// The failover count at its last subscription.
     pub(super) n_failovers: u32,
 }
 
-/// What a framework knows of a task.
+/// A framework's view of a task.
 #[derive(Debug, Clone)]
 pub(super) struct KnownTask {
     pub(super) agent_id: AgentId,
     pub(super) state: TaskState,
-    /// Whether the framework has received all updates since.
+    /// False if the framework may have missed updates.
     pub(super) current: bool,
 }
 
 impl KnownTask {
-    /// Whether the task runs, as far as the framework knows.
+    /// Returns true if the framework believes that the task is running.
     pub(super) fn runs(&self) -> bool {
         !self.state.is_terminal()
             && self.state != TaskState::TaskUnreachable
@@ -33,7 +33,7 @@ impl History {
         self.cluster.frameworks.get(id).is_some_and(|framework| framework.is_connected())
     }
 
-    /// A framework receives an event.
+    /// Delivers an event to a framework.
     pub(super) fn receive(&mut self, id: &FrameworkId, event: FrameworkEvent) {
         match event {
             FrameworkEvent::Registered(_) | FrameworkEvent::Reregistered(_) => {
@@ -63,8 +63,8 @@ impl History {
         }
     }
 
-    /// A framework reconciles tasks whose updates it may have missed. There is no answer while the agent may still
-    /// reregister.
+    /// Reconciles the tasks whose updates the framework may have missed. There is no reply while the agent
+    /// may still reregister.
     pub(super) fn reconcile(&mut self, id: &FrameworkId) {
         let Some(client) = self.clients.get(id) else { return };
         let doubtful = client.tasks.iter().filter(|(_, known)| known.runs() && !known.current);
@@ -86,8 +86,8 @@ impl History {
     fn process_answers(&mut self) {
         for effect in self.cluster.take_effects() {
             match effect {
-                Effect::Tell { framework_id: Some(id), event, .. } => self.receive(&id, event),
-                Effect::Count(_) | Effect::CountOf(..) => {}
+                Effect::SendToFramework { framework_id: Some(id), event, .. } => self.receive(&id, event),
+                Effect::Count(_) | Effect::AddToCounter(..) => {}
                 other => panic!("RECONCILE causes more than updates: {other:?}"),
             }
         }
@@ -97,7 +97,7 @@ impl History {
         let aware = framework_info::Capability {
             r#type: Some(framework_info::capability::Type::PartitionAware.into()),
         };
-        // Every second framework.
+        // Every second framework is partition-aware.
         let capabilities = if self.n_streams.is_multiple_of(2) { vec![aware] } else { vec![] };
         let new = || FrameworkInfo {
             failover_timeout: Some(5.0),

@@ -1,4 +1,4 @@
-//! The end of a history: all faults are healed, and all sides must agree.
+//! The final phase of a history: heals all faults and checks that all parties converge.
 
 use super::*;
 
@@ -25,7 +25,7 @@ impl History {
         }
         for id in self.cluster.agents.registered.keys().cloned().collect::<Vec<_>>() {
             if self.host_of(&id).is_none() {
-                self.cluster.agent_is_silent(&id);
+                self.cluster.agent_pings_timed_out(&id);
                 self.settle();
             }
         }

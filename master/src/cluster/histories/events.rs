@@ -1,10 +1,10 @@
 //! The events of a random history.
 
-use api::v1::maintenance::{Schedule, Window};
-use api::v1::{MachineId, WeightInfo};
+use mesos_api::v1::maintenance::{Schedule, Window};
+use mesos_api::v1::{MachineId, WeightInfo};
+use mesos_registry::{Machines, RegistryOperation, Weights};
 
 use super::*;
-use crate::registry::{Kind, Machines, Weights};
 
 fn machine() -> MachineId {
     MachineId { hostname: Some("h".into()), ip: Some("10.0.0.1".into()) }
@@ -22,11 +22,11 @@ pub(super) enum Event {
     Register {
         host: u8,
     },
-    /// The network to a host fails, and the master does not notice.
+    /// A host is partitioned, and the master does not notice.
     Cut {
         host: u8,
     },
-    /// The network to a host fails, and the master notices.
+    /// A host is partitioned, and the master sees the link break.
     Exit {
         host: u8,
     },
@@ -113,7 +113,7 @@ pub(super) enum Event {
     Reactivate {
         agent: u8,
     },
-    /// Maintenance of the machine that all agents are on.
+    /// Schedules or cancels maintenance of the machine that hosts all agents.
     Schedule {
         planned: bool,
     },
@@ -186,7 +186,7 @@ impl History {
         nth(self.cluster.agents.registered.keys().cloned(), n)
     }
 
-    /// An agent that is registered, recovered or unreachable.
+    /// Picks a registered, recovered or unreachable agent.
     fn any_agent(&self, n: u8) -> Option<AgentId> {
         let agents = &self.cluster.agents;
         let all = agents.registered.keys().chain(agents.recovered.keys()).chain(agents.unreachable.keys());
@@ -238,7 +238,7 @@ impl History {
             }
             Event::Silent { agent } => {
                 if let Some(id) = self.agent(agent) {
-                    self.cluster.agent_is_silent(&id);
+                    self.cluster.agent_pings_timed_out(&id);
                 }
             }
             Event::Answers { agent } => {
@@ -334,21 +334,21 @@ impl History {
                     unavailability: unavailability(i64::from(self.now)),
                 };
                 let windows = if planned { vec![window] } else { vec![] };
-                self.cluster.change_policy(Kind::UpdateSchedule(Schedule { windows })).unwrap();
+                self.cluster.change_policy(RegistryOperation::UpdateSchedule(Schedule { windows })).unwrap();
             }
             Event::MachineDown { down } => {
                 let machines = Machines { ids: vec![machine()] };
                 self.cluster
                     .change_policy(if down {
-                        Kind::StartMaintenance(machines)
+                        RegistryOperation::StartMaintenance(machines)
                     } else {
-                        Kind::StopMaintenance(machines)
+                        RegistryOperation::StopMaintenance(machines)
                     })
                     .unwrap();
             }
             Event::Weigh { weight } => {
                 let weights = vec![WeightInfo { role: Some("*".into()), weight: weight.into() }];
-                self.cluster.change_policy(Kind::UpdateWeights(Weights { weights })).unwrap();
+                self.cluster.change_policy(RegistryOperation::UpdateWeights(Weights { weights })).unwrap();
             }
             Event::Reactivate { agent } => {
                 if let Some(id) = self.any_agent(agent) {
@@ -444,7 +444,7 @@ impl History {
         }
     }
 
-    /// Acts as the allocator: offers all that is free on an agent.
+    /// Acts as the allocator: offers all free resources of an agent.
     fn offer(&mut self, framework: u8, agent: u8) {
         let (Some(framework_id), Some(agent_id)) = (self.framework(framework), self.agent(agent)) else {
             return;

@@ -1,17 +1,17 @@
-//! Simulated agents: what runs on each, and how it answers the master.
+//! Simulated agents: their tasks and their replies to the master.
 
 use super::*;
 
-/// An address, perhaps with an agent.
+/// A network address that may have an agent running.
 #[derive(Debug, Default)]
 pub(super) struct Host {
     /// The agent's id, once it has registered.
     pub(super) id: Option<AgentId>,
     pub(super) tasks: BTreeMap<TaskId, Task>,
     pub(super) frameworks: BTreeMap<FrameworkId, FrameworkInfo>,
-    /// All messages are lost, in both directions.
+    /// The host is partitioned: all messages are lost in both directions.
     pub(super) cut: bool,
-    /// The agent has moved to another address, and no process is here any more.
+    /// The agent moved to another address, and no process listens here any more.
     pub(super) left: bool,
 }
 
@@ -30,7 +30,7 @@ impl History {
         self.hosts.iter().find(|(_, host)| host.id.as_ref() == Some(id)).map(|(n, _)| *n)
     }
 
-    /// Delivers a message to an agent, unless the network fails.
+    /// Delivers a message to an agent, unless its host is partitioned.
     pub(super) fn deliver(&mut self, to: &Upid, message: AgentMessage) {
         let Some((&n, _)) = self.hosts.iter().find(|(n, _)| pid(**n) == *to) else { return };
         let Some(host) = self.hosts.get_mut(&n).filter(|host| !host.cut) else { return };
@@ -85,7 +85,7 @@ impl History {
         }
     }
 
-    /// A task changes its state, and its agent reports that.
+    /// Changes a task's state and sends the status update.
     pub(super) fn report(&mut self, n: u8, framework_id: &FrameworkId, task_id: &TaskId, state: TaskState) {
         let Some(host) = self.hosts.get_mut(&n) else { return };
         let Some(id) = host.id.clone() else { return };
@@ -114,7 +114,7 @@ impl History {
         self.cluster.status_update(&pid(n), StatusUpdateMessage { update, pid: None });
     }
 
-    /// An agent repeats its updates until they are acknowledged.
+    /// Resends an agent's unacknowledged updates.
     pub(super) fn retry(&mut self, n: u8) {
         let tasks: Vec<_> = self.hosts[&n]
             .tasks
@@ -127,8 +127,7 @@ impl History {
         }
     }
 
-    /// A new agent starts on a host, where no other agent runs any more. The master notices first that the old link
-    /// broke.
+    /// Starts a new agent on a host in place of the previous one. The master first sees the old link break.
     pub(super) fn register(&mut self, n: u8) {
         self.hosts.insert(n, Host::default());
         self.cluster.agent_exited(&pid(n));
@@ -139,13 +138,13 @@ impl History {
         self.cluster.register_agent(&pid(n), message);
     }
 
-    /// The agent of a host reregisters, perhaps at another address, with all or none of its tasks.
+    /// Reregisters a host's agent, possibly from another address, with all or none of its tasks.
     pub(super) fn reregister(&mut self, from: u8, to: u8, keeps: bool, twice: bool) {
         if self.hosts[&from].id.is_none() {
             return;
         }
         if from != to {
-            // The link to the old address has ended.
+            // The link to the old address breaks.
             self.cluster.agent_exited(&pid(from));
         }
         if let Some(mut host) = self.hosts.insert(from, Host { left: true, ..Host::default() }) {

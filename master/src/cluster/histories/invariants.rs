@@ -27,7 +27,7 @@ impl History {
                 self.inverse_offers.remove(&(framework_id, agent_id));
             }
             AllocatorCall::Recover { framework_id, agent_id, resources, .. } => {
-                // The allocator may have removed the agent before.
+                // The allocator may already have removed the agent.
                 if let Some(held) = self.held.get_mut(&(framework_id, agent_id)) {
                     assert!(
                         held.contains(&resources),
@@ -50,7 +50,7 @@ impl History {
             self.check_registry();
         }
         for agent in self.cluster.agents.registered.values() {
-            let deactivated = self.cluster.agents.orders(&agent.id).deactivated;
+            let deactivated = self.cluster.agents.admin_state(&agent.id).deactivated;
             assert_eq!(agent.active, agent.connected && !deactivated, "agent {}", agent.id);
         }
     }
@@ -73,7 +73,7 @@ impl History {
         assert_eq!(asked, self.inverse_offers, "the master and its allocator disagree on inverse offers");
     }
 
-    /// Tasks never use more than their agent has, also after failovers and lost messages.
+    /// Tasks never use more than their agent's resources, even after failovers and lost messages.
     fn check_hosts(&self) {
         for (n, host) in &self.hosts {
             let mut used = Resources::new();
@@ -134,9 +134,9 @@ impl History {
         assert_eq!(known, admitted, "registered and recovered agents are those of the registry");
         assert!(agents.unreachable.keys().eq(self.registry.unreachable().map(|(id, _)| id)));
         assert!(agents.gone.keys().eq(self.registry.gone().map(|(id, _)| id)));
-        let orders: imbl::OrdMap<_, _> =
-            self.registry.orders().map(|(id, orders)| (id.clone(), orders)).collect();
-        assert_eq!(agents.orders, orders, "orders of operators");
+        let admin_states: imbl::OrdMap<_, _> =
+            self.registry.admin_states().map(|(id, admin_state)| (id.clone(), admin_state)).collect();
+        assert_eq!(agents.admin_states, admin_states, "drain and deactivation states");
         let policy = self.registry.without_agents();
         assert_eq!(self.cluster.policy.schedule(), policy.schedule());
         assert_eq!(self.cluster.policy.weights(), policy.weights());
@@ -149,11 +149,13 @@ impl History {
             .find(|agent| self.cluster.is_down(&agent.info, &agent.pid));
         assert!(down.is_none(), "the machine of {:?} is down", down.map(|agent| &agent.id));
         for id in agents.registered.keys() {
-            assert!(!agents.is_changing(id), "agent {id} waits for the registry, which writes nothing");
+            assert!(!agents.has_pending_write(id), "agent {id} waits for the registry, which writes nothing");
         }
         for (id, agent) in &agents.registered {
-            let draining =
-                agents.orders(id).drain.is_some_and(|it| it.state() == api::v1::DrainState::Draining);
+            let draining = agents
+                .admin_state(id)
+                .drain
+                .is_some_and(|it| it.state() == mesos_api::v1::DrainState::Draining);
             let done = draining && agent.connected && agent.tasks.is_empty();
             assert!(!done, "agent {id} is drained, but not marked so");
         }

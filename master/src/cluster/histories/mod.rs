@@ -1,29 +1,31 @@
-//! Random histories: a property test of the master's state.
+//! A property test of the master's state machine, using random event histories.
 //!
-//! Agents, frameworks and operators act in a random order. Messages are lost, the registry is slow, and masters fail
-//! over. After each event the tables must agree with each other, with the allocator, and with what agents and
-//! frameworks know. In the end all faults are healed, and all resources must be free again.
+//! Agents, frameworks and operators act in random order while messages are lost, the registry is slow, and
+//! masters fail over. After each event the tables must be consistent with each other, with the allocator, and
+//! with the views of agents and frameworks. Finally all faults are healed, and all resources must be free
+//! again.
 //!
-//! `PROPTEST_CASES=10000 cargo test -p mesos-master --lib histories` runs more cases.
+//! To run more cases: `PROPTEST_CASES=10000 cargo test -p mesos-master --lib histories`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use allocator::{AgentAllocation, InverseAllocation};
-use api::internal::*;
-use api::resources::Resources;
-use api::v1::scheduler::{Call, call};
-use api::v1::{
+use libprocess::{Time, Upid};
+use mesos_allocator::{AgentAllocation, InverseAllocation};
+use mesos_api::internal::*;
+use mesos_api::resources::Resources;
+use mesos_api::v1::scheduler::{Call, call};
+use mesos_api::v1::{
     AgentId, AgentInfo, DrainConfig, FrameworkId, FrameworkInfo, Task, TaskId, TaskState, TaskStatus,
     framework_info,
 };
-use libprocess::{Time, Upid};
+use mesos_registry::{Operation, Registry};
 use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::tests::{agent_capabilities, command, framework, launch, resources, rules, unavailability};
-use super::{Cluster, Rules};
+use super::{Cluster, ClusterConfig};
 use crate::cluster::Ids;
 use crate::cluster::effect::{
     AgentMessage, AllocatorCall, Connection, Continuation, Effect, FrameworkEvent, OfferOptions, RequestId,
@@ -31,7 +33,6 @@ use crate::cluster::effect::{
 };
 use crate::cluster::frameworks::Subscription;
 use crate::metrics::COUNTERS;
-use crate::registry::{Operation, Registry};
 
 mod clients;
 mod end;
@@ -46,25 +47,25 @@ use hosts::Host;
 use subscriber::Subscriber;
 
 struct History {
-    rules: Rules,
+    rules: ClusterConfig,
     cluster: Cluster,
     registry: Registry,
     /// Operations that the registry has not written yet.
     writes: VecDeque<(Operation, Continuation, Option<RequestId>)>,
     slow: bool,
-    /// What each framework has on each agent, as the allocator knows it.
+    /// The allocator's view of each framework's resources on each agent.
     held: BTreeMap<(FrameworkId, AgentId), Resources>,
-    /// The outstanding inverse offers, as the allocator knows them.
+    /// The allocator's view of the outstanding inverse offers.
     inverse_offers: BTreeSet<(FrameworkId, AgentId)>,
     timers: Vec<Timeout>,
     subscriber: Subscriber,
-    /// What really runs on each host.
+    /// The actual state of each host.
     hosts: BTreeMap<u8, Host>,
-    /// What each framework knows.
+    /// Each framework's view.
     clients: BTreeMap<FrameworkId, Client>,
     /// Agents that were ever marked gone.
     gone: BTreeSet<AgentId>,
-    /// How many failovers there were.
+    /// Number of failovers so far.
     n_failovers: u32,
     n_tasks: usize,
     n_streams: u128,
@@ -80,8 +81,8 @@ fn pid(host: u8) -> Upid {
     Upid::new("slave(1)", ([10, 0, 0, 1], 5051 + u16::from(host)).into())
 }
 
-fn new_master(n_failovers: u32, rules: &Rules) -> Cluster {
-    let info = api::v1::MasterInfo { id: format!("m{n_failovers}"), ..Default::default() };
+fn new_master(n_failovers: u32, rules: &ClusterConfig) -> Cluster {
+    let info = mesos_api::v1::MasterInfo { id: format!("m{n_failovers}"), ..Default::default() };
     let mut cluster = Cluster::new(info, Ids::new(Uuid::from_u128(u128::from(n_failovers))), rules.clone());
     cluster.has_subscribers = true;
     cluster
@@ -90,7 +91,7 @@ fn new_master(n_failovers: u32, rules: &Rules) -> Cluster {
 impl History {
     fn new(limited: bool) -> History {
         let agent_removal_limit = limited.then_some((1, Duration::from_secs(20)));
-        let rules = Rules { agent_removal_limit, ..rules() };
+        let rules = ClusterConfig { agent_removal_limit, ..rules() };
         History {
             cluster: new_master(0, &rules),
             rules,
@@ -118,7 +119,7 @@ impl History {
         self.settle();
     }
 
-    /// Carries out the master's effects.
+    /// Executes the master's effects until none is left.
     fn settle(&mut self) {
         loop {
             let effects = self.cluster.take_effects();
@@ -128,7 +129,7 @@ impl History {
             let mut exited = Vec::new();
             for effect in effects {
                 match effect {
-                    // A link to a process that has ended breaks at once.
+                    // A link to an exited process breaks immediately.
                     Effect::Link(to) if self.hosts.iter().any(|(n, host)| host.left && pid(*n) == to) => {
                         exited.push(to);
                     }
@@ -139,7 +140,7 @@ impl History {
                     Effect::Allocator(call) => self.allocator(call),
                     Effect::Changed(change) => self.subscriber.receive(*change),
                     Effect::Send { to, message } => self.deliver(&to, message),
-                    Effect::Tell { framework_id: Some(id), event, .. } => self.receive(&id, event),
+                    Effect::SendToFramework { framework_id: Some(id), event, .. } => self.receive(&id, event),
                     Effect::Count(Cow::Borrowed(name)) => {
                         assert!(COUNTERS.contains(&name), "{name} is not in the list of counters");
                     }
@@ -155,7 +156,7 @@ impl History {
         self.check();
     }
 
-    /// The registry writes the next `n` operations.
+    /// Commits the next `n` pending registry operations.
     fn write(&mut self, n: usize) {
         for _ in 0..n.min(self.writes.len()) {
             let Some((operation, then, asked)) = self.writes.pop_front() else { return };
@@ -164,8 +165,8 @@ impl History {
         }
     }
 
-    /// The master fails, and another one recovers from the registry. The next `written` operations are written, but
-    /// no master learns of it.
+    /// Fails over to a new master, which recovers from the registry. The next `written` operations commit,
+    /// but their continuations never run.
     fn fail_over(&mut self, written: u8) {
         for (operation, ..) in self.writes.drain(..).take(usize::from(written)).collect::<Vec<_>>() {
             drop(self.registry.apply(&operation));

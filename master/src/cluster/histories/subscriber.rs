@@ -1,42 +1,44 @@
-//! A simulated subscriber, which follows the tables through their changes.
+//! A simulated subscriber that mirrors the tables from change events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::v1::{AgentId, FrameworkId, TaskId, TaskState};
+use mesos_api::v1::{AgentId, FrameworkId, TaskId, TaskState};
 
-use crate::cluster::{Change, Cluster};
+use crate::cluster::{Cluster, ClusterChange};
 
 #[derive(Default)]
 pub(super) struct Subscriber {
     agents: BTreeSet<AgentId>,
-    /// Whether each is connected.
+    /// Whether each framework is connected.
     frameworks: BTreeMap<FrameworkId, bool>,
     tasks: BTreeMap<(FrameworkId, TaskId), TaskState>,
 }
 
 impl Subscriber {
-    pub(super) fn receive(&mut self, change: Change) {
+    pub(super) fn receive(&mut self, change: ClusterChange) {
         match change {
-            Change::AgentAdded(agent) => assert!(self.agents.insert(agent.id.clone())),
-            Change::AgentRemoved(it) | Change::AgentLost(it) => assert!(self.agents.remove(&it.id)),
-            Change::FrameworkAdded(it) => {
+            ClusterChange::AgentAdded(agent) => assert!(self.agents.insert(agent.id.clone())),
+            ClusterChange::AgentRemoved(it) | ClusterChange::AgentLost(it) => {
+                assert!(self.agents.remove(&it.id))
+            }
+            ClusterChange::FrameworkAdded(it) => {
                 assert_eq!(self.frameworks.insert(it.id.clone(), it.is_connected()), None);
             }
-            Change::FrameworkUpdated(it) | Change::FrameworkDisconnected(it) => {
+            ClusterChange::FrameworkUpdated(it) | ClusterChange::FrameworkDisconnected(it) => {
                 assert!(self.frameworks.insert(it.id.clone(), it.is_connected()).is_some());
             }
-            Change::FrameworkRemoved(it) => assert!(self.frameworks.remove(&it.id).is_some()),
-            Change::TaskAdded(task) => {
+            ClusterChange::FrameworkRemoved(it) => assert!(self.frameworks.remove(&it.id).is_some()),
+            ClusterChange::TaskAdded(task) => {
                 self.tasks.insert((task.framework_id.clone(), task.task_id.clone()), task.state());
             }
-            Change::TaskUpdated { task, .. } => {
+            ClusterChange::TaskUpdated { task, .. } => {
                 let key = (task.framework_id.clone(), task.task_id.clone());
                 assert!(self.tasks.insert(key, task.state()).is_some());
             }
         }
     }
 
-    /// Compares what the subscriber knows with the tables.
+    /// Compares the subscriber's view with the tables.
     pub(super) fn check(&self, cluster: &Cluster) {
         assert!(cluster.agents.registered.keys().eq(&self.agents));
         let frameworks = cluster.frameworks.registered.iter();

@@ -1,17 +1,17 @@
-//! Inverse offers: requests to frameworks to leave agents before maintenance.
+//! Inverse offers, which ask frameworks to vacate agents before maintenance.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use allocator::InverseAllocation;
-use api::internal::InverseOffersMessage;
-use api::v1::allocator::InverseOfferStatus;
-use api::v1::allocator::inverse_offer_status::Status;
-use api::v1::{AgentId, Filters, FrameworkId, InverseOffer, OfferId, Unavailability};
 use imbl::OrdMap;
 use libprocess::quoted;
+use mesos_allocator::InverseAllocation;
+use mesos_api::internal::InverseOffersMessage;
+use mesos_api::v1::allocator::InverseOfferStatus;
+use mesos_api::v1::allocator::inverse_offer_status::Status;
+use mesos_api::v1::{AgentId, Filters, FrameworkId, InverseOffer, OfferId, Unavailability};
 
-use crate::cluster::effect::{AllocatorCall, Effect, FrameworkEvent, Timeout};
+use crate::cluster::effect::{Effect, FrameworkEvent, Timeout};
 use crate::cluster::{Cluster, time_info};
 
 #[derive(Debug, Clone, PartialEq)]
@@ -25,42 +25,25 @@ pub(crate) struct InverseOfferRecord {
 pub(crate) type InverseOffers = OrdMap<OfferId, Arc<InverseOfferRecord>>;
 
 impl Cluster {
-    /// Sets the planned maintenance of an agent, or removes it. Offers that do not name it are rescinded. Returns
-    /// false if no such agent is registered.
-    pub(crate) fn set_unavailability(
-        &mut self,
-        agent_id: &AgentId,
-        unavailability: Option<Unavailability>,
-    ) -> bool {
-        let Some(agent) = self.agents.get_mut(agent_id) else { return false };
-        if std::mem::replace(&mut agent.unavailability, unavailability) == unavailability {
-            return true;
-        }
-        self.rescind_offers_of_agent(agent_id);
-        let agent_id = agent_id.clone();
-        self.allocator(AllocatorCall::UpdateUnavailability { agent_id, unavailability });
-        true
-    }
-
     /// Sends the inverse offers that the allocator decided on.
     pub(crate) fn send_inverse_offers(&mut self, allocations: Vec<InverseAllocation>) {
         let mut messages: BTreeMap<FrameworkId, InverseOffersMessage> = BTreeMap::new();
         for InverseAllocation { framework_id, agent_id, unavailability } in allocations {
-            // The framework or the plan may have changed since the allocator decided. The allocator has been told.
+            // The framework or the schedule may have changed since the allocator decided. The allocator has
+            // already been notified.
             let Some(framework) = self.frameworks.get(&framework_id).filter(|framework| framework.active)
             else {
                 continue;
             };
             let asked = framework.inverse_offers.clone();
-            let Some(agent) = self.agents.get_mut(&agent_id) else { continue };
-            // The allocator asks twice when a plan is changed and changed back.
+            let Some(agent) = self.agents.get(&agent_id) else { continue };
+            // The allocator sends a duplicate if a schedule is changed and then changed back.
             if agent.unavailability != Some(unavailability)
                 || !asked.intersection(agent.inverse_offers.clone()).is_empty()
             {
                 continue;
             }
             let id = self.ids.next_offer();
-            agent.inverse_offers.insert(id.clone());
             let message = messages.entry(framework_id.clone()).or_default();
             message.pids.push(agent.pid.to_string());
             message.inverse_offers.push(InverseOffer {
@@ -72,21 +55,19 @@ impl Cluster {
                 // An empty list means the whole agent.
                 resources: Vec::new(),
             });
-            if let Some(framework) = self.frameworks.get_mut(&framework_id) {
-                framework.inverse_offers.insert(id.clone());
-            }
             let record = InverseOfferRecord { framework_id, agent_id, unavailability };
-            self.inverse_offers.insert(id.clone(), Arc::new(record));
+            self.add_inverse_offer(id.clone(), record);
             if let Some(after) = self.rules.offer_timeout {
                 self.push(Effect::Delay { after, then: Timeout::Offer(id) });
             }
         }
         for (framework_id, message) in messages {
-            self.tell(&framework_id, FrameworkEvent::InverseOffers(message));
+            self.send_to_framework(&framework_id, FrameworkEvent::InverseOffers(message));
         }
     }
 
-    /// A framework answered an inverse offer. Its tasks keep running: the answer is for the operator.
+    /// Records a framework's response to an inverse offer. The response only informs the operator; tasks keep
+    /// running.
     pub(crate) fn answer_inverse_offer(
         &mut self,
         framework_id: &FrameworkId,
@@ -103,6 +84,6 @@ impl Cluster {
             framework_id: framework_id.clone(),
             timestamp: time_info(self.now),
         };
-        self.end_inverse_offer(id, Some(status), Some(filters));
+        self.remove_inverse_offer(id, Some(status), Some(filters));
     }
 }

@@ -1,19 +1,18 @@
-//! Outstanding offers and inverse offers. An offer ends once: accepted, declined or rescinded.
+//! Outstanding offers and inverse offers. Each offer is accepted, declined or rescinded exactly once.
 
 mod inverse;
 mod offer;
 
-pub(crate) use inverse::{InverseOfferRecord, InverseOffers};
-#[cfg(test)]
-pub(crate) use offer::OFFERS_MAX;
-
 use std::sync::Arc;
 
-use api::resources::Resources;
-use api::v1::resource::AllocationInfo;
-use api::v1::{AgentId, FrameworkId, Offer, OfferId};
 use imbl::OrdMap;
+pub(crate) use inverse::{InverseOfferRecord, InverseOffers};
 use libprocess::Time;
+use mesos_api::resources::Resources;
+use mesos_api::v1::resource::AllocationInfo;
+use mesos_api::v1::{AgentId, FrameworkId, Offer, OfferId};
+#[cfg(test)]
+pub(crate) use offer::OFFERS_MAX;
 
 use crate::cluster::agents::Agent;
 
@@ -45,7 +44,7 @@ impl OfferRecord {
         Some(AllocationInfo { role: Some(self.role.clone()) })
     }
 
-    /// The message, with all its fields. A framework sees those that it understands.
+    /// Builds the full `Offer` message. Fields that a framework does not understand are stripped later.
     pub(crate) fn to_offer(&self, agent: &Agent) -> Offer {
         let executors = agent.executors.get(&self.framework_id);
         Offer {

@@ -1,21 +1,21 @@
-//! Makes offers of what the allocator allocated, and rescinds them when they time out.
+//! Turns allocations into offers, and rescinds offers that time out.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use allocator::AgentAllocation;
-use api::internal::ResourceOffersMessage;
-use api::resources::downgrade_all;
-use api::v1::{FrameworkId, Offer, OfferId};
+use mesos_allocator::AgentAllocation;
+use mesos_api::internal::ResourceOffersMessage;
+use mesos_api::resources::downgrade_all;
+use mesos_api::v1::{FrameworkId, Offer, OfferId};
 
 use crate::cluster::Cluster;
 use crate::cluster::capabilities::FrameworkCapabilities;
 use crate::cluster::effect::{Effect, FrameworkEvent, Timeout};
 use crate::cluster::offers::OfferRecord;
 
-/// The most offers in one message. A driver answers all of them at once, and its connection drops what does not fit.
+/// Maximum number of offers per message. A driver replies to all of them at once, and its connection drops
+/// messages that overflow its buffer.
 pub(crate) const OFFERS_MAX: usize = 2_000;
-/// The time between two such messages to one framework.
+/// The pause between offer batches to one framework.
 const PAUSE: Duration = Duration::from_millis(20);
 
 impl Cluster {
@@ -23,22 +23,16 @@ impl Cluster {
     pub(crate) fn offer(&mut self, framework_id: &FrameworkId, allocations: Vec<AgentAllocation>) {
         let mut made = Vec::new();
         for AgentAllocation { agent_id, role, resources } in allocations {
-            let framework = self.frameworks.get_mut(framework_id).filter(|framework| framework.active);
-            let agent = self.agents.get_mut(&agent_id).filter(|agent| agent.active);
-            // The framework or the agent may have left since the allocator decided.
-            let (Some(framework), Some(agent)) = (framework, agent) else {
+            let framework = self.frameworks.get(framework_id).filter(|framework| framework.active);
+            let agent = self.agents.get(&agent_id).filter(|agent| agent.active);
+            // The framework or agent may have become inactive since the allocator decided.
+            let (Some(framework), Some(_)) = (framework, agent) else {
                 self.recover_offered(framework_id, &agent_id, resources, None);
                 continue;
             };
             let (id, framework_id) = (self.ids.next_offer(), framework.id.clone());
-            framework.offers.insert(id.clone());
-            framework.offered = Some(self.now);
-            agent.offers.insert(id.clone());
             made.push(id.clone());
-            self.offers.insert(
-                id.clone(),
-                Arc::new(OfferRecord { id, framework_id, agent_id, resources, role, made: self.now }),
-            );
+            self.add_offer(OfferRecord { id, framework_id, agent_id, resources, role, made: self.now });
         }
         let is_waiting = self.unsent_offers.contains_key(framework_id);
         self.unsent_offers.entry(framework_id.clone()).or_default().extend(made);
@@ -47,7 +41,8 @@ impl Cluster {
         }
     }
 
-    /// Sends a framework the next of its offers, unless it is still answering many others: it had `n_unanswered` a moment ago.
+    /// Sends a framework its next batch of offers. For backpressure, it waits while the framework is still
+    /// working through a large backlog. `n_unanswered` is the backlog at the previous attempt.
     pub(crate) fn send_offers(&mut self, id: &FrameworkId, n_unanswered: usize) {
         let (Some(mut unsent), Some(framework)) = (self.unsent_offers.remove(id), self.frameworks.get(id))
         else {
@@ -76,7 +71,7 @@ impl Cluster {
             }
         }
         if !shown.offers.is_empty() {
-            self.tell(id, FrameworkEvent::Offers(shown));
+            self.send_to_framework(id, FrameworkEvent::Offers(shown));
         }
         if !unsent.is_empty() {
             let then =
@@ -86,7 +81,7 @@ impl Cluster {
         }
     }
 
-    /// An offer or inverse offer was not answered in time.
+    /// Rescinds an offer or inverse offer that timed out.
     pub(crate) fn offer_timed_out(&mut self, id: &OfferId) {
         self.rescind_inverse_offer(id);
         if self.offers.contains_key(id) {
@@ -109,7 +104,7 @@ fn for_framework(mut shown: Offer, capabilities: FrameworkCapabilities) -> Offer
     if !capabilities.reservation_refinement
         && let Err(error) = downgrade_all(&mut shown.resources)
     {
-        // A bug: the allocator offers such frameworks no refined reservations.
+        // This would be a bug: the allocator offers no refined reservations to such frameworks.
         tracing::error!(offer = %shown.id, %error, "an offer cannot be converted to the old format");
     }
     shown

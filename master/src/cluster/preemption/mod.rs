@@ -1,33 +1,34 @@
-//! Preemption: kills tasks above their role's guarantee when another role stays below its own.
+//! Preemption: when a role stays below its quota guarantee, kills tasks of roles that exceed theirs.
 //!
-//! The allocator keeps what becomes free for the guarantees, so a victim cannot get it back.
+//! The allocator holds the freed resources for unsatisfied guarantees, so the victim cannot reclaim them.
 
 mod victims;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::resources::{Quantities, Resources};
-use api::roles::top_level;
-use api::v1::task_status::Reason;
-use api::v1::{ExecutorId, FrameworkId, TaskId, TaskState, TaskStatus, executor_info};
+use mesos_api::resources::{Quantities, Resources};
+use mesos_api::roles::top_level;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{ExecutorId, FrameworkId, TaskId, TaskState, TaskStatus, executor_info};
+use victims::{Candidate, QuotaUsage};
 
 use crate::cluster::Cluster;
 use crate::cluster::agents::Agent;
-use victims::{Account, Candidate};
 
 /// Tasks of one framework.
 type Tasks = (FrameworkId, Vec<TaskId>);
 
 impl Cluster {
-    /// The allocator cannot give these roles their guarantees. Makes room for those that have waited for the `grace`.
+    /// Takes the roles whose guarantees the allocator cannot satisfy, and preempts tasks for the ones starved
+    /// for at least `grace`.
     pub(crate) fn preempt_for(&mut self, starved: Vec<String>, grace: Duration) {
         self.starved_since.retain(|role, _| starved.contains(role));
         let mut due = Vec::new();
         for role in starved {
             let since = self.starved_since.entry(role.clone()).or_insert(self.now);
             if self.now - *since >= grace {
-                // The search reads all tasks. If it finds too few, the next one waits as well.
+                // The search scans all tasks, so restart the grace period even if it finds too few victims.
                 *since = self.now;
                 due.push(role);
             }
@@ -63,10 +64,11 @@ impl Cluster {
         }
     }
 
-    /// Offers count as unused, so other roles must give up those that have what is `missing`.
+    /// Rescinds other roles' offers that contain `missing` resources, because offered resources are counted
+    /// as unused.
     fn rescind_for(&mut self, roles: &[String], mut missing: Quantities) {
         for (id, offer) in &self.offers.clone() {
-            let left = missing.clone() - &plain(&offer.resources);
+            let left = missing.clone() - &unreserved_quantities(&offer.resources);
             if left != missing && !roles.iter().any(|role| role == top_level(&offer.role)) {
                 missing = left;
                 self.rescind_offer(id);
@@ -74,9 +76,10 @@ impl Cluster {
         }
     }
 
-    /// The account of each top-level role, and what no task uses on active agents. Tasks that are being killed count as ended.
-    fn accounts(&self) -> (BTreeMap<String, Account>, Quantities) {
-        let mut accounts: BTreeMap<String, Account> = BTreeMap::new();
+    /// Returns the quota usage of each top-level role, and the unused resources of active agents. Tasks that
+    /// are being killed count as terminated.
+    fn accounts(&self) -> (BTreeMap<String, QuotaUsage>, Quantities) {
+        let mut accounts: BTreeMap<String, QuotaUsage> = BTreeMap::new();
         for (role, quota) in self.policy.quotas().unwrap_or_default() {
             accounts.entry(role).or_default().guaranteed = quota.guarantees;
         }
@@ -86,21 +89,22 @@ impl Cluster {
             let killed = agent.killed.iter().filter_map(|(framework_id, id)| self.task(framework_id, id));
             killed.filter(|task| task.holds_resources()).for_each(|task| used -= task.resources());
             for (role, used) in used.allocations() {
-                accounts.entry(top_level(&role).to_owned()).or_default().consumed += &plain(&used);
+                accounts.entry(top_level(&role).to_owned()).or_default().consumed +=
+                    &unreserved_quantities(&used);
             }
             for (role, reserved) in agent.total.reservations() {
                 accounts.entry(top_level(&role).to_owned()).or_default().consumed +=
                     &reserved.scalar_quantities();
             }
             if agent.active {
-                unused += &(plain(&agent.total) - &plain(&used));
+                unused += &(unreserved_quantities(&agent.total) - &unreserved_quantities(&used));
             }
         }
         (accounts, unused)
     }
 
-    /// The tasks of an agent that use no reservation. The master does not know which tasks of a default executor form a group, and
-    /// a group ends as a whole, so all of them are one candidate.
+    /// Returns an agent's tasks that use no reserved resources. A task group is killed as a unit, and the
+    /// master does not know a default executor's groups, so all of that executor's tasks form one candidate.
     fn candidates(&self, agent: &Agent) -> Vec<Candidate<Tasks>> {
         let mut together: BTreeMap<(&FrameworkId, Option<&ExecutorId>, Option<&TaskId>), Vec<_>> =
             BTreeMap::new();
@@ -126,8 +130,11 @@ impl Cluster {
             {
                 candidates.push(Candidate {
                     role: top_level(role).to_owned(),
-                    frees: plain(&used),
-                    started: tasks.iter().filter_map(|task| task.first_heard()).fold(f64::INFINITY, f64::min),
+                    frees: unreserved_quantities(&used),
+                    started: tasks
+                        .iter()
+                        .filter_map(|task| task.first_status_time())
+                        .fold(f64::INFINITY, f64::min),
                     tasks: (framework_id.clone(), tasks.iter().map(|task| task.task_id.clone()).collect()),
                 });
             }
@@ -135,7 +142,7 @@ impl Cluster {
         candidates
     }
 
-    /// Adds the reason to the status of a preempted task. Its agent only knows that it was killed.
+    /// Adds the preemption reason to a task's status. The agent knows only that the task was killed.
     pub(crate) fn explain_preemption(&self, framework_id: &FrameworkId, status: &mut TaskStatus) {
         if matches!(status.state(), TaskState::TaskKilling | TaskState::TaskKilled)
             && let Some(roles) = self.preempted.get(&(framework_id.clone(), status.task_id.clone()))
@@ -146,7 +153,7 @@ impl Cluster {
     }
 }
 
-/// The amounts that any role could use for its guarantee.
-fn plain(resources: &Resources) -> Quantities {
+/// Returns the unreserved, non-revocable quantities, which can satisfy any role's guarantee.
+fn unreserved_quantities(resources: &Resources) -> Quantities {
     resources.clone().unreserved().non_revocable().scalar_quantities()
 }

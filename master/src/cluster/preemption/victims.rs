@@ -1,19 +1,19 @@
-//! Chooses the tasks that are killed to make room for guarantees.
+//! Selects the tasks to preempt.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use api::resources::{Quantities, Scalar};
+use mesos_api::resources::{Quantities, Scalar};
 
-/// What a top-level role has consumed, and what it is guaranteed.
+/// A top-level role's consumed resources and quota guarantee.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Account {
+pub(super) struct QuotaUsage {
     pub consumed: Quantities,
     pub guaranteed: Quantities,
 }
 
-impl Account {
-    /// Whether the role has all of this in addition to its guarantee.
+impl QuotaUsage {
+    /// Returns true if the role would still meet its guarantee after losing `amounts`.
     fn can_spare(&self, amounts: &Quantities) -> bool {
         (self.consumed.clone() - &self.guaranteed).contains(amounts)
     }
@@ -26,17 +26,17 @@ pub(super) struct Candidate<T> {
     /// Their top-level role.
     pub role: String,
     pub frees: Quantities,
-    /// In seconds since 1970.
+    /// Start time, in seconds since the Unix epoch.
     pub started: f64,
 }
 
-/// Chooses among the candidates of each agent until nothing is `lacking`, or no role can spare more.
+/// Selects victims until `lacking` is covered or no role can spare more.
 ///
-/// Agents with more candidates come first, because large tasks need their room in one piece. On an agent the youngest come
-/// first, because they lose the least work.
+/// Agents with the most preemptible resources come first, because a large task needs its resources on one
+/// agent. Within an agent the newest tasks come first, because they lose the least work.
 pub(super) fn choose<T>(
     mut agents: Vec<Vec<Candidate<T>>>,
-    mut accounts: BTreeMap<String, Account>,
+    mut accounts: BTreeMap<String, QuotaUsage>,
     mut lacking: Quantities,
 ) -> Vec<Candidate<T>> {
     let Some(scarce) = lacking.iter().next().map(|(name, _)| name.clone()) else { return Vec::new() };
@@ -81,19 +81,19 @@ mod tests {
         let task = |tasks, started| Candidate { tasks, role: "r".into(), frees: amounts((1, 1)), started };
         let agents =
             vec![vec![task("alone", 9.0)], vec![task("old", 1.0), task("new", 3.0), task("middle", 2.0)]];
-        let accounts = [("r".into(), Account { consumed: amounts((4, 4)), ..Account::default() })];
+        let accounts = [("r".into(), QuotaUsage { consumed: amounts((4, 4)), ..QuotaUsage::default() })];
         let victims = choose(agents, accounts.into(), amounts((2, 0)));
         assert_eq!(victims.iter().map(|it| it.tasks).collect::<Vec<_>>(), ["new", "middle"]);
     }
 
     proptest! {
         #[test]
-        fn no_guarantee_is_taken_and_no_task_is_killed_in_vain(
+        fn victims_are_necessary_and_guarantees_are_preserved(
             agents in vec(vec((0..3usize, (0..4u8, 0..4u8)), 0..6), 0..6),
             guarantees in vec((0..12u8, 0..12u8), 3),
             lacking in (0..20u8, 0..20u8),
         ) {
-            let account = |guarantee| Account { guaranteed: amounts(guarantee), ..Account::default() };
+            let account = |guarantee| QuotaUsage { guaranteed: amounts(guarantee), ..QuotaUsage::default() };
             let mut before: BTreeMap<_, _> = (0..3).map(|n| (n.to_string(), account(guarantees[n]))).collect();
             let candidate = |&(role, frees): &(usize, _)| {
                 Candidate { tasks: (), role: role.to_string(), frees: amounts(frees), started: 0.0 }

@@ -1,44 +1,44 @@
-//! What an operation on resources removes from an agent, and what it adds instead.
+//! Validates a reservation or volume operation and computes its resource conversion.
 
-use api::resources::{Conversion, Entry, Resources, amount, resized};
-use api::v1::offer::{Operation, operation};
-use api::v1::resource::disk_info::source;
-use api::v1::{Resource, framework_info, volume};
 use libprocess::quoted;
+use mesos_api::resources::{Conversion, Entry, Resources, amount, resized};
+use mesos_api::v1::offer::{Operation, operation};
+use mesos_api::v1::resource::disk_info::source;
+use mesos_api::v1::{Resource, framework_info, volume};
 
+use super::error::{OperationError, VolumeError};
 use crate::cluster::agents::Agent;
 use crate::cluster::frameworks::Framework;
 
-/// Who asks for an operation.
+/// The origin of an operation.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Asker<'a> {
-    /// A framework, for resources that were offered to one of its roles.
+pub(crate) enum Requester<'a> {
+    /// A framework, with the role that the resources were offered to.
     Framework(&'a Framework, &'a str),
     Operator,
 }
 
-/// Checks an operation, except for whether the resources are free. The error says what is wrong with it.
-pub(crate) fn conversion(operation: &Operation, agent: &Agent, by: Asker<'_>) -> Result<Conversion, String> {
+/// Validates an operation and returns its conversion. Does not check that the resources are available.
+pub(crate) fn conversion(
+    operation: &Operation,
+    agent: &Agent,
+    by: Requester<'_>,
+) -> Result<Conversion, OperationError> {
     check(operation, agent, by)?;
-    Conversion::of(operation)
+    Conversion::of(operation).map_err(OperationError::Conversion)
 }
 
-fn check(operation: &Operation, agent: &Agent, by: Asker<'_>) -> Result<(), String> {
+fn check(operation: &Operation, agent: &Agent, by: Requester<'_>) -> Result<(), OperationError> {
     use operation::Type;
     let kind = operation.r#type();
-    let missing = || {
-        let name = kind.as_str_name();
-        format!("The operation is of type {name} but has no '{}'", name.to_ascii_lowercase())
-    };
+    let missing = || OperationError::MissingBody { kind };
     match kind {
         Type::Reserve => reserve(operation.reserve.as_ref().ok_or_else(missing)?, agent, by),
         Type::Unreserve => {
             let entries = read(&operation.unreserve.as_ref().ok_or_else(missing)?.resources, by)?;
             let wrong = entries.iter().find(|it| !it.is_dynamically_reserved() || it.is_persistent_volume());
             if let Some(wrong) = wrong {
-                return Err(format!(
-                    "{wrong} cannot be unreserved: it is a volume, or no operation reserved it"
-                ));
+                return Err(OperationError::NotUnreservable { wrong: Box::new(wrong.clone()) });
             }
             Ok(())
         }
@@ -47,7 +47,10 @@ fn check(operation: &Operation, agent: &Agent, by: Asker<'_>) -> Result<(), Stri
             for (n, volume) in volumes.iter().enumerate() {
                 new_volume(volume, by)?;
                 if agent.total.iter().chain(&volumes[..n]).any(|other| is_same_volume(volume, other)) {
-                    return Err(format!("{volume} exists already on agent {}", agent.id));
+                    return Err(OperationError::VolumeExists {
+                        volume: Box::new(volume.clone()),
+                        agent_id: agent.id.clone(),
+                    });
                 }
             }
             Ok(())
@@ -57,26 +60,30 @@ fn check(operation: &Operation, agent: &Agent, by: Asker<'_>) -> Result<(), Stri
             for volume in &volumes {
                 existing_volume(volume, agent)?;
                 if agent.used.values().flat_map(Resources::iter).any(|it| is_same_volume(volume, it)) {
-                    return Err(format!("{volume} cannot be destroyed while a task uses it"));
+                    return Err(OperationError::VolumeInUse { volume: Box::new(volume.clone()) });
                 }
             }
             Ok(())
         }
         Type::GrowVolume => {
             let grow = operation.grow_volume.as_ref().ok_or_else(missing)?;
-            let (volume, addition) = (one(&grow.volume, by)?, one(&grow.addition, by)?);
+            let (volume, addition) = (read_entry(&grow.volume, by)?, read_entry(&grow.addition, by)?);
             resizable(&volume, agent)?;
             let amount = amount(&grow.addition);
-            if resized(&volume.clone().without_volume(), amount)? != addition || addition.is_empty() {
-                return Err(format!(
-                    "{addition} cannot be added to {volume}: it is of another disk or reservation"
-                ));
+            if resized(&volume.clone().without_volume(), amount).map_err(OperationError::Conversion)?
+                != addition
+                || addition.is_empty()
+            {
+                return Err(OperationError::IncompatibleAddition {
+                    addition: Box::new(addition.clone()),
+                    volume: Box::new(volume.clone()),
+                });
             }
             Ok(())
         }
         Type::ShrinkVolume => {
             let shrink = operation.shrink_volume.as_ref().ok_or_else(missing)?;
-            let volume = one(&shrink.volume, by)?;
+            let volume = read_entry(&shrink.volume, by)?;
             resizable(&volume, agent)?;
             let (size, less) = (amount(&shrink.volume), shrink.subtract.value);
             let is_mount = volume
@@ -84,111 +91,109 @@ fn check(operation: &Operation, agent: &Agent, by: Asker<'_>) -> Result<(), Stri
                 .and_then(|disk| disk.source.as_ref())
                 .is_some_and(|source| source.r#type() == source::Type::Mount);
             if is_mount || !(less > 0.0 && less < size) {
-                return Err(format!(
-                    "{volume} cannot shrink by {less}: a disk is mounted whole, and something must stay"
-                ));
+                return Err(OperationError::InvalidShrink { volume: Box::new(volume.clone()), less });
             }
             Ok(())
         }
-        _ => Err(format!("This master does not carry out {} operations", kind.as_str_name())),
+        _ => Err(OperationError::Unsupported { kind: kind.as_str_name() }),
     }
 }
 
-fn reserve(reserve: &operation::Reserve, agent: &Agent, by: Asker<'_>) -> Result<(), String> {
+fn reserve(reserve: &operation::Reserve, agent: &Agent, by: Requester<'_>) -> Result<(), OperationError> {
     let entries = read(&reserve.resources, by)?;
     for entry in &entries {
         if !entry.is_dynamically_reserved() || entry.is_revocable() || entry.is_persistent_volume() {
-            return Err(format!(
-                "{entry} cannot be reserved: its last reservation has to be DYNAMIC, and it may be no volume and not revocable"
-            ));
+            return Err(OperationError::NotReservable { entry: Box::new(entry.clone()) });
         }
         if entry.has_refined_reservation() && !agent.capabilities.reservation_refinement {
-            return Err(format!(
-                "{entry} cannot be reserved: the agent does not have the capability RESERVATION_REFINEMENT"
-            ));
+            return Err(OperationError::RefinementNotSupported { entry: Box::new(entry.clone()) });
         }
         let is_nested = entry.reservation_role().is_some_and(|role| role.contains('/'));
         if is_nested && !agent.capabilities.hierarchical_role {
-            return Err(format!(
-                "{entry} cannot be reserved: the agent does not have the capability HIERARCHICAL_ROLE"
-            ));
+            return Err(OperationError::HierarchicalRoleNotSupported { entry: Box::new(entry.clone()) });
         }
         let reservation = entry.reservations().last();
-        own(entry, reservation.and_then(|it| it.principal.as_deref()), by)?;
-        if let Asker::Framework(_, role) = by
+        check_principal(entry, reservation.and_then(|it| it.principal.as_deref()), by)?;
+        if let Requester::Framework(_, role) = by
             && !entry.is_reserved_to(role)
         {
-            return Err(format!("{entry} cannot be reserved: it was offered to role '{role}'"));
+            return Err(OperationError::ReservedForOtherRole {
+                entry: Box::new(entry.clone()),
+                role: role.to_string(),
+            });
         }
     }
     if reserve.source.is_empty() {
         return Ok(());
     }
     let source: Resources = match by {
-        Asker::Operator => read(&reserve.source, by)?.into_iter().collect(),
-        Asker::Framework(..) => return Err("A RESERVE operation of a framework has no 'source'".to_owned()),
+        Requester::Operator => read(&reserve.source, by)?.into_iter().collect(),
+        Requester::Framework(..) => return Err(OperationError::SourceNotAllowed),
     };
     let converted: Resources = entries.into_iter().collect();
     if source.clone().to_unreserved() != converted.clone().to_unreserved() {
-        return Err(format!("{source} cannot become {converted}: more differs than their reservations"));
+        return Err(OperationError::SourceMismatch {
+            original: Box::new(source),
+            converted: Box::new(converted),
+        });
     }
     Ok(())
 }
 
-fn read(resources: &[Resource], by: Asker<'_>) -> Result<Vec<Entry>, String> {
+fn read(resources: &[Resource], by: Requester<'_>) -> Result<Vec<Entry>, OperationError> {
     if resources.is_empty() {
-        return Err("The operation names no resources".to_owned());
+        return Err(OperationError::NoResources);
     }
-    resources.iter().map(|resource| one(resource, by)).collect()
+    resources.iter().map(|resource| read_entry(resource, by)).collect()
 }
 
-fn one(resource: &Resource, by: Asker<'_>) -> Result<Entry, String> {
-    let entry = Entry::try_from(resource).map_err(|error| error.to_string())?;
+fn read_entry(resource: &Resource, by: Requester<'_>) -> Result<Entry, OperationError> {
+    let entry = Entry::try_from(resource)?;
     if entry.provider_id().is_some() {
-        return Err(format!("{entry} belongs to a resource provider, and this master supports none"));
+        return Err(OperationError::ResourceProvider { entry: Box::new(entry.clone()) });
     }
     match by {
-        Asker::Operator if entry.allocated_to().is_some() => {
-            Err(format!("{entry} has an 'allocation_info', which only frameworks may set"))
+        Requester::Operator if entry.allocated_to().is_some() => {
+            Err(OperationError::AllocationInfoSet { entry: Box::new(entry.clone()) })
         }
-        Asker::Framework(_, role) if entry.allocated_to() != Some(role) => {
-            Err(format!("{entry} was offered to role '{role}'"))
+        Requester::Framework(_, role) if entry.allocated_to() != Some(role) => {
+            Err(OperationError::OfferedToOtherRole { entry: Box::new(entry.clone()), role: role.to_string() })
         }
         _ => Ok(entry),
     }
 }
 
-/// Frameworks put their own principal on what they reserve and create.
-fn own(entry: &Entry, principal: Option<&str>, by: Asker<'_>) -> Result<(), String> {
+/// Checks that a framework's reservation or volume names the framework's own principal.
+fn check_principal(entry: &Entry, principal: Option<&str>, by: Requester<'_>) -> Result<(), OperationError> {
     match by {
-        Asker::Framework(framework, _) if framework.info.principal.is_some() => {
+        Requester::Framework(framework, _) if framework.info.principal.is_some() => {
             if principal == framework.info.principal.as_deref() {
                 return Ok(());
             }
             let own = quoted(framework.info.principal());
-            Err(format!("{entry} has to name the framework's principal, '{own}'"))
+            Err(OperationError::WrongPrincipal { entry: Box::new(entry.clone()), own: own.to_string() })
         }
         _ => Ok(()),
     }
 }
 
-fn new_volume(volume: &Entry, by: Asker<'_>) -> Result<(), String> {
-    let wrong = |why: &str| Err(format!("{volume} cannot be created: {why}"));
-    let Some(persistence) = volume.persistence() else { return wrong("it has no 'persistence'") };
-    if let Err(error) = api::ids::validate(&persistence.id) {
-        return wrong(&error.to_string());
+fn new_volume(volume: &Entry, by: Requester<'_>) -> Result<(), OperationError> {
+    let wrong = |error| Err(OperationError::InvalidVolume { volume: Box::new(volume.clone()), error });
+    let Some(persistence) = volume.persistence() else { return wrong(VolumeError::MissingPersistence) };
+    if let Err(error) = mesos_api::ids::validate(&persistence.id) {
+        return wrong(VolumeError::InvalidId(error));
     }
     if !volume.is_reserved() || volume.is_revocable() {
-        return wrong("its disk is not reserved, or revocable");
+        return wrong(VolumeError::NotReserved);
     }
     let mounted = volume.disk().and_then(|disk| disk.volume.as_ref());
     let is_mounted = mounted.is_some_and(|it| {
         it.mode() == volume::Mode::Rw && !it.container_path.is_empty() && it.host_path.is_none()
     });
     if !is_mounted {
-        return wrong("its 'volume' has a 'container_path', the mode RW, and no 'host_path'");
+        return wrong(VolumeError::InvalidMount);
     }
-    if let Asker::Framework(framework, _) = by
+    if let Requester::Framework(framework, _) = by
         && volume.is_shared()
         && !framework
             .info
@@ -196,32 +201,33 @@ fn new_volume(volume: &Entry, by: Asker<'_>) -> Result<(), String> {
             .iter()
             .any(|it| it.r#type() == framework_info::capability::Type::SharedResources)
     {
-        return wrong("the framework does not have the capability SHARED_RESOURCES");
+        return wrong(VolumeError::SharingNotSupported);
     }
-    own(volume, persistence.principal.as_deref(), by)
+    check_principal(volume, persistence.principal.as_deref(), by)
 }
 
-fn existing_volume(volume: &Entry, agent: &Agent) -> Result<(), String> {
+fn existing_volume(volume: &Entry, agent: &Agent) -> Result<(), OperationError> {
     match agent.total.iter().any(|other| is_same_volume(volume, other)) {
         true => Ok(()),
-        false => Err(format!("There is no volume {volume} on agent {}", agent.id)),
+        false => Err(OperationError::UnknownVolume {
+            volume: Box::new(volume.clone()),
+            agent_id: agent.id.clone(),
+        }),
     }
 }
 
-fn resizable(volume: &Entry, agent: &Agent) -> Result<(), String> {
+fn resizable(volume: &Entry, agent: &Agent) -> Result<(), OperationError> {
     existing_volume(volume, agent)?;
     if volume.is_shared() {
-        return Err(format!("{volume} cannot change its size: it is shared"));
+        return Err(OperationError::ResizeShared { volume: Box::new(volume.clone()) });
     }
     if !agent.capabilities.resize_volume {
-        return Err(format!(
-            "{volume} cannot change its size: the agent does not have the capability RESIZE_VOLUME"
-        ));
+        return Err(OperationError::ResizeNotSupported { volume: Box::new(volume.clone()) });
     }
     Ok(())
 }
 
-/// Volumes are named within the role that they are reserved to.
+/// Persistence IDs are scoped to the reservation role.
 fn is_same_volume(a: &Entry, b: &Entry) -> bool {
     let id = |it: &Entry| it.persistence().map(|persistence| persistence.id.clone());
     id(a).is_some() && id(a) == id(b) && a.reservation_role() == b.reservation_role()

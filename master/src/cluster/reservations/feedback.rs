@@ -1,29 +1,31 @@
-//! Operations on their way to agents, and what their frameworks are told of them.
+//! Operation feedback: tracks the operations sent to agents and reports their status to frameworks.
 //!
-//! The master counts on an operation as soon as it has sent it. The agent answers with an update. If the framework gave the
-//! operation an id, it acknowledges the update, and the agent repeats it until then.
+//! The master applies an operation speculatively as soon as it sends it. The agent replies with a status
+//! update. If the framework gave the operation an ID, the agent resends the update until the framework
+//! acknowledges it.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use api::internal::{
+use libprocess::{Upid, quoted};
+use mesos_api::internal::{
     AcknowledgeOperationStatusMessage, ApplyOperationMessage, ReconcileOperationsMessage,
     ResourceVersionUuid, UpdateOperationStatusMessage, reconcile_operations_message,
 };
-use api::v1::offer::Operation as Info;
-use api::v1::offer::operation::Type;
-use api::v1::scheduler::call::{AcknowledgeOperationStatus, ReconcileOperations};
-use api::v1::{AgentId, FrameworkId, Operation, OperationId, OperationState, OperationStatus, Uuid};
-use detector::ComeBack;
-use libprocess::{Upid, quoted};
+use mesos_api::v1::offer::Operation as Info;
+use mesos_api::v1::offer::operation::Type;
+use mesos_api::v1::scheduler::call::{AcknowledgeOperationStatus, ReconcileOperations};
+use mesos_api::v1::{AgentId, FrameworkId, Operation, OperationId, OperationState, OperationStatus, Uuid};
+use mesos_detector::RetryAfter;
 
+use super::OperationError;
 use crate::cluster::agents::Agent;
 use crate::cluster::effect::{AgentMessage, Connection, Effect, FrameworkEvent};
 use crate::cluster::{Cluster, OperatorError};
 use crate::metrics::counters;
 
-/// How long after an agent registered the master leaves its operations to frameworks that have not come back.
-const ADOPTED_AFTER: Duration = Duration::from_secs(600);
+/// How long after an agent registers the master waits for an absent framework before acknowledging its
+/// operations itself.
+const ORPHAN_ADOPTION_DELAY: Duration = Duration::from_secs(600);
 
 fn is_terminal(status: &OperationStatus) -> bool {
     !matches!(
@@ -35,29 +37,27 @@ fn is_terminal(status: &OperationStatus) -> bool {
 }
 
 impl Cluster {
-    /// Whether a framework can hear of an operation on this agent.
+    /// Checks that an operation with this ID can get feedback from the agent.
     pub(super) fn check_feedback(
         &self,
         framework_id: &FrameworkId,
         agent_id: &AgentId,
         id: &OperationId,
-    ) -> Result<(), String> {
+    ) -> Result<(), OperationError> {
         let (framework, agent) = self.framework_and_agent(framework_id, agent_id)?;
         if !matches!(framework.connection, Some(Connection::Stream(_))) {
-            return Err("Only frameworks that use the HTTP API can give operations an 'id'".to_owned());
+            return Err(OperationError::FeedbackNeedsHttp);
         }
         if !agent.capabilities.tracks_operations {
-            return Err(
-                "The agent does not report on operations, so this one may not have an 'id'".to_owned()
-            );
+            return Err(OperationError::FeedbackNotSupported);
         }
         if agent.operations.values().any(|it| is_of(it, framework_id, id)) {
-            return Err(format!("The operation '{}' is not over yet", quoted(id)));
+            return Err(OperationError::DuplicateId { id: id.clone() });
         }
         Ok(())
     }
 
-    /// Sends an operation to an agent that tracks them. Returns its uuid.
+    /// Sends an operation to an agent that tracks operations. Returns the operation's UUID.
     pub(super) fn send_operation(
         &mut self,
         agent_id: &AgentId,
@@ -65,7 +65,7 @@ impl Cluster {
         info: Info,
     ) -> Option<Vec<u8>> {
         let uuid = Uuid { value: self.ids.next_operation().as_bytes().to_vec() };
-        let agent = self.agents.get_mut(agent_id)?;
+        let agent = self.agents.get(agent_id)?;
         let status = OperationStatus {
             operation_id: info.id.clone(),
             state: OperationState::OperationPending.into(),
@@ -80,7 +80,6 @@ impl Cluster {
             statuses: Vec::new(),
             uuid: uuid.clone(),
         };
-        agent.operations.insert(uuid.value.clone(), Arc::new(operation));
         let message = ApplyOperationMessage {
             framework_id: framework_id.cloned(),
             operation_info: info,
@@ -91,12 +90,12 @@ impl Cluster {
             },
         };
         let pid = agent.pid.clone();
-        self.agents.operating.insert(agent_id.clone());
+        self.add_operation(agent_id, operation);
         self.send(&pid, AgentMessage::Apply(Box::new(message)));
         Some(uuid.value)
     }
 
-    /// Answers the operator who waits for the end of an operation.
+    /// Replies to the operator waiting for this operation, if the status is terminal.
     fn confirm(&mut self, operation: &[u8], status: &OperationStatus) {
         if !is_terminal(status) {
             return;
@@ -115,39 +114,36 @@ impl Cluster {
         }
     }
 
-    /// An agent tells how an operation went.
+    /// Handles an operation status update from an agent.
     pub(crate) fn operation_status(&mut self, from: &Upid, message: UpdateOperationStatusMessage) {
         self.count("master/messages_operation_status_update");
         let id = message.slave_id.clone().unwrap_or_default();
         let uuid = message.operation_uuid.unwrap_or_default().value;
         let is_from_agent = self.agent_of(&id, from).is_some();
-        let Some(agent) = self.agents.get_mut(&id).filter(|_| is_from_agent) else {
+        let Some(agent) = self.agents.get(&id).filter(|_| is_from_agent) else {
             return self.count("master/invalid_operation_status_updates");
         };
         let status = message.status;
-        let Some(operation) = agent.operations.get_mut(&uuid) else {
+        let Some(operation) = agent.operations.get(&uuid) else {
             return self.unknown_operation_status(from, uuid, message.framework_id, status);
         };
         let is_new = operation.latest_status.state != status.state;
-        let operation = Arc::make_mut(operation);
-        operation.latest_status = message.latest_status.unwrap_or_else(|| status.clone());
-        if is_new {
-            operation.statuses.push(status.clone());
-        }
         let (framework_id, has_id) = (operation.framework_id.clone(), operation.info.id.is_some());
         let kind = operation.info.r#type();
         let registered = agent.reregistered.unwrap_or(agent.registered);
+        let latest = message.latest_status.unwrap_or_else(|| status.clone());
+        self.update_operation(&id, &uuid, latest, is_new.then(|| status.clone()));
         let is_acknowledged_by = |id: &FrameworkId| {
             self.frameworks.get(id).is_some()
-                || !self.frameworks.is_completed(id) && self.now < registered + ADOPTED_AFTER
+                || !self.frameworks.is_completed(id) && self.now < registered + ORPHAN_ADOPTION_DELAY
         };
-        // The agent repeats an update until somebody acknowledges it.
+        // The agent resends an update until the framework or the master acknowledges it.
         let owed = match &framework_id {
             Some(id) if has_id && is_acknowledged_by(id) => None,
             _ => status.uuid.clone(),
         };
         if is_terminal(&status) && (status.uuid.is_none() || owed.is_some()) {
-            agent.operations.remove(&uuid);
+            self.remove_operation(&id, &uuid);
         }
         self.confirm(&uuid, &status);
         if let Some(status_uuid) = owed {
@@ -155,19 +151,19 @@ impl Cluster {
         }
         self.count("master/valid_operation_status_updates");
         if is_new && is_terminal(&status) {
-            self.count_end_of_operation(kind, status.state());
+            self.count_terminal_operation(kind, status.state());
         }
         if is_new && status.state() != OperationState::OperationFinished && is_terminal(&status) {
-            tracing::warn!(agent = %id, message = status.message(), "an operation failed; the agent is asked what it has");
-            self.send(from, AgentMessage::ComeBack(ComeBack { after_ms: 0 }));
+            tracing::warn!(agent = %id, message = status.message(), "an operation failed; reconciling with the agent");
+            self.send(from, AgentMessage::RetryAfter(RetryAfter { after_ms: 0 }));
         }
         if let Some(framework_id) = framework_id.filter(|_| has_id) {
-            self.tell_operation(&framework_id, status);
+            self.send_operation_status(&framework_id, status);
         }
         self.check_drained(&id);
     }
 
-    /// An agent tells how an operation went that is not, or no longer, in the table.
+    /// Handles a status update for an operation that is not in the table.
     fn unknown_operation_status(
         &mut self,
         from: &Upid,
@@ -176,10 +172,10 @@ impl Cluster {
         status: OperationStatus,
     ) {
         match (framework_id, status.uuid.clone()) {
-            // The framework may know it by its id.
+            // The framework may still know the operation by its ID.
             (Some(id), _) if status.operation_id.is_some() && self.frameworks.get(&id).is_some() => {
                 self.count("master/valid_operation_status_updates");
-                self.tell_operation(&id, status);
+                self.send_operation_status(&id, status);
             }
             // The first acknowledgement was lost.
             (Some(id), Some(status_uuid)) if self.frameworks.is_completed(&id) => {
@@ -205,9 +201,9 @@ impl Cluster {
             }
         }
         for (agent_id, operation_uuid, status_uuid) in owed {
-            let Some(agent) = self.agents.get_mut(&agent_id) else { continue };
-            agent.operations.remove(&operation_uuid.value);
+            let Some(agent) = self.agents.get(&agent_id) else { continue };
             let pid = agent.pid.clone();
+            self.remove_operation(&agent_id, &operation_uuid.value);
             self.send_acknowledgement(&pid, operation_uuid, status_uuid);
         }
     }
@@ -218,9 +214,9 @@ impl Cluster {
         self.send(agent, AgentMessage::AcknowledgeOperation(message));
     }
 
-    /// An agent has registered, with these operations.
+    /// Reconciles the master's operations with the ones that an agent reported after registering.
     pub(crate) fn compare_operations(&mut self, id: &AgentId, reported: Vec<Operation>) {
-        let Some(agent) = self.agents.get_mut(id) else { return };
+        let Some(agent) = self.agents.get(id) else { return };
         let unknown_there = agent
             .operations
             .iter()
@@ -232,12 +228,9 @@ impl Cluster {
                 resource_provider_id: None,
             })
             .collect();
-        for operation in reported {
-            agent.operations.entry(operation.uuid.value.clone()).or_insert_with(|| Arc::new(operation));
-        }
         let pid = agent.pid.clone();
-        if !agent.operations.is_empty() {
-            self.agents.operating.insert(id.clone());
+        for operation in reported {
+            self.add_operation(id, operation);
         }
         if !operations.is_empty() {
             let message = ReconcileOperationsMessage { operations, framework_id: None };
@@ -245,11 +238,11 @@ impl Cluster {
         }
     }
 
-    /// An agent is unreachable or gone, and its operations with it.
+    /// Reports `state` for all operations of an unreachable or gone agent.
     pub(crate) fn lose_operations(&mut self, id: &AgentId, state: OperationState) {
         let Some(agent) = self.agents.get(id) else { return };
         for operation in agent.operations.clone().values() {
-            self.count_end_of_operation(operation.info.r#type(), state);
+            self.count_terminal_operation(operation.info.r#type(), state);
             let (Some(framework_id), Some(_)) = (&operation.framework_id, &operation.info.id) else {
                 continue;
             };
@@ -259,13 +252,13 @@ impl Cluster {
                 agent_id: Some(id.clone()),
                 ..OperationStatus::default()
             };
-            self.tell_operation(framework_id, status);
+            self.send_operation_status(framework_id, status);
         }
     }
 
-    /// Counts an operation that ended so. Other states are gauges.
-    pub(crate) fn count_end_of_operation(&mut self, kind: Type, state: OperationState) {
-        for name in counters::ended(kind, state) {
+    /// Increments the counters for an operation's final state. Other states are tracked by gauges.
+    pub(crate) fn count_terminal_operation(&mut self, kind: Type, state: OperationState) {
+        for name in counters::for_terminal_state(kind, state) {
             self.push(Effect::Count(name));
         }
     }
@@ -284,20 +277,18 @@ impl Cluster {
                     .iter()
                     .any(|it| it.uuid.as_ref().is_some_and(|uuid| uuid.value == acknowledge.uuid))
         };
-        let agent = self.agents.get_mut(&agent_id);
-        let found = agent.and_then(|agent| {
-            let operation = agent.operations.values().find(|it| is_it(it)).cloned()?;
-            if is_terminal(&operation.latest_status) {
-                agent.operations.remove(&operation.uuid.value);
-            }
-            Some((agent.pid.clone(), operation.uuid.clone()))
+        let found = self.agents.get(&agent_id).and_then(|agent| {
+            Some((agent.pid.clone(), agent.operations.values().find(|it| is_it(it)).cloned()?))
         });
-        let Some((pid, operation_uuid)) = found else {
+        let Some((pid, operation)) = found else {
             self.count("master/invalid_operation_status_update_acknowledgements");
             return tracing::warn!(framework = %framework_id, operation = %quoted(&acknowledge.operation_id), "ignoring the acknowledgement of an unknown operation");
         };
+        if is_terminal(&operation.latest_status) {
+            self.remove_operation(&agent_id, &operation.uuid.value);
+        }
         self.count("master/valid_operation_status_update_acknowledgements");
-        self.send_acknowledgement(&pid, operation_uuid, Uuid { value: acknowledge.uuid });
+        self.send_acknowledgement(&pid, operation.uuid.clone(), Uuid { value: acknowledge.uuid });
         self.check_drained(&agent_id);
     }
 
@@ -310,9 +301,9 @@ impl Cluster {
         if reconcile.operations.is_empty() {
             let all = self.agents.with_operations().flat_map(|agent| agent.operations.values());
             let own = all.filter(|it| it.framework_id.as_ref() == Some(framework_id) && it.info.id.is_some());
-            let statuses: Vec<_> = own.map(|it| now(it)).collect();
+            let statuses: Vec<_> = own.map(|it| reconciled_status(it)).collect();
             for status in statuses {
-                self.tell_operation(framework_id, status);
+                self.send_operation_status(framework_id, status);
             }
             return;
         }
@@ -320,14 +311,15 @@ impl Cluster {
             let agent_id = operation.agent_id.as_ref();
             let known = |agent: &Agent| {
                 let mut all = agent.operations.values();
-                all.find(|it| is_of(it, framework_id, &operation.operation_id)).map(|it| now(it))
+                all.find(|it| is_of(it, framework_id, &operation.operation_id))
+                    .map(|it| reconciled_status(it))
             };
             let known = match agent_id {
                 Some(id) => self.agents.get(id).and_then(known),
                 None => self.agents.with_operations().find_map(known),
             };
             if let Some(status) = known {
-                self.tell_operation(framework_id, status);
+                self.send_operation_status(framework_id, status);
                 continue;
             }
             let state = if agent_id.is_some_and(|id| self.agents.recovered.contains_key(id)) {
@@ -347,17 +339,17 @@ impl Cluster {
                 resource_provider_id: operation.resource_provider_id,
                 ..OperationStatus::default()
             };
-            self.tell_operation(framework_id, status);
+            self.send_operation_status(framework_id, status);
         }
     }
 
-    pub(crate) fn tell_operation(&mut self, framework_id: &FrameworkId, status: OperationStatus) {
+    pub(crate) fn send_operation_status(&mut self, framework_id: &FrameworkId, status: OperationStatus) {
         let message = UpdateOperationStatusMessage {
             framework_id: Some(framework_id.clone()),
             status,
             ..UpdateOperationStatusMessage::default()
         };
-        self.tell(framework_id, FrameworkEvent::OperationStatus(Box::new(message)));
+        self.send_to_framework(framework_id, FrameworkEvent::OperationStatus(Box::new(message)));
     }
 }
 
@@ -365,7 +357,7 @@ fn is_of(operation: &Operation, framework_id: &FrameworkId, id: &OperationId) ->
     operation.framework_id.as_ref() == Some(framework_id) && operation.info.id.as_ref() == Some(id)
 }
 
-/// The latest status, as the answer to a question: there is nothing to acknowledge.
-fn now(operation: &Operation) -> OperationStatus {
+/// Returns the latest status for reconciliation. It has no UUID, so it needs no acknowledgement.
+fn reconciled_status(operation: &Operation) -> OperationStatus {
     OperationStatus { uuid: None, ..operation.latest_status.clone() }
 }

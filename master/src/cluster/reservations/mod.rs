@@ -1,52 +1,55 @@
-//! Reservations and persistent volumes: operations of frameworks on what they were offered, and of operators on what
-//! is free.
+//! Reservations and persistent volumes. Frameworks operate on offered resources, and operators on unallocated
+//! resources.
 //!
-//! An agent keeps the reservations and volumes on its disk, and reports them when it reregisters.
+//! An agent checkpoints its reservations and volumes, and reports them when it reregisters.
 
 mod conversion;
+mod error;
 mod feedback;
 
 use std::time::Duration;
 
-use api::internal::CheckpointResourcesMessage;
-use api::resources::{Conversion, Entry, Resources};
-use api::v1::offer::{Operation, operation};
-use api::v1::{AgentId, Filters, FrameworkId, OfferId};
+use mesos_allocator::AllocatorError;
+use mesos_api::internal::CheckpointResourcesMessage;
+use mesos_api::resources::{Conversion, Entry, Resources};
+use mesos_api::v1::offer::{Operation, operation};
+use mesos_api::v1::{AgentId, Filters, FrameworkId, OfferId};
 
-use self::conversion::{Asker, conversion};
+use self::conversion::{Requester, conversion};
+pub(crate) use self::error::OperationError;
 use crate::cluster::calls::{adapt_resources, prepare_resources};
-use crate::cluster::effect::{AgentMessage, AllocatorCall, Effect, FreeConversion, Timeout};
+use crate::cluster::effect::{AgentMessage, AllocatorCall, Effect, OperatorConversion, Timeout};
 use crate::cluster::{Cluster, OperatorError};
 
-/// For how long nobody is offered what an operation of an operator needs.
+/// Duration of the offer filter on resources that were rescinded for an operator's operation.
 const WITHHELD_SECONDS: f64 = 5.0;
 
-/// How long an operator waits for an agent.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(10);
+/// How long an operator request waits for the agent's confirmation.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often the allocator is asked for what an operator wants, when it has just offered it.
-const TRIES: u32 = 3;
+/// Maximum attempts to apply an operator's conversion when it races with a new offer.
+const MAX_ATTEMPTS: u32 = 3;
 
-/// What a framework was offered, while the operations of its ACCEPT are carried out.
-pub(crate) struct Hand {
-    /// All of it, as the operations so far have changed it.
+/// The resources of an ACCEPT call's offers while its operations are applied.
+pub(crate) struct AcceptedResources {
+    /// All accepted resources, as converted by the operations so far.
     pub all: Resources,
-    /// What later operations may use.
+    /// The resources still available to later operations.
     pub remaining: Resources,
-    /// Volumes of a new size. No later operation may use them.
+    /// Resized volumes. Later operations in the same call may not use them.
     pub resized: Resources,
 }
 
 impl Cluster {
-    /// Carries out an operation of a framework on what it was offered. The error says why nothing has changed.
+    /// Applies a framework's operation to offered resources. Nothing changes on error.
     pub(crate) fn convert_offered(
         &mut self,
         framework_id: &FrameworkId,
         agent_id: &AgentId,
         role: &str,
         operation: &mut Operation,
-        hand: &mut Hand,
-    ) -> Result<(), String> {
+        accepted: &mut AcceptedResources,
+    ) -> Result<(), OperationError> {
         if let Some(id) = &operation.id {
             self.check_feedback(framework_id, agent_id, id)?;
         }
@@ -55,20 +58,20 @@ impl Cluster {
         }
         let (framework, agent) = self.framework_and_agent(framework_id, agent_id)?;
         self.authorize_operation(&framework.info, agent_id, operation)?;
-        let conversion = conversion(operation, agent, Asker::Framework(framework, role))?;
+        let conversion = conversion(operation, agent, Requester::Framework(framework, role))?;
         let Conversion { consumed, converted } = &conversion;
-        if !hand.remaining.contains(consumed) {
-            return Err(format!(
-                "The operation needs {consumed}, and {} is left of the offers",
-                hand.remaining
-            ));
+        if !accepted.remaining.contains(consumed) {
+            return Err(OperationError::InsufficientResources {
+                consumed: Box::new(consumed.clone()),
+                remaining: Box::new(accepted.remaining.clone()),
+            });
         }
-        hand.remaining -= consumed;
-        hand.all -= consumed;
-        hand.all += converted;
+        accepted.remaining -= consumed;
+        accepted.all -= consumed;
+        accepted.all += converted;
         let is_resized =
             matches!(operation.r#type(), operation::Type::GrowVolume | operation::Type::ShrinkVolume);
-        *(if is_resized { &mut hand.resized } else { &mut hand.remaining }) += converted;
+        *(if is_resized { &mut accepted.resized } else { &mut accepted.remaining }) += converted;
         let destroyed = consumed.shared();
         if !destroyed.is_empty() {
             self.rescind_offers_with(agent_id, &destroyed);
@@ -82,7 +85,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Carries out an operation of an operator on what nobody uses. Offers that are in its way are rescinded.
+    /// Applies an operator's operation to unallocated resources, rescinding any offers that hold them.
     pub(crate) fn convert_free(
         &mut self,
         agent_id: &AgentId,
@@ -90,15 +93,22 @@ impl Cluster {
     ) -> Result<(), OperatorError> {
         let agent = self.agents.get(agent_id).ok_or_else(|| OperatorError::Unknown(agent_id.to_string()))?;
         for resources in resources_of(&mut operation) {
-            let upgraded = api::resources::upgrade_all(resources);
+            let upgraded = mesos_api::resources::upgrade_all(resources);
             upgraded.map_err(|error| OperatorError::Refused(error.to_string()))?;
         }
-        let conversion = conversion(&operation, agent, Asker::Operator).map_err(OperatorError::Refused)?;
+        let conversion = conversion(&operation, agent, Requester::Operator)
+            .map_err(|error| OperatorError::Refused(error.to_string()))?;
         let (agent_id, asked) = (agent_id.clone(), self.asked);
-        self.convert_unused(FreeConversion { agent_id, operation, conversion, asked, tries: TRIES })
+        self.convert_unused(OperatorConversion {
+            agent_id,
+            operation,
+            conversion,
+            asked,
+            tries: MAX_ATTEMPTS,
+        })
     }
 
-    fn convert_unused(&mut self, change: FreeConversion) -> Result<(), OperatorError> {
+    fn convert_unused(&mut self, change: OperatorConversion) -> Result<(), OperatorError> {
         let (agent_id, conversion) = (&change.agent_id, &change.conversion);
         let agent = self.agents.get(agent_id).ok_or_else(|| OperatorError::Unknown(agent_id.to_string()))?;
         let unused = agent.total.clone() - &agent.total_used().unallocated();
@@ -122,14 +132,14 @@ impl Cluster {
             let filters = Filters { refuse_seconds: Some(WITHHELD_SECONDS) };
             self.rescind_offer_for(offer.id(), Some(filters));
         }
-        // The outcome is the answer.
+        // The request is answered when the conversion completes.
         self.asked = None;
         self.push(Effect::Convert(Box::new(change)));
         Ok(())
     }
 
-    /// The allocator has changed what is free, or refused because it has offered it meanwhile.
-    pub(crate) fn converted(&mut self, change: FreeConversion, outcome: Result<(), String>) {
+    /// Handles the allocator's result. It fails if the allocator offered the resources in the meantime.
+    pub(crate) fn converted(&mut self, change: OperatorConversion, outcome: Result<(), AllocatorError>) {
         let asked = change.asked;
         let outcome = match outcome {
             Ok(()) => {
@@ -137,26 +147,27 @@ impl Cluster {
                 if let (Some(asked), Some(operation)) = (asked, sent) {
                     self.confirming.insert(operation.clone(), (asked, change.agent_id));
                     let then = Timeout::Confirmation(operation);
-                    return self.push(Effect::Delay { after: CONFIRMED_WITHIN, then });
+                    return self.push(Effect::Delay { after: CONFIRMATION_TIMEOUT, then });
                 }
                 Ok(())
             }
-            // The offers that were in the way have arrived before this answer, so they can be rescinded now.
+            // The conflicting offers arrived before this reply, so they can be rescinded now.
             Err(_) if change.tries > 1 => {
-                let again = self.convert_unused(FreeConversion { tries: change.tries - 1, ..change });
+                let again = self.convert_unused(OperatorConversion { tries: change.tries - 1, ..change });
                 if again.is_ok() {
                     return;
                 }
                 again
             }
-            Err(why) => Err(OperatorError::Taken(why)),
+            Err(why) => Err(OperatorError::AlreadyOffered(why.to_string())),
         };
         if let Some(asked) = asked {
             self.push(Effect::Answer(asked, outcome));
         }
     }
 
-    /// Changes what the agent has, and tells it. Returns the uuid of the operation, if the agent will say how that went.
+    /// Applies a conversion to the agent's total resources and notifies the agent. Returns the operation's
+    /// UUID if the agent will report its status.
     fn change_total(
         &mut self,
         agent_id: &AgentId,
@@ -164,19 +175,15 @@ impl Cluster {
         operation: Operation,
         conversion: Conversion,
     ) -> Option<Vec<u8>> {
-        let tracks_operations = self.agents.change(agent_id, |agent| {
-            agent.total -= &conversion.consumed.unallocated();
-            agent.total += &conversion.converted.unallocated();
-            agent.capabilities.tracks_operations
-        })?;
-        if tracks_operations {
+        self.convert_agent_resources(agent_id, conversion);
+        if self.agents.get(agent_id)?.capabilities.tracks_operations {
             return self.send_operation(agent_id, framework_id, operation);
         }
         self.send_checkpointed(agent_id);
         None
     }
 
-    /// Tells an agent that gets no operations which reservations and volumes it has.
+    /// Sends the full list of reservations and volumes to an agent that does not track operations.
     pub(crate) fn send_checkpointed(&mut self, agent_id: &AgentId) {
         let Some(agent) = self.agents.get(agent_id) else { return };
         let mut resources = agent.total.checkpointed().to_messages();
@@ -199,11 +206,11 @@ impl Cluster {
     }
 }
 
-/// All resources that an operation names.
-fn resources_of(operation: &mut Operation) -> Vec<&mut [api::v1::Resource]> {
+/// Returns all resources that an operation refers to.
+fn resources_of(operation: &mut Operation) -> Vec<&mut [mesos_api::v1::Resource]> {
     use std::slice::from_mut;
     let Operation { reserve, unreserve, create, destroy, grow_volume, shrink_volume, .. } = operation;
-    let mut all: Vec<&mut [api::v1::Resource]> = Vec::new();
+    let mut all: Vec<&mut [mesos_api::v1::Resource]> = Vec::new();
     if let Some(it) = reserve {
         all.extend([&mut it.resources[..], &mut it.source[..]]);
     }

@@ -1,37 +1,49 @@
 //! Adds agents to the tables, removes them, and shuts them down.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::internal::{LostSlaveMessage, ShutdownMessage};
-use api::v1::machine_info::Mode;
-use api::v1::{AgentId, AgentInfo, ExecutorInfo, MachineInfo};
-use libprocess::{Upid, quoted};
+use libprocess::{Time, Upid, quoted};
+use mesos_api::internal::{LostSlaveMessage, ReregisterSlaveMessage, ShutdownMessage};
+use mesos_api::resources::{Conversion, Resources};
+use mesos_api::v1::machine_info::Mode;
+use mesos_api::v1::{AgentId, AgentInfo, ExecutorInfo, MachineInfo, TimeInfo, Unavailability, Uuid};
+use mesos_registry::{AgentAdminState, Registry, RegistryOperation};
 
-use super::Change;
+use super::ClusterChange;
 use super::resources::attach_executor;
 use crate::cluster::Cluster;
-use crate::cluster::agents::{Agent, machine_of};
+use crate::cluster::agents::{Agent, LostAgent, machine_of};
+use crate::cluster::capabilities::AgentCapabilities;
 use crate::cluster::effect::{AgentMessage, AllocatorCall, Continuation, Effect, FrameworkEvent};
 use crate::cluster::tasks::TaskRecord;
-use crate::registry::Kind;
 
-/// Why an agent is removed when another one uses its address.
+/// The removal cause when another agent takes over the address.
 const REPLACED: &str = "a new agent registered at the same address";
 
-/// What an agent is told when its machine is taken down.
+/// The shutdown message for an agent whose machine is taken down.
 const MACHINE_DOWN: &str = "Operator initiated 'Machine DOWN'";
 
+/// A change of an agent's state that takes effect when the registry has committed it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum AgentTransition {
+    Remove,
+    MarkUnreachable,
+    MarkGone,
+    MarkDrained,
+}
+
 impl Cluster {
-    /// Adds an agent with its executors and tasks. `agent` already lists the ids of its tasks and what they use.
-    /// Returns the tasks that are not added because their frameworks have other tasks with the same ids.
+    /// Adds an agent with its executors and tasks. `agent` must already hold the task IDs and their resource
+    /// usage. Returns the tasks that were skipped because their framework has another task with the same ID.
     pub(crate) fn add_agent(
         &mut self,
         mut agent: Agent,
         executors: Vec<ExecutorInfo>,
         tasks: Vec<Arc<TaskRecord>>,
     ) -> Vec<Arc<TaskRecord>> {
-        // The agent may have been deactivated, or its maintenance planned, before it registered.
-        let deactivated = self.agents.orders(&agent.id).deactivated;
+        // The agent may have been deactivated or scheduled for maintenance before it registered.
+        let deactivated = self.agents.admin_state(&agent.id).deactivated;
         let unavailability =
             self.machine_of_agent(&agent.info, &agent.pid).and_then(|machine| machine.unavailability);
         (agent.active, agent.unavailability) = (!deactivated, unavailability);
@@ -42,15 +54,15 @@ impl Cluster {
         self.push(Effect::Observe { agent_id: id.clone(), pid });
         let duplicates = self.add_tasks(&mut agent, tasks);
         for executor in executors {
-            let framework = executor.framework_id.as_ref().and_then(|id| self.frameworks.get_mut(id));
+            let framework = executor.framework_id.as_ref().and_then(|id| self.frameworks.inner.get_mut(id));
             if let Some(framework) = framework {
-                // The agent is counted as a whole below.
+                // Skip the totals here. The whole agent is added to them below.
                 attach_executor(framework, &mut agent, &mut Default::default(), executor);
             }
         }
         let used = agent.used.iter().map(|(id, used)| (id.clone(), used.clone())).collect();
-        self.agents.insert(agent);
-        self.changed(|cluster| cluster.agents.registered.get(&id).cloned().map(Change::AgentAdded));
+        self.agents.inner.insert(agent);
+        self.changed(|cluster| cluster.agents.registered.get(&id).cloned().map(ClusterChange::AgentAdded));
         let agent_id = id.clone();
         self.allocator(AllocatorCall::AddAgent { id, info, capabilities, total, used });
         if unavailability.is_some() {
@@ -63,9 +75,9 @@ impl Cluster {
         duplicates
     }
 
-    /// Removes an agent with its executors and offers. Its tasks have been removed already. `change` is what subscribers are
-    /// told.
-    pub(crate) fn drop_agent(&mut self, id: &AgentId, pid: &Upid, change: fn(Arc<Agent>) -> Change) {
+    /// Removes an agent with its executors and offers. Its tasks must already be removed. `change` builds the
+    /// event for subscribers.
+    pub(crate) fn drop_agent(&mut self, id: &AgentId, pid: &Upid, change: fn(Arc<Agent>) -> ClusterChange) {
         for (framework_id, executor_id) in self.agents.executors_on(id) {
             self.remove_executor(&framework_id, id, &executor_id);
         }
@@ -73,31 +85,31 @@ impl Cluster {
         self.cancel_removal(id);
         self.allocator(AllocatorCall::RemoveAgent(id.clone()));
         self.push(Effect::StopObserving(id.clone()));
-        let agent = self.agents.remove(id);
+        let agent = self.agents.inner.remove(id);
         self.changed(|_| agent.map(change));
         tracing::info!(agent = %id, %pid, "agent removed");
     }
 
-    /// Asks the registry to remove an agent, unless it is writing another change of the agent.
+    /// Asks the registry to remove an agent, unless another registry operation on it is pending.
     pub(crate) fn remove_agent(&mut self, id: &AgentId, cause: &'static str, counter: &'static str) {
-        if self.agents.is_changing(id) {
+        if self.agents.has_pending_write(id) {
             return;
         }
-        self.agents.removing.insert(id.clone());
-        self.ask_registry(
-            Kind::RemoveAgent(id.clone()),
+        self.begin_transition(id, AgentTransition::Remove);
+        self.write_registry(
+            RegistryOperation::RemoveAgent(id.clone()),
             Continuation::Removed { id: id.clone(), cause, counter },
         );
     }
 
-    /// Removes the agent at an address, unless it is `newcomer`.
+    /// Removes the agent registered at `pid`, unless it is `newcomer`.
     pub(crate) fn remove_other_agent_at(&mut self, pid: &Upid, newcomer: Option<&AgentId>) {
         if let Some(id) = self.agents.at(pid).filter(|id| Some(*id) != newcomer).cloned() {
             self.remove_agent(&id, REPLACED, "master/slave_removals/reason_registered");
         }
     }
 
-    /// The agent need not be marked unreachable any more.
+    /// Cancels a scheduled transition to unreachable.
     pub(crate) fn cancel_removal(&mut self, id: &AgentId) {
         if self.removals.cancel(id) {
             self.count("master/slave_shutdowns_canceled");
@@ -110,8 +122,8 @@ impl Cluster {
         self.send(agent, AgentMessage::Shutdown(ShutdownMessage { message: Some(why.to_owned()) }));
     }
 
-    /// Tells every connected framework that an agent is lost.
-    pub(crate) fn tell_agent_lost(&mut self, id: &AgentId) {
+    /// Notifies every connected framework that an agent is lost.
+    pub(crate) fn broadcast_agent_lost(&mut self, id: &AgentId) {
         let connected: Vec<_> = self
             .frameworks
             .registered
@@ -120,21 +132,26 @@ impl Cluster {
             .map(|it| it.id.clone())
             .collect();
         for framework_id in connected {
-            self.tell(&framework_id, FrameworkEvent::LostAgent(LostSlaveMessage { slave_id: id.clone() }));
+            self.send_to_framework(
+                &framework_id,
+                FrameworkEvent::LostAgent(LostSlaveMessage { slave_id: id.clone() }),
+            );
         }
     }
 
-    /// The maintenance of an agent's machine. Most clusters have none; then the machine's key is not made.
+    /// Returns the maintenance state of an agent's machine. Skips building the key in the common case that no
+    /// maintenance is scheduled.
     pub(crate) fn machine_of_agent(&self, info: &AgentInfo, pid: &Upid) -> Option<&MachineInfo> {
         if self.policy.has_machines() { self.policy.machine(&machine_of(info, pid)) } else { None }
     }
 
-    /// Whether an agent's machine is down for maintenance.
+    /// Returns true if the agent's machine is down for maintenance.
     pub(crate) fn is_down(&self, info: &AgentInfo, pid: &Upid) -> bool {
         self.machine_of_agent(info, pid).is_some_and(|machine| machine.mode() == Mode::Down)
     }
 
-    /// Shuts an agent down if its machine is down. The agent may have registered while the registry wrote that.
+    /// Shuts down an agent whose machine is down. The agent may have registered while that state was being
+    /// written to the registry.
     pub(crate) fn shut_down_if_machine_is_down(&mut self, id: &AgentId) {
         let Some(agent) = self.agents.get(id).filter(|agent| self.is_down(&agent.info, &agent.pid)) else {
             return;
@@ -142,5 +159,189 @@ impl Cluster {
         let pid = agent.pid.clone();
         self.shut_down(&pid, MACHINE_DOWN);
         self.remove_agent(id, "its machine is down", "master/slave_removals/reason_unregistered");
+    }
+
+    /// Sets or clears an agent's maintenance window. If it changed, the agent's offers are stale and are
+    /// rescinded. Returns false if the agent is not registered.
+    pub(crate) fn set_unavailability(
+        &mut self,
+        agent_id: &AgentId,
+        unavailability: Option<Unavailability>,
+    ) -> bool {
+        let Some(agent) = self.agents.inner.get_mut(agent_id) else { return false };
+        if std::mem::replace(&mut agent.unavailability, unavailability) == unavailability {
+            return true;
+        }
+        self.rescind_offers_of_agent(agent_id);
+        let agent_id = agent_id.clone();
+        self.allocator(AllocatorCall::UpdateUnavailability { agent_id, unavailability });
+        true
+    }
+
+    /// Replaces the lists of recovered, unreachable, gone, draining and deactivated agents with the registry's.
+    pub(crate) fn load_agents(&mut self, registry: &Registry) {
+        let time = |time: &TimeInfo| Time::from_nanos(u64::try_from(time.nanoseconds).unwrap_or(0));
+        let agents = &mut self.agents.inner;
+        agents.recovered =
+            registry.admitted().map(|(id, info)| (id.clone(), Arc::new(info.clone()))).collect();
+        agents.unreachable = registry.unreachable().map(|(id, at)| (id.clone(), time(at))).collect();
+        agents.gone = registry.gone().map(|(id, at)| (id.clone(), time(at))).collect();
+        agents.admin_states =
+            registry.admin_states().map(|(id, admin_state)| (id.clone(), admin_state)).collect();
+    }
+
+    /// Stops waiting for an agent to reregister after a failover. Returns `None` if the agent was not expected.
+    pub(crate) fn take_recovered_agent(&mut self, id: &AgentId) -> Option<Arc<AgentInfo>> {
+        self.agents.inner.recovered.remove(id)
+    }
+
+    pub(crate) fn begin_registration(&mut self, pid: &Upid) {
+        self.agents.inner.registering.insert(pid.clone());
+    }
+
+    pub(crate) fn finish_registration(&mut self, pid: &Upid) {
+        self.agents.inner.registering.remove(pid);
+    }
+
+    /// `n_bytes` is the size of the agent's message, which admission control counts until the registry responds.
+    pub(crate) fn begin_reregistration(&mut self, id: AgentId, n_bytes: usize) {
+        self.agents.inner.reregistering.insert(id, n_bytes);
+    }
+
+    pub(crate) fn finish_reregistration(&mut self, id: &AgentId) {
+        self.agents.inner.reregistering.remove(id);
+    }
+
+    /// Records that the registry is writing `transition`.
+    pub(crate) fn begin_transition(&mut self, id: &AgentId, transition: AgentTransition) {
+        self.agents_in_mut(transition).insert(id.clone());
+    }
+
+    /// Records that the registry has committed or rejected `transition`.
+    pub(crate) fn finish_transition(&mut self, id: &AgentId, transition: AgentTransition) {
+        self.agents_in_mut(transition).remove(id);
+    }
+
+    fn agents_in_mut(&mut self, transition: AgentTransition) -> &mut BTreeSet<AgentId> {
+        let agents = &mut self.agents.inner;
+        match transition {
+            AgentTransition::Remove => &mut agents.removing,
+            AgentTransition::MarkUnreachable => &mut agents.marking_unreachable,
+            AgentTransition::MarkGone => &mut agents.marking_gone,
+            AgentTransition::MarkDrained => &mut agents.marking_drained,
+        }
+    }
+
+    /// Lists an agent as unreachable since `at`.
+    pub(crate) fn record_unreachable(&mut self, id: &AgentId, at: Time, lost: LostAgent) {
+        let agents = &mut self.agents.inner;
+        // `drop_agent` has already done this for an agent that was registered.
+        if lost.last.is_none() {
+            agents.remember_removed(id);
+        }
+        agents.unreachable.insert(id.clone(), at);
+        agents.lost.insert(id.clone(), lost);
+    }
+
+    /// Lists an agent as gone since `at`, and no longer as recovered, unreachable, draining or deactivated.
+    pub(crate) fn record_gone(&mut self, id: &AgentId, at: Time) {
+        let agents = &mut self.agents.inner;
+        agents.admin_states.remove(id);
+        agents.recovered.remove(id);
+        agents.forget_unreachable(id);
+        agents.gone.insert(id.clone(), at);
+    }
+
+    /// Deletes the unreachable and gone agents that the registry has garbage-collected.
+    pub(crate) fn prune_agents(&mut self, unreachable: &[AgentId], gone: &[AgentId]) {
+        for id in unreachable {
+            self.agents.inner.forget_unreachable(id);
+            self.agents.inner.admin_states.remove(id);
+            self.forget_unreachable_tasks(id);
+        }
+        for id in gone {
+            self.agents.inner.gone.remove(id);
+        }
+    }
+
+    /// Sets an agent's drain and deactivation state. The default value deletes the entry.
+    pub(crate) fn set_admin_state(&mut self, id: &AgentId, admin_state: AgentAdminState) {
+        if admin_state.any() {
+            self.agents.inner.admin_states.insert(id.clone(), admin_state);
+        } else {
+            self.agents.inner.admin_states.remove(id);
+        }
+    }
+
+    pub(crate) fn set_drain_sent(&mut self, id: &AgentId, at: Option<Time>) {
+        if let Some(agent) = self.agents.inner.get_mut(id) {
+            agent.drain_sent = at;
+        }
+    }
+
+    pub(crate) fn set_agent_address(&mut self, id: &AgentId, pid: Upid) {
+        self.agents.inner.set_address(id, pid);
+    }
+
+    pub(crate) fn set_agent_active(&mut self, id: &AgentId, active: bool) {
+        self.agents.inner.change(id, |agent| agent.active = active);
+    }
+
+    pub(crate) fn set_agent_unresponsive(&mut self, id: &AgentId, unresponsive: bool) {
+        self.agents.inner.change(id, |agent| agent.unresponsive = unresponsive);
+    }
+
+    /// Marks an agent as disconnected and inactive.
+    pub(crate) fn record_disconnection(&mut self, id: &AgentId) {
+        self.agents
+            .inner
+            .change(id, |agent| (agent.connected, agent.unresponsive, agent.active) = (false, false, false));
+    }
+
+    /// Updates a registered agent from its reregistration message, and marks it as connected.
+    pub(crate) fn record_reregistration(
+        &mut self,
+        id: &AgentId,
+        message: &ReregisterSlaveMessage,
+        info: Arc<AgentInfo>,
+        total: Resources,
+    ) {
+        let (now, deactivated) = (self.now, self.agents.admin_state(id).deactivated);
+        self.agents.inner.change(id, |agent| {
+            if !agent.connected {
+                agent.connection += 1;
+                agent.active = !deactivated;
+            }
+            agent.connected = true;
+            agent.reregistered = Some(now);
+            agent.version = message.version.clone().unwrap_or_default();
+            agent.capabilities = AgentCapabilities::of(&message.agent_capabilities);
+            agent.capability_list.clone_from(&message.agent_capabilities);
+            agent.info = info;
+            agent.total = total;
+            agent.resource_version.clone_from(&message.resource_version_uuid);
+        });
+    }
+
+    /// Replaces an agent's total resources. A `version` of `None` keeps the current resource version.
+    pub(crate) fn set_agent_resources(&mut self, id: &AgentId, total: Resources, version: Option<Uuid>) {
+        self.agents.inner.change(id, |agent| {
+            agent.total = total;
+            agent.resource_version = version.or(agent.resource_version.take());
+        });
+    }
+
+    /// Applies a reservation or volume operation to an agent's total resources.
+    pub(crate) fn convert_agent_resources(&mut self, id: &AgentId, conversion: Conversion) {
+        self.agents.inner.change(id, |agent| {
+            agent.total -= &conversion.consumed.unallocated();
+            agent.total += &conversion.converted.unallocated();
+        });
+    }
+
+    /// Inserts an agent without recording any effect.
+    #[cfg(test)]
+    pub(crate) fn insert_agent(&mut self, agent: Agent) {
+        self.agents.inner.insert(agent);
     }
 }

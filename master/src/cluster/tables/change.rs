@@ -1,9 +1,9 @@
-//! Changes of the tables, for the log and for subscribers of the operator API.
+//! Table change events, for the log and for operator API subscribers.
 
 use std::fmt;
 use std::sync::Arc;
 
-use api::v1::{FrameworkId, TaskStatus};
+use mesos_api::v1::{FrameworkId, TaskStatus};
 
 use crate::cluster::Cluster;
 use crate::cluster::agents::Agent;
@@ -11,53 +11,55 @@ use crate::cluster::effect::Effect;
 use crate::cluster::frameworks::Framework;
 use crate::cluster::tasks::TaskRecord;
 
-/// One change, with what subscribers see of it.
+/// A change to the tables, with the data that subscribers receive.
 #[derive(Debug, Clone)]
-pub(crate) enum Change {
+pub(crate) enum ClusterChange {
     TaskAdded(Arc<TaskRecord>),
-    /// Its state changed, or a check found something.
+    /// The task's state or a check result changed.
     TaskUpdated {
-        /// With the latest state that the agent knows. That of `status` may be older.
+        /// Holds the latest state known to the agent. The state in `status` may be older.
         task: Arc<TaskRecord>,
         status: Box<TaskStatus>,
     },
     AgentAdded(Arc<Agent>),
     AgentRemoved(Arc<Agent>),
-    /// It is unreachable or gone. Subscribers learn it from its tasks, as from Apache's masters.
+    /// The agent is unreachable or gone. As in Apache Mesos, subscribers see only the resulting task updates.
     AgentLost(Arc<Agent>),
     FrameworkAdded(Arc<Framework>),
-    /// It subscribed again, or its info changed.
+    /// The framework resubscribed or changed its info.
     FrameworkUpdated(Arc<Framework>),
-    /// Only for the web page: Apache's masters do not tell subscribers.
+    /// For the web UI only. Apache Mesos sends subscribers no such event.
     FrameworkDisconnected(Arc<Framework>),
     FrameworkRemoved(Arc<Framework>),
 }
 
-impl fmt::Display for Change {
+impl fmt::Display for ClusterChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Change::TaskAdded(task) => {
+            ClusterChange::TaskAdded(task) => {
                 write!(f, "task {} of framework {} added", task.task_id, task.framework_id)
             }
-            Change::TaskUpdated { task, .. } => {
+            ClusterChange::TaskUpdated { task, .. } => {
                 let state = task.state().as_str_name();
                 write!(f, "task {} of framework {} is {state}", task.task_id, task.framework_id)
             }
-            Change::AgentAdded(agent) => write!(f, "agent {} added", agent.id),
-            Change::AgentRemoved(agent) => write!(f, "agent {} removed", agent.id),
-            Change::AgentLost(agent) => write!(f, "agent {} lost", agent.id),
-            Change::FrameworkAdded(framework) => write!(f, "framework {} added", framework.id),
-            Change::FrameworkUpdated(framework) => write!(f, "framework {} updated", framework.id),
-            Change::FrameworkDisconnected(framework) => write!(f, "framework {} disconnected", framework.id),
-            Change::FrameworkRemoved(framework) => write!(f, "framework {} removed", framework.id),
+            ClusterChange::AgentAdded(agent) => write!(f, "agent {} added", agent.id),
+            ClusterChange::AgentRemoved(agent) => write!(f, "agent {} removed", agent.id),
+            ClusterChange::AgentLost(agent) => write!(f, "agent {} lost", agent.id),
+            ClusterChange::FrameworkAdded(framework) => write!(f, "framework {} added", framework.id),
+            ClusterChange::FrameworkUpdated(framework) => write!(f, "framework {} updated", framework.id),
+            ClusterChange::FrameworkDisconnected(framework) => {
+                write!(f, "framework {} disconnected", framework.id)
+            }
+            ClusterChange::FrameworkRemoved(framework) => write!(f, "framework {} removed", framework.id),
         }
     }
 }
 
 impl Cluster {
-    /// Reports a change to subscribers. Without subscribers `change` is not called: a failover brings a million
-    /// changes.
-    pub(super) fn changed(&mut self, change: impl FnOnce(&Cluster) -> Option<Change>) {
+    /// Reports a change to subscribers. `change` is not called if there are none, because a failover produces
+    /// a million changes.
+    pub(super) fn changed(&mut self, change: impl FnOnce(&Cluster) -> Option<ClusterChange>) {
         if self.has_subscribers
             && let Some(change) = change(self)
         {
@@ -65,20 +67,28 @@ impl Cluster {
         }
     }
 
-    /// The user of the framework that a change is about.
-    pub(crate) fn user_of(&self, change: &Change) -> Option<String> {
+    /// Returns the user of the framework that a change concerns.
+    pub(crate) fn user_of(&self, change: &ClusterChange) -> Option<String> {
         let user = |id: &FrameworkId| self.frameworks.get(id).map(|it| it.info.user.clone());
         match change {
-            Change::AgentAdded(_) | Change::AgentRemoved(_) | Change::AgentLost(_) => None,
-            Change::FrameworkAdded(it)
-            | Change::FrameworkUpdated(it)
-            | Change::FrameworkDisconnected(it)
-            | Change::FrameworkRemoved(it) => Some(it.info.user.clone()),
-            Change::TaskAdded(task) | Change::TaskUpdated { task, .. } => user(&task.framework_id),
+            ClusterChange::AgentAdded(_) | ClusterChange::AgentRemoved(_) | ClusterChange::AgentLost(_) => {
+                None
+            }
+            ClusterChange::FrameworkAdded(it)
+            | ClusterChange::FrameworkUpdated(it)
+            | ClusterChange::FrameworkDisconnected(it)
+            | ClusterChange::FrameworkRemoved(it) => Some(it.info.user.clone()),
+            ClusterChange::TaskAdded(task) | ClusterChange::TaskUpdated { task, .. } => {
+                user(&task.framework_id)
+            }
         }
     }
 
-    pub(crate) fn framework_changed(&mut self, id: &FrameworkId, change: fn(Arc<Framework>) -> Change) {
+    pub(crate) fn framework_changed(
+        &mut self,
+        id: &FrameworkId,
+        change: fn(Arc<Framework>) -> ClusterChange,
+    ) {
         self.changed(|cluster| cluster.frameworks.registered.get(id).cloned().map(change));
     }
 }

@@ -1,24 +1,25 @@
-//! Adds and changes frameworks in the tables, and tells agents of them.
+//! Adds and updates frameworks in the tables, and propagates the updates to agents.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::internal::UpdateFrameworkMessage;
-use api::v1::{FrameworkId, FrameworkInfo};
-use libprocess::Upid;
+use libprocess::{Time, Upid};
+use mesos_api::internal::UpdateFrameworkMessage;
+use mesos_api::v1::{FrameworkId, FrameworkInfo};
 
-use super::Change;
+use super::ClusterChange;
 use crate::cluster::Cluster;
 use crate::cluster::capabilities::FrameworkCapabilities;
 use crate::cluster::effect::{AgentMessage, AllocatorCall, Connection, Effect, OfferOptions};
 use crate::cluster::frameworks::Framework;
 
-/// The most agents that all hear of a framework, as in Apache Mesos, whether they have anything of it or not.
+/// Up to this cluster size, framework updates go to every agent, as in Apache Mesos. Above it, they go only
+/// to agents that run the framework's tasks or executors.
 const BROADCAST_MAX: usize = 1_000;
 
 impl Cluster {
-    /// The agents that have to know when a framework changes or ends.
-    pub(crate) fn agents_to_tell_of(&self, id: &FrameworkId) -> Vec<Upid> {
+    /// Returns the agents to notify when a framework is updated or removed.
+    pub(crate) fn agents_to_notify(&self, id: &FrameworkId) -> Vec<Upid> {
         let Some(framework) =
             self.frameworks.get(id).filter(|_| self.agents.registered.len() > BROADCAST_MAX)
         else {
@@ -30,14 +31,15 @@ impl Cluster {
         agents.into_iter().filter_map(|id| Some(self.agents.get(id)?.pid.clone())).collect()
     }
 
-    /// Adds a framework that this master did not register: an agent runs its tasks, or it sent its own id.
+    /// Adds a framework that did not register with this master: an agent reported its tasks, or it subscribed
+    /// with its own ID.
     pub(crate) fn recover_framework(&mut self, id: &FrameworkId, info: FrameworkInfo) {
         let mut framework = Framework::new(id.clone(), info, OfferOptions::default(), self.now);
         framework.recovered = true;
         let info = Box::new((*framework.info).clone());
-        self.frameworks.insert(framework);
-        self.framework_changed(id, Change::FrameworkAdded);
-        self.push(Effect::ShowRoles(id.clone()));
+        self.frameworks.inner.insert(framework);
+        self.framework_changed(id, ClusterChange::FrameworkAdded);
+        self.push(Effect::UpdateRoleMetrics(id.clone()));
         self.allocator(AllocatorCall::AddFramework {
             id: id.clone(),
             info,
@@ -47,7 +49,7 @@ impl Cluster {
         });
     }
 
-    /// Replaces the info and options of a framework. Returns whether the info changed.
+    /// Replaces a framework's info and options. Returns true if the info changed.
     pub(crate) fn change_framework(
         &mut self,
         id: &FrameworkId,
@@ -55,20 +57,21 @@ impl Cluster {
         options: OfferOptions,
     ) -> bool {
         info.id = Some(id.clone());
-        // The allocator first: it must not offer the resources that return below to the old roles again.
+        // Update the allocator first, so that it does not reoffer the resources recovered below to the old
+        // roles.
         self.allocator(AllocatorCall::UpdateFramework {
             id: id.clone(),
             info: Box::new(info.clone()),
             options: options.clone(),
         });
-        let Some(framework) = self.frameworks.get_mut(id) else { return false };
+        let Some(framework) = self.frameworks.inner.get_mut(id) else { return false };
         let changed = *framework.info != info;
         framework.capabilities = FrameworkCapabilities::of(&info.capabilities);
         framework.info = Arc::new(info);
         framework.options = Arc::new(options);
         let roles = framework.roles();
         let offers = framework.offers.clone();
-        self.push(Effect::ShowRoles(id.clone()));
+        self.push(Effect::UpdateRoleMetrics(id.clone()));
         for offer_id in &offers {
             if self.offers.get(offer_id).is_some_and(|offer| !roles.contains(&offer.role)) {
                 self.rescind_offer(offer_id);
@@ -77,22 +80,20 @@ impl Cluster {
         changed
     }
 
-    /// Replaces the connection of a framework.
+    /// Replaces a framework's connection and updates its `subscribed` gauge.
     pub(crate) fn set_connection(&mut self, id: &FrameworkId, connection: Option<Connection>) {
         let was_connected = self.frameworks.get(id).is_some_and(Framework::is_connected);
         let change = f64::from(u8::from(connection.is_some())) - f64::from(u8::from(was_connected));
         if change != 0.0 {
-            self.push(Effect::AddTo(id.clone(), "subscribed".into(), change));
+            self.push(Effect::AddToGauge(id.clone(), "subscribed".into(), change));
         }
-        if let Some(framework) = self.frameworks.get_mut(id) {
-            framework.unresponsive_since = None;
-        }
-        self.frameworks.connect(id, connection);
+        self.set_unresponsive_since(id, None);
+        self.frameworks.inner.connect(id, connection);
     }
 
-    /// Sends every agent a framework's info and the address of its driver.
+    /// Sends a framework's info and driver PID to the agents that need them.
     pub(crate) fn broadcast_framework(&mut self, id: &FrameworkId) {
-        let agents = self.agents_to_tell_of(id);
+        let agents = self.agents_to_notify(id);
         self.send_framework(id, &agents);
     }
 
@@ -105,6 +106,58 @@ impl Cluster {
         });
         for agent in agents {
             self.send(agent, AgentMessage::UpdateFramework(message.clone()));
+        }
+    }
+
+    pub(crate) fn set_suppressed(&mut self, framework_id: &FrameworkId, roles: &[String], suppressed: bool) {
+        let Some(framework) = self.frameworks.inner.get_mut(framework_id) else { return };
+        let roles = if roles.is_empty() { framework.roles() } else { roles.to_vec() };
+        let options = Arc::make_mut(&mut framework.options);
+        options.suppressed_roles.retain(|role| !roles.contains(role));
+        if suppressed {
+            options.suppressed_roles.extend(roles);
+        }
+        self.push(Effect::UpdateRoleMetrics(framework_id.clone()));
+    }
+
+    /// Inserts a framework without recording any effect.
+    pub(crate) fn insert_framework(&mut self, framework: Framework) {
+        self.frameworks.inner.insert(framework);
+    }
+
+    /// Sets whether a framework receives offers. Returns the previous value, or false for an unknown framework.
+    pub(crate) fn set_framework_active(&mut self, id: &FrameworkId, active: bool) -> bool {
+        self.frameworks.inner.get_mut(id).is_some_and(|it| std::mem::replace(&mut it.active, active))
+    }
+
+    pub(crate) fn set_unresponsive_since(&mut self, id: &FrameworkId, since: Option<Time>) {
+        if let Some(framework) = self.frameworks.inner.get_mut(id) {
+            framework.unresponsive_since = since;
+        }
+    }
+
+    /// Counts a subscription, which invalidates the failover timers of earlier subscriptions.
+    pub(crate) fn record_subscription(&mut self, id: &FrameworkId) {
+        if let Some(framework) = self.frameworks.inner.get_mut(id) {
+            framework.subscription += 1;
+            if framework.subscription > 1 || framework.recovered {
+                framework.reregistered = Some(self.now);
+            }
+            framework.recovered = false;
+        }
+    }
+
+    /// Records the current time as the framework's removal time.
+    pub(crate) fn record_unregistration(&mut self, id: &FrameworkId) {
+        if let Some(framework) = self.frameworks.inner.get_mut(id) {
+            framework.unregistered = Some(self.now);
+        }
+    }
+
+    /// Moves a framework to the completed list, and drops the metrics of the frameworks that this evicts.
+    pub(crate) fn complete_framework(&mut self, id: &FrameworkId) {
+        for evicted in self.frameworks.inner.complete(id, self.rules.max_completed_frameworks) {
+            self.push(Effect::RemoveFrameworkMetrics(evicted));
         }
     }
 }

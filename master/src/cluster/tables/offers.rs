@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use api::internal::{RescindInverseOfferMessage, RescindResourceOfferMessage};
-use api::v1::allocator::InverseOfferStatus;
-use api::v1::{AgentId, Filters, FrameworkId, OfferId};
+use mesos_api::internal::{RescindInverseOfferMessage, RescindResourceOfferMessage};
+use mesos_api::v1::allocator::InverseOfferStatus;
+use mesos_api::v1::{AgentId, Filters, FrameworkId, OfferId};
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::{AllocatorCall, FrameworkEvent};
@@ -13,17 +13,17 @@ use crate::cluster::offers::{InverseOfferRecord, OfferRecord};
 impl Cluster {
     /// Removes an offer. The caller decides what happens to its resources.
     pub(crate) fn take_offer(&mut self, id: &OfferId) -> Option<Arc<OfferRecord>> {
-        let offer = self.offers.remove(id)?;
-        if let Some(framework) = self.frameworks.get_mut(offer.framework_id()) {
+        let offer = self.offers.inner.remove(id)?;
+        if let Some(framework) = self.frameworks.inner.get_mut(offer.framework_id()) {
             framework.offers.remove(id);
         }
-        if let Some(agent) = self.agents.get_mut(offer.agent_id()) {
+        if let Some(agent) = self.agents.inner.get_mut(offer.agent_id()) {
             agent.offers.remove(id);
         }
         Some(offer)
     }
 
-    /// Removes an offer and recovers its resources. The framework is not told.
+    /// Removes an offer and recovers its resources without notifying the framework.
     pub(crate) fn discard_offer(&mut self, id: &OfferId, filters: Option<Filters>) {
         if let Some(offer) = self.take_offer(id) {
             let (framework_id, agent_id) = (offer.framework_id().clone(), offer.agent_id().clone());
@@ -31,15 +31,16 @@ impl Cluster {
         }
     }
 
-    /// Removes an offer, recovers its resources and tells the framework.
+    /// Removes an offer, recovers its resources and notifies the framework.
     pub(crate) fn rescind_offer(&mut self, id: &OfferId) {
         self.rescind_offer_for(id, None);
     }
 
-    /// Likewise. The framework is not offered the resources again while the filter holds.
+    /// Rescinds an offer and sets an offer filter, so that the framework is not offered the resources again
+    /// until the filter expires.
     pub(crate) fn rescind_offer_for(&mut self, id: &OfferId, filters: Option<Filters>) {
         let Some(offer) = self.offers.get(id).cloned() else { return };
-        self.tell(
+        self.send_to_framework(
             offer.framework_id(),
             FrameworkEvent::Rescind(RescindResourceOfferMessage { offer_id: id.clone() }),
         );
@@ -59,19 +60,19 @@ impl Cluster {
         }
     }
 
-    /// Removes all offers and inverse offers of a framework. `tell` says whether it is told.
-    pub(crate) fn withdraw_offers_of_framework(&mut self, framework_id: &FrameworkId, tell: bool) {
+    /// Removes all of a framework's offers and inverse offers. Sends rescind events if `notify` is true.
+    pub(crate) fn withdraw_offers_of_framework(&mut self, framework_id: &FrameworkId, notify: bool) {
         let Some(framework) = self.frameworks.get(framework_id) else { return };
         let (offers, inverse_offers) = (framework.offers.clone(), framework.inverse_offers.clone());
         for id in &inverse_offers {
-            if tell {
+            if notify {
                 self.rescind_inverse_offer(id);
             } else {
                 self.discard_inverse_offer(id);
             }
         }
         for id in &offers {
-            if tell {
+            if notify {
                 self.rescind_offer(id);
             } else {
                 self.discard_offer(id, None);
@@ -79,33 +80,56 @@ impl Cluster {
         }
     }
 
-    /// Removes an inverse offer and tells the framework. The allocator may make a new one.
+    /// Removes an inverse offer and notifies the framework. The allocator may issue a new one.
     pub(crate) fn rescind_inverse_offer(&mut self, id: &OfferId) {
         let Some(offer) = self.inverse_offers.get(id).cloned() else { return };
         let message = RescindInverseOfferMessage { inverse_offer_id: id.clone() };
-        self.tell(&offer.framework_id, FrameworkEvent::RescindInverse(message));
+        self.send_to_framework(&offer.framework_id, FrameworkEvent::RescindInverse(message));
         self.discard_inverse_offer(id);
     }
 
-    /// Removes an inverse offer without telling the framework. The allocator may make a new one.
+    /// Removes an inverse offer without notifying the framework. The allocator may issue a new one.
     pub(crate) fn discard_inverse_offer(&mut self, id: &OfferId) {
-        self.end_inverse_offer(id, None, None);
+        self.remove_inverse_offer(id, None, None);
     }
 
-    pub(crate) fn end_inverse_offer(
+    pub(crate) fn remove_inverse_offer(
         &mut self,
         id: &OfferId,
         status: Option<InverseOfferStatus>,
         filters: Option<Filters>,
     ) {
-        let Some(offer) = self.inverse_offers.remove(id) else { return };
+        let Some(offer) = self.inverse_offers.inner.remove(id) else { return };
         let InverseOfferRecord { framework_id, agent_id, .. } = Arc::unwrap_or_clone(offer);
-        if let Some(framework) = self.frameworks.get_mut(&framework_id) {
+        if let Some(framework) = self.frameworks.inner.get_mut(&framework_id) {
             framework.inverse_offers.remove(id);
         }
-        if let Some(agent) = self.agents.get_mut(&agent_id) {
+        if let Some(agent) = self.agents.inner.get_mut(&agent_id) {
             agent.inverse_offers.remove(id);
         }
         self.allocator(AllocatorCall::UpdateInverseOffer { framework_id, agent_id, status, filters });
+    }
+
+    /// Adds an offer, and lists it with its framework and its agent.
+    pub(crate) fn add_offer(&mut self, offer: OfferRecord) {
+        if let Some(framework) = self.frameworks.inner.get_mut(offer.framework_id()) {
+            framework.offers.insert(offer.id().clone());
+            framework.offered = Some(offer.made);
+        }
+        if let Some(agent) = self.agents.inner.get_mut(offer.agent_id()) {
+            agent.offers.insert(offer.id().clone());
+        }
+        self.offers.inner.insert(offer.id().clone(), Arc::new(offer));
+    }
+
+    /// Adds an inverse offer, and lists it with its framework and its agent.
+    pub(crate) fn add_inverse_offer(&mut self, id: OfferId, offer: InverseOfferRecord) {
+        if let Some(framework) = self.frameworks.inner.get_mut(&offer.framework_id) {
+            framework.inverse_offers.insert(id.clone());
+        }
+        if let Some(agent) = self.agents.inner.get_mut(&offer.agent_id) {
+            agent.inverse_offers.insert(id.clone());
+        }
+        self.inverse_offers.inner.insert(id, Arc::new(offer));
     }
 }

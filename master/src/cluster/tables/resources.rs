@@ -1,12 +1,12 @@
-//! Charges resources of agents to frameworks, and recovers them.
+//! Resource accounting: charges agent resources to frameworks and recovers them.
 
 use std::sync::Arc;
 
-use api::resources::Resources;
-use api::v1::{AgentId, ExecutorInfo, Filters, FrameworkId};
+use mesos_api::resources::Resources;
+use mesos_api::v1::{AgentId, ExecutorInfo, Filters, FrameworkId};
 
 use crate::cluster::Cluster;
-use crate::cluster::agents::{Agent, Sums};
+use crate::cluster::agents::{Agent, AgentTotals};
 use crate::cluster::effect::AllocatorCall;
 use crate::cluster::frameworks::Framework;
 
@@ -18,7 +18,7 @@ impl Cluster {
         executor: ExecutorInfo,
     ) {
         if let (Some(framework), Some((agent, sums))) =
-            (self.frameworks.get_mut(framework_id), self.agents.with_sums(agent_id))
+            (self.frameworks.inner.get_mut(framework_id), self.agents.inner.with_sums(agent_id))
         {
             attach_executor(framework, agent, sums, executor);
         }
@@ -28,9 +28,9 @@ impl Cluster {
         &mut self,
         framework_id: &FrameworkId,
         agent_id: &AgentId,
-        executor_id: &api::v1::ExecutorId,
+        executor_id: &mesos_api::v1::ExecutorId,
     ) -> bool {
-        if let Some(agent) = self.agents.get_mut(agent_id)
+        if let Some(agent) = self.agents.inner.get_mut(agent_id)
             && let Some(executors) = agent.executors.get_mut(framework_id)
         {
             executors.remove(executor_id);
@@ -38,7 +38,7 @@ impl Cluster {
                 agent.executors.remove(framework_id);
             }
         }
-        let Some(framework) = self.frameworks.get_mut(framework_id) else { return false };
+        let Some(framework) = self.frameworks.inner.get_mut(framework_id) else { return false };
         let Some(executor) = framework.executors.remove(&(agent_id.clone(), executor_id.clone())) else {
             return false;
         };
@@ -46,7 +46,7 @@ impl Cluster {
         true
     }
 
-    /// Returns resources of an offer to the allocator.
+    /// Returns offered resources to the allocator.
     pub(crate) fn recover_offered(
         &mut self,
         framework_id: &FrameworkId,
@@ -67,12 +67,12 @@ impl Cluster {
         });
     }
 
-    /// Returns resources to the allocator that a framework used on an agent.
+    /// Releases resources that a framework used on an agent, and returns them to the allocator.
     pub(crate) fn release(&mut self, framework_id: &FrameworkId, agent_id: &AgentId, resources: &Resources) {
         if resources.is_empty() {
             return;
         }
-        if let Some(framework) = self.frameworks.get_mut(framework_id)
+        if let Some(framework) = self.frameworks.inner.get_mut(framework_id)
             && let Some(used) = framework.used.get_mut(agent_id)
         {
             *used -= resources;
@@ -80,7 +80,7 @@ impl Cluster {
                 framework.used.remove(agent_id);
             }
         }
-        if let Some((agent, sums)) = self.agents.with_sums(agent_id) {
+        if let Some((agent, sums)) = self.agents.inner.with_sums(agent_id) {
             sums.change_used(agent, framework_id, |used| *used -= resources);
         }
         self.allocator(AllocatorCall::Recover {
@@ -96,7 +96,7 @@ impl Cluster {
 pub(crate) fn attach_executor(
     framework: &mut Framework,
     agent: &mut Agent,
-    sums: &mut Sums,
+    sums: &mut AgentTotals,
     executor: ExecutorInfo,
 ) {
     let resources = Resources::from_checked(&executor.resources);
@@ -108,7 +108,12 @@ pub(crate) fn attach_executor(
 }
 
 /// Counts resources of an agent as used by a framework, until [`Cluster::release`].
-pub(crate) fn charge(framework: &mut Framework, agent: &mut Agent, sums: &mut Sums, resources: &Resources) {
+pub(crate) fn charge(
+    framework: &mut Framework,
+    agent: &mut Agent,
+    sums: &mut AgentTotals,
+    resources: &Resources,
+) {
     if resources.is_empty() {
         return;
     }

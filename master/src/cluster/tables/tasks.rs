@@ -1,45 +1,46 @@
-//! Adds, updates, ends and removes tasks, and counts them by state.
+//! Adds, updates, terminates and removes tasks, and counts them by state.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::internal::{KillTaskMessage, StatusUpdate, StatusUpdateMessage};
-use api::resources::Resources;
-use api::v1::task_status::{Reason, Source};
-use api::v1::{AgentId, FrameworkId, KillPolicy, TaskId, TaskState, TaskStatus};
+use mesos_api::internal::{KillTaskMessage, StatusUpdate, StatusUpdateMessage};
+use mesos_api::resources::Resources;
+use mesos_api::v1::task_status::{Reason, Source};
+use mesos_api::v1::{AgentId, FrameworkId, KillPolicy, TaskId, TaskState, TaskStatus};
 
-use super::Change;
+use super::ClusterChange;
 use super::resources::charge;
 use crate::cluster::Cluster;
 use crate::cluster::agents::{Agent, sum};
-use crate::cluster::effect::{AgentMessage, Effect, FrameworkEvent, Metric};
+use crate::cluster::effect::{AgentMessage, Effect, FrameworkEvent, FrameworkMetric};
 use crate::cluster::tasks::{MasterStatus, TaskRecord, Transition, complete_status};
 
 impl Cluster {
     pub(crate) fn add_task(&mut self, mut task: TaskRecord) {
         let (framework_id, state) = (task.framework_id.clone(), task.state());
         if let (Some(framework), Some((agent, sums))) =
-            (self.frameworks.get_mut(&framework_id), self.agents.with_sums(&task.agent_id))
+            (self.frameworks.inner.get_mut(&framework_id), self.agents.inner.with_sums(&task.agent_id))
         {
             if task.holds_resources() {
                 charge(framework, agent, sums, task.resources());
             }
-            // Copies of an id share their memory.
+            // Clone the existing IDs, so that all copies share one allocation.
             (task.framework_id, task.agent_id) = (framework.id.clone(), agent.id.clone());
             task.share_resources(&mut self.last_resources);
             agent.tasks.insert((framework.id.clone(), task.task_id.clone()));
             let task = Arc::new(task);
             framework.tasks.insert(task.task_id.clone(), task.clone());
             self.count_new_tasks(&framework_id, state, 1);
-            self.changed(|_| Some(Change::TaskAdded(task)));
+            self.changed(|_| Some(ClusterChange::TaskAdded(task)));
         }
     }
 
-    /// Adds the tasks of an agent that reregisters, sorted by framework. `agent` already lists their ids and what
-    /// they use. Each framework is looked up and charged once, because after a failover most of the time is spent
-    /// here.
+    /// Adds the tasks of a reregistering agent, which must be sorted by framework. `agent` must already hold
+    /// their IDs and resource usage. Each framework is looked up and charged only once, because this is the
+    /// hot path after a failover.
     ///
-    /// The agent loses tasks of unknown frameworks, and tasks whose ids their frameworks use already. The latter are
+    /// Tasks of unknown frameworks and tasks with duplicate IDs are removed from `agent`. The duplicates are
     /// returned.
     pub(crate) fn add_tasks(
         &mut self,
@@ -49,7 +50,7 @@ impl Cluster {
         let mut duplicates = Vec::new();
         for tasks in tasks.chunk_by(|one, next| one.framework_id == next.framework_id) {
             let Some(framework_id) = tasks.first().map(|task| &task.framework_id) else { continue };
-            let Some(framework) = self.frameworks.get_mut(framework_id) else {
+            let Some(framework) = self.frameworks.inner.get_mut(framework_id) else {
                 drop_tasks(agent, framework_id, tasks, Resources::new());
                 continue;
             };
@@ -68,7 +69,8 @@ impl Cluster {
             }
             let dropped = &duplicates[n_before..];
             if !dropped.is_empty() {
-                // Summed again: when two tasks use the same range, subtracting one would take it from both.
+                // Recompute the sum. If two tasks use the same range, subtracting one task would remove the
+                // range from both.
                 let kept = tasks.iter().filter(|task| !dropped.iter().any(|it| Arc::ptr_eq(it, task)));
                 let used = sum(kept.filter(|task| task.holds_resources()).map(|task| task.resources()));
                 drop_tasks(agent, framework_id, dropped, used);
@@ -86,7 +88,7 @@ impl Cluster {
                 for task in
                     tasks.iter().filter(|task| !duplicates[n_before..].iter().any(|it| Arc::ptr_eq(it, task)))
                 {
-                    self.changed(|_| Some(Change::TaskAdded(task.clone())));
+                    self.changed(|_| Some(ClusterChange::TaskAdded(task.clone())));
                 }
             }
         }
@@ -100,8 +102,11 @@ impl Cluster {
         task_id: &TaskId,
         update: &StatusUpdate,
     ) -> Transition {
-        let Some(task) =
-            self.frameworks.get_mut(framework_id).and_then(|framework| framework.tasks.get_mut(task_id))
+        let Some(task) = self
+            .frameworks
+            .inner
+            .get_mut(framework_id)
+            .and_then(|framework| framework.tasks.get_mut(task_id))
         else {
             return Transition::default();
         };
@@ -110,14 +115,14 @@ impl Cluster {
         let task = task.clone();
         self.count_state_change(framework_id, Some(before), Some(task.state()));
         if transition.changed && task.state().is_terminal() {
-            self.tell_hooks_of_end(&task);
+            self.run_task_end_hooks(&task);
         }
-        if transition.changed || transition.told || is_about_a_check(&update.status) {
+        if transition.changed || transition.added_to_history || is_check_update(&update.status) {
             self.task_changed(&task, update);
         }
         if transition.released {
             self.release(framework_id, &task.agent_id, task.resources());
-            self.count_end(task.state());
+            self.count_terminal_state(task.state());
         }
         if transition.explained {
             let status = &update.status;
@@ -127,21 +132,21 @@ impl Cluster {
         transition
     }
 
-    pub(crate) fn tell_hooks_of_end(&mut self, task: &Arc<TaskRecord>) {
+    pub(crate) fn run_task_end_hooks(&mut self, task: &Arc<TaskRecord>) {
         if !self.rules.hooks.is_empty() {
-            self.push(Effect::Ended(task.clone()));
+            self.push(Effect::TaskEnded(task.clone()));
         }
     }
 
-    /// Tells subscribers of a status update that was applied to a task.
+    /// Notifies subscribers of a status update that was applied to a task.
     pub(crate) fn task_changed(&mut self, task: &Arc<TaskRecord>, update: &StatusUpdate) {
         self.changed(|_| {
             let status = Box::new(complete_status(update.clone()));
-            Some(Change::TaskUpdated { task: task.clone(), status })
+            Some(ClusterChange::TaskUpdated { task: task.clone(), status })
         });
     }
 
-    /// Tells the agent of a task to kill it.
+    /// Asks a task's agent to kill the task.
     pub(crate) fn send_kill(
         &mut self,
         framework_id: &FrameworkId,
@@ -149,8 +154,8 @@ impl Cluster {
         kill_policy: Option<KillPolicy>,
     ) {
         let agent_id = self.task(framework_id, &task_id).map(|task| task.agent_id.clone());
-        let Some(agent) = agent_id.and_then(|id| self.agents.get_mut(&id)) else { return };
-        // Repeated when the agent reregisters, because the message below may be lost.
+        let Some(agent) = agent_id.and_then(|id| self.agents.inner.get_mut(&id)) else { return };
+        // Remember the kill and resend it on reregistration, because the message below may be lost.
         agent.killed.insert((framework_id.clone(), task_id.clone()));
         if agent.connected {
             let pid = agent.pid.clone();
@@ -162,10 +167,7 @@ impl Cluster {
     /// Moves a task to the completed tasks of its framework.
     pub(crate) fn remove_task(&mut self, framework_id: &FrameworkId, task_id: &TaskId) {
         let Some(task) = self.detach_task(framework_id, task_id) else { return };
-        let bound = self.rules.max_completed_tasks;
-        if let Some(framework) = self.frameworks.get_mut(framework_id) {
-            framework.complete(task, bound);
-        }
+        self.add_completed_task(framework_id, task);
     }
 
     /// Removes a task from its agent and its framework.
@@ -174,22 +176,23 @@ impl Cluster {
         framework_id: &FrameworkId,
         task_id: &TaskId,
     ) -> Option<Arc<TaskRecord>> {
-        let task = self.frameworks.get_mut(framework_id)?.tasks.remove(task_id)?;
+        let task = self.frameworks.inner.get_mut(framework_id)?.tasks.remove(task_id)?;
         self.count_state_change(framework_id, Some(task.state()), None);
         if task.holds_resources() {
             self.release(framework_id, &task.agent_id, task.resources());
         }
         let key = (framework_id.clone(), task_id.clone());
         self.preempted.remove(&key);
-        if let Some(agent) = self.agents.get_mut(&task.agent_id) {
+        if let Some(agent) = self.agents.inner.get_mut(&task.agent_id) {
             agent.tasks.remove(&key);
             agent.killed.remove(&key);
         }
         Some(task)
     }
 
-    /// Ends a task that no agent reports as ended, and tells its framework.
-    pub(crate) fn end_task(
+    /// Transitions a task to a terminal state on the master's own initiative, removes it, and notifies its
+    /// framework.
+    pub(crate) fn terminate_task(
         &mut self,
         framework_id: &FrameworkId,
         task_id: &TaskId,
@@ -199,7 +202,7 @@ impl Cluster {
     ) {
         let Some(task) = self.task(framework_id, task_id).cloned() else { return };
         if task.state().is_terminal() {
-            // The agent reports this end, or has done so.
+            // The agent has sent the terminal update, or will send it.
             return self.remove_task(framework_id, task_id);
         }
         let update = self.master_update(framework_id, &task, state, reason, message);
@@ -208,7 +211,7 @@ impl Cluster {
         self.forward(update);
     }
 
-    /// Makes a status update about a task, with the master as its source.
+    /// Builds a status update with `SOURCE_MASTER`.
     pub(crate) fn master_update(
         &self,
         framework_id: &FrameworkId,
@@ -229,41 +232,42 @@ impl Cluster {
         .into_update(framework_id)
     }
 
-    /// Sends a framework a status update of the master.
+    /// Sends a master-generated status update to its framework.
     pub(crate) fn forward(&mut self, update: StatusUpdate) {
         let framework_id = update.framework_id.clone();
-        self.tell(&framework_id, FrameworkEvent::Status(Box::new(StatusUpdateMessage { update, pid: None })));
+        self.send_to_framework(
+            &framework_id,
+            FrameworkEvent::Status(Box::new(StatusUpdateMessage { update, pid: None })),
+        );
     }
 
     /// Forgets the unreachable tasks of an agent.
     pub(crate) fn forget_unreachable_tasks(&mut self, id: &AgentId) {
-        for (framework_id, task_id) in self.agents.unreachable_tasks.remove(id).unwrap_or_default() {
-            if let Some(framework) = self.frameworks.get_mut(&framework_id) {
-                framework.unreachable_tasks.remove_on(&task_id, id);
-            }
+        for (framework_id, task_id) in self.take_unreachable_task_ids(id) {
+            self.take_unreachable_task(id, &framework_id, &task_id);
         }
     }
 
     pub(crate) fn forget_unreachable_task(&mut self, agent_id: &AgentId, id: &FrameworkId, task_id: &TaskId) {
-        if let Some(tasks) = self.agents.unreachable_tasks.get_mut(agent_id) {
+        if let Some(tasks) = self.agents.inner.unreachable_tasks.get_mut(agent_id) {
             tasks.remove(&(id.clone(), task_id.clone()));
             if tasks.is_empty() {
-                self.agents.unreachable_tasks.remove(agent_id);
+                self.agents.inner.unreachable_tasks.remove(agent_id);
             }
         }
     }
 
-    /// Counts `n` new tasks in a state.
+    /// Adds `n` tasks in `state` to the metrics.
     pub(crate) fn count_new_tasks(&mut self, id: &FrameworkId, state: TaskState, n: usize) {
         if state.is_terminal() {
-            self.count_of(id, Metric::of_kind("tasks/terminal/", state.as_str_name()), n);
+            self.count_of(id, FrameworkMetric::of_kind("tasks/terminal/", state.as_str_name()), n);
         } else {
-            self.push(Effect::AddTo(id.clone(), active(state), n as f64));
+            self.push(Effect::AddToGauge(id.clone(), active(state), n as f64));
         }
-        *self.n_tasks.entry(state).or_default() += n;
+        *self.n_tasks.inner.entry(state).or_default() += n;
     }
 
-    /// Counts a task that changed its state, or was removed when `entered` is `None`.
+    /// Updates the metrics for a state transition. `entered` is `None` if the task was removed.
     pub(crate) fn count_state_change(
         &mut self,
         id: &FrameworkId,
@@ -275,17 +279,17 @@ impl Cluster {
         }
         if let Some(state) = left {
             if !state.is_terminal() {
-                self.push(Effect::AddTo(id.clone(), active(state), -1.0));
+                self.push(Effect::AddToGauge(id.clone(), active(state), -1.0));
             }
-            self.n_tasks.entry(state).and_modify(|n| *n = n.saturating_sub(1));
+            self.n_tasks.inner.entry(state).and_modify(|n| *n = n.saturating_sub(1));
         }
         if let Some(state) = entered {
             self.count_new_tasks(id, state, 1);
         }
     }
 
-    /// Counts how a task ended.
-    pub(crate) fn count_end(&mut self, state: TaskState) {
+    /// Increments the counter of a terminal state.
+    pub(crate) fn count_terminal_state(&mut self, state: TaskState) {
         use TaskState::*;
         let ended = match state {
             TaskFinished => Some("master/tasks_finished"),
@@ -303,7 +307,7 @@ impl Cluster {
         }
     }
 
-    /// Counts the source and the reason of a task's end.
+    /// Increments the counter for a terminal state, source and reason.
     pub(crate) fn count_reason(&mut self, state: TaskState, source: Option<Source>, reason: Option<Reason>) {
         if let (Some(source), Some(reason)) = (source, reason) {
             // Metric names still say `slave`.
@@ -317,14 +321,55 @@ impl Cluster {
             self.push(Effect::Count(Cow::Owned(name)));
         }
     }
+
+    /// Appends a task to the completed tasks of a framework, evicting the oldest beyond the configured limit.
+    pub(crate) fn add_completed_task(&mut self, framework_id: &FrameworkId, task: Arc<TaskRecord>) {
+        if let Some(framework) = self.frameworks.inner.get_mut(framework_id) {
+            framework.complete(task, self.rules.max_completed_tasks);
+        }
+    }
+
+    pub(crate) fn remove_completed_tasks(
+        &mut self,
+        framework_id: &FrameworkId,
+        task_ids: &BTreeSet<&TaskId>,
+    ) {
+        if let Some(framework) = self.frameworks.inner.get_mut(framework_id) {
+            framework.completed_tasks.retain(|it| !task_ids.contains(&it.task_id));
+        }
+    }
+
+    /// Lists a detached task as unreachable, with both its framework and its agent.
+    pub(crate) fn add_unreachable_task(&mut self, task: Arc<TaskRecord>) {
+        let on_agent = self.agents.inner.unreachable_tasks.entry(task.agent_id.clone()).or_default();
+        on_agent.insert((task.framework_id.clone(), task.task_id.clone()));
+        if let Some(framework) = self.frameworks.inner.get_mut(&task.framework_id) {
+            framework.unreachable_tasks.insert(task, self.rules.max_unreachable_tasks);
+        }
+    }
+
+    /// Removes an unreachable task from its framework, if the task ran on `agent_id`.
+    pub(crate) fn take_unreachable_task(
+        &mut self,
+        agent_id: &AgentId,
+        framework_id: &FrameworkId,
+        task_id: &TaskId,
+    ) -> Option<Arc<TaskRecord>> {
+        self.frameworks.inner.get_mut(framework_id)?.unreachable_tasks.remove_on(task_id, agent_id)
+    }
+
+    /// Removes an agent's index of unreachable tasks. The frameworks keep the task records.
+    pub(crate) fn take_unreachable_task_ids(&mut self, id: &AgentId) -> BTreeSet<(FrameworkId, TaskId)> {
+        self.agents.inner.unreachable_tasks.remove(id).unwrap_or_default()
+    }
 }
 
-/// The gauge of a framework's tasks in a state that is not terminal.
-fn active(state: TaskState) -> Metric {
-    Metric::of_kind("tasks/active/", state.as_str_name())
+/// Returns the per-framework gauge of a non-terminal state.
+fn active(state: TaskState) -> FrameworkMetric {
+    FrameworkMetric::of_kind("tasks/active/", state.as_str_name())
 }
 
-/// Takes tasks of a framework off an agent. The remaining ones use `used`.
+/// Removes a framework's `tasks` from an agent. `used` is the usage of the remaining tasks.
 fn drop_tasks(agent: &mut Agent, framework_id: &FrameworkId, tasks: &[Arc<TaskRecord>], used: Resources) {
     for task in tasks {
         agent.tasks.remove(&(framework_id.clone(), task.task_id.clone()));
@@ -336,8 +381,8 @@ fn drop_tasks(agent: &mut Agent, framework_id: &FrameworkId, tasks: &[Arc<TaskRe
     }
 }
 
-/// Whether a status tells what a check found. Its state is an old one.
-fn is_about_a_check(status: &TaskStatus) -> bool {
+/// Returns true if the status reports a check result rather than a state transition.
+fn is_check_update(status: &TaskStatus) -> bool {
     status.reason.is_some()
         && matches!(status.reason(), Reason::TaskCheckStatusUpdated | Reason::TaskHealthCheckStatusUpdated)
 }

@@ -1,27 +1,27 @@
-//! The few fields of a task that lists show.
+//! The summary of a task that list views show.
 
-use api::v1::TaskState;
-use api::v1::task_status::Reason;
+use mesos_api::v1::TaskState;
+use mesos_api::v1::task_status::Reason;
 use prost::Message;
 
-/// The longest message that a list shows.
+/// Maximum length of a status message in a list, in characters.
 const MESSAGE_MAX: usize = 200;
 
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Brief {
+pub(crate) struct TaskSummary {
     pub name: Box<str>,
-    /// When it came into its state, in seconds since 1970.
+    /// When the task entered its current state, in seconds since the Unix epoch.
     pub since: Option<f64>,
-    /// When it began to run.
+    /// When the task started running.
     pub started: Option<f64>,
-    /// Why it ended, in words.
+    /// A human-readable reason for a terminal or unreachable state.
     pub reason: Box<str>,
     pub healthy: Option<bool>,
-    /// Its own user. Without one, the task runs as the user of its framework.
+    /// The task's own user. `None` means that it runs as the framework's user.
     pub user: Option<Box<str>>,
 }
 
-/// The fields of a [`Task`](api::v1::Task) that are needed.
+/// The subset of [`Task`](api::v1::Task) that a summary needs.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Shown {
     #[prost(string, tag = "1")]
@@ -32,7 +32,7 @@ struct Shown {
     user: Option<String>,
 }
 
-/// The fields of a [`TaskStatus`](api::v1::TaskStatus) that are needed.
+/// The subset of [`TaskStatus`](api::v1::TaskStatus) that a summary needs.
 #[derive(Clone, PartialEq, prost::Message)]
 struct ShownStatus {
     #[prost(enumeration = "TaskState", tag = "2")]
@@ -47,27 +47,27 @@ struct ShownStatus {
     reason: Option<i32>,
 }
 
-impl Brief {
-    /// Reads an encoded task.
-    pub(super) fn read(task: &[u8], state: TaskState) -> Brief {
-        // Always valid: it was encoded or checked before.
+impl TaskSummary {
+    /// Builds a summary from an encoded `Task`.
+    pub(super) fn read(task: &[u8], state: TaskState) -> TaskSummary {
+        // Cannot fail: the bytes were encoded by this master or validated earlier.
         let task = Shown::decode(task).unwrap_or_default();
         let last = task.statuses.last();
         let running = task.statuses.iter().find(|status| status.state() == TaskState::TaskRunning);
         let ended = last.filter(|_| state.is_terminal() || state == TaskState::TaskUnreachable);
-        Brief {
+        TaskSummary {
             name: task.name.into(),
             since: last.map(|status| status.timestamp),
             started: running.map(|status| status.timestamp),
-            reason: ended.map(words).unwrap_or_default().into(),
+            reason: ended.map(describe_termination).unwrap_or_default().into(),
             healthy: last.and_then(|status| status.healthy),
             user: task.user.map(Into::into),
         }
     }
 }
 
-/// Why a task ended. The message says it best, unless the reason does.
-fn words(status: &ShownStatus) -> String {
+/// Describes why a task terminated. Prefers the status message, except for resource limit violations.
+fn describe_termination(status: &ShownStatus) -> String {
     let reason = status.reason.map(|_| status.reason());
     match reason {
         Some(Reason::ContainerLimitationMemory) => return "memory limit exceeded".to_owned(),
@@ -87,12 +87,12 @@ fn words(status: &ShownStatus) -> String {
 
 #[cfg(test)]
 mod tests {
-    use api::v1::{Task, TaskStatus};
+    use mesos_api::v1::{Task, TaskStatus};
 
     use super::*;
 
     #[test]
-    fn the_last_status_says_since_when_and_why() {
+    fn summary_uses_time_and_reason_of_last_status() {
         let status = |state: TaskState, at: f64, message: &str, reason: Option<Reason>| TaskStatus {
             state: state.into(),
             timestamp: Some(at),
@@ -104,12 +104,12 @@ mod tests {
             let running = status(TaskState::TaskRunning, 10.0, "", None);
             let statuses = vec![running, status(TaskState::TaskFailed, 12.5, message, reason)];
             let task = Task { name: "web".into(), statuses, ..Task::default() };
-            Brief::read(&task.encode_to_vec(), TaskState::TaskFailed)
+            TaskSummary::read(&task.encode_to_vec(), TaskState::TaskFailed)
         };
         let failed = ended("Command exited with status 1\nmore", Some(Reason::CommandExecutorFailed));
         assert_eq!(
             failed,
-            Brief {
+            TaskSummary {
                 name: "web".into(),
                 since: Some(12.5),
                 started: Some(10.0),
@@ -120,6 +120,6 @@ mod tests {
         );
         assert_eq!(&*ended("…", Some(Reason::ContainerLimitationMemory)).reason, "memory limit exceeded");
         assert_eq!(&*ended("", Some(Reason::ExecutorTerminated)).reason, "executor terminated");
-        assert_eq!(Brief::read(&[], TaskState::TaskStaging), Brief::default());
+        assert_eq!(TaskSummary::read(&[], TaskState::TaskStaging), TaskSummary::default());
     }
 }

@@ -1,13 +1,14 @@
-//! Forwards exits and messages of executors to their schedulers.
+//! Forwards executor exits and messages to schedulers.
 
-use api::internal::{ExecutorToFrameworkMessage, ExitedExecutorMessage};
 use libprocess::{Upid, quoted};
+use mesos_api::internal::{ExecutorToFrameworkMessage, ExitedExecutorMessage};
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::FrameworkEvent;
 
 impl Cluster {
-    /// An agent reports that an executor exited. The states of its tasks come in status updates.
+    /// Handles an agent's report that an executor exited. Its tasks' states arrive in separate status
+    /// updates.
     pub(crate) fn executor_exited(&mut self, from: &Upid, message: ExitedExecutorMessage) {
         self.count("master/messages_exited_executor");
         let ExitedExecutorMessage { slave_id, framework_id, executor_id, .. } = &message;
@@ -15,14 +16,15 @@ impl Cluster {
             let (from, agent) = (quoted(from), quoted(slave_id));
             return tracing::warn!(%from, %agent, "ignoring the exit of an executor: the sender is not its agent");
         }
-        // The agent makes the executor of a command task. Master and framework do not know it.
+        // The agent generates the executor of a command task, so neither the master nor the framework knows
+        // it.
         if self.remove_executor(framework_id, slave_id, executor_id) {
             let framework_id = framework_id.clone();
-            self.tell(&framework_id, FrameworkEvent::ExitedExecutor(message));
+            self.send_to_framework(&framework_id, FrameworkEvent::ExitedExecutor(message));
         }
     }
 
-    /// An executor sends data to its scheduler.
+    /// Forwards data from an executor to its scheduler.
     pub(crate) fn executor_message(&mut self, from: &Upid, message: ExecutorToFrameworkMessage) {
         self.count("master/messages_executor_to_framework");
         let known = self.agent_of(&message.slave_id, from).is_some()
@@ -33,6 +35,6 @@ impl Cluster {
         }
         self.count("master/valid_executor_to_framework_messages");
         let framework_id = message.framework_id.clone();
-        self.tell(&framework_id, FrameworkEvent::FromExecutor(message));
+        self.send_to_framework(&framework_id, FrameworkEvent::FromExecutor(message));
     }
 }

@@ -1,23 +1,25 @@
-//! Reads the tasks of an agent that reregisters directly into records.
+//! Decodes a reregistering agent's tasks directly into records.
 //!
-//! Decoding a `Task` message for each would be slower, and a failover brings hundreds of thousands.
+//! Decoding a full `Task` message for each would be slower, and a failover brings hundreds of thousands of
+//! tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::resources::{Resources, upgrade_all};
-use api::v1::resource::AllocationInfo;
-use api::v1::{AgentId, ExecutorId, FrameworkId, Resource, TaskId, TaskState};
-use api::wire::{self, WireValue};
+use mesos_api::resources::{Resources, upgrade_all};
+use mesos_api::v1::resource::AllocationInfo;
+use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, Resource, TaskId, TaskState};
+use mesos_api::wire;
+use mesos_api::wire::WireValue;
 use prost::Message;
 
 use super::field;
 use super::record::TaskRecord;
-use crate::cluster::validation::Invalid;
+use crate::cluster::validation::agent::AgentError;
 
-/// Reads the tasks of one agent. Equal agent ids, framework ids and resources are shared by the records.
-pub(crate) struct ListedTasks<'a> {
-    /// The role of each framework that has a single one, for resources that do not name it.
+/// Decodes the tasks of one agent. Consecutive records share equal agent IDs, framework IDs and resources.
+pub(crate) struct TaskDecoder<'a> {
+    /// The role of each single-role framework, for resources that omit it.
     roles: &'a BTreeMap<FrameworkId, String>,
     agent_id: LastMessage<AgentId>,
     framework_id: LastMessage<FrameworkId>,
@@ -44,26 +46,26 @@ impl<M: Message + Default + Clone> LastMessage<M> {
     }
 }
 
-/// The resources of the last task, reused while they are the same.
+/// The previous task's resources, cached for the next task.
 struct LastResources {
     framework_id: FrameworkId,
-    /// As the agent sent them.
+    /// The encoding that the agent sent.
     wire: Vec<u8>,
-    /// In the current format.
-    kept: Vec<u8>,
+    /// The encoding after the upgrade to the current format.
+    upgraded: Vec<u8>,
     resources: Arc<Resources>,
 }
 
-/// Decodes only the resources of a [`Task`](api::v1::Task).
+/// Decodes only the resources of a [`Task`](mesos_api::v1::Task).
 #[derive(Clone, PartialEq, prost::Message)]
 struct TaskResources {
     #[prost(message, repeated, tag = "7")]
     resources: Vec<Resource>,
 }
 
-impl<'a> ListedTasks<'a> {
+impl<'a> TaskDecoder<'a> {
     pub(crate) fn new(roles: &'a BTreeMap<FrameworkId, String>) -> Self {
-        ListedTasks {
+        TaskDecoder {
             roles,
             agent_id: LastMessage::default(),
             framework_id: LastMessage::default(),
@@ -77,14 +79,14 @@ impl<'a> ListedTasks<'a> {
     ///
     /// # Errors
     /// If its resources are invalid.
-    pub(crate) fn read(&mut self, task: &[u8]) -> Result<TaskRecord, Invalid> {
+    pub(crate) fn read(&mut self, task: &[u8]) -> Result<TaskRecord, AgentError> {
         self.resources.clear();
         self.rest.clear();
         let (mut task_id, mut framework_id, mut agent_id) = Default::default();
         let (mut executor_id, mut state) = (None::<ExecutorId>, TaskState::default());
-        let (mut forwarded, mut first_heard) = (None, None);
+        let (mut forwarded, mut first_status_time) = (None, None);
         for it in wire::fields(task) {
-            // If an id occurs twice, the last one counts, as in any message.
+            // If a field occurs twice the last value wins, as in protobuf.
             match (it.number, it.value) {
                 (field::TASK_ID, WireValue::Bytes(id)) => task_id = read::<TaskId>(id),
                 (field::FRAMEWORK_ID, WireValue::Bytes(id)) => framework_id = self.framework_id.read(id),
@@ -99,7 +101,7 @@ impl<'a> ListedTasks<'a> {
                             forwarded = Some(state_of(number));
                         }
                         (field::STATUSES, WireValue::Bytes(status)) => {
-                            first_heard = first_heard.or_else(|| Some(timestamp(status)));
+                            first_status_time = first_status_time.or_else(|| Some(timestamp(status)));
                         }
                         _ => {}
                     }
@@ -107,7 +109,7 @@ impl<'a> ListedTasks<'a> {
             }
         }
         let last = LastResources::of(&mut self.last, &self.resources, &framework_id, self.roles)?;
-        let rest = [&*self.rest, &last.kept].concat().into_boxed_slice();
+        let rest = [&*self.rest, &last.upgraded].concat().into_boxed_slice();
         let resources = last.resources.clone();
         let (json, v1_json, brief) = Default::default();
         Ok(TaskRecord {
@@ -117,7 +119,7 @@ impl<'a> ListedTasks<'a> {
             executor_id,
             state,
             forwarded,
-            first_heard,
+            first_status_time,
             resources,
             rest,
             json,
@@ -128,13 +130,13 @@ impl<'a> ListedTasks<'a> {
 }
 
 impl LastResources {
-    /// The resources of a task: those of the last task if they are equal.
+    /// Returns a task's resources, reusing the cached value if the bytes and framework match.
     fn of<'a>(
         before: &'a mut Option<LastResources>,
         wire: &[u8],
         framework_id: &FrameworkId,
         roles: &BTreeMap<FrameworkId, String>,
-    ) -> Result<&'a LastResources, Invalid> {
+    ) -> Result<&'a LastResources, AgentError> {
         let alike = |it: &LastResources| it.wire == wire && it.framework_id == *framework_id;
         let last = match before.take().filter(alike) {
             Some(last) => last,
@@ -147,20 +149,20 @@ impl LastResources {
         wire: &[u8],
         framework_id: &FrameworkId,
         role: Option<&String>,
-    ) -> Result<LastResources, Invalid> {
-        let invalid = |why: &dyn std::fmt::Display| format!("Invalid resources: {why}");
-        let mut task = TaskResources::decode(wire).map_err(|error| invalid(&error))?;
-        upgrade_all(&mut task.resources).map_err(|error| invalid(&error))?;
+    ) -> Result<LastResources, AgentError> {
+        let invalid = |error| AgentError::InvalidResources { error };
+        let mut task = TaskResources::decode(wire).map_err(AgentError::UndecodableResources)?;
+        upgrade_all(&mut task.resources).map_err(invalid)?;
         if let Some(role) = role {
             for it in &mut task.resources {
                 it.allocation_info.get_or_insert_with(|| AllocationInfo { role: Some(role.clone()) });
             }
         }
-        let resources = Resources::try_from(&task.resources).map_err(|error| invalid(&error))?;
+        let resources = Resources::try_from(&task.resources).map_err(invalid)?;
         Ok(LastResources {
             framework_id: framework_id.clone(),
             wire: wire.to_vec(),
-            kept: task.encode_to_vec(),
+            upgraded: task.encode_to_vec(),
             resources: Arc::new(resources),
         })
     }
@@ -171,13 +173,13 @@ fn read<M: Message + Default>(wire: &[u8]) -> M {
     M::decode(wire).unwrap_or_default()
 }
 
-/// As prost does: an unknown number becomes the first state.
+/// Decodes a task state. As in prost, an unknown number maps to the default state.
 fn state_of(number: u64) -> TaskState {
-    // Negative numbers are encoded in 64 bits, of which the lower half counts.
+    // Negative enum values are sign-extended to 64 bits, so keep the low 32 bits.
     TaskState::try_from((number as u32).cast_signed()).unwrap_or_default()
 }
 
-/// The time of a status, in seconds since 1970.
+/// Returns the timestamp of an encoded status, in seconds since the Unix epoch.
 fn timestamp(status: &[u8]) -> f64 {
     let at = |it: wire::WireField<'_>| match (it.number, it.value) {
         (field::TIMESTAMP, WireValue::Fixed64(bits)) => Some(f64::from_bits(bits)),
@@ -188,9 +190,10 @@ fn timestamp(status: &[u8]) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use mesos_api::v1::resource::ReservationInfo;
+    use mesos_api::v1::{Label, Labels, Task, TaskStatus};
+
     use super::*;
-    use api::v1::resource::ReservationInfo;
-    use api::v1::{Label, Labels, Task, TaskStatus};
 
     fn statuses(states: &[TaskState]) -> Vec<TaskStatus> {
         let status = |(n, state): (usize, &TaskState)| TaskStatus {
@@ -215,7 +218,7 @@ mod tests {
             status_update_state: Some(TaskState::TaskStarting.into()),
             status_update_uuid: Some(vec![7; 16]),
             labels: Some(Labels { labels: vec![Label { key: "k".into(), value: Some("v".into()) }] }),
-            limits: [("mem".to_owned(), api::v1::value::Scalar { value: 64.0 })].into(),
+            limits: [("mem".to_owned(), mesos_api::v1::value::Scalar { value: 64.0 })].into(),
             ..Task::default()
         }
     }
@@ -223,7 +226,7 @@ mod tests {
     #[test]
     fn a_record_equals_the_one_made_from_the_message() {
         let roles = BTreeMap::new();
-        let mut listed = ListedTasks::new(&roles);
+        let mut listed = TaskDecoder::new(&roles);
         let bare = Task { state: TaskState::TaskStaging.into(), ..Task::default() };
         let undated = Task { statuses: vec![TaskStatus::default()], ..task("undated") };
         for task in [task("one"), bare, undated, task("two")] {
@@ -231,7 +234,10 @@ mod tests {
             let made = TaskRecord::from(task.clone());
             assert_eq!((&read, read.to_task()), (&made, task));
             assert_eq!((read.state(), read.forwarded_state()), (made.state(), made.forwarded_state()));
-            assert_eq!((read.first_heard(), read.resources()), (made.first_heard(), made.resources()));
+            assert_eq!(
+                (read.first_status_time(), read.resources()),
+                (made.first_status_time(), made.resources())
+            );
             assert_eq!(
                 (read.forwarded_uuid(), read.last_status()),
                 (made.forwarded_uuid(), made.last_status())
@@ -253,7 +259,7 @@ mod tests {
             [&wire, &unknown[..]].concat(),
         ] {
             wire::check::<Task>(&wire).unwrap();
-            let read = ListedTasks::new(&roles).read(&wire).unwrap();
+            let read = TaskDecoder::new(&roles).read(&wire).unwrap();
             assert_eq!(read.to_task(), Task::decode(&*wire).unwrap());
             assert_eq!(read, TaskRecord::from(Task::decode(&*wire).unwrap()));
         }
@@ -262,7 +268,7 @@ mod tests {
     #[test]
     fn tasks_share_equal_ids_and_resources() {
         let roles = BTreeMap::from([("one-role".into(), "prod".to_owned())]);
-        let mut listed = ListedTasks::new(&roles);
+        let mut listed = TaskDecoder::new(&roles);
         let mut read = |id: &str, framework: &str, resources: &str| {
             let resources = Resources::parse(resources, "*").unwrap().to_messages();
             let task = Task { framework_id: framework.into(), resources, ..task(id) };
@@ -283,7 +289,7 @@ mod tests {
     #[test]
     fn old_resources_are_converted_and_invalid_ones_refused() {
         let roles = BTreeMap::new();
-        let mut listed = ListedTasks::new(&roles);
+        let mut listed = TaskDecoder::new(&roles);
         let mut old = task("t");
         #[allow(deprecated)]
         for resource in &mut old.resources {
@@ -296,8 +302,8 @@ mod tests {
         assert!(read.resources().iter().all(|it| it.reservation_role() == Some("prod")));
 
         let mut wrong = task("t");
-        wrong.resources[0].scalar = Some(api::v1::value::Scalar { value: -1.0 });
-        let why = listed.read(&wrong.encode_to_vec()).unwrap_err();
+        wrong.resources[0].scalar = Some(mesos_api::v1::value::Scalar { value: -1.0 });
+        let why = listed.read(&wrong.encode_to_vec()).unwrap_err().to_string();
         assert!(why.starts_with("Invalid resources: "), "{why}");
         assert_eq!(listed.read(&old.encode_to_vec()).unwrap(), read);
     }

@@ -1,20 +1,20 @@
-//! Task records: compact, because there may be hundreds of thousands.
+//! A compact task representation, because a master may hold hundreds of thousands of tasks.
 
 use std::sync::{Arc, OnceLock};
 
-use api::internal::StatusUpdate;
-use api::resources::Resources;
-use api::secrets::HideSecrets;
-use api::v1::{AgentId, ExecutorId, FrameworkId, Task, TaskId, TaskInfo, TaskState, TaskStatus};
+use mesos_api::internal::StatusUpdate;
+use mesos_api::resources::Resources;
+use mesos_api::secrets::HideSecrets;
+use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, Task, TaskId, TaskInfo, TaskState, TaskStatus};
 use prost::Message as _;
 
-use super::brief::Brief;
+use super::brief::TaskSummary;
 use super::field;
 
-/// A task. Readers share it with the master, so an update replaces the whole record.
+/// A task. Records are shared with readers, so an update replaces the whole record.
 ///
-/// The fields that the master uses are here. The rest of the [`Task`] stays encoded, which takes a tenth of the
-/// memory, and is decoded when needed.
+/// Only the fields that the master uses are stored decoded. The rest of the [`Task`] stays encoded, which
+/// takes a tenth of the memory, and is decoded on demand.
 #[derive(Debug)]
 pub(crate) struct TaskRecord {
     pub task_id: TaskId,
@@ -25,19 +25,19 @@ pub(crate) struct TaskRecord {
     pub(super) state: TaskState,
     /// The last state forwarded to the framework.
     pub(super) forwarded: Option<TaskState>,
-    pub(super) first_heard: Option<f64>,
+    pub(super) first_status_time: Option<f64>,
     pub(super) resources: Arc<Resources>,
     /// An encoded [`Task`] without the ids above.
     pub(super) rest: Box<[u8]>,
-    /// The JSON in `/state`, rendered when it is first needed.
+    /// The cached JSON for `/state`.
     pub(super) json: OnceLock<Box<[u8]>>,
-    /// The JSON in the v1 API, rendered when it is first needed.
+    /// The cached JSON for the v1 API.
     pub(super) v1_json: OnceLock<Box<[u8]>>,
-    /// What lists show, read when it is first needed.
-    pub(super) brief: OnceLock<Box<Brief>>,
+    /// The cached summary for list views.
+    pub(super) brief: OnceLock<Box<TaskSummary>>,
 }
 
-/// Decodes only the history of a [`Task`].
+/// Decodes only the status history of a [`Task`].
 #[derive(Clone, PartialEq, prost::Message)]
 struct History {
     #[prost(message, repeated, tag = "8")]
@@ -82,25 +82,26 @@ impl From<Task> for TaskRecord {
     }
 }
 
-/// What a status update did to a task.
+/// The effect of a status update on a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Transition {
     pub changed: bool,
-    /// No update before gave its state.
-    pub told: bool,
-    /// The task no longer uses resources: it ended, or its agent is unreachable.
+    /// The update added a new state to the status history.
+    pub added_to_history: bool,
+    /// The task stopped using resources, because it is terminal or unreachable.
     pub released: bool,
-    /// This is the first update that gives the reason. The state itself may have been known earlier.
+    /// This is the first update with the reason for the terminal or unreachable state. The state itself may
+    /// have been known earlier.
     pub explained: bool,
 }
 
 impl TaskRecord {
-    /// `resources` are those of `task`, and may be shared by several records.
+    /// `resources` must equal the task's resources. It may be shared between records.
     pub(crate) fn with_resources(mut task: Task, resources: Arc<Resources>) -> Self {
         TaskRecord {
             state: task.state(),
             forwarded: task.status_update_state.map(|_| task.status_update_state()),
-            first_heard: task.statuses.first().map(TaskStatus::timestamp),
+            first_status_time: task.statuses.first().map(TaskStatus::timestamp),
             resources,
             task_id: std::mem::take(&mut task.task_id),
             framework_id: std::mem::take(&mut task.framework_id),
@@ -113,7 +114,7 @@ impl TaskRecord {
         }
     }
 
-    /// A task that is being launched.
+    /// Creates the record of a newly launched task, in TASK_STAGING.
     pub(crate) fn staged(framework_id: &FrameworkId, info: &TaskInfo) -> Self {
         let user = match (&info.command, &info.executor) {
             (Some(command), _) => command.user.clone(),
@@ -139,7 +140,8 @@ impl TaskRecord {
         })
     }
 
-    /// Uses the memory of `last` if that is equal, and replaces it otherwise.
+    /// Deduplicates resources: shares `last` if it is equal, and otherwise stores this task's resources in
+    /// `last`.
     pub(crate) fn share_resources(&mut self, last: &mut Arc<Resources>) {
         if self.resources == *last { self.resources = last.clone() } else { *last = self.resources.clone() }
     }
@@ -154,18 +156,18 @@ impl TaskRecord {
         }
     }
 
-    /// The JSON in `/state`, rendered by `render` the first time.
+    /// Returns the JSON for `/state`. Calls `render` only the first time.
     pub(crate) fn json(&self, render: impl FnOnce(&Task) -> Vec<u8>) -> &[u8] {
         self.json.get_or_init(|| render(&self.to_task()).into_boxed_slice())
     }
 
-    /// The JSON of its [`Task`], rendered the first time.
+    /// Returns the cached v1 JSON of the [`Task`].
     pub(crate) fn v1_json(&self) -> &[u8] {
-        self.v1_json.get_or_init(|| api::json::to_vec(&self.to_task()).into_boxed_slice())
+        self.v1_json.get_or_init(|| mesos_api::json::to_vec(&self.to_task()).into_boxed_slice())
     }
 
-    /// Appends its [`Task`] in protobuf, with the length in front. The ids come after the rest, where they are empty: a reader
-    /// merges both.
+    /// Appends the [`Task`] as length-delimited protobuf. The IDs are written after `rest`, where they are
+    /// empty, and a decoder merges the two occurrences.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         use prost::encoding::{encode_varint, message};
         let executor_id = self.executor_id.as_ref();
@@ -183,17 +185,18 @@ impl TaskRecord {
         message::encode(field::AGENT_ID, &self.agent_id, out);
     }
 
-    /// What lists show beside the fields of the record.
-    pub(crate) fn brief(&self) -> &Brief {
-        self.brief.get_or_init(|| Box::new(Brief::read(&self.rest, self.state)))
+    /// Returns the cached summary for list views.
+    pub(crate) fn brief(&self) -> &TaskSummary {
+        self.brief.get_or_init(|| Box::new(TaskSummary::read(&self.rest, self.state)))
     }
 
-    /// The latest state that the agent knows.
+    /// Returns the latest state known to the agent.
     pub(crate) fn state(&self) -> TaskState {
         self.state
     }
 
-    /// What it uses while [`holds_resources`](Self::holds_resources).
+    /// Returns the task's resources. They are in use only while [`holds_resources`](Self::holds_resources) is
+    /// true.
     pub(crate) fn resources(&self) -> &Resources {
         &self.resources
     }
@@ -202,17 +205,17 @@ impl TaskRecord {
         holds_resources(self.state)
     }
 
-    /// The last status in its history.
+    /// Returns the last status in the history.
     pub(crate) fn last_status(&self) -> Option<TaskStatus> {
         self.read::<History>().statuses.pop()
     }
 
-    /// The time of its first status, in seconds since 1970.
-    pub(crate) fn first_heard(&self) -> Option<f64> {
-        self.first_heard
+    /// Returns the time of the first status, in seconds since the Unix epoch.
+    pub(crate) fn first_status_time(&self) -> Option<f64> {
+        self.first_status_time
     }
 
-    /// Applies a status update. The task gets the latest state that the agent knows, the history gets the update's
+    /// Applies a status update. The task takes the agent's latest state, and the history records the update's
     /// own state. A terminal state is final.
     pub(crate) fn update(record: &mut Arc<Self>, update: &StatusUpdate) -> Transition {
         let status = &update.status;
@@ -226,10 +229,10 @@ impl TaskRecord {
             task.state = latest.into();
         }
         let was_explained = task.statuses.last().is_some_and(|last| !holds_resources(last.state()));
-        // The history is for display: one entry for each state, without the data that only the framework understands.
+        // The history is only for display: keep one entry per state, and drop the framework's opaque data.
         let mut entry: TaskStatus = status.clone();
         entry.data = None;
-        let told = match task.statuses.last_mut() {
+        let added_to_history = match task.statuses.last_mut() {
             Some(last) if last.state == entry.state => {
                 *last = entry;
                 false
@@ -247,26 +250,26 @@ impl TaskRecord {
         *record = Arc::new(TaskRecord::with_resources(task, record.resources.clone()));
         Transition {
             changed: record.state != before,
-            told,
+            added_to_history,
             released: held_resources && !record.holds_resources(),
             explained: status.state() == record.state && !record.holds_resources() && !was_explained,
         }
     }
 
-    /// The state that RECONCILE reports. It is the last forwarded one, because a framework can only acknowledge an
-    /// update that it has.
+    /// Returns the state that reconciliation reports. This is the last forwarded state, because a framework
+    /// can acknowledge only an update that it has received.
     pub(crate) fn forwarded_state(&self) -> TaskState {
         self.forwarded.unwrap_or(self.state)
     }
 
-    /// The uuid of the last forwarded update, which its acknowledgement has to name.
+    /// Returns the UUID of the last forwarded update, which the acknowledgement must match.
     pub(crate) fn forwarded_uuid(&self) -> Option<Vec<u8>> {
         self.read::<Forwarded>().status_update_uuid
     }
 
     /// Decodes some or all fields of the [`Task`].
     fn read<M: prost::Message + Default>(&self) -> M {
-        // Always valid: it was encoded or checked before.
+        // Cannot fail: the bytes were encoded by this master or validated earlier.
         M::decode(&*self.rest).unwrap_or_default()
     }
 }
@@ -277,8 +280,9 @@ fn holds_resources(state: TaskState) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use TaskState::*;
+
+    use super::*;
 
     fn record(state: TaskState) -> Arc<TaskRecord> {
         Arc::new(TaskRecord::from(Task { state: state.into(), ..Task::default() }))
@@ -301,7 +305,10 @@ mod tests {
     fn the_task_gets_the_latest_state_and_the_history_the_updates_own() {
         let mut task = record(TaskStaging);
         let transition = TaskRecord::update(&mut task, &update(TaskRunning, Some(TaskFinished), true));
-        assert_eq!(transition, Transition { changed: true, told: true, released: true, explained: false });
+        assert_eq!(
+            transition,
+            Transition { changed: true, added_to_history: true, released: true, explained: false }
+        );
         assert_eq!(task.state(), TaskFinished);
         assert_eq!(task.forwarded_state(), TaskRunning);
         assert_eq!(states(&task), [TaskRunning]);
@@ -310,7 +317,10 @@ mod tests {
         let end = update(TaskFinished, Some(TaskFinished), true);
         for first in [true, false] {
             let transition = TaskRecord::update(&mut task, &end);
-            assert_eq!(transition, Transition { told: first, explained: first, ..Transition::default() });
+            assert_eq!(
+                transition,
+                Transition { added_to_history: first, explained: first, ..Transition::default() }
+            );
         }
     }
 
@@ -319,7 +329,7 @@ mod tests {
         let mut task = record(TaskRunning);
         assert!(TaskRecord::update(&mut task, &update(TaskKilled, None, true)).released);
         let again = TaskRecord::update(&mut task, &update(TaskRunning, None, true));
-        assert_eq!(again, Transition { told: true, ..Transition::default() });
+        assert_eq!(again, Transition { added_to_history: true, ..Transition::default() });
         assert_eq!(task.state(), TaskKilled);
     }
 
@@ -356,13 +366,13 @@ mod tests {
             statuses: vec![status],
             status_update_state: Some(TaskStarting.into()),
             user: Some("u".into()),
-            limits: [("cpus".to_owned(), api::v1::value::Scalar { value: 2.0 })].into(),
+            limits: [("cpus".to_owned(), mesos_api::v1::value::Scalar { value: 2.0 })].into(),
             ..Task::default()
         };
         let record = TaskRecord::from(task.clone());
         assert_eq!(record.to_task(), task);
         assert_eq!(record.resources(), &Resources::parse("cpus:1;mem:32;ports:[1-2]", "*").unwrap());
-        assert_eq!((record.first_heard(), record.forwarded_state()), (Some(3.5), TaskStarting));
+        assert_eq!((record.first_status_time(), record.forwarded_state()), (Some(3.5), TaskStarting));
         assert!(record.rest.len() <= 160, "{}", record.rest.len());
         assert!(size_of::<TaskRecord>() <= 200, "{}", size_of::<TaskRecord>());
     }

@@ -1,4 +1,4 @@
-//! Agents register, get lost, reregister and leave.
+//! Agent registration, loss, reregistration and removal.
 
 use prost::Message as _;
 
@@ -9,8 +9,10 @@ use crate::cluster::agents::Reregistration;
 fn an_unreachable_agent_may_return_with_its_tasks() {
     for aware in [false, true] {
         let capabilities = aware.then(|| capability(framework_info::capability::Type::PartitionAware));
-        let mut world =
-            World::running(FrameworkInfo { capabilities: capabilities.into_iter().collect(), ..framework() });
+        let mut world = ClusterFixture::running(FrameworkInfo {
+            capabilities: capabilities.into_iter().collect(),
+            ..framework()
+        });
         world.offer("S0", "cpus:1");
         assert!(world.cluster.mark_unreachable(&id("S0").into(), "health check timed out"));
         world.settle();
@@ -62,7 +64,7 @@ fn an_unreachable_agent_may_return_with_its_tasks() {
 
 #[test]
 fn a_registered_agent_is_asked_about_tasks_it_does_not_list() {
-    let mut world = World::running(framework());
+    let mut world = ClusterFixture::running(framework());
     world.cluster.agent_exited(&pid(1));
     world.settle();
     let kill = call::Kill { task_id: "t1".into(), ..Default::default() };
@@ -87,7 +89,7 @@ fn a_registered_agent_is_asked_about_tasks_it_does_not_list() {
 
 #[test]
 fn without_checkpointing_tasks_are_lost_with_the_connection() {
-    let mut world = World::running(FrameworkInfo { checkpoint: None, ..framework() });
+    let mut world = ClusterFixture::running(FrameworkInfo { checkpoint: None, ..framework() });
     world.cluster.agent_exited(&pid(1));
     world.settle();
     world.expect(expect![[r#"
@@ -99,7 +101,7 @@ fn without_checkpointing_tasks_are_lost_with_the_connection() {
 
 #[test]
 fn messages_about_other_agents_are_ignored() {
-    let mut world = World::running(framework());
+    let mut world = ClusterFixture::running(framework());
     world.agent(2, "cpus:4;mem:1024");
     world.log.clear();
     let finished = |slave: &str, of_status: Option<&str>| {
@@ -114,12 +116,12 @@ fn messages_about_other_agents_are_ignored() {
         let update = StatusUpdate { framework_id, slave_id, status, uuid, ..Default::default() };
         StatusUpdateMessage { update, pid: None }
     };
-    // With the id of another agent, with its own id for a task elsewhere, and with both.
+    // Spoof another agent's ID, another agent's task, and both.
     for (slave, of_status) in [("S0", None), ("S1", None), ("S1", Some("S0")), ("S0", Some("S1"))] {
         world.cluster.status_update(&pid(2), finished(slave, of_status));
         world.settle();
     }
-    let slave_id = api::v1::AgentId::from(id("S0"));
+    let slave_id = mesos_api::v1::AgentId::from(id("S0"));
     let total = resources("cpus:64");
     let update = UpdateSlaveMessage {
         slave_id: slave_id.clone(),
@@ -139,7 +141,7 @@ fn messages_about_other_agents_are_ignored() {
     world.cluster.executor_message(&pid(2), data);
     world.cluster.unregister_agent(&pid(2), &slave_id);
     world.settle();
-    // The acknowledgement stops the agent from repeating the update of a task that is not its own.
+    // The acknowledgement stops the agent from resending the update for a task that it does not own.
     world.expect(expect![[r#"
         -> agent acknowledge t1
     "#]]);
@@ -149,7 +151,7 @@ fn messages_about_other_agents_are_ignored() {
 
 #[test]
 fn the_id_of_a_connected_agent_cannot_be_claimed() {
-    let mut world = World::running(framework());
+    let mut world = ClusterFixture::running(framework());
     world.reregister(2, vec![]);
     assert_eq!(world.cluster.agents.at(&pid(1)), Some(&id("S0").into()));
     assert_eq!(world.cluster.agents.at(&pid(2)), None);
@@ -173,13 +175,13 @@ fn the_id_of_a_connected_agent_cannot_be_claimed() {
 
 #[test]
 fn only_new_agents_are_shut_down_when_they_exceed_a_limit() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     let slave = AgentInfo { hostname: "h".repeat(60 << 20), ..AgentInfo::default() };
     let version = Some("1.11.0".to_owned());
     let message = RegisterSlaveMessage { slave, version, ..Default::default() };
     world.cluster.register_agent(&pid(1), message);
     world.settle();
-    let attributes = api::attributes::parse(&"a:b;".repeat(1_001)).unwrap();
+    let attributes = mesos_api::attributes::parse(&"a:b;".repeat(1_001)).unwrap();
     let slave = AgentInfo { attributes, ..reregistration("S0", vec![]).slave };
     world.come_back(1, ReregisterSlaveMessage { slave, ..reregistration("S0", vec![]) });
     world.expect(expect![[r#"
@@ -191,7 +193,7 @@ fn only_new_agents_are_shut_down_when_they_exceed_a_limit() {
 
 #[test]
 fn agents_may_repeat_their_registration_and_unregister() {
-    let mut world = World::running(framework());
+    let mut world = ClusterFixture::running(framework());
     world.agent(1, "cpus:4;mem:1024");
     world.cluster.unregister_agent(&pid(1), &id("S0").into());
     world.settle();
@@ -208,24 +210,24 @@ fn agents_may_repeat_their_registration_and_unregister() {
 }
 
 #[test]
-fn a_restarted_agent_is_not_taken_for_the_one_before_it() {
+fn a_restarted_agent_is_not_mistaken_for_its_predecessor() {
     let register = |version: u8| RegisterSlaveMessage {
         slave: AgentInfo { hostname: "host".into(), port: Some(1), ..AgentInfo::default() },
         version: Some("1.11.0".to_owned()),
         agent_capabilities: agent_capabilities(),
-        resource_version_uuid: Some(api::v1::Uuid { value: vec![version; 16] }),
+        resource_version_uuid: Some(mesos_api::v1::Uuid { value: vec![version; 16] }),
         ..Default::default()
     };
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.cluster.at(Time::EPOCH + Duration::from_secs(1));
-    // Each repeats its message once. The master has not seen the link to the first one break.
+    // Each agent retries once. The master has not seen the link to the first one break.
     for version in [1, 1, 2, 2] {
         world.cluster.register_agent(&pid(1), register(version));
         world.settle();
     }
-    // The first one wanted to reregister before it ended.
+    // A late reregistration that the first agent sent before it exited.
     let late = Reregistration::read(&reregistration("S0", vec![]).encode_to_vec()).unwrap();
-    world.cluster.agent_returns(&pid(1), Time::EPOCH, late);
+    world.cluster.handle_reregistration(&pid(1), Time::EPOCH, late);
     world.settle();
     world.expect(expect![[r#"
         -> agent registered S0
@@ -237,9 +239,9 @@ fn a_restarted_agent_is_not_taken_for_the_one_before_it() {
 
 #[test]
 fn a_new_link_from_the_address_of_an_agent_has_to_authenticate_again() {
-    let mut world = World::running(FrameworkInfo { checkpoint: Some(true), ..framework() });
+    let mut world = ClusterFixture::running(FrameworkInfo { checkpoint: Some(true), ..framework() });
     world.cluster.rules.authenticate_agents = true;
-    world.cluster.prove(pid(1), "node".to_owned());
+    world.cluster.set_authenticated(pid(1), "node".to_owned());
     let agent = world.cluster.agents.at(&pid(1)).cloned().unwrap();
     world.cluster.agent_exited(&pid(1));
     world.status(1, "t1", TaskState::TaskFailed);
@@ -248,7 +250,7 @@ fn a_new_link_from_the_address_of_an_agent_has_to_authenticate_again() {
     assert_eq!(world.count("invalid_status_updates"), 1);
     assert!(world.cluster.agents.get(&agent).is_some());
 
-    world.cluster.prove(pid(1), "node".to_owned());
+    world.cluster.set_authenticated(pid(1), "node".to_owned());
     world.status(1, "t1", TaskState::TaskFailed);
     world.cluster.unregister_agent(&pid(1), &agent);
     world.settle();

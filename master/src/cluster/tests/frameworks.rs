@@ -1,10 +1,10 @@
-//! Frameworks subscribe, fail over and are removed.
+//! Framework subscription, failover and removal.
 
 use super::*;
 
 #[test]
 fn the_newest_stream_takes_over() {
-    let mut world = World::running(framework());
+    let mut world = ClusterFixture::running(framework());
     world.offer("S0", "cpus:1");
     world.subscribe(
         Connection::Stream(Uuid::from_u128(2)),
@@ -33,8 +33,8 @@ fn the_newest_stream_takes_over() {
 }
 
 #[test]
-fn a_framework_that_does_not_subscribe_again_is_removed() {
-    let mut world = World::running(framework());
+fn a_framework_that_does_not_resubscribe_is_removed() {
+    let mut world = ClusterFixture::running(framework());
     world.cluster.stream_closed(&STREAM);
     world.settle();
     let Some(Timeout::FrameworkFailover { id: framework_id, subscription }) = world.timers.pop() else {
@@ -58,7 +58,7 @@ fn a_framework_that_does_not_subscribe_again_is_removed() {
 
 #[test]
 fn an_invalid_framework_gets_the_reason() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     let multi = vec![capability(framework_info::capability::Type::MultiRole)];
     #[allow(deprecated)]
     let infos = [
@@ -98,7 +98,7 @@ fn an_invalid_framework_gets_the_reason() {
 fn the_operator_limits_regular_expressions() {
     let constraints = r#"{"role_constraints": {"*": {"groups": [{"attribute_constraints": [{
         "selector": {"attribute_name": "rack"}, "predicate": {"text_matches": {"regex": "r[0-9]+"}}}]}]}}}"#;
-    let constraints: OfferConstraints = api::json::from_slice(constraints.as_bytes()).unwrap();
+    let constraints: OfferConstraints = mesos_api::json::from_slice(constraints.as_bytes()).unwrap();
     for (instructions, expected) in [
         (100, "-> framework registered 0000\n"),
         (
@@ -107,7 +107,7 @@ fn the_operator_limits_regular_expressions() {
         ),
     ] {
         let regex = RegexLimits { instructions, ..RegexLimits::default() };
-        let mut world = World::with(Rules { regex, ..rules() });
+        let mut world = ClusterFixture::with(ClusterConfig { regex, ..rules() });
         let options = OfferOptions { constraints: Some(constraints.clone()), ..OfferOptions::default() };
         let (connection, info) = (Connection::Stream(STREAM), framework());
         world.cluster.subscribe(Subscription { connection, info, force: false, options });
@@ -118,7 +118,7 @@ fn the_operator_limits_regular_expressions() {
 
 #[test]
 fn drivers_may_repeat_their_subscription_and_take_over_only_by_force() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     let driver = |n: u16| Connection::Driver(Upid::new("scheduler", ([10, 0, 0, 2], n).into()));
     world.subscribe(driver(1), framework(), false).subscribe(driver(1), framework(), false);
     let known = FrameworkInfo { id: Some(id("0000").into()), ..framework() };
@@ -146,7 +146,7 @@ fn of_principal(name: &str, framework_id: Option<&str>) -> FrameworkInfo {
 
 #[test]
 fn a_framework_keeps_its_owner_across_a_failover() {
-    let mut next = World::running(of_principal("bob", None)).failover();
+    let mut next = ClusterFixture::running(of_principal("bob", None)).failover();
     next.stream(of_principal("alice", Some("0000")));
     next.stream(FrameworkInfo { principal: None, ..of_principal("", Some("0000")) });
     next.stream(of_principal("bob", Some("0000")));
@@ -167,7 +167,7 @@ fn a_framework_keeps_its_owner_across_a_failover() {
 
 #[test]
 fn a_subscription_waits_until_its_owner_is_stored() {
-    let subscribe = |world: &mut World, stream: u128, info: FrameworkInfo| {
+    let subscribe = |world: &mut ClusterFixture, stream: u128, info: FrameworkInfo| {
         let connection = Connection::Stream(Uuid::from_u128(stream));
         world.cluster.subscribe(Subscription {
             connection,
@@ -176,7 +176,7 @@ fn a_subscription_waits_until_its_owner_is_stored() {
             options: OfferOptions::default(),
         });
     };
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     subscribe(&mut world, 1, of_principal("bob", Some("0000")));
     subscribe(&mut world, 2, of_principal("alice", Some("0000")));
     subscribe(&mut world, 3, of_principal("leaves", None));
@@ -192,22 +192,30 @@ fn a_subscription_waits_until_its_owner_is_stored() {
 #[test]
 fn every_user_that_a_task_needs_is_authorized() {
     let acls = r#"{"run_tasks": [{"principals": {"type": "NONE"}, "users": {"values": ["root"]}}]}"#;
-    let limited = Rules { acls: Some(std::sync::Arc::new(auth::Acls::read(acls).unwrap())), ..rules() };
-    let is_allowed = |rules: &Rules, of_framework: &str, user: &str, in_group: bool, is_docker: bool| {
-        let mut world = World::with(rules.clone());
-        world.stream(FrameworkInfo { user: of_framework.into(), ..framework() });
-        let mut task = command("t", "cpus:1");
-        task.command.as_mut().unwrap().user = Some(user.into());
-        let r#type = api::v1::container_info::Type::Docker.into();
-        task.container = is_docker.then(|| api::v1::ContainerInfo { r#type, ..Default::default() });
-        let executor = in_group.then(api::v1::ExecutorInfo::default);
-        let framework = world.cluster.frameworks.get(&id("0000").into()).unwrap();
-        world.cluster.authorize_task(framework, &task, executor.as_ref()).is_ok()
-    };
+    let limited =
+        ClusterConfig { acls: Some(std::sync::Arc::new(mesos_auth::Acls::read(acls).unwrap())), ..rules() };
+    let is_allowed =
+        |rules: &ClusterConfig, of_framework: &str, user: &str, in_group: bool, is_docker: bool| {
+            let mut world = ClusterFixture::with(rules.clone());
+            world.stream(FrameworkInfo { user: of_framework.into(), ..framework() });
+            let mut task = command("t", "cpus:1");
+            task.command.as_mut().unwrap().user = Some(user.into());
+            let r#type = mesos_api::v1::container_info::Type::Docker.into();
+            task.container = is_docker.then(|| mesos_api::v1::ContainerInfo { r#type, ..Default::default() });
+            let executor = in_group.then(mesos_api::v1::ExecutorInfo::default);
+            let framework = world.cluster.frameworks.get(&id("0000").into()).unwrap();
+            world.cluster.authorize_task(framework, &task, executor.as_ref()).is_ok()
+        };
     assert!(is_allowed(&limited, "root", "nobody", false, false));
     assert!(is_allowed(&limited, "nobody", "nobody", true, false));
     assert!(!is_allowed(&limited, "root", "nobody", true, false), "the default executor");
     assert!(!is_allowed(&limited, "nobody", "", false, false), "the agent's own user");
     assert!(!is_allowed(&limited, "nobody", "nobody", false, true), "the Docker engine");
-    assert!(!is_allowed(&Rules { root_submissions: false, ..rules() }, "nobody", "root", false, false));
+    assert!(!is_allowed(
+        &ClusterConfig { root_submissions: false, ..rules() },
+        "nobody",
+        "root",
+        false,
+        false
+    ));
 }

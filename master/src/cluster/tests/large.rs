@@ -1,22 +1,22 @@
-//! What is done in parts, or for fewer agents, in a large cluster.
+//! Batching and limited broadcasts in large clusters.
 
 use super::*;
 use crate::cluster::offers::OFFERS_MAX;
 
-/// How many offers and status updates go to frameworks, and whether a timer starts.
+/// Returns the number of offers and status updates sent, and whether a timer was started.
 fn sent(cluster: &mut Cluster) -> (usize, bool) {
     let effects = cluster.take_effects();
     let count = |effect: &Effect| match effect {
-        Effect::Tell { event: FrameworkEvent::Offers(message), .. } => message.offers.len(),
-        Effect::Tell { event: FrameworkEvent::Status(_), .. } => 1,
+        Effect::SendToFramework { event: FrameworkEvent::Offers(message), .. } => message.offers.len(),
+        Effect::SendToFramework { event: FrameworkEvent::Status(_), .. } => 1,
         _ => 0,
     };
     (effects.iter().map(count).sum(), effects.iter().any(|it| matches!(it, Effect::Delay { .. })))
 }
 
 #[test]
-fn offers_come_in_parts_and_wait_while_their_framework_answers() {
-    let (mut world, framework_id) = (World::new(), id("0000").into());
+fn offers_are_batched_with_backpressure() {
+    let (mut world, framework_id) = (ClusterFixture::new(), id("0000").into());
     let cluster = &mut world.stream(framework()).agent(1, "cpus:10000").cluster;
     let resources = Resources::parse("cpus:1", "*").unwrap().allocated("*");
     let one = AgentAllocation { agent_id: id("S0").into(), role: "*".into(), resources };
@@ -34,8 +34,8 @@ fn offers_come_in_parts_and_wait_while_their_framework_answers() {
 }
 
 #[test]
-fn the_states_of_many_tasks_come_in_parts_and_again_if_they_were_asked_for_meanwhile() {
-    let (mut world, framework_id) = (World::new(), id("0000").into());
+fn implicit_reconciliation_is_batched_and_repeats_on_request() {
+    let (mut world, framework_id) = (ClusterFixture::new(), id("0000").into());
     let tasks = (0..2_001).map(|n| command(&format!("t{n}"), "cpus:1")).collect();
     world
         .stream(framework())
@@ -51,16 +51,16 @@ fn the_states_of_many_tasks_come_in_parts_and_again_if_they_were_asked_for_meanw
 }
 
 #[test]
-fn of_many_agents_only_those_with_its_tasks_hear_of_a_framework() {
-    let mut world = World::running(framework());
-    assert_eq!(world.agent(2, "cpus:1").cluster.agents_to_tell_of(&id("0000").into()), [pid(1), pid(2)]);
+fn large_cluster_sends_framework_updates_only_to_its_agents() {
+    let mut world = ClusterFixture::running(framework());
+    assert_eq!(world.agent(2, "cpus:1").cluster.agents_to_notify(&id("0000").into()), [pid(1), pid(2)]);
     let idle = world.cluster.agents.get(&id("S1").into()).unwrap().clone();
     for n in 3..2_000 {
-        world.cluster.agents.insert(crate::cluster::agents::Agent {
+        world.cluster.insert_agent(crate::cluster::agents::Agent {
             id: n.to_string().into(),
             pid: pid(n),
             ..idle.clone()
         });
     }
-    assert_eq!(world.cluster.agents_to_tell_of(&id("0000").into()), [pid(1)]);
+    assert_eq!(world.cluster.agents_to_notify(&id("0000").into()), [pid(1)]);
 }

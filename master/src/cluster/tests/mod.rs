@@ -1,32 +1,32 @@
-//! Tests of the master's state, without a network, a disk or a clock.
+//! Tests of the master's state machine, without network, disk or clock.
 //!
-//! What frameworks and agents receive is compared as text. Invariants are checked after each event.
+//! The messages to frameworks and agents are compared as text snapshots. Invariants are checked after each
+//! event.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use allocator::constraints::RegexLimits;
-use allocator::{AgentAllocation, InverseAllocation, Quota};
-use api::internal::*;
-use api::resources::Resources;
-use api::v1::offer::{Operation, operation};
-use api::v1::scheduler::{Call, OfferConstraints, call};
-use api::v1::{
+use expect_test::{Expect, expect};
+use libprocess::{Time, Upid};
+use mesos_allocator::constraints::RegexLimits;
+use mesos_allocator::{AgentAllocation, InverseAllocation, Quota};
+use mesos_api::internal::*;
+use mesos_api::resources::Resources;
+use mesos_api::v1::offer::{Operation, operation};
+use mesos_api::v1::scheduler::{Call, OfferConstraints, call};
+use mesos_api::v1::{
     AgentInfo, CommandInfo, DrainState, Filters, FrameworkInfo, MasterInfo, Resource, Task, TaskInfo,
     TaskState, TaskStatus, TimeInfo, Unavailability, WeightInfo, agent_info, framework_info,
 };
-use expect_test::{Expect, expect};
-use libprocess::{Time, Upid};
+use mesos_registry::{Machines, Marked, Registry, RegistryOperation, Weights};
 use uuid::Uuid;
 
-use super::{Cluster, Rules};
-use crate::cluster::Ids;
+use super::{Cluster, ClusterConfig};
 use crate::cluster::effect::{
     AgentMessage, AllocatorCall, Connection, Effect, FrameworkEvent, OfferOptions, Timeout,
 };
 use crate::cluster::frameworks::Subscription;
-use crate::cluster::{OperatorError, OperatorRequest};
-use crate::registry::{Kind, Machines, Marked, Registry, Weights};
+use crate::cluster::{Ids, OperatorError, OperatorRequest};
 
 mod agents;
 mod frameworks;
@@ -38,23 +38,23 @@ mod recovery;
 mod removals;
 mod reservations;
 mod tasks;
-mod told;
+mod transcript;
 
 const STREAM: Uuid = Uuid::from_u128(1);
 
-struct World {
+struct ClusterFixture {
     cluster: Cluster,
     registry: Registry,
     log: String,
     timers: Vec<Timeout>,
-    /// What the allocator offers before it hears of each change of what is free.
+    /// Offers that the allocator makes before each operator conversion reaches it.
     meanwhile: Vec<&'static str>,
-    /// How often each counter was incremented, without those of frameworks.
+    /// The value of each counter, excluding per-framework counters.
     counts: BTreeMap<String, usize>,
 }
 
-pub(super) fn rules() -> Rules {
-    Rules {
+pub(super) fn rules() -> ClusterConfig {
+    ClusterConfig {
         acls: None,
         hooks: Default::default(),
         authenticate_agents: false,
@@ -93,15 +93,15 @@ fn capability(it: framework_info::capability::Type) -> framework_info::Capabilit
     framework_info::Capability { r#type: Some(it.into()) }
 }
 
-impl World {
-    fn new() -> World {
-        World::with(rules())
+impl ClusterFixture {
+    fn new() -> ClusterFixture {
+        ClusterFixture::with(rules())
     }
 
-    fn with(rules: Rules) -> World {
+    fn with(rules: ClusterConfig) -> ClusterFixture {
         let mut cluster = Cluster::new(master(), Ids::new(Uuid::nil()), rules);
         cluster.at(Time::from_secs_f64(100.0));
-        World {
+        ClusterFixture {
             cluster,
             registry: Registry::default(),
             log: String::new(),
@@ -111,7 +111,7 @@ impl World {
         }
     }
 
-    /// Carries out the effects as the actor would, with a registry that answers at once.
+    /// Executes the effects as the actor would, with a registry that commits immediately.
     fn settle(&mut self) {
         loop {
             let effects = self.cluster.take_effects();
@@ -120,8 +120,8 @@ impl World {
             }
             for effect in effects {
                 match effect {
-                    Effect::Tell { event, .. } => self.tell(event),
-                    Effect::Hangup(_) => self.log.push_str("hangup\n"),
+                    Effect::SendToFramework { event, .. } => self.record_event(event),
+                    Effect::CloseStream(_) => self.log.push_str("hangup\n"),
                     Effect::Send { message, .. } => self.send(message),
                     Effect::Allocator(AllocatorCall::Recover { resources, filters, allocated, .. }) => {
                         let from = if allocated { "used" } else { "offered" };
@@ -147,7 +147,11 @@ impl World {
                         let outcome = match self.meanwhile.pop() {
                             Some(offered) => {
                                 self.offer_to_db(offered);
-                                Err(format!("{offered} is offered"))
+                                Err(mesos_allocator::AllocatorError::NotAvailable {
+                                    agent_id: "S0".into(),
+                                    resources: Resources::parse(offered, "*").unwrap(),
+                                    available: Resources::parse("cpus:1", "*").unwrap(),
+                                })
                             }
                             None => Ok(()),
                         };
@@ -227,7 +231,7 @@ impl World {
         self
     }
 
-    /// Plans maintenance of S0 from `start`.
+    /// Schedules maintenance of S0 from `start`.
     fn plan(&mut self, start: Option<i64>) -> &mut Self {
         self.log.push_str(&format!("plan {start:?}\n"));
         assert!(self.cluster.set_unavailability(&id("S0").into(), start.map(unavailability)));
@@ -328,8 +332,8 @@ impl World {
     }
 
     /// One task of `cpus:1;mem:64` running on an agent at port 1.
-    fn running(info: FrameworkInfo) -> World {
-        let mut world = World::new();
+    fn running(info: FrameworkInfo) -> ClusterFixture {
+        let mut world = ClusterFixture::new();
         world.stream(info).agent(1, "cpus:4;mem:1024").offer("S0", "cpus:4;mem:1024");
         world.accept(&["O0"], vec![launch(vec![command("t1", "cpus:1;mem:64")])]);
         world.status(1, "t1", TaskState::TaskRunning);
@@ -348,14 +352,14 @@ impl World {
         self
     }
 
-    /// The next master, recovered from this one's registry.
-    fn failover(&self) -> World {
+    /// Returns the next master, recovered from this master's registry.
+    fn failover(&self) -> ClusterFixture {
         self.failover_to(rules())
     }
 
-    fn failover_to(&self, rules: Rules) -> World {
-        let mut next = World::with(rules);
-        // No two masters make the same ids.
+    fn failover_to(&self, rules: ClusterConfig) -> ClusterFixture {
+        let mut next = ClusterFixture::with(rules);
+        // IDs must be unique across masters.
         next.cluster.ids = Ids::new(Uuid::from_u128(1));
         next.registry = self.registry.clone();
         next.cluster.recover(&next.registry.clone()).unwrap();
@@ -415,7 +419,7 @@ pub(super) fn launch(task_infos: Vec<TaskInfo>) -> Operation {
     }
 }
 
-/// The message of an agent that reregisters with tasks of framework 0000.
+/// Builds a reregistration message with tasks of framework 0000.
 fn reregistration(agent: &str, tasks: Vec<Task>) -> ReregisterSlaveMessage {
     let slave = AgentInfo {
         hostname: "host".into(),

@@ -1,18 +1,20 @@
-//! Offers and inverse offers, and how they end.
+//! The lifecycle of offers and inverse offers.
 
 use super::*;
 
 #[test]
 fn quotas_and_weights_apply_when_the_registry_has_written_them() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.stream(framework()).agent(1, "cpus:4;mem:1024").offer("S0", "cpus:4;mem:1024");
     world.log.clear();
     let quota = |json: &str| {
-        let configs = vec![api::json::from_slice(json.as_bytes()).unwrap()];
-        Kind::UpdateQuota(crate::registry::Quotas { configs })
+        let configs = vec![mesos_api::json::from_slice(json.as_bytes()).unwrap()];
+        RegistryOperation::UpdateQuota(mesos_registry::Quotas { configs })
     };
     let weight = |role: &str, weight| {
-        Kind::UpdateWeights(Weights { weights: vec![WeightInfo { role: Some(role.into()), weight }] })
+        RegistryOperation::UpdateWeights(Weights {
+            weights: vec![WeightInfo { role: Some(role.into()), weight }],
+        })
     };
     for kind in [
         quota(r#"{"role": "r", "guarantees": {"cpus": {"value": 1}}, "limits": {"cpus": {"value": 2}}}"#),
@@ -52,7 +54,7 @@ fn quotas_and_weights_apply_when_the_registry_has_written_them() {
 
 #[test]
 fn declined_resources_return_with_a_filter() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.stream(framework()).agent(1, "cpus:4;mem:1024").offer("S0", "cpus:4;mem:1024");
     let decline = |offer: &str| Call {
         r#type: Some(call::Type::Decline.into()),
@@ -74,7 +76,8 @@ fn declined_resources_return_with_a_filter() {
 
 #[test]
 fn offers_time_out() {
-    let mut world = World::with(Rules { offer_timeout: Some(Duration::from_secs(30)), ..rules() });
+    let mut world =
+        ClusterFixture::with(ClusterConfig { offer_timeout: Some(Duration::from_secs(30)), ..rules() });
     world.stream(framework()).agent(1, "cpus:4;mem:1024").offer("S0", "cpus:4;mem:1024");
     let Some(Timeout::Offer(offer)) = world.timers.pop() else { panic!("no timer") };
     world.cluster.offer_timed_out(&offer);
@@ -92,7 +95,7 @@ fn offers_time_out() {
 
 #[test]
 fn frameworks_get_and_answer_inverse_offers() {
-    let mut world = World::running(framework());
+    let mut world = ClusterFixture::running(framework());
     world.offer("S0", "cpus:3;mem:960").plan(Some(7)).ask(7).ask(7);
     world.answer(false, "O2", None).answer(false, "O2", None);
     world.ask(7).answer(true, "O3", Some(Filters { refuse_seconds: Some(60.0) }));
@@ -123,9 +126,10 @@ fn frameworks_get_and_answer_inverse_offers() {
 
 #[test]
 fn outdated_inverse_offers_are_rescinded() {
-    let mut world = World::with(Rules { offer_timeout: Some(Duration::from_secs(30)), ..rules() });
+    let mut world =
+        ClusterFixture::with(ClusterConfig { offer_timeout: Some(Duration::from_secs(30)), ..rules() });
     world.stream(framework()).agent(1, "cpus:4;mem:1024").plan(Some(7)).ask(7);
-    // The plan changes, and the allocator decides once more on the old one.
+    // The schedule changes, and the allocator makes one more decision based on the old schedule.
     world.plan(Some(8)).ask(7).ask(8).plan(Some(8));
     let Some(Timeout::Offer(last)) = world.timers.last().cloned() else { panic!("no timer") };
     world.cluster.offer_timed_out(&last);
@@ -188,15 +192,15 @@ fn outdated_inverse_offers_are_rescinded() {
 }
 
 #[test]
-fn offers_of_revocable_resources_end_when_the_agent_has_others() {
-    let mut world = World::new();
+fn revocable_offers_are_rescinded_when_the_estimate_changes() {
+    let mut world = ClusterFixture::new();
     world.stream(framework()).agent(1, "cpus:4;mem:1024");
     let revocable = |text: &str| {
         let mut messages = resources(text);
         messages.iter_mut().for_each(|it| it.revocable = Some(Default::default()));
         messages
     };
-    let update = |world: &mut World, text: &str| {
+    let update = |world: &mut ClusterFixture, text: &str| {
         world.log.push_str(&format!("update {text}\n"));
         let (slave_id, oversubscribed_resources) = (id("S0").into(), revocable(text));
         let message = UpdateSlaveMessage { slave_id, oversubscribed_resources, ..Default::default() };

@@ -1,18 +1,18 @@
-//! Operator requests: their answers, and their effect after a failover.
+//! Operator requests: their replies, and their persistence across a failover.
 
 use super::recovery::known;
 use super::*;
 
 #[test]
 fn operator_requests_survive_a_failover() {
-    let mut old = World::running(framework());
+    let mut old = ClusterFixture::running(framework());
     old.agent(2, "cpus:4;mem:1024").agent(3, "cpus:4;mem:1024");
-    let config = api::v1::DrainConfig::default();
+    let config = mesos_api::v1::DrainConfig::default();
     old.cluster.drain_agent(&id("S0").into(), config).unwrap();
     old.cluster.deactivate_agent(&id("S1").into()).unwrap();
     old.cluster.mark_gone(&id("S2").into()).unwrap();
     let weights = vec![WeightInfo { role: Some("r".into()), weight: 2.0 }];
-    old.cluster.change_policy(Kind::UpdateWeights(Weights { weights })).unwrap();
+    old.cluster.change_policy(RegistryOperation::UpdateWeights(Weights { weights })).unwrap();
     old.settle();
     let mut world = old.failover();
     world.reregister(1, vec![reported(TaskState::TaskRunning)]);
@@ -55,7 +55,7 @@ fn operator_requests_survive_a_failover() {
 
 #[test]
 fn an_operator_is_answered_when_the_registry_has_written_or_refused() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.agent(1, "cpus:4;mem:1024");
     world.log.clear();
     let weight = |weight| vec![WeightInfo { role: Some("r".into()), weight }];
@@ -90,17 +90,17 @@ fn an_operator_is_answered_when_the_registry_has_written_or_refused() {
 
 #[test]
 fn a_drain_begins_with_its_first_message() {
-    let mut world = World::running(framework());
-    world.cluster.drain_agent(&id("S0").into(), api::v1::DrainConfig::default()).unwrap();
+    let mut world = ClusterFixture::running(framework());
+    world.cluster.drain_agent(&id("S0").into(), mesos_api::v1::DrainConfig::default()).unwrap();
     world.settle();
-    world.cluster.at(Time::from_secs_f64(200.0)).repeat_drain(&id("S0").into());
+    world.cluster.at(Time::from_secs_f64(200.0)).resend_drain(&id("S0").into());
     let began = world.cluster.agents.get(&id("S0").into()).unwrap().drain_sent;
     assert_eq!(began, Some(Time::from_secs_f64(100.0)));
 }
 
 #[test]
-fn an_agent_that_is_away_is_reactivated_for_its_return() {
-    let mut old = World::new();
+fn reactivating_an_unregistered_agent_applies_on_its_return() {
+    let mut old = ClusterFixture::new();
     old.agent(1, "cpus:4;mem:1024");
     old.cluster.deactivate_agent(&id("S0").into()).unwrap();
     old.settle();
@@ -108,15 +108,15 @@ fn an_agent_that_is_away_is_reactivated_for_its_return() {
     world.cluster.operate(0, OperatorRequest::Reactivate(id("S0").into()));
     world.settle();
     assert!(world.log.contains("it will be active when it registers again"), "{}", world.log);
-    assert!(!world.cluster.agents.orders(&id("S0").into()).deactivated);
+    assert!(!world.cluster.agents.admin_state(&id("S0").into()).deactivated);
 }
 
 #[test]
 fn only_allowed_roles_have_weights() {
-    let mut world = World::with(Rules { roles: Some(vec!["a".into()]), ..rules() });
+    let mut world = ClusterFixture::with(ClusterConfig { roles: Some(vec!["a".into()]), ..rules() });
     for (role, allowed) in [("a", true), ("*", true), ("b", false)] {
         let weights = vec![WeightInfo { role: Some(role.into()), weight: 2.0 }];
-        let changed = world.cluster.change_policy(Kind::UpdateWeights(Weights { weights }));
+        let changed = world.cluster.change_policy(RegistryOperation::UpdateWeights(Weights { weights }));
         assert_eq!(changed.is_ok(), allowed, "{role}");
     }
 }
@@ -124,11 +124,11 @@ fn only_allowed_roles_have_weights() {
 #[test]
 fn the_weights_flag_applies_when_the_registry_has_none() {
     let weight = |role: &str, weight| WeightInfo { role: Some(role.into()), weight };
-    let rules = Rules { weights: vec![weight("a", 2.0)], ..rules() };
-    let first = World::new().failover_to(rules.clone());
+    let rules = ClusterConfig { weights: vec![weight("a", 2.0)], ..rules() };
+    let first = ClusterFixture::new().failover_to(rules.clone());
     assert_eq!(first.registry.weights(), Ok(vec![weight("a", 2.0)]));
     assert_eq!(first.cluster.policy.weights(), first.registry.weights());
-    let second = first.failover_to(Rules { weights: vec![weight("b", 3.0)], ..rules });
+    let second = first.failover_to(ClusterConfig { weights: vec![weight("b", 3.0)], ..rules });
     assert_eq!(
         second.registry.weights(),
         Ok(vec![weight("a", 2.0)]),
@@ -136,23 +136,26 @@ fn the_weights_flag_applies_when_the_registry_has_none() {
     );
 }
 
-/// The machine of all agents, and a schedule with its maintenance.
-fn plan() -> (api::v1::MachineId, Kind) {
+/// Returns the machine that hosts all agents, and a maintenance schedule for it.
+fn plan() -> (mesos_api::v1::MachineId, RegistryOperation) {
     let id = r#"{"hostname": "HOST", "ip": "10.0.0.1"}"#;
     let json = format!(
         r#"{{"windows": [{{"machine_ids": [{id}], "unavailability": {{"start": {{"nanoseconds": 7}}}}}}]}}"#
     );
-    let schedule = api::json::from_slice(json.as_bytes()).unwrap();
-    (api::json::from_slice(id.as_bytes()).unwrap(), Kind::UpdateSchedule(schedule))
+    let schedule = mesos_api::json::from_slice(json.as_bytes()).unwrap();
+    (mesos_api::json::from_slice(id.as_bytes()).unwrap(), RegistryOperation::UpdateSchedule(schedule))
 }
 
 #[test]
 fn an_agent_that_registers_while_its_machine_goes_down_is_shut_down() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     let (machine, schedule) = plan();
     world.cluster.change_policy(schedule).unwrap();
     world.settle();
-    world.cluster.change_policy(Kind::StartMaintenance(Machines { ids: vec![machine] })).unwrap();
+    world
+        .cluster
+        .change_policy(RegistryOperation::StartMaintenance(Machines { ids: vec![machine] }))
+        .unwrap();
     world.agent(1, "cpus:1");
     assert_eq!((world.cluster.agents.registered.len(), world.registry.admitted().count()), (0, 0));
     world.expect(expect![[r#"
@@ -165,7 +168,7 @@ fn an_agent_that_registers_while_its_machine_goes_down_is_shut_down() {
 
 #[test]
 fn maintenance_survives_a_failover() {
-    let mut old = World::new();
+    let mut old = ClusterFixture::new();
     old.agent(1, "cpus:1");
     let (machine, schedule) = plan();
     old.cluster.change_policy(schedule).unwrap();
@@ -174,12 +177,12 @@ fn maintenance_survives_a_failover() {
     let mut world = old.failover();
     world.reregister(1, vec![]);
     let machines = Machines { ids: vec![machine] };
-    world.cluster.change_policy(Kind::StartMaintenance(machines.clone())).unwrap();
+    world.cluster.change_policy(RegistryOperation::StartMaintenance(machines.clone())).unwrap();
     world.settle();
     world.agent(2, "cpus:1").reregister(1, vec![]);
-    let mut world = World { log: std::mem::take(&mut world.log), ..world.failover() };
+    let mut world = ClusterFixture { log: std::mem::take(&mut world.log), ..world.failover() };
     world.agent(2, "cpus:1");
-    world.cluster.change_policy(Kind::StopMaintenance(machines)).unwrap();
+    world.cluster.change_policy(RegistryOperation::StopMaintenance(machines)).unwrap();
     world.settle();
     world.agent(2, "cpus:1");
     world.expect(expect![[r#"

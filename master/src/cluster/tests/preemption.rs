@@ -1,11 +1,11 @@
-//! Tasks that are killed for the guarantee of another role.
+//! Preemption of tasks for another role's quota guarantee.
 
 use super::*;
 
-impl World {
-    /// Three tasks use three of four cpus, and the last one is offered. The role `web` has this guarantee.
-    fn full(guarantee: &str) -> World {
-        let mut world = World::running(framework());
+impl ClusterFixture {
+    /// Three tasks use three of four CPUs, and the fourth is offered. Role `web` has the given guarantee.
+    fn full(guarantee: &str) -> ClusterFixture {
+        let mut world = ClusterFixture::running(framework());
         let tasks = vec![command("t2", "cpus:1;mem:64"), command("t3", "cpus:1;mem:64")];
         world.offer("S0", "cpus:2;mem:128").accept(&["O1"], vec![launch(tasks)]);
         world.cluster.set_quota("web".into(), &resources(guarantee), true).unwrap();
@@ -25,7 +25,7 @@ impl World {
 
 #[test]
 fn after_the_grace_offers_are_rescinded_and_just_enough_is_killed_once() {
-    let mut world = World::full("cpus:2");
+    let mut world = ClusterFixture::full("cpus:2");
     for at in [200.0, 229.0, 230.0, 260.0] {
         world.starved(at, &["web"]);
     }
@@ -49,16 +49,16 @@ fn after_the_grace_offers_are_rescinded_and_just_enough_is_killed_once() {
 }
 
 #[test]
-fn the_grace_begins_again_when_the_role_was_satisfied() {
-    let mut world = World::full("cpus:3");
+fn grace_period_restarts_after_the_role_was_satisfied() {
+    let mut world = ClusterFixture::full("cpus:3");
     world.starved(200.0, &["web"]).starved(210.0, &[]).starved(220.0, &["web"]).starved(240.0, &["web"]);
     assert_eq!(world.count("tasks_preempted"), 0);
     assert_eq!(world.starved(250.0, &["web"]).count("tasks_preempted"), 2);
 }
 
 #[test]
-fn a_guarantee_that_no_agent_can_keep_costs_no_task_and_no_offer() {
-    let mut world = World::full("gpus:1");
+fn unsatisfiable_guarantee_preempts_nothing() {
+    let mut world = ClusterFixture::full("gpus:1");
     world.starved(200.0, &["web"]).starved(230.0, &["web"]);
     assert_eq!((world.count("tasks_preempted"), world.cluster.offers.len()), (0, 1));
 }

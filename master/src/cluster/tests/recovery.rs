@@ -1,17 +1,18 @@
-//! A new master recovers from the registry, and agents and frameworks return to it.
+//! Master failover: registry recovery, and reregistration of agents and frameworks.
 
 use super::*;
 
 #[test]
 fn a_new_master_recovers_frameworks_from_agents() {
-    let mut old = World::running(framework());
-    let mut world = World::new();
+    let mut old = ClusterFixture::running(framework());
+    let mut world = ClusterFixture::new();
     world.registry = std::mem::take(&mut old.registry);
     world.cluster.recover(&world.registry.clone()).unwrap();
     world.settle();
     world.reregister(1, vec![reported(TaskState::TaskRunning)]);
     let recovered = world.cluster.frameworks.get(&id("0000").into()).unwrap();
-    assert!(recovered.recovered && !recovered.active);
+    assert!(recovered.recovered);
+    assert!(!recovered.active);
     world.stream(FrameworkInfo { id: Some(id("0000").into()), ..framework() });
     world.reconcile(&[]);
     world.expect(expect![[r#"
@@ -32,8 +33,8 @@ fn the_allocator_gets_quotas_and_weights_before_any_agent() {
         "quota_configs": [{"role": "r", "guarantees": {"cpus": {"value": 2}}}],
         "weights": [{"info": {"role": "r", "weight": 3}}]
     }"#;
-    let proto: api::internal::Registry = api::json::from_slice(json.as_bytes()).unwrap();
-    let mut cluster = World::new().cluster;
+    let proto: mesos_api::internal::Registry = mesos_api::json::from_slice(json.as_bytes()).unwrap();
+    let mut cluster = ClusterFixture::new().cluster;
     cluster.recover(&Registry::from_proto(proto).unwrap()).unwrap();
     let calls: Vec<_> = cluster
         .take_effects()
@@ -56,8 +57,8 @@ fn the_allocator_gets_quotas_and_weights_before_any_agent() {
 
 #[test]
 fn reconciliation_waits_for_agents_that_may_reregister() {
-    let mut old = World::running(framework());
-    let mut world = World::new();
+    let mut old = ClusterFixture::running(framework());
+    let mut world = ClusterFixture::new();
     world.registry = std::mem::take(&mut old.registry);
     world.cluster.recover(&world.registry.clone()).unwrap();
     world.stream(FrameworkInfo { id: Some(id("0000").into()), ..framework() });
@@ -79,9 +80,9 @@ fn reconciliation_waits_for_agents_that_may_reregister() {
 }
 
 #[test]
-fn too_many_missing_agents_end_the_master() {
-    let mut old = World::running(framework());
-    let mut world = World::with(Rules { recovery_agent_removal_limit: 0.5, ..rules() });
+fn too_many_missing_agents_are_fatal() {
+    let mut old = ClusterFixture::running(framework());
+    let mut world = ClusterFixture::with(ClusterConfig { recovery_agent_removal_limit: 0.5, ..rules() });
     world.registry = std::mem::take(&mut old.registry);
     world.cluster.recover(&world.registry.clone()).unwrap();
     world.cluster.recovery_timed_out();
@@ -99,7 +100,7 @@ fn task(name: &str, agent: &str, state: TaskState) -> Task {
 
 #[test]
 fn a_framework_may_return_before_its_agents() {
-    let mut world = World::running(framework()).failover();
+    let mut world = ClusterFixture::running(framework()).failover();
     world.stream(known()).reregister(1, vec![reported(TaskState::TaskRunning)]).reconcile(&[]);
     world.expect(expect![[r#"
         SUBSCRIBE
@@ -114,7 +115,7 @@ fn a_framework_may_return_before_its_agents() {
 
 #[test]
 fn an_agent_that_restarted_without_its_id_during_a_failover_is_replaced() {
-    let mut world = World::running(framework()).failover();
+    let mut world = ClusterFixture::running(framework()).failover();
     world.stream(known());
     world.log.clear();
     world.agent(2, "cpus:4;mem:1024");
@@ -133,7 +134,7 @@ fn an_agent_that_restarted_without_its_id_during_a_failover_is_replaced() {
 
 #[test]
 fn a_recovered_framework_has_no_failover_timeout_until_it_subscribes() {
-    let mut world = World::running(framework()).failover();
+    let mut world = ClusterFixture::running(framework()).failover();
     world.timers.clear();
     world.reregister(1, vec![reported(TaskState::TaskRunning)]);
     assert_eq!(world.timers, []);
@@ -145,7 +146,7 @@ fn a_recovered_framework_has_no_failover_timeout_until_it_subscribes() {
 
 #[test]
 fn an_unknown_framework_keeps_its_id() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.stream(FrameworkInfo { id: Some("its own".into()), ..framework() });
     world.expect(expect![[r#"
         SUBSCRIBE
@@ -155,7 +156,7 @@ fn an_unknown_framework_keeps_its_id() {
 
 #[test]
 fn a_removed_framework_is_shut_down_on_agents_that_reregister() {
-    let mut old = World::running(framework());
+    let mut old = ClusterFixture::running(framework());
     old.agent(2, "cpus:4;mem:1024");
     let mut world = old.failover();
     world.reregister(1, vec![reported(TaskState::TaskRunning)]);
@@ -177,7 +178,7 @@ fn a_removed_framework_is_shut_down_on_agents_that_reregister() {
 
 #[test]
 fn completed_tasks_of_a_running_framework_are_recovered_from_agents() {
-    let mut world = World::running(framework()).failover();
+    let mut world = ClusterFixture::running(framework()).failover();
     world.stream(known());
     world.log.clear();
     let archived = |id: &str, tasks| archive::Framework {
@@ -205,9 +206,9 @@ fn completed_tasks_of_a_running_framework_are_recovered_from_agents() {
 
 #[test]
 fn a_task_with_a_used_id_is_killed_and_shared_resources_stay_used() {
-    let mut world = World::running(framework()).failover();
+    let mut world = ClusterFixture::running(framework()).failover();
     world.stream(known()).reregister(1, vec![reported(TaskState::TaskRunning)]);
-    // Both use the same ports, which no check forbids.
+    // Both tasks use the same ports, which validation allows.
     let sharing =
         |name| Task { resources: resources("ports:[1-2]"), ..task(name, "S1", TaskState::TaskRunning) };
     let mut message = reregistration("S1", vec![sharing("t1"), sharing("t2")]);
@@ -224,7 +225,7 @@ fn a_task_with_a_used_id_is_killed_and_shared_resources_stay_used() {
 
 #[test]
 fn an_unreachable_agent_reregisters_with_its_tasks() {
-    let mut world = World::running(framework()).failover();
+    let mut world = ClusterFixture::running(framework()).failover();
     world.stream(known());
     world.cluster.recovery_timed_out();
     world.settle();
@@ -248,7 +249,7 @@ fn an_unreachable_agent_reregisters_with_its_tasks() {
 
 #[test]
 fn an_unknown_agent_is_admitted_with_its_tasks() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.reregister(1, vec![reported(TaskState::TaskRunning)]);
     assert_eq!(world.registry.admitted().count(), 1);
     assert!(world.cluster.frameworks.get(&id("0000").into()).unwrap().recovered);
@@ -266,7 +267,7 @@ fn an_unknown_agent_is_admitted_with_its_tasks() {
 
 #[test]
 fn a_repeated_reregistration_is_written_once() {
-    let mut world = World::running(framework()).failover();
+    let mut world = ClusterFixture::running(framework()).failover();
     world.stream(known());
     let mut message = reregistration("S0", vec![reported(TaskState::TaskRunning)]);
     message.slave.attributes.push(Default::default());
@@ -302,8 +303,8 @@ fn a_repeated_reregistration_is_written_once() {
 
 #[test]
 fn the_registry_decides_between_two_masters() {
-    // The first master still acts as the leader, and loses an agent that the second one has.
-    let mut first = World::running(framework());
+    // The first master still acts as the leader, and loses an agent that is registered with the second.
+    let mut first = ClusterFixture::running(framework());
     let mut second = first.failover();
     second.stream(known()).reregister(1, vec![reported(TaskState::TaskRunning)]);
     assert!(first.cluster.mark_unreachable(&id("S0").into(), "health check timed out"));
@@ -323,8 +324,8 @@ fn the_registry_decides_between_two_masters() {
         -> framework t1 TASK_RUNNING REASON_RECONCILIATION: Reconciliation: Latest task state
     "#]]);
 
-    // If the registry wrote it before the second master took over, it applies.
-    let mut first = World::running(framework());
+    // The removal applies if it was committed before the second master took over.
+    let mut first = ClusterFixture::running(framework());
     first.cluster.mark_unreachable(&id("S0").into(), "health check timed out");
     first.settle();
     let mut second = first.failover();
@@ -345,10 +346,10 @@ fn the_registry_decides_between_two_masters() {
 #[test]
 fn tasks_reported_lost_are_killed() {
     // The agent's connection broke, so its tasks count as lost, but they still run.
-    let mut world = World::running(FrameworkInfo { checkpoint: None, ..framework() });
+    let mut world = ClusterFixture::running(FrameworkInfo { checkpoint: None, ..framework() });
     world.cluster.agent_exited(&pid(1));
     world.settle();
-    let executor = api::v1::ExecutorInfo {
+    let executor = mesos_api::v1::ExecutorInfo {
         executor_id: "e".into(),
         framework_id: Some(id("0000").into()),
         ..Default::default()
@@ -374,7 +375,7 @@ fn tasks_reported_lost_are_killed() {
 
 #[test]
 fn old_unreachable_agents_are_forgotten_with_their_tasks() {
-    let mut world = World::running(framework());
+    let mut world = ClusterFixture::running(framework());
     world.cluster.mark_unreachable(&id("S0").into(), "test");
     world.settle();
     world.cluster.at(Time::from_secs_f64(1_099.0)).collect_registry_garbage();
@@ -394,7 +395,7 @@ fn old_unreachable_agents_are_forgotten_with_their_tasks() {
 
 #[test]
 fn the_oldest_of_too_many_lost_agents_are_forgotten() {
-    let mut world = World::with(Rules { registry_max_agent_count: 1, ..rules() });
+    let mut world = ClusterFixture::with(ClusterConfig { registry_max_agent_count: 1, ..rules() });
     for n in 1..=4 {
         world.agent(n, "cpus:1");
     }
@@ -416,7 +417,7 @@ fn the_oldest_of_too_many_lost_agents_are_forgotten() {
 
 #[test]
 fn reconciliation_without_an_agent_id_waits_for_all_agents() {
-    let mut old = World::running(framework());
+    let mut old = ClusterFixture::running(framework());
     old.agent(2, "cpus:4;mem:1024");
     let mut world = old.failover();
     world.stream(known()).reregister(1, vec![]).reconcile(&[("t1", Some("S0")), ("t2", None)]);
@@ -439,11 +440,11 @@ fn reconciliation_without_an_agent_id_waits_for_all_agents() {
 
 #[test]
 fn an_address_belongs_to_its_latest_agent() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.agent(1, "cpus:1");
     world.cluster.mark_unreachable(&id("S0").into(), "test");
     world.settle();
-    // The agent reregisters and ends at once, and a new one starts there.
+    // The agent reregisters and exits immediately, and a new agent starts at its address.
     world.cluster.reregister_agent(&pid(1), reregistration("S0", vec![]));
     world.agent(1, "cpus:1");
     let left: Vec<_> = world.registry.admitted().map(|(id, _)| tail(&id.value).to_owned()).collect();

@@ -1,14 +1,14 @@
-//! Agents become unreachable at a limited rate, are drained, or marked gone.
+//! Rate-limited transitions to unreachable, draining, and marking agents gone.
 
 use super::*;
 
-fn limited() -> Rules {
-    Rules { agent_removal_limit: Some((1, Duration::from_secs(60))), ..rules() }
+fn limited() -> ClusterConfig {
+    ClusterConfig { agent_removal_limit: Some((1, Duration::from_secs(60))), ..rules() }
 }
 
 /// Four agents at ports 1 to 4, one of which may become unreachable per minute.
-fn four() -> World {
-    let mut world = World::with(limited());
+fn four() -> ClusterFixture {
+    let mut world = ClusterFixture::with(limited());
     for n in 1..=4 {
         world.agent(n, "cpus:4;mem:1024");
     }
@@ -17,9 +17,9 @@ fn four() -> World {
     world
 }
 
-impl World {
+impl ClusterFixture {
     fn silent(&mut self, agent: &str) -> &mut Self {
-        self.cluster.agent_is_silent(&id(agent).into());
+        self.cluster.agent_pings_timed_out(&id(agent).into());
         self.settle();
         self
     }
@@ -48,7 +48,7 @@ impl World {
 
 #[test]
 fn without_a_limit_agents_become_unreachable_at_once() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.agent(1, "cpus:1").agent(2, "cpus:1").silent("S0").silent("S1").silent("S1").silent("S9");
     world.check([2, 2, 0], &["S0", "S1"]);
     assert_eq!((world.count("slave_removals"), world.count("slave_removals/reason_unhealthy")), (2, 2));
@@ -123,11 +123,11 @@ fn an_agent_marked_gone_can_never_reregister() {
     for aware in [false, true] {
         let kind = framework_info::capability::Type::PartitionAware;
         let capabilities = aware.then(|| capability(kind)).into_iter().collect();
-        let mut world = World::running(FrameworkInfo { capabilities, ..framework() });
+        let mut world = ClusterFixture::running(FrameworkInfo { capabilities, ..framework() });
         world.offer("S0", "cpus:1");
         let gone = id("S0").into();
         world.cluster.mark_gone(&gone).unwrap();
-        assert_eq!(world.cluster.mark_gone(&gone), Err(OperatorError::Changing(id("S0"))));
+        assert_eq!(world.cluster.mark_gone(&gone), Err(OperatorError::WritePending(id("S0"))));
         world.settle();
         assert_eq!(world.cluster.mark_gone(&gone), Ok(()), "it is gone already");
         world.reregister(1, vec![reported(TaskState::TaskRunning)]);
@@ -177,9 +177,10 @@ fn an_agent_marked_gone_can_never_reregister() {
 }
 
 #[test]
-fn tasks_of_an_unreachable_agent_end_when_it_is_gone() {
+fn unreachable_tasks_become_terminal_when_their_agent_is_gone() {
     let kind = framework_info::capability::Type::PartitionAware;
-    let mut world = World::running(FrameworkInfo { capabilities: vec![capability(kind)], ..framework() });
+    let mut world =
+        ClusterFixture::running(FrameworkInfo { capabilities: vec![capability(kind)], ..framework() });
     world.cluster.mark_unreachable(&id("S0").into(), "test");
     world.settle();
     world.log.clear();
@@ -197,7 +198,7 @@ fn tasks_of_an_unreachable_agent_end_when_it_is_gone() {
 
 #[test]
 fn a_recovered_agent_can_be_marked_gone() {
-    let mut world = World::running(framework()).failover();
+    let mut world = ClusterFixture::running(framework()).failover();
     world.stream(FrameworkInfo { id: Some(id("0000").into()), ..framework() });
     world.cluster.mark_gone(&id("S0").into()).unwrap();
     world.settle();
@@ -218,11 +219,11 @@ fn a_recovered_agent_can_be_marked_gone() {
 #[test]
 fn the_registry_refuses_to_readmit_a_gone_agent() {
     // Another master marked the agent gone, and this one does not know it.
-    let mut world = World::running(framework());
+    let mut world = ClusterFixture::running(framework());
     world.cluster.mark_unreachable(&id("S0").into(), "test");
     world.settle();
     let marked = Marked { agent_id: id("S0").into(), time: TimeInfo { nanoseconds: 1 } };
-    world.registry.apply(&Kind::MarkGone(marked).into()).unwrap();
+    world.registry.apply(&RegistryOperation::MarkGone(marked).into()).unwrap();
     world.log.clear();
     world.reregister(1, vec![reported(TaskState::TaskRunning)]);
     world.expect(expect![[r#"
@@ -232,21 +233,23 @@ fn the_registry_refuses_to_readmit_a_gone_agent() {
 }
 
 #[test]
-fn an_agent_is_drained_when_the_end_of_its_last_task_is_acknowledged() {
+fn agent_is_drained_when_its_last_terminal_update_is_acknowledged() {
     for mark_gone in [false, true] {
-        let mut world = World::running(framework());
+        let mut world = ClusterFixture::running(framework());
         world.offer("S0", "cpus:1");
-        let config = api::v1::DrainConfig { mark_gone: Some(mark_gone), ..Default::default() };
+        let config = mesos_api::v1::DrainConfig { mark_gone: Some(mark_gone), ..Default::default() };
         world.cluster.drain_agent(&id("S0").into(), config).unwrap();
         world.settle();
         // The registry refuses this.
         world.cluster.reactivate_agent(&id("S0").into()).unwrap();
         world.settle();
         world.status(1, "t1", TaskState::TaskKilled);
-        assert!(world.registry.orders().all(|(_, it)| it.drain.unwrap().state() == DrainState::Draining));
+        assert!(
+            world.registry.admin_states().all(|(_, it)| it.drain.unwrap().state() == DrainState::Draining)
+        );
         world.acknowledge("t1", TaskState::TaskKilled);
         if mark_gone {
-            assert_eq!((world.registry.gone().count(), world.registry.orders().count()), (1, 0));
+            assert_eq!((world.registry.gone().count(), world.registry.admin_states().count()), (1, 0));
             world.expect(expect![[r#"
                 -> framework offers O1 cpus:1
                   deactivated S0
@@ -262,7 +265,9 @@ fn an_agent_is_drained_when_the_end_of_its_last_task_is_acknowledged() {
                 -> framework lost S0
             "#]]);
         } else {
-            assert!(world.registry.orders().all(|(_, it)| it.drain.unwrap().state() == DrainState::Drained));
+            assert!(
+                world.registry.admin_states().all(|(_, it)| it.drain.unwrap().state() == DrainState::Drained)
+            );
             world.expect(expect![[r#"
                 -> framework offers O1 cpus:1
                   deactivated S0
@@ -281,9 +286,9 @@ fn an_agent_is_drained_when_the_end_of_its_last_task_is_acknowledged() {
 
 #[test]
 fn agents_that_cannot_be_drained_are_refused() {
-    let mut world = World::running(framework());
+    let mut world = ClusterFixture::running(framework());
     let agent = id("S0");
-    let drain = |world: &mut World| {
+    let drain = |world: &mut ClusterFixture| {
         world
             .cluster
             .drain_agent(&agent.as_str().into(), Default::default())
@@ -299,7 +304,9 @@ fn agents_that_cannot_be_drained_are_refused() {
     let plan = r#"{"windows": [{"machine_ids": [{"hostname": "host", "ip": "10.0.0.1"}], "unavailability": {"start": {"nanoseconds": 7}}}]}"#;
     world
         .cluster
-        .change_policy(Kind::UpdateSchedule(api::json::from_slice(plan.as_bytes()).unwrap()))
+        .change_policy(RegistryOperation::UpdateSchedule(
+            mesos_api::json::from_slice(plan.as_bytes()).unwrap(),
+        ))
         .unwrap();
     world.settle();
     assert_eq!(

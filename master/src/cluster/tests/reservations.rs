@@ -1,6 +1,6 @@
 //! Operations on reservations and volumes, by frameworks and operators.
 
-use api::v1::{AgentId, OperationState};
+use mesos_api::v1::{AgentId, OperationState};
 
 use super::*;
 
@@ -18,7 +18,7 @@ fn operation(json: &str) -> Operation {
     let text = json
         .replace("MINE", r#""reservations": [{"type": "DYNAMIC", "role": "db", "principal": "dba"}]"#)
         .replace("DISK", r#""name": "disk", "type": "SCALAR""#);
-    api::json::from_slice(text.as_bytes()).unwrap()
+    mesos_api::json::from_slice(text.as_bytes()).unwrap()
 }
 
 fn volume(id: &str) -> String {
@@ -35,7 +35,7 @@ fn create(id: &str) -> Operation {
     operation(&format!(r#"{{"type": "CREATE", "create": {{"volumes": [{}]}}}}"#, volume(id)))
 }
 
-impl World {
+impl ClusterFixture {
     pub(super) fn offer_to_db(&mut self, text: &str) -> &mut Self {
         let resources = Resources::parse(text, "*").unwrap().allocated("db");
         let allocation = AgentAllocation { agent_id: id("S0").into(), role: "db".into(), resources };
@@ -44,7 +44,7 @@ impl World {
         self
     }
 
-    /// Adds an agent that reports on operations.
+    /// Adds an agent that supports operation feedback.
     fn reporting_agent(&mut self, text: &str) -> &mut Self {
         use agent_info::capability::Type;
         let mut slave = AgentInfo { hostname: "host".into(), port: Some(1), ..AgentInfo::default() };
@@ -60,23 +60,23 @@ impl World {
         self
     }
 
-    /// The operations of S0 that are not over.
-    fn operations(&self) -> Vec<api::v1::Operation> {
+    /// Returns the outstanding operations of S0.
+    fn operations(&self) -> Vec<mesos_api::v1::Operation> {
         let agent = self.cluster.agents.get(&id("S0").into()).unwrap();
         agent.operations.values().map(|operation| (**operation).clone()).collect()
     }
 }
 
-/// What an agent reports of an operation. It wants an acknowledgement of an update with a uuid.
+/// Builds an operation status update. An update with a UUID requires an acknowledgement.
 fn update(
     state: OperationState,
     uuid: Option<u8>,
-    operation: &api::v1::Operation,
+    operation: &mesos_api::v1::Operation,
 ) -> UpdateOperationStatusMessage {
-    let status = api::v1::OperationStatus {
+    let status = mesos_api::v1::OperationStatus {
         operation_id: operation.info.id.clone(),
         state: state.into(),
-        uuid: uuid.map(|uuid| api::v1::Uuid { value: vec![uuid] }),
+        uuid: uuid.map(|uuid| mesos_api::v1::Uuid { value: vec![uuid] }),
         ..Default::default()
     };
     UpdateOperationStatusMessage {
@@ -89,7 +89,7 @@ fn update(
 
 #[test]
 fn later_operations_of_an_accept_use_what_earlier_ones_made() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.stream(database()).agent(1, "cpus:4;mem:1024;disk:100").offer_to_db("cpus:4;mem:1024;disk:100");
     world.log.clear();
     let grow = operation(&format!(
@@ -118,7 +118,7 @@ fn later_operations_of_an_accept_use_what_earlier_ones_made() {
 
 #[test]
 fn an_old_agent_gets_a_reservation_that_it_has_missed() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.stream(database()).agent(1, "cpus:4;mem:1024;disk:100").offer_to_db("cpus:4;mem:1024;disk:100");
     world.accept(&["O0"], vec![operation(RESERVE)]);
     let reserved = world.cluster.agents.get(&id("S0").into()).unwrap().total.clone();
@@ -140,7 +140,7 @@ fn an_old_agent_gets_a_reservation_that_it_has_missed() {
 
 #[test]
 fn an_operation_that_is_refused_changes_nothing() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.stream(database()).agent(1, "cpus:4;disk:100").offer_to_db("cpus:4;disk:100");
     world.log.clear();
     let with_id = |operation: Operation| Operation { id: Some("o".into()), ..operation };
@@ -168,8 +168,8 @@ fn an_operation_that_is_refused_changes_nothing() {
 }
 
 #[test]
-fn operators_change_what_no_task_uses_and_offers_give_way() {
-    let mut world = World::new();
+fn operator_operations_rescind_conflicting_offers() {
+    let mut world = ClusterFixture::new();
     world.stream(database()).agent(1, "cpus:4;disk:100").offer_to_db("cpus:4").offer_to_db("disk:100");
     world.log.clear();
     let requests = [RESERVE.to_owned(), RESERVE.replace("30", "80")];
@@ -190,7 +190,7 @@ fn operators_change_what_no_task_uses_and_offers_give_way() {
 
 #[test]
 fn an_operator_is_answered_when_the_agent_has_written_or_refused() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.reporting_agent("disk:100");
     world.log.clear();
     for (n, state) in [OperationState::OperationFinished, OperationState::OperationFailed].iter().enumerate()
@@ -218,7 +218,7 @@ fn an_operator_is_answered_when_the_agent_has_written_or_refused() {
         request 0: done
           free disk:30 -> disk(reservations: [(DYNAMIC,db,dba)]):30
         -> agent apply RESERVE None
-        request 1: agent 00000000-0000-0000-0000-000000000000-S0 has not done it: 
+        request 1: agent 00000000-0000-0000-0000-000000000000-S0 failed to apply the operation: 
         -> agent come back
           free disk:30 -> disk(reservations: [(DYNAMIC,db,dba)]):30
         -> agent apply RESERVE None
@@ -227,8 +227,8 @@ fn an_operator_is_answered_when_the_agent_has_written_or_refused() {
 }
 
 #[test]
-fn offers_that_are_made_meanwhile_give_way_too() {
-    let mut world = World::new();
+fn offers_that_race_with_an_operation_are_rescinded() {
+    let mut world = ClusterFixture::new();
     world.stream(database()).agent(1, "disk:30");
     world.log.clear();
     for (n, n_offers) in [3, 1].into_iter().enumerate() {
@@ -248,7 +248,7 @@ fn offers_that_are_made_meanwhile_give_way_too() {
           recovered offered disk:30 filter=5
         -> framework offers O2 disk:30
           free disk:30 -> disk(reservations: [(DYNAMIC,db,dba)]):30
-        request 0: the resources were offered meanwhile; try again: disk:30 is offered
+        request 0: the resources were offered in the meantime; try again: agent S0 has only `cpus:1` available, not `disk:30`
         -> framework rescind O2
           recovered offered disk:30 filter=5
         -> framework offers O3 disk:30
@@ -262,12 +262,12 @@ fn offers_that_are_made_meanwhile_give_way_too() {
 }
 
 #[test]
-fn a_framework_hears_how_its_operations_went() {
-    let mut world = World::new();
+fn a_framework_receives_operation_feedback() {
+    let mut world = ClusterFixture::new();
     world.stream(database()).reporting_agent("disk:100").offer_to_db("disk:100");
     world.log.clear();
     let with_id = |id: &str| Operation { id: Some(id.into()), ..operation(RESERVE) };
-    // The second one has the id of an operation that is not over.
+    // The second operation reuses the ID of a pending operation.
     world.accept(&["O0"], vec![with_id("a"), with_id("a"), with_id("lost"), operation(RESERVE)]);
 
     let agent: AgentId = id("S0").into();
@@ -319,14 +319,14 @@ fn a_framework_hears_how_its_operations_went() {
 
 #[test]
 fn the_master_acknowledges_for_a_removed_framework() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.stream(database()).reporting_agent("disk:100").offer_to_db("disk:100");
     let with_id = |id: &str| Operation { id: Some(id.into()), ..operation(RESERVE) };
     world.accept(&["O0"], vec![with_id("a"), with_id("b")]);
     let sent = world.operations();
-    let framework_id: api::v1::FrameworkId = id("0000").into();
+    let framework_id: mesos_api::v1::FrameworkId = id("0000").into();
     world.cluster.operation_status(&pid(1), update(OperationState::OperationFinished, Some(0), &sent[0]));
-    // It is found without the id of its agent.
+    // Reconciliation finds the operation without an agent ID.
     let asked = call::reconcile_operations::Operation {
         operation_id: sent[0].info.id.clone().unwrap(),
         ..Default::default()
@@ -348,7 +348,10 @@ fn the_master_acknowledges_for_a_removed_framework() {
 #[test]
 fn a_volume_is_authorized_by_its_recorded_creator() {
     let acls = r#"{"destroy_volumes": [{"principals": {"type": "NONE"}, "creator_principals": {"values": ["services"]}}]}"#;
-    let mut world = World::with(Rules { acls: Some(std::sync::Arc::new(acls.parse().unwrap())), ..rules() });
+    let mut world = ClusterFixture::with(ClusterConfig {
+        acls: Some(std::sync::Arc::new(acls.parse().unwrap())),
+        ..rules()
+    });
     world.stream(database()).agent(1, "cpus:4;disk:100");
     let volume = |creator: &str| {
         let mut volume = create("v").create.unwrap().volumes.remove(0);
@@ -357,9 +360,9 @@ fn a_volume_is_authorized_by_its_recorded_creator() {
     };
     let agent_id = id("S0").into();
     for (recorded, allowed) in [("services", false), ("dba", true)] {
-        world.cluster.agents.get_mut(&agent_id).unwrap().total = Resources::from_checked(&[volume(recorded)]);
+        world.cluster.set_agent_resources(&agent_id, Resources::from_checked(&[volume(recorded)]), None);
         let framework = world.cluster.frameworks.get(&id("0000").into()).unwrap();
-        // Each request claims that the volume is the framework's own.
+        // Each request claims that the framework created the volume.
         let task = TaskInfo { resources: vec![volume("dba")], ..command("t", "cpus:1") };
         assert_eq!(world.cluster.authorize_task(framework, &task, None).is_ok(), allowed, "{recorded}");
         let destroy = format!(r#"{{"type": "DESTROY", "destroy": {{"volumes": [{}]}}}}"#, self::volume("v"));
@@ -382,7 +385,7 @@ fn a_volume_is_authorized_by_its_recorded_creator() {
 #[test]
 fn several_tasks_use_a_shared_volume_that_was_offered_once() {
     use framework_info::capability::Type;
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     let mut framework = database();
     framework.capabilities.push(capability(Type::SharedResources));
     world.stream(framework).agent(1, "cpus:4;disk:100").offer_to_db("cpus:4;disk:100");

@@ -1,10 +1,10 @@
-//! Tasks, from their launch to their end.
+//! The task lifecycle, from launch to a terminal state.
 
 use super::*;
 
 #[test]
-fn a_task_from_offer_to_its_end() {
-    let mut world = World::new();
+fn task_lifecycle_from_offer_to_terminal_state() {
+    let mut world = ClusterFixture::new();
     world.stream(framework()).agent(1, "cpus:4;mem:1024").offer("S0", "cpus:4;mem:1024");
     world.accept(&["O0"], vec![launch(vec![command("t1", "cpus:1;mem:64")])]);
     world.status(1, "t1", TaskState::TaskRunning).acknowledge("t1", TaskState::TaskRunning);
@@ -34,7 +34,7 @@ fn a_task_from_offer_to_its_end() {
 
 #[test]
 fn an_accept_with_invalid_offers_drops_its_tasks_and_recovers_the_valid_offers() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.stream(framework()).agent(1, "cpus:4;mem:1024").offer("S0", "cpus:2;mem:512");
     world.accept(&["O0", "O9"], vec![launch(vec![command("t1", "cpus:1")])]);
     world.accept(&[], vec![launch(vec![command("t2", "cpus:1")])]);
@@ -54,7 +54,7 @@ fn an_accept_with_invalid_offers_drops_its_tasks_and_recovers_the_valid_offers()
 
 #[test]
 fn each_task_is_checked_by_itself() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world
         .stream(framework())
         .agent(1, "cpus:4;mem:1024;ports:[1-10]")
@@ -108,16 +108,16 @@ fn each_task_is_checked_by_itself() {
 }
 
 #[test]
-fn the_end_of_a_task_is_counted_once() {
-    let mut world = World::new();
+fn terminal_state_is_counted_once() {
+    let mut world = ClusterFixture::new();
     world.stream(framework()).agent(1, "cpus:4;mem:1024").offer("S0", "cpus:4;mem:1024");
     world.accept(&["O0"], vec![launch(vec![command("t1", "cpus:1;mem:64")])]);
-    let report = |world: &mut World, state: TaskState| {
+    let report = |world: &mut ClusterFixture, state: TaskState| {
         let status = TaskStatus {
             task_id: "t1".into(),
             state: state.into(),
-            source: Some(api::v1::task_status::Source::Executor.into()),
-            reason: Some(api::v1::task_status::Reason::CommandExecutorFailed.into()),
+            source: Some(mesos_api::v1::task_status::Source::Executor.into()),
+            reason: Some(mesos_api::v1::task_status::Reason::CommandExecutorFailed.into()),
             ..Default::default()
         };
         let update = StatusUpdate {
@@ -145,7 +145,7 @@ fn the_end_of_a_task_is_counted_once() {
 
 #[test]
 fn errors_shorten_long_ids() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.stream(framework()).agent(1, "cpus:4;mem:1024");
     let tasks = |n: usize| (0..n).map(|n| command(&format!("t{n}"), "cpus:1")).collect();
     world.accept(&[&"x".repeat(3 << 20)], vec![launch(tasks(100))]);
@@ -155,7 +155,7 @@ fn errors_shorten_long_ids() {
 
 #[test]
 fn completed_tasks_are_bounded() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.stream(framework()).agent(1, "cpus:4;mem:1024");
     for n in 0..6 {
         world.offer("S0", "cpus:4;mem:1024");
@@ -166,12 +166,13 @@ fn completed_tasks_are_bounded() {
     let framework = world.cluster.frameworks.get(&id("0000").into()).unwrap();
     let kept: Vec<_> = framework.completed_tasks.iter().map(|task| task.task_id.value.as_str()).collect();
     assert_eq!(kept, ["t3", "t4", "t5"]);
-    assert!(framework.tasks.is_empty() && framework.used.is_empty());
+    assert!(framework.tasks.is_empty(), "{:?}", framework.tasks);
+    assert!(framework.used.is_empty(), "{:?}", framework.used);
 }
 
 #[test]
 fn unsupported_operations_fail_with_an_error() {
-    let mut world = World::new();
+    let mut world = ClusterFixture::new();
     world.stream(framework()).agent(1, "cpus:4;mem:1024").offer("S0", "cpus:4;mem:1024");
     let reserve = Operation {
         r#type: Some(operation::Type::Reserve.into()),

@@ -1,14 +1,14 @@
-//! Writes what frameworks and agents receive as text.
+//! Renders the messages to frameworks and agents as text.
 
 use super::*;
 
-impl World {
-    pub(super) fn tell(&mut self, event: FrameworkEvent) {
+impl ClusterFixture {
+    pub(super) fn record_event(&mut self, event: FrameworkEvent) {
         let text = match event {
             FrameworkEvent::Registered(m) => format!("registered {}", tail(&m.framework_id.value)),
             FrameworkEvent::Reregistered(m) => format!("reregistered {}", tail(&m.framework_id.value)),
             FrameworkEvent::Offers(m) => {
-                let one = |offer: &api::v1::Offer| {
+                let one = |offer: &mesos_api::v1::Offer| {
                     format!(
                         "{} {}",
                         tail(&offer.id.value),
@@ -19,7 +19,7 @@ impl World {
             }
             FrameworkEvent::Rescind(m) => format!("rescind {}", tail(&m.offer_id.value)),
             FrameworkEvent::InverseOffers(m) => {
-                let one = |offer: &api::v1::InverseOffer| {
+                let one = |offer: &mesos_api::v1::InverseOffer| {
                     let (agent, start) = (offer.agent_id.as_ref().unwrap(), offer.unavailability.start);
                     format!("{} {} from {}", tail(&offer.id.value), tail(&agent.value), start.nanoseconds)
                 };
@@ -82,7 +82,7 @@ impl World {
             }
             AgentMessage::AcknowledgeOperation(_) => "acknowledge the operation".to_owned(),
             AgentMessage::ReconcileOperations(m) => format!("reconcile {} operations", m.operations.len()),
-            AgentMessage::ComeBack(_) => "come back".to_owned(),
+            AgentMessage::RetryAfter(_) => "come back".to_owned(),
             AgentMessage::Drain(m) => format!("drain mark_gone={}", m.config.mark_gone()),
             AgentMessage::Acknowledge(m) => format!("acknowledge {}", m.task_id),
             AgentMessage::Shutdown(m) => format!("shut down: {}", m.message()),

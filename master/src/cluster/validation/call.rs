@@ -1,14 +1,36 @@
-//! Checks the form of scheduler calls, without looking anything up.
+//! Stateless validation of scheduler calls.
 
-use api::v1::scheduler::{Call, call::Type};
-use api::v1::{FrameworkId, FrameworkInfo};
 use libprocess::quoted;
+use mesos_api::v1::scheduler::Call;
+use mesos_api::v1::scheduler::call::Type;
+use mesos_api::v1::{FrameworkId, FrameworkInfo};
 
-use super::{Invalid, limits};
+use super::limits::{self, LimitError};
 
-/// Checks a v1 call. `principal` is the authenticated one.
-pub(crate) fn scheduler(call: &Call, principal: Option<&str>) -> Result<(), Invalid> {
-    let Some(raw) = call.r#type else { return Err("Expecting 'type' to be present".into()) };
+/// Why a scheduler call is malformed.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+pub(crate) enum CallError {
+    #[error("'framework_id' differs from 'update_framework.framework_info.id'")]
+    UpdateIdMismatch,
+    #[error("'framework_id' differs from 'subscribe.framework_info.id'")]
+    SubscribeIdMismatch,
+    #[error(
+        "Authenticated principal '{}' does not match principal '{}' set in `FrameworkInfo`",
+        quoted(authenticated),
+        quoted(claimed)
+    )]
+    PrincipalMismatch { authenticated: String, claimed: String },
+    #[error("Expecting '{name}' to be present")]
+    MissingField { name: &'static str },
+    #[error("Not a valid UUID: it has {length} bytes instead of 16")]
+    InvalidUuid { length: usize },
+    #[error(transparent)]
+    Limit(#[from] LimitError),
+}
+
+/// Validates a v1 call. `principal` is the authenticated principal.
+pub(crate) fn scheduler(call: &Call, principal: Option<&str>) -> Result<(), CallError> {
+    let Some(raw) = call.r#type else { return Err(expecting("type")) };
     let Ok(kind) = Type::try_from(raw) else { return Ok(()) };
     limits::call(call)?;
     if kind == Type::Subscribe {
@@ -16,9 +38,9 @@ pub(crate) fn scheduler(call: &Call, principal: Option<&str>) -> Result<(), Inva
         return subscription(call.framework_id.as_ref(), &subscribe.framework_info, principal);
     }
     let Some(framework_id) = &call.framework_id else {
-        return Err("Expecting 'framework_id' to be present".into());
+        return Err(expecting("framework_id"));
     };
-    let present = |set: bool, name: &str| if set { Ok(()) } else { Err(expecting(name)) };
+    let present = |set: bool, name: &'static str| if set { Ok(()) } else { Err(expecting(name)) };
     match kind {
         Type::Accept => present(call.accept.is_some(), "accept"),
         Type::Decline => present(call.decline.is_some(), "decline"),
@@ -49,49 +71,56 @@ pub(crate) fn scheduler(call: &Call, principal: Option<&str>) -> Result<(), Inva
             if update.framework_info.id.as_ref() == Some(framework_id) {
                 Ok(())
             } else {
-                Err("'framework_id' differs from 'update_framework.framework_info.id'".into())
+                Err(CallError::UpdateIdMismatch)
             }
         }
         Type::Unknown | Type::Subscribe | Type::Teardown | Type::Revive | Type::Suppress => Ok(()),
     }
 }
 
-/// Checks the id and principal of a SUBSCRIBE. Some drivers send an empty id for none.
+/// Validates the framework ID and principal of a SUBSCRIBE. An empty ID, which some drivers send, counts as
+/// unset.
 pub(crate) fn subscription(
     id: Option<&FrameworkId>,
     info: &FrameworkInfo,
     principal: Option<&str>,
-) -> Result<(), Invalid> {
+) -> Result<(), CallError> {
     let given = |id: Option<&FrameworkId>| id.map(|id| id.value.clone()).filter(|id| !id.is_empty());
     if given(id) != given(info.id.as_ref()) {
-        return Err("'framework_id' differs from 'subscribe.framework_info.id'".into());
+        return Err(CallError::SubscribeIdMismatch);
     }
-    match (principal, info.principal.as_deref()) {
-        (Some(authenticated), Some(claimed)) if authenticated != claimed => Err(format!(
-            "Authenticated principal '{}' does not match principal '{}' set in `FrameworkInfo`",
-            quoted(authenticated),
-            quoted(claimed)
-        )),
+    matching_principal(principal, info.principal.as_deref())
+}
+
+/// Checks that the principal in `FrameworkInfo`, if set, matches the authenticated principal.
+pub(crate) fn matching_principal(
+    authenticated: Option<&str>,
+    claimed: Option<&str>,
+) -> Result<(), CallError> {
+    match (authenticated, claimed) {
+        (Some(authenticated), Some(claimed)) if authenticated != claimed => {
+            Err(CallError::PrincipalMismatch {
+                authenticated: authenticated.to_string(),
+                claimed: claimed.to_string(),
+            })
+        }
         _ => Ok(()),
     }
 }
 
-fn expecting(name: &str) -> Invalid {
-    format!("Expecting '{name}' to be present")
+fn expecting(name: &'static str) -> CallError {
+    CallError::MissingField { name }
 }
 
-fn uuid(bytes: &[u8]) -> Result<(), Invalid> {
-    if bytes.len() == 16 {
-        Ok(())
-    } else {
-        Err(format!("Not a valid UUID: it has {} bytes instead of 16", bytes.len()))
-    }
+fn uuid(bytes: &[u8]) -> Result<(), CallError> {
+    if bytes.len() == 16 { Ok(()) } else { Err(CallError::InvalidUuid { length: bytes.len() }) }
 }
 
 #[cfg(test)]
 mod tests {
+    use mesos_api::v1::scheduler::call;
+
     use super::*;
-    use api::v1::scheduler::call;
 
     fn call(kind: Type) -> Call {
         Call { r#type: Some(kind.into()), framework_id: Some("f".into()), ..Call::default() }
@@ -116,7 +145,7 @@ mod tests {
             Type::Subscribe,
         ] {
             let expected = format!("Expecting '{}' to be present", kind.as_str_name().to_ascii_lowercase());
-            assert_eq!(scheduler(&call(kind), None), Err(expected));
+            assert_eq!(scheduler(&call(kind), None).unwrap_err().to_string(), expected);
         }
         for kind in [Type::Teardown, Type::Revive, Type::Suppress] {
             assert_eq!(scheduler(&call(kind), None), Ok(()));
@@ -126,15 +155,15 @@ mod tests {
     #[test]
     fn all_calls_but_subscribe_need_a_framework_id() {
         let anonymous = Call { r#type: Some(Type::Revive.into()), ..Call::default() };
-        assert_eq!(scheduler(&anonymous, None), Err("Expecting 'framework_id' to be present".into()));
-        assert_eq!(scheduler(&Call::default(), None), Err("Expecting 'type' to be present".into()));
+        assert_eq!(scheduler(&anonymous, None), Err(CallError::MissingField { name: "framework_id" }));
+        assert_eq!(scheduler(&Call::default(), None), Err(CallError::MissingField { name: "type" }));
     }
 
     #[test]
     fn acknowledgements_need_a_valid_uuid() {
         let mut acknowledge = call(Type::Acknowledge);
         acknowledge.acknowledge = Some(call::Acknowledge { uuid: vec![1, 2], ..Default::default() });
-        assert!(scheduler(&acknowledge, None).unwrap_err().contains("2 bytes instead of 16"));
+        assert!(scheduler(&acknowledge, None).unwrap_err().to_string().contains("2 bytes instead of 16"));
     }
 
     #[test]

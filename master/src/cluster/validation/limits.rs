@@ -1,124 +1,132 @@
-//! Limits on what frameworks and agents may send, in one table.
+//! Size limits on messages from frameworks and agents.
 //!
-//! They are checked before anything else, and the error names the limit. Normal clients stay far below.
+//! The limits are checked before any other validation, and the error names the limit. Normal clients stay far
+//! below them.
 //!
-//! Without limits, one request could cost far more than its length: many fields are processed again for each task,
-//! role or agent, or compared with all others of their kind.
+//! Without limits, the cost of a request could far exceed its size: many fields are processed once per task,
+//! role or agent, or compared pairwise.
 
-use api::ids::ID_BYTES_MAX;
-use api::v1::scheduler::Call;
-use api::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, Labels, OfferId, Resource, TaskInfo};
+use mesos_api::ids::ID_BYTES_MAX;
+use mesos_api::v1::scheduler::Call;
+use mesos_api::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, Labels, OfferId, Resource, TaskInfo};
 use prost::Message as _;
 
-use super::Invalid;
+/// A message exceeds a size limit.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+pub(crate) enum LimitError {
+    #[error("{what} has {length} bytes; at most {most} are accepted")]
+    TooLong { what: &'static str, length: usize, most: usize },
+    #[error("There are {n} {what}; at most {most} are accepted")]
+    TooMany { n: usize, what: &'static str, most: usize },
+}
 
-/// Bytes of the name of a framework, task, user or principal. People read these names in lists and logs.
+/// Maximum length of a framework, task, user or principal name. These names appear in lists and logs.
 const NAME_BYTES: usize = 4 << 10;
-/// Bytes of a host name. DNS allows 253.
+/// Maximum length of a hostname. DNS allows 253 bytes.
 const HOSTNAME_BYTES: usize = 255;
-/// Roles of one framework. The allocator keeps a queue for each; a framework for many teams has hundreds.
+/// Maximum roles per framework. The allocator keeps a queue per role, and a multi-tenant framework has
+/// hundreds.
 const ROLES: usize = 1_000;
-/// Labels of one framework or task. Every list of tasks shows them.
+/// Maximum labels per framework or task. Every task list includes them.
 const LABELS: usize = 1_000;
-/// Attributes of one agent. The offer constraints of every framework are compared with each.
+/// Maximum attributes per agent. Every framework's offer constraints are matched against them.
 const ATTRIBUTES: usize = 1_000;
-/// Resources of one agent, and reservations and volumes on it. Each is compared with all others.
+/// Maximum resources, reservations or volumes per agent. They are compared pairwise.
 const RESOURCES_OF_AGENT: usize = 1_000;
-/// Resources of one task or executor. Each is compared with all others, for thousands of tasks in one call.
+/// Maximum resources per task or executor. They are compared pairwise, for up to thousands of tasks per call.
 const RESOURCES_OF_TASK: usize = 100;
-/// Tasks in one call. They go to one agent, which runs hundreds. Each refused task is answered with its own status.
+/// Maximum tasks per call. They all go to one agent, which runs hundreds. Each rejected task gets its own
+/// status update.
 const TASKS: usize = 10_000;
-/// Operations in one call. Some frameworks use one for each task.
+/// Maximum operations per call. Some frameworks use one operation per task.
 const OPERATIONS: usize = 10_000;
-/// Bytes of the executor of a task group, times the number of tasks. The message to the agent repeats the executor for
-/// each task, and has to fit into a frame.
+/// Maximum size of a task group's executor times the number of tasks. The message to the agent repeats the
+/// executor for each task, and must fit in one frame.
 const GROUP_BYTES: usize = 32 << 20;
-/// Offers in one call. A framework may decline the offers of all agents of the largest cluster together.
+/// Maximum offers per call. A framework may decline the offers of every agent in the largest cluster at once.
 const OFFERS: usize = 100_000;
-/// Tasks or operations in one reconciliation. Each is answered with its own status.
+/// Maximum tasks or operations per reconciliation request. Each gets its own status update.
 const RECONCILED: usize = 100_000;
-/// Frameworks on one agent that reregisters. The master and the allocator keep each until it is removed.
+/// Maximum frameworks per reregistering agent. The master and the allocator keep each framework until it is
+/// removed.
 const FRAMEWORKS_OF_AGENT: usize = 10_000;
-/// Bytes of a `FrameworkInfo`. The agent gets it with each task, and all agents get it when it changes.
+/// Maximum size of a `FrameworkInfo`. It is sent with every task, and broadcast to agents when it changes.
 const FRAMEWORK_BYTES: usize = 128 << 10;
-/// What a master may add to a `FrameworkInfo` that it accepted: the id, and the user of an earlier subscription.
+/// Allowance for the fields that a master adds to an accepted `FrameworkInfo`: the ID, and the user from an
+/// earlier subscription.
 const ADDED_BYTES: usize = NAME_BYTES + 1024;
-/// Bytes of an `AgentInfo`. The registry's log has an entry with it, and an entry that is larger than a message between
-/// masters cannot be replicated.
+/// Maximum size of an `AgentInfo`. It is stored in a Raft log entry, which must fit in one message between
+/// masters to be replicated.
 const AGENT_BYTES: usize = 256 << 10;
 
-fn bytes(what: &str, length: usize, most: usize) -> Result<(), Invalid> {
-    if length <= most {
-        Ok(())
-    } else {
-        Err(format!("{what} has {length} bytes; at most {most} are accepted"))
-    }
+fn bytes(what: &'static str, length: usize, most: usize) -> Result<(), LimitError> {
+    if length <= most { Ok(()) } else { Err(LimitError::TooLong { what, length, most }) }
 }
 
-fn count(what: &str, n: usize, most: usize) -> Result<(), Invalid> {
-    if n <= most { Ok(()) } else { Err(format!("There are {n} {what}; at most {most} are accepted")) }
+fn count(what: &'static str, n: usize, most: usize) -> Result<(), LimitError> {
+    if n <= most { Ok(()) } else { Err(LimitError::TooMany { n, what, most }) }
 }
 
-fn id(what: &str, id: impl AsRef<str>) -> Result<(), Invalid> {
+fn id(what: &'static str, id: impl AsRef<str>) -> Result<(), LimitError> {
     bytes(what, id.as_ref().len(), ID_BYTES_MAX)
 }
 
-fn labels(labels: Option<&Labels>) -> Result<(), Invalid> {
+fn labels(labels: Option<&Labels>) -> Result<(), LimitError> {
     count("labels", labels.map_or(0, |it| it.labels.len()), LABELS)
 }
 
-pub(crate) fn framework(info: &FrameworkInfo) -> Result<(), Invalid> {
+pub(crate) fn framework(info: &FrameworkInfo) -> Result<(), LimitError> {
     bytes("'FrameworkInfo.name'", info.name.len(), NAME_BYTES)?;
     bytes("'FrameworkInfo.user'", info.user.len(), NAME_BYTES)?;
     bytes("'FrameworkInfo.principal'", info.principal().len(), NAME_BYTES)?;
     bytes("'FrameworkInfo.hostname'", info.hostname().len(), HOSTNAME_BYTES)?;
     count("roles", info.roles.len(), ROLES)?;
     labels(info.labels.as_ref())?;
-    // A framework that subscribes again sends its id as well.
+    // Exclude the ID, which a framework sends only when it resubscribes.
     let id = info.id.as_ref().map_or(0, |id| id.encoded_len() + 2);
     bytes("'FrameworkInfo'", info.encoded_len().saturating_sub(id), FRAMEWORK_BYTES)
 }
 
-/// Roles in a call. They must be roles of the framework.
-pub(crate) fn roles(roles: &[String]) -> Result<(), Invalid> {
+/// Limits the roles in a call, which must be a subset of the framework's roles.
+pub(crate) fn roles(roles: &[String]) -> Result<(), LimitError> {
     count("roles", roles.len(), ROLES)
 }
 
-/// An agent's info, and the reservations and volumes on the agent.
-pub(crate) fn agent(info: &AgentInfo, checkpointed: &[Resource]) -> Result<(), Invalid> {
+/// Limits an agent's info and its checkpointed reservations and volumes.
+pub(crate) fn agent(info: &AgentInfo, checkpointed: &[Resource]) -> Result<(), LimitError> {
     bytes("The agent's hostname", info.hostname.len(), HOSTNAME_BYTES)?;
     count("attributes", info.attributes.len(), ATTRIBUTES)?;
     count("resources", info.resources.len().max(checkpointed.len()), RESOURCES_OF_AGENT)?;
     bytes("The agent's info", info.encoded_len(), AGENT_BYTES)
 }
 
-/// The frameworks on an agent that reregisters. A master accepted them before, so this refuses only what no master
-/// can have accepted. Otherwise an agent could be lost because of one framework.
-pub(crate) fn frameworks(infos: &[FrameworkInfo]) -> Result<(), Invalid> {
+/// Limits the frameworks of a reregistering agent. Rejects only what no master could have accepted, so that
+/// one framework cannot cause the loss of an agent.
+pub(crate) fn frameworks(infos: &[FrameworkInfo]) -> Result<(), LimitError> {
     count("frameworks", infos.len(), FRAMEWORKS_OF_AGENT)?;
     let most = FRAMEWORK_BYTES + ADDED_BYTES;
     infos.iter().try_for_each(|info| bytes("A framework on the agent", info.encoded_len(), most))
 }
 
-pub(crate) fn task(task: &TaskInfo) -> Result<(), Invalid> {
+pub(crate) fn task(task: &TaskInfo) -> Result<(), LimitError> {
     bytes("'TaskInfo.name'", task.name.len(), NAME_BYTES)?;
     labels(task.labels.as_ref())?;
     resources(&task.resources)
 }
 
-/// A task group and its executor.
-pub(crate) fn group(executor: &ExecutorInfo, n_tasks: usize) -> Result<(), Invalid> {
+/// Limits the total size of a task group's executor copies.
+pub(crate) fn group(executor: &ExecutorInfo, n_tasks: usize) -> Result<(), LimitError> {
     let length = executor.encoded_len().saturating_mul(n_tasks);
     bytes("The executor of the group, counted once for each task,", length, GROUP_BYTES)
 }
 
-/// The resources of a task or an executor.
-pub(crate) fn resources(resources: &[Resource]) -> Result<(), Invalid> {
+/// Limits the resources of a task or executor.
+pub(crate) fn resources(resources: &[Resource]) -> Result<(), LimitError> {
     count("resources", resources.len(), RESOURCES_OF_TASK)
 }
 
-/// A scheduler's call. The tasks in it are checked one by one with [`task`].
-pub(crate) fn call(call: &Call) -> Result<(), Invalid> {
+/// Limits a scheduler call. Its tasks are checked individually by [`task`].
+pub(crate) fn call(call: &Call) -> Result<(), LimitError> {
     if let Some(it) = &call.framework_id {
         id("The framework's id", it)?;
     }
@@ -168,14 +176,14 @@ pub(crate) fn call(call: &Call) -> Result<(), Invalid> {
     [revived, suppressed].into_iter().flatten().try_for_each(|it| roles(it))
 }
 
-fn offers(ids: &[OfferId]) -> Result<(), Invalid> {
+fn offers(ids: &[OfferId]) -> Result<(), LimitError> {
     count("offers", ids.len(), OFFERS)?;
     ids.iter().try_for_each(|it| id("An offer's id", it))
 }
 
 #[cfg(test)]
 mod tests {
-    use api::v1::scheduler::call;
+    use mesos_api::v1::scheduler::call;
 
     use super::*;
 
@@ -194,8 +202,9 @@ mod tests {
     #[test]
     fn calls_of_the_largest_cluster_pass_and_errors_name_the_limit() {
         let accept = |offer_ids: Vec<OfferId>, n_tasks: usize| {
-            let launch = api::v1::offer::operation::Launch { task_infos: vec![TaskInfo::default(); n_tasks] };
-            let operation = api::v1::offer::Operation { launch: Some(launch), ..Default::default() };
+            let launch =
+                mesos_api::v1::offer::operation::Launch { task_infos: vec![TaskInfo::default(); n_tasks] };
+            let operation = mesos_api::v1::offer::Operation { launch: Some(launch), ..Default::default() };
             let accept = call::Accept { offer_ids, operations: vec![operation], filters: None };
             Call { accept: Some(accept), ..Call::default() }
         };
@@ -222,7 +231,7 @@ mod tests {
             (revive(1_001), "There are 1001 roles; at most 1000 are accepted"),
             (kill(256), "The task's id has 256 bytes; at most 255 are accepted"),
         ] {
-            assert_eq!(call(&bad), Err(why.to_owned()));
+            assert_eq!(call(&bad).unwrap_err().to_string(), why);
         }
     }
 }

@@ -1,7 +1,8 @@
-//! Checks messages of frameworks and agents.
+//! Validates messages from frameworks and agents. The counterpart in Apache Mesos is
+//! `src/master/validation.cpp`.
 //!
-//! Each error names what was wrong and what would be right. The order of the checks is part of the interface, because
-//! only the first failure is reported.
+//! Each error states what is wrong and what is expected. The order of the checks is part of the interface,
+//! because only the first failure is reported.
 
 pub(crate) mod agent;
 pub(crate) mod call;
@@ -11,6 +12,3 @@ pub(crate) mod health;
 pub(crate) mod limits;
 pub(crate) mod offers;
 pub(crate) mod task;
-
-/// Why a message is refused, for its sender.
-pub(crate) type Invalid = String;

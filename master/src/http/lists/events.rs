@@ -1,23 +1,25 @@
-//! What happens in the cluster, for those who watch. Nothing is recorded while nobody does.
+//! Recent cluster events. Events are recorded only while a client is watching.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use api::v1::{AgentId, FrameworkId, TaskId, TaskState};
-use auth::{Action, Rights};
 use libprocess::Time;
+use mesos_api::v1::{AgentId, FrameworkId, TaskId, TaskState};
+use mesos_api::views;
+use mesos_auth::{Action, Permissions};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::rows::state_name;
-use super::value::{Row, Value};
+use super::value::{Row, columns, non_empty};
 use crate::cluster::frameworks::Framework;
-use crate::cluster::{Change, Cluster};
+use crate::cluster::{Cluster, ClusterChange};
 
-/// How long events are recorded after somebody asked for them.
+/// How long recording continues after the last request for events.
 pub(crate) const RECORDED_FOR: Duration = Duration::from_secs(60);
 const EVENTS_MAX: usize = 1000;
 
-/// The last events, the oldest first.
+/// A ring buffer of recent events, oldest first.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Events {
     last: VecDeque<Event>,
@@ -33,11 +35,11 @@ pub(crate) struct Event {
     name: String,
     state: &'static str,
     framework: String,
-    /// That of a task, or all of a framework.
+    /// The task's role, or all of the framework's roles.
     roles: Vec<String>,
     agent: String,
     link: String,
-    /// The users of its framework and its task. A client that may not see them does not see the event.
+    /// The users of the framework and the task, against which the event is authorized.
     framework_user: Option<String>,
     task_user: Option<String>,
 }
@@ -51,14 +53,14 @@ impl Events {
         }
     }
 
-    /// Those that a reader may see.
-    pub(super) fn limited_to(&self, rights: &Rights) -> Events {
+    /// Returns the events that `permissions` permits viewing.
+    pub(super) fn limited_to(&self, permissions: &Permissions) -> Events {
         let seen = |event: &&Event| {
-            let sees_framework = || rights.allow(Action::ViewFramework, event.framework_user.as_deref());
+            let sees_framework = || permissions.allow(Action::ViewFramework, event.framework_user.as_deref());
             match event.kind {
                 "agent" => true,
                 "framework" => sees_framework(),
-                _ => sees_framework() && rights.allow(Action::ViewTask, event.task_user.as_deref()),
+                _ => sees_framework() && permissions.allow(Action::ViewTask, event.task_user.as_deref()),
             }
         };
         Events { last: self.last.iter().filter(seen).cloned().collect(), ..*self }
@@ -70,7 +72,7 @@ impl Events {
 }
 
 impl Event {
-    pub(crate) fn of(change: &Change, cluster: &Cluster, now: Time) -> Event {
+    pub(crate) fn of(change: &ClusterChange, cluster: &Cluster, now: Time) -> Event {
         let event = |kind, id: &str, name: &str, state| Event {
             n: 0,
             at: now.as_secs_f64(),
@@ -81,7 +83,7 @@ impl Event {
             framework: String::new(),
             roles: Vec::new(),
             agent: String::new(),
-            link: format!("#/{kind}s/{}", encoded(id)),
+            link: format!("#/{kind}s/{}", percent_encode(id)),
             framework_user: cluster.user_of(change),
             task_user: None,
         };
@@ -101,48 +103,48 @@ impl Event {
                     .into_iter()
                     .collect(),
                 agent: record.and_then(|task| host(&task.agent_id)).unwrap_or_default(),
-                link: format!("#/tasks/{}/{}", encoded(framework_id.as_str()), encoded(id.as_str())),
+                link: format!(
+                    "#/tasks/{}/{}",
+                    percent_encode(framework_id.as_str()),
+                    percent_encode(id.as_str())
+                ),
                 task_user: (record.and_then(|task| task.brief().user.as_deref()).map(str::to_owned))
                     .or_else(|| cluster.user_of(change)),
                 ..event("task", id.as_str(), record.map_or("", |task| &task.brief().name), state_name(state))
             }
         };
         match change {
-            Change::TaskAdded(it) => task(&it.framework_id, &it.task_id, it.state()),
-            // The agent may know of a later state already, which gets an event of its own.
-            Change::TaskUpdated { task: it, status } => task(&it.framework_id, &it.task_id, status.state()),
-            Change::AgentAdded(agent) => event("agent", agent.id.as_str(), &agent.info.hostname, "active"),
-            Change::AgentRemoved(agent) | Change::AgentLost(agent) => {
+            ClusterChange::TaskAdded(it) => task(&it.framework_id, &it.task_id, it.state()),
+            // The task may already be in a later state, which gets its own event.
+            ClusterChange::TaskUpdated { task: it, status } => {
+                task(&it.framework_id, &it.task_id, status.state())
+            }
+            ClusterChange::AgentAdded(agent) => {
+                event("agent", agent.id.as_str(), &agent.info.hostname, "active")
+            }
+            ClusterChange::AgentRemoved(agent) | ClusterChange::AgentLost(agent) => {
                 let state =
                     if cluster.agents.unreachable.contains_key(&agent.id) { "unreachable" } else { "gone" };
                 event("agent", agent.id.as_str(), &agent.info.hostname, state)
             }
-            Change::FrameworkAdded(it) => framework(it, "connected"),
-            Change::FrameworkUpdated(it) | Change::FrameworkDisconnected(it) => {
+            ClusterChange::FrameworkAdded(it) => framework(it, "connected"),
+            ClusterChange::FrameworkUpdated(it) | ClusterChange::FrameworkDisconnected(it) => {
                 framework(it, if it.is_connected() { "connected" } else { "disconnected" })
             }
-            Change::FrameworkRemoved(it) => framework(it, "ended"),
+            ClusterChange::FrameworkRemoved(it) => framework(it, "ended"),
         }
     }
 }
 
-/// Percent-encodes an id for a part of an address. Frameworks choose the ids of their tasks.
-fn encoded(id: &str) -> String {
-    let mut out = String::with_capacity(id.len());
-    for byte in id.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' | b':' => {
-                out.push(char::from(byte));
-            }
-            _ => out.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    out
+/// Percent-encodes an ID as a URL path segment (RFC 3986). Task IDs are chosen by frameworks and may contain
+/// reserved characters.
+fn percent_encode(id: &str) -> String {
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b':');
+    utf8_percent_encode(id, ESCAPED).to_string()
 }
 
 impl<'a> Row<'a> for &'a Event {
-    const COLUMNS: &'static [&'static str] =
-        &["n", "at", "kind", "id", "name", "state", "framework", "role", "agent", "link"];
     const ID: &'static str = "n";
     const ORDER: &'static str = "-n";
     const WORDS: &'static [&'static str] = &["id", "name", "framework", "agent"];
@@ -167,23 +169,18 @@ impl<'a> Row<'a> for &'a Event {
         "unknown",
     ];
 
-    fn value(&self, column: &str) -> Value<'a> {
-        let it: &'a Event = self;
-        match column {
-            "n" => Value::Count(it.n),
-            "at" => Value::Time(it.at),
-            "kind" => Value::text(it.kind),
-            "id" => Value::text(&*it.id),
-            "name" => Value::text(&*it.name),
-            "state" => Value::text(it.state),
-            "framework" => Value::filled(&it.framework),
-            "role" if it.roles.is_empty() => Value::Absent,
-            "role" => Value::Texts(it.roles.iter().map(|role| Cow::Borrowed(role.as_str())).collect()),
-            "agent" => Value::filled(&it.agent),
-            "link" => Value::text(&*it.link),
-            _ => Value::Absent,
-        }
-    }
+    columns!(row => views::EventRow<'a> {
+        n: Count = row.n;
+        at: Time = row.at;
+        kind: Text = Cow::from(row.kind);
+        id: Text = Cow::from(&*row.id);
+        name: Text = Cow::from(&*row.name);
+        state: Text = Cow::from(row.state);
+        framework: Text = non_empty(&row.framework);
+        role: Texts = (!row.roles.is_empty()).then(|| row.roles.iter().map(Cow::from).collect::<Vec<_>>());
+        agent: Text = non_empty(&row.agent);
+        link: Text = Cow::from(&*row.link);
+    });
 }
 
 #[cfg(test)]
@@ -191,8 +188,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_encoded_for_addresses() {
-        assert_eq!(encoded("web.1f-77:a"), "web.1f-77:a");
-        assert_eq!(encoded("50%/é ?"), "50%25%2F%C3%A9%20%3F");
+    fn ids_are_percent_encoded() {
+        assert_eq!(percent_encode("web.1f-77:a"), "web.1f-77:a");
+        assert_eq!(percent_encode("50%/é ?"), "50%25%2F%C3%A9%20%3F");
     }
 }

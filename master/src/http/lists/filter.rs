@@ -1,26 +1,25 @@
-//! The language of filters, for the web page and the command line: `state:running role:eng/* not:healthy since:1h web`.
+//! The filter syntax of the web UI and the CLI: `state:running role:eng/* not:healthy since:1h web`.
 //!
-//! | term | keeps rows |
+//! | term | matches rows |
 //! | --- | --- |
-//! | `web` | whose id, name or host contains it, or whose state is that |
+//! | `web` | whose ID, name or host contains the word, or whose state equals it |
 //! | `state:failed,lost` | whose column has one of these values |
-//! | `role:eng/*`, `role:eng/` | whose column begins with that |
-//! | `agent:S12` | whose id begins or ends with that |
+//! | `role:eng/*`, `role:eng/` | whose column has this prefix |
+//! | `agent:S12` | whose ID has this prefix or suffix |
 //! | `since:1h` | whose time is within the last hour |
-//! | `cpus:>4`, `tasks:0` | whose number is that, or above or below it |
-//! | `rack:r1` | on agents with that attribute |
-//! | `not:…` | that the rest of the term does not keep |
+//! | `cpus:>4`, `tasks:0` | whose number is equal to, above or below the value |
+//! | `rack:r1` | on agents with this attribute |
+//! | `not:…` | that do not match the rest of the term |
 //!
-//! All terms of a filter have to keep a row. A value with spaces is written in double quotes.
+//! A row must match all terms. Values that contain spaces are written in double quotes.
 
-use std::time::Duration;
+use mesos_api::duration::parse_abbreviated;
 
-use libprocess::quoted;
-
+use super::error::QueryError;
 use super::value::{Row, Value};
 
-/// The longest filter, in bytes. The page names agents that somebody picked on the map.
-const LENGTH_MAX: usize = 4000;
+/// Maximum filter length in bytes. The web UI lists every agent selected on the map in one filter.
+pub(super) const LENGTH_MAX: usize = 4000;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct Filter(Vec<Term>);
@@ -28,32 +27,32 @@ pub(crate) struct Filter(Vec<Term>);
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Term {
     negated: bool,
-    /// The column or attribute. `None` for a word.
+    /// The column or attribute name. `None` for a free-text word.
     key: Option<String>,
-    /// One of them has to match. In lower case.
+    /// Lower-case alternatives, of which one must match.
     values: Vec<String>,
 }
 
 impl Filter {
-    pub(crate) fn parse(text: &str) -> Result<Filter, String> {
+    pub(crate) fn parse(text: &str) -> Result<Filter, QueryError> {
         if text.len() > LENGTH_MAX {
-            return Err(format!("a filter may have {LENGTH_MAX} bytes, not {}", text.len()));
+            return Err(QueryError::FilterTooLong { length: text.len() });
         }
         Ok(Filter(words(text).into_iter().filter_map(|word| Term::parse(&word)).collect()))
     }
 
-    /// `now` is in seconds since 1970.
-    pub(crate) fn keeps<'a, R: Row<'a>>(&self, row: &R, now: f64) -> bool {
+    /// Whether `row` matches all terms. `now` is in Unix seconds.
+    pub(crate) fn matches_row<'a, R: Row<'a>>(&self, row: &R, now: f64) -> bool {
         self.0.iter().all(|term| term.matches(row, now) != term.negated)
     }
 
-    /// The keys that are no column: they name attributes.
+    /// The keys that are not columns, and therefore name agent attributes.
     pub(crate) fn attributes<'a, R: Row<'a>>(&self) -> impl Iterator<Item = &str> {
         let keys = self.0.iter().filter_map(|term| term.key.as_deref());
         keys.filter(|key| columns::<R>(key).next().is_none())
     }
 
-    /// A value of `state:` that is none of these.
+    /// The first `state:` value that matches none of the `known` states.
     pub(crate) fn unknown_state(&self, known: &[&str]) -> Option<&str> {
         let terms = self.0.iter().filter(|term| term.key.as_deref() == Some("state") && !known.is_empty());
         let fits = |value: &str| match value.strip_suffix('*') {
@@ -84,11 +83,11 @@ fn words(text: &str) -> Vec<String> {
 }
 
 impl Term {
-    /// `None` while a term is being typed: `state:`.
+    /// Returns `None` for an incomplete term, such as `state:` while it is being typed.
     fn parse(word: &str) -> Option<Term> {
         let (negated, rest) = word.strip_prefix("not:").map_or((false, word), |rest| (true, rest));
         if negated && rest.eq_ignore_ascii_case("healthy") {
-            // Tasks without a health check are neither.
+            // Tasks without a health check are neither healthy nor unhealthy.
             return Term::parse("health:unhealthy");
         }
         let (key, value) = match rest.split_once(':') {
@@ -119,7 +118,7 @@ impl Term {
     }
 }
 
-/// The columns for a key: `agent` stands for `agent` and `agent_id`.
+/// The columns that a key selects: `agent` selects both `agent` and `agent_id`.
 fn columns<'a, R: Row<'a>>(key: &str) -> impl Iterator<Item = &'static str> {
     R::COLUMNS.iter().copied().filter(move |column| *column == key || column.strip_suffix("_id") == Some(key))
 }
@@ -140,7 +139,7 @@ fn has(found: &Value<'_>, wanted: &str, is_id: bool, now: f64) -> bool {
         Value::Texts(texts) => texts.iter().any(|text| text_has(text, wanted, is_id)),
         Value::Count(count) => number_has(*count as f64, wanted),
         Value::Number(number) => number_has(*number, wanted),
-        Value::Time(at) => span(wanted).is_none_or(|span| *at >= now - span.as_secs_f64()),
+        Value::Time(at) => parse_abbreviated(wanted).ok().is_none_or(|age| *at >= now - age.as_secs_f64()),
         Value::Absent | Value::Named(_) | Value::Amounts(_) => false,
     }
 }
@@ -174,25 +173,6 @@ fn number_has(number: f64, wanted: &str) -> bool {
     }
 }
 
-/// Reads `90s`, `10min`, `1h`, `2d`, or a duration of Mesos such as `10mins`.
-pub(crate) fn span(text: &str) -> Option<Duration> {
-    const UNITS: [(&str, u64); 5] = [("s", 1), ("m", 60), ("min", 60), ("h", 3600), ("d", 86_400)];
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let short = UNITS.iter().find(|(name, _)| *name == unit);
-    match (number.parse::<u64>(), short) {
-        (Ok(number), Some((_, secs))) => Some(Duration::from_secs(number.checked_mul(*secs)?)),
-        _ => api::duration::parse(text).ok(),
-    }
-}
-
-/// What to say about keys that are neither columns nor attributes of any agent.
-pub(crate) fn unknown<'a, R: Row<'a>>(key: &str) -> String {
-    let columns = R::COLUMNS.join(":, ");
-    let attributes = if R::HAS_ATTRIBUTES { ", or an attribute of agents" } else { "" };
-    format!("`{}:` is unknown; a filter has words, and {columns}:{attributes}", quoted(key))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -219,14 +199,16 @@ mod tests {
             }
         }
 
+        fn view(&self) -> impl serde::Serialize {}
+
         fn attribute(&self, name: &str) -> Value<'static> {
             if name == "rack" { Value::text("r1") } else { Value::Absent }
         }
     }
 
     #[test]
-    fn terms_keep_rows_as_described() {
-        let keeps = |text: &str| Filter::parse(text).unwrap().keeps(&Task("My Web"), 1100.0);
+    fn terms_match_rows_as_documented() {
+        let matches_row = |text: &str| Filter::parse(text).unwrap().matches_row(&Task("My Web"), 1100.0);
         for text in [
             "",
             "web",
@@ -255,7 +237,7 @@ mod tests {
             "not:state:failed",
             "not:rack:r2",
         ] {
-            assert!(keeps(text), "{text}");
+            assert!(matches_row(text), "{text}");
         }
         for text in [
             "spark",
@@ -277,9 +259,9 @@ mod tests {
             "web spark",
             "zone:z1",
         ] {
-            assert!(!keeps(text), "{text}");
+            assert!(!matches_row(text), "{text}");
         }
-        assert!(Filter::parse(&"x".repeat(1 << 20)).unwrap_err().contains("4000 bytes"));
+        assert!(Filter::parse(&"x".repeat(1 << 20)).unwrap_err().to_string().contains("4000 bytes"));
         let filter = Filter::parse("state:a rack:r1 agent:b").unwrap();
         assert_eq!(filter.attributes::<Task>().collect::<Vec<_>>(), ["rack"]);
     }

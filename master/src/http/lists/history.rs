@@ -1,36 +1,36 @@
-//! The last 15 minutes of the cluster, a point every 5 seconds.
+//! Cluster usage over the last 15 minutes, sampled every 5 seconds.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use api::v1::TaskState;
-use web::json::Object;
+use mesos_api::v1::TaskState;
+use mesos_api::views;
 
-use super::Seen;
-use super::summary::{RESOURCES, n_unreachable_tasks};
+use super::ViewSnapshot;
+use super::summary::n_unreachable_tasks;
 
-/// The time between two points.
+/// The sampling interval.
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 const POINTS_MAX: usize = 181;
-/// The points of a minute.
-const MINUTE: usize = 12;
+/// Samples per minute.
+const POINTS_PER_MINUTE: usize = 12;
 
-/// The cluster at one moment.
+/// One sample of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Point {
-    /// Seconds since 1970.
+    /// Unix time in seconds.
     at: f64,
-    /// The used part of each resource.
+    /// The used fraction of each resource, from 0 to 1.
     used: [f64; 4],
     running: usize,
     staging: usize,
     unreachable: usize,
-    /// All that have failed since the master started.
+    /// Tasks that have failed since the master started.
     failed: i64,
 }
 
 impl Point {
-    pub(super) fn of(seen: &Seen) -> Point {
+    pub(super) fn of(seen: &ViewSnapshot) -> Point {
         let tasks = |state: TaskState| seen.snapshot.tasks.get(&state).copied().unwrap_or_default();
         let (sums, both) = (&seen.snapshot.sums, |[plain, revocable]: [i128; 2]| (plain + revocable) as f64);
         let part = |n: usize| both(sums.used[n]) / both(sums.total[n]).max(1.0);
@@ -56,23 +56,24 @@ impl History {
         }
     }
 
-    /// The document of `/views/history`: a list for each line.
+    /// The JSON body of `/views/history`, with one array per time series.
     pub(super) fn document(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        let mut object = Object::new(&mut out);
-        object.serialize("interval", &INTERVAL.as_secs());
-        object.optional("until", self.0.back().map(|point| &point.at));
-        for (n, name) in RESOURCES.into_iter().enumerate() {
-            object.serialize(name, &self.0.iter().map(|point| point.used[n]).collect::<Vec<_>>());
-        }
+        let used = |n: usize| self.0.iter().map(|point| point.used[n]).collect::<Vec<_>>();
         let counts = |of: fn(&Point) -> usize| self.0.iter().map(of).collect::<Vec<_>>();
-        object.serialize("running", &counts(|point| point.running));
-        object.serialize("staging", &counts(|point| point.staging));
-        object.serialize("unreachable", &counts(|point| point.unreachable));
-        let failed = |n: usize| self.0[n].failed - self.0[n.saturating_sub(MINUTE)].failed;
-        object.serialize("failed_per_minute", &(0..self.0.len()).map(failed).collect::<Vec<_>>());
-        object.end();
-        out
+        let failed = |n: usize| self.0[n].failed - self.0[n.saturating_sub(POINTS_PER_MINUTE)].failed;
+        let [cpus, mem, disk, gpus] = std::array::from_fn(used);
+        mesos_api::json::to_vec(&views::History {
+            interval: INTERVAL.as_secs(),
+            until: self.0.back().map(|point| point.at),
+            cpus,
+            mem,
+            disk,
+            gpus,
+            running: counts(|point| point.running),
+            staging: counts(|point| point.staging),
+            unreachable: counts(|point| point.unreachable),
+            failed_per_minute: (0..self.0.len()).map(failed).collect(),
+        })
     }
 }
 
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quarter_of_an_hour_is_kept() {
+    fn history_covers_fifteen_minutes() {
         let mut history = History::default();
         for n in 0..1000 {
             let used = [n as f64 / 1000.0; 4];

@@ -1,14 +1,15 @@
-//! Lists for people: the web page and the command line see parts of them, filtered and sorted here.
+//! List views for the web UI and the CLI, filtered, sorted and paginated on the master.
 //!
 //! ```text
-//!   GET /views/tasks ─┐                                        ┌─ rows/, problems, summary
-//!                     ├─► Viewer ─► snapshot ─► another thread ┤
-//!   /live (tabs) ─────┘     │           limited ┘              └─ filter, window
-//!                           └─ every 5 s: history, and since when a problem lasts
+//! GET /views/tasks ─┐                                        ┌─ rows/, problems, summary
+//!                   ├─► Viewer ─► snapshot ─► another thread ┤
+//! /live (tabs) ─────┘     │           limited ┘              └─ filter, window
+//!                         └─ every 5 s: history, and the start times of problems
 //! ```
 //!
-//! No answer grows with the cluster, and the master's own actor only hands out snapshots.
+//! Response sizes do not grow with the cluster, and the master actor only hands out snapshots.
 
+mod error;
 mod events;
 mod filter;
 mod history;
@@ -22,42 +23,40 @@ mod viewer;
 mod why;
 mod window;
 
-pub(crate) use viewer::Viewer;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use allocator::explain::RoleTree;
-use libprocess::quoted;
-use web::json::Object;
-
+use error::QueryError;
 use events::Events;
 use filter::Filter;
 use history::History;
-use problems::{ProblemRow, Since, problems};
+use mesos_allocator::explain::RoleTree;
+use mesos_http::json::Object;
+use mesos_registry::MemberStatus;
+use problems::{ProblemRow, ProblemStartTimes, problems};
 use summary::summary;
+pub(crate) use viewer::Viewer;
 use window::{Query, ROWS_MAX, Window};
 
 use crate::http::views::Snapshot;
-use crate::registry::MemberStatus;
 
-/// Everything that can be shown, at one moment.
+/// All data that views are rendered from, at one point in time.
 #[derive(Clone)]
-pub(super) struct Seen {
-    /// Without what its reader may not see.
+pub(super) struct ViewSnapshot {
+    /// Filtered by the client's permissions.
     snapshot: Arc<Snapshot>,
-    /// Seconds since 1970.
+    /// Unix time in seconds.
     now: f64,
     roles: Arc<RoleTree>,
     masters: Vec<MemberStatus>,
     history: Arc<History>,
-    since: Arc<Since>,
+    since: Arc<ProblemStartTimes>,
     events: Arc<Events>,
 }
 
-/// What a reader wants to see.
+/// The view that a client requests.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Wanted {
+enum ViewQuery {
     List(List, Query),
     Summary,
     History,
@@ -88,42 +87,32 @@ const LISTS: [(&str, List); 9] = [
     ("events", List::Events),
 ];
 
-/// What a reader sees.
+/// A rendered view.
 #[derive(Debug, PartialEq)]
-enum Shown {
+enum ViewResult {
     Window(Window),
-    /// As JSON.
+    /// A JSON document.
     Document(Vec<u8>),
 }
 
-impl Wanted {
-    /// Reads the name of a view, and its parameters: `filter`, `sort`, `from` and `rows`.
-    fn parse(view: &str, parameters: &BTreeMap<String, String>) -> Result<Wanted, String> {
+impl ViewQuery {
+    /// Parses a view name and its parameters: `filter`, `sort`, `from` and `rows`.
+    fn parse(view: &str, parameters: &BTreeMap<String, String>) -> Result<ViewQuery, QueryError> {
         let list = match view {
-            "summary" => return Ok(Wanted::Summary),
-            "history" => return Ok(Wanted::History),
+            "summary" => return Ok(ViewQuery::Summary),
+            "history" => return Ok(ViewQuery::History),
             _ => LISTS.iter().find(|(name, _)| *name == view).map(|(_, list)| *list),
         };
-        let list = list.ok_or_else(|| {
-            let names: Vec<_> = LISTS.iter().map(|(name, _)| *name).collect();
-            format!(
-                "there is no view `{}`; there are {}, summary and history",
-                quoted(view),
-                names.join(", ")
-            )
-        })?;
+        let list = list.ok_or_else(|| QueryError::UnknownView { view: view.to_owned() })?;
         let text = |name: &str| parameters.get(name).map_or("", String::as_str);
-        let number = |name: &str, default: usize, most: usize| match text(name) {
+        let number = |name: &'static str, default: usize, most: usize| match text(name) {
             "" => Ok(default),
             text => match text.parse::<usize>() {
                 Ok(number) if number <= most => Ok(number),
-                _ => Err(format!(
-                    "`{name}` is `{}`, but must be a whole number from 0 to {most}",
-                    quoted(text)
-                )),
+                _ => Err(QueryError::InvalidNumber { name, value: text.to_owned(), max: most }),
             },
         };
-        Ok(Wanted::List(
+        Ok(ViewQuery::List(
             list,
             Query {
                 filter: Filter::parse(text("filter"))?,
@@ -135,20 +124,20 @@ impl Wanted {
     }
 
     fn wants_events(&self) -> bool {
-        matches!(self, Wanted::List(List::Events, _))
+        matches!(self, ViewQuery::List(List::Events, _))
     }
 
-    fn show(&self, seen: &Seen) -> Result<Shown, String> {
+    fn show(&self, seen: &ViewSnapshot) -> Result<ViewResult, QueryError> {
         let (snapshot, now) = (&seen.snapshot, seen.now);
         let has_attribute = |name: &str| {
             let mut all = snapshot.agents.values().flat_map(|agent| &agent.info.attributes);
-            // Nobody knows the attributes of a cluster without agents.
+            // Without agents, attribute names cannot be validated.
             snapshot.agents.is_empty() || all.any(|attribute| attribute.name.eq_ignore_ascii_case(name))
         };
         let (list, query) = match self {
-            Wanted::Summary => return Ok(Shown::Document(summary(seen, problems(seen).len()))),
-            Wanted::History => return Ok(Shown::Document(seen.history.document())),
-            Wanted::List(list, query) => (list, query),
+            ViewQuery::Summary => return Ok(ViewResult::Document(summary(seen, problems(seen).len()))),
+            ViewQuery::History => return Ok(ViewResult::Document(seen.history.document())),
+            ViewQuery::List(list, query) => (list, query),
         };
         match list {
             List::Agents => query.window(rows::agents(snapshot), now, has_attribute),
@@ -165,25 +154,29 @@ impl Wanted {
                 query.window(rows, now, has_attribute)
             }
         }
-        .map(Shown::Window)
+        .map(ViewResult::Window)
     }
 }
 
-/// The answer to `GET /views/…`.
-fn document(wanted: &Wanted, seen: &Seen) -> Result<Vec<u8>, String> {
-    let window = match wanted.show(seen)? {
-        Shown::Document(document) => return Ok(document),
-        Shown::Window(window) => window,
-    };
+/// The response body of `GET /views/…`.
+fn document(wanted: &ViewQuery, seen: &ViewSnapshot) -> Result<Vec<u8>, QueryError> {
+    Ok(match wanted.show(seen)? {
+        ViewResult::Document(document) => document,
+        ViewResult::Window(window) => page(seen.snapshot.version, &window),
+    })
+}
+
+/// Writes a [`mesos_api::views::Page`] around rows that are already serialized.
+fn page(version: u64, window: &Window) -> Vec<u8> {
     let mut out = Vec::new();
     let mut object = Object::new(&mut out);
-    object.serialize("version", &seen.snapshot.version);
-    write_counts(&mut object, &window);
+    object.serialize("version", &version);
+    write_counts(&mut object, window);
     let mut rows = object.array("rows");
     window.rows.iter().for_each(|row| rows.raw(row));
     rows.end();
     object.end();
-    Ok(out)
+    out
 }
 
 fn write_counts(object: &mut Object<'_>, window: &Window) {
@@ -197,4 +190,26 @@ fn write_counts(object: &mut Object<'_>, window: &Window) {
         facet.end();
     }
     facets.end();
+}
+
+#[cfg(test)]
+mod tests {
+    use mesos_api::views::{Facet, Page};
+
+    use super::*;
+
+    #[test]
+    fn a_page_has_the_json_of_the_shared_type() {
+        let term = "state:running".to_owned();
+        let window =
+            Window { total: 3, matching: 2, facets: vec![(term.clone(), 1)], rows: vec![b"7".to_vec()] };
+        let shared = Page {
+            version: Some(9),
+            total: 3,
+            matching: 2,
+            facets: vec![Facet { term, rows: 1 }],
+            rows: vec![7],
+        };
+        assert_eq!(String::from_utf8(page(9, &window)).unwrap(), mesos_api::json::to_string(&shared));
+    }
 }

@@ -1,46 +1,48 @@
-//! What an operator should look at, in one sentence each.
+//! Cluster problems that need an operator's attention, each described in one sentence.
 
+use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::v1::{FrameworkId, TaskState};
+use mesos_api::v1::{FrameworkId, TaskState};
+use mesos_api::views;
 
-use super::Seen;
+use super::ViewSnapshot;
 use super::rows::{agents, frameworks, machines, masters};
-use super::value::{Row, Value};
+use super::value::{Row, columns, non_empty, time};
 use crate::cluster::frameworks::Framework;
 
-/// How long a failed task is a problem, in seconds.
-const FAILED_FOR: f64 = 3600.0;
-/// A framework without an offer for this time has a problem, in seconds.
-const WITHOUT_OFFERS: f64 = 60.0;
-/// A drain stands still if no task has ended for this time, in seconds.
-const DRAIN_PATIENCE: f64 = 300.0;
-/// A master with fewer entries than this to read is not behind.
+/// How long a failed task is reported, in seconds.
+const FAILED_TASK_WINDOW_SECS: f64 = 3600.0;
+/// Seconds without an offer after which a framework is reported.
+const NO_OFFERS_SECS: f64 = 60.0;
+/// Seconds without a task terminating after which a drain counts as stalled.
+const DRAIN_STALL_SECS: f64 = 300.0;
+/// Log entries by which a master may lag before it is reported.
 const ENTRIES_BEHIND: u64 = 1000;
-/// A master that is silent for this time does not answer, in milliseconds.
+/// Milliseconds of silence after which a master counts as unresponsive.
 const SILENT_MS: u64 = 10_000;
-/// The most problems of one kind. Others of that kind are left out.
-const EACH_MAX: usize = 20;
+/// Maximum number of problems reported per kind.
+const PER_KIND_MAX: usize = 20;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Problem {
-    /// The same as long as the problem lasts.
+    /// Identifies the problem. Stable for as long as the problem persists.
     key: String,
-    /// An icon of the page: `unreachable`, `failed` or `warning`.
+    /// The web UI icon: `unreachable`, `failed` or `warning`.
     state: &'static str,
     what: String,
     detail: String,
-    /// Seconds since 1970. `None` if only [`Since`] knows it.
+    /// Start time in Unix seconds. `None` if it must be looked up in [`ProblemStartTimes`].
     since: Option<f64>,
-    /// It happened at that time, and does not last since then.
+    /// True for a one-time event, false for an ongoing condition.
     happened: bool,
-    /// It is no problem before it has lasted so long, in seconds.
-    patience: f64,
-    /// The address on the page, and the words for it.
+    /// Seconds for which the condition must persist before it is reported.
+    min_age_secs: f64,
+    /// A web UI link; `see` is its label.
     link: String,
     see: &'static str,
-    /// The command that shows more.
+    /// The CLI command that shows details.
     command: String,
 }
 
@@ -53,7 +55,7 @@ impl Default for Problem {
             detail: String::new(),
             since: None,
             happened: false,
-            patience: 0.0,
+            min_age_secs: 0.0,
             link: String::new(),
             see: "",
             command: String::new(),
@@ -61,12 +63,12 @@ impl Default for Problem {
     }
 }
 
-/// Since when problems last, by their keys.
+/// When each problem was first observed, by key.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Since(BTreeMap<String, f64>);
+pub(super) struct ProblemStartTimes(BTreeMap<String, f64>);
 
-impl Since {
-    /// Remembers new problems, and forgets those that are over.
+impl ProblemStartTimes {
+    /// Records new problems and drops resolved ones.
     pub(super) fn update(&mut self, keys: BTreeSet<String>, now: f64) {
         self.0.retain(|key, _| keys.contains(key));
         for key in keys {
@@ -74,53 +76,54 @@ impl Since {
         }
     }
 
-    /// Since when a framework is disconnected. `None` if it is not, or not for long enough to be known.
+    /// When the framework disconnected. `None` if it is connected, or if no sample has observed the
+    /// disconnect yet.
     pub(super) fn disconnected(&self, framework: &Framework) -> Option<f64> {
         if framework.is_connected() { None } else { self.0.get(&disconnected(&framework.id)).copied() }
     }
 }
 
-/// The key of the problem that a framework is disconnected.
+/// The problem key for a disconnected framework.
 fn disconnected(id: &FrameworkId) -> String {
     format!("disconnected {id}")
 }
 
-/// The keys of all problems, also of those that have not lasted long enough.
-pub(super) fn keys(seen: &Seen) -> BTreeSet<String> {
+/// The keys of all problems, including problems that are too recent to report.
+pub(super) fn keys(seen: &ViewSnapshot) -> BTreeSet<String> {
     all(seen).into_iter().map(|problem| problem.key).collect()
 }
 
-/// The worst first.
-pub(super) fn problems(seen: &Seen) -> Vec<Problem> {
+/// The problems to report, most severe first.
+pub(super) fn problems(seen: &ViewSnapshot) -> Vec<Problem> {
     let mut problems = all(seen);
     problems.retain_mut(|problem| {
         let known = seen.since.0.get(&problem.key).copied();
         let since = *problem.since.get_or_insert(known.unwrap_or(seen.now));
-        seen.now - since >= problem.patience
+        seen.now - since >= problem.min_age_secs
     });
     problems
 }
 
-fn all(seen: &Seen) -> Vec<Problem> {
+fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     let mut all = Vec::new();
     all.extend(lost_agents(seen));
     all.extend(failed_tasks(seen));
-    all.extend(frameworks_in_trouble(seen).take(EACH_MAX));
-    all.extend(roles_without_their_guarantee(seen).take(EACH_MAX));
-    all.extend(drains(seen).take(EACH_MAX));
+    all.extend(framework_problems(seen).take(PER_KIND_MAX));
+    all.extend(roles_without_their_guarantee(seen).take(PER_KIND_MAX));
+    all.extend(drains(seen).take(PER_KIND_MAX));
     all.extend(masters_behind(seen));
     all.extend(machines_down(seen));
     all
 }
 
-fn lost_agents(seen: &Seen) -> Vec<Problem> {
+fn lost_agents(seen: &ViewSnapshot) -> Vec<Problem> {
     let snapshot = &seen.snapshot;
-    // A restarted agent has a new id. The old one stays in the registry for days.
+    // A restarted agent has a new ID, while its old ID stays in the registry for days.
     let returned: LazyCell<BTreeSet<_>, _> = LazyCell::new(|| {
         snapshot.agents.values().map(|agent| (&agent.info.hostname, agent.info.port)).collect()
     });
     let mut problems = Vec::new();
-    // This runs every few seconds, so it looks at all agents only if it will find one.
+    // This runs every few seconds, so scan the agents only if there will be a match.
     let kinds = [
         ("unreachable", !snapshot.unreachable.is_empty()),
         ("disconnected", snapshot.sums.n_disconnected > 0),
@@ -160,11 +163,12 @@ fn lost_agents(seen: &Seen) -> Vec<Problem> {
     problems
 }
 
-fn failed_tasks(seen: &Seen) -> Vec<Problem> {
+fn failed_tasks(seen: &ViewSnapshot) -> Vec<Problem> {
     const FAILED: [TaskState; 3] = [TaskState::TaskFailed, TaskState::TaskError, TaskState::TaskLost];
     let mut groups: BTreeMap<(&str, &str), (usize, f64, &str)> = BTreeMap::new();
     let snapshot = &seen.snapshot;
-    // Tasks whose end is not acknowledged yet are among those that run, of which there may be a million.
+    // Terminal tasks with an unacknowledged update are still among the active tasks. There may be a million
+    // of those, so scan them only if needed.
     let some_wait = FAILED.iter().any(|state| snapshot.tasks.get(state).is_some_and(|n| *n > 0));
     let tasks = snapshot.frameworks.values().chain(&snapshot.completed).flat_map(|framework| {
         let waiting = framework.tasks.values().take_while(move |_| some_wait);
@@ -175,7 +179,9 @@ fn failed_tasks(seen: &Seen) -> Vec<Problem> {
     });
     for (framework, task) in tasks.filter(|(_, task)| FAILED.contains(&task.state())) {
         let brief = task.brief();
-        let Some(since) = brief.since.filter(|since| *since > seen.now - FAILED_FOR) else { continue };
+        let Some(since) = brief.since.filter(|since| *since > seen.now - FAILED_TASK_WINDOW_SECS) else {
+            continue;
+        };
         let (n, last, id) = groups.entry((&framework.info.name, &brief.reason)).or_default();
         *n += 1;
         *id = task.task_id.as_str();
@@ -183,9 +189,9 @@ fn failed_tasks(seen: &Seen) -> Vec<Problem> {
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by(|(_, (_, one, _)), (_, (_, other, _))| other.total_cmp(one));
-    groups.truncate(EACH_MAX);
+    groups.truncate(PER_KIND_MAX);
     let problem = |((framework, reason), (n, last, id)): ((&str, &str), (usize, f64, &str))| {
-        // People copy the command into a shell, and frameworks choose the ids.
+        // The command gets pasted into a shell, and task IDs are untrusted framework input.
         let is_plain = id.chars().all(|c| c.is_ascii_alphanumeric() || "._-:".contains(c));
         let filter = format!("state:failed,error,lost framework:{} since:1h", in_quotes(framework));
         Problem {
@@ -208,7 +214,7 @@ fn failed_tasks(seen: &Seen) -> Vec<Problem> {
     groups.into_iter().map(problem).collect()
 }
 
-fn frameworks_in_trouble(seen: &Seen) -> impl Iterator<Item = Problem> {
+fn framework_problems(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
     frameworks(seen).filter_map(|row| {
         let framework = row.framework;
         let (id, name) = (&framework.id, &framework.info.name);
@@ -224,7 +230,7 @@ fn frameworks_in_trouble(seen: &Seen) -> impl Iterator<Item = Problem> {
                 key: disconnected(id),
                 what: format!("{name} is disconnected"),
                 detail: if n_tasks > 0 {
-                    format!("{} run on", counted(n_tasks, "task"))
+                    format!("{} still running", counted(n_tasks, "task"))
                 } else {
                     String::new()
                 },
@@ -235,7 +241,7 @@ fn frameworks_in_trouble(seen: &Seen) -> impl Iterator<Item = Problem> {
         let since = last.map_or(seen.now, |at| at.as_secs_f64());
         let wants = framework.roles().iter().any(|role| !framework.options.suppressed_roles.contains(role));
         let waits = row.state() == "connected" && wants && framework.offers.is_empty();
-        (waits && seen.now - since > WITHOUT_OFFERS).then(|| Problem {
+        (waits && seen.now - since > NO_OFFERS_SECS).then(|| Problem {
             key: format!("no offers {id}"),
             what: format!("{name} gets no offers"),
             detail: format!("it has {}", counted(framework.tasks.len(), "task")),
@@ -248,11 +254,11 @@ fn frameworks_in_trouble(seen: &Seen) -> impl Iterator<Item = Problem> {
     })
 }
 
-fn roles_without_their_guarantee(seen: &Seen) -> impl Iterator<Item = Problem> {
+fn roles_without_their_guarantee(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
     seen.roles.roles.iter().filter_map(|role| {
         let quota = role.quota.as_ref()?;
         let missing: Vec<_> = quota.missing.iter().filter(|(_, amount)| **amount > 0.0).collect();
-        // Without a framework nobody misses it.
+        // An unmet guarantee does not matter while the role has no active framework.
         if missing.is_empty() || role.frameworks.active == 0 {
             return None;
         }
@@ -272,15 +278,15 @@ fn roles_without_their_guarantee(seen: &Seen) -> impl Iterator<Item = Problem> {
     })
 }
 
-fn drains(seen: &Seen) -> impl Iterator<Item = Problem> {
-    let all = agents(&seen.snapshot).take_while(|_| !seen.snapshot.orders.is_empty());
+fn drains(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
+    let all = agents(&seen.snapshot).take_while(|_| !seen.snapshot.admin_states.is_empty());
     let draining = all.filter(|agent| agent.state() == "draining" && agent.n_tasks() > 0);
     draining.map(|agent| Problem {
-        // The number is a part of the key, so that each task that ends begins a new problem.
+        // The task count is part of the key, so each terminating task restarts the timer.
         key: format!("drain {} {}", agent.host(), agent.n_tasks()),
-        what: format!("The drain of {} stands still", agent.host()),
+        what: format!("The drain of {} is stalled", agent.host()),
         detail: format!("{} left", counted(agent.n_tasks(), "task")),
-        patience: DRAIN_PATIENCE,
+        min_age_secs: DRAIN_STALL_SECS,
         link: format!("#/tasks?filter=agent:{}", agent.host()),
         see: "Tasks",
         command: format!("mesos tasks agent:{}", agent.host()),
@@ -288,8 +294,9 @@ fn drains(seen: &Seen) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// Their agents are in no list any more, and cannot return until an operator ends the maintenance.
-fn machines_down(seen: &Seen) -> Option<Problem> {
+/// Reports machines in DOWN mode. Their agents appear in no list, and cannot reregister until an operator
+/// stops the maintenance.
+fn machines_down(seen: &ViewSnapshot) -> Option<Problem> {
     let down: Vec<_> = machines(&seen.snapshot).filter(|it| it.is_down()).map(|it| it.name()).collect();
     let (what, detail) = match down[..] {
         [] => return None,
@@ -307,14 +314,14 @@ fn machines_down(seen: &Seen) -> Option<Problem> {
     })
 }
 
-fn masters_behind(seen: &Seen) -> impl Iterator<Item = Problem> {
+fn masters_behind(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
     masters(&seen.masters).filter_map(|row| {
         let host = &row.member.host_port;
         let behind = row.behind().filter(|n| *n > ENTRIES_BEHIND);
         let silent = row.member.heard_ms_ago.filter(|ms| *ms > SILENT_MS);
         let (what, detail) = match (silent, behind) {
-            (Some(_), _) => (format!("Master {host} does not answer"), String::new()),
-            (None, Some(n)) => (format!("Master {host} is behind"), format!("by {n} entries of the log")),
+            (Some(_), _) => (format!("Master {host} is not responding"), String::new()),
+            (None, Some(n)) => (format!("Master {host} is behind"), format!("by {n} log entries")),
             (None, None) => return None,
         };
         let since = silent.map(|ms| seen.now - ms as f64 / 1000.0);
@@ -336,7 +343,7 @@ fn counted(n: usize, what: &str) -> String {
     format!("{n} {what}{}", if n == 1 { "" } else { "s" })
 }
 
-/// `a17, a18 and 5 more`.
+/// Abbreviates a list: `a17, a18 and 5 more`.
 fn named(names: &[&str]) -> String {
     match names {
         [] => String::new(),
@@ -354,31 +361,19 @@ fn in_quotes(name: &str) -> String {
 pub(super) struct ProblemRow<'a>(pub(super) &'a Problem, /** Keeps the order. */ pub(super) usize);
 
 impl<'a> Row<'a> for ProblemRow<'a> {
-    const COLUMNS: &'static [&'static str] =
-        &["rank", "state", "what", "detail", "since", "happened", "link", "see", "command"];
     const ID: &'static str = "rank";
     const ORDER: &'static str = "rank";
     const WORDS: &'static [&'static str] = &["what", "detail"];
 
-    fn value(&self, column: &str) -> Value<'a> {
-        let it = self.0;
-        match column {
-            "rank" => Value::Count(self.1),
-            "state" => Value::text(it.state),
-            "what" => Value::text(&*it.what),
-            "detail" => Value::filled(&it.detail),
-            "since" => Value::time(it.since),
-            "happened" => {
-                if it.happened {
-                    Value::Count(1)
-                } else {
-                    Value::Absent
-                }
-            }
-            "link" => Value::text(&*it.link),
-            "see" => Value::text(it.see),
-            "command" => Value::text(&*it.command),
-            _ => Value::Absent,
-        }
-    }
+    columns!(row => views::ProblemRow<'a> {
+        rank: Count = row.1;
+        state: Text = Cow::from(row.0.state);
+        what: Text = Cow::from(&*row.0.what);
+        detail: Text = non_empty(&row.0.detail);
+        since: Time = time(row.0.since);
+        happened: Count = row.0.happened.then_some(1_usize);
+        link: Text = Cow::from(&*row.0.link);
+        see: Text = Cow::from(row.0.see);
+        command: Text = Cow::from(&*row.0.command);
+    });
 }

@@ -1,16 +1,15 @@
-//! The cluster in a few numbers, and what its resources are used for.
+//! The cluster summary: counts and resource usage.
 
-use api::v1::TaskState;
-use web::json::Object;
+use mesos_api::v1::TaskState;
+use mesos_api::views::{ClusterUsage, ResourceUsage, Summary};
 
-use super::Seen;
+use super::ViewSnapshot;
 use super::rows::{agents, machines, state_name};
-use super::value::{Row, Value};
 use crate::http::views::Snapshot;
 
 pub(crate) const RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
 
-/// What all registered agents have, in the order of [`RESOURCES`].
+/// The total resources of all registered agents, in the order of [`RESOURCES`].
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Totals([f64; 4]);
 
@@ -24,19 +23,8 @@ impl Totals {
     }
 }
 
-/// What one resource is used for.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Use {
-    pub(crate) total: f64,
-    pub(crate) used: f64,
-    pub(crate) offered: f64,
-    /// The largest free piece, with the host and the id of its agent.
-    pub(crate) largest: Option<(f64, String, String)>,
-}
-
-/// In the order of [`RESOURCES`].
-pub(crate) fn usage(snapshot: &Snapshot) -> [Use; 4] {
-    let mut all: [Use; 4] = Default::default();
+fn usage(snapshot: &Snapshot) -> ClusterUsage {
+    let mut all: [ResourceUsage; 4] = Default::default();
     let mut largest = [None; 4];
     for agent in agents(snapshot).filter(|agent| !matches!(agent.state(), "unreachable" | "recovering")) {
         for (n, name) in RESOURCES.into_iter().enumerate() {
@@ -44,7 +32,7 @@ pub(crate) fn usage(snapshot: &Snapshot) -> [Use; 4] {
             all[n].total += total;
             all[n].used += used;
             all[n].offered += offered;
-            // Mesos counts in thousandths.
+            // Mesos scalars have three decimal places.
             let free = ((total - used - offered) * 1000.0).round() / 1000.0;
             if agent.state() == "active" && free > largest[n].map_or(0.0, |(most, _)| most) {
                 largest[n] = Some((free, agent));
@@ -52,60 +40,39 @@ pub(crate) fn usage(snapshot: &Snapshot) -> [Use; 4] {
         }
     }
     for (it, largest) in all.iter_mut().zip(largest) {
-        it.largest = largest.map(|(free, agent)| {
-            let id = if let Value::Text(id) = agent.value("id") { id.into_owned() } else { String::new() };
-            (free, agent.host().to_owned(), id)
-        });
+        it.largest = largest.map(|(free, _)| free);
+        it.on = largest.map(|(_, agent)| agent.host().to_owned());
+        it.on_id = largest.map(|(_, agent)| agent.id().to_owned());
     }
-    all
+    let [cpus, mem, disk, gpus] = all;
+    ClusterUsage { cpus, mem, disk, gpus }
 }
 
 pub(super) fn n_unreachable_tasks(snapshot: &Snapshot) -> usize {
     snapshot.frameworks.values().map(|framework| framework.unreachable_tasks.len()).sum()
 }
 
-/// The document of `/views/summary`.
-pub(super) fn summary(seen: &Seen, n_problems: usize) -> Vec<u8> {
+/// The JSON body of `/views/summary`.
+pub(super) fn summary(seen: &ViewSnapshot, n_problems: usize) -> Vec<u8> {
     let snapshot = &seen.snapshot;
-    let mut out = Vec::new();
-    let mut object = Object::new(&mut out);
-    object.optional("cluster", snapshot.cluster_name.as_ref());
-    let leader = seen.masters.iter().find(|master| master.leader).map(|master| master.host_port.as_str());
-    object.optional("leader", leader);
-    object.optional("elected", snapshot.elected.map(|at| at.as_secs_f64()).as_ref());
-    object.serialize("masters", &seen.masters.iter().map(|master| &master.host_port).collect::<Vec<_>>());
-    object.serialize("trusted_networks", &snapshot.trusted_networks.to_vec());
-    object.serialize("problems", &n_problems);
-    object.serialize("agents", &(snapshot.agents.len() + snapshot.recovered.len()));
-    object.serialize("unreachable_agents", &snapshot.unreachable.len());
     let n_unreachable = n_unreachable_tasks(snapshot);
-    object.serialize("tasks", &(snapshot.tasks.values().sum::<usize>() + n_unreachable));
-    object.serialize("frameworks", &snapshot.frameworks.len());
-    object.serialize("roles", &seen.roles.n_roles);
-    object.serialize("offers", &snapshot.offers.len());
-    object.serialize("machines", &machines(snapshot).count());
-    let mut states = object.object("states");
-    for (state, n) in
-        snapshot.tasks.iter().filter(|(state, n)| **n > 0 && **state != TaskState::TaskUnreachable)
-    {
-        states.serialize(state_name(*state), n);
-    }
-    states.serialize("unreachable", &n_unreachable);
-    states.end();
-    let mut resources = object.object("resources");
-    for (name, it) in RESOURCES.into_iter().zip(usage(snapshot)) {
-        let mut resource = resources.object(name);
-        resource.serialize("total", &it.total);
-        resource.serialize("used", &it.used);
-        resource.serialize("offered", &it.offered);
-        if let Some((free, host, id)) = it.largest {
-            resource.serialize("largest", &free);
-            resource.field("on", &host);
-            resource.field("on_id", &id);
-        }
-        resource.end();
-    }
-    resources.end();
-    object.end();
-    out
+    let states = snapshot.tasks.iter().filter(|(state, n)| **n > 0 && **state != TaskState::TaskUnreachable);
+    let states = states.map(|(state, n)| (*state, *n)).chain([(TaskState::TaskUnreachable, n_unreachable)]);
+    mesos_api::json::to_vec(&Summary {
+        cluster: snapshot.cluster_name.as_deref().map(str::to_owned),
+        leader: seen.masters.iter().find(|master| master.leader).map(|master| master.host_port.clone()),
+        elected: snapshot.elected.map(|at| at.as_secs_f64()),
+        masters: seen.masters.iter().map(|master| master.host_port.clone()).collect(),
+        trusted_networks: snapshot.trusted_networks.iter().map(ToString::to_string).collect(),
+        problems: n_problems,
+        agents: snapshot.agents.len() + snapshot.recovered.len(),
+        unreachable_agents: snapshot.unreachable.len(),
+        tasks: snapshot.tasks.values().sum::<usize>() + n_unreachable,
+        frameworks: snapshot.frameworks.len(),
+        roles: seen.roles.n_roles,
+        offers: snapshot.offers.len(),
+        machines: machines(snapshot).count(),
+        states: states.map(|(state, n)| (state_name(state).to_owned(), n)).collect(),
+        resources: usage(snapshot),
+    })
 }

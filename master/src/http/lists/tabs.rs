@@ -1,27 +1,31 @@
-//! Open web pages, each with some windows. A page is sent only what has changed since its last message. A command that follows a
-//! list is a page with one window.
+//! Live view subscriptions. A tab is one connected client, and a window is one view that it subscribes to.
+//! Only changes since the previous message are sent. A CLI command that follows a list is a tab with one
+//! window.
 //!
-//! The page sends `{"id": 1, "view": "tasks", "filter": "state:failed", "sort": "-since", "from": 0, "rows": 60}` to open or
-//! change a window, and `{"id": 1}` to close it. It gets `{"id": 1, "total": …, "matching": …, "rows": {"7": {…}}}` with the
-//! changed rows by their place in the list, `{"id": 1, "document": {…}}`, or `{"id": 1, "error": "…"}`.
+//! The client sends `{"id": 1, "view": "tasks", "filter": "state:failed", "sort": "-since", "from": 0,
+//! "rows": 60}` to open or change a window, and `{"id": 1}` to close it. It receives `{"id": 1, "total": …,
+//! "matching": …, "rows": {"7": {…}}}` with the changed rows keyed by list index, `{"id": 1, "document":
+//! {…}}`, or `{"id": 1, "error": "…"}`.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use auth::{Rights, Scope};
 use libprocess::http::{BodyWriter, WebSocket, WriteError};
-use web::json::Object;
+use mesos_auth::{Permissions, Scope};
+use mesos_http::json::Object;
 
-use super::{Seen, Shown, Wanted, write_counts};
+use super::error::QueryError;
+use super::{ViewQuery, ViewResult, ViewSnapshot, write_counts};
 
-/// The time between two messages to a page.
+/// The interval between updates to a tab.
 pub(super) const TICK: Duration = Duration::from_millis(500);
-/// Rows also change with the time: `since:1h`. They are looked at after this time, in seconds, even if nothing happened.
+/// Seconds after which windows are re-rendered even without a state change, because filters such as
+/// `since:1h` depend on the time.
 const STALE_AFTER: f64 = 5.0;
 const TABS_MAX: usize = 500;
 const WINDOWS_MAX: usize = 16;
-/// A page that has not read so many bytes gets no more before it has.
+/// Backpressure: a tab with more unread bytes than this gets no updates until it catches up.
 const BACKLOG_MAX: usize = 256 << 10;
 
 #[derive(Default)]
@@ -29,21 +33,21 @@ pub(super) struct Tabs {
     open: BTreeMap<u64, Tab>,
     next: u64,
     ticking: bool,
-    /// The version and the time of the last messages, by the rights of their readers.
+    /// The snapshot version and time of the last update, per ACL scope.
     sent_at: BTreeMap<Scope, (u64, f64)>,
 }
 
 struct Tab {
     socket: Sink,
-    rights: Rights,
+    permissions: Permissions,
     scope: Scope,
-    windows: BTreeMap<u32, Opened>,
+    windows: BTreeMap<u32, OpenWindow>,
 }
 
-/// Where the messages of a page go.
+/// The transport for a tab's messages.
 pub(super) enum Sink {
     Socket(WebSocket),
-    /// A response that goes on, with a line for each message.
+    /// A streaming response with one line per message.
     Lines(BodyWriter),
 }
 
@@ -63,25 +67,25 @@ impl Sink {
     }
 }
 
-struct Opened {
-    wanted: Wanted,
-    sent: Sent,
+struct OpenWindow {
+    wanted: ViewQuery,
+    sent: SentHashes,
     is_new: bool,
 }
 
-/// Hashes of what a page has of a window.
+/// Hashes of the window contents last sent to the client.
 #[derive(Debug, Clone, Default, PartialEq)]
-struct Sent {
+struct SentHashes {
     head: u64,
     rows: Vec<u64>,
 }
 
-/// The windows to look at, and what the pages have of them.
-pub(super) struct Work(Vec<(u64, u32, Wanted, Sent)>);
+/// The windows to re-render, each with the hashes last sent.
+pub(super) struct RenderBatch(Vec<(u64, u32, ViewQuery, SentHashes)>);
 
-/// The new messages, and what the pages have then.
+/// The updates to send, each with the resulting hashes.
 #[derive(Default)]
-pub(super) struct Changes(Vec<(u64, u32, Wanted, Sent, String)>);
+pub(super) struct WindowUpdates(Vec<(u64, u32, ViewQuery, SentHashes, String)>);
 
 impl Tabs {
     pub(super) fn next_id(&mut self) -> u64 {
@@ -89,35 +93,36 @@ impl Tabs {
         self.next
     }
 
-    pub(super) fn open(&mut self, id: u64, socket: Sink, rights: Rights) {
+    pub(super) fn open(&mut self, id: u64, socket: Sink, permissions: Permissions) {
         if self.open.len() >= TABS_MAX {
-            let why = format!("{TABS_MAX} pages are open, and this master serves no more; close some");
+            let why = format!("{TABS_MAX} live views are open, which is this master's limit; close some");
             let _ = socket.send(serde_json::json!({ "error": why }).to_string());
             return;
         }
-        let scope = rights.scope();
-        self.open.insert(id, Tab { socket, rights, scope, windows: BTreeMap::new() });
+        let scope = permissions.scope();
+        self.open.insert(id, Tab { socket, permissions, scope, windows: BTreeMap::new() });
     }
 
     pub(super) fn close(&mut self, id: u64) {
         self.open.remove(&id);
     }
 
-    /// Opens the only window of a command.
-    pub(super) fn follow(&mut self, tab: u64, wanted: Wanted) {
+    /// Opens the single window of a `?follow` request.
+    pub(super) fn follow(&mut self, tab: u64, wanted: ViewQuery) {
         if let Some(tab) = self.open.get_mut(&tab) {
-            tab.windows.insert(0, Opened { wanted, sent: Sent::default(), is_new: true });
+            tab.windows.insert(0, OpenWindow { wanted, sent: SentHashes::default(), is_new: true });
         }
     }
 
-    /// A page opens, changes or closes a window.
+    /// Handles a client message that opens, changes or closes a window.
     pub(super) fn received(&mut self, tab: u64, text: &str) {
         let Some(tab) = self.open.get_mut(&tab) else { return };
         let (id, wanted) = match read(text) {
             Ok(read) => read,
             Err((id, why)) => {
                 tab.windows.remove(&id);
-                let _ = tab.socket.send(serde_json::json!({ "id": id, "error": why }).to_string());
+                let _ =
+                    tab.socket.send(serde_json::json!({ "id": id, "error": why.to_string() }).to_string());
                 return;
             }
         };
@@ -127,14 +132,14 @@ impl Tabs {
             let _ = tab.socket.send(serde_json::json!({ "id": id, "error": why }).to_string());
             return;
         }
-        tab.windows.insert(id, Opened { wanted, sent: Sent::default(), is_new: true });
+        tab.windows.insert(id, OpenWindow { wanted, sent: SentHashes::default(), is_new: true });
     }
 
     pub(super) fn want_events(&self) -> bool {
         self.open.values().flat_map(|tab| tab.windows.values()).any(|window| window.wanted.wants_events())
     }
 
-    /// False if there is nothing to do, or if it is being done.
+    /// Returns false if no window is open or a tick is already scheduled.
     pub(super) fn begin_tick(&mut self) -> bool {
         let has_windows = self.open.values().any(|tab| !tab.windows.is_empty());
         has_windows && !std::mem::replace(&mut self.ticking, true)
@@ -144,19 +149,19 @@ impl Tabs {
         self.ticking = false;
     }
 
-    /// The rights of those who look at windows.
-    pub(super) fn readers(&self) -> BTreeMap<Scope, Rights> {
+    /// The permissions of all tabs with open windows, per ACL scope.
+    pub(super) fn readers(&self) -> BTreeMap<Scope, Permissions> {
         let looking = self.open.values().filter(|tab| !tab.windows.is_empty());
-        looking.map(|tab| (tab.scope.clone(), tab.rights.clone())).collect()
+        looking.map(|tab| (tab.scope.clone(), tab.permissions.clone())).collect()
     }
 
-    /// The windows that were opened or changed by their pages. They are not to wait for the next tick.
-    pub(super) fn new_windows(&mut self, scope: &Scope, _version: u64, _now: f64) -> Work {
+    /// Newly opened or changed windows, which are rendered without waiting for the next tick.
+    pub(super) fn new_windows(&mut self, scope: &Scope, _version: u64, _now: f64) -> RenderBatch {
         self.work(scope, false)
     }
 
     /// All windows, if anything may have changed since the last tick.
-    pub(super) fn all_windows(&mut self, scope: &Scope, version: u64, now: f64) -> Work {
+    pub(super) fn all_windows(&mut self, scope: &Scope, version: u64, now: f64) -> RenderBatch {
         let sent_at = self.sent_at.get(scope);
         let is_old = sent_at.is_none_or(|(sent, at)| *sent != version || now - at >= STALE_AFTER);
         if is_old {
@@ -165,7 +170,7 @@ impl Tabs {
         self.work(scope, is_old)
     }
 
-    fn work(&mut self, scope: &Scope, all: bool) -> Work {
+    fn work(&mut self, scope: &Scope, all: bool) -> RenderBatch {
         let mut work = Vec::new();
         for (tab_id, tab) in self.open.iter_mut().filter(|(_, tab)| tab.scope == *scope) {
             if tab.socket.n_waiting() > BACKLOG_MAX {
@@ -177,13 +182,13 @@ impl Tabs {
                 }
             }
         }
-        Work(work)
+        RenderBatch(work)
     }
 
-    pub(super) fn send(&mut self, changes: Changes) {
+    pub(super) fn send(&mut self, changes: WindowUpdates) {
         for (tab_id, id, wanted, sent, message) in changes.0 {
             let Some(tab) = self.open.get_mut(&tab_id) else { continue };
-            // The page may have closed or changed the window meanwhile.
+            // The client may have closed or changed the window in the meantime.
             let Some(window) = tab.windows.get_mut(&id).filter(|window| window.wanted == wanted) else {
                 continue;
             };
@@ -195,62 +200,78 @@ impl Tabs {
     }
 }
 
-/// The window that a message names, and what it is to show. An error has the window's id, too.
-fn read(text: &str) -> Result<(u32, Option<Wanted>), (u32, String)> {
-    let message: BTreeMap<String, serde_json::Value> = serde_json::from_str(text)
-        .map_err(|error| (0, format!("a message has to be a JSON object: {error}")))?;
+/// An invalid WebSocket message from the web UI.
+#[derive(Debug, thiserror::Error)]
+enum MessageError {
+    #[error("a message has to be a JSON object: {0}")]
+    NotAnObject(#[source] serde_json::Error),
+    #[error("a message needs the number of its window as `id`")]
+    MissingId,
+    #[error(transparent)]
+    Query(#[from] QueryError),
+}
+
+/// Parses a client message into a window ID and its query (`None` to close). Errors also carry the window ID.
+fn read(text: &str) -> Result<(u32, Option<ViewQuery>), (u32, MessageError)> {
+    let message: BTreeMap<String, serde_json::Value> =
+        serde_json::from_str(text).map_err(|error| (0, MessageError::NotAnObject(error)))?;
     let id = message.get("id").and_then(serde_json::Value::as_u64).and_then(|id| u32::try_from(id).ok());
-    let id = id.ok_or_else(|| (0, "a message needs the number of its window as `id`".to_owned()))?;
+    let id = id.ok_or((0, MessageError::MissingId))?;
     let Some(view) = message.get("view").and_then(serde_json::Value::as_str) else { return Ok((id, None)) };
     let texts = message.iter().map(|(name, value)| {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         (name.clone(), text)
     });
-    Wanted::parse(view, &texts.collect()).map(|wanted| (id, Some(wanted))).map_err(|why| (id, why))
+    ViewQuery::parse(view, &texts.collect()).map(|wanted| (id, Some(wanted))).map_err(|why| (id, why.into()))
 }
 
-impl Work {
+impl RenderBatch {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Looks at all windows. Pages that show the same share the work.
-    pub(super) fn changes(self, seen: &Seen) -> Changes {
-        let mut shown: BTreeMap<Wanted, Result<Shown, String>> = BTreeMap::new();
+    /// Renders the windows and diffs them against what was sent. Identical queries are rendered once.
+    pub(super) fn changes(self, seen: &ViewSnapshot) -> WindowUpdates {
+        let mut shown: BTreeMap<ViewQuery, Result<ViewResult, QueryError>> = BTreeMap::new();
         let mut changes = Vec::new();
         for (tab, id, wanted, sent) in self.0 {
             let shown = shown.entry(wanted.clone()).or_insert_with(|| wanted.show(seen));
-            let from = if let Wanted::List(_, query) = &wanted { query.from } else { 0 };
+            let from = if let ViewQuery::List(_, query) = &wanted { query.from } else { 0 };
             if let Some((message, sent)) = change(id, shown, from, &sent) {
                 changes.push((tab, id, wanted, sent, message));
             }
         }
-        Changes(changes)
+        WindowUpdates(changes)
     }
 }
 
 fn hash(of: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     of.hash(&mut hasher);
-    // Zero stands for nothing sent.
+    // Zero means that nothing has been sent.
     hasher.finish().max(1)
 }
 
-/// The message about a window, unless the page has everything.
-fn change(id: u32, shown: &Result<Shown, String>, from: usize, sent: &Sent) -> Option<(String, Sent)> {
+/// The update for one window, or `None` if the client is up to date.
+fn change(
+    id: u32,
+    shown: &Result<ViewResult, QueryError>,
+    from: usize,
+    sent: &SentHashes,
+) -> Option<(String, SentHashes)> {
     let mut out = Vec::new();
     let mut object = Object::new(&mut out);
     object.serialize("id", &id);
     let now = match shown {
         Err(why) => {
-            object.field("error", why);
-            Sent { head: hash(why), rows: Vec::new() }
+            object.field("error", &why.to_string());
+            SentHashes { head: hash(why), rows: Vec::new() }
         }
-        Ok(Shown::Document(document)) => {
+        Ok(ViewResult::Document(document)) => {
             object.raw("document", document);
-            Sent { head: hash(document), rows: Vec::new() }
+            SentHashes { head: hash(document), rows: Vec::new() }
         }
-        Ok(Shown::Window(window)) => {
+        Ok(ViewResult::Window(window)) => {
             object.serialize("from", &from);
             write_counts(&mut object, window);
             let mut rows = object.object("rows");
@@ -263,7 +284,7 @@ fn change(id: u32, shown: &Result<Shown, String>, from: usize, sent: &Sent) -> O
                 hashes.push(hash);
             }
             rows.end();
-            Sent { head: hash(&(window.total, window.matching, &window.facets)), rows: hashes }
+            SentHashes { head: hash(&(window.total, window.matching, &window.facets)), rows: hashes }
         }
     };
     object.end();
@@ -279,9 +300,9 @@ mod tests {
     fn only_changed_rows_are_sent() {
         let window = |rows: &[&str]| {
             let rows: Vec<_> = rows.iter().map(|row| format!("\"{row}\"").into_bytes()).collect();
-            Ok(Shown::Window(Window { total: 9, matching: rows.len(), facets: Vec::new(), rows }))
+            Ok(ViewResult::Window(Window { total: 9, matching: rows.len(), facets: Vec::new(), rows }))
         };
-        let (message, sent) = change(7, &window(&["a", "b", "c"]), 10, &Sent::default()).unwrap();
+        let (message, sent) = change(7, &window(&["a", "b", "c"]), 10, &SentHashes::default()).unwrap();
         assert_eq!(
             message,
             r#"{"id":7,"from":10,"total":9,"matching":3,"facets":[],"rows":{"10":"a","11":"b","12":"c"}}"#
@@ -294,11 +315,11 @@ mod tests {
     }
 
     #[test]
-    fn a_message_opens_or_closes_a_window_or_is_refused_in_words() {
-        assert_eq!(read(r#"{"id":3}"#), Ok((3, None)));
+    fn a_message_opens_or_closes_a_window_or_gets_an_error() {
+        assert_eq!(read(r#"{"id":3}"#).unwrap(), (3, None));
         assert!(matches!(
             read(r#"{"id":3,"view":"tasks","rows":7,"filter":"x"}"#),
-            Ok((3, Some(Wanted::List(..))))
+            Ok((3, Some(ViewQuery::List(..))))
         ));
         for (text, id, why) in [
             ("{", 0, "JSON object"),
@@ -307,7 +328,7 @@ mod tests {
             (r#"{"id":3,"view":"tasks","rows":100000}"#, 3, "from 0 to 1000"),
         ] {
             let (at, told) = read(text).unwrap_err();
-            assert!(at == id && told.contains(why), "{told}");
+            assert!(at == id && told.to_string().contains(why), "{told}");
         }
     }
 }

@@ -1,10 +1,11 @@
-//! Rows and their values: how values are ordered, and how they are written as JSON.
+//! The `Row` trait and cell values, with their ordering and JSON encoding.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use serde::{Serialize, Serializer};
+use mesos_api::views::Amounts;
+use serde::Serialize;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Value<'a> {
@@ -12,28 +13,25 @@ pub(crate) enum Value<'a> {
     Text(Cow<'a, str>),
     Count(usize),
     Number(f64),
-    /// Seconds since 1970.
+    /// Unix time in seconds.
     Time(f64),
     Texts(Vec<Cow<'a, str>>),
-    Named(BTreeMap<&'a str, Cow<'a, str>>),
-    Amounts(&'a BTreeMap<String, f64>),
+    Named(BTreeMap<Cow<'a, str>, Cow<'a, str>>),
+    Amounts(Amounts<'a>),
 }
 
 impl<'a> Value<'a> {
+    /// Wraps a required or optional field in the variant `kind`. `None` becomes [`Value::Absent`].
+    pub(crate) fn of<T>(kind: impl FnOnce(T) -> Self, field: impl Into<Option<T>>) -> Self {
+        field.into().map_or(Value::Absent, kind)
+    }
+
+    #[cfg(test)]
     pub(crate) fn text(text: impl Into<Cow<'a, str>>) -> Self {
         Value::Text(text.into())
     }
 
-    /// Absent if the text is empty.
-    pub(crate) fn filled(text: &'a str) -> Self {
-        if text.is_empty() { Value::Absent } else { Value::text(text) }
-    }
-
-    pub(crate) fn time(at: Option<f64>) -> Self {
-        at.filter(|at| *at > 0.0).map_or(Value::Absent, Value::Time)
-    }
-
-    /// The order of a column. Absent values come last in both directions.
+    /// Compares two values of one column. Absent values sort last in both directions.
     pub(crate) fn order(&self, other: &Self, descending: bool) -> Ordering {
         match (self, other) {
             (Value::Absent, Value::Absent) => return Ordering::Equal,
@@ -53,29 +51,68 @@ impl<'a> Value<'a> {
                 let first = |amounts: &BTreeMap<String, f64>| amounts.values().next().copied().unwrap_or(0.0);
                 first(one).total_cmp(&first(other))
             }
-            // A column has values of one kind.
+            // All values of a column have the same type.
             _ => Ordering::Equal,
         };
         if descending { order.reverse() } else { order }
     }
 }
 
-impl Serialize for Value<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self {
-            Value::Absent => serializer.serialize_none(),
-            Value::Text(text) => text.serialize(serializer),
-            Value::Count(count) => count.serialize(serializer),
-            // An empty sum is -0.
-            Value::Number(number) | Value::Time(number) => (number + 0.0).serialize(serializer),
-            Value::Texts(texts) => texts.serialize(serializer),
-            Value::Named(texts) => texts.serialize(serializer),
-            Value::Amounts(amounts) => amounts.serialize(serializer),
-        }
+/// A text value, or `Absent` if `text` is empty.
+pub(crate) fn non_empty(text: &str) -> Option<Cow<'_, str>> {
+    (!text.is_empty()).then_some(Cow::Borrowed(text))
+}
+
+/// Treats a timestamp of zero as unset.
+pub(crate) fn time(at: Option<f64>) -> Option<f64> {
+    at.filter(|at| *at > 0.0)
+}
+
+/// Replaces `-0.0`, the sum of an empty iterator, with `0.0`.
+pub(crate) trait PositiveZero {
+    fn positive_zero(self) -> Self;
+}
+
+impl PositiveZero for f64 {
+    fn positive_zero(self) -> f64 {
+        self + 0.0
     }
 }
 
-/// Compares numbers within texts as numbers, so that `a2` comes before `a10`. Ignores case.
+impl PositiveZero for Option<f64> {
+    fn positive_zero(self) -> Option<f64> {
+        self.map(f64::positive_zero)
+    }
+}
+
+/// Implements [`Row::COLUMNS`], [`Row::value`] and [`Row::view`] from one `field: Variant = expression;` per field of a struct
+/// in [`mesos_api::views`]. `Variant` is the [`Value`] variant by which the column is filtered and sorted.
+///
+/// Filtering and sorting evaluate only the columns that they need. The whole struct is built only for the rows of the page.
+macro_rules! columns {
+    (@field Number $value:expr) => { $crate::http::lists::value::PositiveZero::positive_zero($value) };
+    (@field $kind:ident $value:expr) => { $value };
+    ($row:ident => $($view:ident)::+ <$a:lifetime> { $($field:ident: $kind:ident = $value:expr;)+ }) => {
+        const COLUMNS: &'static [&'static str] = &[$(stringify!($field)),+];
+
+        fn value(&self, column: &str) -> $crate::http::lists::value::Value<$a> {
+            use $crate::http::lists::value::Value;
+            let $row = self;
+            match column {
+                $(stringify!($field) => Value::of(Value::$kind, $value),)+
+                _ => Value::Absent,
+            }
+        }
+
+        fn view(&self) -> impl serde::Serialize {
+            let $row = self;
+            $($view)::+ { $($field: columns!(@field $kind $value)),+ }
+        }
+    };
+}
+pub(crate) use columns;
+
+/// Case-insensitive natural order: digit runs compare as numbers, so `a2` sorts before `a10`.
 fn natural(one: &str, other: &str) -> Ordering {
     let (mut one, mut other) = (one.as_bytes(), other.as_bytes());
     while let (Some(a), Some(b)) = (one.first(), other.first()) {
@@ -93,7 +130,7 @@ fn natural(one: &str, other: &str) -> Ordering {
     one.len().cmp(&other.len())
 }
 
-/// Takes the digits at the beginning, and returns them without leading zeros.
+/// Consumes the leading digits and returns them without leading zeros.
 fn number<'a>(text: &mut &'a [u8]) -> &'a [u8] {
     let n = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let (digits, rest) = text.split_at(n);
@@ -102,24 +139,29 @@ fn number<'a>(text: &mut &'a [u8]) -> &'a [u8] {
     &digits[zeros..]
 }
 
-/// A row of a list. It borrows from a snapshot, so that a list of any length costs no copies.
+/// A row of a list. Rows borrow from the snapshot, so building a list copies no data.
 pub(crate) trait Row<'a>: Sized {
     const COLUMNS: &'static [&'static str];
-    /// The column that tells the rows apart.
+    /// The column that uniquely identifies a row.
     const ID: &'static str = "id";
-    /// The order, if the reader asks for none. `-` in front is descending.
+    /// The default sort column. A leading `-` means descending.
     const ORDER: &'static str;
-    /// Columns in which words are searched.
+    /// Columns that free-text words match by substring.
     const WORDS: &'static [&'static str] = &["id", "name", "host"];
-    /// Columns whose whole value may be a word.
+    /// Columns that free-text words match exactly.
     const STATES: &'static [&'static str] = &["state", "health"];
-    /// Columns with few values, from which terms are proposed. The first one counts that is not in the filter.
+    /// Low-cardinality columns from which filter terms are suggested. The first column not already in the
+    /// filter is used.
     const FACETS: &'static [&'static str] = &[];
     const HAS_ATTRIBUTES: bool = false;
-    /// All values of the column `state`. A filter with another one is a mistake. Without them, any is possible.
+    /// The valid values of the `state` column; a filter with any other value is rejected. Empty allows any
+    /// value.
     const STATE_NAMES: &'static [&'static str] = &[];
 
     fn value(&self, column: &str) -> Value<'a>;
+
+    /// The row as it is sent to clients.
+    fn view(&self) -> impl Serialize;
 
     /// An attribute of the row's agent.
     fn attribute(&self, _name: &str) -> Value<'a> {
@@ -132,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_ordered_as_people_count() {
+    fn texts_sort_in_natural_order() {
         let mut hosts = ["a10", "A2", "a2b", "a1", "b", "a010x", "", "a", "a10.9", "a10.10"];
         hosts.sort_by(|a, b| natural(a, b));
         assert_eq!(hosts, ["", "a", "a1", "A2", "a2b", "a10", "a10.9", "a10.10", "a010x", "b"]);

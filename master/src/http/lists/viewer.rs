@@ -1,36 +1,36 @@
-//! The actor that serves lists and web pages, so that the master does not.
+//! The actor that serves list views and live updates, which keeps this work off the master actor.
 
 use std::sync::Arc;
 
-use allocator::AllocatorProcess;
-use allocator::explain::Page;
-use auth::{Rights, Scope};
 use libprocess::http::{Answer, Realm, Request, Response, StatusCode, WebSocket};
 use libprocess::{Context, Future, Id, Pid, Process, Promise};
+use mesos_allocator::AllocatorProcess;
+use mesos_allocator::explain::Page;
+use mesos_auth::{Permissions, Scope};
+use mesos_registry::Registrar;
 use serde_json::json;
 
 use super::events::{Event, Events, RECORDED_FOR};
 use super::history::{self, History, Point};
-use super::limited::Limited;
-use super::problems::{self, Since};
-use super::tabs::{Sink, TICK, Tabs, Work};
+use super::limited::FilteredSnapshots;
+use super::problems::{self, ProblemStartTimes};
+use super::tabs::{RenderBatch, Sink, TICK, Tabs};
 use super::why::Subject;
-use super::{Seen, Wanted, document};
+use super::{ViewQuery, ViewSnapshot, document};
 use crate::actor::Master;
-use crate::cluster::Change;
+use crate::cluster::ClusterChange;
 use crate::http::views::Snapshot;
-use crate::registry::Registrar;
 
 pub(crate) struct Viewer {
     master: Pid<Master>,
     allocator: Pid<AllocatorProcess>,
     registrar: Pid<Registrar>,
     history: Arc<History>,
-    since: Arc<Since>,
+    since: Arc<ProblemStartTimes>,
     events: Arc<Events>,
     tabs: Tabs,
-    /// What is left out for some readers.
-    pub(super) limited: Limited,
+    /// Cached snapshots for clients with restricted permissions.
+    pub(super) limited: FilteredSnapshots,
 }
 
 impl Process for Viewer {
@@ -50,23 +50,23 @@ impl Master {
             since: Arc::default(),
             events: Arc::default(),
             tabs: Tabs::default(),
-            limited: Limited::default(),
+            limited: FilteredSnapshots::default(),
         };
         match ctx.spawn(Id::prefix("viewer"), viewer) {
             Ok(pid) => {
                 ctx.link(&pid);
                 self.viewer = Some(pid);
             }
-            Err(error) => tracing::error!(%error, "lists and the web page are not served"),
+            Err(error) => tracing::error!(%error, "cannot serve list views and the web UI"),
         }
     }
 
-    /// `GET /views/…`: a part of a list, or a document.
+    /// `GET /views/…`: a range of a list, or a document.
     pub(crate) fn views(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
-        if let Some(elsewhere) = self.turn_away(&request, ctx) {
+        if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
-        let rights = self.rights(&request);
+        let permissions = self.permissions(&request);
         let view = request.rest.first().map_or("", String::as_str);
         if view == "why" {
             let Some(viewer) = &self.viewer else {
@@ -74,32 +74,36 @@ impl Master {
             };
             let snapshot = Snapshot::of(self);
             return ctx
-                .dispatch(viewer, move |viewer, ctx| viewer.why(request, rights, snapshot, ctx))
+                .dispatch(viewer, move |viewer, ctx| viewer.why(request, permissions, snapshot, ctx))
                 .flatten()
                 .into();
         }
-        let wanted = match Wanted::parse(view, &request.query) {
+        let wanted = match ViewQuery::parse(view, &request.query) {
             Ok(wanted) => wanted,
-            Err(why) => return Response::text(StatusCode::BAD_REQUEST, why).into(),
+            Err(why) => return Response::text(StatusCode::BAD_REQUEST, why.to_string()).into(),
         };
         let Some(viewer) = &self.viewer else { return Response::new(StatusCode::SERVICE_UNAVAILABLE).into() };
         if request.query.contains_key("follow") {
-            return ctx.dispatch(viewer, move |viewer, ctx| viewer.follow(wanted, rights, ctx)).into();
+            return ctx.dispatch(viewer, move |viewer, ctx| viewer.follow(wanted, permissions, ctx)).into();
         }
         let snapshot = Snapshot::of(self);
-        ctx.dispatch(viewer, move |viewer, ctx| viewer.answer(request, rights, wanted, snapshot, ctx))
+        ctx.dispatch(viewer, move |viewer, ctx| viewer.answer(request, permissions, wanted, snapshot, ctx))
             .flatten()
             .into()
     }
 
-    /// `/live`: a WebSocket for a web page. A master on standby only names the leader. Who needs an account and has none is told so.
+    /// `/live`: the WebSocket of the web UI. A standby replies only with the leader's address. If
+    /// authentication is required, an unauthenticated client is told so.
     pub(crate) fn live(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
-        let is_stranger = !self.setup.security.lets_in(Realm::ReadOnly, request.principal.as_ref());
-        let (rights, may_act) = (self.rights(&request), self.may_act(ctx));
+        let is_unauthenticated =
+            !self.setup.security.permits_realm(Realm::ReadOnly, request.principal.as_ref());
+        let (permissions, may_act) = (self.permissions(&request), self.catch_up(ctx));
         let told = match &self.viewer {
-            Some(_) if may_act && is_stranger => json!({ "stranger": true }),
+            Some(_) if may_act && is_unauthenticated => json!({ "stranger": true }),
             Some(viewer) if may_act => {
-                return ctx.dispatch(viewer, move |viewer, ctx| viewer.open(&request, rights, ctx)).into();
+                return ctx
+                    .dispatch(viewer, move |viewer, ctx| viewer.open(&request, permissions, ctx))
+                    .into();
             }
             _ => {
                 let leader = self.leader_known().filter(|leader| leader.pid != self.cluster.info.pid);
@@ -108,7 +112,7 @@ impl Master {
         };
         match WebSocket::accept(&request, |_| Future::ready(())) {
             Ok((response, socket)) => {
-                // Dropped then, which closes it.
+                // The socket is dropped afterwards, which closes it.
                 let _ = socket.send(told.to_string());
                 response.into()
             }
@@ -118,8 +122,8 @@ impl Master {
 }
 
 impl Master {
-    /// Tells those who watch what has changed.
-    pub(crate) fn report(&mut self, change: &Change, ctx: &mut Context<Self>) {
+    /// Records a change as an event, if any client is watching events.
+    pub(crate) fn report(&mut self, change: &ClusterChange, ctx: &mut Context<Self>) {
         if self.events_until.is_some_and(|until| ctx.now() < until)
             && let Some(viewer) = &self.viewer
         {
@@ -130,23 +134,28 @@ impl Master {
 }
 
 impl Viewer {
-    /// What a reader with these rights sees.
-    fn look(&mut self, snapshot: Snapshot, rights: Rights, ctx: &mut Context<Self>) -> Future<Seen> {
-        let whole = self.look_at_all(snapshot, ctx);
-        if !rights.are_limited() {
+    /// Builds the view snapshot, filtered by `permissions`.
+    fn view_snapshot(
+        &mut self,
+        snapshot: Snapshot,
+        permissions: Permissions,
+        ctx: &mut Context<Self>,
+    ) -> Future<ViewSnapshot> {
+        let whole = self.unfiltered_view_snapshot(snapshot, ctx);
+        if !permissions.are_limited() {
             return whole;
         }
         let (promise, seen) = Promise::new();
         ctx.then(whole, move |viewer, whole, ctx| {
             if let Ok(whole) = whole {
-                promise.follow(viewer.limit(whole, &rights, ctx));
+                promise.follow(viewer.limit(whole, &permissions, ctx));
             }
         });
         seen
     }
 
-    /// Adds to a snapshot what others know.
-    fn look_at_all(&self, snapshot: Snapshot, ctx: &mut Context<Self>) -> Future<Seen> {
+    /// Builds the unfiltered view snapshot by adding the allocator's roles and the registrar's members.
+    fn unfiltered_view_snapshot(&self, snapshot: Snapshot, ctx: &mut Context<Self>) -> Future<ViewSnapshot> {
         let page = Page { limit: Page::LIMIT_MAX, offset: 0 };
         let roles = ctx.dispatch(&self.allocator, move |allocator, _| allocator.state().describe_roles(page));
         let masters = ctx.dispatch(&self.registrar, |registrar, ctx| registrar.members(ctx));
@@ -155,10 +164,11 @@ impl Viewer {
         let (promise, seen) = Promise::new();
         roles.settled(move |roles| {
             masters.settled(move |masters| {
-                // One of them has ended, and so does this process.
+                // An error means that the allocator or the registrar has terminated, so the process is about
+                // to exit.
                 if let (Ok(roles), Ok(masters)) = (roles, masters) {
                     let roles = Arc::new(roles);
-                    promise.set(Seen { snapshot, now, roles, masters, history, since, events });
+                    promise.set(ViewSnapshot { snapshot, now, roles, masters, history, since, events });
                 }
             });
         });
@@ -168,8 +178,8 @@ impl Viewer {
     fn answer(
         &mut self,
         request: Request,
-        rights: Rights,
-        wanted: Wanted,
+        permissions: Permissions,
+        wanted: ViewQuery,
         snapshot: Snapshot,
         ctx: &mut Context<Self>,
     ) -> Future<Response> {
@@ -177,12 +187,12 @@ impl Viewer {
             self.record_events();
         }
         let (promise, answer) = Promise::new();
-        let seen = self.look(snapshot, rights, ctx);
+        let seen = self.view_snapshot(snapshot, permissions, ctx);
         ctx.then(seen, move |_, seen, ctx| {
             let Ok(seen) = seen else { return };
             promise.follow(ctx.blocking(move || match document(&wanted, &seen) {
                 Ok(document) => request.json(document),
-                Err(why) => Response::text(StatusCode::BAD_REQUEST, why),
+                Err(why) => Response::text(StatusCode::BAD_REQUEST, why.to_string()),
             }));
         });
         answer
@@ -192,17 +202,17 @@ impl Viewer {
     fn why(
         &mut self,
         request: Request,
-        rights: Rights,
+        permissions: Permissions,
         snapshot: Snapshot,
         ctx: &mut Context<Self>,
     ) -> Future<Response> {
         let (promise, answer) = Promise::new();
-        let seen = self.look(snapshot, rights, ctx);
+        let seen = self.view_snapshot(snapshot, permissions, ctx);
         ctx.then(seen, move |viewer, seen, ctx| {
             let Ok(seen) = seen else { return };
             let subject = match Subject::find(&request.query, &seen) {
                 Ok(subject) => subject,
-                Err((status, why)) => return promise.set(Response::text(status, why)),
+                Err(error) => return promise.set(Response::text(error.status(), error.to_string())),
             };
             let frameworks: Vec<_> = seen.snapshot.frameworks.keys().cloned().collect();
             let asked = subject.clone();
@@ -210,20 +220,20 @@ impl Viewer {
                 asked.ask(allocator.state(), &frameworks, ctx.now())
             });
             promise.follow(explained.map(move |explained| match subject.answer(&explained, &seen) {
-                Ok(answer) => request.json(api::json::to_vec(&answer)),
-                Err((status, why)) => Response::text(status, why),
+                Ok(answer) => request.json(mesos_api::json::to_vec(&answer)),
+                Err(error) => Response::text(error.status(), error.to_string()),
             }));
         });
         answer
     }
 
-    /// Adds a point to the history, and remembers since when each problem lasts.
+    /// Adds a sample to the history and updates the start times of problems.
     fn sample(&mut self, ctx: &mut Context<Self>) {
         ctx.delay(history::INTERVAL, Self::sample);
         let snapshot = ctx.dispatch(&self.master, |master, _| Snapshot::of(master));
         ctx.then(snapshot, |viewer, snapshot, ctx| {
             let Ok(snapshot) = snapshot else { return };
-            let seen = viewer.look_at_all(snapshot, ctx);
+            let seen = viewer.unfiltered_view_snapshot(snapshot, ctx);
             ctx.then(seen, |_, seen, ctx| {
                 let Ok(seen) = seen else { return };
                 let now = seen.now;
@@ -238,11 +248,11 @@ impl Viewer {
     }
 
     /// `GET /views/…?follow`: a line of JSON now, and after each change.
-    fn follow(&mut self, wanted: Wanted, rights: Rights, ctx: &mut Context<Self>) -> Response {
+    fn follow(&mut self, wanted: ViewQuery, permissions: Permissions, ctx: &mut Context<Self>) -> Response {
         let (response, body) = Response::stream("application/jsonl");
         let id = self.tabs.next_id();
         ctx.then(body.closed(), move |viewer, _, _| viewer.tabs.close(id));
-        self.tabs.open(id, Sink::Lines(body), rights);
+        self.tabs.open(id, Sink::Lines(body), permissions);
         self.tabs.follow(id, wanted);
         self.send_changes(Tabs::new_windows, ctx);
         self.tick(ctx);
@@ -253,7 +263,7 @@ impl Viewer {
         self.master.call(|master, ctx| master.events_until = Some(ctx.now() + RECORDED_FOR));
     }
 
-    fn open(&mut self, request: &Request, rights: Rights, ctx: &mut Context<Self>) -> Response {
+    fn open(&mut self, request: &Request, permissions: Permissions, ctx: &mut Context<Self>) -> Response {
         let (pid, id) = (ctx.pid(), self.tabs.next_id());
         let receive = move |text: String| {
             pid.dispatch(move |viewer, ctx| {
@@ -265,14 +275,15 @@ impl Viewer {
         match WebSocket::accept(request, receive) {
             Ok((response, socket)) => {
                 ctx.then(socket.closed(), move |viewer, _, _| viewer.tabs.close(id));
-                self.tabs.open(id, Sink::Socket(socket), rights);
+                self.tabs.open(id, Sink::Socket(socket), permissions);
                 response
             }
             Err(refused) => refused,
         }
     }
 
-    /// Sends every tab what has changed, then waits a moment. Without tabs nothing runs.
+    /// Sends pending updates to every tab and schedules the next tick. The timer stops while no window is
+    /// open.
     fn tick(&mut self, ctx: &mut Context<Self>) {
         if !self.tabs.begin_tick() {
             return;
@@ -287,17 +298,21 @@ impl Viewer {
         });
     }
 
-    /// Looks at some windows, and sends what their pages do not have.
-    fn send_changes(&mut self, which: fn(&mut Tabs, &Scope, u64, f64) -> Work, ctx: &mut Context<Self>) {
+    /// Renders the windows that `which` selects and sends their changes.
+    fn send_changes(
+        &mut self,
+        which: fn(&mut Tabs, &Scope, u64, f64) -> RenderBatch,
+        ctx: &mut Context<Self>,
+    ) {
         let snapshot =
-            ctx.dispatch(&self.master, |master, ctx| master.may_act(ctx).then(|| Snapshot::of(master)));
+            ctx.dispatch(&self.master, |master, ctx| master.catch_up(ctx).then(|| Snapshot::of(master)));
         ctx.then(snapshot, move |viewer, snapshot, ctx| {
             let Some(snapshot) = snapshot.ok().flatten() else { return };
-            let whole = viewer.look_at_all(snapshot, ctx);
+            let whole = viewer.unfiltered_view_snapshot(snapshot, ctx);
             ctx.then(whole, move |viewer, whole, ctx| {
                 let Ok(whole) = whole else { return };
-                for (scope, rights) in viewer.tabs.readers() {
-                    let seen = viewer.limit(whole.clone(), &rights, ctx);
+                for (scope, permissions) in viewer.tabs.readers() {
+                    let seen = viewer.limit(whole.clone(), &permissions, ctx);
                     ctx.then(seen, move |viewer, seen, ctx| {
                         let Ok(seen) = seen else { return };
                         let work = which(&mut viewer.tabs, &scope, seen.snapshot.version, seen.now);

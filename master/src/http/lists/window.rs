@@ -1,30 +1,28 @@
-//! A window: some rows of a filtered and sorted list.
+//! A window: a range of rows from a filtered and sorted list.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
-use libprocess::quoted;
-use web::json::Object;
-
-use super::filter::{self, Filter};
+use super::error::QueryError;
+use super::filter::Filter;
 use super::value::{Row, Value};
 
-/// The most rows of one window.
+/// Maximum number of rows in one window.
 pub(crate) const ROWS_MAX: usize = 1000;
-/// Terms that would narrow the filter, in one answer.
+/// Maximum number of suggested filter terms in one response.
 const FACETS_MAX: usize = 6;
 
-/// How many rows are kept at least before the last ones are dropped.
+/// Extra candidate rows buffered before the buffer is trimmed.
 const SPARE_ROWS: usize = 1000;
-/// How many values are searched one by one.
-const FEW: usize = 16;
+/// Number of distinct values counted by linear search before a hash map is used.
+const LINEAR_SEARCH_MAX: usize = 16;
 
-/// Which window of a list.
+/// Selects a window of a list.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Query {
     pub(crate) filter: Filter,
-    /// A column, with `-` in front if descending. Empty for the usual order.
+    /// A column name, with a leading `-` for descending order. Empty for the default order.
     pub(crate) sort: String,
     pub(crate) from: usize,
     pub(crate) rows: usize,
@@ -32,36 +30,38 @@ pub(crate) struct Query {
 
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Window {
-    /// All rows of the list.
+    /// The number of rows before filtering.
     pub(crate) total: usize,
     pub(crate) matching: usize,
-    /// Terms that would narrow the filter, with what they would leave.
+    /// Suggested terms that would narrow the filter, each with its row count.
     pub(crate) facets: Vec<(String, usize)>,
-    /// Each as JSON.
+    /// The rows, each encoded as JSON.
     pub(crate) rows: Vec<Vec<u8>>,
 }
 
 impl Query {
-    /// The window of a list. `now` is in seconds since 1970. `has_attribute` tells whether any agent has it.
+    /// Filters, sorts and slices `list`. `now` is in Unix seconds. `has_attribute` tells whether any agent
+    /// has an attribute.
     ///
     /// # Errors
-    /// A text for the reader, if the query names an unknown column.
+    ///
+    /// Returns a message for the user if the query names an unknown column or state.
     pub(crate) fn window<'a, R: Row<'a>>(
         &self,
         list: impl Iterator<Item = R>,
         now: f64,
         has_attribute: impl Fn(&str) -> bool,
-    ) -> Result<Window, String> {
+    ) -> Result<Window, QueryError> {
         if let Some(key) = self.filter.attributes::<R>().find(|key| !R::HAS_ATTRIBUTES || !has_attribute(key))
         {
-            return Err(filter::unknown::<R>(key));
+            return Err(QueryError::UnknownFilterKey {
+                key: key.to_owned(),
+                columns: R::COLUMNS,
+                has_attributes: R::HAS_ATTRIBUTES,
+            });
         }
         if let Some(state) = self.filter.unknown_state(R::STATE_NAMES) {
-            return Err(format!(
-                "`{}` is no state here; there are {}",
-                quoted(state),
-                R::STATE_NAMES.join(", ")
-            ));
+            return Err(QueryError::UnknownState { state: state.to_owned(), states: R::STATE_NAMES });
         }
         let (column, descending) = self.order::<R>()?;
         let order = |(one, a): &(Value<'a>, R), (other, b): &(Value<'a>, R)| -> Ordering {
@@ -79,7 +79,7 @@ impl Query {
         let mut last = None;
         for row in list {
             total += 1;
-            if !self.filter.keeps(&row, now) {
+            if !self.filter.matches_row(&row, now) {
                 continue;
             }
             matching += 1;
@@ -105,27 +105,27 @@ impl Query {
             kept.drain(..self.from);
         }
         kept.sort_unstable_by(order);
-        Ok(Window { total, matching, facets, rows: kept.iter().map(|(_, row)| json(row)).collect() })
+        let rows = kept.iter().map(|(_, row)| mesos_api::json::to_vec(&row.view())).collect();
+        Ok(Window { total, matching, facets, rows })
     }
 
-    fn order<'a, R: Row<'a>>(&self) -> Result<(&'static str, bool), String> {
+    fn order<'a, R: Row<'a>>(&self) -> Result<(&'static str, bool), QueryError> {
         let sort = if self.sort.is_empty() { R::ORDER } else { &self.sort };
         let (name, descending) = sort.strip_prefix('-').map_or((sort, false), |name| (name, true));
         let column = R::COLUMNS.iter().find(|column| **column == name);
-        let column = column.ok_or_else(|| {
-            format!("`{}` is no column; sort by one of {}", quoted(name), R::COLUMNS.join(", "))
-        })?;
+        let column = column
+            .ok_or_else(|| QueryError::UnknownSortColumn { column: name.to_owned(), columns: R::COLUMNS })?;
         Ok((column, descending))
     }
 }
 
-/// Counts the values of a column, from which terms are proposed.
+/// Counts column values in order to suggest filter terms.
 struct Facets<'a> {
-    /// Of the first column that has several values, and of those before it.
+    /// Counts for the first column with several distinct values, and for the columns before it.
     columns: Vec<(&'static str, Counts<'a>)>,
 }
 
-/// How often each text was seen. Most columns have few, which are found faster in a list.
+/// Occurrences per value. Most columns have few distinct values, for which a linear search is faster.
 #[derive(Default)]
 struct Counts<'a> {
     few: Vec<(Cow<'a, str>, usize)>,
@@ -171,7 +171,7 @@ impl<'a> Counts<'a> {
     fn add(&mut self, text: Cow<'a, str>) {
         if let Some((_, n)) = self.few.iter_mut().find(|(known, _)| *known == text) {
             *n += 1;
-        } else if self.few.len() < FEW {
+        } else if self.few.len() < LINEAR_SEARCH_MAX {
             self.few.push((text, 1));
         } else {
             *self.others.entry(text).or_default() += 1;
@@ -179,40 +179,32 @@ impl<'a> Counts<'a> {
     }
 }
 
-fn json<'a, R: Row<'a>>(row: &R) -> Vec<u8> {
-    let mut out = Vec::with_capacity(256);
-    let mut object = Object::new(&mut out);
-    for column in R::COLUMNS {
-        match row.value(column) {
-            Value::Absent => {}
-            value => object.serialize(column, &value),
-        }
-    }
-    object.end();
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::http::lists::value::columns;
 
     #[derive(Clone, Copy)]
     struct Number(usize);
 
+    #[derive(serde::Serialize)]
+    struct NumberView<'a> {
+        id: Cow<'a, str>,
+        state: Cow<'a, str>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        size: Option<usize>,
+    }
+
     impl Row<'static> for Number {
-        const COLUMNS: &'static [&'static str] = &["id", "state", "size"];
         const ORDER: &'static str = "-size";
         const FACETS: &'static [&'static str] = &["state"];
         const STATE_NAMES: &'static [&'static str] = &["fizz", "plain"];
 
-        fn value(&self, column: &str) -> Value<'static> {
-            match column {
-                "id" => Value::text(format!("n{}", self.0)),
-                "state" => Value::text(if self.0.is_multiple_of(3) { "fizz" } else { "plain" }),
-                "size" if self.0.is_multiple_of(10) => Value::Absent,
-                _ => Value::Count(self.0 / 10),
-            }
-        }
+        columns!(row => NumberView<'static> {
+            id: Text = Cow::from(format!("n{}", row.0));
+            state: Text = Cow::from(if row.0.is_multiple_of(3) { "fizz" } else { "plain" });
+            size: Count = (!row.0.is_multiple_of(10)).then_some(row.0 / 10);
+        });
     }
 
     fn query(filter: &str, sort: &str, from: usize, rows: usize) -> Query {
@@ -248,10 +240,13 @@ mod tests {
     #[test]
     fn unknown_columns_are_refused_with_the_known_ones() {
         let refused = |filter: &str, sort: &str| {
-            query(filter, sort, 0, 1).window((0..3).map(Number), 0.0, |_| true).unwrap_err()
+            query(filter, sort, 0, 1).window((0..3).map(Number), 0.0, |_| true).unwrap_err().to_string()
         };
-        assert_eq!(refused("", "-weight"), "`weight` is no column; sort by one of id, state, size");
-        assert_eq!(refused("state:fizz,buzz", ""), "`buzz` is no state here; there are fizz, plain");
+        assert_eq!(refused("", "-weight"), "`weight` is not a column; sort by one of id, state, size");
+        assert_eq!(
+            refused("state:fizz,buzz", ""),
+            "`buzz` is not a valid state; expected one of fizz, plain"
+        );
         assert_eq!(refused("stat:x", ""), "`stat:` is unknown; a filter has words, and id:, state:, size:");
     }
 }

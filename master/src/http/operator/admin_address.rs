@@ -1,11 +1,12 @@
-//! Restricts two things by the client's address, even for accounts: changing the group of masters, and shells through the master.
+//! Restricts membership changes and relayed exec sessions by client IP address, even for authenticated
+//! clients.
 
 use std::net::IpAddr;
 
-use detector::HostPort;
 use libprocess::access::Network;
 use libprocess::http::Request;
 use libprocess::{Context, Future};
+use mesos_detector::HostPort;
 
 use crate::actor::Master;
 
@@ -28,12 +29,12 @@ impl Master {
         let names = self.leadership.iter().flat_map(|it| &it.masters).chain([&named]);
         let masters: Vec<_> = names.filter_map(|it| it.parse().ok()).chain([ctx.address().into()]).collect();
         let (networks, peer) = (self.setup.trusted_networks.clone(), request.peer);
-        // A request without a peer comes from this program.
+        // A request without a peer address originates in this process.
         ctx.blocking(move || peer.map_or(Ok(()), |peer| check(peer.ip(), &networks, &masters)))
     }
 }
 
-/// May block while it resolves the names of `masters`.
+/// Blocks on DNS resolution of `masters`.
 fn check(peer: IpAddr, networks: &[Network], masters: &[HostPort]) -> Result<(), UntrustedAddress> {
     let peer = peer.to_canonical();
     let is_at = |master: &HostPort| {

@@ -1,12 +1,12 @@
-//! `POST /api/v1`: the calls of operators.
+//! `POST /api/v1`: the v1 operator API.
 
-use api::v1::master::{Call, Response as Said, call, response};
-use auth::gate::forbidden;
-use auth::{Action, Rights};
 use libprocess::http::{Answer, Method, Request, Response, StatusCode};
 use libprocess::{Context, Future};
-use web::files::Readable;
-use web::{Media, calls};
+use mesos_api::v1::master::{Call, Response as Said, call, response};
+use mesos_auth::gate::forbidden;
+use mesos_auth::{Action, Permissions};
+use mesos_http::files::Readable;
+use mesos_http::{Media, calls};
 
 use super::{changes, reads, state};
 use crate::actor::Master;
@@ -14,23 +14,25 @@ use crate::cluster::OperatorError;
 use crate::flags::may_read;
 use crate::http::views::Snapshot;
 
-web::common_calls!(api::v1::master);
+mesos_http::common_calls!(mesos_api::v1::master);
 
 impl Master {
-    /// A call of an operator. One that changes the cluster is answered when the change is in effect.
+    /// Handles an operator call. A mutating call gets its response once the change has taken effect.
     pub(crate) fn operator(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
-        if let Some(elsewhere) = self.turn_away(&request, ctx) {
+        if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
         let (call, media) = match check(&request) {
             Ok(checked) => checked,
             Err(refused) => return refused.into(),
         };
-        let (kind, rights) = (call.r#type(), self.rights(&request));
-        match common::asked(&call) {
+        let (kind, permissions) = (call.r#type(), self.permissions(&request));
+        match common::parse_call(&call) {
             None => {}
-            Some(Err(missing)) => return Response::text(StatusCode::BAD_REQUEST, expected(missing)).into(),
-            Some(Ok(asked)) if !may_ask(&rights, &asked) => return forbidden().into(),
+            Some(Err(missing)) => {
+                return Response::text(StatusCode::BAD_REQUEST, expected(missing.name)).into();
+            }
+            Some(Ok(asked)) if !may_ask(&permissions, &asked) => return forbidden().into(),
             Some(Ok(asked)) => {
                 let files = Readable {
                     places: self.setup.places.clone(),
@@ -38,11 +40,11 @@ impl Master {
                     client: request.principal,
                 };
                 let told = calls::answer(asked, &self.setup.flags, &files, ctx);
-                return told.map(move |told| answer(told.map(common::said), media)).into();
+                return told.map(move |told| answer(told.map(common::to_response), media)).into();
             }
         }
         if kind == call::Type::GetMaintenanceStatus {
-            let status = self.maintenance_status(rights, ctx);
+            let status = self.maintenance_status(permissions, ctx);
             let said = status.map(|status| Said {
                 r#type: Some(response::Type::GetMaintenanceStatus.into()),
                 get_maintenance_status: Some(response::GetMaintenanceStatus { status }),
@@ -51,7 +53,7 @@ impl Master {
             return said.map(move |said| answer(Ok(Some(said)), media)).into();
         }
         if kind == call::Type::Subscribe {
-            return self.subscribe_operator(media, rights, ctx);
+            return self.subscribe_operator(media, permissions, ctx);
         }
         if kind == call::Type::GetState {
             return self.read(state::document(media), request, ctx);
@@ -59,9 +61,11 @@ impl Master {
         if let Some(read) = reads::reader(kind) {
             let snapshot = Snapshot::of(self);
             if reads::is_of_registry(kind) {
-                return answer(Ok(Some(read(&Snapshot { rights, ..snapshot }))), media).into();
+                return answer(Ok(Some(read(&Snapshot { permissions, ..snapshot }))), media).into();
             }
-            return ctx.blocking(move || answer(Ok(Some(read(&snapshot.limited_to(rights)))), media)).into();
+            return ctx
+                .blocking(move || answer(Ok(Some(read(&snapshot.limited_to(permissions)))), media))
+                .into();
         }
         let status: fn(&OperatorError) -> StatusCode = match kind {
             call::Type::MarkAgentGone => status_when_gone,
@@ -70,19 +74,19 @@ impl Master {
         };
         match changes::request_of(call) {
             Ok(change) => self.change(&request, change, status, ctx),
-            Err((status, why)) => Response::text(status, why).into(),
+            Err(error) => Response::text(error.status(), error.to_string()).into(),
         }
     }
 
-    /// The machines in maintenance, with what frameworks answered to the allocator.
+    /// The machines in maintenance, with the frameworks' inverse offer responses from the allocator.
     pub(super) fn maintenance_status(
         &self,
-        rights: Rights,
+        permissions: Permissions,
         ctx: &mut Context<Self>,
-    ) -> Future<api::v1::maintenance::ClusterStatus> {
-        let snapshot = Snapshot { rights, ..Snapshot::of(self) };
+    ) -> Future<mesos_api::v1::maintenance::ClusterStatus> {
+        let snapshot = Snapshot { permissions, ..Snapshot::of(self) };
         let Some(allocator) = &self.allocator else {
-            return Future::ready(reads::maintenance(&snapshot, &reads::Answers::new()));
+            return Future::ready(reads::maintenance(&snapshot, &reads::InverseOfferStatuses::new()));
         };
         let answers = ctx.dispatch(allocator, |allocator, _| allocator.state().inverse_offer_statuses());
         answers.map(move |answers| reads::maintenance(&snapshot, &answers))
@@ -97,11 +101,11 @@ fn answer(said: Result<Option<Said>, (StatusCode, String)>, media: Media) -> Res
     }
 }
 
-fn may_ask(rights: &Rights, asked: &calls::Asked) -> bool {
-    use calls::Asked;
+fn may_ask(permissions: &Permissions, asked: &calls::CommonCall) -> bool {
+    use calls::CommonCall;
     match asked {
-        Asked::Flags => rights.allow(Action::ViewFlags, None),
-        Asked::SetLoggingLevel { .. } => rights.allow(Action::SetLogLevel, None),
+        CommonCall::Flags => permissions.allow(Action::ViewFlags, None),
+        CommonCall::SetLoggingLevel { .. } => permissions.allow(Action::SetLogLevel, None),
         _ => true,
     }
 }
@@ -109,12 +113,12 @@ fn may_ask(rights: &Rights, asked: &calls::Asked) -> bool {
 fn status_when_gone(error: &OperatorError) -> StatusCode {
     match error {
         OperatorError::Unknown(_) => StatusCode::NOT_FOUND,
-        OperatorError::Changing(_) => StatusCode::SERVICE_UNAVAILABLE,
+        OperatorError::WritePending(_) => StatusCode::SERVICE_UNAVAILABLE,
         other => super::status_of(other),
     }
 }
 
-/// The answer to a call without the part that it needs.
+/// The error message for a call that lacks a required field.
 pub(super) fn expected(part: &str) -> String {
     format!("Failed to validate master::Call: Expecting '{part}' to be present")
 }
@@ -124,7 +128,8 @@ fn check(request: &Request) -> Result<(Call, Media), Response> {
         return Err(Response::method_not_allowed(&[Method::POST], &request.method));
     }
     let bad = |why: String| Response::text(StatusCode::BAD_REQUEST, why);
-    let call: Call = Media::of_body(request)?.decode(&request.body).map_err(bad)?;
+    let call: Call =
+        Media::of_body(request)?.decode(&request.body).map_err(|error| bad(error.to_string()))?;
     if call.r#type.is_none() {
         return Err(bad(expected("type")));
     }

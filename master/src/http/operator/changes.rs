@@ -1,20 +1,34 @@
-//! What the calls of `/api/v1` change.
+//! Converts the mutating calls of `/api/v1` to `OperatorRequest`s.
 
-use api::v1::master::{Call, call};
-use api::v1::offer::{Operation, operation};
-use api::v1::quota::QuotaRequest;
-use api::v1::{AgentId, DrainConfig, DurationInfo, WeightInfo};
 use libprocess::http::StatusCode;
+use mesos_api::v1::master::{Call, call};
+use mesos_api::v1::offer::{Operation, operation};
+use mesos_api::v1::quota::QuotaRequest;
+use mesos_api::v1::{AgentId, DrainConfig, DurationInfo, WeightInfo};
 
 use crate::cluster::OperatorRequest;
 
-pub(super) fn request_of(call: Call) -> Result<OperatorRequest, (StatusCode, String)> {
+/// Why an operator call cannot be converted to a request.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CallError {
+    #[error("Failed to validate master::Call: Expecting '{}' to be present", .0.as_str_name().to_lowercase())]
+    MissingBody(call::Type),
+    #[error("{} is not implemented", .0.as_str_name())]
+    NotImplemented(call::Type),
+}
+
+impl CallError {
+    pub(super) fn status(&self) -> StatusCode {
+        match self {
+            CallError::MissingBody(_) => StatusCode::BAD_REQUEST,
+            CallError::NotImplemented(_) => StatusCode::NOT_IMPLEMENTED,
+        }
+    }
+}
+
+pub(super) fn request_of(call: Call) -> Result<OperatorRequest, CallError> {
     let kind = call.r#type();
-    let missing = || {
-        let name = kind.as_str_name().to_lowercase();
-        let why = format!("Failed to validate master::Call: Expecting '{name}' to be present");
-        (StatusCode::BAD_REQUEST, why)
-    };
+    let missing = || CallError::MissingBody(kind);
     if let Some((id, operation)) = conversion(&call) {
         return Ok(OperatorRequest::Convert(id, Box::new(operation)));
     }
@@ -56,14 +70,11 @@ pub(super) fn request_of(call: Call) -> Result<OperatorRequest, (StatusCode, Str
         | call::Type::DestroyVolumes
         | call::Type::GrowVolume
         | call::Type::ShrinkVolume => return Err(missing()),
-        _ => {
-            let why = format!("{} is not implemented", kind.as_str_name());
-            return Err((StatusCode::NOT_IMPLEMENTED, why));
-        }
+        _ => return Err(CallError::NotImplemented(kind)),
     })
 }
 
-/// The operation on an agent's resources that a call asks for.
+/// The offer operation that a reservation or volume call requests, with its agent.
 fn conversion(call: &Call) -> Option<(AgentId, Operation)> {
     let of = |kind: operation::Type| Operation { r#type: Some(kind.into()), ..Operation::default() };
     match call.r#type() {
@@ -101,7 +112,7 @@ fn conversion(call: &Call) -> Option<(AgentId, Operation)> {
     }
 }
 
-/// Blanks around the names of roles do not count.
+/// Trims whitespace around role names.
 pub(super) fn update_weights(mut weights: Vec<WeightInfo>) -> OperatorRequest {
     for role in weights.iter_mut().filter_map(|weight| weight.role.as_mut()) {
         *role = role.trim().to_owned();
@@ -109,7 +120,7 @@ pub(super) fn update_weights(mut weights: Vec<WeightInfo>) -> OperatorRequest {
     OperatorRequest::UpdateWeights(weights)
 }
 
-/// The old form of a quota: its guarantees are its limits, too.
+/// The legacy `SET_QUOTA` form, whose guarantees are also its limits.
 pub(super) fn set_quota(request: QuotaRequest) -> OperatorRequest {
     OperatorRequest::SetQuota {
         force: request.force(),

@@ -1,16 +1,17 @@
-//! Mesos's classic endpoints for operators, which tools of its early years use: `/quota`, `/weights`, `/reserve` and others.
+//! The v0 operator endpoints of Apache Mesos, used by older tools: `/quota`, `/weights`, `/reserve` and
+//! others.
 
-use api::json::{from_slice, from_value};
-use api::schema::Described;
-use api::v1::maintenance::Schedule;
-use api::v1::master::Call;
-use api::v1::master::call::{
+use libprocess::http::{Answer, Method, Request, Response, StatusCode};
+use libprocess::{Context, quoted};
+use mesos_api::json::{JsonError, from_slice, from_value};
+use mesos_api::schema::Described;
+use mesos_api::v1::maintenance::Schedule;
+use mesos_api::v1::master::Call;
+use mesos_api::v1::master::call::{
     CreateVolumes, DestroyVolumes, ReserveResources, StartMaintenance, Type, UnreserveResources,
     UpdateWeights,
 };
-use api::v1::quota::QuotaRequest;
-use libprocess::http::{Answer, Method, Request, Response, StatusCode};
-use libprocess::{Context, quoted};
+use mesos_api::v1::quota::QuotaRequest;
 use serde_json::{Value, json};
 
 use super::{changes, reads, status_of, status_of_set_quota};
@@ -18,11 +19,54 @@ use crate::actor::Master;
 use crate::cluster::OperatorRequest;
 use crate::http::views::Snapshot;
 
-/// A change, or why the request is malformed.
-type Read = Result<OperatorRequest, String>;
+/// Why a request is malformed. The response is 400 Bad Request.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error("Failed to parse set quota request JSON: {error}")]
+    InvalidQuota {
+        #[source]
+        error: JsonError,
+    },
+    #[error("Expecting the role in the path: /quota/ROLE")]
+    MissingRole,
+    #[error("Failed to parse the schedule: {error}")]
+    InvalidSchedule {
+        #[source]
+        error: JsonError,
+    },
+    #[error("Failed to parse '{}': {error}", quoted(body))]
+    BodyNotJson {
+        body: String,
+        #[source]
+        error: serde_json::Error,
+    },
+    #[error("Expecting a list")]
+    NotAList,
+    #[error("Missing '{name}' in the form in the body: {name}=...")]
+    MissingField { name: &'static str },
+    #[error("Failed to parse '{name}': {error}")]
+    FieldNotJson {
+        name: &'static str,
+        #[source]
+        error: serde_json::Error,
+    },
+    #[error("Failed to parse '{name}': {error}")]
+    InvalidField {
+        name: &'static str,
+        #[source]
+        error: JsonError,
+    },
+    #[error(transparent)]
+    InvalidList(JsonError),
+    #[error(transparent)]
+    Call(#[from] changes::CallError),
+}
+
+/// The parsed request, or why it is malformed.
+type ParsedRequest = Result<OperatorRequest, RequestError>;
 
 impl Master {
-    /// `/weights`: those that were set; with `PUT` it sets them.
+    /// `/weights`: `GET` lists the explicitly set weights, `PUT` updates them.
     pub(crate) fn weights(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         match request.method {
             Method::PUT => self.change_by(&request, ctx, |request| {
@@ -30,59 +74,59 @@ impl Master {
                 Ok(changes::update_weights(weights.weight_infos))
             }),
             _ => self.show(request, &[Method::GET, Method::PUT], ctx, |seen| {
-                api::json::to_vec(&reads::weights(seen))
+                mesos_api::json::to_vec(&reads::weights(seen))
             }),
         }
     }
 
-    /// `/quota`: all quotas; with `POST` it sets one, with `DELETE /quota/<role>` it removes one.
+    /// `/quota`: `GET` lists all quotas, `POST` sets one, `DELETE /quota/<role>` removes one.
     pub(crate) fn quota(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         match request.method {
             Method::POST => self.change_by(&request, ctx, |request| {
-                let asked: QuotaRequest = from_slice(&request.body)
-                    .map_err(|error| format!("Failed to parse set quota request JSON: {error}"))?;
+                let asked: QuotaRequest =
+                    from_slice(&request.body).map_err(|error| RequestError::InvalidQuota { error })?;
                 Ok(changes::set_quota(asked))
             }),
             Method::DELETE => self.change_by(&request, ctx, |request| match &*request.rest {
-                [] => Err("Expecting the role in the path: /quota/ROLE".to_owned()),
+                [] => Err(RequestError::MissingRole),
                 parts => Ok(OperatorRequest::RemoveQuota(parts.join("/"))),
             }),
             _ => self.show(request, &[Method::GET, Method::POST, Method::DELETE], ctx, |seen| {
-                api::json::to_vec(&reads::quota(seen))
+                mesos_api::json::to_vec(&reads::quota(seen))
             }),
         }
     }
 
-    /// `/maintenance/schedule`: the schedule; with `POST` it replaces it.
+    /// `/maintenance/schedule`: `GET` returns the schedule, `POST` replaces it.
     pub(crate) fn maintenance_schedule(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         match request.method {
             Method::POST => self.change_by(&request, ctx, |request| {
-                let schedule: Schedule = from_slice(&request.body)
-                    .map_err(|error| format!("Failed to parse the schedule: {error}"))?;
+                let schedule: Schedule =
+                    from_slice(&request.body).map_err(|error| RequestError::InvalidSchedule { error })?;
                 Ok(OperatorRequest::UpdateSchedule(schedule))
             }),
             _ => self.show(request, &[Method::GET, Method::POST], ctx, |seen| {
-                api::json::to_vec(&reads::schedule(seen))
+                mesos_api::json::to_vec(&reads::schedule(seen))
             }),
         }
     }
 
     /// `/maintenance/status`: machines that are draining or down.
     pub(crate) fn maintenance_states(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
-        if let Some(elsewhere) = self.turn_away(&request, ctx) {
+        if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
-        self.maintenance_status(self.rights(&request), ctx)
-            .map(move |status| request.json(api::json::to_vec(&status)))
+        self.maintenance_status(self.permissions(&request), ctx)
+            .map(move |status| request.json(mesos_api::json::to_vec(&status)))
             .into()
     }
 
-    /// `/machine/down`: a list of machines.
+    /// `/machine/down`: starts maintenance on the listed machines.
     pub(crate) fn machine_down(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         self.change_by(&request, ctx, |request| Ok(OperatorRequest::StartMaintenance(machines(request)?)))
     }
 
-    /// `/machine/up`: a list of machines.
+    /// `/machine/up`: stops maintenance on the listed machines.
     pub(crate) fn machine_up(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         self.change_by(&request, ctx, |request| Ok(OperatorRequest::StopMaintenance(machines(request)?)))
     }
@@ -94,7 +138,7 @@ impl Master {
         })
     }
 
-    /// `/reserve`: a form with `slaveId`, `resources` and perhaps `source`.
+    /// `/reserve`: a form with `slaveId`, `resources` and an optional `source`.
     pub(crate) fn reserve(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         self.change_by(&request, ctx, |request| {
             let mut reserve: ReserveResources = converted(request, "resources")?;
@@ -133,9 +177,9 @@ impl Master {
         &mut self,
         request: &Request,
         ctx: &mut Context<Self>,
-        read: impl FnOnce(&Request) -> Read,
+        read: impl FnOnce(&Request) -> ParsedRequest,
     ) -> Answer {
-        if let Some(elsewhere) = self.turn_away(request, ctx) {
+        if let Some(elsewhere) = self.redirect_if_not_leader(request, ctx) {
             return elsewhere.into();
         }
         match read(request) {
@@ -143,7 +187,7 @@ impl Master {
                 self.change(request, change, status_of_set_quota, ctx)
             }
             Ok(change) => self.change(request, change, status_of, ctx),
-            Err(why) => Response::text(StatusCode::BAD_REQUEST, why).into(),
+            Err(why) => Response::text(StatusCode::BAD_REQUEST, why.to_string()).into(),
         }
     }
 
@@ -165,34 +209,36 @@ fn of(kind: Type) -> Call {
     Call { r#type: Some(kind.into()), ..Call::default() }
 }
 
-fn operation(call: Call) -> Read {
-    changes::request_of(call).map_err(|(_, why)| why)
+fn operation(call: Call) -> ParsedRequest {
+    Ok(changes::request_of(call)?)
 }
 
-/// Reads the JSON list in a body as the field `name` of a message.
-fn list<M: Described>(name: &str, body: &[u8]) -> Result<M, String> {
-    let value: Value = serde_json::from_slice(body)
-        .map_err(|error| format!("Failed to parse '{}': {error}", quoted(&String::from_utf8_lossy(body))))?;
+/// Parses a JSON array in `body` as the repeated field `name` of a message.
+fn list<M: Described>(name: &str, body: &[u8]) -> Result<M, RequestError> {
+    let value: Value = serde_json::from_slice(body).map_err(|error| RequestError::BodyNotJson {
+        body: String::from_utf8_lossy(body).to_string(),
+        error,
+    })?;
     if !value.is_array() {
-        return Err("Expecting a list".to_owned());
+        return Err(RequestError::NotAList);
     }
-    from_value(&json!({ name: value })).map_err(|error| error.to_string())
+    from_value(&json!({ name: value })).map_err(RequestError::InvalidList)
 }
 
-fn machines(request: &Request) -> Result<Vec<api::v1::MachineId>, String> {
+fn machines(request: &Request) -> Result<Vec<mesos_api::v1::MachineId>, RequestError> {
     Ok(list::<StartMaintenance>("machines", &request.body)?.machines)
 }
 
-fn field(request: &Request, name: &str) -> Result<String, String> {
+fn field(request: &Request, name: &'static str) -> Result<String, RequestError> {
     let value = request.form().remove(name).filter(|value| !value.is_empty());
-    value.ok_or_else(|| format!("Missing '{name}' in the form in the body: {name}=..."))
+    value.ok_or(RequestError::MissingField { name })
 }
 
-/// Reads `slaveId` and a list of resources as a call.
-fn converted<M: Described>(request: &Request, name: &str) -> Result<M, String> {
+/// Builds a call from the form fields `slaveId` and `name`, which holds a JSON array of resources.
+fn converted<M: Described>(request: &Request, name: &'static str) -> Result<M, RequestError> {
     let agent = field(request, "slaveId")?;
     let resources: Value = serde_json::from_str(&field(request, name)?)
-        .map_err(|error| format!("Failed to parse '{name}': {error}"))?;
+        .map_err(|error| RequestError::FieldNotJson { name, error })?;
     let call = json!({ "agent_id": { "value": agent }, name: resources });
-    from_value(&call).map_err(|error| format!("Failed to parse '{name}': {error}"))
+    from_value(&call).map_err(|error| RequestError::InvalidField { name, error })
 }

@@ -1,24 +1,24 @@
-//! `/masters`: lists the group of masters, and adds, removes and promotes members.
+//! `/masters`: lists the members of the Raft group, adds and removes members, and transfers leadership.
 
-use detector::HostPort;
 use libprocess::http::{Answer, Request, Response, StatusCode};
 use libprocess::{Context, Future, Promise, Upid, quoted};
-use web::json::Object;
+use mesos_detector::HostPort;
+use mesos_http::json::Object;
+use mesos_registry::{ChangeError, MemberStatus, Registrar};
 
 use crate::actor::Master;
-use crate::http::redirect::{authority_and, no_leader, redirect};
-use crate::registry::{ChangeError, MemberStatus, Registrar};
+use crate::http::redirect::{no_leader, redirect, url_at};
 
 type Changed = Future<Result<(), ChangeError>>;
 
 impl Master {
-    /// `GET /masters`: all masters, and how far each has the log. The leader answers it. While no leader is known each master
-    /// answers what it knows, so that an operator can look at them one by one. With `?changes` it also tells whether the client may
-    /// change the masters.
+    /// `GET /masters`: all masters and their replication progress. Served by the leader. While no leader is
+    /// known, each master reports its own view, so that an operator can inspect them one by one. With
+    /// `?changes`, the response also says whether the client may change the membership.
     pub(crate) fn masters(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         if !self.leads
             && self.leader_known().is_some()
-            && let Some(elsewhere) = self.turn_away(&request, ctx)
+            && let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx)
         {
             return elsewhere.into();
         }
@@ -33,7 +33,7 @@ impl Master {
         }
         let (allowed, (promise, answered)) = (self.check_admin_address(&request, ctx), Promise::new());
         ctx.then(members, move |_, members, _| {
-            // Without an answer of the registrar the promise is dropped, and the client gets an error.
+            // If the registrar does not reply, the promise is dropped and the client gets an error.
             let Ok((members, waits)) = members else { return };
             promise
                 .follow(allowed.map(move |allowed| {
@@ -48,18 +48,19 @@ impl Master {
         self.change_masters(request, ctx, Registrar::add)
     }
 
-    /// `POST /masters/remove?master=HOST:PORT`. A leader first passes the lead on, and the next leader removes it.
+    /// `POST /masters/remove?master=HOST:PORT`. A leader that is to be removed first transfers leadership;
+    /// its successor removes it.
     pub(crate) fn remove_master(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         self.change_masters(request, ctx, Registrar::remove)
     }
 
-    /// `POST /masters/transfer?master=HOST:PORT`: makes that master the leader.
+    /// `POST /masters/transfer?master=HOST:PORT`: transfers leadership to that master.
     pub(crate) fn transfer_lead(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         self.change_masters(request, ctx, Registrar::transfer)
     }
 
-    /// Answers when the change is in effect, which may take half a minute. The answer comes from the registrar, because this
-    /// process ends when it loses the lead.
+    /// Changes the Raft group's members or its leader, and responds when that is done, which may take 30 seconds. The
+    /// registrar sends the response, because the change can depose this master and so terminate its actor.
     fn change_masters(
         &mut self,
         request: Request,
@@ -71,18 +72,18 @@ impl Master {
             let why = "Expecting 'Content-Type' of application/json";
             return Response::text(StatusCode::UNSUPPORTED_MEDIA_TYPE, why).into();
         }
-        if let Some(elsewhere) = self.turn_away(&request, ctx) {
+        if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
         let named = request.query.get("master").map_or("", String::as_str);
         let master: HostPort = match named.parse() {
             Ok(master) => master,
             Err(error) => {
-                let why = format!("Say which master, as ?master=HOST:PORT: {}", quoted(&error));
+                let why = format!("Specify the master as ?master=HOST:PORT: {}", quoted(&error));
                 return Response::text(StatusCode::BAD_REQUEST, why).into();
             }
         };
-        tracing::info!(path = request.path, %master, peer = ?request.peer, "a change of the masters is asked for");
+        tracing::info!(path = request.path, %master, peer = ?request.peer, "membership change requested");
         let allowed = self.check_admin_address(&request, ctx);
         let (promise, answered) = Promise::new();
         ctx.then(allowed, move |this, allowed, ctx| {
@@ -101,7 +102,7 @@ fn answer(request: &Request, changed: Result<(), ChangeError>) -> Response {
     match changed {
         Ok(()) => Response::ok(),
         Err(ChangeError::NotLeading { leader }) => match leader.and_then(|leader| Upid::parse_ip(&leader)) {
-            Some(leader) => redirect(&authority_and(leader.address(), request)),
+            Some(leader) => redirect(&url_at(leader.address(), request)),
             None => no_leader(),
         },
         Err(error @ ChangeError::Failed(_)) => {
@@ -116,14 +117,14 @@ fn document(term: u64, members: &[MemberStatus], waits: Option<String>, changes:
     let mut object = Object::new(&mut out);
     object.serialize("term", &term);
     object.optional("leader", members.iter().find(|it| it.leader).map(|it| &it.host_port));
-    // Why this master belongs to no group yet.
+    // Why this master has not joined a group yet.
     object.optional("waits", waits.as_ref());
     object.optional("changes", changes.as_ref());
     let mut masters = object.array("masters");
     for member in members {
         let mut master = masters.object();
         master.field("master", &member.host_port);
-        // As text: JavaScript would lose the last digits of such a number.
+        // A string, because a JavaScript number cannot hold 64 bits.
         master.field("id", &member.id.to_string());
         master.serialize("voter", &member.voter);
         master.serialize("leader", &member.leader);

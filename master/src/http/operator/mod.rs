@@ -1,4 +1,4 @@
-//! Endpoints for operators: `/masters`, the calls of `/api/v1`, Mesos's classic endpoints for the same, and the way to agents.
+//! Operator endpoints: `/masters`, `/api/v1`, its v0 equivalents, and the relay to agents.
 
 mod admin_address;
 mod api;
@@ -9,18 +9,19 @@ pub(crate) mod reads;
 mod relay;
 pub(crate) mod state;
 
-use auth::Rights;
-use auth::gate::forbidden;
 use libprocess::Context;
 use libprocess::http::{Answer, Request, Response, StatusCode};
+use mesos_api::error::ErrorCode;
+use mesos_auth::Permissions;
+use mesos_auth::gate::forbidden;
 
 use crate::actor::Master;
-use crate::cluster::authorization::in_own_name;
+use crate::cluster::authorization::check_own_principal;
 use crate::cluster::{OperatorError, OperatorRequest};
 
 impl Master {
-    /// Changes the cluster, if the client may. The answer comes when the change is in effect; `status` says what a refusal
-    /// means here.
+    /// Authorizes and applies an operator request, and responds once it has taken effect. `status` maps
+    /// errors to this endpoint's status codes.
     fn change(
         &mut self,
         request: &Request,
@@ -29,19 +30,25 @@ impl Master {
         ctx: &mut Context<Self>,
     ) -> Answer {
         let converts = matches!(change, OperatorRequest::Convert(..));
-        tracing::info!(?change, peer = ?request.peer, "an operator changes the cluster");
-        let rights = self.rights(request);
-        if !self.cluster.permits(&rights, &change) {
+        tracing::info!(?change, peer = ?request.peer, "processing an operator request");
+        let permissions = self.permissions(request);
+        if !self.cluster.permits(&permissions, &change) {
             return forbidden().into();
         }
-        if let Err(why) = in_own_name(&rights, &change) {
-            return Response::text(StatusCode::BAD_REQUEST, why).into();
+        if let Err(why) = check_own_principal(&permissions, &change) {
+            return Response::text(StatusCode::BAD_REQUEST, why.to_string()).into();
         }
         let answer = self.operate(change, ctx).map(move |done| match done {
-            // As Apache's masters, whose agents have not written it yet.
+            // 202 as in Apache Mesos, where the agent has not checkpointed the operation at this point.
             Ok(()) if converts => Response::new(StatusCode::ACCEPTED),
             Ok(()) => Response::ok(),
-            Err(error) => Response::text(status(&error), error.to_string()),
+            Err(error) => {
+                let response = Response::text(status(&error), error.to_string());
+                match code_of(&error) {
+                    Some(code) => response.header(ErrorCode::HEADER, &code.name()),
+                    None => response,
+                }
+            }
         });
         answer.into()
     }
@@ -51,22 +58,33 @@ impl Master {
         &mut self,
         request: Request,
         ctx: &mut Context<Self>,
-    ) -> Result<(Request, Rights), Response> {
-        let rights = self.rights(&request);
-        self.turn_away(&request, ctx).map_or(Ok((request, rights)), Err)
+    ) -> Result<(Request, Permissions), Response> {
+        let permissions = self.permissions(&request);
+        self.redirect_if_not_leader(&request, ctx).map_or(Ok((request, permissions)), Err)
     }
 
-    /// What the client may do.
-    pub(crate) fn rights(&self, request: &Request) -> Rights {
-        self.setup.security.rights(request.principal.clone())
+    /// The permissions of the request's principal.
+    pub(crate) fn permissions(&self, request: &Request) -> Permissions {
+        self.setup.security.permissions(request.principal.clone())
+    }
+}
+
+/// Returns the code of an error that clients cannot identify by its HTTP status.
+fn code_of(error: &OperatorError) -> Option<ErrorCode> {
+    match error {
+        OperatorError::InMaintenance(..) => Some(ErrorCode::InMaintenance),
+        OperatorError::ExceedsCapacity { .. } | OperatorError::ExceedsLimits { .. } => {
+            Some(ErrorCode::QuotaNeedsForce)
+        }
+        _ => None,
     }
 }
 
 fn status_of(error: &OperatorError) -> StatusCode {
     match error {
-        OperatorError::Changing(_)
+        OperatorError::WritePending(_)
         | OperatorError::InUse { .. }
-        | OperatorError::Taken(_)
+        | OperatorError::AlreadyOffered(_)
         | OperatorError::Failed { .. }
         | OperatorError::ReactivatedLater(_) => StatusCode::CONFLICT,
         OperatorError::Unconfirmed(_) => StatusCode::ACCEPTED,
@@ -74,7 +92,11 @@ fn status_of(error: &OperatorError) -> StatusCode {
     }
 }
 
-/// The old calls for quotas say in this way that the cluster is too small.
+/// The legacy quota calls report insufficient cluster capacity as 409 Conflict.
 fn status_of_set_quota(error: &OperatorError) -> StatusCode {
-    if matches!(error, OperatorError::TooMuch { .. }) { StatusCode::CONFLICT } else { status_of(error) }
+    if matches!(error, OperatorError::ExceedsCapacity { .. }) {
+        StatusCode::CONFLICT
+    } else {
+        status_of(error)
+    }
 }

@@ -1,17 +1,19 @@
-//! Calls that read the cluster: agents, frameworks, tasks, roles and what operators decided.
+//! The read-only calls of `/api/v1`: agents, frameworks, tasks, roles, weights, quotas and maintenance.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::resources::{Name, Quantities, Scalar};
-use api::secrets::HideSecrets;
-use api::v1::allocator::InverseOfferStatus;
-use api::v1::maintenance::{ClusterStatus, Schedule, cluster_status::DrainingMachine};
-use api::v1::master::response::{self, Type, get_agents, get_executors, get_frameworks};
-use api::v1::master::{Response, call};
-use api::v1::quota::{QuotaConfig, QuotaInfo, QuotaStatus};
-use api::v1::{AgentId, FrameworkId, InverseOffer, Resource, Role, WeightInfo, machine_info::Mode, value};
-use auth::Action;
+use mesos_api::resources::{Name, Quantities, Scalar};
+use mesos_api::secrets::HideSecrets;
+use mesos_api::v1::allocator::InverseOfferStatus;
+use mesos_api::v1::machine_info::Mode;
+use mesos_api::v1::maintenance::cluster_status::DrainingMachine;
+use mesos_api::v1::maintenance::{ClusterStatus, Schedule};
+use mesos_api::v1::master::response::{Type, get_agents, get_executors, get_frameworks};
+use mesos_api::v1::master::{Response, call, response};
+use mesos_api::v1::quota::{QuotaConfig, QuotaInfo, QuotaStatus};
+use mesos_api::v1::{AgentId, FrameworkId, InverseOffer, Resource, Role, WeightInfo, value};
+use mesos_auth::Action;
 
 use crate::cluster::agents::{Agent, machine_of, sum};
 use crate::cluster::frameworks::Framework;
@@ -19,16 +21,16 @@ use crate::cluster::tasks::TaskRecord;
 use crate::cluster::time_info;
 use crate::http::views::{Snapshot, roles};
 
-/// What frameworks answered to inverse offers.
-pub(crate) type Answers = BTreeMap<AgentId, BTreeMap<FrameworkId, InverseOfferStatus>>;
+/// The frameworks' responses to inverse offers, by agent.
+pub(crate) type InverseOfferStatuses = BTreeMap<AgentId, BTreeMap<FrameworkId, InverseOfferStatus>>;
 
-/// Whether a call reads only a few entries that operators have set. It applies the rights itself, so that the tasks need not be
-/// filtered, and takes less time than to wake a thread.
+/// Whether a call reads only a few registry entries. Such a call does its own authorization, so tasks need no
+/// filtering, and running it inline is cheaper than waking a thread.
 pub(super) fn is_of_registry(kind: call::Type) -> bool {
     matches!(kind, call::Type::GetWeights | call::Type::GetQuota | call::Type::GetMaster)
 }
 
-/// How to answer a call, if it reads the cluster.
+/// The function that renders the response, or `None` if the call does not read cluster state.
 pub(super) fn reader(kind: call::Type) -> Option<fn(&Snapshot) -> Response> {
     Some(match kind {
         call::Type::GetAgents => |seen| Response {
@@ -96,7 +98,7 @@ pub(super) fn reader(kind: call::Type) -> Option<fn(&Snapshot) -> Response> {
     })
 }
 
-/// The same as [`state`](super::state) writes, which is faster.
+/// The reference implementation for the faster encoder in [`state`](super::state).
 #[cfg(test)]
 pub(crate) fn state(seen: &Snapshot) -> response::GetState {
     response::GetState {
@@ -110,8 +112,8 @@ pub(crate) fn state(seen: &Snapshot) -> response::GetState {
 pub(super) fn agents(seen: &Snapshot) -> response::GetAgents {
     let shown = |it: &Arc<Agent>| {
         let offers = it.offers.iter().filter_map(|id| seen.offers.get(id));
-        let drain_info = seen.orders.get(&it.id).and_then(|orders| orders.drain);
-        let deactivated = seen.orders.get(&it.id).is_some_and(|orders| orders.deactivated);
+        let drain_info = seen.admin_states.get(&it.id).and_then(|admin_state| admin_state.drain);
+        let deactivated = seen.admin_states.get(&it.id).is_some_and(|admin_state| admin_state.deactivated);
         get_agents::Agent {
             offered_resources: sum(offers.map(|offer| &offer.resources)).to_endpoint_messages(),
             deactivated: Some(deactivated),
@@ -125,7 +127,7 @@ pub(super) fn agents(seen: &Snapshot) -> response::GetAgents {
     }
 }
 
-/// An agent without its offers, and what operators ordered for it.
+/// Converts an agent, without its offers and its drain or deactivation state.
 pub(crate) fn agent(agent: &Agent) -> get_agents::Agent {
     get_agents::Agent {
         agent_info: (*agent.info).clone(),
@@ -170,7 +172,7 @@ pub(super) fn frameworks(seen: &Snapshot) -> response::GetFrameworks {
     }
 }
 
-/// A framework without its offers and resources.
+/// Converts a framework, without its offers and resources.
 pub(crate) fn framework(framework: &Framework) -> get_frameworks::Framework {
     get_frameworks::Framework {
         framework_info: (*framework.info).clone(),
@@ -214,24 +216,26 @@ fn role(name: String, role: roles::Role) -> Role {
     }
 }
 
-/// The weights that were set.
+/// The explicitly set weights of the roles that the client may view.
 pub(crate) fn weights(seen: &Snapshot) -> Vec<WeightInfo> {
     let mut weights = seen.policy.weights().unwrap_or_default();
-    weights.retain(|weight| seen.rights.allow(Action::ViewRole, Some(weight.role())));
+    weights.retain(|weight| seen.permissions.allow(Action::ViewRole, Some(weight.role())));
     weights
 }
 
 /// The maintenance schedule.
 pub(crate) fn schedule(seen: &Snapshot) -> Schedule {
-    let schedule = seen.policy.schedule().filter(|_| seen.rights.allow(Action::GetSchedule, None));
+    let schedule = seen.policy.schedule().filter(|_| seen.permissions.allow(Action::GetSchedule, None));
     schedule.cloned().unwrap_or_default()
 }
 
-/// The quotas, also in the old form that has only guarantees.
+/// The quotas, both as configs and in the legacy guarantee-only form.
 pub(crate) fn quota(seen: &Snapshot) -> QuotaStatus {
     let mut status = QuotaStatus::default();
     let all = seen.policy.quotas().unwrap_or_default();
-    for (role, quota) in all.into_iter().filter(|(role, _)| seen.rights.allow(Action::GetQuota, Some(role))) {
+    for (role, quota) in
+        all.into_iter().filter(|(role, _)| seen.permissions.allow(Action::GetQuota, Some(role)))
+    {
         status.infos.push(QuotaInfo {
             role: Some(role.clone()),
             principal: None,
@@ -260,10 +264,10 @@ fn resources(amounts: &Quantities) -> Vec<Resource> {
     amounts.iter().map(shown).collect()
 }
 
-/// The machines that are to be left, with what frameworks answered, and those that are down.
-pub(crate) fn maintenance(seen: &Snapshot, answers: &Answers) -> ClusterStatus {
+/// The draining machines with their inverse offer statuses, and the machines that are down.
+pub(crate) fn maintenance(seen: &Snapshot, answers: &InverseOfferStatuses) -> ClusterStatus {
     let mut status = ClusterStatus::default();
-    if !seen.rights.allow(Action::GetMaintenance, None) {
+    if !seen.permissions.allow(Action::GetMaintenance, None) {
         return status;
     }
     for (key, machine) in seen.policy.machines() {
@@ -281,8 +285,8 @@ pub(crate) fn maintenance(seen: &Snapshot, answers: &Answers) -> ClusterStatus {
 
 #[cfg(test)]
 mod tests {
-    use api::v1::Operation;
-    use auth::Rights;
+    use mesos_api::v1::Operation;
+    use mesos_auth::Permissions;
 
     use super::*;
     use crate::http::views::small_snapshot;
@@ -295,7 +299,7 @@ mod tests {
                 "info":{"type":"RESERVE","reserve":{"resources":[{"name":"cpus","type":"SCALAR","scalar":{"value":1},
                 "reservations":[{"type":"DYNAMIC","role":"ROLE"}]}]}}}"#;
             let operation: Operation =
-                api::json::from_slice(reserve.replace("ROLE", role).as_bytes()).unwrap();
+                mesos_api::json::from_slice(reserve.replace("ROLE", role).as_bytes()).unwrap();
             (role.as_bytes().to_vec(), Arc::new(operation))
         };
         let agent = seen.agents.values().next().unwrap().clone();
@@ -305,7 +309,7 @@ mod tests {
                                      {"principals":{"values":["guest"]},"roles":{"type":"NONE"}}]}"#;
         let acls = Some(Arc::new(acls.parse().unwrap()));
         let n_seen = |name: &str| {
-            let seen = seen.clone().limited_to(Rights::named(acls.clone(), Some(name)));
+            let seen = seen.clone().limited_to(Permissions::named(acls.clone(), Some(name)));
             reader(call::Type::GetOperations).unwrap()(&seen).get_operations.unwrap().operations.len()
         };
         assert_eq!((n_seen("admin"), n_seen("guest")), (2, 1));

@@ -1,60 +1,69 @@
-//! Passes requests on to agents and other masters, so that browsers and commands need to reach only the leader.
+//! Proxies requests to agents and other masters, so that browsers and the CLI need to reach only the leader.
 //!
-//! | path | the answer |
+//! | path | response |
 //! | --- | --- |
-//! | `/relay/files/AGENT/browse?path=…` | the files in a directory |
-//! | `/relay/files/AGENT/read?path=…&offset=…&length=…` | a part of a file, as `READ_FILE` does |
+//! | `/relay/files/AGENT/browse?path=…` | a directory listing |
+//! | `/relay/files/AGENT/read?path=…&offset=…&length=…` | a byte range of a file, as from `READ_FILE` |
 //! | `/relay/files/AGENT/download?path=…` | a whole file |
-//! | `/relay/exec/AGENT?framework_id=…&task_id=…` | a WebSocket for a command beside a task, or for its terminal |
-//! | `/relay/agents/AGENT/containers?…`, `…/flags` | the same path of the agent |
+//! | `/relay/exec/AGENT?framework_id=…&task_id=…` | a WebSocket for an exec session, or for the task's terminal |
+//! | `/relay/agents/AGENT/containers?…`, `…/flags` | the same endpoint of the agent |
 //! | `/relay/masters/HOST:PORT/flags` | the flags of another master |
 //!
-//! The agent decides as if the client had asked it. This master checks its own lists before that, because not every agent has some.
+//! The agent authorizes the request as if it came from the client. The master checks its own ACLs first,
+//! because an agent may have none.
 
-use api::v1::{AgentId, ExecutorId, FrameworkId, TaskId};
-use auth::Action;
-use auth::gate::forbidden;
-use detector::HostPort;
 use libprocess::http::{
     Answer, Body, HeaderMap, HeaderValue, Method, Outgoing, Request, Response, StatusCode, WebSocket, header,
 };
 use libprocess::{Context, Future, Promise, quoted};
+use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, TaskId};
+use mesos_auth::Action;
+use mesos_auth::gate::forbidden;
+use mesos_detector::HostPort;
 use serde_json::json;
 
 use crate::actor::Master;
 use crate::cluster::agents::Agent;
 
-const NO_ACCOUNT: &str = "The agent wants to know who you are. Masters pass accounts on only to agents that prove who they are: \
+/// Why the query string of a file read is malformed.
+#[derive(Debug, thiserror::Error)]
+enum ReadQueryError {
+    #[error("`{name}` has to be a number")]
+    NotANumber { name: &'static str },
+}
+
+const NO_ACCOUNT: &str = "The agent requires authentication. Masters forward credentials only to authenticated agents: \
                           start the masters with --authenticate_agents, and sign in";
 
-/// For clients without an account. Without this header the other daemon would take the client for this master, whose certificate the
-/// connection has.
-fn nobody() -> HeaderValue {
+/// The `Authorization` value for anonymous clients. Without the header, the other daemon would authenticate
+/// the request by the connection's certificate, which is this master's.
+fn anonymous_authorization() -> HeaderValue {
     HeaderValue::from_static("None")
 }
 
-/// The log of an agent, among its files.
+/// The virtual path of the agent's log.
 const LOG: &str = "/slave/log";
 
 impl Master {
     /// `/relay/files/AGENT/…`
     pub(crate) fn relay_files(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
-        if let Some(elsewhere) = self.turn_away(&request, ctx) {
+        if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
         let [id, what] = &request.rest[..] else { return Response::new(StatusCode::NOT_FOUND).into() };
         let id = AgentId::from(id.clone());
         if request.query.contains_key("jsonp") {
-            // The page of any other site could load the answer as a script.
-            return Response::text(StatusCode::BAD_REQUEST, "Files are not given as `jsonp`.").into();
+            // JSONP would let any other site read the response by loading it as a script.
+            return Response::text(StatusCode::BAD_REQUEST, "`jsonp` is not supported for files.").into();
         }
         let path = request.query.get("path").map_or("", String::as_str);
-        let rights = self.rights(&request);
-        // The agent leaves the last slashes out, too.
+        let permissions = self.permissions(&request);
+        // The agent also strips trailing slashes.
         let may_read = match path.trim_end_matches('/') {
-            LOG => rights.allow(Action::AccessLog, None),
+            LOG => permissions.allow(Action::AccessLog, None),
             _ => {
-                !rights.are_limited() || rights.allow(Action::AccessSandbox, self.owner(&id, path).as_deref())
+                !permissions.are_limited()
+                    || permissions.allow(Action::AccessSandbox, self.owner(&id, path).as_deref())
             }
         };
         if !may_read {
@@ -68,27 +77,27 @@ impl Master {
             "browse" | "download" => Outgoing::get(format!("/files/{what}?{}", request.query_string)),
             "read" => match read_file(&request, path) {
                 Ok(outgoing) => outgoing,
-                Err(why) => return Response::text(StatusCode::BAD_REQUEST, why).into(),
+                Err(why) => return Response::text(StatusCode::BAD_REQUEST, why.to_string()).into(),
             },
             _ => return Response::new(StatusCode::NOT_FOUND).into(),
         };
-        self.add_account(&request, &mut outgoing.headers, ctx);
-        ctx.forward(to, outgoing).map(checked).into()
+        self.add_authorization(&request, &mut outgoing.headers, ctx);
+        ctx.forward(to, outgoing).map(sanitize_response).into()
     }
 
     /// `/relay/agents/AGENT/…`
     pub(crate) fn relay_agents(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
-        if let Some(elsewhere) = self.turn_away(&request, ctx) {
+        if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
         let [id, what] = &request.rest[..] else { return Response::new(StatusCode::NOT_FOUND).into() };
-        let rights = self.rights(&request);
+        let permissions = self.permissions(&request);
         let may_see = match what.as_str() {
             "containers" => {
-                rights.allow(Action::GetEndpoint, Some("/containers"))
-                    && rights.allow(Action::ViewContainer, None)
+                permissions.allow(Action::GetEndpoint, Some("/containers"))
+                    && permissions.allow(Action::ViewContainer, None)
             }
-            "flags" => rights.allow(Action::ViewFlags, None),
+            "flags" => permissions.allow(Action::ViewFlags, None),
             _ => return Response::new(StatusCode::NOT_FOUND).into(),
         };
         if !may_see || request.query.contains_key("jsonp") {
@@ -99,13 +108,13 @@ impl Master {
             Err(refused) => return refused.into(),
         };
         let mut outgoing = Outgoing::get(format!("/{what}?{}", request.query_string));
-        self.add_account(&request, &mut outgoing.headers, ctx);
-        ctx.forward(to, outgoing).map(checked).into()
+        self.add_authorization(&request, &mut outgoing.headers, ctx);
+        ctx.forward(to, outgoing).map(sanitize_response).into()
     }
 
     /// `/relay/masters/HOST:PORT/flags`
     pub(crate) fn relay_masters(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
-        if let Some(elsewhere) = self.turn_away(&request, ctx) {
+        if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
         let [name, what] = &request.rest[..] else { return Response::new(StatusCode::NOT_FOUND).into() };
@@ -115,7 +124,7 @@ impl Master {
         let Some(master) = master.filter(|_| what == "flags") else {
             return Response::new(StatusCode::NOT_FOUND).into();
         };
-        if !self.rights(&request).allow(Action::ViewFlags, None) || request.query.contains_key("jsonp") {
+        if !self.permissions(&request).allow(Action::ViewFlags, None) || request.query.contains_key("jsonp") {
             return forbidden().into();
         }
         let mut outgoing = Outgoing::get("/flags");
@@ -124,31 +133,31 @@ impl Master {
         let resolved = ctx.blocking(move || master.resolve());
         ctx.then(resolved, move |_, resolved, ctx| match resolved {
             Ok(Ok(addresses)) if !addresses.is_empty() => {
-                promise.follow(ctx.forward(addresses[0], outgoing).map(checked));
+                promise.follow(ctx.forward(addresses[0], outgoing).map(sanitize_response));
             }
-            _ => {
-                promise.set(Response::text(StatusCode::BAD_GATEWAY, "The name of this master has no address"))
-            }
+            _ => promise
+                .set(Response::text(StatusCode::BAD_GATEWAY, "Cannot resolve the hostname of that master")),
         });
         answered.into()
     }
 
     /// `/relay/exec/AGENT`
     pub(crate) fn relay_exec(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
-        if let Some(elsewhere) = self.turn_away(&request, ctx) {
+        if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
-        let (rights, id) = (self.rights(&request), AgentId::from(request.rest.join("/")));
-        // Without a task, the client needs the right to all. The agent allows it nothing beside other tasks than the named one.
+        let (permissions, id) = (self.permissions(&request), AgentId::from(request.rest.join("/")));
+        // Without a task, the client must be authorized for all users. With one, the agent confines the
+        // session to that task.
         let user = request.query.get("framework_id").zip(request.query.get("task_id"));
         let user = user.and_then(|(framework, task)| self.owner_of_task(&id, framework, task));
         let actions = [Action::LaunchSession, Action::LaunchSessionUnder];
-        if !actions.into_iter().all(|action| rights.allow(action, user.as_deref())) {
-            return told(&request, forbidden()).into();
+        if !actions.into_iter().all(|action| permissions.allow(action, user.as_deref())) {
+            return reject_websocket(&request, forbidden()).into();
         }
         let to = match self.reachable(&id) {
             Ok(agent) => agent.pid.address(),
-            Err(refused) => return told(&request, refused).into(),
+            Err(refused) => return reject_websocket(&request, refused).into(),
         };
         let mut outgoing = Outgoing::get(format!("/exec?{}", request.query_string));
         for name in [header::UPGRADE, header::SEC_WEBSOCKET_KEY, header::SEC_WEBSOCKET_VERSION] {
@@ -156,15 +165,16 @@ impl Master {
                 outgoing.headers.insert(name, value.clone());
             }
         }
-        self.add_account(&request, &mut outgoing.headers, ctx);
+        self.add_authorization(&request, &mut outgoing.headers, ctx);
         let (allowed, (promise, answered)) = (self.check_admin_address(&request, ctx), Promise::new());
         ctx.then(allowed, move |_, allowed, ctx| {
             if let Ok(Err(why)) = allowed {
-                return promise.set(told(&request, Response::text(StatusCode::FORBIDDEN, why.to_string())));
+                return promise
+                    .set(reject_websocket(&request, Response::text(StatusCode::FORBIDDEN, why.to_string())));
             }
             promise.follow(ctx.forward(to, outgoing).map(move |answer| match answer.status {
                 StatusCode::SWITCHING_PROTOCOLS => answer,
-                _ => told(&request, checked(answer)),
+                _ => reject_websocket(&request, sanitize_response(answer)),
             }));
         });
         answered.into()
@@ -179,24 +189,30 @@ impl Master {
         }
     }
 
-    /// The client's account is for agents only that cannot be strangers.
-    fn add_account(&self, request: &Request, headers: &mut HeaderMap, ctx: &Context<Self>) {
+    /// Forwards the client's credentials, but only if agents are authenticated.
+    fn add_authorization(&self, request: &Request, headers: &mut HeaderMap, ctx: &Context<Self>) {
         let is_known = self.cluster.rules.authenticate_agents;
-        let account = if is_known { self.account(request, ctx) } else { nobody() };
+        let account = if is_known { self.account(request, ctx) } else { anonymous_authorization() };
         headers.insert(header::AUTHORIZATION, account);
     }
 
-    /// How the client proves who it is to other daemons. This master knows some clients by a certificate or a cookie.
+    /// The `Authorization` header to forward. It is generated for clients that authenticated with a
+    /// certificate or a cookie.
     fn account(&self, request: &Request, ctx: &Context<Self>) -> HeaderValue {
         let known = || {
             let name = request.principal.as_ref()?.name.as_deref()?;
             HeaderValue::try_from(self.setup.security.authorization_for(name, ctx.now())?).ok()
         };
-        request.headers.get(header::AUTHORIZATION).cloned().or_else(known).unwrap_or_else(nobody)
+        request
+            .headers
+            .get(header::AUTHORIZATION)
+            .cloned()
+            .or_else(known)
+            .unwrap_or_else(anonymous_authorization)
     }
 
-    /// The user of an executor, by the path of its sandbox: `/frameworks/F/executors/E/…`, also after `…/slaves/AGENT`. Agents ignore
-    /// the same parts of a path.
+    /// The user of the executor that owns a sandbox path: `/frameworks/F/executors/E/…`, optionally after
+    /// `…/slaves/AGENT`. Empty and `.` components are ignored, as on the agent.
     fn owner(&self, agent: &AgentId, path: &str) -> Option<String> {
         let parts: Vec<_> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
         let from = match parts.first() {
@@ -207,7 +223,7 @@ impl Master {
         self.owner_of_executor(agent, framework, executor)
     }
 
-    /// The user of the container around a task that has not ended.
+    /// The user of an active task's executor.
     fn owner_of_task(&self, agent: &AgentId, framework: &str, task: &str) -> Option<String> {
         let task = self.cluster.task(&framework.into(), &task.into()).filter(|it| it.agent_id == *agent)?;
         let executor = task.executor_id.as_ref().map_or(task.task_id.as_str(), ExecutorId::as_str);
@@ -224,7 +240,7 @@ impl Master {
         let user = match running {
             Some(executor) => executor.command.as_ref().and_then(|command| command.user.clone()),
             None => {
-                // The executor of a command has the id of its task.
+                // A command executor has the same ID as its task.
                 let mut tasks = framework.tasks.values().chain(&framework.completed_tasks);
                 let its =
                     tasks.find(|it| it.task_id == task_id || it.executor_id.as_ref() == Some(&executor_id));
@@ -235,12 +251,12 @@ impl Master {
     }
 }
 
-/// The call `READ_FILE`: unlike `/files/read` it keeps all bytes.
-fn read_file(request: &Request, path: &str) -> Result<Outgoing, String> {
-    let number = |name: &str| match request.query.get(name).map(|text| text.parse::<u64>()) {
+/// Builds a `READ_FILE` call, which unlike `/files/read` is binary-safe.
+fn read_file(request: &Request, path: &str) -> Result<Outgoing, ReadQueryError> {
+    let number = |name: &'static str| match request.query.get(name).map(|text| text.parse::<u64>()) {
         None => Ok(None),
         Some(Ok(number)) => Ok(Some(number)),
-        Some(Err(_)) => Err(format!("`{name}` has to be a number")),
+        Some(Err(_)) => Err(ReadQueryError::NotANumber { name }),
     };
     let mut read = json!({ "path": path, "offset": number("offset")?.unwrap_or(0) });
     if let Some(length) = number("length")? {
@@ -254,10 +270,10 @@ fn read_file(request: &Request, path: &str) -> Result<Outgoing, String> {
     Ok(Outgoing { method: Method::POST, headers, body: body.into(), ..Outgoing::get("/api/v1") })
 }
 
-/// What a client may get from an agent. To a browser it comes from the master, so an agent of somebody else must not run scripts
-/// with it, or lead a client and its account elsewhere.
-fn checked(mut answer: Response) -> Response {
-    // A browser that is asked for an account again and again cannot help.
+/// Sanitizes a proxied response. The browser treats it as coming from the master's origin, so a malicious
+/// agent must not be able to run scripts or redirect the client and its credentials.
+fn sanitize_response(mut answer: Response) -> Response {
+    // A 401 would make the browser prompt for credentials again and again, to no effect.
     if answer.status == StatusCode::UNAUTHORIZED {
         return Response::text(StatusCode::FORBIDDEN, NO_ACCOUNT);
     }
@@ -270,8 +286,9 @@ fn checked(mut answer: Response) -> Response {
         .header("X-Content-Type-Options", "nosniff")
 }
 
-/// Refuses a WebSocket. Pages cannot read the answer to their request, so they are told through the socket.
-fn told(request: &Request, refused: Response) -> Response {
+/// Rejects a WebSocket request. Browsers cannot read the body of a failed handshake, so they get the reason
+/// through the socket.
+fn reject_websocket(request: &Request, refused: Response) -> Response {
     if request.header("Origin").is_none() {
         return refused;
     }
@@ -281,7 +298,7 @@ fn told(request: &Request, refused: Response) -> Response {
     };
     match WebSocket::accept(request, |_| Future::ready(())) {
         Ok((response, socket)) => {
-            // Dropped then, which closes it.
+            // The socket is dropped afterwards, which closes it.
             let _ = socket.send(json!({ "refused": why }).to_string());
             response
         }

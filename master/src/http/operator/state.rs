@@ -1,25 +1,26 @@
-//! The whole cluster, as `GET_STATE` and `SUBSCRIBE` answer it.
+//! Encodes the full cluster state for `GET_STATE` and `SUBSCRIBE`.
 //!
-//! Most of it are tasks. They are not decoded: their records have them nearly as they are sent.
+//! Tasks make up most of it. They are not decoded, because their records already hold them nearly in wire
+//! format.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::thread;
 
-use api::v1::master::response::{self, Type};
-use api::v1::master::{Event, Response, event};
 use bytes::Bytes;
 use libprocess::http;
+use mesos_api::v1::master::response::Type;
+use mesos_api::v1::master::{Event, Response, event, response};
+use mesos_http::Media;
+use mesos_http::json::Object;
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
-use web::Media;
-use web::json::Object;
 
 use super::reads;
 use crate::cluster::tasks::TaskRecord;
 use crate::http::views::{Document, Snapshot, Write};
 
-/// The numbers of fields that are written by hand.
+/// Field numbers of the protobuf fields that are encoded by hand.
 mod field {
     pub(super) const RESPONSE_GET_STATE: u32 = 9;
     pub(super) const EVENT_SUBSCRIBED: u32 = 2;
@@ -30,7 +31,7 @@ mod field {
     pub(super) const UNREACHABLE: u32 = 5;
 }
 
-/// The answer to `GET_STATE`.
+/// The response to `GET_STATE`.
 pub(super) fn document(media: Media) -> Document {
     fn answer(media: Media, body: Bytes) -> http::Response {
         http::Response::ok().header("Content-Type", media.name()).body(body)
@@ -66,7 +67,7 @@ fn response(seen: &Snapshot, media: Media) -> Bytes {
     out.into()
 }
 
-/// The first event for a subscriber.
+/// The `SUBSCRIBED` event, the first of a subscription.
 pub(crate) fn subscribed(seen: &Snapshot, heartbeat_secs: f64, media: Media) -> Bytes {
     let kind = event::Type::Subscribed;
     if media == Media::Protobuf {
@@ -94,7 +95,7 @@ pub(crate) fn subscribed(seen: &Snapshot, heartbeat_secs: f64, media: Media) -> 
 
 type Tasks<'a> = Box<dyn Iterator<Item = &'a Arc<TaskRecord>> + 'a>;
 
-/// The running, the unreachable and the completed tasks.
+/// The active, unreachable and completed tasks.
 fn tasks(seen: &Snapshot) -> [Tasks<'_>; 3] {
     let frameworks = || seen.frameworks.values().chain(&seen.completed);
     [
@@ -121,15 +122,16 @@ fn json(seen: &Snapshot, mut object: Object<'_>) {
     object.end();
 }
 
-/// What is in front of the tasks has at most this length. It is written last, because it has theirs.
+/// Bytes reserved for the header in front of the tasks. The header is written last, because it contains their
+/// length.
 const HEAD: usize = 64;
 
-/// Writes a `GetState` behind the head that belongs to its length.
+/// Encodes a `GetState`, prefixed with the header that `head` builds from its length.
 fn protobuf(seen: &Snapshot, head: impl FnOnce(usize) -> Vec<u8>) -> Bytes {
     let [running, unreachable, completed] = tasks(seen);
     let mut out = vec![0; HEAD];
     let n_tasks = thread::scope(|scope| {
-        // Agents take about as long as all tasks.
+        // Encoding the agents takes about as long as encoding all tasks, so do both in parallel.
         let beside = thread::Builder::new().spawn_scoped(scope, || others(seen));
         for (number, tasks) in
             [(field::TASKS, running), (field::COMPLETED, completed), (field::UNREACHABLE, unreachable)]
@@ -155,7 +157,7 @@ fn protobuf(seen: &Snapshot, head: impl FnOnce(usize) -> Vec<u8>) -> Bytes {
     Bytes::from(out).slice(start..)
 }
 
-/// All but the tasks.
+/// Encodes everything except the tasks.
 fn others(seen: &Snapshot) -> Vec<u8> {
     let others = response::GetState {
         get_tasks: None,
@@ -166,7 +168,7 @@ fn others(seen: &Snapshot) -> Vec<u8> {
     others.encode_to_vec()
 }
 
-/// The beginning of a message with this length in another one.
+/// Writes the key and the length prefix of an embedded message.
 fn begin(number: u32, length: usize, out: &mut Vec<u8>) {
     encode_key(number, WireType::LengthDelimited, out);
     encode_varint(length as u64, out);
@@ -178,15 +180,15 @@ mod tests {
     use crate::http::views::small_snapshot;
 
     #[test]
-    fn the_fast_ways_write_what_the_messages_say() {
+    fn the_fast_encoders_match_the_generated_ones() {
         let seen = small_snapshot();
         let expected = reads::state(&seen);
         assert_eq!(expected.get_tasks.as_ref().unwrap().tasks.len(), 4);
         let response =
             Response { r#type: Some(Type::GetState.into()), get_state: Some(expected), ..Default::default() };
         let written = super::response(&seen, Media::Protobuf);
-        assert_eq!(api::wire::decode::<Response>(&written).unwrap(), response);
-        assert_eq!(value(&super::response(&seen, Media::Json)), api::json::to_value(&response));
+        assert_eq!(mesos_api::wire::decode::<Response>(&written).unwrap(), response);
+        assert_eq!(value(&super::response(&seen, Media::Json)), mesos_api::json::to_value(&response));
 
         let event = Event {
             r#type: Some(event::Type::Subscribed.into()),
@@ -197,8 +199,8 @@ mod tests {
             ..Default::default()
         };
         let written = subscribed(&seen, 15.0, Media::Protobuf);
-        assert_eq!(api::wire::decode::<Event>(&written).unwrap(), event);
-        assert_eq!(value(&subscribed(&seen, 15.0, Media::Json)), api::json::to_value(&event));
+        assert_eq!(mesos_api::wire::decode::<Event>(&written).unwrap(), event);
+        assert_eq!(value(&subscribed(&seen, 15.0, Media::Json)), mesos_api::json::to_value(&event));
     }
 
     fn value(json: &[u8]) -> serde_json::Value {

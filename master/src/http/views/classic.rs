@@ -1,14 +1,14 @@
-//! `/state`, `/state-summary`, `/slaves`, `/frameworks` and `/tasks`: Mesos's classic documents.
+//! The v0 state endpoints of Apache Mesos: `/state`, `/state-summary`, `/slaves`, `/frameworks` and `/tasks`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::resources::{Classic, Resources};
-use api::v1::{AgentId, AgentInfo, ExecutorInfo, Task, TaskState};
-use auth::Action;
-use web::classic::{self, full_resources};
-use web::json::{Array, Object};
-use web::write_version;
+use mesos_api::resources::{Classic, Resources};
+use mesos_api::v1::{AgentId, AgentInfo, ExecutorInfo, Task, TaskState};
+use mesos_auth::Action;
+use mesos_http::classic::full_resources;
+use mesos_http::json::{Array, Object};
+use mesos_http::{classic, write_version};
 
 use super::snapshot::Snapshot;
 use super::{Document, Write};
@@ -52,7 +52,7 @@ fn state(snapshot: &Snapshot, out: &mut Vec<u8>) {
     object.optional("domain", info.domain.as_ref());
     object.field("leader", info.pid());
     write_leader(&mut object, info);
-    if snapshot.rights.allow(Action::ViewFlags, None) {
+    if snapshot.permissions.allow(Action::ViewFlags, None) {
         object.optional("cluster", snapshot.cluster_name.as_ref());
         object.optional("log_dir", snapshot.flags.get("log_dir"));
         object.optional("external_log_file", snapshot.flags.get("external_log_file"));
@@ -96,7 +96,7 @@ pub(crate) fn slaves(snapshot: &Snapshot, only: Option<&str>) -> Vec<u8> {
     out
 }
 
-/// `/frameworks`: all or one.
+/// `/frameworks`: all frameworks, or only the framework with ID `only`.
 pub(crate) fn frameworks(snapshot: &Snapshot, only: Option<&str>) -> Vec<u8> {
     let mut out = Vec::new();
     let mut object = Object::new(&mut out);
@@ -153,9 +153,9 @@ fn agent_fields(slave: &mut Object<'_>, agent: &Agent, snapshot: &Snapshot) {
     reserved.end();
     slave.serialize("unreserved_resources", &Classic(&agent.total.unreserved()));
     slave.serialize("active", &agent.active);
-    let orders = snapshot.orders.get(&agent.id).copied().unwrap_or_default();
-    slave.serialize("deactivated", &orders.deactivated);
-    slave.optional("drain_info", orders.drain.as_ref());
+    let admin_state = snapshot.admin_states.get(&agent.id).copied().unwrap_or_default();
+    slave.serialize("deactivated", &admin_state.deactivated);
+    slave.optional("drain_info", admin_state.drain.as_ref());
     let drain_sent = agent.drain_sent.map(|at| at.as_secs_f64());
     slave.optional("estimated_drain_start_time_seconds", drain_sent.as_ref());
     slave.field("version", &agent.version);
@@ -166,11 +166,11 @@ fn agent_fields(slave: &mut Object<'_>, agent: &Agent, snapshot: &Snapshot) {
     capabilities.end();
 }
 
-fn offered<'a>(ids: impl Iterator<Item = &'a api::v1::OfferId>, snapshot: &Snapshot) -> Resources {
+fn offered<'a>(ids: impl Iterator<Item = &'a mesos_api::v1::OfferId>, snapshot: &Snapshot) -> Resources {
     sum(ids.filter_map(|id| snapshot.offers.get(id)).map(|offer| &offer.resources))
 }
 
-/// The fields of a framework that `/state-summary` has too.
+/// Writes the framework fields that are shared with `/state-summary`.
 fn framework_identity(object: &mut Object<'_>, framework: &Framework, used: &Resources, offered: &Resources) {
     let info = &framework.info;
     object.field("id", &framework.id.value);
@@ -228,7 +228,7 @@ fn tasks_field<'a>(mut array: Array<'_>, tasks: impl Iterator<Item = &'a Arc<Tas
     array.end();
 }
 
-/// A task as all documents show it. It is rendered once for each of its states.
+/// Renders a task for all v0 endpoints. The result is cached until the task changes state.
 fn task_fragment(task: &Task) -> Vec<u8> {
     let mut out = Vec::with_capacity(768);
     classic::task(Object::new(&mut out), task);
@@ -267,7 +267,7 @@ fn executor_fields(
     object.end();
 }
 
-/// The states whose tasks `/state-summary` counts.
+/// The task states that `/state-summary` counts.
 const COUNTED: [TaskState; 10] = [
     TaskState::TaskStaging,
     TaskState::TaskStarting,
@@ -336,7 +336,7 @@ fn summary(snapshot: &Snapshot, out: &mut Vec<u8>) {
     object.end();
 }
 
-/// Which tasks `/tasks` shows.
+/// The pagination and filter parameters of `/tasks`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Page {
     limit: usize,
@@ -347,7 +347,8 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// Reads the query as Apache does: text that is no number is ignored, and a negative number means no limit.
+    /// Parses the query as Apache Mesos does: non-numeric values are ignored, and a negative number means no
+    /// limit.
     pub(crate) fn of(query: &BTreeMap<String, String>) -> Self {
         let number = |name: &str, default| {
             let given = query.get(name).and_then(|text| text.parse::<i64>().ok());
@@ -377,13 +378,15 @@ pub(crate) fn tasks(snapshot: &Snapshot, page: &Page) -> Vec<u8> {
     // A task without a status comes last in either order.
     if page.ascending {
         tasks.sort_by(|a, b| {
-            a.first_heard().unwrap_or(f64::INFINITY).total_cmp(&b.first_heard().unwrap_or(f64::INFINITY))
+            a.first_status_time()
+                .unwrap_or(f64::INFINITY)
+                .total_cmp(&b.first_status_time().unwrap_or(f64::INFINITY))
         });
     } else {
         tasks.sort_by(|a, b| {
-            b.first_heard()
+            b.first_status_time()
                 .unwrap_or(f64::NEG_INFINITY)
-                .total_cmp(&a.first_heard().unwrap_or(f64::NEG_INFINITY))
+                .total_cmp(&a.first_status_time().unwrap_or(f64::NEG_INFINITY))
         });
     }
     let mut out = Vec::new();

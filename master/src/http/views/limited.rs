@@ -1,33 +1,34 @@
-//! Leaves out of a snapshot what a client may not see.
+//! Filters a snapshot down to what a client is authorized to view.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::resources::{Conversion, Entry, Resources};
-use api::v1::{AgentInfo, ExecutorInfo, FrameworkId, Operation, TaskId};
-use auth::{Action, Rights};
+use mesos_api::resources::{Conversion, Entry, Resources};
+use mesos_api::v1::{AgentInfo, ExecutorInfo, FrameworkId, Operation, TaskId};
+use mesos_auth::{Action, Permissions};
 
 use super::snapshot::Snapshot;
-use crate::cluster::agents::{Agent, LostAgent, Sums};
+use crate::cluster::agents::{Agent, AgentTotals, LostAgent};
 use crate::cluster::frameworks::{BoundedTasks, Framework};
 use crate::cluster::tasks::TaskRecord;
 
 impl Snapshot {
-    /// Without access control lists nothing is left out, and nothing is copied.
-    pub(crate) fn limited_to(mut self, rights: Rights) -> Snapshot {
-        if !rights.are_limited() {
+    /// Applies the view ACLs. If `permissions` is unrestricted, returns the snapshot without copying anything.
+    pub(crate) fn limited_to(mut self, permissions: Permissions) -> Snapshot {
+        if !permissions.are_limited() {
             return self;
         }
         self.whole = Some(Arc::new(self.clone()));
-        let sees = |framework: &Framework| rights.allow(Action::ViewFramework, Some(&framework.info.user));
+        let sees =
+            |framework: &Framework| permissions.allow(Action::ViewFramework, Some(&framework.info.user));
         self.frameworks = self
             .frameworks
             .into_iter()
             .filter(|(_, it)| sees(it))
-            .map(|(id, it)| (id, limited(&it, &rights)))
+            .map(|(id, it)| (id, limited(&it, &permissions)))
             .collect();
         self.completed =
-            self.completed.into_iter().filter(|it| sees(it)).map(|it| limited(&it, &rights)).collect();
+            self.completed.into_iter().filter(|it| sees(it)).map(|it| limited(&it, &permissions)).collect();
         let frameworks = &self.frameworks;
         self.tasks = BTreeMap::new();
         for task in frameworks.values().flat_map(|framework| framework.tasks.values()) {
@@ -38,7 +39,7 @@ impl Snapshot {
         let is_seen = |it: &Arc<Operation>| {
             it.framework_id.as_ref().is_none_or(|id| frameworks.contains_key(id))
                 && Conversion::of(&it.info).is_ok_and(|it| {
-                    it.consumed.iter().chain(it.converted.iter()).all(|entry| sees_role(entry, &rights))
+                    it.consumed.iter().chain(it.converted.iter()).all(|entry| sees_role(entry, &permissions))
                 })
         };
         let sees_task = |(framework_id, task_id): &&(FrameworkId, TaskId)| {
@@ -51,57 +52,58 @@ impl Snapshot {
             Arc::new(Agent {
                 tasks: agent.tasks.iter().filter(sees_task).cloned().collect(),
                 operations: operations.map(|(id, it)| (id.clone(), it.clone())).collect(),
-                ..limited_agent(agent, &rights)
+                ..limited_agent(agent, &permissions)
             })
         };
         self.agents = self.agents.iter().map(|(id, agent)| (id.clone(), limited_agent(agent))).collect();
-        self.sums = Sums::of(self.agents.values().map(AsRef::as_ref));
+        self.sums = AgentTotals::of(self.agents.values().map(AsRef::as_ref));
         let lost = self.lost.iter().map(|(id, lost)| {
             let last = lost.last.as_ref().map(&limited_agent);
             (id.clone(), LostAgent { last, ..lost.clone() })
         });
         self.lost = lost.collect();
-        self.rights = rights;
+        self.permissions = permissions;
         self
     }
 }
 
-/// Whether the role that a resource is reserved to may be seen.
-fn sees_role(entry: &Entry, rights: &Rights) -> bool {
-    entry.reservation_role().is_none_or(|role| rights.allow(Action::ViewRole, Some(role)))
+/// Whether the client may view the role that a resource is reserved for.
+fn sees_role(entry: &Entry, permissions: &Permissions) -> bool {
+    entry.reservation_role().is_none_or(|role| permissions.allow(Action::ViewRole, Some(role)))
 }
 
-/// The same amounts, without the names of the roles that may not be seen.
-fn without_hidden_roles(used: &Resources, rights: &Rights) -> Resources {
-    let is_hidden =
-        |entry: &Entry| entry.allocated_to().is_some_and(|role| !rights.allow(Action::ViewRole, Some(role)));
+/// Keeps the amounts, but strips the allocation roles that the client may not view.
+fn without_hidden_roles(used: &Resources, permissions: &Permissions) -> Resources {
+    let is_hidden = |entry: &Entry| {
+        entry.allocated_to().is_some_and(|role| !permissions.allow(Action::ViewRole, Some(role)))
+    };
     let mut shown = used.filter(|entry| !is_hidden(entry));
     shown += &used.filter(is_hidden).unallocated();
     shown
 }
 
-/// An agent with the resources that may be seen.
-pub(crate) fn limited_agent(agent: &Agent, rights: &Rights) -> Agent {
-    let seen = |resources: &Resources| resources.filter(|entry| sees_role(entry, rights));
+/// A copy of `agent` with only the resources that the client may view.
+pub(crate) fn limited_agent(agent: &Agent, permissions: &Permissions) -> Agent {
+    let seen = |resources: &Resources| resources.filter(|entry| sees_role(entry, permissions));
     let mut info = AgentInfo::clone(&agent.info);
-    info.resources.retain(|it| Entry::try_from(it).is_ok_and(|entry| sees_role(&entry, rights)));
+    info.resources.retain(|it| Entry::try_from(it).is_ok_and(|entry| sees_role(&entry, permissions)));
     Agent {
         info: Arc::new(info),
         total: seen(&agent.total),
         used: agent
             .used
             .iter()
-            .map(|(id, used)| (id.clone(), without_hidden_roles(&seen(used), rights)))
+            .map(|(id, used)| (id.clone(), without_hidden_roles(&seen(used), permissions)))
             .collect(),
         ..agent.clone()
     }
 }
 
-/// A framework with the tasks and executors that may be seen.
-fn limited(framework: &Arc<Framework>, rights: &Rights) -> Arc<Framework> {
+/// A copy of `framework` with only the tasks and executors that the client may view.
+fn limited(framework: &Arc<Framework>, permissions: &Permissions) -> Arc<Framework> {
     let owner = framework.info.user.as_str();
     let sees = |task: &Arc<TaskRecord>| {
-        rights.allow(Action::ViewTask, Some(task.brief().user.as_deref().unwrap_or(owner)))
+        permissions.allow(Action::ViewTask, Some(task.brief().user.as_deref().unwrap_or(owner)))
     };
     let mut limited = Framework::clone(framework);
     limited.tasks = limited.tasks.into_iter().filter(|(_, task)| sees(task)).collect();
@@ -113,7 +115,7 @@ fn limited(framework: &Arc<Framework>, rights: &Rights) -> Arc<Framework> {
     limited.unreachable_tasks = unreachable;
     let sees = |executor: &ExecutorInfo| {
         let user = executor.command.as_ref().and_then(|command| command.user.as_deref());
-        rights.allow(Action::ViewExecutor, Some(user.unwrap_or(owner)))
+        permissions.allow(Action::ViewExecutor, Some(user.unwrap_or(owner)))
     };
     limited.executors = limited.executors.into_iter().filter(|(_, it)| sees(it)).collect();
     Arc::new(limited)

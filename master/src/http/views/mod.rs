@@ -1,7 +1,7 @@
-//! Documents for readers, rendered from a snapshot on another thread, so that reads do not delay the master.
+//! Read-only endpoints, rendered from a snapshot on a blocking thread so that reads do not delay the master.
 //!
-//! Readers of the same document share it. Each document is rendered by one thread at a time, so that many readers do not take
-//! all processors.
+//! Requests for the same document share one rendering. Each document is rendered by at most one thread at a
+//! time, so that many clients cannot occupy all CPUs.
 
 mod classic;
 mod limited;
@@ -12,14 +12,14 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use auth::{Rights, Scope};
 use bytes::Bytes;
 use libprocess::http::{Answer, Request, Response};
 use libprocess::{Context, Promise};
+pub(crate) use limited::limited_agent;
+use mesos_auth::{Permissions, Scope};
+pub(crate) use snapshot::Snapshot;
 
 use crate::actor::Master;
-pub(crate) use limited::limited_agent;
-pub(crate) use snapshot::Snapshot;
 
 /// Two agents with four running and four completed tasks.
 #[cfg(test)]
@@ -27,10 +27,10 @@ pub(crate) fn small_snapshot() -> Snapshot {
     classic::tests::snapshot(2, 4)
 }
 
-/// A document that is the same for all readers with the same rights.
+/// A cacheable response that is identical for all clients with the same permissions.
 #[derive(Clone, Copy)]
 pub(crate) struct Document {
-    /// No other document has it.
+    /// A unique name, used in the cache key.
     pub(crate) name: &'static str,
     pub(crate) write: Write,
     pub(crate) answer: fn(Request, Bytes) -> Response,
@@ -38,34 +38,34 @@ pub(crate) struct Document {
 
 #[derive(Clone, Copy)]
 pub(crate) enum Write {
-    /// Behind each other, into memory that is large enough for what the last document had.
+    /// Appends to a buffer that is preallocated from the size of the previous rendering.
     Append(fn(&Snapshot, &mut Vec<u8>)),
     Whole(fn(&Snapshot) -> Bytes),
 }
 
-/// Counts requests that share the document of another one.
+/// Counts requests served from another request's rendering.
 const CACHE_HITS: &str = "master/http_cache_hits";
 
-/// How long a document is kept for other readers while nothing changes.
-pub(crate) const KEPT: Duration = Duration::from_secs(10);
+/// How long a rendered document stays cached while the state is unchanged.
+pub(crate) const CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// A request that waits for a document.
-type Reader = (Request, Promise<Response>);
+type Waiter = (Request, Promise<Response>);
 
 #[derive(Default)]
-struct Made {
-    /// The last document, with the version that it shows.
+struct CacheEntry {
+    /// The last rendering, with its state version.
     ready: Option<(u64, Bytes)>,
-    /// The version that is being rendered, and its readers.
-    making: Option<(u64, Vec<Reader>)>,
-    /// Readers that asked when the version being rendered was already old.
-    next: Vec<Reader>,
+    /// The version being rendered, and the requests waiting for it.
+    making: Option<(u64, Vec<Waiter>)>,
+    /// Requests that arrived when the version being rendered was already stale.
+    next: Vec<Waiter>,
 }
 
 #[derive(Default)]
-pub(crate) struct Reads(BTreeMap<Key, Made>);
+pub(crate) struct Reads(BTreeMap<Key, CacheEntry>);
 
-/// Clients with the same rights share a document. Without access control lists there is only one of each.
+/// The cache key. Clients with the same ACL scope share a document; without ACLs there is only one scope.
 type Key = (&'static str, Scope);
 
 impl Master {
@@ -100,27 +100,27 @@ impl Master {
         self.read(classic::ROLES, request, ctx)
     }
 
-    /// Renders a document for this reader only.
+    /// Renders a document for one request, without caching.
     pub(super) fn render(
         &mut self,
         request: Request,
         ctx: &mut Context<Self>,
         render: impl FnOnce(&Snapshot) -> Vec<u8> + Send + 'static,
     ) -> Answer {
-        if let Some(elsewhere) = self.turn_away(&request, ctx) {
+        if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
-        let (snapshot, rights) = (Snapshot::of(self), self.rights(&request));
-        ctx.blocking(move || request.json(render(&snapshot.limited_to(rights)))).into()
+        let (snapshot, permissions) = (Snapshot::of(self), self.permissions(&request));
+        ctx.blocking(move || request.json(render(&snapshot.limited_to(permissions)))).into()
     }
 
-    /// Answers with a document, which several readers may share.
+    /// Responds with a document, from the cache if possible.
     pub(crate) fn read(&mut self, document: Document, request: Request, ctx: &mut Context<Self>) -> Answer {
-        if let Some(elsewhere) = self.turn_away(&request, ctx) {
+        if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
-        let (version, rights) = (self.version, self.rights(&request));
-        let key = (document.name, rights.scope());
+        let (version, permissions) = (self.version, self.permissions(&request));
+        let key = (document.name, permissions.scope());
         let made = self.reads.0.entry(key.clone()).or_default();
         if let Some((of, body)) = &made.ready
             && *of == version
@@ -135,22 +135,28 @@ impl Master {
                 readers.push((request, promise));
                 self.count(Cow::Borrowed(CACHE_HITS), ctx);
             }
-            // It misses an event that this reader may know of.
+            // The rendering in progress lacks an event that this client may already have observed.
             Some(_) => made.next.push((request, promise)),
-            None => self.make(document, rights, vec![(request, promise)], ctx),
+            None => self.start_rendering(document, permissions, vec![(request, promise)], ctx),
         }
         future.into()
     }
 
-    fn make(&mut self, document: Document, rights: Rights, readers: Vec<Reader>, ctx: &mut Context<Self>) {
+    fn start_rendering(
+        &mut self,
+        document: Document,
+        permissions: Permissions,
+        readers: Vec<Waiter>,
+        ctx: &mut Context<Self>,
+    ) {
         let version = self.version;
-        let key = (document.name, rights.scope());
+        let key = (document.name, permissions.scope());
         let snapshot = Snapshot::of(self);
         let made = self.reads.0.entry(key.clone()).or_default();
         // The new document is about as large as the last one.
         let size = made.ready.take().map_or(1024, |(_, body)| body.len() + body.len() / 8);
         made.making = Some((version, readers));
-        let limits = rights.clone();
+        let limits = permissions.clone();
         let body = ctx.blocking(move || {
             let snapshot = snapshot.limited_to(limits);
             match document.write {
@@ -164,15 +170,15 @@ impl Master {
         });
         ctx.then(body, move |master, result, ctx| {
             let made = master.reads.0.entry(key.clone()).or_default();
-            // Without a body the promises are dropped, and the readers get an error.
+            // On failure the promises are dropped, so the waiting clients get an error.
             if let (Some((_, readers)), Ok(body)) = (made.making.take(), result) {
                 for (request, promise) in readers {
                     promise.set((document.answer)(request, body.clone()));
                 }
                 made.ready = Some((version, body));
-                // It may be large, and perhaps no reader asks again.
+                // Evict it later: it may be large, and may never be requested again.
                 let kept = key.clone();
-                ctx.delay(KEPT, move |master, _| {
+                ctx.delay(CACHE_TTL, move |master, _| {
                     let ready = master.reads.0.get(&kept).and_then(|made| made.ready.as_ref());
                     if ready.is_some_and(|(of, _)| *of == version) {
                         master.reads.0.remove(&kept);
@@ -181,7 +187,7 @@ impl Master {
             }
             let next = std::mem::take(&mut made.next);
             if !next.is_empty() {
-                master.make(document, rights, next, ctx);
+                master.start_rendering(document, permissions, next, ctx);
             }
         });
     }

@@ -1,48 +1,49 @@
-//! What each role has: for `/roles` and `GET_ROLES`.
+//! Per-role resource accounting for `/roles` and `GET_ROLES`.
 
 use std::collections::BTreeMap;
 
-use allocator::Quota;
-use api::resources::{Quantities, Resources};
-use api::v1::FrameworkId;
-use auth::Action;
-use web::json::Object;
+use mesos_allocator::Quota;
+use mesos_api::resources::{Quantities, Resources};
+use mesos_api::v1::FrameworkId;
+use mesos_auth::Action;
+use mesos_http::json::Object;
 
 use super::snapshot::Snapshot;
 
-/// A role that a framework, an operator or a reservation names, or one above it. Amounts include the roles below.
+/// A role that is referenced by a framework, a weight, a quota or a reservation, or an ancestor of such a
+/// role. Amounts include descendant roles.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Role {
     pub(crate) weight: Option<f64>,
     pub(crate) quota: Quota,
-    /// The frameworks in this role itself.
+    /// The frameworks in this role, excluding descendant roles.
     pub(crate) frameworks: Vec<FrameworkId>,
     pub(crate) allocated: Quantities,
     pub(crate) offered: Quantities,
     pub(crate) reserved: Quantities,
-    /// What counts towards the quota: what tasks use that is neither reserved nor revocable, and all reservations.
+    /// Quota consumption: all reservations, plus allocations that are neither reserved nor revocable.
     pub(crate) consumed: Quantities,
 }
 
-/// All roles by name; with `--roles` those that it allows, used or not.
+/// All known roles by name. With `--roles`, exactly the allowed roles, whether in use or not.
 pub(crate) fn roles(snapshot: &Snapshot) -> BTreeMap<String, Role> {
     let mut roles = Roles::default();
     let whole = snapshot.whole.as_deref().unwrap_or(snapshot);
     for framework in whole.frameworks.values() {
         let is_seen = snapshot.frameworks.contains_key(&framework.id);
         for role in framework.roles() {
-            let role = roles.role(&role);
+            let role = roles.get_or_insert(&role);
             role.frameworks.extend(is_seen.then(|| framework.id.clone()));
         }
         for (role, used) in framework.used.values().flat_map(Resources::allocations) {
             let counted = used.unreserved().non_revocable().scalar_quantities();
             let used = used.scalar_quantities();
-            roles.with_above(&role, |it| {
+            roles.with_ancestors(&role, |it| {
                 it.allocated += &used;
                 it.consumed += &counted;
             });
-            // It may have left the role and still run tasks in it.
-            let frameworks = &mut roles.role(&role).frameworks;
+            // A framework may still run tasks in a role that it has left.
+            let frameworks = &mut roles.get_or_insert(&role).frameworks;
             if is_seen && !frameworks.contains(&framework.id) {
                 frameworks.push(framework.id.clone());
             }
@@ -50,29 +51,29 @@ pub(crate) fn roles(snapshot: &Snapshot) -> BTreeMap<String, Role> {
     }
     for offer in whole.offers.values() {
         let offered = offer.resources.scalar_quantities();
-        roles.with_above(&offer.role, |it| it.offered += &offered);
+        roles.with_ancestors(&offer.role, |it| it.offered += &offered);
     }
     for (role, reserved) in whole.agents.values().flat_map(|agent| agent.total.reservations()) {
         let reserved = reserved.scalar_quantities();
-        roles.with_above(&role, |it| {
+        roles.with_ancestors(&role, |it| {
             it.reserved += &reserved;
             it.consumed += &reserved;
         });
     }
-    // The registry is checked when a master starts to lead.
+    // The registry was validated when this master became leader.
     for weight in snapshot.policy.weights().unwrap_or_default() {
-        roles.role(weight.role()).weight = Some(weight.weight);
+        roles.get_or_insert(weight.role()).weight = Some(weight.weight);
     }
     for (role, quota) in snapshot.policy.quotas().unwrap_or_default() {
-        roles.role(&role).quota = quota;
+        roles.get_or_insert(&role).quota = quota;
     }
     if let Some(allowed) = &snapshot.allowed_roles {
         for role in allowed.iter().map(String::as_str).chain(["*"]) {
-            roles.role(role);
+            roles.get_or_insert(role);
         }
         roles.0.retain(|role, _| role == "*" || allowed.contains(role));
     }
-    roles.0.retain(|role, _| snapshot.rights.allow(Action::ViewRole, Some(role)));
+    roles.0.retain(|role, _| snapshot.permissions.allow(Action::ViewRole, Some(role)));
     roles.0
 }
 
@@ -80,13 +81,13 @@ pub(crate) fn roles(snapshot: &Snapshot) -> BTreeMap<String, Role> {
 struct Roles(BTreeMap<String, Role>);
 
 impl Roles {
-    /// The role. It and those above it are known from now on.
-    fn role(&mut self, name: &str) -> &mut Role {
-        self.with_above(name, |_| {});
+    /// Returns the role, first inserting it and its ancestors if necessary.
+    fn get_or_insert(&mut self, name: &str) -> &mut Role {
+        self.with_ancestors(name, |_| {});
         self.0.entry(name.to_owned()).or_default()
     }
 
-    fn with_above(&mut self, name: &str, mut change: impl FnMut(&mut Role)) {
+    fn with_ancestors(&mut self, name: &str, mut change: impl FnMut(&mut Role)) {
         let ends = name.match_indices('/').map(|(at, _)| at).chain([name.len()]);
         for end in ends {
             match self.0.get_mut(&name[..end]) {
@@ -126,7 +127,7 @@ pub(crate) fn document(snapshot: &Snapshot) -> Vec<u8> {
 
 fn amounts<'a>(
     mut object: Object<'_>,
-    amounts: impl Iterator<Item = (&'a api::resources::Name, api::resources::Scalar)>,
+    amounts: impl Iterator<Item = (&'a mesos_api::resources::Name, mesos_api::resources::Scalar)>,
 ) {
     for (name, amount) in amounts {
         object.serialize(name.as_str(), &amount.to_f64());

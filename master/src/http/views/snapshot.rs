@@ -1,27 +1,29 @@
-//! Snapshots of the master for readers. They share the tables, so taking one costs the same for any cluster.
+//! Snapshots of the master's state for read requests. The tables are persistent data structures, so the cost
+//! of a snapshot does not depend on the cluster size.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::v1::{AgentId, AgentInfo, FrameworkId, MasterInfo, TaskState};
-use auth::Rights;
 use imbl::{OrdMap, Vector};
 use libprocess::Time;
 use libprocess::access::Network;
+use mesos_api::v1::{AgentId, AgentInfo, FrameworkId, MasterInfo, TaskState};
+use mesos_auth::Permissions;
+use mesos_registry::{AgentAdminState, ByAge, Registry};
 
 use crate::actor::Master;
-use crate::cluster::agents::{Agent, LostAgent, Sums};
+use crate::cluster::agents::{Agent, AgentTotals, LostAgent};
 use crate::cluster::frameworks::Framework;
 use crate::cluster::offers::{InverseOffers, Offers};
-use crate::registry::{ByAge, Orders, Registry};
 
 #[derive(Clone)]
 pub(crate) struct Snapshot {
-    /// Of the client that it is for. See [`Snapshot::limited_to`].
-    pub(crate) rights: Rights,
-    /// The same with all that was left out for the client: who may see a role sees the sum of what it uses.
+    /// The permissions that this snapshot was filtered by. See [`Snapshot::limited_to`].
+    pub(crate) permissions: Permissions,
+    /// The unfiltered snapshot. A client that may view a role sees its total usage, including hidden
+    /// frameworks.
     pub(crate) whole: Option<Arc<Snapshot>>,
-    /// Counts events: two snapshots with the same version are equal.
+    /// Incremented on every event: two snapshots with the same version are equal.
     pub(crate) version: u64,
     pub(crate) info: MasterInfo,
     pub(crate) started: Time,
@@ -29,21 +31,21 @@ pub(crate) struct Snapshot {
     pub(crate) cluster_name: Option<String>,
     pub(crate) trusted_networks: Arc<[Network]>,
     pub(crate) flags: Arc<BTreeMap<String, String>>,
-    /// Those of `--roles`. `None` allows all.
+    /// The value of `--roles`. `None` allows all roles.
     pub(crate) allowed_roles: Option<Vec<String>>,
     pub(crate) frameworks: OrdMap<FrameworkId, Arc<Framework>>,
     pub(crate) completed: Vector<Arc<Framework>>,
     pub(crate) agents: OrdMap<AgentId, Arc<Agent>>,
-    pub(crate) sums: Sums,
+    pub(crate) sums: AgentTotals,
     pub(crate) recovered: OrdMap<AgentId, Arc<AgentInfo>>,
-    pub(crate) orders: OrdMap<AgentId, Orders>,
+    pub(crate) admin_states: OrdMap<AgentId, AgentAdminState>,
     pub(crate) offers: Offers,
     pub(crate) inverse_offers: InverseOffers,
-    /// Since when.
+    /// When each unreachable agent was marked.
     pub(crate) unreachable: ByAge<Time>,
     pub(crate) lost: OrdMap<AgentId, LostAgent>,
     pub(crate) policy: Registry,
-    /// Without completed tasks, and those on unreachable agents.
+    /// Task counts by state, excluding completed and unreachable tasks.
     pub(crate) tasks: BTreeMap<TaskState, usize>,
     /// How many tasks have failed since this master started.
     pub(crate) n_failed: i64,
@@ -53,7 +55,7 @@ impl Snapshot {
     pub(crate) fn of(master: &Master) -> Self {
         let cluster = &master.cluster;
         Snapshot {
-            rights: Rights::default(),
+            permissions: Permissions::default(),
             whole: None,
             version: master.version,
             info: cluster.info.clone(),
@@ -68,7 +70,7 @@ impl Snapshot {
             agents: cluster.agents.registered.clone(),
             sums: cluster.agents.sums,
             recovered: cluster.agents.recovered.clone(),
-            orders: cluster.agents.orders.clone(),
+            admin_states: cluster.agents.admin_states.clone(),
             offers: cluster.offers.clone(),
             inverse_offers: cluster.inverse_offers.clone(),
             unreachable: cluster.agents.unreachable.clone(),
@@ -79,7 +81,7 @@ impl Snapshot {
         }
     }
 
-    /// What is known of an agent: registered, unreachable, or not back since the last failover.
+    /// The info of a registered, unreachable or recovered agent.
     pub(crate) fn agent_info(&self, id: &AgentId) -> Option<&AgentInfo> {
         let registered = self.agents.get(id).map(|agent| &agent.info);
         let others = || self.lost.get(id).map(|lost| &lost.info).or_else(|| self.recovered.get(id));

@@ -1,10 +1,10 @@
-//! Files and shells of agents, which the master relays.
+//! Authorization of the agent files and exec sessions that the master proxies.
 
 use super::*;
 
 #[test]
-fn files_and_shells_of_agents_need_an_account_and_a_right() {
-    let cluster = Cluster::start(|_| {});
+fn agent_files_and_exec_are_authenticated_and_authorized() {
+    let cluster = SecuredMaster::start(|_| {});
     for path in ["/relay/files/none/browse?path=/x", "/relay/exec/none", "/relay/agents/none/flags"] {
         let status = |name: &str, secret: &str| cluster.ask(name, secret, "GET", path, "").0;
         assert_eq!([status("", ""), status("guest", "g"), status("admin", "a")], [401, 403, 404], "{path}");
@@ -13,11 +13,13 @@ fn files_and_shells_of_agents_need_an_account_and_a_right() {
     let guest: Value = serde_json::from_str(&guest).unwrap();
     let may = |action: &str| guest["actions"].as_array().unwrap().contains(&action.into());
     assert_eq!(guest["principal"], "guest");
-    assert!(may("update_weights") && !may("drain_agents") && !may("access_sandboxes"), "{guest}");
+    assert!(may("update_weights"), "{guest}");
+    assert!(!may("drain_agents"), "{guest}");
+    assert!(!may("access_sandboxes"), "{guest}");
 }
 
 #[test]
-fn who_may_open_shells_as_one_user_may_do_so_beside_the_tasks_of_that_user() {
+fn exec_is_authorized_by_the_user_of_the_task() {
     for (user, expected) in [("root", 404), ("nobody", 403)] {
         let entries = format!(
             r#"[{{"principals":{{"values":["guest"]}},"users":{{"values":["{user}"]}}}},
@@ -25,7 +27,7 @@ fn who_may_open_shells_as_one_user_may_do_so_beside_the_tasks_of_that_user() {
         );
         let lists = ["sessions_as_user", "sessions_under_parent_with_user"];
         let acls = lists.map(|list| format!(r#""launch_nested_container_{list}":{entries}"#)).join(",");
-        let cluster = Cluster::start(|security| security.http.acls = Some(format!("{{{acls}}}")));
+        let cluster = SecuredMaster::start(|security| security.http.acls = Some(format!("{{{acls}}}")));
         let master = cluster.node.find("master").unwrap();
         let (_agent, seen) = Agent::spawn(&cluster.node, "slave(1)", &master, None);
         let agent = seen.expect("registered");
@@ -36,26 +38,26 @@ fn who_may_open_shells_as_one_user_may_do_so_beside_the_tasks_of_that_user() {
             let path = format!("/relay/exec/{agent}?framework_id={framework}&task_id={task}");
             cluster.ask("guest", "g", "GET", &path, "").0
         };
-        // This agent has no shells, but the master has asked it.
+        // This agent does not support exec, but the master did forward the request.
         assert_eq!((ask("t1"), ask("t2")), (expected, 403), "{user}");
         assert_eq!(cluster.ask("guest", "g", "GET", &format!("/relay/exec/{agent}"), "").0, 403);
     }
 }
 
 #[test]
-fn an_agent_that_has_proved_who_it_is_is_asked_in_the_name_of_the_client() {
+fn authenticated_agent_is_called_on_behalf_of_the_client() {
     for proves in [true, false] {
-        let cluster = Cluster::start(|security| security.authenticate_agents = proves);
+        let cluster = SecuredMaster::start(|security| security.authenticate_agents = proves);
         let master = cluster.node.find("master").unwrap();
         let (agent, seen) = Agent::spawn(&cluster.node, "slave(1)", &master, None);
         if proves {
             let process = agent.upid().clone();
             let proved = agent.dispatch(move |_, ctx| {
-                auth::cram_md5::authenticate(Account::new("guest", "g"), &master, &process, ctx)
+                mesos_auth::cram_md5::authenticate(Account::new("guest", "g"), &master, &process, ctx)
             });
-            assert_eq!(proved.flatten().wait(PATIENCE).unwrap(), Ok(()));
+            assert_eq!(proved.flatten().wait(TIMEOUT).unwrap(), Ok(()));
         }
-        // It is on the master's node, so its files are those of the master.
+        // The agent shares the master's node, so it serves the master's files.
         let path = format!("/relay/files/{}/browse?path=/master/log", seen.expect("registered"));
         let (status, text) = cluster.ask("admin", "a", "GET", &path, "");
         assert_eq!(status, if proves { 200 } else { 403 }, "{text}");

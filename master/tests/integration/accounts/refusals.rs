@@ -1,12 +1,12 @@
-//! Refused calls of operators change nothing, and name the field that is wrong.
+//! Rejected operator calls change nothing, and their errors name the invalid field.
 
 use serde_json::{Value, json};
 
-use super::{Cluster, calls};
+use super::{SecuredMaster, calls};
 use crate::support::*;
 
-impl Cluster {
-    /// All that operators can change. Offers come and go, and are left out.
+impl SecuredMaster {
+    /// Returns all state that operators can modify. Offers are transient and excluded.
     pub(super) fn settings(&self) -> Vec<Value> {
         let read = |kind: &str| -> Value {
             let (_, text) = self.ask("admin", "a", "POST", "/api/v1", &json!({ "type": kind }).to_string());
@@ -28,8 +28,8 @@ impl Cluster {
 }
 
 #[test]
-fn a_valid_call_changes_nothing_without_the_right() {
-    let cluster = Cluster::start(|_| {});
+fn an_unauthorized_call_changes_nothing() {
+    let cluster = SecuredMaster::start(|_| {});
     let master = cluster.node.find("master").unwrap();
     let (_agent, seen) = Agent::spawn(&cluster.node, "slave(1)", &master, None);
     let agent = json!({ "agent_id": { "value": seen.expect("registered") } });
@@ -74,7 +74,7 @@ fn a_valid_call_changes_nothing_without_the_right() {
 
 #[test]
 fn every_malformed_call_gets_400_with_the_field() {
-    let cluster = Cluster::start(|_| {});
+    let cluster = SecuredMaster::start(|_| {});
     let (before, mut wrong) = (cluster.settings(), Vec::new());
     let mut check = |call: Value, field: &str| {
         let (status, text) = cluster.ask("admin", "a", "POST", "/api/v1", &call.to_string());
@@ -89,7 +89,7 @@ fn every_malformed_call_gets_400_with_the_field() {
         check(json!({ "type": call["type"] }), &part);
         for field in fields.keys() {
             let mut call = call.clone();
-            // None of them is a boolean.
+            // None of these fields is a boolean.
             call[&part][field] = true.into();
             check(call, field);
         }

@@ -5,14 +5,14 @@ use super::*;
 #[test]
 fn a_leader_cut_off_from_its_group_stops_before_another_serves() {
     for seed in 0..5 {
-        let mut world = World::new(seed, 2);
+        let mut world = SimulatedMasterGroup::new(seed, 2);
         let first = world.leader();
         world.until("joining", |world| world.all_registered_with(first));
         let id = world.id(first);
         let (cut, others): (Vec<_>, Vec<_>) =
             world.nodes.clone().into_iter().partition(|node| *node == world.nodes[first]);
         world.sim.network().partition(&cut, &others);
-        // Agents still reach it, but its lease ends before another master can be elected.
+        // Agents can still reach it, but its lease expires before another master can be elected.
         let mut second = None;
         world.until("another serves", |world| {
             let serving = world.serving();
@@ -46,7 +46,7 @@ struct Once(Upid);
 
 impl Process for Once {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        let resources = api::resources::Resources::parse("cpus:1;mem:128", "*").unwrap().to_messages();
+        let resources = mesos_api::resources::Resources::parse("cpus:1;mem:128", "*").unwrap().to_messages();
         let slave = AgentInfo { hostname: "once".into(), resources, ..Default::default() };
         let version = Some("1.11.0".to_owned());
         ctx.send(&self.0, RegisterSlaveMessage { slave, version, ..Default::default() });
@@ -55,22 +55,22 @@ impl Process for Once {
 
 #[test]
 fn requests_wait_while_the_lease_of_a_leader_is_interrupted() {
-    let mut world = World::new(3, 2);
+    let mut world = SimulatedMasterGroup::new(3, 2);
     let leader = world.leader();
     world.until("joining", |world| world.all_registered_with(leader));
     let (node, nodes) = (world.nodes[leader], world.nodes.clone());
     let others: Vec<_> = nodes.into_iter().filter(|it| *it != node).collect();
     world.sim.network().partition(&[node], &others);
-    let may_act = |world: &mut World| {
+    let may_act = |world: &mut SimulatedMasterGroup| {
         let (master, now) = (world.master(leader).unwrap(), world.sim.now_at(node));
         world.sim.with(&master, |master| master.acts_as(now).is_some()).unwrap()
     };
-    // After the end of the lease, and before an election.
+    // The lease has expired, but no election has happened yet.
     while may_act(&mut world) {
         world.sim.run_for(Duration::from_millis(5));
     }
     let asking = world.sim.node(([10, 0, 3, 1], 5052).into());
-    world.sim.spawn(asking, "once", Once(Upid::new(master::PROCESS_ID, address(leader)))).unwrap();
+    world.sim.spawn(asking, "once", Once(Upid::new(mesos_master::PROCESS_ID, address(leader)))).unwrap();
     let call = r#"{"type":"SUBSCRIBE","subscribe":{"framework_info":{"user":"u","name":"f"}}}"#;
     let mut headers = libprocess::http::HeaderMap::new();
     headers.insert(
@@ -85,7 +85,8 @@ fn requests_wait_while_the_lease_of_a_leader_is_interrupted() {
     let answer = world.sim.request_with(node, Method::POST, "/api/v1/scheduler", headers, call);
     answer.settled(move |response| drop(tell.send(response)));
     world.sim.run_for(Duration::from_millis(50));
-    assert!(!may_act(&mut world) && told.try_recv().is_err(), "it waits");
+    assert!(!may_act(&mut world), "it waits");
+    assert!(told.try_recv().is_err(), "it waits");
 
     world.sim.network().heal();
     world.until("it may act again", may_act);
@@ -97,7 +98,7 @@ fn requests_wait_while_the_lease_of_a_leader_is_interrupted() {
 #[test]
 fn a_leader_that_was_stopped_does_not_act_before_it_knows_who_leads() {
     for seed in 0..5 {
-        let mut world = World::new(seed, 2);
+        let mut world = SimulatedMasterGroup::new(seed, 2);
         let first = world.leader();
         world.until("joining", |world| world.all_registered_with(first));
         let node = world.nodes[first];
@@ -112,9 +113,10 @@ fn a_leader_that_was_stopped_does_not_act_before_it_knows_who_leads() {
         world.until("moving on", |world| world.all_registered_with(second));
         world.sim.resume(node);
         let asking = world.sim.node(([10, 0, 2, 1], 5052).into());
-        let contender = Upid::new(detector::CONTENDER, address(first));
-        let watcher = world.sim.spawn(asking, "watcher", Watcher { contender, heard: Vec::new() }).unwrap();
-        // Immediately after the pause it still has all messages that arrived during the pause.
+        let contender = Upid::new(mesos_detector::CONTENDER, address(first));
+        let watcher =
+            world.sim.spawn(asking, "watcher", Watcher { contender, received: Vec::new() }).unwrap();
+        // Right after it resumes, its mailbox still holds every message that arrived during the pause.
         for _ in 0..200 {
             assert_eq!(world.serving(), [second], "seed {seed}");
             let told = world.get(first, "/redirect").unwrap();
@@ -125,9 +127,9 @@ fn a_leader_that_was_stopped_does_not_act_before_it_knows_who_leads() {
         });
         assert!(world.all_registered_with(second), "the old leader has not disturbed the agents");
         let leads = |said: &LeaderIs| said.leader.as_ref().map(|leader| leader.pid.address());
-        let heard = world.sim.with(&watcher, |watcher| watcher.heard.clone()).unwrap();
-        assert!(heard.iter().all(|said| leads(said) != Some(address(first))), "{heard:?}");
-        assert_eq!(heard.last().and_then(leads), Some(address(second)));
+        let received = world.sim.with(&watcher, |watcher| watcher.received.clone()).unwrap();
+        assert!(received.iter().all(|said| leads(said) != Some(address(first))), "{received:?}");
+        assert_eq!(received.last().and_then(leads), Some(address(second)));
         assert_eq!(world.n_agents(second), Some(2));
     }
 }
@@ -136,7 +138,7 @@ fn a_leader_that_was_stopped_does_not_act_before_it_knows_who_leads() {
 fn a_leader_that_gets_its_lease_back_continues_under_the_same_id() {
     let mut tried = 0;
     for seed in 0..10 {
-        let mut world = World::new(seed, 2);
+        let mut world = SimulatedMasterGroup::new(seed, 2);
         let first = world.leader();
         world.until("joining", |world| world.all_registered_with(first));
         let id = world.id(first);

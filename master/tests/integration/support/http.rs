@@ -1,15 +1,15 @@
-//! The least of an HTTP client.
+//! A minimal HTTP client.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use api::schema::Described;
-use api::v1::scheduler::{Call, Event};
+use mesos_api::schema::Described;
+use mesos_api::v1::scheduler::{Call, Event};
 use serde_json::Value;
 
-use super::PATIENCE;
+use super::TIMEOUT;
 
-/// A response, its body whole.
+/// A response with its complete body.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) status: u16,
@@ -43,7 +43,7 @@ fn send(
     body: &[u8],
 ) -> BufReader<TcpStream> {
     let mut stream = TcpStream::connect(to).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut head = format!(
         "{method} {path} HTTP/1.1\r\nHost: {to}\r\nConnection: close\r\nContent-Length: {}\r\n",
         body.len()
@@ -72,7 +72,7 @@ fn read_head(reader: &mut BufReader<TcpStream>) -> (u16, Vec<(String, String)>) 
     }
 }
 
-/// Reads one chunk; none at the end.
+/// Reads one chunk, or `None` at the end of the body.
 fn read_chunk(reader: &mut BufReader<TcpStream>) -> Option<Vec<u8>> {
     let mut line = String::new();
     reader.read_line(&mut line).unwrap();
@@ -103,7 +103,7 @@ pub(crate) fn request(
     Reply { status, headers, body }
 }
 
-/// The status of an answer that may never end, and the first part of its body.
+/// Returns the status and first chunk of a response that may stream forever.
 pub(crate) fn begin(
     to: SocketAddr,
     method: &str,
@@ -124,22 +124,22 @@ pub(crate) fn get(to: SocketAddr, path: &str) -> Reply {
 
 pub(crate) const SCHEDULER: &str = "/api/v1/scheduler";
 
-/// A response that is a stream of records.
+/// A streaming RecordIO response.
 pub(crate) struct Stream {
     reader: BufReader<TcpStream>,
-    decoder: api::recordio::Decoder,
+    decoder: mesos_api::recordio::Decoder,
     protobuf: bool,
     headers: Vec<(String, String)>,
 }
 
 impl Stream {
-    /// Sends the request and reads the head of the answer; no record yet.
+    /// Sends the request and reads only the response headers.
     pub(crate) fn open(to: SocketAddr, path: &str, protobuf: bool, body: &[u8]) -> Stream {
         let headers = [("Content-Type", media(protobuf)), ("Accept", media(protobuf))];
         Stream::open_with(to, path, protobuf, &headers, body)
     }
 
-    /// The same in JSON, with the header `Authorization`.
+    /// Like `open`, but in JSON and with an `Authorization` header.
     pub(crate) fn open_as(to: SocketAddr, path: &str, account: &str, body: &[u8]) -> Stream {
         let headers = [("Content-Type", media(false)), ("Authorization", account)];
         Stream::open_with(to, path, false, &headers, body)
@@ -156,16 +156,16 @@ impl Stream {
         let (status, headers) = read_head(&mut reader);
         assert_eq!(status, 200);
         assert_eq!(header(&headers, "Content-Type"), Some(media(protobuf)));
-        Stream { reader, decoder: api::recordio::Decoder::new(1 << 20), protobuf, headers }
+        Stream { reader, decoder: mesos_api::recordio::Decoder::new(1 << 20), protobuf, headers }
     }
 
-    /// The next record; none at the end.
+    /// Returns the next record, or `None` at the end of the stream.
     pub(crate) fn next<M: Described>(&mut self) -> Option<M> {
         loop {
             if let Some(record) = self.decoder.next_record().unwrap() {
                 return Some(match self.protobuf {
-                    true => api::wire::decode(&record).unwrap(),
-                    false => api::json::from_slice(&record).unwrap(),
+                    true => mesos_api::wire::decode(&record).unwrap(),
+                    false => mesos_api::json::from_slice(&record).unwrap(),
                 });
             }
             self.decoder.feed(&read_chunk(&mut self.reader)?);
@@ -182,7 +182,7 @@ pub(crate) struct Scheduler {
 }
 
 fn encode(call: &Call, protobuf: bool) -> Vec<u8> {
-    if protobuf { prost::Message::encode_to_vec(call) } else { api::json::to_vec(call) }
+    if protobuf { prost::Message::encode_to_vec(call) } else { mesos_api::json::to_vec(call) }
 }
 
 fn media(protobuf: bool) -> &'static str {
@@ -190,7 +190,7 @@ fn media(protobuf: bool) -> &'static str {
 }
 
 impl Scheduler {
-    /// Sends SUBSCRIBE and reads the head of the answer; no event yet.
+    /// Sends SUBSCRIBE and reads only the response headers.
     pub(crate) fn open(to: SocketAddr, call: &Call, protobuf: bool) -> Scheduler {
         let stream = Stream::open(to, SCHEDULER, protobuf, &encode(call, protobuf));
         let stream_id = header(&stream.headers, "Mesos-Stream-Id").unwrap().to_owned();
@@ -204,13 +204,13 @@ impl Scheduler {
         scheduler
     }
 
-    /// The next event; none at the end of the stream.
+    /// Returns the next event, or `None` at the end of the stream.
     pub(crate) fn next(&mut self) -> Option<Event> {
         self.stream.next()
     }
 
-    /// The next event of that kind.
-    pub(crate) fn wait(&mut self, kind: api::v1::scheduler::event::Type) -> Event {
+    /// Skips to the next event of type `kind`.
+    pub(crate) fn wait(&mut self, kind: mesos_api::v1::scheduler::event::Type) -> Event {
         loop {
             let event = self.next().expect("the stream ended");
             if event.r#type() == kind {

@@ -1,26 +1,26 @@
-//! A node with a master, and the least that can pass for an agent and for a driver.
+//! Test fixtures: a node with a master, and a minimal fake agent and driver.
 
 pub(crate) mod http;
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-use api::internal::*;
-use api::resources::Resources;
-use api::v1::{
+use libprocess::{Context, Node, Pid, Process, Upid};
+use mesos_api::internal::*;
+use mesos_api::resources::Resources;
+use mesos_api::v1::{
     AgentId, AgentInfo, CommandInfo, FrameworkId, FrameworkInfo, TaskInfo, TaskState, TaskStatus, agent_info,
 };
-use libprocess::{Context, Node, Pid, Process, Upid};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a fake saw, one line for each message.
-pub(crate) struct Seen(Receiver<String>);
+/// A log of the messages that a fake received, one line each.
+pub(crate) struct MessageLog(Receiver<String>);
 
-impl Seen {
+impl MessageLog {
     /// Waits for the first line that begins with `prefix`, and returns what follows it.
     pub(crate) fn expect(&self, prefix: &str) -> String {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let mut skipped = Vec::new();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -40,27 +40,27 @@ pub(crate) fn node() -> Node {
     Node::builder().listen("127.0.0.1:0").delegate("master").access(policy).start().unwrap()
 }
 
-pub(crate) fn in_memory() -> master::Flags {
-    master::Flags {
-        registry: master::RegistryKind::InMemory,
+pub(crate) fn in_memory() -> mesos_master::Flags {
+    mesos_master::Flags {
+        registry: mesos_master::RegistryKind::InMemory,
         allocation_interval: Duration::from_millis(20).into(),
         ..Default::default()
     }
 }
 
-pub(crate) fn in_directory(path: &std::path::Path) -> master::Flags {
-    master::Flags {
-        registry: master::RegistryKind::ReplicatedLog,
+pub(crate) fn in_directory(path: &std::path::Path) -> mesos_master::Flags {
+    mesos_master::Flags {
+        registry: mesos_master::RegistryKind::ReplicatedLog,
         work_dir: Some(path.into()),
         ..in_memory()
     }
 }
 
-pub(crate) fn resources(text: &str) -> Vec<api::v1::Resource> {
+pub(crate) fn resources(text: &str) -> Vec<mesos_api::v1::Resource> {
     Resources::parse(text, "*").unwrap().to_messages()
 }
 
-/// An agent whose tasks run at once and end when they are killed.
+/// A fake agent whose tasks start immediately and run until they are killed.
 pub(crate) struct Agent {
     pub(crate) master: Upid,
     pub(crate) id: Option<AgentId>,
@@ -70,12 +70,17 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    pub(crate) fn spawn(node: &Node, name: &str, master: &Upid, id: Option<&str>) -> (Pid<Agent>, Seen) {
+    pub(crate) fn spawn(
+        node: &Node,
+        name: &str,
+        master: &Upid,
+        id: Option<&str>,
+    ) -> (Pid<Agent>, MessageLog) {
         let (seen, lines) = channel();
         let resources = "cpus:4;mem:1024".to_owned();
         let agent =
             Agent { master: master.clone(), id: id.map(Into::into), resources, answers_pings: true, seen };
-        (node.spawn(name, agent).unwrap(), Seen(lines))
+        (node.spawn(name, agent).unwrap(), MessageLog(lines))
     }
 
     fn info(&self) -> AgentInfo {
@@ -88,7 +93,7 @@ impl Agent {
         }
     }
 
-    /// Agents repeat themselves until they hear back.
+    /// Registers, and retries until the master replies.
     fn hello(&mut self, ctx: &mut Context<Self>) {
         use agent_info::capability::Type::*;
         let agent_capabilities: Vec<_> = [MultiRole, HierarchicalRole, ReservationRefinement]
@@ -192,7 +197,7 @@ impl Process for Agent {
     }
 }
 
-/// A driver that launches one task on its first offer, and acknowledges what it hears.
+/// A fake driver that launches one task on its first offer and acknowledges status updates.
 pub(crate) struct Driver {
     pub(crate) master: Upid,
     pub(crate) info: FrameworkInfo,
@@ -216,10 +221,15 @@ pub(crate) fn command(agent_id: &AgentId, id: &str) -> TaskInfo {
 }
 
 impl Driver {
-    pub(crate) fn spawn(node: &Node, name: &str, master: &Upid, info: FrameworkInfo) -> (Pid<Driver>, Seen) {
+    pub(crate) fn spawn(
+        node: &Node,
+        name: &str,
+        master: &Upid,
+        info: FrameworkInfo,
+    ) -> (Pid<Driver>, MessageLog) {
         let (seen, lines) = channel();
         let driver = Driver { master: master.clone(), info, launched: false, seen };
-        (node.spawn(name, driver).unwrap(), Seen(lines))
+        (node.spawn(name, driver).unwrap(), MessageLog(lines))
     }
 
     fn say(&self, line: String) {
@@ -293,7 +303,7 @@ impl Driver {
         self.say(format!("unauthenticated {}", message.error()));
     }
 
-    /// Sends as this driver.
+    /// Sends a message to the master from this driver.
     pub(crate) fn send(pid: &Pid<Driver>, message: impl libprocess::Message) {
         pid.call(move |driver, ctx| ctx.send(driver.master.clone(), message));
     }

@@ -1,20 +1,20 @@
-// What can be done to a job.
+// Actions on a job.
 
 import { html, quoted } from '../parts.js'
-import { ask, useMayDeploy } from '../services.js'
+import { request, useCanDeploy } from '../services.js'
 import { plural } from '../words.js'
 import { Change } from './change.js'
 
 export function JobActions({ job: { id, activeRuns } }) {
-  if (!useMayDeploy()) return
+  if (!useCanDeploy()) return
   const path = `/jobs/${encodeURIComponent(id)}`
-  const start = () => ask(`${path}/runs`, 'POST', {}).then(() => `${id} is starting.`)
-  const stop = () => Promise.all(activeRuns.map(run => ask(`${path}/runs/${run.id}/actions/stop`, 'POST', {}))).then(() => `${id} is stopping.`)
-  const remove = () => ask(path, 'DELETE').then(() => `${id} is removed.`)
+  const start = () => request(`${path}/runs`, 'POST', {}).then(() => `${id} is starting.`)
+  const stop = () => Promise.all(activeRuns.map(run => request(`${path}/runs/${run.id}/actions/stop`, 'POST', {}))).then(() => `${id} is stopping.`)
+  const remove = () => request(path, 'DELETE').then(() => `${id} was removed.`)
   return html`<div class="actions end">
-    <${Change} button="Run now" title="Run ${id} now?" run=${start} command=${() => `mesos jobs run ${quoted(id)}`} says=${() => 'Its schedule does not change.'} />
+    <${Change} button="Run now" title="Run ${id} now?" run=${start} command=${() => `mesos jobs run ${quoted(id)}`} describe=${() => 'Its schedule does not change.'} />
     ${activeRuns.length > 0
-    ? html`<${Change} key="stop" button="Stop" title="Stop ${id}?" kills=${id} run=${stop} command=${() => `mesos jobs stop ${quoted(id)}`} says=${() => `${plural(activeRuns.length, 'run')} will end.`} />`
-    : html`<${Change} key="remove" isFinal button="Remove" title="Remove ${id}?" kills=${id} run=${remove} command=${() => `mesos jobs remove ${quoted(id)}`} says=${() => 'Its history is forgotten, and jobs that run after it no longer wait for it.'} />`}
+    ? html`<${Change} key="stop" button="Stop" title="Stop ${id}?" confirmText=${id} run=${stop} command=${() => `mesos jobs stop ${quoted(id)}`} describe=${() => `${plural(activeRuns.length, 'run')} will be killed.`} />`
+    : html`<${Change} key="remove" isFinal button="Remove" title="Remove ${id}?" confirmText=${id} run=${remove} command=${() => `mesos jobs remove ${quoted(id)}`} describe=${() => 'Its history will be deleted, and dependent jobs will no longer wait for it.'} />`}
   </div>`
 }

@@ -1,9 +1,9 @@
-// The maintenance schedule. The API knows only whole schedules; these change the windows of single machines.
+// Maintenance actions. The API only replaces the whole schedule, so changing one machine's window is a read-modify-write.
 
 import { html, quoted } from '../parts.js'
 import { day } from '../words.js'
-import { Hit, seconds } from './agent.js'
-import { Change, call, useMay } from './change.js'
+import { AffectedTasks, seconds } from './agent.js'
+import { Change, call, usePermissions } from './change.js'
 
 const isSame = (one, other) => one.hostname === other.hostname && one.ip === other.ip
 
@@ -14,11 +14,11 @@ async function reschedule(machines, added = []) {
   await call('UPDATE_MAINTENANCE_SCHEDULE', { schedule: { windows: [...rest.filter(window => window.machine_ids.length > 0), ...added] } })
 }
 
-/** The machines of agents, by their hosts. */
+/** Resolves agent hostnames to machine IDs. */
 async function machinesOf(hosts) {
   return Promise.all(hosts.map(async host => {
-    const answer = await fetch(`/views/agents?filter=${encodeURIComponent(`host:"${host}"`)}`)
-    const found = (await answer.json()).rows?.find(row => row.host === host && row.address)
+    const response = await fetch(`/views/agents?filter=${encodeURIComponent(`host:"${host}"`)}`)
+    const found = (await response.json()).rows?.find(row => row.host === host && row.address)
     if (!found) throw new Error(`No agent runs on '${host}'`)
     return { hostname: host, ip: found.address.slice(0, found.address.lastIndexOf(':')).replace(/[[\]]/g, '') }
   }))
@@ -26,9 +26,9 @@ async function machinesOf(hosts) {
 
 const local = date => new Date(date - date.getTimezoneOffset() * 60_000).toISOString().slice(0, 16)
 
-/** Says when machines will be away. */
+/** Schedules a maintenance window. */
 export function Schedule({ host = '' }) {
-  const may = useMay()
+  const may = usePermissions()
   const hostsOf = text => text.split(/[\s,]+/).filter(Boolean)
   const run = async ({ hosts, from, long }) => {
     const machines = await machinesOf(hostsOf(hosts))
@@ -39,19 +39,19 @@ export function Schedule({ host = '' }) {
   }
   return may('update_maintenance_schedules') && html`<${Change} button=${host ? 'Maintenance' : 'Schedule'} title="Schedule maintenance" run=${run}
     fields=${[{ name: 'hosts', label: 'Hosts', hint: 'a71 a72', value: host, required: true }, { name: 'from', label: 'From', type: 'datetime-local', value: local(new Date()), required: true },
-      { name: 'long', label: 'For', hint: 'nobody knows how long', value: '2hrs' }]}
-    says=${() => 'Frameworks are asked to leave these machines until then. Their tasks go on until the maintenance is started.'}
+      { name: 'long', label: 'Duration', hint: 'indefinite', value: '2hrs' }]}
+    describe=${() => 'Frameworks are asked to vacate these machines by then. Their tasks keep running until the maintenance is started.'}
     command=${({ hosts, from, long }) => `mesos maintenance schedule ${hostsOf(hosts).map(quoted).join(' ') || 'HOST'} --from ${quoted(new Date(from || 0).toISOString().slice(0, 16).replace('T', ' '))}${long && ` --for ${quoted(long)}`}`} />`
 }
 
-/** What can be done to a scheduled machine. */
+/** Actions on a machine in the schedule. */
 export function MachineActions({ row }) {
-  const may = useMay()
+  const may = usePermissions()
   const name = row.host ?? row.ip
   const machine = { ...row.host && { hostname: row.host }, ...row.ip && { ip: row.ip } }
   const start = async () => {
     await call('START_MAINTENANCE', { machines: [machine] })
-    return `${name} is down, and can be switched off.`
+    return `${name} is down, and can be powered off.`
   }
   const stop = async () => {
     await call('STOP_MAINTENANCE', { machines: [machine] })
@@ -59,12 +59,12 @@ export function MachineActions({ row }) {
   }
   const cancel = async () => {
     await reschedule([machine])
-    return `${name} has no maintenance.`
+    return `Maintenance of ${name} canceled.`
   }
   return row.state === 'down'
-    ? may('stop_maintenances') && html`<${Change} plain button="Stop" title="Use ${name} again?" run=${stop} says=${() => 'It leaves the schedule, and its agent may register again.'}
+    ? may('stop_maintenances') && html`<${Change} plain button="Stop" title="Bring ${name} back up?" run=${stop} describe=${() => 'The machine will be removed from the schedule, and its agent may register again.'}
         command=${() => `mesos maintenance stop ${quoted(name)}`} />`
-    : html`${may('start_maintenances') && html`<${Change} plain button="Start" title="Take ${name} down?" kills=${name} run=${start}
-        says=${() => html`Its agent is shut down. <${Hit} filter=${`agent:${quoted(name)}`} what="will be killed." />`} command=${() => `mesos maintenance start ${quoted(name)}`} />`}
-      ${may('update_maintenance_schedules') && html`<${Change} plain button="Cancel" does="Cancel the maintenance" title="Cancel the maintenance of ${name}?" run=${cancel} command=${() => `mesos maintenance cancel ${quoted(name)}`} />`}`
+    : html`${may('start_maintenances') && html`<${Change} plain button="Start" title="Take ${name} down?" confirmText=${name} run=${start}
+        describe=${() => html`Its agent will be shut down. <${AffectedTasks} filter=${`agent:${quoted(name)}`} what="will be killed." />`} command=${() => `mesos maintenance start ${quoted(name)}`} />`}
+      ${may('update_maintenance_schedules') && html`<${Change} plain button="Cancel" does="Cancel maintenance" title="Cancel maintenance of ${name}?" run=${cancel} command=${() => `mesos maintenance cancel ${quoted(name)}`} />`}`
 }

@@ -1,29 +1,29 @@
-// The resources of an agent by role: reservations and volumes, and how to change them.
+// An agent's resources by role, with actions on reservations and persistent volumes.
 
 import { useState } from '../vendor/hooks.mjs'
 import { useDocument } from '../live.js'
 import { html, quoted } from '../parts.js'
 import { number } from '../words.js'
-import { Change, call, principal, useMay } from './change.js'
+import { Change, call, principal, usePermissions } from './change.js'
 
 const NAMES = ['cpus', 'mem', 'disk', 'gpus']
 
-/** `cpus:8;mem:1024` as resources. */
+/** Parses `cpus:8;mem:1024` into resources. */
 export function parse(text) {
   return text.split(';').map(part => part.trim()).filter(Boolean).map(part => {
     const [, name, value] = /^([\w.-]+)\s*:\s*([\d.]+)$/.exec(part) ?? []
-    if (!name) throw new Error(`'${part}' is not an amount: write cpus:8;mem:16384`)
+    if (!name) throw new Error(`'${part}' is not a resource amount: use cpus:8;mem:16384`)
     return { name, type: 'SCALAR', scalar: { value: Number(value) } }
   })
 }
 
-/** As calls take it: the old form of the reservation is beside the new one. */
+/** Strips the legacy reservation fields, which the endpoint returns alongside `reservations`, for use in API calls. */
 const plain = ({ role, reservation, ...resource }) => resource
 const volumeOf = resource => resource.disk?.persistence?.id
 const isDynamic = resource => resource.reservations?.at(-1)?.type === 'DYNAMIC'
 
-/** Makes a call, and waits until the agent has written it. */
-async function convert(agent, type, part) {
+/** Sends an operation, and waits until the agent has checkpointed it. */
+async function applyOperation(agent, type, part) {
   await call(type, { agent_id: { value: agent }, ...part })
   const isPending = ({ agent_id, latest_status }) => agent_id?.value === agent && latest_status?.state === 'OPERATION_PENDING'
   for (let n = 0; n < 50; n++) {
@@ -31,72 +31,72 @@ async function convert(agent, type, part) {
     if (!operations.some(isPending)) return
     await new Promise(done => setTimeout(done, 100))
   }
-  throw new Error('The agent has not confirmed it yet. It will, when it is back.')
+  throw new Error('The operation is still pending. The agent will confirm it when it reconnects.')
 }
 
-const inOwnName = async () => {
+const principalField = async () => {
   const name = await principal()
   return name ? { principal: name } : {}
 }
 
 export function Resources({ id, name, version }) {
-  const may = useMay()
+  const may = usePermissions()
   const [n, changed] = useState(0)
   const agent = useDocument(`/slaves?slave_id=${encodeURIComponent(id)}`, `${version} ${n}`)?.slaves?.[0]
   if (!agent) return
-  const roles = [['for all roles', agent.unreserved_resources], ...Object.entries(agent.reserved_resources)]
+  const roles = [['unreserved', agent.unreserved_resources], ...Object.entries(agent.reserved_resources)]
   const all = Object.entries(agent.reserved_resources_full).flatMap(([role, resources]) => resources.map(resource => [role, plain(resource)]))
   const volumes = all.filter(([, resource]) => volumeOf(resource))
   const change = async (type, part, text) => {
-    await convert(id, type, part)
+    await applyOperation(id, type, part)
     changed(n => n + 1)
     return text
   }
   const at = quoted(name)
   const reserve = async ({ role, amounts }) => {
-    const reservations = [{ type: 'DYNAMIC', role, ...await inOwnName() }]
-    return change('RESERVE_RESOURCES', { resources: parse(amounts).map(it => ({ ...it, reservations })) }, `${amounts} of ${name} are reserved for ${role}.`)
+    const reservations = [{ type: 'DYNAMIC', role, ...await principalField() }]
+    return change('RESERVE_RESOURCES', { resources: parse(amounts).map(it => ({ ...it, reservations })) }, `${amounts} on ${name} reserved for ${role}.`)
   }
   const unreserve = role => async ({ amounts }) => {
     const resources = parse(amounts).map(it => {
       const old = all.find(([of, resource]) => of === role && resource.name === it.name && isDynamic(resource) && !resource.disk)
-      if (!old) throw new Error(`No ${it.name} is reserved for ${role} by an operator`)
+      if (!old) throw new Error(`No ${it.name} is dynamically reserved for ${role}`)
       return { ...it, reservations: old[1].reservations }
     })
-    return change('UNRESERVE_RESOURCES', { resources }, `${amounts} of ${name} are for all roles again.`)
+    return change('UNRESERVE_RESOURCES', { resources }, `${amounts} on ${name} unreserved.`)
   }
   const free = role => all.filter(([of, resource]) => of === role && isDynamic(resource) && !resource.disk && resource.scalar)
     .map(([, { name, scalar }]) => `${name}:${scalar.value}`).join(';')
   const disks = all.filter(([, resource]) => resource.name === 'disk' && !resource.disk)
   const create = async ({ role, volume, size, path }) => {
     const [, disk] = disks.find(([of]) => of === role)
-    const made = { ...disk, scalar: { value: Number(size) }, disk: { persistence: { id: volume, ...await inOwnName() }, volume: { mode: 'RW', container_path: path } } }
-    return change('CREATE_VOLUMES', { volumes: [made] }, `Volume ${volume} is there.`)
+    const made = { ...disk, scalar: { value: Number(size) }, disk: { persistence: { id: volume, ...await principalField() }, volume: { mode: 'RW', container_path: path } } }
+    return change('CREATE_VOLUMES', { volumes: [made] }, `Volume ${volume} created.`)
   }
   const resize = volume => ({ size }) => {
     const by = Number(size) - volume.scalar.value
     const { disk, ...rest } = volume
-    return by > 0 ? change('GROW_VOLUME', { volume, addition: { ...rest, scalar: { value: by } } }, `Volume ${volumeOf(volume)} has ${number(by)} MB more.`)
-      : change('SHRINK_VOLUME', { volume, subtract: { value: -by } }, `Volume ${volumeOf(volume)} has ${number(-by)} MB less.`)
+    return by > 0 ? change('GROW_VOLUME', { volume, addition: { ...rest, scalar: { value: by } } }, `Volume ${volumeOf(volume)} grew by ${number(by)} MB.`)
+      : change('SHRINK_VOLUME', { volume, subtract: { value: -by } }, `Volume ${volumeOf(volume)} shrank by ${number(-by)} MB.`)
   }
   const ports = resources => resources.ports?.replace(/[[\]]/g, '')
   return html`
     <section>
       <div class="head-of"><h2>Resources</h2><div class="actions">
-        ${may('reserve_resources') && html`<${Change} button="Reserve" title="Reserve resources of ${name}" run=${reserve}
-          fields=${[{ name: 'role', label: 'For the role', required: true }, { name: 'amounts', label: 'Resources', hint: 'cpus:8;mem:16384', required: true }]}
-          says=${() => 'Only frameworks of this role get offers with them. Offers that are in the way are taken back.'}
+        ${may('reserve_resources') && html`<${Change} button="Reserve" title="Reserve resources on ${name}" run=${reserve}
+          fields=${[{ name: 'role', label: 'Role', required: true }, { name: 'amounts', label: 'Resources', hint: 'cpus:8;mem:16384', required: true }]}
+          describe=${() => 'These resources will be offered only to frameworks in this role. Conflicting offers are rescinded.'}
           command=${({ role, amounts }) => `mesos reservations add ${at} ${quoted(amounts || 'RESOURCES')} --role ${quoted(role || 'ROLE')}`} />`}
         ${may('create_volumes') && disks.length > 0 && html`<${Change} button="Create volume" title="Create a volume on ${name}" run=${create}
-          fields=${[{ name: 'role', label: 'Of the disk that is reserved for', value: disks[0][0], options: disks.map(([role]) => role) }, { name: 'volume', label: 'Name', required: true },
-            { name: 'size', label: 'Size, MB', type: 'number', required: true }, { name: 'path', label: 'Where tasks find it, below their sandbox', value: 'volume', required: true }]}
+          fields=${[{ name: 'role', label: 'Role of the reserved disk', value: disks[0][0], options: disks.map(([role]) => role) }, { name: 'volume', label: 'Name', required: true },
+            { name: 'size', label: 'Size, MB', type: 'number', required: true }, { name: 'path', label: 'Path, relative to the sandbox', value: 'volume', required: true }]}
           command=${({ role, volume, size, path }) => `mesos volumes create ${at} ${quoted(volume || 'NAME')} --disk ${size || 'MB'} --role ${quoted(role)} --path ${quoted(path)}`} />`}
       </div></div>
       <div class="scroll"><table>
-        <thead><tr><th scope="col">Reserved</th>${['Cpus', 'Mem, MB', 'Disk, MB', 'Gpus'].map(name => html`<th scope="col" class="n">${name}</th>`)}<th scope="col" class="rest wide">Ports</th><td></td></tr></thead>
+        <thead><tr><th scope="col">Reservation</th>${['CPUs', 'Mem, MB', 'Disk, MB', 'GPUs'].map(name => html`<th scope="col" class="n">${name}</th>`)}<th scope="col" class="rest wide">Ports</th><td></td></tr></thead>
         <tbody>${roles.map(([role, of], n) => html`<tr><th scope="row">${role}</th>${NAMES.map(name => html`<td class="n">${number(of[name] ?? 0)}</td>`)}<td class="rest wide muted">${ports(of)}</td>
-          <td class="n">${n > 0 && free(role) && may('unreserve_resources') && html`<${Change} plain button="Unreserve" title="Give resources of ${role} back?" run=${unreserve(role)}
-            fields=${[{ name: 'amounts', label: 'Resources', value: free(role), required: true }]} says=${() => `They are offered to all roles then. What tasks of ${role} use stays theirs until they end.`}
+          <td class="n">${n > 0 && free(role) && may('unreserve_resources') && html`<${Change} plain button="Unreserve" title="Unreserve resources of ${role}?" run=${unreserve(role)}
+            fields=${[{ name: 'amounts', label: 'Resources', value: free(role), required: true }]} describe=${() => `The resources will be offered to all roles. Running tasks of ${role} keep their resources until they terminate.`}
             command=${({ amounts }) => `mesos reservations remove ${at} ${quoted(amounts)} --role ${quoted(role)}`} />`}</td></tr>`)}</tbody>
       </table></div>
     </section>
@@ -108,8 +108,8 @@ export function Resources({ id, name, version }) {
           <td class="n">${may('resize_volumes') && html`<${Change} plain button="Resize" title="Resize volume ${id}" run=${resize(volume)}
               fields=${[{ name: 'size', label: 'Size, MB', type: 'number', value: volume.scalar.value, required: true }]}
               command=${({ size }) => `mesos volumes ${size >= volume.scalar.value ? 'grow' : 'shrink'} ${at} ${quoted(id)} ${Math.abs(size - volume.scalar.value)}`} />`}
-            ${may('destroy_volumes') && html`<${Change} plain button="Destroy" title="Destroy volume ${id}?" kills=${id} says=${() => `The data on ${name} is deleted.`}
-              run=${() => change('DESTROY_VOLUMES', { volumes: [volume] }, `Volume ${id} is deleted.`)} command=${() => `mesos volumes destroy ${at} ${quoted(id)}`} />`}</td></tr>`
+            ${may('destroy_volumes') && html`<${Change} plain button="Destroy" title="Destroy volume ${id}?" confirmText=${id} describe=${() => `The volume's data on ${name} will be deleted.`}
+              run=${() => change('DESTROY_VOLUMES', { volumes: [volume] }, `Volume ${id} destroyed.`)} command=${() => `mesos volumes destroy ${at} ${quoted(id)}`} />`}</td></tr>`
       })}</tbody>
     </table></div></section>`}`
 }

@@ -1,23 +1,23 @@
-// The weight and the quota of a role.
+// Editing a role's weight and quota.
 
 import { html, quoted } from '../parts.js'
 import { Affected } from './affected.js'
-import { Change, call, useMay } from './change.js'
+import { Change, call, usePermissions } from './change.js'
 import { parse } from './resources.js'
 
 const shown = amounts => Object.entries(amounts ?? {}).map(([name, amount]) => `${name}:${amount}`).join(';')
 const amounts = text => Object.fromEntries(parse(text).map(({ name, scalar }) => [name, scalar]))
 
-/** Changes one role. Without a row, a role that is not in use yet. */
+/** Edits a role. Without `row`, configures a role that is not in use yet. */
 export function RoleChange({ row, button }) {
-  const may = useMay()
+  const may = usePermissions()
   const old = { role: row?.name ?? '', weight: String(row?.weight ?? 1), guarantee: shown(row?.guaranteed), limit: shown(row?.limits) }
   const [weighs, limits] = [may('update_weights'), may('update_quotas')]
-  const fields = [!row && { name: 'role', label: 'Name of the role', required: true }, weighs && { name: 'weight', label: 'Weight: with 2 it gets twice as much as with 1', type: 'text' },
-    limits && { name: 'guarantee', label: 'Guaranteed: kept free while it has less', hint: 'cpus:100;mem:200000' }, limits && { name: 'limit', label: 'Limit: it never gets more', hint: 'no limit' },
-    limits && { name: 'force', label: 'Also if the agents have less, or the role holds more', type: 'checkbox', value: false }].filter(Boolean)
+  const fields = [!row && { name: 'role', label: 'Role name', required: true }, weighs && { name: 'weight', label: 'Weight: 2 gets twice the share of 1', type: 'text' },
+    limits && { name: 'guarantee', label: 'Guaranteed: held back until the role uses it', hint: 'cpus:100;mem:200000' }, limits && { name: 'limit', label: 'Limit: the maximum allocation', hint: 'no limit' },
+    limits && { name: 'force', label: 'Force, even if the cluster has less or the role uses more', type: 'checkbox', value: false }].filter(Boolean)
   const isNew = values => ({ weight: values.weight !== undefined && values.weight !== old.weight, quota: limits && (values.guarantee !== old.guarantee || values.limit !== old.limit) })
-  /** As far as it can be understood while somebody types. */
+  /** Parses the form leniently, for the preview while the user types. */
   const changeOf = values => {
     const read = text => { try { return Object.fromEntries(parse(text).map(({ name, scalar }) => [name, scalar.value])) } catch { return {} } }
     const changes = isNew(values)
@@ -25,13 +25,13 @@ export function RoleChange({ row, button }) {
   }
   const run = async values => {
     const changes = isNew(values)
-    if (!changes.weight && !changes.quota) throw new Error('Nothing is different.')
+    if (!changes.weight && !changes.quota) throw new Error('No changes.')
     if (changes.quota) {
       const config = { role: values.role, guarantees: amounts(values.guarantee), limits: amounts(values.limit) }
       await call('UPDATE_QUOTA', { force: values.force, quota_configs: [config] })
     }
     if (changes.weight) await call('UPDATE_WEIGHTS', { weight_infos: [{ role: values.role, weight: Number(values.weight) }] })
-    return `Role ${values.role} is changed.`
+    return `Role ${values.role} updated.`
   }
   const command = values => {
     const [role, changes] = [quoted(values.role || 'ROLE'), isNew(values)]
@@ -39,7 +39,7 @@ export function RoleChange({ row, button }) {
       ? `mesos quota set ${role}${values.guarantee && ` --guarantee ${quoted(values.guarantee)}`}${values.limit && ` --limit ${quoted(values.limit)}`}${values.force ? ' --force' : ''}` : `mesos quota remove ${role}`
     return [changes.weight && `mesos roles weight ${role}=${values.weight}`, changes.quota && quota].filter(Boolean).join(' && ') || `mesos roles ${role}`
   }
-  return fields.length > Number(!row) && html`<${Change} plain=${row && !button} button=${button ?? (row ? 'Change' : 'Set up a role')} does=${row ? 'Change' : undefined} title=${row ? `Role ${row.name}` : 'Weight and quota of a role'}
+  return fields.length > Number(!row) && html`<${Change} plain=${row && !button} button=${button ?? (row ? 'Change' : 'Set up a role')} does=${row ? 'Change' : undefined} title=${row ? `Role ${row.name}` : 'Role weight and quota'}
     fields=${fields.map(field => ({ value: old[field.name], ...field }))} run=${values => run({ role: old.role, ...values })} command=${values => command({ role: old.role, ...values })}
     preview=${values => html`<${Affected} change=${changeOf({ role: old.role, ...values })} />`} />`
 }

@@ -1,14 +1,14 @@
-// Where the agents are on the map: a block for each group, a cell for each agent.
+// Map layout: one block per group, one cell per agent.
 
 const GAP = 24
 const HEAD = 24
 const BLOCK = 200
-/** Width and height of cells. The first have room for a name. */
+/** Cell sizes as `[width, height]`. The larger sizes fit a name. */
 const SIZES = [[40, 44], [40, 28], [24, 24], [14, 14], [8, 8]]
-/** The map may be so many screens high. */
+/** The maximum height of the map, in viewport heights. */
 const SCREENS = 2.5
 
-/** `groups` are names with their rows. The cells are as large as there is room. */
+/** `groups` are `[name, rows]` pairs. Uses the largest cell size that fits. */
 export function layout(groups, width, screen) {
   let placed
   for (const size of SIZES) {
@@ -38,11 +38,11 @@ function place(groups, width, [least, high]) {
     })
     top += HEAD + Math.max(...beside.map(([, rows]) => Math.ceil(rows.length / across))) * (high + 1) + GAP
   }
-  // The same as long as every cell is where it was.
+  // Changes whenever any cell moves.
   const key = [width, wide, high, ...groups.map(([, rows]) => rows.length)].join()
   return { blocks, cells, wide, high, width, height: Math.max(0, top - GAP), key }
 }
 
-/** The cells that a rectangle touches. */
+/** The cells that intersect a rectangle. */
 export const within = ({ cells, wide, high }, left, top, right, bottom) =>
   cells.filter(({ x, y }) => x < right && x + wide > left && y < bottom && y + high > top)

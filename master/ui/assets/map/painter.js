@@ -1,12 +1,12 @@
-// Draws the map. A cell is drawn again only when it shows something else.
+// Draws the map on a canvas. A cell is redrawn only when its content changes.
 
 const FONT = 11
 const PADDING = 3
 const ICON = 14
-/** Larger canvases are not drawn by all browsers. */
+/** Some browsers cannot render larger canvases. */
 const PIXELS_MAX = 16_000
 
-/** The colours of the page as they are now, from elements that have them. */
+/** Reads the current theme's colors from sample elements. */
 function colours(samples) {
   const loads = [...samples.querySelectorAll('[data-load]')].map(sample => getComputedStyle(sample)).map(({ backgroundColor, color }) => ({ fill: backgroundColor, text: color }))
   const states = {}
@@ -29,12 +29,12 @@ export class Painter {
     this.context = canvas.getContext('2d')
   }
 
-  /** The theme is another one. */
+  /** Forces a full redraw after a theme change. */
   forget() {
     this.#key = undefined
   }
 
-  /** `show` tells what a row looks like: `{ name, load }` or `{ name, state }`. Returns how many cells were drawn. */
+  /** `show` maps a row to `{ name, load }` or `{ name, state }`. Returns the number of cells drawn. */
   draw(placed, show) {
     const { canvas, context } = this
     const whole = placed.key !== this.#key
@@ -88,7 +88,7 @@ export class Painter {
     this.#name(name, x + wide / 2, y + high / 2 + (hasIcon ? ICON / 2 : 0), wide)
   }
 
-  /** Without its domain, and only if there is room. */
+  /** Draws the hostname without its domain, if it fits. */
   #name(name, x, y, wide) {
     const short = /^[\d.]+$/.test(name) ? name : name.split('.')[0]
     if (wide >= 24 && this.context.measureText(short).width <= wide - 2 * PADDING) this.context.fillText(short, x, y)

@@ -1,10 +1,10 @@
-// One agent: how full it is, what runs there, who has reserved what, its log and its flags.
+// Agent detail page: utilization, tasks, executors, reservations, log and flags.
 
 import { useDocument, useView } from '../live.js'
-import { Age, Bar, Empty, Facts, Left, Page, State, Tabs, address, html } from '../parts.js'
+import { Age, Bar, Empty, Facts, TimeLeft, Page, State, Tabs, address, html } from '../parts.js'
 import { List } from '../list.js'
 import { AgentActions } from '../actions/agent.js'
-import { useMay } from '../actions/change.js'
+import { usePermissions } from '../actions/change.js'
 import { Schedule } from '../actions/maintenance.js'
 import { Resources } from '../actions/resources.js'
 import { FlagTable } from '../flags.js'
@@ -13,14 +13,14 @@ import { useContainers } from '../usage.js'
 import { columns as taskColumns, taskList } from './tasks.js'
 import { number, percent, plural, unit } from '../words.js'
 
-/** The sums over containers that are in no other. */
+/** Sums the usage of top-level containers. */
 function total(containers) {
   const outer = containers.filter(it => !it.parent)
   const sum = name => outer.every(it => it[name] === undefined) ? undefined : outer.reduce((sum, it) => sum + (it[name] ?? 0), 0)
   return { cpus: sum('cpus'), mem: sum('mem'), disk: sum('disk') }
 }
 
-/** With its own unit: tasks use much less than there is. */
+/** Formats measured usage in its own unit, because it is often far below capacity. */
 function amount(name, measured) {
   const { by, name: units } = unit(name, measured)
   return html`${number(measured / by)} <span class="muted">${units}</span>`
@@ -32,7 +32,7 @@ function Use({ row, measured }) {
     <thead><tr>
       <td></td><td class="use"></td>
       <th scope="col" class="n wide"><span class="key used"></span>Used</th><th scope="col" class="n wide"><span class="key offered"></span>Offered</th><th scope="col" class="n"><span class="key"></span>Free</th>
-      <th scope="col" class="n">Measured now</th>
+      <th scope="col" class="n">Actual usage</th>
     </tr></thead>
     <tbody>${names.map(name => {
       const [all, used, offered] = [row[name], row[`${name}_used`], row[`${name}_offered`]]
@@ -45,14 +45,14 @@ function Use({ row, measured }) {
   </table></div>`
 }
 
-/** How long an agent that is drained has tasks at most. */
+/** Drain progress: the remaining tasks and grace period. */
 function Drain({ row }) {
   const agent = useDocument(`/slaves?slave_id=${encodeURIComponent(row.id)}`, row.state)?.slaves?.[0]
   const since = agent?.estimated_drain_start_time_seconds
   const grace = agent?.drain_info?.config?.max_grace_period?.nanoseconds
   if (!agent) return
   return html`<p><${State} of="draining">${plural(row.tasks, 'task')} ${row.tasks === 1 ? 'is' : 'are'} left<//>${since && html`<span class="muted">, ${grace
-    ? html`for <${Left} until=${since + grace / 1e9} /> at most` : 'for as long as they take to end'}. It began <${Age} at=${since} /> ago.</span>`}</p>`
+    ? html`for <${TimeLeft} until=${since + grace / 1e9} /> at most` : 'with no deadline'}. The drain started <${Age} at=${since} /> ago.</span>`}</p>`
 }
 
 function Executors({ id, containers }) {
@@ -60,14 +60,14 @@ function Executors({ id, containers }) {
   const frameworks = useView(ids.length ? { view: 'frameworks', filter: `id:${ids.slice(0, 50).map(id => `=${id}`).join()}`, rows: 50 } : undefined)
   const names = new Map([...frameworks?.rows.values() ?? []].map(row => [row.id, row.name]))
   const outer = containers?.filter(it => !it.parent)
-  if (!outer) return html`<${Empty} title="The agent does not tell.">It is away, or you may not see its containers.<//>`
-  if (outer.length === 0) return html`<${Empty} title="No executor runs here." />`
+  if (!outer) return html`<${Empty} title="No container data.">The agent is unavailable, or you are not authorized to view its containers.<//>`
+  if (outer.length === 0) return html`<${Empty} title="No executors are running." />`
   const use = (it, name) => {
     const limit = it.limits[name]
     return it[name] === undefined ? '–' : html`${limit > 0 && html`<${Bar} used=${Math.min(1, it[name] / limit)} />`}${number(it[name])}${limit > 0 && html`<span class="muted">/${number(limit)}</span>`}`
   }
   return html`<div class="scroll"><table>
-    <thead><tr><th scope="col">Executor</th><th scope="col">Framework</th><th scope="col">Cpus</th><th scope="col">Mem, MB</th><th scope="col" class="n wide">Containers inside</th><th scope="col" class="wide">Container</th></tr></thead>
+    <thead><tr><th scope="col">Executor</th><th scope="col">Framework</th><th scope="col">CPUs</th><th scope="col">Mem, MB</th><th scope="col" class="n wide">Nested containers</th><th scope="col" class="wide">Container</th></tr></thead>
     <tbody>${outer.map(it => html`<tr key=${it.id}>
       <th scope="row"><a href=${address('tasks', { filter: `framework_id:=${it.framework_id} executor_id:=${it.executor_id}` })} title=${it.name}>${it.executor_id}</a></th>
       <td><a href=${address(`frameworks/${it.framework_id}`)}>${names.get(it.framework_id) ?? it.framework_id}</a></td>
@@ -78,34 +78,34 @@ function Executors({ id, containers }) {
 
 const LOG = '/slave/log'
 
-/** Whether its state is as old as its registration, or its loss. */
+/** Whether `since`, the time of registration or of becoming unreachable, is when the current state began. */
 const lasts = row => row.state === 'active' || row.state === 'unreachable'
 
 export default function Agent({ path: [, id, tab = 'tasks'] }) {
-  const may = useMay()
+  const may = usePermissions()
   const shown = useView({ view: 'agents', filter: `id:=${id}`, rows: 1 })
   const row = shown?.rows.get(0)
   const isHere = row && !['unreachable', 'disconnected', 'recovering'].includes(row.state)
   const { containers, line } = useContainers(isHere && id, {}, total)
   const flags = useDocument(isHere && may('view_flags') && `/relay/agents/${encodeURIComponent(id)}/flags`)
   const hasLog = flags?.flags?.external_log_file && may('access_mesos_logs')
-  if (!row) return html`<${Page} title="Agent" command="mesos agents">${shown && html`<${Empty} title="No such agent.">It may have come back under another id: <a href="#/agents">all agents</a>.<//>`}<//>`
+  if (!row) return html`<${Page} title="Agent" command="mesos agents">${shown && html`<${Empty} title="No such agent.">It may have registered with a new ID: <a href="#/agents">all agents</a>.<//>`}<//>`
   const name = row.host ?? row.id
   const tabs = { tasks: 'Tasks', executors: isHere && 'Executors', reservations: isHere && 'Reservations', log: hasLog && 'Log', flags: flags?.flags && 'Flags' }
   const at = Object.entries(tabs).filter(([, name]) => name)
   return html`<${Page} title=${name} note=${html`<${State} of=${row.state} />${lasts(row) && html` for <${Age} at=${row.since} />`}`} command=${`mesos agents show ${name}`} actions=${html`<${AgentActions} row=${row}><${Schedule} host=${row.host} /><//>`}>
-    <${Facts} of=${[['Zone', row.zone], ['Address', row.address], ...Object.entries(row.attributes ?? {}), ['Version', row.version], ['Id', row.id]]} />
+    <${Facts} of=${[['Zone', row.zone], ['Address', row.address], ...Object.entries(row.attributes ?? {}), ['Version', row.version], ['ID', row.id]]} />
     ${row.state === 'draining' && html`<${Drain} row=${row} />`}
     <${Use} row=${row} measured=${line.at(-1)} />
     <section class=${tab === 'log' ? 'fill inside' : ''}>
-      <${Tabs} label="Of this agent" at=${tabs[tab]} of=${at.map(([tab, name]) => [name, address(`agents/${id}${tab === 'tasks' ? '' : `/${tab}`}`)])} />
+      <${Tabs} label="Agent tabs" at=${tabs[tab]} of=${at.map(([tab, name]) => [name, address(`agents/${id}${tab === 'tasks' ? '' : `/${tab}`}`)])} />
       ${tab === 'executors' ? html`<${Executors} id=${id} containers=${containers} />`
         : tab === 'reservations' ? html`<div class="stack"><${Resources} id=${id} name=${name} version=${row.since} /></div>`
         : tab === 'flags' ? flags && html`<${FlagTable} flags=${flags} />`
         : tab === 'log' ? hasLog ? html`<${Log} files=${[{ agent: id, name: 'log', path: LOG }]} label="Log of ${name}" />`
-          : flags && html`<${Empty} title="Its log is not here.">The agent has no <code>--log_dir</code>, or you may not read it.<//>`
+          : flags && html`<${Empty} title="The log is not available.">The agent has no <code>--log_dir</code>, or you are not authorized to read its log.<//>`
         : html`<${List} view="tasks" only=${`agent_id:=${id}`} columns=${taskColumns.filter(({ title }) => title !== 'Agent')} sort="-since" ...${taskList}
-          empty=${html`<${Empty} title="No task has run here.">Ask <code>mesos why ${name}</code><//>`} />`}
+          empty=${html`<${Empty} title="No tasks have run on this agent.">To find out why, run <code>mesos why ${name}</code><//>`} />`}
     </section>
   <//>`
 }

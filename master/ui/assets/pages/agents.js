@@ -1,8 +1,8 @@
-// The agents.
+// The agent list.
 
 import { Bar, Empty, State, address, html } from '../parts.js'
 import { ListPage } from '../list.js'
-import { usePicked } from '../actions/agents.js'
+import { useSelection } from '../actions/agents.js'
 import { number } from '../words.js'
 
 const use = (name, title, kind, by = 1) => ({
@@ -17,18 +17,18 @@ const columns = [
   { title: 'Host', head: true, sort: 'host', cell: row => html`<a href=${openAgent(row)}>${row.host ?? row.id}</a>` },
   { title: 'State', sort: 'state', cell: row => html`<${State} of=${row.state} />` },
   { title: 'Tasks', sort: '-tasks', class: 'n', cell: row => number(row.tasks) },
-  use('cpus', 'Cpus', ''),
+  use('cpus', 'CPUs', ''),
   use('mem', 'Mem, GB', 'wide', 1000),
   use('disk', 'Disk, GB', 'wide', 1000),
-  { title: 'Gpus', sort: '-gpus_used', class: 'n wide', cell: row => row.gpus ? html`${number(row.gpus_used)}<span class="muted">/${number(row.gpus)}</span>` : html`<span class="muted">–</span>` },
+  { title: 'GPUs', sort: '-gpus_used', class: 'n wide', cell: row => row.gpus ? html`${number(row.gpus_used)}<span class="muted">/${number(row.gpus)}</span>` : html`<span class="muted">–</span>` },
   { title: 'Attributes', class: 'rest wide muted', cell: row => Object.entries(row.attributes ?? {}).map(([name, value]) => `${name}:${value}`).join(' ') },
 ]
 
 const legend = html`<p class="muted end legend"><span class="key used">used</span><span class="key offered">offered</span><span class="key">free</span></p>`
 
 export default function Agents() {
-  const picked = usePicked()
-  return html`<${ListPage} view="agents" title="Agents" one="agent" columns=${[...picked.columns, ...columns]} order="host" open=${openAgent} ways=${{ l: row => `${openAgent(row)}/log` }}
+  const picked = useSelection()
+  return html`<${ListPage} view="agents" title="Agents" one="agent" columns=${[...picked.columns, ...columns]} order="host" open=${openAgent} keyLinks=${{ l: row => `${openAgent(row)}/log` }}
     actions=${picked.buttons || legend} placeholder="state:active rack:r7" keys=${[['l', 'log'], ['.', 'actions']]}
-    empty=${html`<${Empty} title="No agent is registered.">Start one with <code>mesos agent --master=${location.host} --work_dir=/var/lib/mesos</code><//>`} />`
+    empty=${html`<${Empty} title="No agents are registered.">Start one with <code>mesos agent --master=${location.host} --work_dir=/var/lib/mesos</code><//>`} />`
 }

@@ -1,32 +1,32 @@
-// Changes of apps that are not complete yet.
+// Deployments in progress.
 
 import { Age, Empty, Page, html } from '../parts.js'
-import { GiveUp } from '../actions/app.js'
+import { DeploymentActions } from '../actions/app.js'
 import { at, useService } from '../services.js'
 import { number, plural } from '../words.js'
 import { openApp } from './apps.js'
 
-const verbs = { StartApplication: 'starts', StopApplication: 'ends', ScaleApplication: 'scales', RestartApplication: 'replaces' }
+const verbs = { StartApplication: 'starting', StopApplication: 'stopping', ScaleApplication: 'scaling', RestartApplication: 'replacing' }
 
 const SHOWN = 5
 
-/** What happens now: `replaces /web`. */
+/** The actions of the current step, such as `replacing /web`. */
 const Now = ({ actions }) => html`<span>${actions.slice(0, SHOWN).map(({ action, app }, n) => html`${n > 0 && ', '}${verbs[action] ?? action} <a class="within" href=${openApp({ id: app })}>${app}</a>`)}
   ${actions.length > SHOWN && ` and ${number(actions.length - SHOWN)} more`}</span>`
 
 export default function Deployments() {
-  const { said: all, error } = useService('/deployments')
+  const { reply: all, error } = useService('/deployments')
   return html`<${Page} title="Deployments" note=${all && number(all.length)} command="mesos apps state:deploying">
-    ${error && html`<${Empty} title="The scheduler of services does not answer.">${error.message}<//>`}
-    ${all?.length === 0 && html`<${Empty} title="Nothing is being deployed.">Each change of an app is here until it is complete: <a class="within" href="#/apps">all apps</a><//>`}
+    ${error && html`<${Empty} title="The service scheduler is not responding.">${error.message}<//>`}
+    ${all?.length === 0 && html`<${Empty} title="No deployments in progress.">Each change to an app is listed here until it completes: <a class="within" href="#/apps">all apps</a><//>`}
     ${all?.length > 0 && html`<div class="scroll"><table>
-      <thead><tr><th scope="col">Now</th><th scope="col" class="n">Step</th><th scope="col" class="n wide">Apps</th><th scope="col" class="n">For</th><td class="rest wide"></td><td></td></tr></thead>
+      <thead><tr><th scope="col">Action</th><th scope="col" class="n">Step</th><th scope="col" class="n wide">Apps</th><th scope="col" class="n">Duration</th><td class="rest wide"></td><td></td></tr></thead>
       <tbody>${all.map(deployment => html`<tr key=${deployment.id}>
         <th scope="row" class="says"><${Now} actions=${deployment.currentActions} /></th>
         <td class="n">${number(deployment.currentStep)} of ${number(deployment.totalSteps)}</td>
         <td class="n wide" title=${deployment.affectedApps.join(', ')}>${plural(deployment.affectedApps.length, 'app')}</td>
         <td class="n"><${Age} at=${at(deployment.version)} /></td><td class="rest wide"></td>
-        <td class="n"><${GiveUp} deployment=${deployment} /></td></tr>`)}</tbody>
+        <td class="n"><${DeploymentActions} deployment=${deployment} /></td></tr>`)}</tbody>
     </table></div>`}
   <//>`
 }

@@ -1,4 +1,4 @@
-// One job: its runs, and its definition.
+// Job detail page: runs and definition.
 
 import { Empty, Facts, Page, State, Tabs, address, html, quoted, useNow } from '../parts.js'
 import { JobActions } from '../actions/job.js'
@@ -13,9 +13,9 @@ function Runs({ job: { activeRuns, history } }) {
     ...history.successfulFinishedRuns.map(run => ({ ...run, state: 'succeeded' })),
     ...history.failedFinishedRuns.map(run => ({ ...run, state: 'failed' })),
   ].sort((one, other) => at(other.createdAt) - at(one.createdAt))
-  if (runs.length === 0) return html`<${Empty} title="It has not run yet." />`
+  if (runs.length === 0) return html`<${Empty} title="This job has not run yet." />`
   return html`<div class="scroll"><table>
-    <thead><tr><th scope="col">Began</th><th scope="col">State</th><th scope="col" class="n">For</th><th scope="col" class="n wide">Attempts</th><th scope="col" class="rest wide">Run</th><td></td></tr></thead>
+    <thead><tr><th scope="col">Started</th><th scope="col">State</th><th scope="col" class="n">Duration</th><th scope="col" class="n wide">Attempts</th><th scope="col" class="rest wide">Run</th><td></td></tr></thead>
     <tbody>${runs.map(run => html`<tr key=${run.id}>
       <th scope="row">${day(at(run.createdAt))}</th><td><${State} of=${run.state} /></td><td class="n">${span(Math.max(0, (at(run.finishedAt) ?? now) - at(run.createdAt)))}</td>
       <td class="n wide">${number(run.tasks.length)}</td><td class="rest wide muted">${run.id}</td>
@@ -24,15 +24,15 @@ function Runs({ job: { activeRuns, history } }) {
 }
 
 export default function Job({ path: [, id, tab] }) {
-  const { said: job, error } = useService(`/jobs/${encodeURIComponent(id)}?${embedded}&embed=history`)
-  if (!job) return html`<${Page} title=${id} command="mesos jobs">${error && html`<${Empty} title=${error.status === 404 ? 'No such job.' : 'The scheduler of jobs does not answer.'}>${error.message} <a class="within" href="#/jobs">All jobs</a><//>`}<//>`
+  const { reply: job, error } = useService(`/jobs/${encodeURIComponent(id)}?${embedded}&embed=history`)
+  if (!job) return html`<${Page} title=${id} command="mesos jobs">${error && html`<${Empty} title=${error.status === 404 ? 'No such job.' : 'The job scheduler is not responding.'}>${error.message} <a class="within" href="#/jobs">All jobs</a><//>`}<//>`
   const { activeRuns, history, historySummary, ...definition } = job
   return html`<${Page} title=${id} note=${html`<${State} of=${stateOf(job)} />`} actions=${html`<${JobActions} job=${job} />`} command=${`mesos jobs show ${quoted(id)}`}>
     <${Facts} of=${[
-      ['Schedule', when(job)], ['Next run', nextRun(job)], ['Command', job.run.cmd ?? job.run.args?.join(' ')], ['Cpus', number(job.run.cpus)], ['Mem, MB', number(job.run.mem)],
+      ['Schedule', when(job)], ['Next run', nextRun(job)], ['Command', job.run.cmd ?? job.run.args?.join(' ')], ['CPUs', number(job.run.cpus)], ['Mem, MB', number(job.run.mem)],
       ['Succeeded', number(history.successCount)], ['Failed', number(history.failureCount)], ['Description', job.description],
     ]} />
-    <${Tabs} label="Of this job" at=${tab ? 'Definition' : 'Runs'} of=${[['Runs', openJob(job)], ['Definition', `${openJob(job)}/definition`]]} />
+    <${Tabs} label="Job tabs" at=${tab ? 'Definition' : 'Runs'} of=${[['Runs', openJob(job)], ['Definition', `${openJob(job)}/definition`]]} />
     ${tab ? html`<pre class="text">${JSON.stringify(definition, null, 2)}</pre>` : html`<${Runs} job=${job} />`}
   <//>`
 }

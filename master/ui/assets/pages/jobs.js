@@ -1,4 +1,4 @@
-// The jobs: commands that run by schedule, after others, or on demand.
+// The job list. Jobs run on a schedule, after other jobs, or on demand.
 
 import { useState } from '../vendor/hooks.mjs'
 import { Age, Empty, Page, State, address, html } from '../parts.js'
@@ -12,7 +12,7 @@ export const openJob = ({ id }) => address(`jobs/${encodeURIComponent(id)}`)
 
 export const stateOfRun = ({ status }) => ({ INITIAL: 'waiting', STARTING: 'starting', ACTIVE: 'running' })[status]
 
-/** That of its oldest run that goes on, or of the last one that has ended. */
+/** The state of the job's oldest active run, or else of its last finished run. */
 export function stateOf({ activeRuns, historySummary: { lastSuccessAt, lastFailureAt } }) {
   if (activeRuns.length > 0) return stateOfRun(activeRuns[0])
   return lastFailureAt > (lastSuccessAt ?? '') ? 'failed' : lastSuccessAt ? 'succeeded' : 'new'
@@ -39,14 +39,14 @@ function Row({ job }) {
 }
 
 export default function Jobs() {
-  const { said, error } = useService(`/jobs?${embedded}`)
+  const { reply, error } = useService(`/jobs?${embedded}`)
   const [shown, show] = useState(part)
-  const jobs = said?.toSorted((one, other) => (stateOf(other) === 'failed') - (stateOf(one) === 'failed'))
+  const jobs = reply?.toSorted((one, other) => (stateOf(other) === 'failed') - (stateOf(one) === 'failed'))
   return html`<${Page} title="Jobs" note=${jobs && plural(jobs.length, 'job')} command="mesos jobs">
-    ${!jobs && error && html`<${Empty} title="The scheduler of jobs does not answer.">${error.message}<//>`}
+    ${!jobs && error && html`<${Empty} title="The job scheduler is not responding.">${error.message}<//>`}
     ${jobs?.length === 0 && html`<${Empty} title="There are no jobs.">Add one: <code>mesos jobs add tick --master=${location.host} --cron='* * * * *' --command=date</code><//>`}
     ${jobs?.length > 0 && html`<div class="scroll"><table>
-      <thead><tr><th scope="col">Job</th><th scope="col">State</th><th scope="col" class="n">Last ended</th><th scope="col" class="n wide">Succeeded</th><th scope="col" class="n wide">Failed</th>
+      <thead><tr><th scope="col">Job</th><th scope="col">State</th><th scope="col" class="n">Last run</th><th scope="col" class="n wide">Succeeded</th><th scope="col" class="n wide">Failed</th>
         <th scope="col" class="wide">Next run</th><th scope="col" class="rest wide">Schedule</th></tr></thead>
       <tbody>${jobs.slice(0, shown).map(job => html`<${Row} key=${job.id} job=${job} />`)}</tbody></table></div>`}
     ${jobs?.length > shown && html`<p><button onClick=${() => show(shown + part)}>Show more</button></p>`}

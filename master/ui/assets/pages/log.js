@@ -1,4 +1,4 @@
-// What several tasks write, in one log.
+// The combined log of several tasks.
 
 import { useEffect, useState } from '../vendor/hooks.mjs'
 import { useView } from '../live.js'
@@ -7,12 +7,12 @@ import { Log } from '../task/log.js'
 import { outputOf } from '../task/inside.js'
 import { plural } from '../words.js'
 
-/** Each is asked again and again. */
+/** Limited because each task is polled separately. */
 const TASKS_MAX = 8
-/** So far are the colours of two tasks apart, in degrees. The first ones differ most. */
+/** The hue step between tasks, in degrees. It keeps the first few colors far apart. */
 const HUE = 137
 
-/** The output of the tasks. One that cannot be read is left out. */
+/** The tasks' output files. Tasks whose sandbox cannot be read are skipped. */
 function useOutputs(rows) {
   const [files, set] = useState()
   useEffect(() => {
@@ -31,7 +31,7 @@ export default () => {
   const filter = useAddress().parameters.get('filter') ?? ''
   const shown = useView({ view: 'tasks', filter, sort: '-since', rows: TASKS_MAX })
   const files = useOutputs([...shown?.rows.values() ?? []])
-  const note = shown && html`of <a href=${address('tasks', { filter })}>${shown.matching > TASKS_MAX ? `the last ${TASKS_MAX} of ` : ''}${plural(shown.matching, 'task')}</a> with ${filter}`
+  const note = shown && html`of <a href=${address('tasks', { filter })}>${shown.matching > TASKS_MAX ? `the last ${TASKS_MAX} of ` : ''}${plural(shown.matching, 'task')}</a> matching ${filter}`
   return html`<${Page} title="Log" note=${note} command=${`mesos logs -f ${filter.split(/\s+/).map(quoted).join(' ')}`}>
     ${shown?.error || shown?.matching === 0 || files?.length === 0 ? html`<${Empty} title="There is no output.">${shown.error}<//>`
       : files?.length > 0 && html`<section class="fill inside"><${Log} files=${files} label="Log of several tasks" /></section>`}

@@ -1,4 +1,4 @@
-// The calendar of maintenance: which machines will be away, and what frameworks say to that.
+// The maintenance calendar: scheduled machines, and the frameworks' responses to inverse offers.
 
 import { useDocument, useView } from '../live.js'
 import { Empty, State, address, html, useNow } from '../parts.js'
@@ -13,7 +13,7 @@ const TICKS_MAX = 7
 const midnight = at => new Date(at * 1000).setHours(0, 0, 0, 0) / 1000
 const short = new Intl.DateTimeFormat('en-GB', { day: 'numeric', month: 'short' })
 
-/** From the first day to the last one. `part` is how far a moment is on the way, in percent. */
+/** The calendar's time axis. `part` maps a time to its position, in percent. */
 function calendar(rows, now) {
   const begins = rows.map(row => row.begins ?? now)
   const from = midnight(Math.min(now, ...begins))
@@ -26,17 +26,17 @@ function calendar(rows, now) {
 
 const Days = ({ of }) => html`<span class="days">${of.ticks.map(at => html`<time style=${{ left: `${of.part(at)}%` }}>${short.format(at * 1000)}</time>`)}</span>`
 
-/** The same as the times beside it, so people who do not see it miss nothing. */
+/** Hidden from screen readers, because the adjacent columns show the same times. */
 const When = ({ row, of, now }) => row.begins && html`<span class="when" aria-hidden="true">
   ${of.ticks.slice(1).map(at => html`<i class="day" style=${{ left: `${of.part(at)}%` }}></i>`)}
   <i class=${`${row.ends ? '' : 'endless'} ${row.state === 'down' ? 'down' : ''}`} style=${{ left: `${of.part(row.begins)}%`, right: `${row.ends ? 100 - of.part(row.ends) : 0}%` }}></i>
   <i class="now" style=${{ left: `${of.part(now)}%` }}></i></span>`
 
-/** How many frameworks leave, stay, or have not answered yet. */
+/** Counts the frameworks that accepted, declined, or have not answered the inverse offer. */
 function Answers({ row, machines }) {
   const machine = machines?.find(({ id }) => id.hostname === row.host && id.ip === row.ip)
   const answers = Object.entries(Object.groupBy(machine?.statuses ?? [], ({ status }) => status))
-  const words = { ACCEPT: 'leave', DECLINE: 'stay', UNKNOWN: 'think' }
+  const words = { ACCEPT: 'accepted', DECLINE: 'declined', UNKNOWN: 'pending' }
   return html`${answers.map(([status, those], n) => html`${n > 0 && ', '}<a href=${address('frameworks', { filter: `id:${those.map(it => `=${it.framework_id.value}`).join()}` })}>${number(those.length)} ${words[status]}</a>`)}
     ${answers.length === 0 && html`<span class="muted">–</span>`}`
 }
@@ -45,7 +45,7 @@ const columns = (of, now, machines) => [
   { title: 'Host', sort: 'host', cell: row => row.host ?? row.ip },
   { title: 'State', sort: 'state', class: 'wide', cell: row => html`<${State} of=${row.state} />` },
   { title: 'From', sort: 'begins', cell: row => row.begins ? day(row.begins) : '–' },
-  { title: 'Until', sort: 'ends', class: 'wide', cell: row => row.ends ? day(row.ends) : 'it is stopped' },
+  { title: 'Until', sort: 'ends', class: 'wide', cell: row => row.ends ? day(row.ends) : 'indefinite' },
   { title: 'Frameworks', class: 'wide', cell: row => html`<${Answers} row=${row} machines=${machines} />` },
   { title: html`<${Days} of=${of} />`, class: 'over wide', cell: row => html`<${When} row=${row} of=${of} now=${now} />` },
   { class: 'n', cell: row => html`<${MachineActions} row=${row} />` },
@@ -58,5 +58,5 @@ export default function Maintenance() {
   const of = calendar([...all?.rows.values() ?? []], now)
   return html`<${ListPage} view="machines" path="maintenance" title="Maintenance" command="mesos maintenance" one="machine" columns=${columns(of, now, answers?.draining_machines)} order="begins" placeholder="state:down"
     actions=${html`<div class="actions end"><${Schedule} /></div>`}
-    empty=${html`<${Empty} title="No maintenance is planned.">Frameworks are told of planned maintenance in advance, so that they can leave.<//>`} />`
+    empty=${html`<${Empty} title="No maintenance is scheduled.">Frameworks are notified of scheduled maintenance in advance, so that they can move their tasks.<//>`} />`
 }

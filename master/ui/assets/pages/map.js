@@ -1,4 +1,4 @@
-// Every agent a cell, grouped by zone or by an attribute. The list of agents has the same for those who do not see it.
+// The cluster map: one cell per agent, grouped by zone or attribute. The agent list is the accessible alternative.
 
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from '../vendor/hooks.mjs'
 import { useView } from '../live.js'
@@ -10,18 +10,18 @@ import { number, percent, plural, span } from '../words.js'
 
 const ROWS = 1000
 const WINDOWS = 10
-/** An attribute with more values groups nothing. */
+/** Attributes with more distinct values are not offered for grouping. */
 const GROUPS_MAX = 500
 /** The longest filter that masters accept. */
 const FILTER_MAX = 4000
-/** The pointer moves so far before a frame is drawn. */
-const DRAGGED = 5
+/** The drag distance, in pixels, at which a selection rectangle starts. */
+const DRAG_THRESHOLD = 5
 
-const colours = { cpus: 'Cpus', mem: 'Mem', tasks: 'Tasks', state: 'State' }
+const colours = { cpus: 'CPUs', mem: 'Mem', tasks: 'Tasks', state: 'State' }
 const states = ['unreachable', 'draining', 'deactivated', 'staging']
 const looks = { disconnected: 'unreachable', drained: 'deactivated', recovering: 'staging' }
 
-/** All agents, in windows of a thousand, and how many there are. */
+/** Returns all agents, fetched in ranges of 1,000, and their total count. */
 function useAgents() {
   const first = useView({ view: 'agents', from: 0, rows: ROWS })
   const others = Array.from({ length: WINDOWS - 1 }, (_, n) =>
@@ -33,7 +33,7 @@ function useAgents() {
 
 const valueOf = (row, name) => row.attributes?.[name] ?? (name === 'zone' ? row.zone : undefined)
 
-/** What agents can be grouped by. */
+/** The attributes that agents can be grouped by. */
 function groupings(rows) {
   const values = new Map()
   for (const row of rows) {
@@ -45,10 +45,10 @@ function groupings(rows) {
   return [...values].filter(([, all]) => all.size <= GROUPS_MAX).map(([name]) => name)
 }
 
-/** 0 to 5: how full. */
+/** Maps utilization to a level from 0 to 5. */
 const step = part => part <= 0 ? 0 : part < 0.25 ? 1 : part < 0.5 ? 2 : part < 0.75 ? 3 : part < 0.9 ? 4 : 5
 
-/** The shortest filter for these agents; undefined if there is none. */
+/** The shortest filter that matches these agents, or undefined if it is too long. */
 function filterFor(picked, groups, group) {
   const ids = new Set(picked.map(({ id }) => id))
   const touched = groups.filter(([, rows]) => rows.some(({ id }) => ids.has(id)))
@@ -61,7 +61,7 @@ function filterFor(picked, groups, group) {
   return filter.length <= FILTER_MAX ? filter : undefined
 }
 
-/** Counts up with each change of the colours. */
+/** A counter that increments on each theme change. */
 function useTheme() {
   const [n, changed] = useState(0)
   useEffect(() => {
@@ -88,7 +88,7 @@ function useWidth(box) {
   return width
 }
 
-/** What is known of the agent under the pointer. */
+/** The tooltip of the hovered agent. */
 function Tip({ cell: { row, x, y }, high, width }) {
   const lasts = ['active', 'unreachable'].includes(row.state) && ` for ${span(Date.now() / 1000 - row.since)}`
   const beside = x > width - 240 ? { right: `${width - x}px`, left: 'auto' } : { left: `${x}px` }
@@ -98,7 +98,7 @@ function Tip({ cell: { row, x, y }, high, width }) {
 
 const box = ([x, y, toX, toY]) => [Math.min(x, toX), Math.min(y, toY), Math.max(x, toX), Math.max(y, toY)]
 
-/** The canvas with what lies on it. `title` gives the head of a group, `pick` gets the agents in a frame that was drawn. */
+/** The canvas and its overlays. `title` renders a group's heading; `pick` receives the agents in a selection rectangle. */
 function Canvas({ groups, show, title, pick }) {
   const around = useRef()
   const canvas = useRef()
@@ -126,7 +126,7 @@ function Canvas({ groups, show, title, pick }) {
     point()
     drag([frame[0], frame[1], x, y])
   }
-  const isFrame = frame && Math.hypot(frame[2] - frame[0], frame[3] - frame[1]) > DRAGGED
+  const isFrame = frame && Math.hypot(frame[2] - frame[0], frame[3] - frame[1]) > DRAG_THRESHOLD
   const release = event => {
     drag()
     if (isFrame) return pick(within(placed, ...box(frame)).map(({ row }) => row))
@@ -177,19 +177,19 @@ export default function AgentMap() {
     if (picked.length === 0) return
     const filter = filterFor(picked, groups, group)
     if (filter) location.hash = address('agents', { filter })
-    else toast(`These are ${number(picked.length)} agents, too many for a list. Draw a smaller frame, or one around whole groups.`)
+    else toast(`${number(picked.length)} agents are too many for a filter. Select a smaller area, or whole groups.`)
   }
   const note = rows && html`${plural(rows.length, 'agent')}${total > rows.length ? ` of ${number(total)}` : ''}${group && ` in ${plural(groups.length, group)}`}, also <a class="within" href=${address('agents')}>as a list</a>`
   const actions = html`
     ${by !== 'state' && html`<p class="scale">${by === 'tasks' ? `of ${number(most)} tasks` : 'used'} ${['0 %', '< 25', '< 50', '< 75', '< 90', '≥ 90'].map((text, load) => html`<span class="cell" data-load=${load}>${text}</span>`)}</p>`}
     <div class="actions end">
-      <div class="choice" role="group" aria-label="Colour by">${Object.entries(colours).map(([name, title]) => html`
+      <div class="choice" role="group" aria-label="Color by">${Object.entries(colours).map(([name, title]) => html`
         <button aria-pressed=${String(name === by)} onClick=${() => set({ colour: name })}>${title}</button>`)}</div>
       ${names.length > 0 && html`<label class="muted">grouped by <select onChange=${event => set({ by: event.target.value })}>${names.map(name => html`
         <option selected=${name === group}>${name}</option>`)}</select></label>`}
     </div>`
   return html`<${Page} title="Map" note=${note} actions=${rows?.length > 0 && actions} command="mesos agents -o wide" keys=${[['drag', 'list agents']]}>
-    ${rows?.length === 0 && html`<${Empty} title="No agent is registered.">The <a href="#/agents">list of agents</a> tells how to start one.<//>`}
+    ${rows?.length === 0 && html`<${Empty} title="No agents are registered.">The <a href="#/agents">agent list</a> shows how to start one.<//>`}
     ${rows?.length > 0 && html`<${Canvas} groups=${groups} show=${show} title=${title} pick=${pick} />`}
   <//>`
 }

@@ -1,4 +1,4 @@
-// What is wrong, then how full the cluster is.
+// The overview page: problems first, then cluster utilization.
 
 import { useView } from '../live.js'
 import { Age, Bar, Page, Plot, State, Ticks, html } from '../parts.js'
@@ -7,7 +7,7 @@ import { number, percent, plural, unit } from '../words.js'
 const RECENT = 300
 
 function Problems({ rows }) {
-  if (rows.length === 0) return html`<p class="problem-free">Nothing needs you.</p>`
+  if (rows.length === 0) return html`<p class="problem-free">Nothing needs attention.</p>`
   return html`<ol class="rows problems">${rows.map(({ state, what, detail, since, happened, link, see }) => html`
     <li>
       <${State} of=${state}><a href=${link}>${what}</a><//>
@@ -51,24 +51,24 @@ export function Overview({ summary }) {
   const rows = [...problems.rows.entries()].sort(([a], [b]) => a - b).map(([, row]) => row)
   const fresh = rows.filter(({ since }) => since > Date.now() / 1000 - RECENT).length
   const until = history.until ?? Date.now() / 1000
-  // A cluster that has just started shows its first minute, then three, then 15.
+  // After startup, the plots grow from 1 to 3 to 15 minutes.
   const points = [12, 36, 180].find(points => history.running.length <= points + 1) ?? 180
   const span = points * history.interval
   const { states, resources } = summary
   const shown = ['cpus', 'mem', 'disk', 'gpus'].filter(name => resources[name].total > 0)
-  return html`<${Page} title=${rows.length ? plural(rows.length, 'problem') : 'All is well'} command="mesos status"
+  return html`<${Page} title=${rows.length ? plural(rows.length, 'problem') : 'No problems'} command="mesos status"
       note=${fresh > 0 ? `${fresh === rows.length ? 'new' : `${fresh} of them new`} in the last 5 min` : plural(summary.agents, 'agent')}>
     <${Problems} rows=${rows} />
     <section>
       <h2>Resources</h2>
-      ${shown.length === 0 ? html`<p class="empty"><b>No agent is registered.</b> Start one: <code>mesos agent --master=${location.host} --work_dir=/var/lib/mesos</code></p>` : html`
+      ${shown.length === 0 ? html`<p class="empty"><b>No agents are registered.</b> Start one: <code>mesos agent --master=${location.host} --work_dir=/var/lib/mesos</code></p>` : html`
       <div class="scroll"><table class="aligned">
         <thead><tr>
           <td class="name"></td><td class="use"></td>
           <th scope="col" class="n wide"><span class="key used"></span>Used</th>
           <th scope="col" class="n wide"><span class="key offered"></span>Offered</th>
           <th scope="col" class="n"><span class="key"></span>Free</th>
-          <th scope="col" class="n broad">Largest piece</th>
+          <th scope="col" class="n broad">Largest free</th>
           <th scope="col" class="over wide"><${Ticks} until=${until} span=${span} /></th>
         </tr></thead>
         <tbody>${shown.map(name => html`<${Resource} name=${name} of=${resources[name]} line=${history[name]} points=${points} />`)}</tbody>

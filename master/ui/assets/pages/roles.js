@@ -1,11 +1,11 @@
-// Roles: who is to get how much, and who has it.
+// The role list: weights, quotas and consumption.
 
 import { Bar, Empty, address, html } from '../parts.js'
 import { ListPage } from '../list.js'
 import { RoleChange } from '../actions/role.js'
 import { number, percent } from '../words.js'
 
-/** What a role holds, up to its limit or to all that there is. The thin line is its guarantee. */
+/** A role's consumption, relative to its limit or else to the cluster total. The thin line is its guarantee. */
 const held = (name, title, by, total) => ({
   title, class: `use ${name === 'cpus' ? '' : 'wide'}`,
   cell: ({ consumed, guaranteed = {}, limits = {} }) => {
@@ -22,13 +22,13 @@ const columns = total => [
   { title: 'Frameworks', sort: '-frameworks', class: 'n wide', cell: row => number(row.frameworks) },
   { title: 'Weight', sort: '-weight', class: 'n', cell: row => number(row.weight) },
   { title: 'Share', sort: '-share', class: 'n', cell: row => percent(row.share) },
-  held('cpus', 'Cpus', 1, total), held('mem', 'Mem, GB', 1000, total),
+  held('cpus', 'CPUs', 1, total), held('mem', 'Mem, GB', 1000, total),
   { title: 'Guaranteed', class: 'wide', cell: row => amounts(row.guaranteed) },
   { title: 'Limit', class: 'rest wide', cell: row => amounts(row.limits) },
   { class: 'n', cell: row => html`<${RoleChange} row=${row} />` },
 ]
 
-const actions = html`<div class="actions end"><p class="muted legend wide"><span class="key used">held</span><span class="key offered">guaranteed</span><span class="key">up to its limit</span></p><${RoleChange} /></div>`
+const actions = html`<div class="actions end"><p class="muted legend wide"><span class="key used">consumed</span><span class="key offered">guaranteed</span><span class="key">up to its limit</span></p><${RoleChange} /></div>`
 
 export default ({ summary }) => html`<${ListPage} view="roles" title="Roles" one="role" columns=${columns(summary?.resources)} order="name" placeholder="eng/" actions=${actions}
   empty=${html`<${Empty} title="No role is in use.">A role appears when a framework subscribes to it.<//>`} />`

@@ -1,4 +1,4 @@
-// Takes a sandbox link of Apache Mesos to the files of its task. If several tasks or none match, it lists them.
+// Redirects an Apache Mesos sandbox URL to the task's files, or to the task list unless exactly one task matches.
 
 import { useEffect } from '../vendor/hooks.mjs'
 import { useView } from '../live.js'

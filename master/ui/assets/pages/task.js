@@ -1,4 +1,4 @@
-// One task: the states it went through, what it uses, and what is inside.
+// Task detail page: status history, resource usage, log, files and shell.
 
 import { useDocument, useView } from '../live.js'
 import { Age, Bar, Empty, Facts, Page, Plot, State, Ticks, address, html, quoted, useNow } from '../parts.js'
@@ -17,9 +17,9 @@ function ports(task) {
   return mapped.length ? mapped.map(it => `${it.host_port} → ${it.container_port}`).join(', ') : given
 }
 
-const CLOSE = 0.9
+const NEAR_LIMIT = 0.9
 
-/** What the task's container uses, or that of its executor, against its limits. */
+/** Usage against limits, for the task's container or else its executor's container. */
 function Usage({ row, task }) {
   const inner = task.statuses.at(-1)?.container_status?.container_id?.value
   const of = containers => containers.find(it => it.id === inner) ?? containers.find(it => !it.parent)
@@ -31,11 +31,11 @@ function Usage({ row, task }) {
   const limits = { ...used?.limits }
   for (const name of ['cpus', 'mem', 'disk']) limits[name] ||= task.resources[name]
   const shown = ['cpus', 'mem', 'disk'].filter(name => used?.[name] !== undefined)
-  return html`<section><h2>Usage against limits</h2>${shown.length === 0 ? html`<p class="muted">It is being measured.</p>` : html`<div class="scroll"><table class="limits">
+  return html`<section><h2>Usage against limits</h2>${shown.length === 0 ? html`<p class="muted">Measuring…</p>` : html`<div class="scroll"><table class="limits">
     <thead><tr><td></td><td></td><th scope="col" class="n">Used of limit</th><th scope="col" class="over wide"><${Ticks} until=${now} span=${points * 5} /></th></tr></thead>
     <tbody>${shown.map(name => {
       const part = limits[name] > 0 ? used[name] / limits[name] : 0
-      const tone = part >= CLOSE ? 'warn' : undefined
+      const tone = part >= NEAR_LIMIT ? 'warn' : undefined
       return html`<tr><th scope="row">${name}</th>
         <td><${Bar} used=${Math.min(1, part)} tone=${tone} /></td>
         <td class="n">${number(used[name])} <span class="muted">${limits[name] > 0 && `of ${number(limits[name])}`} ${name !== 'cpus' && 'MB'}</span></td>
@@ -48,7 +48,7 @@ function Task({ framework, id, tab = 'log' }) {
   const row = useView({ view: 'tasks', filter: `framework_id:=${framework} id:${quotes(`=${id}`)}`, rows: 1 })?.rows.get(0)
   const documents = useDocument(`/tasks?framework_id=${encodeURIComponent(framework)}&task_id=${encodeURIComponent(id)}`, `${row?.state} ${row?.since} ${row?.health}`)
   const task = documents?.tasks?.[0]
-  if (!task) return html`<${Page} title="Task" command="mesos tasks">${documents && html`<${Empty} title="No such task.">Completed tasks are forgotten after a while: <a href="#/tasks">all tasks</a>.<//>`}<//>`
+  if (!task) return html`<${Page} title="Task" command="mesos tasks">${documents && html`<${Empty} title="No such task.">Completed tasks are removed after a while: <a href="#/tasks">all tasks</a>.<//>`}<//>`
   const state = lower(task.state)
   const limits = task.limits ?? {}
   const amount = name => `${number(task.resources[name] ?? 0)}${limits[name] ? ` to ${limits[name].value === 'Infinity' ? 'no limit' : number(limits[name].value)}` : ''}`
@@ -58,12 +58,12 @@ function Task({ framework, id, tab = 'log' }) {
       ['Framework', html`<a href=${address(`frameworks/${framework}`)}>${row?.framework ?? framework}</a>`],
       ['Role', row?.role],
       ['Agent', html`<a href=${address(`agents/${task.slave_id}`)}>${row?.agent ?? task.slave_id}</a>`],
-      ['Cpus', amount('cpus')], ['Mem, MB', amount('mem')], ['Disk, MB', task.resources.disk > 0 && amount('disk')], ['Gpus', task.resources.gpus > 0 && amount('gpus')],
+      ['CPUs', amount('cpus')], ['Mem, MB', amount('mem')], ['Disk, MB', task.resources.disk > 0 && amount('disk')], ['GPUs', task.resources.gpus > 0 && amount('gpus')],
       ['Ports', ports(task)], ['Image', task.container?.docker?.image ?? task.container?.mesos?.image?.docker?.name],
-      ...(task.labels ?? []).map(({ key, value }) => [key, value]), ['Id', task.id],
+      ...(task.labels ?? []).map(({ key, value }) => [key, value]), ['ID', task.id],
     ]} />
     <div class=${row && runs(row.state) ? 'two' : 'stack'}>
-      <section><h2>States</h2>
+      <section><h2>Status history</h2>
         <ol class="rows timeline">${task.statuses.map(({ state, timestamp, message, reason, healthy }) => html`
           <li><time>${clock(timestamp, true)}</time> <${State} of=${healthy === false ? 'unhealthy' : lower(state)} />
             <span>${message || reason?.replace('REASON_', '').replaceAll('_', ' ').toLowerCase()}</span></li>`)}

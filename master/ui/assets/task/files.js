@@ -1,4 +1,4 @@
-// The sandbox of a task: directories, and files to look at or to download.
+// The sandbox browser: lists directories, and views or downloads files.
 
 import { useEffect, useState } from '../vendor/hooks.mjs'
 import { browse, download, nameOf } from '../relay.js'
@@ -8,26 +8,26 @@ import { Log } from './log.js'
 
 const size = bytes => bytes < 1000 ? number(bytes) : bytes < 1e6 ? `${number(bytes / 1e3)} kB` : bytes < 1e9 ? `${number(bytes / 1e6)} MB` : `${number(bytes / 1e9)} GB`
 
-/** The files in a directory, read again every few seconds. */
+/** Polls the listing of a directory. */
 function useFiles(agent, path) {
   const [state, set] = useState({})
   useEffect(() => {
     let timer
     let stopped = false
-    const look = async () => {
+    const poll = async () => {
       const found = document.hidden ? {} : await browse(agent, path).then(files => ({ files, error: undefined }), ({ message }) => ({ error: message }))
       if (stopped) return
       set(old => ({ ...old, ...found }))
-      timer = setTimeout(look, 5000)
+      timer = setTimeout(poll, 5000)
     }
     set({})
-    look()
+    poll()
     return () => { stopped = true; clearTimeout(timer) }
   }, [agent, path])
   return state
 }
 
-/** `at` is the address of this page, `root` the sandbox. */
+/** `at` is this page's route, and `root` is the sandbox path. */
 export function Files({ agent, root, at }) {
   const { parameters } = useAddress()
   const file = parameters.get('file') ?? ''
@@ -47,7 +47,7 @@ function Directory({ agent, directory, to, down }) {
   if (error) return html`<${Empty} title="These files cannot be read.">${error}<//>`
   if (files?.length === 0) return html`<${Empty} title="This directory is empty." />`
   return files && html`<div class="scroll"><table>
-    <thead><tr><th scope="col">Name</th><th scope="col" class="n">Size</th><th scope="col" class="n">Changed</th><th scope="col" class="wide">Mode</th><th scope="col" class="wide">Owner</th><td class="rest"></td></tr></thead>
+    <thead><tr><th scope="col">Name</th><th scope="col" class="n">Size</th><th scope="col" class="n">Modified</th><th scope="col" class="wide">Mode</th><th scope="col" class="wide">Owner</th><td class="rest"></td></tr></thead>
     <tbody>${files.map(file => {
       const name = nameOf(file)
       const isDirectory = file.mode[0] === 'd'

@@ -1,22 +1,22 @@
-// What is inside a task: its log, its files, and terminals.
+// A task's tabs: log, files, shell and terminal.
 
 import { useEffect, useState } from '../vendor/hooks.mjs'
 import { browse, nameOf, sandbox } from '../relay.js'
 import { Empty, Tabs, address, html, replaceAddress, useAddress, useKey } from '../parts.js'
 import { clock } from '../words.js'
-import { useMay } from '../actions/change.js'
+import { usePermissions } from '../actions/change.js'
 import { Files } from './files.js'
 import { Log } from './log.js'
-import { MAY_READ, MAY_RUN } from './rights.js'
+import { MAY_READ, MAY_RUN } from './permissions.js'
 import { Terminal } from './terminal.js'
 
 const STREAMS = ['stdout', 'stderr']
-const PAUSE = 1000
+const POLL_INTERVAL = 1000
 
 export const runs = state => ['running', 'killing', 'starting'].includes(state)
-const isOver = state => !runs(state) && state !== 'staging' && state !== 'unreachable'
+const isTerminal = state => !runs(state) && state !== 'staging' && state !== 'unreachable'
 
-/** The directory of a task, and the files with its output: the one that was written last comes last. */
+/** A task's sandbox path and output files, with the most recently modified file last. */
 export async function outputOf(row) {
   const root = await sandbox(row)
   const files = (await browse(row.agent_id, root)).filter(file => STREAMS.includes(nameOf(file)))
@@ -24,30 +24,30 @@ export async function outputOf(row) {
   return { root, files: files.map(file => ({ agent: row.agent_id, name: nameOf(file), path: file.path })) }
 }
 
-/** Waits until the task has output. */
+/** Polls until the task has output files or has terminated. */
 function useSandbox(row) {
   const [found, set] = useState()
   useEffect(() => {
     let timer
     let stopped = false
-    const look = async () => {
+    const poll = async () => {
       const found = await outputOf(row).catch(({ message }) => ({ error: message }))
       if (stopped) return
-      if (found.files?.length || isOver(row.state)) return set(found)
+      if (found.files?.length || isTerminal(row.state)) return set(found)
       set(old => old?.error === found.error ? old : found)
-      timer = setTimeout(look, PAUSE)
+      timer = setTimeout(poll, POLL_INTERVAL)
     }
-    if (row.state !== 'staging') look()
+    if (row.state !== 'staging') poll()
     return () => { stopped = true; clearTimeout(timer) }
-  }, [row.agent_id, row.id, row.framework_id, row.state === 'staging', isOver(row.state)])
+  }, [row.agent_id, row.id, row.framework_id, row.state === 'staging', isTerminal(row.state)])
   return found
 }
 
 export const commands = { log: 'logs -f', files: 'files', shell: 'exec', terminal: 'attach' }
 
-/** `hasTerminal`: the task was started with one of its own. */
+/** `hasTerminal`: the task was launched with a TTY. */
 export function Inside({ row, tab, hasTerminal }) {
-  const may = useMay()
+  const may = usePermissions()
   const found = useSandbox(row)
   const line = useAddress().parameters.get('at') ?? undefined
   const at = `tasks/${row.framework_id}/${encodeURIComponent(row.id)}`
@@ -60,14 +60,14 @@ export function Inside({ row, tab, hasTerminal }) {
   useKey('s', () => go('shell'))
   if (shown.length === 0) return
   const asks = what => size => ({ [what]: { framework_id: row.framework_id, task_id: row.id, ...what === 'run' && { command: ['/bin/sh'], terminal: size } } })
-  const end = isOver(row.state) && `${row.state}${row.reason ? `, ${row.reason}` : ''}, ${clock(row.since, true)}`
+  const end = isTerminal(row.state) && `${row.state}${row.reason ? `, ${row.reason}` : ''}, ${clock(row.since, true)}`
   return html`<section class="fill inside">
-    <${Tabs} label="Of this task" at=${tabs[tab]} of=${shown.map(([tab, name]) => [name, address(`${at}/${tab}`)])} />
-    ${!tabs[tab] ? html`<${Empty} title="The task does not run.">It has no ${tab} any more.<//>`
-      : tab === 'shell' ? html`<${Terminal} key="shell" agent=${row.agent_id} ask=${asks('run')} label="Shell beside ${row.name ?? row.id}" what="the shell" />`
+    <${Tabs} label="Task tabs" at=${tabs[tab]} of=${shown.map(([tab, name]) => [name, address(`${at}/${tab}`)])} />
+    ${!tabs[tab] ? html`<${Empty} title="The task is not running.">Its ${tab} is no longer available.<//>`
+      : tab === 'shell' ? html`<${Terminal} key="shell" agent=${row.agent_id} ask=${asks('run')} label="Shell in ${row.name ?? row.id}" what="the shell" />`
       : tab === 'terminal' ? html`<${Terminal} key="terminal" agent=${row.agent_id} ask=${asks('attach')} label="Terminal of ${row.name ?? row.id}" what="the task" />`
-      : row.state === 'staging' ? html`<${Empty} title="The task has not started yet.">Its agent prepares the container.<//>`
-      : !found ? '' : found.error ? html`<${Empty} title="Its files cannot be read.">${found.error}<//>`
+      : row.state === 'staging' ? html`<${Empty} title="The task has not started yet.">The agent is preparing the container.<//>`
+      : !found ? '' : found.error ? html`<${Empty} title="The sandbox cannot be read.">${found.error}<//>`
       : tab === 'files' ? html`<${Files} agent=${row.agent_id} root=${found.root} at=${`${at}/files`} />`
       : found.files.length === 0 ? html`<${Empty} title="There is no output." />`
       : html`<${Log} files=${found.files} end=${end} label="Log of ${row.name ?? row.id}" current=${line} mark=${line => replaceAddress(address(`${at}/log`, { at: line }))} />`}

@@ -1,4 +1,4 @@
-// Files that grow, as lines: opened at their end, and followed while the end is on screen.
+// The log viewer. It opens at the end of the files, and follows them while scrolled to the bottom.
 
 import { useEffect, useMemo, useRef, useState } from '../vendor/hooks.mjs'
 import { download } from '../relay.js'
@@ -6,19 +6,19 @@ import { Empty, html } from '../parts.js'
 import { number, plural } from '../words.js'
 import { Tail } from './tail.js'
 
-const PAUSE = 500
-const PAUSE_AFTER_ERROR = 3000
-/** More lines are dropped at the other end. They are read again when somebody scrolls there. */
+const POLL_INTERVAL = 500
+const RETRY_INTERVAL = 3000
+/** Excess lines are dropped from the opposite end, and reloaded when the user scrolls back to them. */
 const LINES_MAX = 20_000
-/** Earlier lines are read when somebody is so near to the first ones, in pixels. */
-const EARLY = 100
+/** Earlier lines are loaded when the user scrolls within this many pixels of the top. */
+const PRELOAD_MARGIN = 100
 
-/** The colours that programs give their text, as classes. */
+/** CSS classes for ANSI foreground colors. */
 const tones = { 30: '', 31: 'bad', 32: 'green', 33: 'warn', 34: 'blue', 35: 'purple', 36: 'cyan', 37: '', 39: '', 90: 'muted' }
-/** What else a program tells a terminal. */
-const others = /\x1b(?:\[[0-?]*[ -/]*[@-ln-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[@-Z\\^_])|[\x00-\x08\x0b-\x1a\x1c-\x1f]/g
+/** All other escape sequences and control characters, which are stripped. */
+const controlSequences = /\x1b(?:\[[0-?]*[ -/]*[@-ln-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[@-Z\\^_])|[\x00-\x08\x0b-\x1a\x1c-\x1f]/g
 
-/** The look after the codes of `ESC [ … m`. Backgrounds and colours by number are left out. */
+/** Applies the codes of an SGR sequence (`ESC [ … m`). Background, 256-color and RGB codes are ignored. */
 function styled({ tone, isStrong }, codes) {
   const all = codes.split(';').map(Number)
   for (let n = 0; n < all.length; n++) {
@@ -32,7 +32,7 @@ function styled({ tone, isStrong }, codes) {
   return { tone, isStrong }
 }
 
-/** Marks what somebody looks for. */
+/** Highlights search matches. */
 function marked(text, find) {
   if (!find) return text
   const parts = []
@@ -44,10 +44,10 @@ function marked(text, find) {
   return [...parts, text.slice(at)]
 }
 
-/** A line as a terminal would show it at the end. */
+/** Renders a line as a terminal would, after carriage returns and color codes. */
 function shown(line, find) {
   const last = line.replace(/\r+$/, '')
-  const [plain, ...coloured] = last.slice(last.lastIndexOf('\r') + 1).replace(others, '').split('\x1b[')
+  const [plain, ...coloured] = last.slice(last.lastIndexOf('\r') + 1).replace(controlSequences, '').split('\x1b[')
   let look = { tone: '', isStrong: false }
   return [marked(plain, find), ...coloured.map(part => {
     const [, codes, text] = /^([\d;]*)m?([^]*)$/.exec(part)
@@ -56,7 +56,7 @@ function shown(line, find) {
   })]
 }
 
-/** `at` is the address of the line in its file: `stdout:1024`. */
+/** `at` identifies the line by file and byte offset: `stdout:1024`. */
 const Line = (line, { name, task, hue }, find, at, isCurrent) => html`<li class=${name === 'stderr' ? 'err' : ''} data-at=${at} aria-current=${isCurrent ? 'true' : undefined}>${task && html`<span class="who" style=${{ '--hue': hue }}>${task}</span> `}${shown(line, find)}</li>`
 
 const Lines = ({ piece: { tail, from, lines, starts, note }, find, current }) => useMemo(() => note ? html`<li class="muted">— ${note} —</li>` : lines.map((line, n) => {
@@ -64,27 +64,27 @@ const Lines = ({ piece: { tail, from, lines, starts, note }, find, current }) =>
   return Line(line, tail, find, at, at === current)
 }), [lines, find, current])
 
-/** The marked line, if it is in that piece. */
+/** The linked line, if it is in this chunk. */
 function currentIn({ tail, from, to }, current) {
   const [name, offset] = current?.split(/:(?=\d+$)/) ?? []
   return name === tail.name && Number(offset) >= from && Number(offset) < to ? current : undefined
 }
 
-/** What was found, and the first failure: one file that cannot be read does not hold up the others. */
+/** Returns the successful results and the first error, so that one unreadable file does not block the others. */
 async function gather(all) {
   const results = await Promise.allSettled(all)
   return [results.map(({ value }) => value).filter(Boolean), results.find(({ reason }) => reason)?.reason.message]
 }
 
-/** Reads files from their ends on, or one from `start` on, and goes on while `follows`. Nothing more comes after two quiet looks once `isOver`. */
-function usePieces(files, isOver, start) {
+/** Tails the files, or reads one file from offset `start`, and polls while `follows`. Once `isDone`, stops after two empty polls. */
+function usePieces(files, isDone, start) {
   const nothing = { pieces: [], open: [], behind: 0 }
   const [state, set] = useState(nothing)
   const [follows, setFollows] = useState(start === undefined)
   const tails = useMemo(() => files.map(file => new Tail(file)), [files.map(file => file.agent + file.path).join()])
   const now = useRef({ start })
-  Object.assign(now.current, { isOver, follows })
-  /** Adds pieces, and drops lines at the other end. */
+  Object.assign(now.current, { isDone, follows })
+  /** Adds chunks, and drops excess lines from the opposite end. */
   const add = (change, added, atEnd) => set(old => {
     const all = atEnd ? [...old.pieces, ...added].reverse() : [...added, ...old.pieces]
     let n = 0
@@ -111,18 +111,18 @@ function usePieces(files, isOver, start) {
       while (!stopped) {
         let added = []
         let error
-        const { isOver, follows, jumps } = now.current
+        const { isDone, follows, jumps } = now.current
         if (jumps) {
           now.current.jumps = false
           await gather(tails.map(tail => tail.toEnd()))
           if (!stopped) set(nothing)
         }
-        // A page that nobody sees costs nothing.
+        // Do not poll while the browser tab is hidden.
         if (!document.hidden) [added, error] = await gather(tails.map(tail => follows ? tail.next() : tail.count()))
         if (stopped) return
-        quiet = isOver && follows && !error && !document.hidden && added.length === 0 ? Math.min(quiet + 1, 2) : 0
+        quiet = isDone && follows && !error && !document.hidden && added.length === 0 ? Math.min(quiet + 1, 2) : 0
         add({ error, read: true, ended: quiet === 2 }, added, true)
-        const pause = added.length ? 0 : error ? PAUSE_AFTER_ERROR : PAUSE * Math.max(1, tails.length / 4)
+        const pause = added.length ? 0 : error ? RETRY_INTERVAL : POLL_INTERVAL * Math.max(1, tails.length / 4)
         await new Promise(done => {
           now.current.wake = done
           if (quiet < 2) setTimeout(done, pause)
@@ -151,8 +151,8 @@ function usePieces(files, isOver, start) {
 }
 
 /**
- * `files` have an agent, a name and a path. `end` is what to say after the last line, once nothing more is written. `current` is a line that
- * an address leads to, and `mark` gets the one that somebody clicks.
+ * Each of `files` has an agent, a name and a path. `end` is shown after the last line once the output is complete. `current` is the
+ * line that the URL links to, and `mark` is called with the line that the user clicks.
  */
 export function Log({ files, end, label, current, mark }) {
   const [start] = useState(current?.split(/:(?=\d+$)/))
@@ -177,11 +177,11 @@ export function Log({ files, end, label, current, mark }) {
     all[at].scrollIntoView({ block: 'center' })
     setFound([at + 1, all.length])
   }
-  // The lines begin at the bottom, so this is 0 at the end, and below 0 elsewhere.
+  // The scroll origin is at the bottom, so `scrollTop` is 0 at the end and negative elsewhere.
   const scrolled = () => {
     const { scrollTop, scrollHeight, clientHeight } = box.current
     if (scrollTop > -24 !== follows) follow(scrollTop > -24)
-    if (hasEarlier && scrollHeight - clientHeight + scrollTop < EARLY) earlier()
+    if (hasEarlier && scrollHeight - clientHeight + scrollTop < PRELOAD_MARGIN) earlier()
   }
   const clicked = ({ target }) => {
     const line = target.closest('[data-at]')
@@ -204,17 +204,17 @@ export function Log({ files, end, label, current, mark }) {
         ${find && html`<small class="count" role="status">${found[1] ? found[0] ? `${found[0]} of ${found[1]}` : number(found[1]) : 'none'}</small>`}
       </search>
       <span class="end">${error && read && pieces.length ? html`<span class="state warning">${error}</span>`
-        : !follows ? html`<button class="icon i-down" onClick=${jump}>${fresh > 0 ? plural(fresh, 'new line') : behind > 0 ? `${bytes} more` : 'To the end'}</button>`
+        : !follows ? html`<button class="icon i-down" onClick=${jump}>${fresh > 0 ? plural(fresh, 'new line') : behind > 0 ? `${bytes} more` : 'Jump to end'}</button>`
         : html`<span class="state ${ended ? 'finished' : 'running'}">${ended ? 'complete' : 'following'}</span>`}</span>
       <button aria-pressed=${String(wraps)} onClick=${() => wrap(localStorage.wrap = !wraps)}>Wrap</button>
       ${downloads.map(({ agent, name, path }) => html`<a class="button icon i-download ${downloads.length > 1 ? 'wide' : ''}" href=${download(agent, path)} download=${name} aria-label="Download ${name}">${downloads.length > 1 ? name : 'Download'}</a>`)}
     </header>
-    ${error && !pieces.length ? html`<${Empty} title="There is nothing to read.">${error}<//>` : html`
+    ${error && !pieces.length ? html`<${Empty} title="The log cannot be read.">${error}<//>` : html`
     <div class="lines ${wraps ? 'wraps' : ''}" ref=${box} tabindex="0" role="log" aria-live="off" aria-label=${label} onScroll=${scrolled}><ol onClick=${clicked}>
       ${hasEarlier && html`<li><button class="plain" onClick=${earlier}>Show earlier lines</button></li>`}
       ${pieces.map(piece => html`<${Lines} key=${piece.key} piece=${piece} find=${wanted} current=${currentIn(piece, current)} />`)}
       ${open.map(([tail, line]) => Line(line, tail, wanted))}
-      ${read && !pieces.length && !open.length && html`<li class="muted">Nothing was written yet.</li>`}
+      ${read && !pieces.length && !open.length && html`<li class="muted">No output yet.</li>`}
       ${ended && end && html`<li class="muted">— ${end} —</li>`}
     </ol></div>`}
   </div>`

@@ -1,24 +1,24 @@
-// Reads a growing file in pieces of whole lines, from its end on.
+// Tails a growing file in chunks of whole lines.
 
 import { read } from '../relay.js'
 
-const PIECE = 64 << 10
-/** So many lines at a time: with more, the page would stand still. */
+const CHUNK_SIZE = 64 << 10
+/** The maximum number of lines per chunk. More would freeze the page. */
 const LINES = 2000
-/** What grows faster than it can be read is left out. */
-const BEHIND = 1 << 20
+/** Skip ahead when the reader falls this many bytes behind. */
+const MAX_LAG = 1 << 20
 const NEWLINE = 10
 
 const text = data => new TextDecoder().decode(data)
 
-/** The lines, and where each of them begins. */
+/** Splits data into lines, with the byte offset of each line. */
 function split(data) {
   const starts = [0]
   for (let at = 0; (at = data.indexOf(NEWLINE, at) + 1) > 0 && at < data.length;) starts.push(at)
   return { lines: text(data).replace(/\n$/, '').split('\n'), starts }
 }
 
-/** Where the whole lines end, or the first `LINES` of them. */
+/** The offset after the last complete line, limited to `LINES` lines. */
 function end(data) {
   let at = 0
   for (let n = 0; n < LINES; n++) {
@@ -26,11 +26,11 @@ function end(data) {
     if (next === 0) break
     at = next
   }
-  // A line that fills a piece is cut.
-  return at || (data.length === PIECE ? PIECE : 0)
+  // A line that fills a whole chunk is split.
+  return at || (data.length === CHUNK_SIZE ? CHUNK_SIZE : 0)
 }
 
-/** Where the last `LINES` whole lines begin. The first line may have begun earlier. */
+/** The offset of the last `LINES` complete lines. Unless `isWhole`, the first line may be partial. */
 function begin(data, isWhole) {
   let at = data.length
   for (let n = 0; n < LINES; n++) {
@@ -44,18 +44,18 @@ function begin(data, isWhole) {
 let pieces = 0
 
 export class Tail {
-  /** Where the shown part of the file begins and ends. */
+  /** The byte range of the file that is displayed. */
   from = 0
   to
   size = 0
-  /** A line that is not complete yet, and where it ends. */
+  /** The trailing incomplete line, and its end offset. */
   open = ''
   seen = 0
-  /** How many lines follow, as far as they were counted. */
+  /** The number of lines after the displayed range, counted up to offset `counted`. */
   fresh = 0
   counted = 0
 
-  /** `task` is the name to show before each line, if there are several tasks, and `hue` its colour. */
+  /** In a combined log, `task` is the name that prefixes each line, and `hue` is its color. */
   constructor({ agent, name, path, task, hue }) {
     Object.assign(this, { agent, name, path, task, hue })
   }
@@ -68,30 +68,30 @@ export class Tail {
     return { key: ++pieces, tail: this, from, to, lines: [], note }
   }
 
-  /** Shows the last lines next. */
+  /** Seeks to the last chunk of the file. */
   async toEnd() {
     await this.look()
-    let to = Math.max(0, this.size - PIECE)
+    let to = Math.max(0, this.size - CHUNK_SIZE)
     if (to > 0) to += (await read(this.agent, this.path, to)).data.indexOf(NEWLINE) + 1
     this.from = this.to = to
     this.back(to)
   }
 
-  /** Forgets what is after this. */
+  /** Discards everything after offset `to`. */
   back(to) {
     this.to = this.seen = this.counted = Math.min(this.to, to)
     this.open = ''
     this.fresh = 0
   }
 
-  /** Shows the lines from an offset on. */
+  /** Seeks to an offset, and reads the first chunk. */
   async start(offset) {
     this.from = this.to = offset
     this.back(offset)
     return this.#take(await read(this.agent, this.path, offset))
   }
 
-  /** The lines that follow; undefined if there are none yet. */
+  /** Reads the next chunk. Returns undefined if there is no new complete line. */
   async next() {
     if (this.to === undefined) await this.toEnd()
     const found = await read(this.agent, this.path, this.to)
@@ -99,12 +99,12 @@ export class Tail {
       this.size = found.size
       this.from = 0
       this.back(0)
-      return this.#note(0, 0, `${this.name} is shorter than before, and is read from its beginning`)
+      return this.#note(0, 0, `${this.name} was truncated; reading from the beginning`)
     }
-    if (found.size - this.to > BEHIND) {
+    if (found.size - this.to > MAX_LAG) {
       const from = this.to
       await this.toEnd()
-      return this.#note(from, this.to, `${((this.to - from) / 1e6).toFixed(1)} MB of ${this.name} are left out`)
+      return this.#note(from, this.to, `${((this.to - from) / 1e6).toFixed(1)} MB of ${this.name} skipped`)
     }
     return this.#take(found)
   }
@@ -122,9 +122,9 @@ export class Tail {
     return this.#piece(this.to - length, data.subarray(0, length))
   }
 
-  /** The lines before the shown part; undefined if there are none. */
+  /** Reads the chunk before the displayed range. Returns undefined at the start of the file. */
   async previous() {
-    const start = Math.max(0, this.from - PIECE)
+    const start = Math.max(0, this.from - CHUNK_SIZE)
     if (start === this.from) return
     const { data } = await read(this.agent, this.path, start, this.from - start)
     const cut = begin(data, start === 0)
@@ -132,16 +132,16 @@ export class Tail {
     return this.#piece(this.from, data.subarray(cut))
   }
 
-  /** Only looks how much there is. */
+  /** Refreshes the file size without reading data. */
   async look() {
     this.size = (await read(this.agent, this.path, 0, 0)).size
   }
 
-  /** Counts the lines that follow, but not a flood of them: `fresh` is undefined then. */
+  /** Counts the new lines. Sets `fresh` to undefined if there is too much data to count. */
   async count() {
     await this.look()
     while (this.counted < this.size) {
-      if (this.size - this.to > BEHIND) return void (this.fresh = undefined)
+      if (this.size - this.to > MAX_LAG) return void (this.fresh = undefined)
       const { data } = await read(this.agent, this.path, this.counted)
       if (data.length === 0) return
       this.counted += data.length

@@ -1,13 +1,13 @@
-// A terminal in the container of a task: a shell, or the task's own terminal.
+// A terminal in a task's container: either a new shell or the task's own TTY.
 
 import { useEffect, useRef, useState } from '../vendor/hooks.mjs'
 import { html } from '../parts.js'
 
-/** So that a message stays below what masters accept. */
-const PIECE = 24 << 10
-/** A program that writes faster than the page can show is halted in between. */
-const MUCH = 1 << 20
-const [HALT, GO_ON] = ['\x13', '\x11']
+/** Keeps each message below the master's size limit. */
+const CHUNK_SIZE = 24 << 10
+/** Backpressure: send XOFF when this many bytes are waiting to be rendered. */
+const HIGH_WATERMARK = 1 << 20
+const [XOFF, XON] = ['\x13', '\x11']
 
 const encoded = bytes => btoa(String.fromCharCode(...bytes))
 const decoded = text => Uint8Array.from(atob(text), byte => byte.charCodeAt(0))
@@ -24,13 +24,13 @@ async function load() {
   return { Terminal, FitAddon }
 }
 
-/** The colours of the page, as they are now. */
+/** The terminal colors for the current theme. */
 function theme(box) {
   const { color, backgroundColor, borderTopColor } = getComputedStyle(box)
   return { background: backgroundColor, foreground: color, cursor: color, cursorAccent: backgroundColor, selectionBackground: borderTopColor }
 }
 
-/** Opens the terminal in `box`. `say` gets the last word. Returns how to end it. */
+/** Opens the terminal in `box`. Calls `say` with the exit status or an error. Returns a function that closes the terminal. */
 function open({ Terminal, FitAddon }, box, { agent, ask, label }, say) {
   const terminal = new Terminal({ theme: theme(box), fontFamily: getComputedStyle(box).fontFamily, fontSize: 12, lineHeight: 1.25, minimumContrastRatio: 4.5, scrollback: 5000, screenReaderMode: false })
   const fit = new FitAddon()
@@ -42,20 +42,20 @@ function open({ Terminal, FitAddon }, box, { agent, ask, label }, say) {
   const task = new URLSearchParams({ framework_id, task_id })
   const socket = new WebSocket(`${location.protocol === 'https:' ? 'wss' : 'ws'}://${location.host}/relay/exec/${encodeURIComponent(agent)}?${task}`)
   const send = message => socket.readyState === WebSocket.OPEN && socket.send(JSON.stringify(message))
-  const type = bytes => { for (let at = 0; at < bytes.length; at += PIECE) send({ input: encoded(bytes.subarray(at, at + PIECE)) }) }
+  const type = bytes => { for (let at = 0; at < bytes.length; at += CHUNK_SIZE) send({ input: encoded(bytes.subarray(at, at + CHUNK_SIZE)) }) }
   let waiting = 0
   let halted = false
   const halt = is => {
     if (is === halted) return
     halted = is
-    type(new TextEncoder().encode(is ? HALT : GO_ON))
+    type(new TextEncoder().encode(is ? XOFF : XON))
   }
   const show = data => {
     waiting += data.length
-    if (waiting > MUCH) halt(true)
+    if (waiting > HIGH_WATERMARK) halt(true)
     terminal.write(data, () => {
       waiting -= data.length
-      if (waiting < MUCH / 4) halt(false)
+      if (waiting < HIGH_WATERMARK / 4) halt(false)
     })
   }
   let ended = false
@@ -76,11 +76,11 @@ function open({ Terminal, FitAddon }, box, { agent, ask, label }, say) {
     if (exit !== undefined) end({ exit })
     if (refused !== undefined) end({ refused })
   }
-  socket.onclose = () => end({ refused: 'The connection is lost.' })
+  socket.onclose = () => end({ refused: 'Connection lost.' })
   terminal.onData(text => type(new TextEncoder().encode(text)))
   terminal.onBinary(text => type(Uint8Array.from(text, byte => byte.charCodeAt(0))))
   terminal.onResize(({ cols, rows }) => send({ resize: [cols, rows] }))
-  // All keys are for the shell, but one.
+  // Every key except Ctrl+Alt+Esc goes to the terminal.
   terminal.attachCustomKeyEventHandler(event => {
     if (!(event.ctrlKey && event.altKey && event.key === 'Escape')) return true
     document.querySelector('h1')?.focus()
@@ -103,11 +103,11 @@ function open({ Terminal, FitAddon }, box, { agent, ask, label }, say) {
   }
 }
 
-/** `ask` gives the first message, which says what to run or to attach to. */
+/** `ask` builds the first message, which specifies what to run or attach to. */
 export function Terminal({ agent, ask, label, what }) {
   const box = useRef()
-  const [said, say] = useState()
-  const [n, again] = useState(0)
+  const [outcome, say] = useState()
+  const [n, reopen] = useState(0)
   useEffect(() => {
     let close
     let left = false
@@ -117,6 +117,6 @@ export function Terminal({ agent, ask, label, what }) {
   }, [n])
   return html`
     <div class="screen" ref=${box} key=${n}></div>
-    <p class="muted screen-says" role="status">${!said ? html`All keys are for ${what}. <kbd>Ctrl Alt Esc</kbd> leaves it.`
-      : html`<span class=${said.refused ? 'bad' : ''}>${said.refused ?? `It has ended with status ${said.exit}.`}</span> <button onClick=${() => again(n + 1)}>Open again</button>`}</p>`
+    <p class="muted screen-says" role="status">${!outcome ? html`Keyboard input goes to ${what}. Press <kbd>Ctrl Alt Esc</kbd> to leave.`
+      : html`<span class=${outcome.refused ? 'bad' : ''}>${outcome.refused ?? `Exited with status ${outcome.exit}.`}</span> <button onClick=${() => reopen(n + 1)}>Reopen</button>`}</p>`
 }

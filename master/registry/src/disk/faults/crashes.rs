@@ -1,8 +1,8 @@
-//! The log after a crash at every point.
+//! Recovers the log after a simulated crash at every file operation.
 
 use super::history::{History, open};
 use super::recorder::{Op, Recorder, Unsynced, crashed};
-use crate::registry::disk::System;
+use crate::disk::System;
 
 #[test]
 fn a_crash_between_any_two_operations_loses_nothing_that_was_acknowledged() {
@@ -25,7 +25,7 @@ fn a_crash_between_any_two_operations_loses_nothing_that_was_acknowledged() {
     println!("{n_crashes} crashes at {} points, {} writes", history.journal.len() + 1, history.writes.len());
 }
 
-/// The process ends and starts again. Then the power fails, while the log is being opened or afterwards.
+/// The process crashes and restarts. Then the power fails, during or after opening the log.
 #[test]
 fn a_crash_while_the_log_is_opened_after_a_crash_loses_nothing_either() {
     let history = History::new();

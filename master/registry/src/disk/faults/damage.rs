@@ -1,4 +1,4 @@
-//! The log after flipped bits, and with truncated or missing files.
+//! Opens the log after bit flips, truncations and file deletions.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,10 +7,10 @@ use tempfile::TempDir;
 
 use super::history::{History, open};
 use super::recorder::{Unsynced, contents, crashed};
-use crate::registry::disk::System;
-use crate::registry::raft::Write;
+use crate::disk::System;
+use crate::raft::Write;
 
-/// Opens a damaged log. It has to hold everything, or be refused with advice and stay unchanged.
+/// Opens a damaged log. It must either be complete, or be rejected with recovery advice and left unmodified.
 fn check(history: &History, acknowledged: usize, dir: &TempDir, what: &dyn std::fmt::Debug) -> bool {
     let before = contents(dir.path());
     match open(System, dir) {
@@ -37,7 +37,7 @@ fn copied(from: &Path) -> TempDir {
     dir
 }
 
-/// Damages one file of a copy.
+/// Copies the log directory and damages one file of the copy.
 fn damaged(from: &Path, path: &Path, damage: impl FnOnce(&mut Vec<u8>)) -> TempDir {
     let dir = copied(from);
     let path = dir.path().join(path.strip_prefix(from).unwrap());
@@ -47,7 +47,7 @@ fn damaged(from: &Path, path: &Path, damage: impl FnOnce(&mut Vec<u8>)) -> TempD
     dir
 }
 
-/// The files at the end of the history, and after a crash that followed the write of a vote.
+/// The files at the end of the history, and after a crash right after a vote was written.
 fn sources(history: &History) -> Vec<(usize, TempDir)> {
     let n = history.writes.len();
     let is_vote =
@@ -63,7 +63,7 @@ fn a_flipped_bit_is_detected_or_harmless() {
     let (mut n_refused, mut n_harmless) = (0, 0);
     for (acknowledged, source) in sources(&history) {
         for (path, bytes) in contents(source.path()) {
-            // Every byte of a small file; in the others the bytes at both ends and a sample.
+            // Every byte of a small file; for larger files, both ends and a sample in between.
             let n = bytes.len();
             let sampled = (0..n).filter(|at| n <= 64 || *at < 40 || at + 40 >= n || at % 29 == 0);
             for at in sampled {

@@ -1,18 +1,18 @@
-//! A fixed history of writes, as members make them.
+//! A fixed, realistic sequence of Raft log writes.
 
 use std::sync::Arc;
 
-use api::v1::{AgentId, AgentInfo};
 use libprocess::Time;
+use mesos_api::v1::{AgentId, AgentInfo};
 use raft::eraftpb::{Entry, HardState};
 use raft_engine::env::FileSystem;
 use tempfile::TempDir;
 
 use super::recorder::{Journal, Recorder, in_memory};
-use crate::registry::disk::Disk as _;
-use crate::registry::disk::log::{Log, LogError, Sizes};
-use crate::registry::raft::{Image, Member, Members, Output, Stored, StoredSnapshot, Write};
-use crate::registry::state::{Batch, Kind};
+use crate::disk::Disk as _;
+use crate::disk::log::{Log, LogError, Sizes};
+use crate::raft::{Image, Member, Members, Output, Stored, StoredSnapshot, Write};
+use crate::state::{Batch, RegistryOperation};
 
 /// Small files, so that the engine rewrites and deletes old ones.
 const SIZES: Sizes = Sizes { file: 2 << 10, all: 8 << 10 };
@@ -24,7 +24,7 @@ pub(super) fn open<F: FileSystem>(files: F, dir: &TempDir) -> Result<(Log<F>, St
     Log::open_on(Arc::new(files), dir.path(), MEMBER, SIZES)
 }
 
-/// The writes of a leader without other members: it admits and removes agents, and makes snapshots.
+/// The writes of a single-member leader that admits and removes agents and takes snapshots.
 fn writes_of_leader() -> Vec<Write> {
     let members = Members { group: 1, by_id: [(MEMBER, "m1:5050".to_owned())].into() };
     let mut writes = vec![members.first_write(MEMBER)];
@@ -34,12 +34,12 @@ fn writes_of_leader() -> Vec<Write> {
     for n in 0..24 {
         let id = |n: usize| AgentId::from(format!("agent-{n}"));
         let info = AgentInfo { id: Some(id(n)), hostname: "h".repeat(n * 9), ..Default::default() };
-        let mut operations = vec![Kind::AdmitAgent(info).into()];
+        let mut operations = vec![RegistryOperation::AdmitAgent(info).into()];
         if n % 3 == 2 {
-            operations.push(Kind::RemoveAgent(id(n - 1)).into());
+            operations.push(RegistryOperation::RemoveAgent(id(n - 1)).into());
         }
         loop {
-            let Output { write, snapshot, .. } = member.output().unwrap();
+            let Output { write, snapshot, .. } = member.take_output().unwrap();
             if write.is_none() && snapshot.is_none() {
                 break;
             }
@@ -56,8 +56,8 @@ fn writes_of_leader() -> Vec<Write> {
     writes
 }
 
-/// The writes of a follower: votes, entries that replace others, and snapshots of a leader, which end before, within
-/// and beyond the log.
+/// The writes of a follower: votes, conflicting entries, and snapshots from the leader whose index is before,
+/// within and beyond the local log.
 fn writes_of_follower(from: &Stored) -> Vec<Write> {
     let mut writes = Vec::new();
     let first = from.entries.last().map_or(from.snapshot.index, |entry| entry.index);
@@ -73,7 +73,7 @@ fn writes_of_follower(from: &Stored) -> Vec<Write> {
         writes.push(Write { hard_state: hard_state(term, index), ..Default::default() });
         let write = Write { entries: entries(term, index + 1, index + 6), ..Default::default() };
         writes.push(Write { hard_state: hard_state(term, index + 2), ..write });
-        // The next leader replaces entries.
+        // The next leader overwrites conflicting entries.
         writes.push(Write { entries: entries(term + 1, index + 4, index + 4), ..Default::default() });
         let at = index + [3, 4, 20][term as usize % 3];
         let image = Image { registry: vec![9; 500].into(), ..Image::default() };
@@ -99,10 +99,10 @@ fn writes_of_follower(from: &Stored) -> Vec<Write> {
 /// The history, written to a log.
 pub(super) struct History {
     pub(super) writes: Vec<Write>,
-    /// The content after each write; the first one is that of the new log.
+    /// The log contents after each write, starting with the empty log.
     pub(super) states: Vec<Stored>,
     pub(super) journal: Journal,
-    /// The length of the journal when the log was open, and when each write was acknowledged.
+    /// The journal length after opening the log, and at each acknowledged write.
     pub(super) acknowledged: Vec<usize>,
     /// The files after the log was closed.
     pub(super) dir: TempDir,
@@ -133,7 +133,8 @@ impl History {
         History { writes, states, journal, acknowledged, dir }
     }
 
-    /// How many writes were acknowledged when the journal had this length; `None` before the log was open.
+    /// The number of writes acknowledged after `n_ops` file operations, or `None` if the log was not open
+    /// yet.
     pub(super) fn n_acknowledged(&self, n_ops: usize) -> Option<usize> {
         self.acknowledged.partition_point(|at| *at <= n_ops).checked_sub(1)
     }

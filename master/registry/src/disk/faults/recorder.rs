@@ -1,4 +1,4 @@
-//! Files that record every operation, and can fail.
+//! A file system wrapper that journals every operation and injects I/O errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tempfile::TempDir;
 
-use crate::registry::disk::System;
+use crate::disk::System;
 
 /// An operation on a file.
 #[derive(Debug, Clone, PartialEq)]
@@ -22,26 +22,26 @@ pub(super) enum Op {
         offset: u64,
         bytes: Vec<u8>,
     },
-    /// The file got a new length; new bytes are zero.
+    /// The file was resized; new bytes are zero.
     Length(u64),
     Sync,
     Delete,
 }
 
 impl Op {
-    /// Whether it changes the directory, not the content of a file.
+    /// Whether the operation changes the directory rather than file contents.
     fn changes_directory(&self) -> bool {
         matches!(self, Op::Create | Op::Delete)
     }
 }
 
-/// Operations in order, with the path of the file below the root.
+/// Operations in order, each with its path relative to the root.
 pub(super) type Journal = Vec<(PathBuf, Op)>;
 
 #[derive(Default)]
 struct State {
     journal: Journal,
-    /// After this number of operations, one operation or all of them fail with this `errno`.
+    /// The injected fault: the operation count at which it starts, its `errno`, and whether it is permanent.
     fail: Option<(usize, i32, bool)>,
 }
 
@@ -57,8 +57,8 @@ impl Recorder {
         Recorder { root: root.into(), state: Arc::default() }
     }
 
-    /// The operation after the first `after` fails with `errno`; a write stops half-way. If `lasting`, all later
-    /// operations fail too.
+    /// Makes the operation after the first `after` fail with `errno`; a failing write is half written. If
+    /// `lasting`, all later operations fail too.
     pub(super) fn fail(&self, after: usize, errno: i32, lasting: bool) {
         self.state.lock().fail = Some((after, errno, lasting));
     }
@@ -75,7 +75,7 @@ impl Recorder {
         path.strip_prefix(&self.root).expect("below the root").into()
     }
 
-    /// Records an operation and runs it, unless it has to fail.
+    /// Journals an operation and runs it, unless a fault is injected.
     fn op(&self, path: &Path, op: Op, f: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let mut state = self.state.lock();
         if let Some((after, errno, lasting)) = state.fail
@@ -150,7 +150,7 @@ impl Handle for RecordedFile {
         self.inner.file_size()
     }
 
-    /// Only recorded, so that tests are fast.
+    /// The fsync is only journaled, to keep the tests fast.
     fn sync(&self) -> io::Result<()> {
         self.recorder.op(&self.path, Op::Sync, || Ok(()))
     }
@@ -198,21 +198,21 @@ impl WriteExt for RecordedCursor {
     }
 }
 
-/// What happens to unsynced operations when the power fails.
+/// What a power failure does to operations that were not fsynced.
 ///
-/// Changes of the directory survive as in a journaling file system: in order, and at least up to the last sync.
+/// Directory changes survive as on a journaling file system: in order, and at least up to the last fsync.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Unsynced {
     Lost,
-    /// As when only the process ended.
+    /// Everything survives, as after a process crash.
     Kept,
-    /// The last write to each file is there in part.
+    /// The last write to each file is torn.
     Torn,
-    /// Each operation is there or not, and each write may be there in part.
+    /// Each operation is randomly kept, lost or torn, from this seed.
     Scattered(u64),
 }
 
-/// Creates the files as a crash after `journal` leaves them.
+/// Reconstructs the files as they would be after a crash at the end of `journal`.
 pub(super) fn crashed(journal: &[(PathBuf, Op)], unsynced: Unsynced) -> TempDir {
     let mut rng = StdRng::seed_from_u64(match unsynced {
         Unsynced::Scattered(seed) => seed,
@@ -282,12 +282,12 @@ pub(super) fn crashed(journal: &[(PathBuf, Op)], unsynced: Unsynced) -> TempDir 
     dir
 }
 
-/// A temporary directory, in memory if possible.
+/// A temporary directory, on tmpfs if possible.
 pub(super) fn in_memory() -> TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
 
-/// Every file below a directory, except the engine's lock.
+/// The contents of every file under `dir`, except the engine's lock file.
 pub(super) fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
     for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {

@@ -1,14 +1,13 @@
-//! The log when one operation of the disk fails, at every point.
+//! Injects an I/O error at every file operation of the history.
 
 use nix::libc::{EIO, ENOSPC};
 
 use super::history::{History, open};
 use super::recorder::{Recorder, in_memory};
-use crate::registry::disk::Disk as _;
-use crate::registry::disk::System;
-use crate::registry::disk::log::LogError;
+use crate::disk::log::LogError;
+use crate::disk::{Disk as _, System};
 
-/// Runs the history on a failing disk, and returns the error that ended it, if one did.
+/// Replays the history on a failing disk, and returns the error that stopped it, if any.
 fn run_failing(history: &History, after: usize, errno: i32, lasting: bool) -> Option<LogError> {
     let what = (after, errno, lasting);
     let dir = in_memory();
@@ -22,7 +21,7 @@ fn run_failing(history: &History, after: usize, errno: i32, lasting: bool) -> Op
                 match log.submit(write.clone())() {
                     Ok(()) => acknowledged = acknowledged.map(|n| n + 1),
                     Err(first) => {
-                        // The log does not ask the disk again.
+                        // After an error, the log must not touch the disk again.
                         let n_ops = recorder.n_ops();
                         let again = log.submit(write.clone())().unwrap_err();
                         assert_eq!(again.to_string(), first.to_string(), "{what:?}");
@@ -42,7 +41,7 @@ fn run_failing(history: &History, after: usize, errno: i32, lasting: bool) -> Op
 }
 
 #[test]
-fn a_disk_error_at_any_point_ends_the_log_and_names_file_and_cause() {
+fn any_disk_error_poisons_the_log_and_names_file_and_cause() {
     let history = History::new();
     let mut n_noticed = 0;
     for after in 0..history.journal.len() {
@@ -56,7 +55,7 @@ fn a_disk_error_at_any_point_ends_the_log_and_names_file_and_cause() {
             assert!(text.contains(cause) && text.contains("start this master again"), "{text}");
         }
     }
-    // Reserving room may fail, and operations while the log is closed.
+    // Errors in preallocation and while closing the log are tolerated.
     let n_all = 2 * history.journal.len();
     assert!(n_noticed > n_all * 3 / 4, "{n_noticed} of {n_all}");
 }

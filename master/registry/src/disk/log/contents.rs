@@ -11,10 +11,25 @@ use raft_engine::Engine;
 use raft_engine::env::{FileSystem, Permission};
 
 use super::{
-    EntryExt, GROUP, HEAD, Head, LogError, SNAPSHOT, Sizes, contained, corrupt, disk_error, open_engine,
+    EntryExt, GROUP, HEAD, Head, LogError, SNAPSHOT, Sizes, catch_engine_panic, corrupt, disk_error,
+    open_engine,
 };
-use crate::registry::disk::{Guard, acknowledged};
-use crate::registry::raft::{Stored, StoredSnapshot};
+use crate::disk::{GuardedFileSystem, acknowledged};
+use crate::raft::{Stored, StoredSnapshot};
+
+/// How the log contradicts the `acknowledged` file.
+#[derive(Debug, thiserror::Error)]
+enum AcknowledgedError {
+    #[error("it ends with write {last}, but write {number} had been acknowledged")]
+    LostWrites { last: u64, number: u64 },
+    #[error(
+        "its last write is number {last}, but `acknowledged` names number {number}: that file is damaged, or \
+             belongs to another log"
+    )]
+    StaleFile { last: u64, number: u64 },
+    #[error("`acknowledged` is missing or damaged, so the log may lack acknowledged writes")]
+    MissingFile,
+}
 
 pub(super) struct Contents {
     pub(super) head: Head,
@@ -22,9 +37,9 @@ pub(super) struct Contents {
 }
 
 impl Contents {
-    /// Reads and checks the log in `path`; `None` when there is none.
+    /// Reads and verifies the log in `path`. Returns `None` if there is no log.
     pub(super) fn read<F: FileSystem>(
-        guard: &Guard<F>,
+        guard: &GuardedFileSystem<F>,
         path: &Path,
         sizes: Sizes,
     ) -> Result<Option<Contents>, LogError> {
@@ -37,7 +52,7 @@ impl Contents {
         let contents = match path.join("log").is_dir() {
             true => {
                 let engine = open_engine(guard, path, sizes)?;
-                contained(path, || Self::read_engine(&engine, path))?
+                catch_engine_panic(path, || Self::read_engine(&engine, path))?
             }
             false => None,
         };
@@ -47,12 +62,13 @@ impl Contents {
                 Some(_) => Err(corrupt(path, "`log` is empty, but writes to it had been acknowledged")),
             };
         };
-        check_acknowledged(contents.head.write, acknowledged).map_err(|what| corrupt(path, what))?;
+        check_acknowledged(contents.head.write, acknowledged)
+            .map_err(|what| corrupt(path, what.to_string()))?;
         Ok(Some(contents))
     }
 
     fn read_engine<F: FileSystem>(
-        engine: &Engine<Guard<F>>,
+        engine: &Engine<GuardedFileSystem<F>>,
         path: &Path,
     ) -> Result<Option<Contents>, LogError> {
         if engine.raft_groups().is_empty() {
@@ -94,24 +110,18 @@ impl Contents {
     }
 }
 
-fn last_acknowledged<F: FileSystem>(guard: &Guard<F>, file: &Path) -> io::Result<Option<u64>> {
+fn last_acknowledged<F: FileSystem>(guard: &GuardedFileSystem<F>, file: &Path) -> io::Result<Option<u64>> {
     let handle = guard.open(file, Permission::ReadOnly)?;
     acknowledged::read(&mut guard.new_reader(Arc::new(handle))?)
 }
 
-/// A crash loses at most the last write of the log, or its number in `acknowledged`.
-fn check_acknowledged(last: u64, acknowledged: Option<u64>) -> Result<(), String> {
+/// Compares the last write with the watermark. A crash can lose at most the last write, or its entry in
+/// `acknowledged`.
+fn check_acknowledged(last: u64, acknowledged: Option<u64>) -> Result<(), AcknowledgedError> {
     match acknowledged {
-        Some(number) if number > last => {
-            Err(format!("it ends with write {last}, but write {number} had been acknowledged"))
-        }
-        Some(number) if number + 1 < last => Err(format!(
-            "its last write is number {last}, but `acknowledged` names number {number}: that file is damaged, or \
-             belongs to another log"
-        )),
-        None if last > 1 => {
-            Err("`acknowledged` is missing or damaged, so the log may lack acknowledged writes".into())
-        }
+        Some(number) if number > last => Err(AcknowledgedError::LostWrites { last, number }),
+        Some(number) if number + 1 < last => Err(AcknowledgedError::StaleFile { last, number }),
+        None if last > 1 => Err(AcknowledgedError::MissingFile),
         _ => Ok(()),
     }
 }

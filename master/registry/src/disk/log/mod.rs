@@ -1,8 +1,8 @@
-//! The Raft log on disk, written with raft-engine.
+//! The on-disk Raft log, stored with raft-engine.
 //!
-//! Each write is one atomic batch of the engine. It includes the [`Head`], which says what the log holds after the
-//! write. Before a write is acknowledged, its number is stored in the file `acknowledged`. At the start the log has to
-//! agree with both.
+//! Each write is one atomic engine batch. The batch includes a [`Head`], which describes the log after the
+//! write. Before a write is acknowledged, its sequence number is fsynced to the file `acknowledged`. At
+//! startup the log must agree with both.
 
 mod contents;
 
@@ -12,45 +12,64 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use contents::Contents;
 use parking_lot::Mutex;
 use protobuf::Message as _;
 use raft::eraftpb::Entry;
 use raft_engine::env::FileSystem;
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
 
-use super::acknowledged::Acknowledged;
-use super::{Disk, Guard, Job, System};
-use crate::registry::raft::{Stored, StoredSnapshot, Write};
-use contents::Contents;
+use super::acknowledged::AckWatermark;
+use super::{Disk, GuardedFileSystem, Job, System};
+use crate::raft::{Stored, StoredSnapshot, Write};
 
-/// The region of the engine that holds head and snapshot.
+/// The engine region that holds the head and the snapshot.
 const GROUP: u64 = 1;
 const HEAD: &[u8] = b"head";
 const SNAPSHOT: &[u8] = b"snapshot";
 
-/// An error of the log on disk. Nothing is repaired automatically: if the registry silently forgot an agent, nobody
-/// would account for the tasks on it.
+/// An error in the on-disk log. Nothing is repaired automatically: if the registry silently lost an agent,
+/// its tasks would go unaccounted for.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
+    /// The storage engine cannot open the log, for example because another process holds its lock.
     #[error(
         "the registry's log in `{path}` cannot be opened: {what}. If another master uses it, stop that master first"
     )]
-    Open { path: PathBuf, what: String },
+    Open {
+        /// The registry directory.
+        path: PathBuf,
+        /// The message of the storage engine.
+        what: String,
+    },
+    /// A file operation failed.
     #[error(
-        "could not {doing} `{file}`: {source}. No acknowledged change is lost: repair the disk or make room on it, then start this master again"
+        "could not {doing} `{file}`: {source}. No acknowledged change is lost: repair the disk or free up space, then start this master again"
     )]
-    Disk { file: PathBuf, doing: &'static str, source: Arc<io::Error> },
-    /// The log contradicts itself, or lacks acknowledged writes.
+    Disk {
+        /// The affected file.
+        file: PathBuf,
+        /// The operation, as a verb.
+        doing: &'static str,
+        /// The error of the operating system.
+        source: Arc<io::Error>,
+    },
+    /// The log is inconsistent, or lacks acknowledged writes.
     #[error(
         "the registry's log in `{path}` is corrupt: {what}. Its files were not changed. If other masters of its group run, remove the directory and add this master to the group again; otherwise restore the directory from a copy"
     )]
-    Corrupt { path: PathBuf, what: String },
+    Corrupt {
+        /// The registry directory.
+        path: PathBuf,
+        /// The inconsistency that was found.
+        what: String,
+    },
 }
 
-/// What the log holds after a write.
+/// Log metadata, rewritten with every write.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Head {
-    /// The number of the write, counted from 1.
+    /// The sequence number of the write, starting at 1.
     #[prost(uint64, tag = "1")]
     write: u64,
     /// The index of the last entry.
@@ -62,8 +81,8 @@ struct Head {
     /// Term, vote and commit index, encoded by raft-rs.
     #[prost(bytes = "vec", tag = "4")]
     hard_state: Vec<u8>,
-    /// The region of the engine that holds the entries. A snapshot that replaces the log begins a new region, so that
-    /// one write does both. Other regions are deleted afterwards.
+    /// The engine region that holds the entries. Installing a snapshot switches to a new region, so that one
+    /// atomic write both stores the snapshot and discards the log. Old regions are deleted afterwards.
     #[prost(uint64, tag = "5")]
     region: u64,
 }
@@ -79,19 +98,19 @@ impl MessageExt for EntryExt {
     }
 }
 
-/// When the engine begins and deletes files, in bytes.
+/// The engine's file rotation and purge thresholds, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sizes {
-    /// The engine begins a new file when the last one is larger.
+    /// The engine rotates to a new file when the current file exceeds this size.
     pub(super) file: u64,
-    /// When all files together are larger, the engine copies what is still needed from the oldest ones and deletes
+    /// When the total size exceeds this, the engine rewrites live data from the oldest files and deletes
     /// them.
     pub(super) all: u64,
 }
 
 impl Sizes {
-    /// A snapshot of 10,000 agents has some MB.
-    const USUAL: Sizes = Sizes { file: 8 << 20, all: 64 << 20 };
+    /// A snapshot of 10,000 agents takes a few MB.
+    const DEFAULT: Sizes = Sizes { file: 8 << 20, all: 64 << 20 };
 }
 
 /// The log of one master.
@@ -100,14 +119,15 @@ pub(crate) struct Log<F: FileSystem = System> {
 }
 
 impl Log {
-    /// Opens and checks the log in `path`, or creates one for the member `id`. A log that is refused is not changed.
+    /// Opens and verifies the log in `path`, or creates one for member `id`. A log that fails verification is
+    /// left unmodified.
     pub(crate) fn open(path: &Path, id: u64) -> Result<(Self, Stored), LogError> {
-        Self::open_on(Arc::new(System), path, id, Sizes::USUAL)
+        Self::open_on(Arc::new(System), path, id, Sizes::DEFAULT)
     }
 
-    /// Reads and checks the log in `path` without changing it; `None` when there is none.
+    /// Reads and verifies the log in `path` without modifying it. Returns `None` if there is no log.
     pub(super) fn read(path: &Path) -> Result<Option<Stored>, LogError> {
-        let contents = Contents::read(&Guard::read_only(Arc::new(System)), path, Sizes::USUAL)?;
+        let contents = Contents::read(&GuardedFileSystem::read_only(Arc::new(System)), path, Sizes::DEFAULT)?;
         Ok(contents.map(|contents| contents.stored))
     }
 }
@@ -119,23 +139,24 @@ impl<F: FileSystem> Log<F> {
         id: u64,
         sizes: Sizes,
     ) -> Result<(Self, Stored), LogError> {
-        let contents = Contents::read(&Guard::read_only(Arc::clone(&files)), path, sizes)?;
-        let guard = Guard::new(files);
+        let contents = Contents::read(&GuardedFileSystem::read_only(Arc::clone(&files)), path, sizes)?;
+        let guard = GuardedFileSystem::new(files);
         let directory = path.join("log");
         std::fs::create_dir_all(&directory).map_err(|source| disk_error(&guard, &directory, source))?;
         let engine = open_engine(&guard, path, sizes)?;
         let file = path.join("acknowledged");
         let acknowledged =
-            Acknowledged::open(&guard, &file).map_err(|source| disk_error(&guard, &file, source))?;
-        // A new file survives a crash only when its directory is synced.
+            AckWatermark::open(&guard, &file).map_err(|source| disk_error(&guard, &file, source))?;
+        // A new file survives a crash only if its directory is fsynced. See fsync(2).
         for directory in [Some(&*directory), Some(path), path.parent()].into_iter().flatten() {
             sync_directory(directory)?;
         }
         let mut open = OpenLog { path: path.into(), guard, engine, acknowledged, head: Head::default() };
         let stored = match contents {
             Some(Contents { head, stored }) => {
-                // This shows at once whether the disk can be written. And after a crash the last write may be in the
-                // system's cache only: it has to be on the disk before its number is stored.
+                // Rewriting the head detects an unwritable disk early. Also, after a process crash the last
+                // write may be only in the page cache, and it must be durable before it is recorded as
+                // acknowledged.
                 open.commit(LogBatch::default(), head)?;
                 stored
             }
@@ -157,14 +178,14 @@ fn corrupt(path: &Path, what: impl Into<String>) -> LogError {
     LogError::Corrupt { path: path.into(), what: what.into() }
 }
 
-/// The first error that the guard recorded; or else this one.
-fn disk_error<F>(guard: &Guard<F>, file: &Path, source: io::Error) -> LogError {
+/// The guard's latched error if there is one, otherwise `source`.
+fn disk_error<F>(guard: &GuardedFileSystem<F>, file: &Path, source: io::Error) -> LogError {
     let other = || LogError::Disk { file: file.into(), doing: "use", source: Arc::new(source) };
     guard.check().err().unwrap_or_else(other)
 }
 
 pub(super) fn sync_directory(path: &Path) -> Result<(), LogError> {
-    // The parent of a relative path of one name is empty.
+    // The parent of a single-component relative path is empty.
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
     File::open(path).and_then(|directory| directory.sync_all()).map_err(|source| LogError::Disk {
         file: path.into(),
@@ -174,7 +195,7 @@ pub(super) fn sync_directory(path: &Path) -> Result<(), LogError> {
 }
 
 /// Runs `f` and turns a panic into an error: the engine panics on some damaged logs.
-fn contained<T>(path: &Path, f: impl FnOnce() -> Result<T, LogError>) -> Result<T, LogError> {
+fn catch_engine_panic<T>(path: &Path, f: impl FnOnce() -> Result<T, LogError>) -> Result<T, LogError> {
     catch_unwind(AssertUnwindSafe(f)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("without a message");
@@ -183,13 +204,13 @@ fn contained<T>(path: &Path, f: impl FnOnce() -> Result<T, LogError>) -> Result<
 }
 
 fn open_engine<F: FileSystem>(
-    guard: &Guard<F>,
+    guard: &GuardedFileSystem<F>,
     path: &Path,
     sizes: Sizes,
-) -> Result<Engine<Guard<F>>, LogError> {
+) -> Result<Engine<GuardedFileSystem<F>>, LogError> {
     let config = Config {
         dir: path.join("log").to_string_lossy().into_owned(),
-        // A crash leaves a torn end. Head and `acknowledged` show whether more is missing.
+        // A crash leaves a torn tail. The head and `acknowledged` reveal whether more than that is missing.
         recovery_mode: RecoveryMode::TolerateTailCorruption,
         recovery_threads: 1,
         target_file_size: ReadableSize(sizes.file),
@@ -198,7 +219,7 @@ fn open_engine<F: FileSystem>(
         enable_log_recycle: false,
         ..Config::default()
     };
-    contained(path, || {
+    catch_engine_panic(path, || {
         let engine = Engine::open_with_file_system(config, Arc::new(guard.clone()));
         guard.check()?;
         engine.map_err(|error| match error {
@@ -213,14 +234,14 @@ fn open_engine<F: FileSystem>(
 
 struct OpenLog<F: FileSystem> {
     path: PathBuf,
-    guard: Guard<F>,
-    engine: Engine<Guard<F>>,
-    acknowledged: Acknowledged<Guard<F>>,
+    guard: GuardedFileSystem<F>,
+    engine: Engine<GuardedFileSystem<F>>,
+    acknowledged: AckWatermark<GuardedFileSystem<F>>,
     head: Head,
 }
 
 impl<F: FileSystem> OpenLog<F> {
-    /// The first write names the member that owns the log.
+    /// The first write records the member that owns the log.
     fn create(&mut self, id: u64) -> Result<Stored, LogError> {
         let snapshot = StoredSnapshot { member_id: id, ..Default::default() };
         let mut batch = LogBatch::default();
@@ -256,34 +277,39 @@ impl<F: FileSystem> OpenLog<F> {
         self.commit(batch, head)?;
 
         if let Some(snapshot) = &write.compact {
-            self.contained(|open| Ok(open.engine.compact_to(region, snapshot.index + 1)))?;
+            self.catch_engine_panic(|open| Ok(open.engine.compact_to(region, snapshot.index + 1)))?;
         }
         if write.install.is_some() {
             self.delete_other_regions()?;
         }
         if write.install.is_some() || write.compact.is_some() {
-            self.contained(|open| {
+            self.catch_engine_panic(|open| {
                 open.engine.purge_expired_files().map_err(|error| open.write_error(error))
             })?;
         }
         Ok(())
     }
 
-    /// Writes and syncs a batch with its head; then stores its number.
+    /// Writes and fsyncs a batch together with `head`, then records its sequence number as acknowledged.
     fn commit(&mut self, mut batch: LogBatch, head: Head) -> Result<(), LogError> {
         self.guard.check()?;
         self.put(&mut batch, HEAD, &head)?;
-        self.contained(|open| open.engine.write(&mut batch, true).map_err(|error| open.write_error(error)))?;
+        self.catch_engine_panic(|open| {
+            open.engine.write(&mut batch, true).map_err(|error| open.write_error(error))
+        })?;
         self.head = head;
         let stored = self.acknowledged.set(self.head.write);
         self.guard.check()?;
         stored.map_err(|source| disk_error(&self.guard, &self.path.join("acknowledged"), source))
     }
 
-    /// Runs what uses the engine. An error of the disk has priority over what the engine returns.
-    fn contained<T>(&mut self, f: impl FnOnce(&mut Self) -> Result<T, LogError>) -> Result<T, LogError> {
+    /// Runs `f`, catching engine panics. A latched I/O error takes precedence over the engine's result.
+    fn catch_engine_panic<T>(
+        &mut self,
+        f: impl FnOnce(&mut Self) -> Result<T, LogError>,
+    ) -> Result<T, LogError> {
         let path = self.path.clone();
-        let result = contained(&path, || f(self));
+        let result = catch_engine_panic(&path, || f(self));
         self.guard.check()?;
         result
     }
@@ -298,14 +324,14 @@ impl<F: FileSystem> OpenLog<F> {
     }
 
     fn delete_other_regions(&mut self) -> Result<(), LogError> {
-        self.contained(|open| {
+        self.catch_engine_panic(|open| {
             let mut batch = LogBatch::default();
             for region in open.engine.raft_groups() {
                 if region == open.head.region {
                     continue;
                 }
                 if region == GROUP {
-                    // Head and snapshot stay.
+                    // This region also holds the head and the snapshot, so only drop its entries.
                     if let Some(last) = open.engine.last_index(GROUP) {
                         open.engine.compact_to(GROUP, last + 1);
                     }

@@ -1,4 +1,5 @@
-//! One member of the group, without I/O, clock or threads: events come in, and [`Output`] says what to do next.
+//! One Raft member as a sans-I/O state machine, with no clock or threads: events go in, and [`Output`] says
+//! what to do next.
 
 mod change;
 mod divergence;
@@ -12,55 +13,54 @@ mod tests;
 
 use std::sync::Arc;
 
+pub(crate) use change::ConfigChange;
+use divergence::Divergence;
 use libprocess::Time;
 use prost::Message as _;
 use raft::eraftpb::{ConfState, Message};
 use raft::{Config, RawNode, SnapshotStatus};
+pub(crate) use status::Role;
 
 use super::heartbeats::Heartbeats;
 use super::log_cache::LogCache;
-use super::state_machine::{Image, Outcomes, StateMachine};
+use super::state_machine::{Image, Outcomes, ReplayError, StateMachine};
 use super::stored::{Stored, Write};
 use super::{ELECTION_TICKS, HEARTBEAT_TICKS};
-use crate::registry::state::Batch;
+use crate::state::Batch;
 
-pub(crate) use change::GroupChange;
-use divergence::Divergence;
-pub(crate) use status::Role;
-
-/// Why a member cannot continue.
+/// A fatal error of a member.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MemberError {
     #[error("Raft failed: {0}")]
     Raft(#[from] raft::Error),
-    /// A committed entry, or a snapshot.
+    /// A committed entry or a snapshot cannot be decoded.
     #[error("the registry's log cannot be used: {0}")]
-    Unreadable(String),
+    Unreadable(#[source] ReplayError),
 }
 
 /// A batch that was committed and applied.
 #[derive(Debug)]
-pub(crate) struct Applied {
+pub(crate) struct AppliedBatch {
     pub(crate) index: u64,
     /// The term of the leader that proposed it.
     pub(crate) term: u64,
     pub(crate) outcomes: Outcomes,
 }
 
-/// What the registrar has to do, all of it at once.
+/// The actions that the registrar must perform. They may run concurrently.
 #[derive(Default)]
 pub(crate) struct Output {
-    /// To send now.
+    /// Messages to send immediately.
     pub(crate) messages: Vec<Message>,
-    /// To make durable; then call [`Member::persisted`]. There is one write at a time.
+    /// A write to make durable, followed by a call to [`Member::persisted`]. At most one write is in flight.
     pub(crate) write: Option<Write>,
-    /// In the order of the log.
-    pub(crate) applied: Vec<Applied>,
-    /// A snapshot to make; then call [`Member::snapshot_made`].
+    /// Applied batches, in log order.
+    pub(crate) applied: Vec<AppliedBatch>,
+    /// A snapshot to build, followed by a call to [`Member::snapshot_made`].
     pub(crate) snapshot: Option<SnapshotJob>,
 }
 
-/// A snapshot to make, on another thread, because it may take long.
+/// A snapshot to build. Run it on another thread, because it may be slow.
 pub(crate) struct SnapshotJob {
     index: u64,
     term: u64,
@@ -69,45 +69,46 @@ pub(crate) struct SnapshotJob {
 }
 
 impl SnapshotJob {
-    pub(crate) fn make(self) -> SnapshotMade {
+    pub(crate) fn make(self) -> BuiltSnapshot {
         let SnapshotJob { index, term, group, state_machine } = self;
-        SnapshotMade { index, term, group, image: state_machine.to_image() }
+        BuiltSnapshot { index, term, group, image: state_machine.to_image() }
     }
 }
 
-pub(crate) struct SnapshotMade {
+pub(crate) struct BuiltSnapshot {
     index: u64,
     term: u64,
     group: ConfState,
     image: Image,
 }
 
-/// A write, and what follows when it is durable.
+/// A write, and the actions that must wait until it is durable.
 #[derive(Default)]
 struct PendingWrite {
-    /// The number of the last `Ready` of raft-rs in this write.
+    /// The number of the last raft-rs `Ready` included in this write.
     ready: u64,
     write: Write,
     messages: Vec<Message>,
     /// The index of the leader's snapshot in this write.
     installed: Option<u64>,
-    /// The term in this write, once it has begun.
+    /// The term stored by this write. Set when the write is submitted.
     term: Option<u64>,
 }
 
 pub(crate) struct Member {
     node: RawNode<LogCache>,
     state_machine: Arc<StateMachine>,
-    /// Decides the random part of the election timeouts.
+    /// Seeds the randomized election timeouts.
     seed: u64,
     now: Time,
     n_ticks: usize,
-    /// Ticks since the start, or since the last message of a leader. The member keeps its vote for some of them.
+    /// Ticks since startup or since the last message from a leader. The member refuses to vote until this
+    /// reaches `ELECTION_TICKS`.
     ticks_since_leader: usize,
     /// The last term in which this member, as leader, applied an entry of its own.
     leads_in: Option<u64>,
     heartbeats: Heartbeats,
-    /// What the next write contains.
+    /// Changes accumulated for the next write.
     next_write: Option<PendingWrite>,
     writing: Option<PendingWrite>,
     durable_term: u64,
@@ -117,7 +118,7 @@ pub(crate) struct Member {
     snapshot_after: usize,
     making_snapshot: bool,
     n_changes: u64,
-    /// The entry that last changed the group.
+    /// The index of the last membership change.
     group_changed_at: u64,
     /// The last term in which this member, as leader, wrote its address to the log.
     announced_in: u64,
@@ -125,11 +126,11 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// Starts from what the disk holds. The only voter of a group becomes leader at once. A member without a group
-    /// waits until a leader sends it one.
+    /// Creates a member from its persisted state. A sole voter becomes leader immediately. A member without a
+    /// group waits for a snapshot from a leader.
     ///
-    /// `seed` must differ between members, so that their election timeouts do. A snapshot replaces the log when that
-    /// has at least `snapshot_after` bytes.
+    /// `seed` must differ between members, so that their election timeouts differ. The log is not compacted
+    /// before it has `snapshot_after` bytes.
     pub(crate) fn new(
         stored: Stored,
         seed: u64,
@@ -145,13 +146,14 @@ impl Member {
             heartbeat_tick: HEARTBEAT_TICKS,
             pre_vote: true,
             check_quorum: true,
-            // A connection holds more than what these allow to be under way to a slow member.
+            // These limits keep the data in flight to a slow member below what a connection can buffer.
             max_size_per_msg: 512 << 10,
             max_inflight_msgs: 64,
             max_uncommitted_size: 64 << 20,
             ..Config::default()
         };
-        // Before the restart this member may have promised a leader not to vote. In term 0 it has promised nothing.
+        // Before the restart, this member may have promised a leader not to vote. In term 0 it has promised
+        // nothing.
         let durable_term = stored.hard_state.term;
         let ticks_since_leader = if durable_term == 0 { ELECTION_TICKS } else { 0 };
         let log_size = stored.entries.iter().map(|entry| entry.data.len()).sum();
@@ -184,7 +186,7 @@ impl Member {
         Ok(member)
     }
 
-    /// Starts an election now, before the election timeout.
+    /// Starts an election without waiting for the election timeout.
     pub(crate) fn campaign(&mut self) -> Result<(), MemberError> {
         self.node.campaign()?;
         self.randomize_election_timeout();
@@ -196,15 +198,15 @@ impl Member {
         self.now = now;
         self.n_ticks += 1;
         self.ticks_since_leader = self.ticks_since_leader.saturating_add(1);
-        // A member starts no election while its log may lack entries, nor before a snapshot from the leader is
-        // durable: Raft would look for the entries that the snapshot replaced.
+        // Do not campaign while the log may lack entries, or before a snapshot from the leader is durable:
+        // raft-rs would look up the entries that the snapshot replaced.
         let may_campaign = self.divergence.is_none() && self.applied() >= self.node.store().snapshot.index;
         if may_campaign || self.is_raft_leader() {
             self.node.tick();
         }
-        let offered = self.heartbeats.lead_was_offered(self.term());
+        let offered = self.heartbeats.transfer_was_started(self.term());
         if self.is_raft_leader() && offered && !self.is_transferring() {
-            // The other member did not take the lead in time, but it still may.
+            // The leadership transfer timed out, but the target may still win an election.
             self.step_down();
         }
         self.randomize_election_timeout();
@@ -213,32 +215,34 @@ impl Member {
         }
     }
 
-    /// As leader, appends a batch to the log; returns its index and term. Returns `None` when this member does not
-    /// lead, or too many entries wait for a majority.
+    /// As leader, appends a batch to the log and returns its index and term. Returns `None` if this member is
+    /// not the leader, or if too many entries are uncommitted.
     pub(crate) fn propose(&mut self, batch: &Batch) -> Option<(u64, u64)> {
         self.node.propose(Vec::new(), batch.encode_to_vec()).ok()?;
         Some((self.last_index(), self.term()))
     }
 
-    /// The last [`Output::write`] is durable.
+    /// Reports that the last [`Output::write`] is durable.
     pub(crate) fn persisted(&mut self) {
         if let Some(written) = self.writing.take() {
             self.after_write(written);
         }
     }
 
-    /// A snapshot message from [`Output::messages`] has arrived, or its transfer was given up.
+    /// Reports that a snapshot message from [`Output::messages`] was delivered, or that its transfer was
+    /// abandoned.
     pub(crate) fn snapshot_sent(&mut self, to: u64, arrived: bool) {
         let status = if arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         self.node.report_snapshot(to, status);
     }
 
-    /// The connection to a member broke.
+    /// Reports that the connection to a member broke.
     pub(crate) fn unreachable(&mut self, id: u64) {
         self.node.report_unreachable(id);
     }
 
-    /// Replaces the election timeout that raft-rs drew: its generator has no seed, and a simulation has to replay.
+    /// Overrides the election timeout that raft-rs picked. Its generator cannot be seeded, and simulations
+    /// must be deterministic.
     fn randomize_election_timeout(&mut self) {
         let mut hash = self.seed ^ self.node.raft.term.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

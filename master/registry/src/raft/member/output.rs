@@ -1,4 +1,4 @@
-//! Turns what raft-rs reports into [`Output`]: what to write, to send and to answer.
+//! Turns the `Ready`s of raft-rs into an [`Output`]: writes, messages and applied batches.
 
 use std::sync::Arc;
 
@@ -6,15 +6,15 @@ use prost::Message as _;
 use raft::StateRole;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
-use super::{Applied, Member, MemberError, Output, PendingWrite, SnapshotJob, SnapshotMade};
-use crate::registry::raft::heartbeats::Heartbeats;
-use crate::registry::raft::state_machine::{Image, StateMachine};
-use crate::registry::raft::stored::{StoredSnapshot, Write};
-use crate::registry::state::{Batch, Kind};
+use super::{AppliedBatch, BuiltSnapshot, Member, MemberError, Output, PendingWrite, SnapshotJob};
+use crate::raft::heartbeats::Heartbeats;
+use crate::raft::state_machine::{Image, ReplayError, StateMachine};
+use crate::raft::stored::{StoredSnapshot, Write};
+use crate::state::{Batch, RegistryOperation};
 
 impl Member {
-    /// Call this after every event.
-    pub(crate) fn output(&mut self) -> Result<Output, MemberError> {
+    /// Collects the pending actions. Call this after every event.
+    pub(crate) fn take_output(&mut self) -> Result<Output, MemberError> {
         let mut output = Output::default();
         loop {
             while self.node.has_ready() {
@@ -31,7 +31,7 @@ impl Member {
                 self.after_write(next);
                 continue;
             }
-            // Every write includes the commit index, which alone is not worth a write.
+            // The commit index is piggybacked on every write; alone it does not justify one.
             next.write.hard_state = Some(self.node.store().hard_state.clone());
             next.term = Some(self.node.store().hard_state.term);
             output.write = Some(std::mem::take(&mut next.write));
@@ -39,7 +39,7 @@ impl Member {
             break;
         }
         output.messages.append(&mut self.outbox);
-        output.snapshot = self.snapshot_job();
+        output.snapshot = self.start_snapshot();
         Ok(output)
     }
 
@@ -47,7 +47,7 @@ impl Member {
         let mut ready = self.node.ready();
         let messages = ready.take_messages();
         if messages.iter().any(|message| message.get_msg_type() == MessageType::MsgTimeoutNow) {
-            self.heartbeats.offer_lead();
+            self.heartbeats.start_transfer();
         }
         output.messages.extend(messages);
         let next = self.next_write.get_or_insert_default();
@@ -55,7 +55,8 @@ impl Member {
         for message in ready.take_persisted_messages() {
             let is_alive = message.get_msg_type() == MessageType::MsgHeartbeatResponse;
             if is_alive && self.writing.is_some() && message.term == self.durable_term {
-                // A slow disk must not cost the leader its lease. The commit index may not be durable, so it is left out.
+                // Reply without waiting for the write, so that a slow disk does not cost the leader its
+                // lease. The commit index may not be durable yet, so it is omitted.
                 output.messages.push(Message { commit: 0, ..message });
             } else {
                 next.messages.push(message);
@@ -65,7 +66,7 @@ impl Member {
         if !ready.snapshot().is_empty() {
             let metadata = ready.snapshot().get_metadata();
             let image = Image::decode(ready.snapshot().data.as_ref())
-                .map_err(|error| MemberError::Unreadable(format!("a snapshot cannot be read ({error})")))?;
+                .map_err(|error| MemberError::Unreadable(ReplayError::Snapshot { error }))?;
             self.state_machine = Arc::new(StateMachine::from_image(&image).map_err(MemberError::Unreadable)?);
             let (index, group, id) = (metadata.index, metadata.get_conf_state(), self.node.raft.id);
             let snapshot = StoredSnapshot::new(index, metadata.term, group, id, image);
@@ -118,7 +119,7 @@ impl Member {
             {
                 self.leads_in = Some(term);
                 self.heartbeats = Heartbeats::new(term);
-                // A new leader does not know yet which members know of the last change of the group.
+                // A new leader does not know yet which members have applied the last membership change.
                 self.group_changed_at = self.group_changed_at.max(index);
                 self.renew_lease();
             }
@@ -129,8 +130,7 @@ impl Member {
                     continue;
                 }
                 EntryType::EntryConfChange => {
-                    let why = format!("entry {index} changes the group in a way that no master uses");
-                    return Err(MemberError::Unreadable(why));
+                    return Err(MemberError::Unreadable(ReplayError::LegacyConfChange { index }));
                 }
             }
             if !entry.context.is_empty() {
@@ -140,19 +140,22 @@ impl Member {
             if entry.data.is_empty() {
                 continue;
             }
-            let batch = Batch::decode(entry.data.as_ref()).map_err(|error| {
-                MemberError::Unreadable(format!("entry {index} is no batch of operations ({error})"))
-            })?;
-            if batch.operations.iter().any(|operation| matches!(operation.kind, Some(Kind::Recover(_)))) {
+            let batch = Batch::decode(entry.data.as_ref())
+                .map_err(|error| MemberError::Unreadable(ReplayError::Batch { index, error }))?;
+            if batch
+                .operations
+                .iter()
+                .any(|operation| matches!(operation.kind, Some(RegistryOperation::Recover(_))))
+            {
                 self.n_changes += 1;
             }
             let outcomes = Arc::make_mut(&mut self.state_machine).apply(&batch, term);
-            output.applied.push(Applied { index, term, outcomes });
+            output.applied.push(AppliedBatch { index, term, outcomes });
         }
         Ok(())
     }
 
-    /// Sends a heartbeat. The lease lasts longer once a majority has answered it.
+    /// Sends a heartbeat (a ReadIndex request). The lease is extended once a quorum acknowledges it.
     pub(super) fn renew_lease(&mut self) {
         if self.is_only_voter() || !self.leads() {
             return;
@@ -162,9 +165,9 @@ impl Member {
         }
     }
 
-    /// Makes a snapshot when the log is half as long as the last one. So the disk and the time of a restart stay
-    /// proportional to the registry, and the bytes written for snapshots proportional to the operations.
-    fn snapshot_job(&mut self) -> Option<SnapshotJob> {
+    /// Starts a snapshot when the log reaches half the size of the last snapshot. That keeps disk usage and
+    /// restart time proportional to the registry size, and snapshot writes proportional to the operations.
+    fn start_snapshot(&mut self) -> Option<SnapshotJob> {
         let index = self.applied();
         let snapshot = &self.node.store().snapshot;
         let size = snapshot.image.registry.len() + snapshot.image.store.len();
@@ -180,13 +183,13 @@ impl Member {
         Some(SnapshotJob { index, term, group, state_machine: Arc::clone(&self.state_machine) })
     }
 
-    /// The snapshot becomes part of the next write.
-    pub(crate) fn snapshot_made(&mut self, made: SnapshotMade) {
+    /// Compacts the log, and adds the snapshot to the next write.
+    pub(crate) fn snapshot_made(&mut self, made: BuiltSnapshot) {
         self.making_snapshot = false;
-        let SnapshotMade { index, term, group, image } = made;
+        let BuiltSnapshot { index, term, group, image } = made;
         let id = self.node.raft.id;
         let store = self.node.mut_store();
-        // The leader may have sent a newer one meanwhile.
+        // The leader may have sent a newer snapshot in the meantime.
         if index <= store.snapshot.index {
             return;
         }

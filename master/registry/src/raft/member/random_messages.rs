@@ -1,4 +1,5 @@
-//! Members in every state receive random Raft messages, valid and invalid. None panics or fails.
+//! Property test: members in every state receive random valid and invalid Raft messages, and must never panic
+//! or fail.
 
 use std::ops::Range;
 
@@ -12,15 +13,15 @@ use raft::eraftpb::{
 };
 
 use super::*;
-use crate::registry::raft::StoredSnapshot;
+use crate::raft::StoredSnapshot;
 
-/// The tested member. 1 and 3 are in its group, 4 and 5 are not.
+/// The member under test. Members 1 and 3 are in its group; 4 and 5 are not.
 const OWN: u64 = 2;
 
 #[derive(Debug, Clone)]
 enum Event {
     Tick(usize),
-    /// The write under way is durable, if there is one.
+    /// Completes the write in flight, if any.
     Persisted,
     Received(Box<Message>),
 }
@@ -90,12 +91,12 @@ fn member(start: Start) -> Member {
 }
 
 fn settle(member: &mut Member) {
-    while member.output().unwrap().write.is_some() {
+    while member.take_output().unwrap().write.is_some() {
         member.persisted();
     }
 }
 
-/// Ordinary numbers, and sometimes extreme ones.
+/// Mostly ordinary numbers, occasionally extreme values.
 fn number(usual: Range<u64>) -> impl Strategy<Value = u64> {
     prop_oneof![
         20 => usual,
@@ -138,7 +139,7 @@ fn entry() -> impl Strategy<Value = Entry> {
 }
 
 fn entries() -> impl Strategy<Value = Vec<(Entry, u64, u64)>> {
-    // How far index and term are off; mostly 0.
+    // Offsets that make an entry's index and term wrong; mostly 0.
     let off = || prop_oneof![30 => Just(0u64), 1 => 0..3u64, 1 => Just(u64::MAX)];
     vec((entry(), off(), off()), 0..4)
 }
@@ -201,7 +202,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_message_ends_a_member(start in 0..STARTS.len(), events in vec(event(), 1..40)) {
+    fn no_message_crashes_a_member(start in 0..STARTS.len(), events in vec(event(), 1..40)) {
         let mut member = member(STARTS[start]);
         let mut writing = false;
         for event in events {
@@ -214,7 +215,7 @@ proptest! {
                 Event::Persisted => {}
                 Event::Received(message) => member.receive(*message, Time::default()),
             }
-            let output = member.output();
+            let output = member.take_output();
             prop_assert!(output.is_ok(), "{:?}", output.err());
             let output = output.unwrap();
             writing |= output.write.is_some();

@@ -1,16 +1,16 @@
-//! Receives the messages of other members.
+//! Handles Raft messages from other members.
 
 use libprocess::Time;
 use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{Message, MessageType};
 
 use super::Member;
-use crate::registry::raft::ELECTION_TICKS;
-use crate::registry::raft::validate::is_valid;
+use crate::raft::ELECTION_TICKS;
+use crate::raft::validate::is_valid;
 
 impl Member {
-    /// Takes a message from another member's [`Output::messages`](super::Output::messages). An invalid message is
-    /// ignored: no message can end this member.
+    /// Processes a message from another member's [`Output::messages`](super::Output::messages). Invalid
+    /// messages are ignored, so no peer can crash this member.
     pub(crate) fn receive(&mut self, message: Message, now: Time) {
         let (from, own) = (message.from, self.id());
         if message.to != own || from == own || from == 0 || !is_valid(&message, &self.node.raft) {
@@ -20,8 +20,9 @@ impl Member {
         let mut from_leader = false;
         match message.get_msg_type() {
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
-                // The lease of a leader relies on this promise. Raft forgets it after a restart, and when it hears of a
-                // higher term. The promise does not bind when the leader itself offered its lead to the candidate: it
+                // The leader lease relies on followers not voting within the minimum election timeout (Raft
+                // dissertation, section 4.2.3). raft-rs forgets this promise after a restart or on seeing a
+                // higher term, so it is enforced here. A leadership transfer is exempt, because the leader
                 // gave up its lease first.
                 let is_promised =
                     self.ticks_since_leader < ELECTION_TICKS && message.context != CAMPAIGN_TRANSFER;

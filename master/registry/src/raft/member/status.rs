@@ -1,4 +1,4 @@
-//! What a member knows about itself and its group.
+//! Accessors for the state of a member and its group.
 
 use std::sync::Arc;
 
@@ -6,15 +6,15 @@ use libprocess::Time;
 use raft::StateRole;
 
 use super::Member;
-use crate::registry::raft::ELECTION_TICKS;
-use crate::registry::raft::state_machine::{Members, StateMachine};
-use crate::registry::state::Registry;
+use crate::raft::ELECTION_TICKS;
+use crate::raft::state_machine::{Members, StateMachine};
+use crate::state::Registry;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// Has a vote, perhaps until the current change of the group is complete.
+    /// A voter, including an outgoing voter of a joint configuration.
     Voter,
-    /// Gets the log, but has no vote.
+    /// Receives the log, but does not vote.
     Learner,
     NotMember,
 }
@@ -29,22 +29,22 @@ impl Member {
         prs.is_singleton() && prs.conf().voters().contains(self.id())
     }
 
-    /// False for a leader without other members: no timeout concerns it.
+    /// False for the leader of a single-member group, which has no timeouts.
     pub(crate) fn needs_ticks(&self) -> bool {
         !(self.is_raft_leader() && self.is_only_voter() && self.node.raft.prs().iter().len() == 1)
     }
 
-    /// Whether it belongs to no group yet.
+    /// Whether this member has not joined a group yet.
     pub(crate) fn waits_for_group(&self) -> bool {
         self.node.raft.prs().conf().voters().ids().iter().next().is_none()
     }
 
-    /// Whether it has never belonged to a group, nor voted.
+    /// Whether this member has never joined a group or voted.
     pub(crate) fn is_unused(&self) -> bool {
         self.waits_for_group() && self.term() == 0
     }
 
-    /// The role of any member, or of none.
+    /// The role of `id` in the current configuration.
     pub(crate) fn role(&self, id: u64) -> Role {
         let conf = self.node.raft.prs().conf();
         match () {
@@ -54,7 +54,7 @@ impl Member {
         }
     }
 
-    /// The members with a vote, sorted. During a change of the group: those with a vote after it.
+    /// The voters, sorted. In a joint configuration, the incoming voters.
     pub(crate) fn voters(&self) -> Vec<u64> {
         let mut voters = self.node.raft.prs().conf().to_conf_state().voters;
         voters.sort_unstable();
@@ -68,13 +68,14 @@ impl Member {
         ids
     }
 
-    /// Whether a change of the group is under way.
+    /// Whether a membership change is in progress.
     pub(crate) fn is_changing(&self) -> bool {
         self.is_joint() || self.node.raft.has_pending_conf()
     }
 
-    /// Whether the last change of the group is complete, and a majority of the voters knows that. Only then can removed
-    /// members be destroyed: a member that does not know it still needs their votes. Only a leader can tell.
+    /// Whether the last membership change is complete and a quorum of voters knows that it is committed. Only
+    /// then is it safe to destroy removed members, because a member that does not know still needs their
+    /// votes. Only meaningful on the leader.
     pub(crate) fn group_is_settled(&self) -> bool {
         let voters = self.voters();
         let knows = |id: &&u64| {
@@ -84,7 +85,8 @@ impl Member {
         !self.is_changing() && 2 * voters.iter().filter(knows).count() > voters.len()
     }
 
-    /// Counts changes of the group, of the members' addresses, and of the leader that the registry names.
+    /// A counter of changes to the membership, the members' addresses, and the leader recorded in the
+    /// registry.
     pub(crate) fn n_changes(&self) -> u64 {
         self.n_changes
     }
@@ -93,18 +95,18 @@ impl Member {
         self.node.raft.raft_log.last_index()
     }
 
-    /// For error texts: the address of a member, or its number.
+    /// The address of a member, or its ID if unknown. For error messages.
     pub(super) fn describe(&self, id: u64) -> String {
         self.members().by_id.get(&id).cloned().unwrap_or_else(|| format!("number {id}"))
     }
 
-    /// Whether this member leads and holds the lease, so that no other member can have been elected yet.
+    /// Whether this member is the leader and holds the lease, so that no other member can have been elected.
     #[cfg(test)]
     pub(crate) fn may_act(&self, now: Time) -> bool {
         self.lease_until().is_some_and(|until| now < until)
     }
 
-    /// The end of the lease; `None` without one.
+    /// When the lease expires, or `None` without a lease.
     pub(crate) fn lease_until(&self) -> Option<Time> {
         match () {
             () if !self.leads() => None,
@@ -113,12 +115,13 @@ impl Member {
         }
     }
 
-    /// Whether it is Raft leader and has applied an entry of its own term. So it has all that was committed before.
+    /// Whether this member is the Raft leader and has applied an entry of its own term, and therefore
+    /// everything committed in earlier terms.
     pub(crate) fn leads(&self) -> bool {
         self.is_raft_leader() && self.leads_in == Some(self.node.raft.term)
     }
 
-    /// Up to which entry another member has the same log; only a leader knows.
+    /// The match index of another member. `None` unless this member is the leader.
     pub(crate) fn matched(&self, id: u64) -> Option<u64> {
         let progress = self.node.raft.prs().get(id).filter(|_| self.is_raft_leader())?;
         Some(progress.matched)
@@ -128,19 +131,19 @@ impl Member {
         self.node.raft.state == StateRole::Leader
     }
 
-    /// The leader that this member knows, possibly itself.
+    /// The current leader as far as this member knows, possibly itself.
     pub(crate) fn leader(&self) -> Option<u64> {
-        // A member without a vote never starts an election, so Raft would name a lost leader for ever.
+        // A learner never starts an election, so raft-rs would report a lost leader forever.
         let is_current = self.is_raft_leader() || self.ticks_since_leader < 2 * ELECTION_TICKS;
         Some(self.node.raft.leader_id).filter(|id| *id != 0 && is_current)
     }
 
-    /// The highest term that this member has heard of.
+    /// The highest term that this member has seen.
     pub(crate) fn term(&self) -> u64 {
         self.node.raft.term
     }
 
-    /// The last entry that this member has applied.
+    /// The index of the last applied entry.
     pub(crate) fn applied(&self) -> u64 {
         self.node.raft.raft_log.applied
     }

@@ -1,9 +1,9 @@
 use raft::eraftpb::{Entry, HardState, MessageType};
 
 use super::*;
-use crate::registry::raft::StoredSnapshot;
+use crate::raft::StoredSnapshot;
 
-/// Member 2 of three. It has the entries 1 to 3 of term 1, and knows two of them to be committed.
+/// Member 2 of three, with entries 1 to 3 of term 1 and commit index 2.
 fn member() -> Member {
     let snapshot = StoredSnapshot { member_id: 2, voters: vec![1, 2, 3], ..Default::default() };
     let entries = (1..=3).map(|index| Entry { index, term: 1, ..Default::default() }).collect();
@@ -21,7 +21,7 @@ fn message(kind: MessageType, term: u64, change: impl FnOnce(&mut Message)) -> M
 fn answers(member: &mut Member) -> Vec<(MessageType, bool)> {
     let mut answers = Vec::new();
     loop {
-        let output = member.output().unwrap();
+        let output = member.take_output().unwrap();
         answers.extend(output.messages.iter().map(|message| (message.get_msg_type(), message.reject)));
         if output.write.is_none() {
             return answers;
@@ -48,7 +48,7 @@ fn a_member_gives_no_vote_soon_after_a_restart() {
     assert!(answers(&mut member).contains(&(MessageType::MsgRequestVoteResponse, false)));
 }
 
-/// Members 1 and 3 answer that they have the log up to `index`.
+/// Members 1 and 3 acknowledge the log up to `index`.
 fn followed(member: &mut Member, term: u64, index: u64) {
     for from in [1, 3] {
         let answer = message(MessageType::MsgAppendResponse, term, |message| message.index = index);
@@ -58,7 +58,7 @@ fn followed(member: &mut Member, term: u64, index: u64) {
 }
 
 #[test]
-fn a_leader_that_gets_the_lead_back_keeps_it() {
+fn leadership_transferred_back_is_kept() {
     let mut member = member();
     member.campaign().unwrap();
     for kind in [MessageType::MsgRequestPreVoteResponse, MessageType::MsgRequestVoteResponse] {
@@ -71,7 +71,7 @@ fn a_leader_that_gets_the_lead_back_keeps_it() {
     assert!(member.transfer_lead(1));
     assert!(answers(&mut member).contains(&(MessageType::MsgTimeoutNow, false)));
 
-    // Member 1 leads, and transfers the lead back.
+    // Member 1 is the leader, and transfers leadership back.
     let append = message(MessageType::MsgAppend, 3, |message| {
         (message.index, message.log_term, message.commit) = (4, 2, 4);
         message.entries.push(Entry { index: 5, term: 3, ..Default::default() });
@@ -84,7 +84,7 @@ fn a_leader_that_gets_the_lead_back_keeps_it() {
     member.receive(message(MessageType::MsgRequestVoteResponse, 4, |_| {}), Time::default());
     answers(&mut member);
     assert!(member.is_raft_leader() && !member.leads());
-    // A tick comes before its first entry is applied.
+    // A tick arrives before the new leader's first entry is applied.
     member.tick(Time::default());
     answers(&mut member);
     assert!(member.is_raft_leader());
@@ -93,14 +93,14 @@ fn a_leader_that_gets_the_lead_back_keeps_it() {
 }
 
 #[test]
-fn an_answer_waits_until_the_write_is_durable() {
+fn a_response_waits_until_the_write_is_durable() {
     let mut member = member();
     let append = message(MessageType::MsgAppend, 1, |message| {
         (message.index, message.log_term, message.commit) = (3, 1, 4);
         message.entries.push(Entry { index: 4, term: 1, ..Default::default() });
     });
     member.receive(append, Time::default());
-    let output = member.output().unwrap();
+    let output = member.take_output().unwrap();
     assert_eq!(output.messages, []);
     assert_eq!(output.write.map(|write| write.entries.len()), Some(1));
     assert_eq!(member.applied(), 3, "entries that are committed and durable are applied");
@@ -113,7 +113,7 @@ fn an_answer_waits_until_the_write_is_durable() {
 fn heartbeats_of_a_durable_term_are_answered_during_a_write() {
     let answers_at_once = |member: &mut Member, message| {
         member.receive(message, Time::default());
-        let messages = member.output().unwrap().messages;
+        let messages = member.take_output().unwrap().messages;
         messages.iter().map(|it| (it.get_msg_type(), it.commit)).collect::<Vec<_>>()
     };
     let mut member = member();
@@ -127,7 +127,7 @@ fn heartbeats_of_a_durable_term_are_answered_during_a_write() {
     assert_eq!(answers_at_once(&mut member, heartbeat(2, 3)), [(MessageType::MsgHeartbeatResponse, 0)]);
 }
 
-/// Whether the member votes for a candidate with the same log.
+/// Whether the member votes for a candidate with an identical log.
 fn votes(member: &mut Member, term: u64) -> bool {
     (0..ELECTION_TICKS).for_each(|_| member.tick(Time::default()));
     answers(member);
@@ -156,7 +156,7 @@ fn a_member_that_lost_entries_has_no_vote_until_it_has_them_again() {
     let why = member.divergence().unwrap_or_default().to_owned();
     assert!(why.contains("seen entry 4") && why.contains("ends at entry 3"), "{why}");
     assert!(!votes(&mut member, 2));
-    // The next leader sends the missing entry, and learns that it has arrived.
+    // The next leader sends the missing entry, and gets the acknowledgement.
     member.receive(append(3, (3, 1), Some(4)), Time::default());
     answers(&mut member);
     assert!(member.divergence().is_some());
@@ -169,7 +169,7 @@ fn a_member_that_lost_entries_has_no_vote_until_it_has_them_again() {
 fn a_leader_of_another_group_is_not_followed() {
     let mut member = member();
     member.receive(append(2, (1, 1), Some(2)), Time::default());
-    assert!(member.divergence().unwrap_or_default().contains("another entry 2"));
+    assert!(member.divergence().unwrap_or_default().contains("entry 2"));
     assert_eq!((answers(&mut member), member.last_index(), member.term()), (vec![], 3, 1));
     assert!(!votes(&mut member, 2));
     member.receive(append(3, (3, 1), None), Time::default());

@@ -1,12 +1,17 @@
-//! Agents: registered, unreachable, and those that have not come back since the last failover.
+//! Agent rows: registered agents, unreachable agents, and recovered agents that have not reregistered since
+//! the last failover.
 
-use api::resources::Resources;
-use api::v1::{AgentId, AgentInfo, DrainState};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
 use libprocess::Time;
+use mesos_api::resources::Resources;
+use mesos_api::v1::{AgentId, AgentInfo, DrainState};
+use mesos_api::views;
 
 use super::{amount, attribute, text};
 use crate::cluster::agents::{Agent, LostAgent};
-use crate::http::lists::value::{Row, Value};
+use crate::http::lists::value::{Row, Value, columns, non_empty, time};
 use crate::http::views::Snapshot;
 
 #[derive(Clone, Copy)]
@@ -14,7 +19,7 @@ pub(crate) struct AgentRow<'a> {
     snapshot: &'a Snapshot,
     id: &'a AgentId,
     info: Option<&'a AgentInfo>,
-    /// For an unreachable agent, as it was.
+    /// For an unreachable agent, its last known state.
     agent: Option<&'a Agent>,
     unreachable: Option<Time>,
 }
@@ -49,18 +54,31 @@ pub(crate) fn agents(snapshot: &Snapshot) -> impl Iterator<Item = AgentRow<'_>> 
 
 impl<'a> AgentRow<'a> {
     pub(crate) fn state(&self) -> &'static str {
-        let orders = self.snapshot.orders.get(self.id).copied().unwrap_or_default();
-        let drain = orders.drain.map(|drain| drain.state());
+        let admin_state = self.snapshot.admin_states.get(self.id).copied().unwrap_or_default();
+        let drain = admin_state.drain.map(|drain| drain.state());
         match self.agent {
             _ if self.unreachable.is_some() => "unreachable",
             None => "recovering",
             Some(agent) if !agent.connected || agent.unresponsive => "disconnected",
             _ if drain == Some(DrainState::Drained) => "drained",
             _ if drain.is_some() => "draining",
-            _ if orders.deactivated => "deactivated",
+            _ if admin_state.deactivated => "deactivated",
             Some(agent) if !agent.active => "deactivated",
             Some(_) => "active",
         }
+    }
+
+    pub(crate) fn id(&self) -> &'a str {
+        self.id.as_str()
+    }
+
+    fn zone(&self) -> Option<&'a str> {
+        Some(self.info?.domain.as_ref()?.fault_domain.as_ref()?.zone.name.as_str())
+    }
+
+    fn attributes(&self) -> BTreeMap<Cow<'a, str>, Cow<'a, str>> {
+        let all = self.info.into_iter().flat_map(|info| &info.attributes);
+        all.map(|it| (Cow::from(it.name.as_str()), text(it))).collect()
     }
 
     pub(crate) fn has_id(&self, id: &str) -> bool {
@@ -75,7 +93,7 @@ impl<'a> AgentRow<'a> {
         self.info
     }
 
-    /// Since when, if it is unreachable.
+    /// When the agent was marked unreachable, if it is.
     pub(crate) fn unreachable(&self) -> Option<Time> {
         self.unreachable
     }
@@ -105,65 +123,35 @@ impl<'a> AgentRow<'a> {
 }
 
 impl<'a> Row<'a> for AgentRow<'a> {
-    const COLUMNS: &'static [&'static str] = &[
-        "id",
-        "host",
-        "state",
-        "since",
-        "tasks",
-        "cpus",
-        "cpus_used",
-        "cpus_offered",
-        "mem",
-        "mem_used",
-        "mem_offered",
-        "disk",
-        "disk_used",
-        "disk_offered",
-        "gpus",
-        "gpus_used",
-        "gpus_offered",
-        "zone",
-        "address",
-        "version",
-        "attributes",
-    ];
     const ORDER: &'static str = "host";
     const FACETS: &'static [&'static str] = &["state", "zone"];
     const STATE_NAMES: &'static [&'static str] =
         &["active", "draining", "drained", "deactivated", "disconnected", "unreachable", "recovering"];
     const HAS_ATTRIBUTES: bool = true;
 
-    fn value(&self, column: &str) -> Value<'a> {
-        let Some((name, kind)) = column.split_once('_').or(Some((column, ""))) else { return Value::Absent };
-        match (name, kind) {
-            ("id", _) => Value::text(self.id.as_str()),
-            ("host", _) => Value::filled(self.host()),
-            ("state", _) => Value::text(self.state()),
-            ("since", _) => Value::time(self.since().map(|at| at.as_secs_f64())),
-            ("tasks", _) => Value::Count(self.n_tasks()),
-            ("cpus" | "mem" | "disk" | "gpus", _) if self.agent.is_none() => Value::Absent,
-            ("cpus" | "mem" | "disk" | "gpus", "") => Value::Number(self.total(name)),
-            ("cpus" | "mem" | "disk" | "gpus", "used") => Value::Number(self.used(name)),
-            ("cpus" | "mem" | "disk" | "gpus", _) => Value::Number(self.offered(name)),
-            ("zone", _) => {
-                let domain = self.info.and_then(|info| info.domain.as_ref());
-                let zone =
-                    domain.and_then(|domain| domain.fault_domain.as_ref()).map(|it| it.zone.name.as_str());
-                Value::filled(zone.unwrap_or_default())
-            }
-            ("address", _) => match self.agent {
-                Some(agent) => Value::text(agent.pid.address().to_string()),
-                None => Value::Absent,
-            },
-            ("version", _) => Value::filled(self.agent.map_or("", |agent| &agent.version)),
-            ("attributes", _) => {
-                let all = self.info.into_iter().flat_map(|info| &info.attributes);
-                Value::Named(all.map(|it| (it.name.as_str(), text(it))).collect())
-            }
-            _ => Value::Absent,
-        }
-    }
+    columns!(row => views::AgentRow<'a> {
+        id: Text = Cow::from(row.id());
+        host: Text = non_empty(row.host());
+        state: Text = Cow::from(row.state());
+        since: Time = time(row.since().map(|at| at.as_secs_f64()));
+        tasks: Count = row.n_tasks();
+        cpus: Number = row.agent.map(|_| row.total("cpus"));
+        cpus_used: Number = row.agent.map(|_| row.used("cpus"));
+        cpus_offered: Number = row.agent.map(|_| row.offered("cpus"));
+        mem: Number = row.agent.map(|_| row.total("mem"));
+        mem_used: Number = row.agent.map(|_| row.used("mem"));
+        mem_offered: Number = row.agent.map(|_| row.offered("mem"));
+        disk: Number = row.agent.map(|_| row.total("disk"));
+        disk_used: Number = row.agent.map(|_| row.used("disk"));
+        disk_offered: Number = row.agent.map(|_| row.offered("disk"));
+        gpus: Number = row.agent.map(|_| row.total("gpus"));
+        gpus_used: Number = row.agent.map(|_| row.used("gpus"));
+        gpus_offered: Number = row.agent.map(|_| row.offered("gpus"));
+        zone: Text = row.zone().and_then(non_empty);
+        address: Text = row.agent.map(|agent| Cow::from(agent.pid.address().to_string()));
+        version: Text = row.agent.and_then(|agent| non_empty(&agent.version));
+        attributes: Named = row.attributes();
+    });
 
     fn attribute(&self, name: &str) -> Value<'a> {
         self.info.map_or(Value::Absent, |info| attribute(info, name))

@@ -1,12 +1,16 @@
-//! The masters of the group.
+//! Rows for the masters in the Raft group.
 
-use crate::http::lists::value::{Row, Value};
-use crate::registry::MemberStatus;
+use std::borrow::Cow;
+
+use mesos_api::views;
+use mesos_registry::MemberStatus;
+
+use crate::http::lists::value::{Row, columns};
 
 #[derive(Clone, Copy)]
 pub(crate) struct MasterRow<'a> {
     pub(crate) member: &'a MemberStatus,
-    /// The last entry that any master has.
+    /// The highest log index that any master has.
     last: u64,
 }
 
@@ -16,32 +20,26 @@ pub(crate) fn masters(members: &[MemberStatus]) -> impl Iterator<Item = MasterRo
 }
 
 impl MasterRow<'_> {
-    /// How many entries of the log it does not have yet.
+    /// The number of log entries by which this master lags.
     pub(crate) fn behind(&self) -> Option<u64> {
         self.member.matched.map(|matched| self.last.saturating_sub(matched))
     }
 }
 
 impl<'a> Row<'a> for MasterRow<'a> {
-    const COLUMNS: &'static [&'static str] = &["host", "state", "behind", "heard_secs_ago"];
     const ID: &'static str = "host";
     const ORDER: &'static str = "host";
     const WORDS: &'static [&'static str] = &["host"];
     const STATE_NAMES: &'static [&'static str] = &["leader", "standby", "joining"];
 
-    fn value(&self, column: &str) -> Value<'a> {
-        match column {
-            "host" => Value::text(&*self.member.host_port),
-            "state" => Value::text(match (self.member.leader, self.member.voter) {
-                (true, _) => "leader",
-                (false, true) => "standby",
-                (false, false) => "joining",
-            }),
-            "behind" => self.behind().map_or(Value::Absent, |n| Value::Count(n as usize)),
-            "heard_secs_ago" => {
-                self.member.heard_ms_ago.map_or(Value::Absent, |ms| Value::Number(ms as f64 / 1000.0))
-            }
-            _ => Value::Absent,
-        }
-    }
+    columns!(row => views::MasterRow<'a> {
+        host: Text = Cow::from(&*row.member.host_port);
+        state: Text = Cow::from(match (row.member.leader, row.member.voter) {
+            (true, _) => "leader",
+            (false, true) => "standby",
+            (false, false) => "joining",
+        });
+        behind: Count = row.behind().map(|n| n as usize);
+        heard_secs_ago: Number = row.member.heard_ms_ago.map(|ms| ms as f64 / 1000.0);
+    });
 }

@@ -1,4 +1,4 @@
-//! The lists that windows show: what their rows have.
+//! The row types of the list views, and their columns.
 
 mod agents;
 mod frameworks;
@@ -8,18 +8,18 @@ mod offers;
 mod roles;
 mod tasks;
 
-pub(super) use agents::{AgentRow, agents};
+use std::borrow::Cow;
+
+pub(super) use agents::agents;
 pub(super) use frameworks::frameworks;
 pub(super) use machines::machines;
 pub(super) use masters::masters;
+use mesos_api::resources::Resources;
+use mesos_api::v1::AgentInfo;
+use mesos_api::v1::value::Type;
 pub(super) use offers::offers;
 pub(super) use roles::roles;
 pub(super) use tasks::{state_name, tasks};
-
-use api::resources::Resources;
-use api::v1::AgentInfo;
-use api::v1::value::Type;
-use std::borrow::Cow;
 
 use super::value::Value;
 
@@ -34,13 +34,13 @@ pub(super) fn amount(resources: &Resources, name: &str) -> f64 {
     .to_f64()
 }
 
-/// The text of an attribute. If it occurs twice, the first one counts.
+/// The value of an agent attribute. If the name occurs twice, the first occurrence wins.
 fn attribute<'a>(info: &'a AgentInfo, name: &str) -> Value<'a> {
     let found = info.attributes.iter().find(|it| it.name.eq_ignore_ascii_case(name));
     found.map_or(Value::Absent, |found| Value::Text(text(found)))
 }
 
-fn text(attribute: &api::v1::Attribute) -> Cow<'_, str> {
+fn text(attribute: &mesos_api::v1::Attribute) -> Cow<'_, str> {
     match attribute.r#type() {
         Type::Text => attribute.text.as_ref().map_or("", |text| &text.value).into(),
         Type::Scalar => attribute.scalar.as_ref().map_or(0.0, |scalar| scalar.value).to_string().into(),

@@ -1,8 +1,12 @@
-//! Outstanding offers: who has what since when.
+//! Rows for outstanding offers.
+
+use std::borrow::Cow;
+
+use mesos_api::views;
 
 use super::{amount, attribute};
 use crate::cluster::offers::OfferRecord;
-use crate::http::lists::value::{Row, Value};
+use crate::http::lists::value::{Row, Value, columns, non_empty, time};
 use crate::http::views::Snapshot;
 
 #[derive(Clone, Copy)]
@@ -16,43 +20,24 @@ pub(crate) fn offers(snapshot: &Snapshot) -> impl Iterator<Item = OfferRow<'_>> 
 }
 
 impl<'a> Row<'a> for OfferRow<'a> {
-    const COLUMNS: &'static [&'static str] = &[
-        "id",
-        "framework",
-        "framework_id",
-        "role",
-        "agent",
-        "agent_id",
-        "since",
-        "cpus",
-        "mem",
-        "disk",
-        "gpus",
-    ];
     const ORDER: &'static str = "since";
     const WORDS: &'static [&'static str] = &["id", "framework", "agent"];
     const FACETS: &'static [&'static str] = &["framework", "role"];
     const HAS_ATTRIBUTES: bool = true;
 
-    fn value(&self, column: &str) -> Value<'a> {
-        let it = self.offer;
-        match column {
-            "id" => Value::text(it.id().as_str()),
-            "framework" => {
-                let framework = self.snapshot.frameworks.get(it.framework_id());
-                framework.map_or(Value::Absent, |framework| Value::filled(&framework.info.name))
-            }
-            "framework_id" => Value::text(it.framework_id().as_str()),
-            "role" => Value::filled(&it.role),
-            "agent" => {
-                Value::filled(self.snapshot.agent_info(it.agent_id()).map_or("", |info| &info.hostname))
-            }
-            "agent_id" => Value::text(it.agent_id().as_str()),
-            "since" => Value::time(Some(it.made.as_secs_f64())),
-            "cpus" | "mem" | "disk" | "gpus" => Value::Number(amount(&it.resources, column)),
-            _ => Value::Absent,
-        }
-    }
+    columns!(row => views::OfferRow<'a> {
+        id: Text = Cow::from(row.offer.id().as_str());
+        framework: Text = row.snapshot.frameworks.get(row.offer.framework_id()).and_then(|it| non_empty(&it.info.name));
+        framework_id: Text = Cow::from(row.offer.framework_id().as_str());
+        role: Text = non_empty(&row.offer.role);
+        agent: Text = row.snapshot.agent_info(row.offer.agent_id()).and_then(|info| non_empty(&info.hostname));
+        agent_id: Text = Cow::from(row.offer.agent_id().as_str());
+        since: Time = time(Some(row.offer.made.as_secs_f64()));
+        cpus: Number = amount(&row.offer.resources, "cpus");
+        mem: Number = amount(&row.offer.resources, "mem");
+        disk: Number = amount(&row.offer.resources, "disk");
+        gpus: Number = amount(&row.offer.resources, "gpus");
+    });
 
     fn attribute(&self, name: &str) -> Value<'a> {
         let info = self.snapshot.agent_info(self.offer.agent_id());

@@ -1,8 +1,11 @@
-//! Roles, as the allocator describes them.
+//! Role rows, as reported by the allocator.
 
-use allocator::explain::{RoleTree, RoleView};
+use std::borrow::Cow;
 
-use crate::http::lists::value::{Row, Value};
+use mesos_allocator::explain::{RoleTree, RoleView};
+use mesos_api::views;
+
+use crate::http::lists::value::{Row, columns};
 
 #[derive(Clone, Copy)]
 pub(crate) struct RoleRow<'a>(&'a RoleView);
@@ -12,36 +15,20 @@ pub(crate) fn roles(tree: &RoleTree) -> impl Iterator<Item = RoleRow<'_>> {
 }
 
 impl<'a> Row<'a> for RoleRow<'a> {
-    const COLUMNS: &'static [&'static str] = &[
-        "name",
-        "weight",
-        "share",
-        "frameworks",
-        "held",
-        "reserved",
-        "consumed",
-        "guaranteed",
-        "missing",
-        "limits",
-    ];
     const ID: &'static str = "name";
     const ORDER: &'static str = "name";
     const WORDS: &'static [&'static str] = &["name"];
 
-    fn value(&self, column: &str) -> Value<'a> {
-        let (role, quota) = (self.0, self.0.quota.as_ref());
-        match column {
-            "name" => Value::text(&*role.name),
-            "weight" => Value::Number(role.weight),
-            "share" => Value::Number(role.share),
-            "frameworks" => Value::Count(role.frameworks.subscribed),
-            "held" => Value::Amounts(&role.offered_or_allocated),
-            "reserved" => Value::Amounts(&role.reserved),
-            "consumed" => Value::Amounts(&role.offered_or_consumed),
-            "guaranteed" => quota.map_or(Value::Absent, |quota| Value::Amounts(&quota.guarantees)),
-            "missing" => quota.map_or(Value::Absent, |quota| Value::Amounts(&quota.missing)),
-            "limits" => quota.map_or(Value::Absent, |quota| Value::Amounts(&quota.limits)),
-            _ => Value::Absent,
-        }
-    }
+    columns!(row => views::RoleRow<'a> {
+        name: Text = Cow::from(&*row.0.name);
+        weight: Number = row.0.weight;
+        share: Number = row.0.share;
+        frameworks: Count = row.0.frameworks.subscribed;
+        held: Amounts = Cow::Borrowed(&row.0.offered_or_allocated);
+        reserved: Amounts = Cow::Borrowed(&row.0.reserved);
+        consumed: Amounts = Cow::Borrowed(&row.0.offered_or_consumed);
+        guaranteed: Amounts = row.0.quota.as_ref().map(|quota| Cow::Borrowed(&quota.guarantees));
+        missing: Amounts = row.0.quota.as_ref().map(|quota| Cow::Borrowed(&quota.missing));
+        limits: Amounts = row.0.quota.as_ref().map(|quota| Cow::Borrowed(&quota.limits));
+    });
 }

@@ -1,11 +1,14 @@
-//! Tasks: those that run, those on unreachable agents, and completed ones as far as they are remembered.
+//! Task rows: active tasks, unreachable tasks, and the completed tasks that the master retains.
 
-use api::v1::{AgentInfo, TaskState};
+use std::borrow::Cow;
+
+use mesos_api::v1::{AgentInfo, TaskState};
+use mesos_api::views;
 
 use super::{amount, attribute};
 use crate::cluster::frameworks::Framework;
 use crate::cluster::tasks::TaskRecord;
-use crate::http::lists::value::{Row, Value};
+use crate::http::lists::value::{Row, Value, columns, non_empty, time};
 use crate::http::views::Snapshot;
 
 #[derive(Clone, Copy)]
@@ -23,7 +26,7 @@ pub(crate) fn tasks(snapshot: &Snapshot) -> impl Iterator<Item = TaskRow<'_>> {
     })
 }
 
-/// The word for a state: `running` for `TASK_RUNNING`.
+/// The display name of a state: `running` for `TASK_RUNNING`.
 pub(crate) fn state_name(state: TaskState) -> &'static str {
     match state {
         TaskState::TaskStaging => "staging",
@@ -53,25 +56,6 @@ impl<'a> TaskRow<'a> {
 }
 
 impl<'a> Row<'a> for TaskRow<'a> {
-    const COLUMNS: &'static [&'static str] = &[
-        "id",
-        "name",
-        "state",
-        "since",
-        "started",
-        "reason",
-        "health",
-        "framework",
-        "framework_id",
-        "role",
-        "agent",
-        "agent_id",
-        "executor_id",
-        "cpus",
-        "mem",
-        "disk",
-        "gpus",
-    ];
     const ORDER: &'static str = "-since";
     const WORDS: &'static [&'static str] = &["id", "name", "agent"];
     const FACETS: &'static [&'static str] = &["state", "framework", "role"];
@@ -92,38 +76,26 @@ impl<'a> Row<'a> for TaskRow<'a> {
     ];
     const HAS_ATTRIBUTES: bool = true;
 
-    fn value(&self, column: &str) -> Value<'a> {
-        let task = self.task;
-        match column {
-            "id" => Value::text(task.task_id.as_str()),
-            "name" => Value::filled(&task.brief().name),
-            "state" => Value::text(state_name(task.state())),
-            "since" => Value::time(task.brief().since),
-            "started" => Value::time(task.brief().started),
-            "reason" => Value::filled(&task.brief().reason),
-            "health" => match task.brief().healthy {
-                Some(true) => Value::text("healthy"),
-                Some(false) => Value::text("unhealthy"),
-                None => Value::Absent,
-            },
-            "framework" => Value::filled(self.framework()),
-            "framework_id" => Value::text(task.framework_id.as_str()),
-            "role" => Value::filled(task.resources().allocation_role().unwrap_or_default()),
-            "agent" => Value::filled(self.agent().map_or("", |info| &info.hostname)),
-            "agent_id" => Value::text(task.agent_id.as_str()),
-            // That of a command task has the id of the task.
-            "executor_id" => {
-                let executor_id = task.executor_id.as_ref().map(|id| id.as_str());
-                Value::text(executor_id.unwrap_or(task.task_id.as_str()))
-            }
-            "cpus" | "mem" => Value::Number(amount(task.resources(), column)),
-            "disk" | "gpus" => match amount(task.resources(), column) {
-                0.0 => Value::Absent,
-                amount => Value::Number(amount),
-            },
-            _ => Value::Absent,
-        }
-    }
+    columns!(row => views::TaskRow<'a> {
+        id: Text = Cow::from(row.task.task_id.as_str());
+        name: Text = non_empty(&row.task.brief().name);
+        state: Text = Cow::from(state_name(row.task.state()));
+        since: Time = time(row.task.brief().since);
+        started: Time = time(row.task.brief().started);
+        reason: Text = non_empty(&row.task.brief().reason);
+        health: Text = row.task.brief().healthy.map(|healthy| Cow::from(if healthy { "healthy" } else { "unhealthy" }));
+        framework: Text = non_empty(row.framework());
+        framework_id: Text = Cow::from(row.task.framework_id.as_str());
+        role: Text = row.task.resources().allocation_role().and_then(non_empty);
+        agent: Text = row.agent().and_then(|info| non_empty(&info.hostname));
+        agent_id: Text = Cow::from(row.task.agent_id.as_str());
+        // A command task's executor has the same ID as the task.
+        executor_id: Text = Cow::from(row.task.executor_id.as_ref().map_or(row.task.task_id.as_str(), |id| id.as_str()));
+        cpus: Number = amount(row.task.resources(), "cpus");
+        mem: Number = amount(row.task.resources(), "mem");
+        disk: Number = Some(amount(row.task.resources(), "disk")).filter(|amount| *amount != 0.0);
+        gpus: Number = Some(amount(row.task.resources(), "gpus")).filter(|amount| *amount != 0.0);
+    });
 
     fn attribute(&self, name: &str) -> Value<'a> {
         self.agent().map_or(Value::Absent, |info| attribute(info, name))

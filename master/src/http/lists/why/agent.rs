@@ -1,14 +1,14 @@
-//! Why an agent is not used.
+//! Explains why an agent's resources are unused.
 
-use allocator::explain::{Explanation, Kind, Standing};
-use api::v1::{AgentId, FrameworkId};
+use mesos_allocator::explain::{Explanation, Kind, Standing};
+use mesos_api::v1::{AgentId, FrameworkId};
 
-use super::{Answer, Help, Reason};
-use crate::http::lists::Seen;
+use super::{About, Reason, Suggestion, WhyResponse};
+use crate::http::lists::ViewSnapshot;
 use crate::http::lists::rows::agents;
 use crate::http::lists::summary::RESOURCES;
 
-pub(super) fn answer(id: &AgentId, explanations: &[Explanation], seen: &Seen) -> Answer {
+pub(super) fn answer(id: &AgentId, explanations: &[Explanation], seen: &ViewSnapshot) -> WhyResponse {
     let agent = agents(&seen.snapshot).find(|agent| agent.has_id(id.as_str()));
     let name = agent.map(|agent| agent.host()).filter(|host| !host.is_empty()).unwrap_or(id.as_str());
     let state = agent.map_or("unknown", |agent| agent.state());
@@ -16,7 +16,7 @@ pub(super) fn answer(id: &AgentId, explanations: &[Explanation], seen: &Seen) ->
     let mut reasons = Vec::new();
     let mut help = Vec::new();
     let mut advise = |what: String, effect: &str| {
-        let advice = Help { what, effect: effect.to_owned(), role: None };
+        let advice = Suggestion { what, effect: effect.to_owned(), role: None };
         if !help.contains(&advice) {
             help.push(advice);
         }
@@ -42,8 +42,8 @@ pub(super) fn answer(id: &AgentId, explanations: &[Explanation], seen: &Seen) ->
                 if is_suppressed || group.reason == Kind::Refused {
                     advise(format!("{framework} revives its offers"), "Only its scheduler can do that.");
                 }
-                // The longer text may name frameworks and roles that the reader may not see.
-                let agent = group.agents.first().filter(|_| !seen.snapshot.rights.are_limited());
+                // The per-agent text may name frameworks and roles that the client is not authorized to view.
+                let agent = group.agents.first().filter(|_| !seen.snapshot.permissions.are_limited());
                 let detail = agent.map_or(&group.text, |agent| &agent.text).clone();
                 reasons.push(Reason { agents: 1, because: framework.to_owned(), detail });
             }
@@ -60,13 +60,13 @@ pub(super) fn answer(id: &AgentId, explanations: &[Explanation], seen: &Seen) ->
     let answer = match (state, &free[..]) {
         ("active", []) => format!("Everything on {name} is offered or used."),
         ("active", free) if explanations.is_empty() => {
-            format!("{} are free on {name}, but no framework is there to use it.", free.join("; "))
+            format!("{} are free on {name}, but no framework is subscribed.", free.join("; "))
         }
         ("active", free) => format!("{} are free on {name}.", free.join("; ")),
-        (state, _) => format!("{name} is {state}, and is offered to nobody."),
+        (state, _) => format!("{name} is {state}, so its resources are not offered."),
     };
-    Answer {
-        about: "agent",
+    WhyResponse {
+        about: About::Agent,
         name: name.to_owned(),
         id: Some(id.to_string()),
         role: None,

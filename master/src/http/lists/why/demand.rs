@@ -1,14 +1,14 @@
-//! Whether any agent has room for a task.
+//! Explains whether any agent can fit a given resource demand.
 
 use std::collections::BTreeSet;
 
-use api::resources::{Entry, Resources};
+use mesos_api::resources::{Entry, Resources};
 
-use super::{Answer, Help, Reason};
+use super::{About, Reason, Suggestion, WhyResponse};
 use crate::cluster::agents::{Agent, sum};
-use crate::http::lists::Seen;
+use crate::http::lists::ViewSnapshot;
 
-pub(super) fn answer(demand: &Resources, seen: &Seen) -> Answer {
+pub(super) fn answer(demand: &Resources, seen: &ViewSnapshot) -> WhyResponse {
     let agents: Vec<&Agent> = seen.snapshot.agents.values().map(|agent| &**agent).collect();
     let large_enough: Vec<&Agent> =
         agents.iter().copied().filter(|agent| plain(&agent.total).contains(demand)).collect();
@@ -31,17 +31,26 @@ pub(super) fn answer(demand: &Resources, seen: &Seen) -> Answer {
     let answer = match (agents.len(), large_enough.len(), n_free) {
         (0, ..) => "No agent is registered.".to_owned(),
         (_, 0, _) => {
-            help.push(Help { what: "A smaller demand, or a larger agent".to_owned(), ..Help::default() });
+            help.push(Suggestion {
+                what: "A smaller demand, or a larger agent".to_owned(),
+                ..Suggestion::default()
+            });
             impossible(demand, &agents)
         }
         (_, n, _) if active.is_empty() => {
-            help.push(Help { what: "An agent that is active again".to_owned(), ..Help::default() });
+            help.push(Suggestion {
+                what: "Reactivate or reconnect an agent".to_owned(),
+                ..Suggestion::default()
+            });
             format!("{} large enough for {demand}, but deactivated, draining or disconnected.", are(n))
         }
         (_, _, 0) => {
-            help.push(Help { what: "Another agent, or tasks that end".to_owned(), ..Help::default() });
+            help.push(Suggestion {
+                what: "Add an agent, or wait for tasks to finish".to_owned(),
+                ..Suggestion::default()
+            });
             let large = are(active.len());
-            format!("{large} large enough for {demand}, but others hold too much of what they have.")
+            format!("{large} large enough for {demand}, but too much is already used or offered.")
         }
         (_, _, 1) => format!("1 agent has room for {demand}{reserved}."),
         (_, _, n) => format!("{n} agents have room for {demand}{reserved}."),
@@ -53,8 +62,8 @@ pub(super) fn answer(demand: &Resources, seen: &Seen) -> Answer {
         (agents.len() - large_enough.len(), "are too small"),
     ];
     let reasons = parts.into_iter().filter(|(n, _)| *n > 0);
-    Answer {
-        about: "demand",
+    WhyResponse {
+        about: About::Demand,
         name: demand.to_string(),
         id: None,
         role: None,
@@ -69,12 +78,12 @@ pub(super) fn answer(demand: &Resources, seen: &Seen) -> Answer {
     }
 }
 
-/// Without roles, reservations and volumes: whoever has them could use them.
+/// Strips roles, reservations and volumes, because their owner could use these resources.
 fn plain(resources: &Resources) -> Resources {
     resources.iter().map(|entry| Entry::new(entry.name().clone(), entry.value().clone())).collect()
 }
 
-/// Says what no agent has.
+/// Describes the part of the demand that no agent can satisfy.
 fn impossible(demand: &Resources, agents: &[&Agent]) -> String {
     let names: BTreeSet<&str> =
         agents.iter().flat_map(|agent| agent.total.iter()).map(|it| it.name().as_str()).collect();

@@ -1,31 +1,33 @@
-//! Why a framework is offered nothing.
+//! Explains why a framework receives no offers.
 
 use std::collections::BTreeMap;
 
-use allocator::explain::{Cycles, Explanation, Group, Kind, Reason as Detail, RoleExplanation, Standing};
-use api::v1::{AgentId, FrameworkId};
-use auth::Action;
+use mesos_allocator::explain::{
+    Cycles, Explanation, Group, Kind, Reason as Detail, RoleExplanation, Standing,
+};
+use mesos_api::v1::{AgentId, FrameworkId};
+use mesos_auth::Action;
 
-use super::{Answer, Help, Reason, Turn, amounts, span};
+use super::{About, Reason, RoleShare, Suggestion, WhyResponse, amounts, span};
 use crate::cluster::frameworks::Framework;
-use crate::http::lists::Seen;
+use crate::http::lists::ViewSnapshot;
 use crate::http::lists::rows::agents;
 
-/// The longest list of names in a sentence.
+/// Maximum number of names listed in one sentence.
 const NAMES_MAX: usize = 3;
 
-pub(super) fn answer(id: &FrameworkId, explanation: &Explanation, seen: &Seen) -> Answer {
+pub(super) fn answer(id: &FrameworkId, explanation: &Explanation, seen: &ViewSnapshot) -> WhyResponse {
     let framework = seen.snapshot.frameworks.get(id).map(|framework| &**framework);
     let name = framework.map_or(id.as_str(), |framework| &framework.info.name);
-    // The role in which it comes closest to an offer.
+    // The role in which the framework is closest to receiving an offer.
     let role = explanation
         .roles
         .iter()
         .max_by_key(|role| (count(role, Kind::WouldBeOffered), role.standing == Standing::Active));
     let groups = role.and_then(|role| role.agents.as_deref()).unwrap_or_default();
     let (good, answer) = headline(name, explanation, role);
-    Answer {
-        about: "framework",
+    WhyResponse {
+        about: About::Framework,
         name: name.to_owned(),
         id: Some(id.to_string()),
         role: role.map(|role| role.role.clone()),
@@ -34,7 +36,7 @@ pub(super) fn answer(id: &FrameworkId, explanation: &Explanation, seen: &Seen) -
         n_agents: groups.iter().map(|group| group.count).sum(),
         reasons: groups.iter().map(|group| reason(name, group, seen)).collect(),
         help: role.map(|role| help(name, role, framework, seen)).unwrap_or_default(),
-        turns: turns(seen),
+        turns: drf_order(seen),
     }
 }
 
@@ -67,17 +69,20 @@ fn headline(name: &str, explanation: &Explanation, role: Option<&RoleExplanation
             .count();
         let agents = if free.count == 1 { "1 agent".to_owned() } else { format!("{} agents", free.count) };
         return match free.count - others_first.min(free.count) {
-            0 => (false, format!("{name}{in_role} could have {agents}, but it is the turn of others.")),
+            0 => (
+                false,
+                format!("{name}{in_role} is waiting for {agents}: other frameworks come first in DRF order."),
+            ),
             _ => (true, format!("{name}{in_role} will be offered {agents} in the next cycle.")),
         };
     }
-    let next = refusals(role.agents.as_deref().unwrap_or_default()).map(|(first, _)| first);
+    let next = filter_expiry_range(role.agents.as_deref().unwrap_or_default()).map(|(first, _)| first);
     let next = next.map(|secs| format!(" Its next chance comes in {}.", span(secs))).unwrap_or_default();
     (false, format!("{name}{in_role} will be offered nothing in the next cycle.{next}"))
 }
 
-/// In how many seconds the first and the last refusal end.
-fn refusals(groups: &[Group]) -> Option<(f64, f64)> {
+/// Seconds until the first and the last offer filter expire.
+fn filter_expiry_range(groups: &[Group]) -> Option<(f64, f64)> {
     let details = groups.iter().flat_map(|group| &group.agents);
     let left = details.filter_map(|it| match &it.reason {
         Detail::Refused { seconds_left, .. } => Some(*seconds_left),
@@ -89,21 +94,26 @@ fn refusals(groups: &[Group]) -> Option<(f64, f64)> {
     })
 }
 
-fn reason(name: &str, group: &Group, seen: &Seen) -> Reason {
+fn reason(name: &str, group: &Group, seen: &ViewSnapshot) -> Reason {
     let first = group.agents.first();
     let (because, detail) = match group.reason {
         Kind::WouldBeOffered => ("free".to_owned(), largest(group)),
-        Kind::NotTakingTurns => (format!("free, but {name} takes no turns"), largest(group)),
+        Kind::NotTakingTurns => (format!("free, but {name} is not eligible for offers"), largest(group)),
         Kind::Holds => (format!("{name} holds everything"), String::new()),
         Kind::NothingLeft => ("others hold everything".to_owned(), holders(group, seen)),
-        Kind::AgentInactive => ("they take no part".to_owned(), inactive(group, seen)),
+        Kind::AgentInactive => ("the agents are inactive".to_owned(), inactive(group, seen)),
         Kind::Refused => {
-            let detail =
-                refusals(std::slice::from_ref(group)).map(|(first, last)| match last - first < 1.0 {
-                    true => format!("its refusals end in {}", span(last)),
-                    false => format!("the first refusal ends in {}, the last in {}", span(first), span(last)),
-                });
-            (format!("{name} refused what is left"), detail.unwrap_or_default())
+            let detail = filter_expiry_range(std::slice::from_ref(group)).map(|(first, last)| {
+                match last - first < 1.0 {
+                    true => format!("its offer filters expire in {}", span(last)),
+                    false => format!(
+                        "the first offer filter expires in {}, the last in {}",
+                        span(first),
+                        span(last)
+                    ),
+                }
+            });
+            (format!("{name} declined the free resources"), detail.unwrap_or_default())
         }
         Kind::HeldBack | Kind::OverLimit => {
             let quota = first.map(|it| &it.reason);
@@ -142,12 +152,12 @@ fn largest(group: &Group) -> String {
     format!("{offer} on {}", first.hostname)
 }
 
-fn sees_role(role: &str, seen: &Seen) -> bool {
-    seen.snapshot.rights.allow(Action::ViewRole, Some(role))
+fn sees_role(role: &str, seen: &ViewSnapshot) -> bool {
+    seen.snapshot.permissions.allow(Action::ViewRole, Some(role))
 }
 
-/// `marathon on 31, trino on 24`.
-fn holders(group: &Group, seen: &Seen) -> String {
+/// Lists the frameworks that hold resources on the group's agents: `marathon on 31, trino on 24`.
+fn holders(group: &Group, seen: &ViewSnapshot) -> String {
     let mut names: BTreeMap<&str, usize> = BTreeMap::new();
     for it in &group.agents {
         let Some(agent) = seen.snapshot.agents.get(&AgentId::from(it.agent_id.as_str())) else { continue };
@@ -155,7 +165,7 @@ fn holders(group: &Group, seen: &Seen) -> String {
             agent.offers.iter().filter_map(|id| seen.snapshot.offers.get(id)).map(|it| it.framework_id());
         for id in agent.used.keys().chain(offers) {
             let framework = seen.snapshot.frameworks.get(id);
-            let unknown = if seen.snapshot.rights.are_limited() { "others" } else { id.as_str() };
+            let unknown = if seen.snapshot.permissions.are_limited() { "others" } else { id.as_str() };
             *names.entry(framework.map_or(unknown, |it| &it.info.name)).or_default() += 1;
         }
     }
@@ -165,8 +175,8 @@ fn holders(group: &Group, seen: &Seen) -> String {
     names.collect::<Vec<_>>().join(", ")
 }
 
-/// `a72 is draining, a95 is deactivated`.
-fn inactive(group: &Group, seen: &Seen) -> String {
+/// Lists the states of the group's inactive agents: `a72 is draining, a95 is deactivated`.
+fn inactive(group: &Group, seen: &ViewSnapshot) -> String {
     let of = |id: &str| agents(&seen.snapshot).find(|agent| agent.has_id(id));
     let told = group
         .agents
@@ -176,18 +186,23 @@ fn inactive(group: &Group, seen: &Seen) -> String {
     told.collect::<Vec<_>>().join(", ")
 }
 
-fn help(name: &str, role: &RoleExplanation, framework: Option<&Framework>, seen: &Seen) -> Vec<Help> {
+fn help(
+    name: &str,
+    role: &RoleExplanation,
+    framework: Option<&Framework>,
+    seen: &ViewSnapshot,
+) -> Vec<Suggestion> {
     let mut help = Vec::new();
     let mut add_for = |role: Option<&str>, what: String, effect: String| {
-        if !help.iter().any(|it: &Help| it.what == what) {
-            help.push(Help { what, effect, role: role.map(str::to_owned) });
+        if !help.iter().any(|it: &Suggestion| it.what == what) {
+            help.push(Suggestion { what, effect, role: role.map(str::to_owned) });
         }
     };
     match role.standing {
         Standing::Suppressed => add_for(
             None,
             format!("{name} revives its offers"),
-            format!("It suppressed those for role {}. Only its scheduler can do that.", role.role),
+            format!("It suppressed offers for role {}. Only its scheduler can do that.", role.role),
         ),
         Standing::FrameworkInactive => {
             add_for(
@@ -200,7 +215,7 @@ fn help(name: &str, role: &RoleExplanation, framework: Option<&Framework>, seen:
             add_for(
                 None,
                 format!("{name} subscribes to role {}", role.role),
-                "Its scheduler names its roles.".to_owned(),
+                "Its scheduler sets its roles.".to_owned(),
             );
         }
         Standing::Active | Standing::Parked => {}
@@ -212,7 +227,7 @@ fn help(name: &str, role: &RoleExplanation, framework: Option<&Framework>, seen:
             Kind::Refused => add_for(
                 None,
                 format!("{name} revives its offers"),
-                format!("Ends its {n} refusals at once. Only its scheduler can do that."),
+                format!("Clears its {n} offer filters. Only its scheduler can do that."),
             ),
             Kind::HeldBack | Kind::OverLimit => {
                 let Some(Detail::Quota { missing, limits, .. }) = quota else { continue };
@@ -238,39 +253,39 @@ fn help(name: &str, role: &RoleExplanation, framework: Option<&Framework>, seen:
                 add_for(
                     None,
                     "The capability GPU_RESOURCES".to_owned(),
-                    format!("{name} names it when it subscribes."),
+                    format!("{name} must declare it when it subscribes."),
                 );
             }
             Kind::NeedsRegionAware => {
                 add_for(
                     None,
                     "The capability REGION_AWARE".to_owned(),
-                    format!("{name} names it when it subscribes."),
+                    format!("{name} must declare it when it subscribes."),
                 );
             }
             Kind::NotWhitelisted => {
                 add_for(
                     None,
                     "More hosts on the whitelist".to_owned(),
-                    format!("{n} agents are not in the file of --whitelist."),
+                    format!("{n} agents are not in the --whitelist file."),
                 );
             }
             Kind::ExcludedByConstraints => {
                 add_for(
                     None,
                     "Other offer constraints".to_owned(),
-                    format!("Those of {name} exclude {n} agents."),
+                    format!("The constraints of {name} exclude {n} agents."),
                 );
             }
             Kind::NothingLeft => {
                 if let Some(weight) = weight_to_be_first(&role.role, seen) {
-                    let effect = "Its turn then comes first when something becomes free.".to_owned();
+                    let effect = "The role is then first in DRF order when resources become free.".to_owned();
                     let role = top(&role.role);
                     add_for(Some(role), format!("A weight of {weight} for role {role}"), effect);
                 }
                 add_for(
                     None,
-                    "Another agent, or tasks that end".to_owned(),
+                    "Add an agent, or wait for tasks to finish".to_owned(),
                     format!("Others hold everything on {n} agents."),
                 );
             }
@@ -282,7 +297,7 @@ fn help(name: &str, role: &RoleExplanation, framework: Option<&Framework>, seen:
         && count(role, Kind::WouldBeOffered) == 0
     {
         let effect = "No agent is left for it.".to_owned();
-        help.push(Help { what: "Another agent".to_owned(), effect, role: None });
+        help.push(Suggestion { what: "Another agent".to_owned(), effect, role: None });
     }
     help
 }
@@ -291,8 +306,8 @@ fn top(role: &str) -> &str {
     role.split('/').next().unwrap_or(role)
 }
 
-/// Top-level roles that take turns, in their order.
-fn turns(seen: &Seen) -> Vec<Turn> {
+/// The top-level roles with active frameworks, in DRF order (lowest weighted share first).
+fn drf_order(seen: &ViewSnapshot) -> Vec<RoleShare> {
     let all = &seen.roles.roles;
     let takes_turns = |name: &str| {
         let below = format!("{name}/");
@@ -300,7 +315,7 @@ fn turns(seen: &Seen) -> Vec<Turn> {
     };
     let top = all.iter().filter(|it| !it.name.contains('/') && takes_turns(&it.name));
     let mut turns: Vec<_> = top
-        .map(|it| Turn {
+        .map(|it| RoleShare {
             role: it.name.clone(),
             share: it.share,
             weight: it.weight,
@@ -311,9 +326,10 @@ fn turns(seen: &Seen) -> Vec<Turn> {
     turns
 }
 
-/// The weight with which the role would be first. `None` if it is, or if it holds nothing.
-fn weight_to_be_first(role: &str, seen: &Seen) -> Option<f64> {
-    let turns = turns(seen);
+/// The weight that would put the role first in DRF order. `None` if it is already first or no practical
+/// weight would do.
+fn weight_to_be_first(role: &str, seen: &ViewSnapshot) -> Option<f64> {
+    let turns = drf_order(seen);
     let own = turns.iter().find(|turn| turn.role == top(role))?;
     let first = turns.first().filter(|first| first.role != own.role && first.weighted > 0.0)?;
     let weight = (own.share / first.weighted).floor() + 1.0;

@@ -1,7 +1,8 @@
-//! Why somebody gets nothing, in words: `GET /views/why?of=spark`.
+//! `GET /views/why?of=spark`: explains why a framework gets no offers, an agent is unused, or a demand does
+//! not fit.
 //!
-//! The allocator explains each agent; here that becomes an answer, the reasons with the number of agents for each, and what
-//! would help.
+//! The allocator gives a reason per agent. This module condenses those into a headline, the reasons with an
+//! agent count each, and suggested remedies.
 
 mod agent;
 mod demand;
@@ -9,24 +10,23 @@ mod framework;
 
 use std::collections::BTreeMap;
 
-use allocator::Allocator;
-use allocator::explain::{Explanation, Page, Question};
-use api::resources::Resources;
-use api::v1::{AgentId, FrameworkId};
 use libprocess::http::StatusCode;
 use libprocess::{Time, quoted};
-use serde::Serialize;
+use mesos_allocator::Allocator;
+use mesos_allocator::explain::{ExplainQuery, Explanation, Page};
+use mesos_api::resources::{ParseError, Resources};
+use mesos_api::v1::{AgentId, FrameworkId};
+use mesos_api::views::why::{About, Reason, RoleShare, Suggestion, WhyResponse};
 
-use super::Seen;
+use super::ViewSnapshot;
 use super::rows::agents;
-use super::value::{Row as _, Value};
 
-/// Frameworks that are asked about one agent.
+/// Maximum number of frameworks examined when explaining one agent.
 const FRAMEWORKS_MAX: usize = 50;
-/// The longest list of candidates in an error.
+/// Maximum number of candidates listed in an ambiguity error.
 const CANDIDATES_MAX: usize = 5;
 
-/// Who or what the question is about.
+/// The subject of the question.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Subject {
     Framework {
@@ -39,60 +39,51 @@ pub(crate) enum Subject {
     Demand(Resources),
 }
 
-#[derive(Debug, Serialize, PartialEq)]
-pub(crate) struct Answer {
-    /// `framework`, `agent` or `demand`.
-    about: &'static str,
-    name: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    role: Option<String>,
-    /// Whether somebody is offered something.
-    good: bool,
-    answer: String,
-    n_agents: usize,
-    reasons: Vec<Reason>,
-    help: Vec<Help>,
-    /// Roles that take turns, in their order.
-    turns: Vec<Turn>,
+/// Why a `/views/why` request has no answer.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WhyError {
+    #[error("specify a subject: ?of=FRAMEWORK, ?of=role:NAME, ?of=AGENT or ?of=cpus:4;mem:1024")]
+    MissingSubject,
+    #[error("no framework is subscribed to role `{}`, so its resources are not offered", quoted(.role))]
+    NoFrameworkInRole { role: String },
+    #[error("`{}` is not a valid resource list: {source}", quoted(.text))]
+    InvalidResources { text: String, source: ParseError },
+    #[error("no framework or agent is called `{}`; `mesos frameworks` and `mesos agents` list them", quoted(.name))]
+    UnknownSubject { name: String },
+    #[error("this framework is not in that role, or has just been removed")]
+    NotInRole,
+    /// `kind` is `agent` or `framework`.
+    #[error("no {kind} is called `{}`; `mesos {kind}s` lists them", quoted(.name))]
+    NotFound { kind: &'static str, name: String },
+    /// `ids` holds the first few of the `count` matches.
+    #[error("{count} {kind}s are called `{}`; name one by its id: {}", quoted(.name), .ids.join(", "))]
+    Ambiguous { kind: &'static str, name: String, count: usize, ids: Vec<String> },
 }
 
-/// The agents with one reason; or, about one agent, a framework.
-#[derive(Debug, Serialize, PartialEq)]
-struct Reason {
-    agents: usize,
-    because: String,
-    detail: String,
+impl WhyError {
+    pub(crate) fn status(&self) -> StatusCode {
+        match self {
+            Self::MissingSubject | Self::InvalidResources { .. } | Self::Ambiguous { .. } => {
+                StatusCode::BAD_REQUEST
+            }
+            Self::NoFrameworkInRole { .. }
+            | Self::UnknownSubject { .. }
+            | Self::NotInRole
+            | Self::NotFound { .. } => StatusCode::NOT_FOUND,
+        }
+    }
 }
-
-#[derive(Debug, Default, Serialize, PartialEq)]
-struct Help {
-    what: String,
-    effect: String,
-    /// The role whose weight or quota is to be changed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    role: Option<String>,
-}
-
-#[derive(Debug, Serialize, PartialEq)]
-struct Turn {
-    role: String,
-    share: f64,
-    weight: f64,
-    /// `share / weight`. The smallest is first.
-    weighted: f64,
-}
-
-type Refused = (StatusCode, String);
 
 impl Subject {
-    /// Finds out what the parameters mean: `of` is a framework, `role:NAME`, an agent, or resources. `on` is an agent.
-    pub(crate) fn find(parameters: &BTreeMap<String, String>, seen: &Seen) -> Result<Subject, Refused> {
+    /// Resolves the query parameters: `of` is a framework, `role:NAME`, an agent, or resources; `on` is an
+    /// agent.
+    pub(crate) fn find(
+        parameters: &BTreeMap<String, String>,
+        seen: &ViewSnapshot,
+    ) -> Result<Subject, WhyError> {
         let of = parameters.get("of").map_or("", |of| of.trim());
         if of.is_empty() {
-            let why = "say of whom: ?of=FRAMEWORK, ?of=role:NAME, ?of=AGENT or ?of=cpus:4;mem:1024";
-            return Err((StatusCode::BAD_REQUEST, why.to_owned()));
+            return Err(WhyError::MissingSubject);
         }
         let on = parameters.get("on").filter(|on| !on.is_empty());
         let on = on.map(|on| one_of("agent", on, agents_named(on, seen))).transpose()?;
@@ -103,13 +94,7 @@ impl Subject {
                 let role = framework.roles().into_iter().find(in_role)?;
                 Some(Subject::Framework { id: framework.id.clone(), role: Some(role), agent: on.clone() })
             });
-            let why = || {
-                format!(
-                    "no framework is subscribed to role `{}`, so nobody is offered its resources",
-                    quoted(role)
-                )
-            };
-            return found.ok_or_else(|| (StatusCode::NOT_FOUND, why()));
+            return found.ok_or_else(|| WhyError::NoFrameworkInRole { role: role.to_owned() });
         }
         let frameworks = frameworks_named(of, seen);
         if !frameworks.is_empty() {
@@ -123,20 +108,13 @@ impl Subject {
         if of.contains(':') {
             return match Resources::parse(of, "*") {
                 Ok(demand) => Ok(Subject::Demand(demand)),
-                Err(error) => Err((
-                    StatusCode::BAD_REQUEST,
-                    format!("`{}` is no list of resources: {error}", quoted(of)),
-                )),
+                Err(source) => Err(WhyError::InvalidResources { text: of.to_owned(), source }),
             };
         }
-        let why = format!(
-            "no framework or agent is called `{}`; `mesos frameworks` and `mesos agents` list them",
-            quoted(of)
-        );
-        Err((StatusCode::NOT_FOUND, why))
+        Err(WhyError::UnknownSubject { name: of.to_owned() })
     }
 
-    /// Asks the allocator.
+    /// Collects the allocator's explanations for this subject.
     pub(crate) fn ask(
         &self,
         allocator: &Allocator,
@@ -145,7 +123,7 @@ impl Subject {
     ) -> Vec<Explanation> {
         let page = Page { limit: Page::LIMIT_MAX, offset: 0 };
         let explain = |id: &FrameworkId, agent: Option<&AgentId>, role: Option<&str>| {
-            allocator.explain(now, id, &Question { agent, role, page }).ok()
+            allocator.explain(now, id, &ExplainQuery { agent, role, page }).ok()
         };
         match self {
             Subject::Framework { id, role, agent } => {
@@ -159,14 +137,15 @@ impl Subject {
         }
     }
 
-    pub(crate) fn answer(&self, explanations: &[Explanation], seen: &Seen) -> Result<Answer, Refused> {
+    pub(crate) fn answer(
+        &self,
+        explanations: &[Explanation],
+        seen: &ViewSnapshot,
+    ) -> Result<WhyResponse, WhyError> {
         match self {
             Subject::Framework { id, .. } => match explanations {
                 [explanation] => Ok(framework::answer(id, explanation, seen)),
-                _ => Err((
-                    StatusCode::NOT_FOUND,
-                    "this framework is not in that role, or has just ended".to_owned(),
-                )),
+                _ => Err(WhyError::NotInRole),
             },
             Subject::Agent(id) => Ok(agent::answer(id, explanations, seen)),
             Subject::Demand(demand) => Ok(demand::answer(demand, seen)),
@@ -174,35 +153,26 @@ impl Subject {
     }
 }
 
-/// The only one of the found ids.
-fn one_of<T: Clone + ToString>(what: &str, name: &str, found: Vec<T>) -> Result<T, Refused> {
+/// Returns the only match, or an error if there is none or the name is ambiguous.
+fn one_of<T: Clone + ToString>(kind: &'static str, name: &str, found: Vec<T>) -> Result<T, WhyError> {
     match &found[..] {
         [one] => Ok(one.clone()),
-        [] => Err((
-            StatusCode::NOT_FOUND,
-            format!("no {what} is called `{}`; `mesos {what}s` lists them", quoted(name)),
-        )),
+        [] => Err(WhyError::NotFound { kind, name: name.to_owned() }),
         many => {
-            let ids: Vec<_> = many.iter().take(CANDIDATES_MAX).map(T::to_string).collect();
-            let why = format!(
-                "{} {what}s are called `{}`; name one by its id: {}",
-                many.len(),
-                quoted(name),
-                ids.join(", ")
-            );
-            Err((StatusCode::BAD_REQUEST, why))
+            let ids = many.iter().take(CANDIDATES_MAX).map(T::to_string).collect();
+            Err(WhyError::Ambiguous { kind, name: name.to_owned(), count: many.len(), ids })
         }
     }
 }
 
-/// An id matches as a whole, by its beginning, or by its end after a `-`.
+/// Whether `name` is the whole ID, a prefix of it, or its suffix after a `-`.
 fn is_id(id: &str, name: &str) -> bool {
     id == name
         || name.len() > 3 && id.starts_with(name)
         || id.strip_suffix(name).is_some_and(|head| head.ends_with('-'))
 }
 
-fn frameworks_named(name: &str, seen: &Seen) -> Vec<FrameworkId> {
+fn frameworks_named(name: &str, seen: &ViewSnapshot) -> Vec<FrameworkId> {
     let all = || seen.snapshot.frameworks.values();
     let named: Vec<_> =
         all().filter(|it| it.info.name.eq_ignore_ascii_case(name)).map(|it| it.id.clone()).collect();
@@ -212,26 +182,24 @@ fn frameworks_named(name: &str, seen: &Seen) -> Vec<FrameworkId> {
     all().filter(|it| is_id(it.id.as_str(), name)).map(|it| it.id.clone()).collect()
 }
 
-fn agents_named(name: &str, seen: &Seen) -> Vec<AgentId> {
-    let id = |agent: super::rows::AgentRow<'_>| match agent.value("id") {
-        Value::Text(id) => AgentId::from(&*id),
-        _ => AgentId::default(),
-    };
-    let named: Vec<_> =
-        agents(&seen.snapshot).filter(|it| it.host().eq_ignore_ascii_case(name)).map(id).collect();
+fn agents_named(name: &str, seen: &ViewSnapshot) -> Vec<AgentId> {
+    let named: Vec<_> = agents(&seen.snapshot)
+        .filter(|it| it.host().eq_ignore_ascii_case(name))
+        .map(|it| AgentId::from(it.id()))
+        .collect();
     if !named.is_empty() {
         return named;
     }
-    agents(&seen.snapshot).map(id).filter(|id| is_id(id.as_str(), name)).collect()
+    agents(&seen.snapshot).filter(|it| is_id(it.id(), name)).map(|it| AgentId::from(it.id())).collect()
 }
 
-/// Amounts as people write them: `cpus:4; mem:1024`.
+/// Formats amounts as `cpus:4; mem:1024`.
 fn amounts<'a>(amounts: impl IntoIterator<Item = (&'a String, &'a f64)>) -> String {
     let texts: Vec<_> = amounts.into_iter().map(|(name, amount)| format!("{name}:{amount}")).collect();
     texts.join("; ")
 }
 
-/// `55 s`, `4 min`, `3 h`.
+/// Formats a duration as `55 s`, `4 min` or `3 h`.
 fn span(secs: f64) -> String {
     match secs {
         ..1.0 => "less than a second".to_owned(),

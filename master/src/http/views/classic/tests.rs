@@ -1,8 +1,8 @@
-//! Documents of small clusters.
+//! Tests of the v0 state endpoints on small clusters.
 
-use api::v1::{FrameworkId, FrameworkInfo, MasterInfo, TaskStatus};
 use imbl::{OrdMap, Vector};
 use libprocess::{Time, Upid};
+use mesos_api::v1::{FrameworkId, FrameworkInfo, MasterInfo, TaskStatus};
 
 use super::*;
 use crate::cluster::capabilities::AgentCapabilities;
@@ -64,7 +64,7 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
     framework.completed_tasks = (n_tasks..2 * n_tasks).map(|n| task(n, n_agents)).collect();
     framework.used = (0..n_agents).map(agent).map(|it| (it.id.clone(), it.total_used())).collect();
     Snapshot {
-        rights: Default::default(),
+        permissions: Default::default(),
         whole: None,
         version: 1,
         info: MasterInfo::default(),
@@ -79,7 +79,7 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
         agents: (0..n_agents).map(agent).map(|it| (it.id.clone(), it)).collect(),
         sums: Default::default(),
         recovered: OrdMap::new(),
-        orders: OrdMap::new(),
+        admin_states: OrdMap::new(),
         offers: OrdMap::new(),
         inverse_offers: OrdMap::new(),
         unreachable: Default::default(),
