@@ -1,8 +1,10 @@
-//! The flags of an agent, with Mesos's names and defaults. `--port`, `--ip` and the flags of the log are in `src/`.
+//! Agent flags, with Mesos's names and defaults. `--port`, `--ip` and the logging flags are defined in
+//! `src/`.
 
 mod containerizers;
 mod disk;
-mod isolation;
+#[cfg(test)]
+mod isolator_tests;
 mod oversubscription;
 mod security;
 
@@ -10,270 +12,280 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use api::flag::{Bytes, Duration};
-use api::hooks::Hooks;
-use api::parts::Parts;
-use api::v1::CapabilityInfo;
 use clap::{ArgAction, Parser, ValueEnum};
-use detector::{InvalidMasters, Masters};
-use libprocess::access::{AccessPolicy, Senders};
-use serde::{Serialize, Serializer};
-
-use crate::checkpoint::Layout;
-use crate::containers::docker;
-use crate::containers::images::{ImageGcConfig, ImageSettings};
-use crate::containers::isolators::rights::Allowed;
-use crate::containers::isolators::secrets::Secrets;
-use crate::containers::isolators::{self, Isolator, cgroups, cni, gpu, ports, seccomp};
-use crate::containers::rotation::{self, Limit, LimitError, Limits};
-use crate::error::with_causes;
-use crate::resources::oversubscription::MakeEstimator;
-use crate::resources::{self, Machine};
-
 pub use containerizers::ContainerizerFlags;
 pub use disk::DiskFlags;
-pub use isolation::{Backend, IsolationFlags, LauncherKind};
+use libprocess::access::{AccessPolicy, Senders};
+use mesos_api::error::with_causes;
+use mesos_api::flag::{Bytes, Duration};
+use mesos_api::hooks::Hooks;
+use mesos_api::json::JsonError;
+use mesos_api::parts::Extensions;
+use mesos_api::v1::CapabilityInfo;
+use mesos_checkpoint::Layout;
+use mesos_containerizer::flags::IsolationFlags;
+use mesos_containerizer::images::{ImageGcConfig, ImageSettings};
+use mesos_containerizer::isolators::privileges::AllowedCapabilities;
+use mesos_containerizer::isolators::secrets::Secrets;
+use mesos_containerizer::isolators::{Isolator, cgroups, cni, gpu, ports, seccomp};
+use mesos_containerizer::rotation::{Limit, LimitError, Limits};
+use mesos_containerizer::{docker, isolators, rotation};
+use mesos_detector::{FileError, InvalidMasters, Masters};
 pub use oversubscription::OversubscriptionFlags;
 pub(crate) use security::Security;
 pub use security::SecurityFlags;
+use serde::{Serialize, Serializer};
 
-/// An agent's configuration. Fields have the names of flags, and their comments are the help.
+use crate::resources::oversubscription::MakeEstimator;
+use crate::resources::{self, Machine};
+
+/// The agent's configuration. Each field is a flag of the same name, and its doc comment is the help text.
 #[derive(Debug, Clone, Parser, Serialize)]
 #[command(rename_all = "snake_case")]
 pub struct Flags {
-    /// The masters of the cluster: m1:5050,m2:5050,m3:5050. Or a file with such a list, read again every 5 s:
-    /// file:///etc/mesos/masters.
+    /// Comma-separated master addresses (m1:5050,m2:5050,m3:5050), or a file containing such a list
+    /// (file:///etc/mesos/masters), reloaded every 5 s.
     #[arg(long, value_name = "HOST:PORT,…", value_parser = masters)]
     pub master: String,
-    /// The directory for sandboxes and checkpoints. No other program may delete files in it.
+    /// Directory for sandboxes and checkpoints. No other program may delete files in it.
     #[arg(long, value_name = "DIR")]
     pub work_dir: PathBuf,
-    /// The address from `--ip`. Executors listen on it, too.
+    /// The value of `--ip`. Executors bind to it too.
     #[arg(skip)]
     pub ip: Option<IpAddr>,
-    /// The `mesos` command, which starts containers; by default this program.
+    /// Path of the `mesos` binary that launches containers. Defaults to the current executable.
     #[arg(skip = std::env::current_exe().unwrap_or_else(|_| "mesos".into()))]
     #[serde(skip)]
     pub launcher: PathBuf,
-    /// The resources to offer: `cpus:4;mem:1024;ports:[31000-32000]`, or a JSON array. Missing ones are detected.
+    /// Resources to offer: `cpus:4;mem:1024;ports:[31000-32000]`, or a JSON array. Omitted resources are
+    /// auto-detected.
     #[arg(long)]
     pub resources: Option<String>,
-    /// Attributes of this agent, which frameworks see in offers: `rack:a1;os:linux`.
+    /// Agent attributes to include in offers: `rack:a1;os:linux`.
     #[arg(long, value_name = "KEY:VALUE;…")]
     pub attributes: Option<String>,
-    /// The role of resources without a role.
+    /// Role for resources that do not specify one.
     #[arg(long, default_value = "*")]
     pub default_role: String,
-    /// Where this agent's log ends up, for `/files` as `/slave/log`. The log itself goes to stderr.
+    /// Log file to expose under `/files` as `/slave/log`. The agent itself logs to stderr.
     #[arg(long, value_name = "FILE")]
     pub external_log_file: Option<PathBuf>,
-    /// The host name to announce; by default the name of this machine.
+    /// Hostname to advertise. Defaults to this machine's hostname.
     #[arg(long, value_name = "NAME")]
     pub hostname: Option<String>,
-    /// Announce this machine's name rather than its IP address.
+    /// Advertise this machine's hostname rather than its IP address.
     #[arg(long, default_value_t = true, action = ArgAction::Set)]
     pub hostname_lookup: bool,
-    /// A fault domain: {"fault_domain":{"region":{"name":"r"},"zone":{"name":"z"}}}.
+    /// Fault domain of this agent: {"fault_domain":{"region":{"name":"r"},"zone":{"name":"z"}}}.
     #[arg(long, value_name = "JSON")]
     pub domain: Option<String>,
-    /// The agent waits a random time before it registers, at most this long. The leading master may set a shorter
-    /// limit. The limit doubles with each attempt, up to 1mins. This flag is at most 1mins.
+    /// Maximum random delay before the first registration attempt, at most 1mins. The leading master may set
+    /// a shorter one. The backoff doubles with each attempt, up to 1mins.
     #[arg(long, default_value = "1secs")]
     pub registration_backoff_factor: Duration,
-    /// How long an executor may take from launch to registration, including the download of its URIs and its image.
+    /// Timeout from an executor's launch to its registration, including fetching its URIs and pulling its
+    /// image.
     #[arg(long, default_value = "1mins")]
     pub executor_registration_timeout: Duration,
-    /// The longest time that an executor waits between two attempts to reconnect to its agent.
+    /// Maximum backoff between an executor's attempts to reconnect to the agent.
     #[arg(long, default_value = "2secs")]
     pub executor_reregistration_timeout: Duration,
-    /// How often a restarted agent asks executors with a driver to reconnect. By default it asks once.
+    /// Interval at which a restarted agent resends reconnect requests to driver-based executors. By default
+    /// it sends one.
     #[arg(long)]
     pub executor_reregistration_retry_interval: Option<Duration>,
-    /// How long an executor may take to shut down, unless it sets its own grace period.
+    /// Grace period for executor shutdown, unless the executor sets its own.
     #[arg(long, default_value = "5secs")]
     pub executor_shutdown_grace_period: Duration,
     /// How long executors of checkpointing frameworks wait for their agent to restart.
     #[arg(long, default_value = "15mins")]
     pub recovery_timeout: Duration,
-    /// Variables for every executor: a JSON object of strings.
+    /// Environment variables for every executor, as a JSON object of strings.
     #[arg(long, value_name = "JSON", default_value = "{}", hide_default_value = true, value_parser = variables)]
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub executor_environment_variables: BTreeMap<String, String>,
-    /// Run each task as its own user. Needs root.
+    /// Run each task as the user it specifies. Requires root.
     #[arg(long, default_value_t = nix::unistd::geteuid().is_root(), action = ArgAction::Set)]
     pub switch_user: bool,
-    /// The directory that relative URIs start from.
+    /// Base directory for relative URIs.
     #[arg(long, value_name = "DIR")]
     pub frameworks_home: Option<PathBuf>,
-    /// The directory of Hadoop. Its client fetches URIs such as hdfs:// and s3a://. Without this, it is looked for in the
-    /// PATH.
+    /// Hadoop installation whose client fetches URIs such as hdfs:// and s3a://. By default the client is
+    /// looked up in PATH.
     #[arg(long, value_name = "DIR")]
     pub hadoop_home: Option<PathBuf>,
-    /// Keep the cache of fetched files in DIR/mesos-fetch, which the agent deletes when it starts. By default, in `fetch` in the work
-    /// directory.
+    /// Keep the fetcher cache in DIR/mesos-fetch, which is cleared at startup. Defaults to `fetch` in the
+    /// work directory.
     #[arg(long, value_name = "DIR")]
     pub fetcher_cache_dir: Option<PathBuf>,
-    /// How much is kept there.
+    /// Maximum size of the fetcher cache.
     #[arg(long, value_name = "SIZE", default_value = "2GB")]
     pub fetcher_cache_size: Bytes,
-    /// How long a server may send nothing before a download is given up.
+    /// Abort a download that receives no data for this long.
     #[arg(long, default_value = "1mins")]
     pub fetcher_stall_timeout: Duration,
-    /// How long to keep the directories of finished executors.
+    /// How long to keep the directories of terminated executors.
     #[arg(long, default_value = "1weeks")]
     pub gc_delay: Duration,
-    /// The part of the disk to keep free, 0 to 1. The fuller the disk is, the earlier directories are deleted.
+    /// Fraction of the disk to keep free, from 0 to 1. The fuller the disk, the earlier directories are
+    /// garbage collected.
     #[arg(long, default_value_t = 0.1)]
     pub gc_disk_headroom: f64,
-    /// Delete the sandbox of a nested container --gc_delay after its own end, even if its executor still runs.
+    /// Delete a nested container's sandbox --gc_delay after it terminates, even if its executor is still
+    /// running.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub gc_non_executor_container_sandboxes: bool,
-    /// How often to check the disk usage.
+    /// Interval between disk usage checks.
     #[arg(long, default_value = "1mins")]
     pub disk_watch_interval: Duration,
-    /// How many finished executors to remember per framework.
+    /// Number of completed executors to keep in memory per framework.
     #[arg(long, default_value_t = 150)]
     pub max_completed_executors_per_framework: usize,
-    /// Who runs containers, and how to use a Docker engine.
+    /// Containerizer selection and Docker settings.
     #[command(flatten)]
     #[serde(flatten)]
     pub containerizers: ContainerizerFlags,
-    /// The isolators, separated by commas. --help lists them.
+    /// Comma-separated list of isolators. --help lists them.
     #[arg(long, default_value = "posix/cpu,posix/mem", long_help = isolators::needs::help())]
     pub isolation: String,
-    /// What containers get by default, and what they may ask for.
+    /// Container defaults and restrictions.
     #[command(flatten)]
     #[serde(flatten)]
     pub containers: IsolationFlags,
-    /// How much disk containers may use.
+    /// Container disk quotas.
     #[command(flatten)]
     #[serde(flatten)]
     pub disk: DiskFlags,
-    /// Profiles for system calls in Docker's format. `linux/seccomp` needs it.
+    /// Directory of seccomp profiles in Docker's format. Required by `linux/seccomp`.
     #[arg(long, value_name = "DIR")]
     pub seccomp_config_dir: Option<PathBuf>,
-    /// The file there for containers that do not name another one. Without this, they may make all system calls.
+    /// Default seccomp profile, a file in --seccomp_config_dir. Without it, containers that name no profile
+    /// are unconfined.
     #[arg(long, value_name = "NAME")]
     pub seccomp_profile_name: Option<String>,
-    /// Files with secrets that tasks name, as `NAME` or `NAME/KEY`. Every framework can use all of them.
+    /// Directory of secrets, which tasks reference as `NAME` or `NAME/KEY`. Every framework can read all of
+    /// them.
     #[arg(long, value_name = "DIR")]
     pub secret_dir: Option<PathBuf>,
-    /// With network/ports: end containers that listen on ports which they do not have.
+    /// With network/ports: kill containers that listen on ports not allocated to them.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub enforce_container_ports: bool,
-    /// With network/ports: containers may listen on ports that this agent does not offer.
+    /// With network/ports: allow containers to listen on ports outside the range this agent offers.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub check_agent_port_range_only: bool,
-    /// How often `network/ports` looks at all containers.
+    /// Interval at which `network/ports` scans containers for listening ports.
     #[arg(long, default_value = "30secs")]
     pub container_ports_watch_interval: Duration,
-    /// Where the plugins of `network/cni` are; several directories have colons between them.
+    /// Colon-separated directories of CNI plugins, for `network/cni`.
     #[arg(long, value_name = "DIR", default_value = "/usr/lib/cni:/opt/cni/bin")]
     pub network_cni_plugins_dir: String,
-    /// Where the networks of `network/cni` are configured.
+    /// Directory of CNI network configurations, for `network/cni`.
     #[arg(long, value_name = "DIR", default_value = "/etc/cni/net.d")]
     pub network_cni_config_dir: PathBuf,
-    /// With network/cni: the statistics of a container have what it received and sent.
+    /// With network/cni: include network traffic in container statistics.
     #[arg(long, default_value_t = true, action = ArgAction::Set)]
     pub network_cni_metrics: bool,
-    /// The control group that those of containers are in. Several agents on one machine need one each.
+    /// Parent cgroup of all containers. Agents that share a machine each need their own.
     #[arg(long, value_name = "NAME", default_value = "mesos")]
     pub cgroups_root: String,
-    /// With cgroups/cpu: no container uses more processor time than it has, even if others are idle.
+    /// With cgroups/cpu: enforce a hard CPU limit (CFS quota), even when CPUs are idle.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub cgroups_enable_cfs: bool,
-    /// With cgroups/mem: the limit counts swap, too.
+    /// With cgroups/mem: count swap toward the memory limit.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub cgroups_limit_swap: bool,
-    /// Where containers with an image have their sandbox.
+    /// Mount point of the sandbox in containers that have an image.
     #[arg(long, value_name = "DIR", default_value = "/mnt/mesos/sandbox")]
     pub sandbox_directory: PathBuf,
-    /// Where images come from: the address of a registry, or a directory with archives such as `alpine:3.tar`.
+    /// Default image source: a registry URL, or a directory of archives such as `alpine:3.tar`.
     #[arg(long, value_name = "URL", default_value = "https://registry-1.docker.io")]
     pub docker_registry: String,
-    /// Where images are kept, for this agent alone. By default `store/docker` in the work directory.
+    /// Image store directory, not to be shared between agents. Defaults to `store/docker` in the work
+    /// directory.
     #[arg(long, value_name = "DIR")]
     pub docker_store_dir: Option<PathBuf>,
-    /// Accounts at registries, as `docker login` writes them: a file, or its text.
+    /// Registry credentials in the format that `docker login` writes: a file path, or the JSON itself.
     #[arg(long, value_name = "FILE", value_parser = accounts)]
-    #[serde(serialize_with = "hidden")]
+    #[serde(serialize_with = "redacted")]
     pub docker_config: Option<String>,
-    /// Remove images that no container uses while the disk is fuller than this allows: {"image_disk_headroom":0.1,
+    /// Garbage collect unused images when free disk space falls below the headroom:
+    /// {"image_disk_headroom":0.1,
     /// "image_disk_watch_interval":{"nanoseconds":3600000000000},"excluded_images":[{"docker":{"name":"alpine:3"}}]}.
     #[arg(long, value_name = "JSON", value_parser = ImageGcConfig::parse)]
     pub image_gc_config: Option<ImageGcConfig>,
-    /// The formats of images. Only DOCKER, which includes OCI.
+    /// Supported image formats. The only value is DOCKER, which includes OCI.
     #[arg(long, value_name = "NAMES", ignore_case = true, value_parser = ["DOCKER"])]
     pub image_providers: Option<String>,
-    /// With linux/capabilities: what containers of any user have, unless they ask for less: {"capabilities":["NET_RAW"]}.
+    /// With linux/capabilities: capabilities granted to containers of any user, unless they request fewer:
+    /// {"capabilities":["NET_RAW"]}.
     #[arg(long, alias = "allowed_capabilities", value_name = "JSON", value_parser = capabilities)]
     pub effective_capabilities: Option<CapabilityInfo>,
-    /// With linux/capabilities: what containers can have at most. It grants nothing to users other than root.
+    /// With linux/capabilities: the capability bounding set of containers. It grants nothing to non-root
+    /// users.
     #[arg(long, value_name = "JSON", value_parser = capabilities)]
     pub bounding_capabilities: Option<CapabilityInfo>,
-    /// The largest `stdout` of a container, such as 10MB. A full file becomes `stdout.1`. Without this, it may grow.
-    /// Tasks set their own limit with the variable CONTAINER_LOGGER_MAX_STDOUT_SIZE.
+    /// Rotate a container's `stdout` to `stdout.1` at this size, such as 10MB. Unlimited by default. Tasks
+    /// can set their own limit with the environment variable CONTAINER_LOGGER_MAX_STDOUT_SIZE.
     #[arg(long, value_name = "SIZE", value_parser = log_size)]
     pub max_stdout_size: Option<Bytes>,
-    /// The same for `stderr`.
+    /// Like --max_stdout_size, for `stderr`.
     #[arg(long, value_name = "SIZE", value_parser = log_size)]
     pub max_stderr_size: Option<Bytes>,
-    /// How many full files of `stdout` are kept.
-    #[arg(long, value_name = "OPTIONS", default_value = "rotate 1", value_parser = rotation::kept)]
+    /// Number of rotated `stdout` files to keep, in logrotate syntax.
+    #[arg(long, value_name = "OPTIONS", default_value = "rotate 1", value_parser = rotation::parse_rotate_count)]
     #[serde(serialize_with = "rotate")]
     pub logrotate_stdout_options: u32,
-    /// The same for `stderr`.
-    #[arg(long, value_name = "OPTIONS", default_value = "rotate 1", value_parser = rotation::kept)]
+    /// Number of rotated `stderr` files to keep, in logrotate syntax.
+    #[arg(long, value_name = "OPTIONS", default_value = "rotate 1", value_parser = rotation::parse_rotate_count)]
     #[serde(serialize_with = "rotate")]
     pub logrotate_stderr_options: u32,
-    /// What to do with executors that an earlier agent left running. `reconnect` goes on with them; `cleanup` kills them
-    /// and exits. After that the agent may start with any configuration.
+    /// What to do with executors left running by the previous agent. `reconnect` recovers them. `cleanup`
+    /// kills them and exits, after which the agent may start with any configuration.
     #[arg(long, default_value = "reconnect")]
     pub recover: Recover,
-    /// Refuse to start if a checkpoint is damaged. With `false`, the agent goes on without it.
+    /// Refuse to start if a checkpoint is corrupt. With `false`, skip the checkpoint and continue.
     #[arg(long, default_value_t = true, action = ArgAction::Set)]
     pub strict: bool,
-    /// How the agent may differ from the earlier one whose tasks it takes over: not at all, or by more resources and
-    /// attributes.
+    /// Configuration changes allowed across a restart: none, or added resources and attributes.
     #[arg(long, default_value = "equal")]
     pub reconfiguration_policy: ReconfigurationPolicy,
-    /// What is offered a second time.
+    /// Oversubscription settings.
     #[command(flatten)]
     #[serde(flatten)]
     pub oversubscription: OversubscriptionFlags,
-    /// With gpu/nvidia: the GPUs to offer, by the numbers that `nvidia-smi` shows, such as 0,2. `gpus` in --resources has to
-    /// be their count. Without both, all are offered.
+    /// With gpu/nvidia: GPUs to offer, by their `nvidia-smi` index, such as 0,2. `gpus` in --resources must
+    /// equal their count. If neither is set, all GPUs are offered.
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',')]
     pub nvidia_gpu_devices: Option<Vec<u32>>,
-    /// Who has to prove who it is, and who may do what.
+    /// Authentication and authorization.
     #[command(flatten)]
     #[serde(flatten)]
     pub security: SecurityFlags,
-    /// Other flags of this program, which `/flags` shows, too.
+    /// Additional flags of the embedding program to show in `/flags`.
     #[arg(skip)]
     #[serde(flatten)]
     pub others: BTreeMap<String, String>,
-    /// Code of the operator that the agent calls.
+    /// Operator-supplied hooks that the agent calls.
     #[arg(skip)]
     #[serde(skip)]
     pub hooks: Hooks,
-    /// Isolators of the program around the agent. They are called after those of `--isolation`.
+    /// Custom isolators from the embedding program. They run after the isolators in `--isolation`.
     #[arg(skip)]
     #[serde(skip)]
-    pub own_isolators: Parts<dyn Isolator>,
-    /// The last one takes the place of `--resource_estimator`.
+    pub own_isolators: Extensions<dyn Isolator>,
+    /// Custom resource estimators. The last one overrides `--resource_estimator`.
     #[arg(skip)]
     #[serde(skip)]
-    pub own_estimators: Parts<MakeEstimator>,
+    pub own_estimators: Extensions<MakeEstimator>,
 }
 
 /// The values of `--recover`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Recover {
-    /// Go on with the executors.
+    /// Reconnect to running executors.
     Reconnect,
-    /// Kill them and exit.
+    /// Kill running executors and exit.
     Cleanup,
 }
 
@@ -281,15 +293,16 @@ pub enum Recover {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReconfigurationPolicy {
-    /// The configuration has to be the same.
+    /// The configuration must not change.
     Equal,
-    /// There may be more than before.
+    /// Resources and attributes may be added.
     Additive,
 }
 
 impl Flags {
-    /// The access policy for this agent's node. The agent obeys only its master and authenticates its executors, so it accepts
-    /// messages from every address if it has an account, or if its executors may run in networks of their own.
+    /// Returns the access policy for this agent's node. The agent takes commands only from its master and
+    /// authenticates its executors, so it accepts messages from any address if it has a credential or if
+    /// executors may run in their own networks.
     pub fn access_policy(&self) -> AccessPolicy {
         let has_networks =
             self.docker().is_some() || self.isolation.split(',').any(|it| it.trim() == "network/cni");
@@ -298,7 +311,7 @@ impl Flags {
         self.security.http.access.policy(senders, self.hostname.clone())
     }
 
-    /// What isolators need to know.
+    /// Returns the isolator settings.
     pub(crate) fn isolators(&self) -> isolators::Settings {
         isolators::Settings {
             cgroups: cgroups::Settings {
@@ -312,7 +325,7 @@ impl Flags {
                 devices: self.nvidia_gpu_devices.clone(),
                 named: crate::resources::named_gpus(self.resources.as_deref(), &self.default_role),
             },
-            capabilities: Allowed {
+            capabilities: AllowedCapabilities {
                 effective: self.effective_capabilities.clone(),
                 bounding: self.bounding_capabilities.clone(),
             },
@@ -336,7 +349,7 @@ impl Flags {
             ports: ports::Settings {
                 interval: *self.container_ports_watch_interval,
                 enforces: self.enforce_container_ports,
-                // Invalid resources are refused later.
+                // Invalid resources are rejected later.
                 only: resources::of_agent(self.resources.as_deref(), &self.default_role, Machine::default())
                     .ok()
                     .filter(|_| self.check_agent_port_range_only)
@@ -360,7 +373,7 @@ impl Flags {
         }
     }
 
-    /// The settings for a Docker engine; `None` without one.
+    /// Returns the Docker containerizer's settings, or `None` if it is disabled.
     pub(crate) fn docker(&self) -> Option<docker::Settings> {
         let flags = &self.containerizers;
         flags.names("docker").then(|| docker::Settings {
@@ -377,7 +390,7 @@ impl Flags {
         })
     }
 
-    /// The limits of the output files.
+    /// Returns the rotation limits for stdout and stderr.
     pub(crate) fn log_limits(&self) -> Limits {
         let limit = |size: Option<Bytes>, kept| size.map(|size| Limit { bytes: *size, kept });
         [
@@ -386,7 +399,7 @@ impl Flags {
         ]
     }
 
-    /// The defaults, for an agent of `master` that keeps its files in `work_dir`.
+    /// Returns the default flags with the given `--master` and `--work_dir`.
     pub fn new(master: impl Into<String>, work_dir: impl Into<PathBuf>) -> Flags {
         let flags = Flags::try_parse_from(["agent", "--master=m", "--work_dir=/"]);
         let mut flags = flags.expect("only these two flags are required, and all defaults are valid");
@@ -396,40 +409,62 @@ impl Flags {
     }
 }
 
+/// Why the value of a flag is invalid. The message includes the cause, because clap does not print sources.
+#[derive(Debug, thiserror::Error)]
+enum FlagError {
+    #[error(transparent)]
+    Masters(#[from] InvalidMasters),
+    #[error("{}", with_causes(.0))]
+    MastersFile(#[from] FileError),
+    #[error("not a JSON object of strings: {0}")]
+    Variables(#[source] serde_json::Error),
+    #[error("cannot read `{path}`: {source}")]
+    Read { path: String, source: std::io::Error },
+    #[error("expected mesos, docker, or both separated by a comma")]
+    Containerizers,
+    #[error(
+        "a containerized agent does not launch containers from its own image: mount its work directory at the same path, and use the \
+        host's PID and network namespaces"
+    )]
+    AgentImageUnsupported,
+    #[error("the agent does not use the Docker CLI: it connects to the engine at --docker_socket")]
+    DockerClientUnsupported,
+}
+
 /// Parses and normalizes `--master`. A file must be valid at startup, too; it is read again later.
-fn masters(text: &str) -> Result<String, String> {
-    let masters: Masters = text.parse().map_err(|error: InvalidMasters| error.to_string())?;
-    masters.read().map_err(|error| with_causes(&error))?;
+fn masters(text: &str) -> Result<String, FlagError> {
+    let masters: Masters = text.parse()?;
+    masters.read()?;
     Ok(masters.to_string())
 }
 
-fn variables(json: &str) -> Result<BTreeMap<String, String>, String> {
-    serde_json::from_str(json).map_err(|error| format!("it is not a JSON object of strings: {error}"))
+fn variables(json: &str) -> Result<BTreeMap<String, String>, FlagError> {
+    serde_json::from_str(json).map_err(FlagError::Variables)
 }
 
-/// The text of a file with accounts, or the accounts themselves.
-fn accounts(text: &str) -> Result<String, String> {
+/// Parses `--docker_config`: inline JSON, or the path of a file to read.
+fn accounts(text: &str) -> Result<String, FlagError> {
     if text.trim_start().starts_with('{') {
         return Ok(text.to_owned());
     }
     let path = text.strip_prefix("file://").unwrap_or(text);
-    std::fs::read_to_string(path).map_err(|error| format!("cannot read `{path}`: {error}"))
+    std::fs::read_to_string(path).map_err(|source| FlagError::Read { path: path.to_owned(), source })
 }
 
-/// Nobody reads passwords in `/flags`.
-fn hidden<S: Serializer>(value: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
+/// Redacts a secret in `/flags`.
+fn redacted<S: Serializer>(value: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
     value.as_ref().map(|_| "(hidden)").serialize(serializer)
 }
 
-fn capabilities(json: &str) -> Result<CapabilityInfo, String> {
-    api::json::from_slice(json.as_bytes()).map_err(|error| error.to_string())
+fn capabilities(json: &str) -> Result<CapabilityInfo, JsonError> {
+    mesos_api::json::from_slice(json.as_bytes())
 }
 
 fn log_size(text: &str) -> Result<Bytes, LimitError> {
     rotation::size(text).map(Bytes)
 }
 
-/// Shows a number of files as an option of logrotate.
+/// Serializes a file count as a logrotate option.
 fn rotate<S: Serializer>(kept: &u32, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(&format_args!("rotate {kept}"))
 }
@@ -441,12 +476,12 @@ mod tests {
     #[test]
     fn flags_have_the_defaults_of_mesos_and_unset_ones_are_not_shown() {
         let mut flags = Flags::new("10.0.0.1:5050", "/var/lib/mesos");
-        let shown = api::flag::shown(&flags);
+        let shown = mesos_api::flag::shown(&flags);
         assert_eq!((shown["gc_delay"].as_str(), shown["launcher"].as_str()), ("1weeks", "posix"));
         assert!(!shown.contains_key("resources") && !shown.contains_key("executor_environment_variables"));
         flags.resources = Some("cpus:4".into());
         flags.executor_environment_variables = [("A".to_owned(), "1".to_owned())].into();
-        let shown = api::flag::shown(&flags);
+        let shown = mesos_api::flag::shown(&flags);
         assert_eq!(shown["resources"], "cpus:4");
         assert_eq!(shown["executor_environment_variables"], r#"{"A":"1"}"#);
     }

@@ -1,7 +1,8 @@
-//! Finds the process that holds the other end of a connection.
+//! Finds the local process that owns the peer socket of a TCP connection.
 //!
-//! Any process can claim to be an executor. But the kernel knows which process holds a socket. The agent accepts a call
-//! or a message only if a process of the executor's container holds the other end of the connection.
+//! Any process can claim to be an executor, but the kernel knows which processes have a socket open. The
+//! agent accepts a call or message only if the peer socket belongs to a process in the executor's container.
+//! See proc(5).
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,25 +11,25 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-/// A file descriptor that is the other end of a connection.
+/// A file descriptor that refers to a connection's peer socket.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Holder {
+pub(crate) struct PeerSocket {
     /// `/proc/PID/fd/N`.
     descriptor: PathBuf,
     /// The target of that link: `socket:[INODE]`.
     socket: String,
 }
 
-impl Holder {
-    /// Whether the descriptor still refers to that socket. While the socket is open, no other one can have its port, so
-    /// a new search is not needed.
+impl PeerSocket {
+    /// Returns whether the descriptor still refers to the same socket. No other socket can take its port
+    /// while it is open, so no new search is needed.
     pub(crate) fn holds(&self) -> bool {
         link(&self.descriptor).as_ref() == Some(&self.socket)
     }
 }
 
-/// Whether one of the `processes` holds the socket from `peer` to `local`. Every launch asks this, so the common case, a container
-/// in the host's network, does not read the table of all connections.
+/// Returns whether one of `processes` has the socket from `peer` to `local` open. This runs on every launch,
+/// so the common case, a container on the host network, avoids reading the TCP table.
 pub(crate) fn is_held(processes: &[u32], peer: SocketAddr, local: SocketAddr) -> bool {
     let is_open_there = |inode: u64| {
         let socket = format!("socket:[{inode}]");
@@ -39,9 +40,9 @@ pub(crate) fn is_held(processes: &[u32], peer: SocketAddr, local: SocketAddr) ->
         || find(processes, peer, local.port()).is_some()
 }
 
-/// Finds the socket with the address `peer` that is connected to the port `to`, if one of the `processes` holds it.
-/// Blocks while it reads the system's table of connections.
-pub(crate) fn find(processes: &[u32], peer: SocketAddr, to: u16) -> Option<Holder> {
+/// Finds the socket bound to `peer` and connected to port `to`, if one of `processes` has it open. Blocks
+/// while reading `/proc/PID/net/tcp`.
+pub(crate) fn find(processes: &[u32], peer: SocketAddr, to: u16) -> Option<PeerSocket> {
     // A container's processes can be in several network namespaces: the supervisor of a Docker container is in the host's.
     let mut by_network: BTreeMap<_, Vec<u32>> = BTreeMap::new();
     for pid in processes {
@@ -50,7 +51,7 @@ pub(crate) fn find(processes: &[u32], peer: SocketAddr, to: u16) -> Option<Holde
     by_network.values().find_map(|processes| find_in_network(processes, peer, to))
 }
 
-fn find_in_network(processes: &[u32], peer: SocketAddr, to: u16) -> Option<Holder> {
+fn find_in_network(processes: &[u32], peer: SocketAddr, to: u16) -> Option<PeerSocket> {
     let user_of = |pid: &u32| fs::metadata(format!("/proc/{pid}")).ok().map(|process| process.uid());
     let mut held = BTreeMap::new();
     let mut hidden_from = None;
@@ -77,23 +78,24 @@ fn find_in_network(processes: &[u32], peer: SocketAddr, to: u16) -> Option<Holde
     for Socket { name, uid } in sockets {
         let descriptor = match held.get(&name) {
             Some(descriptor) => descriptor.clone(),
-            // Without CAP_SYS_PTRACE the agent cannot see the descriptors of other users' processes. Then it compares
-            // only the user.
+            // Without CAP_SYS_PTRACE the agent cannot read the descriptors of other users' processes. Fall
+            // back to comparing UIDs.
             None if hidden_from == Some(uid) => PathBuf::new(),
             None => return None,
         };
-        found = Some(Holder { descriptor, socket: name });
+        found = Some(PeerSocket { descriptor, socket: name });
     }
     found
 }
 
-/// Whether this machine still has a socket with the address `peer` that is connected to the port `to`.
+/// Returns whether the agent's network namespace still has a socket bound to `peer` and connected to port
+/// `to`.
 pub(crate) fn is_open(peer: SocketAddr, to: u16) -> bool {
     !sockets_at(std::process::id(), peer, to).is_empty()
 }
 
 struct Socket {
-    /// `socket:[INODE]`, the target of links to it.
+    /// `socket:[INODE]`, as shown in `/proc/PID/fd`.
     name: String,
     uid: u32,
 }
@@ -102,7 +104,7 @@ fn link(descriptor: &PathBuf) -> Option<String> {
     fs::read_link(descriptor).ok()?.into_os_string().into_string().ok()
 }
 
-/// The sockets with that address that are connected to the port `to`, in the network that the process `pid` sees.
+/// Returns the sockets bound to `address` and connected to port `to`, in the network namespace of `pid`.
 fn sockets_at(pid: u32, address: SocketAddr, to: u16) -> Vec<Socket> {
     let address = SocketAddr::new(address.ip().to_canonical(), address.port());
     let tables = ["tcp", "tcp6"].map(|table| fs::read_to_string(format!("/proc/{pid}/net/{table}")));
@@ -117,7 +119,7 @@ fn sockets_at(pid: u32, address: SocketAddr, to: u16) -> Vec<Socket> {
     sockets.collect()
 }
 
-/// An address as the kernel writes it: words of its own byte order in hexadecimal digits, then the port.
+/// Parses an address from `/proc/net/tcp`: native-endian 32-bit words in hex, then the port.
 fn parse(text: &str) -> Option<SocketAddr> {
     let (ip, port) = text.split_once(':')?;
     let mut bytes = Vec::with_capacity(16);
@@ -136,7 +138,9 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
     use std::os::fd::OwnedFd;
     use std::process::{Command, Stdio};
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
+
+    use mesos_testkit::eventually;
 
     use super::*;
 
@@ -149,9 +153,10 @@ mod tests {
             let ours = TcpStream::connect(dial).unwrap();
             let (_kept, peer) = listener.accept().unwrap();
             let holder = find(std::process::id(), peer).unwrap();
-            assert!(holder.holds() && is_open(peer, dial.1));
+            assert!(holder.holds());
+            assert!(is_open(peer, dial.1));
             assert!(is_held(&[std::process::id()], peer, dial.into()), "{listen}");
-            // Now only a child holds the socket, as its standard input.
+            // Now only a child holds the socket, as its stdin.
             let mut child =
                 Command::new("sleep").arg("1000").stdin(Stdio::from(OwnedFd::from(ours))).spawn().unwrap();
             assert!(!holder.holds(), "{listen}");
@@ -163,10 +168,7 @@ mod tests {
             child.wait().unwrap();
             assert_eq!(find(std::process::id(), peer), None, "{listen}");
             // A child of another test has the socket, too, between its `fork` and its `exec`.
-            let deadline = Instant::now() + Duration::from_secs(20);
-            while is_open(peer, dial.1) {
-                assert!(Instant::now() < deadline, "{listen} stays open");
-            }
+            eventually(Duration::from_secs(20), &format!("{listen} is closed"), || !is_open(peer, dial.1));
         }
     }
 }

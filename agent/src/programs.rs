@@ -2,16 +2,17 @@
 
 use std::process::ExitCode;
 
-use crate::containers::launch::launcher::{self, BuiltIn};
-use crate::containers::launch::{Program, fork_server};
-use crate::containers::{docker, logger, terminal};
-use crate::executors;
+use mesos_containerizer::launch::launcher::BuiltIn;
+use mesos_containerizer::launch::{Program, fork_server, launcher};
+use mesos_containerizer::{docker, logger, terminal};
+use mesos_executors as executors;
+
 use crate::workload::{DEFAULT_EXECUTOR_ARGUMENTS, EXECUTOR_ARGUMENTS};
 
-/// `mesos containerizer launch` and `mesos containerizer fetch`: carry out the plan on standard input. Returns after an
-/// error, after a fetch, or when the command executor has ended.
+/// Runs `mesos containerizer launch` or `mesos containerizer fetch`, which execute the plan read from stdin.
+/// Returns after an error, after a fetch, or when a built-in executor exits.
 pub fn containerizer() -> ExitCode {
-    // These executors are part of this program. Calling them is faster than `exec`.
+    // The built-in executors are part of this binary. Calling them directly is faster than `exec`.
     launcher::main(|program| {
         let built_in: [(_, BuiltIn); 2] = [
             (EXECUTOR_ARGUMENTS, executors::command::main),
@@ -21,12 +22,12 @@ pub fn containerizer() -> ExitCode {
     })
 }
 
-/// `mesos containerizer fork-server`: does the same in processes that it forks.
+/// Runs `mesos containerizer fork-server`, which forks a process per plan and runs `containerizer` in it.
 pub fn fork_server() -> ExitCode {
     fork_server::main(containerizer)
 }
 
-/// `mesos containerizer log`: writes the output of a container to the files in its sandbox.
+/// Runs `mesos containerizer log`, which writes a container's stdout and stderr to files in its sandbox.
 pub fn logger() -> ExitCode {
     logger::main()
 }
@@ -36,7 +37,7 @@ pub fn docker() -> ExitCode {
     docker::main()
 }
 
-/// `mesos containerizer terminal`: serves the terminal of a task.
+/// Runs `mesos containerizer terminal`, which serves a task's TTY.
 pub fn terminal() -> ExitCode {
     terminal::main()
 }

@@ -10,35 +10,36 @@ use std::sync::{Arc, OnceLock};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use api::v1::{AgentInfo, DomainInfo};
-use detector::{InvalidMasters, Masters};
 use libprocess::{Future, Id, Node, Pid, Upid};
+use mesos_api::error::with_causes;
+use mesos_api::v1::{AgentInfo, DomainInfo};
+use mesos_checkpoint::{CheckpointError, FileSystem, Layout, Write};
+use mesos_containerizer::docker::{Docker, EngineError};
+use mesos_containerizer::fetcher::{FetcherSettings, cache};
+use mesos_containerizer::isolators::{IsolationError, Isolator, IsolatorError, Isolators};
+use mesos_containerizer::tracker::{ProcessTrees, orphans};
+use mesos_containerizer::{ContainerizerSettings, MesosContainerizer, isolators, launch};
+use mesos_detector::{InvalidMasters, Masters};
+use mesos_http::files::Files;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::geteuid;
-use web::files::Files;
 
 use crate::actor::oversubscription::Oversubscription;
-use crate::actor::{Agent, Host, Setup};
-use crate::checkpoint::{CheckpointError, FileSystem, Layout, Write};
-use crate::containers::docker::{Docker, EngineError};
-use crate::containers::fetcher::{FetcherSettings, cache};
-use crate::containers::isolators::{self, IsolationError, Isolator, IsolatorError, Isolators};
-use crate::containers::launch;
-use crate::containers::tracker::{ProcessTrees, leftovers};
-use crate::containers::{ContainerizerSettings, MesosContainerizer};
-use crate::error::with_causes;
+use crate::actor::{Agent, Host, NotRegistered, Setup};
 use crate::flags::Flags;
-use crate::recovery::{self, Past};
+use crate::recovery::{self, RecoveredState};
+use crate::resources::oversubscription::ConfigError;
 use crate::resources::{self, Machine, boot_id};
 
 /// The largest allowed `--registration_backoff_factor`.
 const BACKOFF_FACTOR_MAX: Duration = Duration::from_secs(60);
 
-/// How long an agent waits for its port and its `work_dir`. A child of a killed agent has both until it executes its program.
+/// How long a starting agent waits for its port and `work_dir` lock. A child forked by a killed agent holds
+/// both until it calls `exec`.
 pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Why an agent did not start.
+/// An error starting the agent.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// `--master` is invalid.
@@ -54,30 +55,30 @@ pub enum StartError {
     },
     /// `--resources` is invalid.
     #[error("--resources")]
-    Resources(#[from] api::resources::ParseError),
+    Resources(#[from] mesos_api::resources::ParseError),
     /// `--attributes` is invalid.
     #[error("--attributes")]
-    Attributes(#[from] api::attributes::AttributeError),
+    Attributes(#[from] mesos_api::attributes::AttributeError),
     /// `--isolation` is invalid.
     #[error(transparent)]
     Isolation(#[from] IsolationError),
     /// An isolator cannot work on this machine.
     #[error(transparent)]
     Isolator(#[from] IsolatorError),
-    /// A checkpoint of an earlier agent is damaged.
+    /// A checkpoint of the previous agent is corrupt or unreadable.
     #[error(
-        "cannot recover the tasks of the earlier agent. Repair or remove the file, or start once with --strict=false"
+        "cannot recover the previous agent's tasks. Repair or remove the file, or start once with --strict=false"
     )]
     Damaged(#[from] CheckpointError),
-    /// The agent has another configuration than the earlier one, whose tasks may still run.
+    /// The configuration differs from the previous agent's, whose tasks may still be running.
     #[error(
-        "{what} is not what it was, and the tasks of the earlier agent may still run; they are listed in \
+        "{what} changed since the last start, and the previous agent's tasks may still be running; they are listed in \
         {work_dir}/meta/slaves/latest. Start the agent as before; or with \
-        --reconfiguration_policy=additive, if there is only more than before; or end those tasks: \
+        --reconfiguration_policy=additive, if you only added to it; or kill those tasks: \
         mesos agent --master={master} --work_dir={work_dir} --recover=cleanup"
     )]
     Reconfigured {
-        /// What has changed.
+        /// The setting that changed.
         what: &'static str,
         /// `--master`
         master: String,
@@ -89,24 +90,24 @@ pub enum StartError {
     WorkDir {
         /// The directory.
         path: PathBuf,
-        /// The error of the system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// Another agent uses the work directory.
     #[error("--work_dir: another agent uses `{0}`. Stop that agent, or choose another directory")]
     WorkDirInUse(PathBuf),
-    /// An agent of Apache Mesos has left tasks in the work directory, and this one would end them.
+    /// Tasks of an Apache Mesos agent are running in the work directory, and starting would kill them.
     #[error(
-        "--work_dir: tasks of an agent of Apache Mesos run in `{0}`, and this agent cannot take them over. Choose another \
-        directory, after that agent was drained"
+        "--work_dir: tasks of an Apache Mesos agent are running in `{0}`, and this agent cannot take them over. Choose another \
+        directory, after draining that agent"
     )]
-    OfApache(PathBuf),
-    /// The node could not start the agent's process.
+    ApacheTasksRunning(PathBuf),
+    /// The node could not spawn the agent actor.
     #[error(transparent)]
     Spawn(#[from] libprocess::SpawnError),
 }
 
-/// A running agent.
+/// A handle to a running agent.
 #[derive(Clone)]
 pub struct Handle {
     pid: Pid<Agent>,
@@ -115,64 +116,68 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// The agent as a process, for example `slave(1)@127.0.0.1:5051`.
+    /// Returns the agent's libprocess address, for example `slave(1)@127.0.0.1:5051`.
     pub fn upid(&self) -> &Upid {
         self.pid.upid()
     }
 
-    /// Ends the agent. The executors of checkpointing frameworks go on, and the next agent in the same `work_dir` takes
-    /// them over. [`Handle::ended`] is settled after that.
+    /// Terminates the agent. Executors of checkpointing frameworks keep running, and the next agent with the
+    /// same `work_dir` recovers them. [`Handle::ended`] resolves once the agent has terminated.
     pub fn leave(&self) {
         self.pid.call(Agent::leave);
     }
 
-    /// Ends all executors, then the agent, and tells the master that it will not come back.
+    /// Unregisters from the master, shuts down all executors and terminates the agent.
     pub fn retire(&self, reason: &str) {
         let reason = reason.to_owned();
         self.pid.call(move |agent, ctx| agent.retire(&reason, ctx));
     }
 
-    /// Ends all executors, then the agent. [`Handle::ended`] is settled after that.
+    /// Shuts down all executors and terminates the agent. [`Handle::ended`] resolves afterwards.
     pub fn shut_down(&self, reason: &str) {
         let reason = reason.to_owned();
         self.pid.call(move |agent, ctx| agent.shut_down(&reason, ctx));
     }
 
-    /// Asks the agent what it does. `Err` while it is not registered.
-    pub fn in_words(&self) -> Future<Result<String, String>> {
-        self.pid.dispatch(|agent, _| agent.in_words())
+    /// Returns a one-line status. It is `Err` while the agent is not registered.
+    pub fn status_line(&self) -> Future<Result<String, NotRegistered>> {
+        self.pid.dispatch(|agent, _| agent.status_line())
     }
 
-    /// The error that ended the agent, if any. For example, the master sent another agent id.
+    /// Returns the error that terminated the agent, if any, such as the master assigning a different agent
+    /// ID.
     pub fn failure(&self) -> Option<&str> {
         self.failure.get().map(String::as_str)
     }
 
-    /// Settled when the agent has ended.
+    /// Returns a future that resolves when the agent has terminated.
     pub fn ended(&self) -> Future<()> {
         (self.ended)()
     }
 }
 
-/// An agent that is not started yet.
+/// An agent that has not been spawned yet.
 pub struct Prepared {
-    /// Spawn it as `slave(1)`, and make that the delegate of the node. It spawns its other processes itself.
+    /// The agent actor. Spawn it as `slave(1)` and make it the node's delegate. It spawns its own helper
+    /// actors.
     pub agent: Agent,
-    /// Set if an error ends the agent.
+    /// Set when the agent terminates with an error.
     pub failure: Arc<OnceLock<String>>,
 }
 
-/// Kills the processes and containers that an earlier agent has left running in its `work_dir`. Returns their number. The
-/// next agent there starts anew, with another id.
+/// Kills the processes and containers that a previous agent left running in `work_dir`, and returns their
+/// number. The next agent there starts with a new ID.
 ///
 /// # Errors
-/// If the directory cannot be used, or another agent uses it.
+///
+/// Fails if the directory is unusable or locked by another agent, or if the Docker engine is configured but
+/// unreachable.
 pub fn clean_up(mut flags: Flags) -> Result<usize, StartError> {
     let _lock = lock(&flags.work_dir)?;
     flags.work_dir = fs::canonicalize(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
     let layout = Layout::new(&flags.work_dir);
     let mut n_ended =
-        leftovers::end(&layout, &flags.sandbox_directory, &boot_id(), &BTreeSet::new(), &BTreeSet::new());
+        orphans::kill_all(&layout, &flags.sandbox_directory, &boot_id(), &BTreeSet::new(), &BTreeSet::new());
     if let Some(settings) = flags.docker() {
         n_ended += Docker::start(settings).and_then(|docker| docker.stop_others(&[])).map_err(no_docker)?;
     }
@@ -184,8 +189,9 @@ fn unusable(path: &Path, source: io::Error) -> StartError {
     StartError::WorkDir { path: path.to_owned(), source }
 }
 
-/// Locks the directory against other agents until the lock is dropped, or the agent dies. Closing the file would not be
-/// enough: a child that another agent of this program has just forked may have it open, too.
+/// Takes an exclusive flock(2) on the directory until the guard is dropped or the process dies. The guard
+/// unlocks explicitly: closing the file is not enough, because a child just forked by another agent in this
+/// process may also have it open.
 #[expect(clippy::disallowed_methods, reason = "it runs before there is an actor")]
 fn lock(work_dir: &Path) -> Result<Flock<File>, StartError> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
@@ -200,48 +206,52 @@ fn lock(work_dir: &Path) -> Result<Flock<File>, StartError> {
     }
 }
 
-/// Starts an agent on `node`. Its HTTP endpoints are below its id, `slave(1)`; make that the node's delegate. Build the
-/// node with [`Flags::access_policy`]; by default a node serves every peer.
+/// Starts an agent on `node`. Its HTTP endpoints are under its ID, `slave(1)`, which should be the node's
+/// delegate. Build the node with [`Flags::access_policy`]; by default a node serves every peer.
 ///
-/// Goes on with the executors that an earlier agent has left running in `work_dir`. Blocks while it reads the checkpoints
-/// and detects the machine's resources.
+/// Recovers the executors that a previous agent left running in `work_dir`. Blocks while reading checkpoints
+/// and detecting the machine's resources.
 ///
-/// From then on, this program adopts orphaned descendants (it is a subreaper). When a container ends, the agent kills
-/// the container's orphans: all children of this program that are in another session and that no agent started. So a
-/// program that starts other children beside an agent must leave them in its own session.
+/// The calling process becomes a child subreaper (see prctl(2)). When a container terminates, the agent kills
+/// its orphans: all children of this process that are in another session and that no agent started. A program
+/// that spawns other children alongside an agent must therefore keep them in its own session.
 ///
 /// # Errors
-/// Names the invalid flag. The node does not change.
+///
+/// Returns a `StartError` if a flag is invalid, the work directory is unusable or recovery fails. The node is
+/// left unchanged.
 pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
-    let Prepared { agent, failure } = prepare_here(node.address(), flags)?;
-    let files = Files::new(agent.places(), agent.may_read(), agent.virtual_paths());
+    let Prepared { agent, failure } = prepare_local(node.address(), flags)?;
+    let files = Files::new(agent.path_resolver(), agent.may_read(), agent.virtual_paths());
     if let Some(guard) = agent.security.gate.clone().guard() {
         node.set_guard(guard);
     }
     let pid = node.spawn(Id::prefix("slave"), agent)?;
-    // Sandboxes can be read on. Another agent on this node would have the same process.
+    // A separate actor, so that sandboxes stay readable. Spawning fails if another agent on this node has
+    // already started it.
     let _ = node.spawn("files", files);
     let (waiting, upid) = (node.clone(), pid.upid().clone());
     Ok(Handle { pid, failure, ended: Arc::new(move || waiting.wait(&upid)) })
 }
 
-/// The file that containers run. Only root in a container could change it.
+/// Opens the binary that containers execute through a read-only mount. Only needed as root, because only root
+/// in a container could overwrite it.
 fn own_program(launcher: &Path) -> Option<OwnedFd> {
     let opened = geteuid().is_root().then(|| launch::read_only(launcher))?;
     let warn = |error: &io::Error| {
-        tracing::warn!(%error, "cannot protect this program from root in containers; Linux 5.12 can");
+        tracing::warn!(%error, "cannot protect this binary from root in containers; that requires Linux 5.12");
     };
     opened.inspect_err(warn).ok()
 }
 
 /// Creates an agent that runs on this machine.
-fn prepare_here(address: SocketAddr, mut flags: Flags) -> Result<Prepared, StartError> {
+fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<Prepared, StartError> {
     // Executors need absolute paths, because they start in another directory.
     fs::create_dir_all(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
     flags.work_dir = fs::canonicalize(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
     let launcher = isolators::needs::launcher(flags.containers.launcher, &flags.isolation);
     flags.containers.launcher =
-        Some(launcher.map_err(|reason| StartError::Flag { flag: "launcher", reason })?);
+        Some(launcher.map_err(|error| StartError::Flag { flag: "launcher", reason: error.to_string() })?);
     let isolators = isolators::named(&flags.isolation, &flags.isolators())?;
     let isolators: Isolators = isolators.iter().chain(flags.own_isolators.iter()).cloned().collect();
     let layout = Layout::new(&flags.work_dir);
@@ -249,7 +259,7 @@ fn prepare_here(address: SocketAddr, mut flags: Flags) -> Result<Prepared, Start
         frameworks_home: flags.frameworks_home.clone(),
         hadoop_home: flags.hadoop_home.clone(),
         stall: *flags.fetcher_stall_timeout,
-        // The cache is deleted at each start, so it must not be a directory that the operator has named.
+        // The cache is cleared on every start, so use a subdirectory of the operator's directory.
         cache: flags
             .fetcher_cache_dir
             .as_ref()
@@ -264,7 +274,7 @@ fn prepare_here(address: SocketAddr, mut flags: Flags) -> Result<Prepared, Start
         limits: flags.log_limits(),
         launcher: flags.launcher.clone(),
         own_program: own_program(&flags.launcher),
-        fork_server: Some(launch::ForkServer::new()),
+        fork_server: Some(launch::ForkServer::default()),
         isolators: isolators.clone(),
         docker: docker.clone(),
         runs_processes: flags.containerizers.names("mesos"),
@@ -282,15 +292,16 @@ fn prepare_here(address: SocketAddr, mut flags: Flags) -> Result<Prepared, Start
         containerizer: Box::new(move |ctx| Ok(Arc::new(MesosContainerizer::start(settings, ctx)?))),
         lock: Some(lock(&flags.work_dir)?),
     };
-    if leftovers::are_of_apache(&layout, &boot_id) {
-        return Err(StartError::OfApache(flags.work_dir));
+    if orphans::has_apache_containers(&layout, &boot_id) {
+        return Err(StartError::ApacheTasksRunning(flags.work_dir));
     }
     let in_image = flags.sandbox_directory.clone();
     let prepared = prepare(address, flags, host)?;
     cache::clear(&fetcher.cache);
     FileSystem { directory: layout.work_dir().to_owned() }.finish_removals();
     let (running, sandboxes) = prepared.agent.running();
-    let n_ended = leftovers::end(&layout, &in_image, &boot_id, &sandboxes, &prepared.agent.recovered_runs());
+    let n_ended =
+        orphans::kill_all(&layout, &in_image, &boot_id, &sandboxes, &prepared.agent.recovered_runs());
     if n_ended > 0 {
         tracing::warn!(processes = n_ended, "killed processes that an earlier agent had left running");
     }
@@ -303,11 +314,13 @@ fn no_docker(error: EngineError) -> StartError {
     StartError::Flag { flag: "containerizers", reason: with_causes(&error) }
 }
 
-/// Creates an agent for the node with this address. The caller spawns it. Works with any host, including a simulated
-/// one.
+/// Creates an agent for the node at `address`, without spawning it. Works with any host, including a
+/// simulated one.
 ///
 /// # Errors
-/// Names the invalid flag.
+///
+/// Returns a `StartError` if a flag is invalid, a checkpoint is corrupt, or the configuration changed in a
+/// way that `--reconfiguration_policy` forbids.
 pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared, StartError> {
     let refused = |flag, reason: &str| Err(StartError::Flag { flag, reason: reason.to_owned() });
     if !(0.0..=1.0).contains(&flags.gc_disk_headroom) {
@@ -319,7 +332,7 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
     if flags.executor_reregistration_retry_interval.as_ref().is_some_and(|it| it.is_zero()) {
         return refused("executor_reregistration_retry_interval", "it must be more than 0secs");
     }
-    let invalid = |flag| move |reason| StartError::Flag { flag, reason };
+    let invalid = |flag| move |error: ConfigError| StartError::Flag { flag, reason: error.to_string() };
     let (estimator, controller) =
         (&flags.oversubscription.resource_estimator, &flags.oversubscription.qos_controller);
     let named = resources::oversubscription::estimator(estimator).map_err(invalid("resource_estimator"))?;
@@ -333,11 +346,11 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
     let resources = resources::of_agent(flags.resources.as_deref(), &flags.default_role, host.machine)?;
     let attributes = match flags.attributes.as_deref().map(str::trim) {
         None | Some("") => Vec::new(),
-        Some(text) => api::attributes::parse(text)?,
+        Some(text) => mesos_api::attributes::parse(text)?,
     };
     let domain: Option<DomainInfo> = match &flags.domain {
         None => None,
-        Some(text) => match api::json::from_slice(text.as_bytes()) {
+        Some(text) => match mesos_api::json::from_slice(text.as_bytes()) {
             Ok(domain) => Some(domain),
             Err(error) => return refused("domain", &error.to_string()),
         },
@@ -360,25 +373,37 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
         domain,
         checkpoint: Some(true),
     };
-    resources::add_those_of_hooks(&mut info, &flags.hooks, &flags.default_role)?;
+    resources::apply_hooks(&mut info, &flags.hooks, &flags.default_role)?;
     let layout = Layout::new(&flags.work_dir);
     let completed_max = flags.max_completed_executors_per_framework;
-    let mut past = recovery::read(&*host.disk, &layout, &host.boot_id, flags.strict, completed_max)?;
-    if let Some(old) = &past.info
+    let mut recovered = recovery::read(&*host.disk, &layout, &host.boot_id, flags.strict, completed_max)?;
+    if let Some(old) = &recovered.info
         && let Some(what) = recovery::reconfigured(old, &info, flags.reconfiguration_policy)
     {
-        if !past.rebooted && !past.frameworks.is_empty() {
+        if !recovered.rebooted && !recovered.frameworks.is_empty() {
             let work_dir = flags.work_dir.display().to_string();
             return Err(StartError::Reconfigured { what, master: flags.master, work_dir });
         }
-        tracing::warn!("{what} is not what it was; nothing runs any more, so the agent starts anew");
+        tracing::warn!(
+            "{what} changed since the last start; no tasks are running, so starting as a new agent"
+        );
         let old = old.id.iter().flat_map(|id| [layout.agent(id), layout.agent_meta(id)]);
-        let over = old.map(|directory| (directory, None)).chain(past.over).collect();
-        past = Past { resources: past.resources, over, ..Past::default() };
+        let over = old.map(|directory| (directory, None)).chain(recovered.over).collect();
+        recovered = RecoveredState { resources: recovered.resources, over, ..RecoveredState::default() };
     }
     let failure = Arc::default();
     let (flags, ended) = (Arc::new(flags), Arc::clone(&failure));
-    let setup = Setup { flags, security, masters, info, host, oversubscription, past, failure: ended };
+    let setup = Setup {
+        flags,
+        security,
+        masters,
+        info,
+        host,
+        install_api: crate::http::install,
+        oversubscription,
+        recovered,
+        failure: ended,
+    };
     Ok(Prepared { agent: Agent::new(setup), failure })
 }
 
@@ -393,9 +418,9 @@ mod tests {
         let error_with = |change: fn(&mut Flags)| {
             let mut flags = Flags::new("127.0.0.1:5050", directory.path());
             change(&mut flags);
-            with_causes(&prepare_here(address, flags).err().unwrap())
+            with_causes(&prepare_local(address, flags).err().unwrap())
         };
-        assert!(error_with(|flags| flags.master = " , ".into()).starts_with("--master: no master is named"));
+        assert!(error_with(|flags| flags.master = " , ".into()).starts_with("--master: no master specified"));
         assert!(error_with(|flags| flags.gc_disk_headroom = 2.0).starts_with("--gc_disk_headroom"));
         assert!(error_with(|flags| flags.resources = Some("cpus".into())).starts_with("--resources"));
         assert!(error_with(|flags| flags.isolation = "x".into()).starts_with("--isolation"));
@@ -407,7 +432,7 @@ mod tests {
     fn only_one_agent_at_a_time_can_use_a_work_dir() {
         let directory = tempfile::tempdir().unwrap();
         let address: SocketAddr = "127.0.0.1:5051".parse().unwrap();
-        let prepare = || prepare_here(address, Flags::new("127.0.0.1:5050", directory.path()));
+        let prepare = || prepare_local(address, Flags::new("127.0.0.1:5050", directory.path()));
         let first = prepare().unwrap();
         let refusal = prepare().err().unwrap().to_string();
         assert!(refusal.starts_with("--work_dir: another agent uses"), "{refusal}");

@@ -1,4 +1,4 @@
-//! The parts of the `mesos` command that agents start, and an agent itself, for the tests of this crate.
+//! A test binary with the `mesos` subcommands that agents launch, and an agent itself.
 
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::ExitCode;
@@ -8,11 +8,11 @@ fn main() -> ExitCode {
     let mut words = std::env::args_os().skip(1);
     let two = [words.next(), words.next()].map(|word| word.and_then(|word| word.into_string().ok()));
     match two.each_ref().map(|word| word.as_deref()) {
-        [Some("containerizer"), Some("launch" | "fetch")] => agent::programs::containerizer(),
-        [Some("containerizer"), Some("fork-server")] => agent::programs::fork_server(),
-        [Some("containerizer"), Some("log")] => agent::programs::logger(),
-        [Some("executor"), Some("command")] => agent::programs::command_executor(),
-        [Some("executor"), Some("default")] => agent::programs::default_executor(),
+        [Some("containerizer"), Some("launch" | "fetch")] => mesos_agent::programs::containerizer(),
+        [Some("containerizer"), Some("fork-server")] => mesos_agent::programs::fork_server(),
+        [Some("containerizer"), Some("log")] => mesos_agent::programs::logger(),
+        [Some("executor"), Some("command")] => mesos_agent::programs::command_executor(),
+        [Some("executor"), Some("default")] => mesos_agent::programs::default_executor(),
         [Some("relay"), None] => relay().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
         [Some(master), Some(work_dir)] => match run_agent(master, work_dir) {
             Ok(()) => ExitCode::SUCCESS,
@@ -27,10 +27,10 @@ fn main() -> ExitCode {
 
 fn run_agent(master: &str, work_dir: &str) -> Result<(), Box<dyn std::error::Error>> {
     let node = libprocess::Node::builder().listen("127.0.0.1:0").delegate("slave(1)").start()?;
-    let mut flags = agent::Flags::new(master, work_dir);
+    let mut flags = mesos_agent::Flags::new(master, work_dir);
     flags.registration_backoff_factor = Duration::from_millis(20).into();
     flags.resources = Some("cpus:64;mem:65536".to_owned());
-    let agent = agent::start(&node, flags)?;
+    let agent = mesos_agent::start(&node, flags)?;
     while agent.ended().wait(Duration::from_secs(3600)).is_err() {}
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Command tasks from launch to acknowledged end, with real processes.
+//! Command tasks from launch to the acknowledged terminal update, with real processes.
 
 #![allow(clippy::unwrap_used)] // Helpers of tests are tests.
 #![allow(clippy::disallowed_methods, reason = "a test waits with a deadline")]
@@ -7,14 +7,14 @@ mod common;
 #[path = "command_tasks/fetching.rs"]
 mod fetching;
 
-use api::internal::*;
-use api::v1::*;
 use common::*;
+use mesos_api::internal::*;
+use mesos_api::v1::*;
 use nix::sys::signal::{Signal, kill};
 
 #[test]
-fn a_command_runs_in_its_sandbox_and_its_end_is_reported() {
-    let cluster = Cluster::start();
+fn command_runs_in_its_sandbox_and_its_exit_is_reported() {
+    let cluster = AgentFixture::start();
     let mut task = shell("t", "echo hi; pwd; echo $COLOR $MESOS_EXECUTOR_ID >&2");
     let variable =
         environment::Variable { name: "COLOR".into(), value: Some("green".into()), ..Default::default() };
@@ -32,14 +32,15 @@ fn a_command_runs_in_its_sandbox_and_its_end_is_reported() {
     let status = cluster.with(|master| master.updates[1].status.clone());
     assert_eq!(status.source(), task_status::Source::Executor);
     let container = status.container_status.unwrap();
-    assert!(container.executor_pid.is_some() && container.container_id.is_some());
+    assert!(container.executor_pid.is_some(), "{container:?}");
+    assert!(container.container_id.is_some(), "{container:?}");
     assert_eq!(container.network_infos[0].ip_addresses[0].ip_address.as_deref(), Some("127.0.0.1"));
     cluster.stop();
 }
 
 #[test]
 fn a_task_gets_its_secret_or_fails_and_gets_the_agents_address() {
-    let cluster = Cluster::start_with(|flags| flags.ip = Some([127, 0, 0, 1].into()));
+    let cluster = AgentFixture::start_with(|flags| flags.ip = Some([127, 0, 0, 1].into()));
     let with = |id: &str, secret| {
         let mut task = shell(id, "echo $TOKEN $LIBPROCESS_IP");
         let variable = environment::Variable {
@@ -76,7 +77,8 @@ fn the_launcher_runs_commands_before_the_program() {
         "untrusted":"/","sandbox":"/","work_dir":"/","cgroups":[],"gids":[],
         "limits":[],"no_new_privileges":false,"seccomp":[],"commands":[{"path":"/bin/echo","arguments":["echo","first"]}],
         "run":{"Program":{"path":"/bin/sh","arguments":["sh","-c","echo $COLOR"]}}}"#;
-    // Below a shell. It begins a session, and the agents of other tests take such a child of this process for an orphan.
+    // Run it under a shell. The launcher calls setsid, and other tests' agents would treat such a direct
+    // child as an orphan.
     let mut launcher = Command::new("/bin/sh")
         .args(["-c", "\"$0\" containerizer launch; exit", env!("CARGO_BIN_EXE_agent-test-helper")])
         .stdin(Stdio::piped())
@@ -92,13 +94,14 @@ fn the_launcher_runs_commands_before_the_program() {
 
 #[test]
 fn a_forked_launcher_shows_its_own_container_and_a_killed_server_is_replaced() {
-    // It kills all fork servers of its process, and a new launcher looks like one. So no other test may run in that process.
+    // This test kills all fork servers of its process, and a new launcher looks like one, so it must run in a
+    // process of its own.
     if std::env::var_os("TEST_RUNS_ALONE").is_none() {
         let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
         let done = alone.arg("a_killed_server_is_replaced").env("TEST_RUNS_ALONE", "1").output().unwrap();
         return assert!(String::from_utf8_lossy(&done.stdout).contains("ok. 1 passed"), "{done:?}");
     }
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     let read = |pid: &str, file: &str| std::fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
     let servers = || {
         let pids = std::fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.file_name());
@@ -133,7 +136,7 @@ fn a_forked_launcher_shows_its_own_container_and_a_killed_server_is_replaced() {
 
 #[test]
 fn the_exit_status_of_a_failed_command_is_reported() {
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     cluster.run(&framework(), shell("code", "exit 3"));
     cluster.run(&framework(), shell("signal", "kill -9 $$"));
     let argv = CommandInfo {
@@ -162,7 +165,7 @@ fn the_exit_status_of_a_failed_command_is_reported() {
 
 #[test]
 fn after_the_grace_period_all_processes_of_a_killed_task_are_killed() {
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     let command = "trap '' TERM; setsid sleep 98765.1 & (setsid sleep 98765.2 &) ; echo up; \
                    while true; do sleep 98765.3; done";
     let mut framework = framework();
@@ -175,7 +178,7 @@ fn after_the_grace_period_all_processes_of_a_killed_task_are_killed() {
         |policy| KillTaskMessage { framework_id: "F".into(), task_id: "t".into(), kill_policy: policy };
     cluster.send(kill(Some(grace(3_600_000_000_000))));
     cluster.until_state("t", TaskState::TaskKilling);
-    // The second kill can only shorten the time.
+    // The second kill can only shorten the grace period.
     cluster.send(kill(Some(grace(50_000_000))));
     cluster.until_state("t", TaskState::TaskKilled);
     assert_eq!(
@@ -187,8 +190,8 @@ fn after_the_grace_period_all_processes_of_a_killed_task_are_killed() {
 }
 
 #[test]
-fn when_an_executor_is_killed_all_processes_of_its_container_end() {
-    let cluster = Cluster::start();
+fn killing_an_executor_kills_all_processes_in_its_container() {
+    let cluster = AgentFixture::start();
     cluster.run(&framework(), shell("t", "env -i setsid sleep 98764.1 & sleep 98764.2"));
     cluster.until_state("t", TaskState::TaskRunning);
     until("its processes", || processes("sleep 98764.").len() >= 2);
@@ -207,10 +210,10 @@ fn when_an_executor_is_killed_all_processes_of_its_container_end() {
 
 #[test]
 fn a_task_fails_with_the_reason_if_its_container_cannot_be_launched() {
-    let cluster = Cluster::start_with(|flags| flags.switch_user = true);
-    let mut stranger = shell("stranger", "true");
-    stranger.command.as_mut().unwrap().user = Some("nobody-by-that-name".into());
-    cluster.run(&framework(), stranger);
+    let cluster = AgentFixture::start_with(|flags| flags.switch_user = true);
+    let mut unknown_user = shell("unknown-user", "true");
+    unknown_user.command.as_mut().unwrap().user = Some("nobody-by-that-name".into());
+    cluster.run(&framework(), unknown_user);
     let mut fetching = shell("fetching", "true");
     let uri = command_info::Uri { value: "/no/such/file".into(), ..Default::default() };
     fetching.command.as_mut().unwrap().uris = vec![uri];
@@ -220,10 +223,10 @@ fn a_task_fails_with_the_reason_if_its_container_cannot_be_launched() {
     for task in ["fetching", "docker"] {
         cluster.until_state(task, TaskState::TaskFailed);
     }
-    cluster.until_state("stranger", TaskState::TaskLost);
+    cluster.until_state("unknown-user", TaskState::TaskLost);
     let history = cluster.history();
     assert_eq!(
-        history["stranger"],
+        history["unknown-user"],
         ["TASK_LOST REASON_EXECUTOR_TERMINATED: there is no user `nobody-by-that-name` on this machine"]
     );
     assert!(
@@ -236,8 +239,8 @@ fn a_task_fails_with_the_reason_if_its_container_cannot_be_launched() {
 }
 
 #[test]
-fn a_task_is_ended_after_its_maximum_completion_time() {
-    let cluster = Cluster::start();
+fn task_is_killed_after_its_max_completion_time() {
+    let cluster = AgentFixture::start();
     let limit = Some(DurationInfo { nanoseconds: 100_000_000 });
     cluster.run(&framework(), TaskInfo { max_completion_time: limit, ..shell("t", "sleep 98763.1") });
     cluster.until_state("t", TaskState::TaskFailed);
@@ -249,7 +252,7 @@ fn a_task_is_ended_after_its_maximum_completion_time() {
 
 #[test]
 fn an_agent_that_shuts_down_leaves_nothing_running() {
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     for n in 0..5 {
         cluster.run(&framework(), shell(&format!("t{n}"), "setsid sleep 98762.1 & sleep 98762.2"));
     }
@@ -259,8 +262,8 @@ fn an_agent_that_shuts_down_leaves_nothing_running() {
 }
 
 #[test]
-fn an_agent_that_ends_with_its_node_leaves_nothing_running() {
-    let cluster = Cluster::start();
+fn node_shutdown_leaves_no_processes_running() {
+    let cluster = AgentFixture::start();
     cluster.run(&framework(), shell("t", "setsid sleep 98761.1 & sleep 98761.2"));
     until("all processes", || processes("sleep 98761.").len() >= 2);
     cluster.agent_node.shutdown().wait(DEADLINE).unwrap();
@@ -270,7 +273,7 @@ fn an_agent_that_ends_with_its_node_leaves_nothing_running() {
 
 #[test]
 fn unacknowledged_updates_are_sent_again_after_a_reregistration() {
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     cluster.with(|master| master.acknowledge = false);
     let mut framework = framework();
     framework.checkpoint = Some(true);
@@ -279,7 +282,7 @@ fn unacknowledged_updates_are_sent_again_after_a_reregistration() {
     until("the terminal update to be stored", || {
         let files =
             cluster.work_dir.path().join("meta/slaves/S0/frameworks/F/executors/t/runs/latest/tasks/t");
-        let records = ::agent::read_records::<StatusUpdateRecord>(&files.join("task.updates"), "record");
+        let records = mesos_agent::read_records::<StatusUpdateRecord>(&files.join("task.updates"), "record");
         records.is_ok_and(|records| records.records.len() == 3)
     });
     assert_eq!(cluster.history()["t"], ["TASK_STARTING"], "only one update is sent at a time");
@@ -299,7 +302,7 @@ fn unacknowledged_updates_are_sent_again_after_a_reregistration() {
 
 #[test]
 fn a_hundred_tasks_at_once_all_finish() {
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     let begin = std::time::Instant::now();
     for n in 0..100 {
         cluster.run(&framework(), shell(&format!("t{n}"), "true"));
@@ -312,7 +315,7 @@ fn a_hundred_tasks_at_once_all_finish() {
 }
 
 #[test]
-fn command_tasks_end_when_their_agent_is_killed() {
+fn command_tasks_terminate_when_their_agent_is_killed() {
     let (master_node, master) = master();
     let work_dir = work_dir();
     let mut agent = std::process::Command::new(env!("CARGO_BIN_EXE_agent-test-helper"))
@@ -338,12 +341,12 @@ fn command_tasks_end_when_their_agent_is_killed() {
 
 #[test]
 fn an_unhealthy_task_is_reported_and_killed() {
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     let health = HealthCheck {
         command: Some(CommandInfo { value: Some("test -e up".into()), ..Default::default() }),
         delay_seconds: Some(0.0),
         interval_seconds: Some(0.05),
-        // It ends with the first success. Without it, two checks could come before `touch`.
+        // The grace period ends with the first success. Without it, two checks could run before `touch`.
         grace_period_seconds: Some(60.0),
         consecutive_failures: Some(2),
         ..Default::default()
@@ -370,7 +373,7 @@ fn an_unhealthy_task_is_reported_and_killed() {
 
 #[test]
 fn a_changed_check_result_is_reported() {
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     let command = CommandInfo { value: Some("exit $(cat code || echo 7)".into()), ..Default::default() };
     let check = CheckInfo {
         r#type: Some(check_info::Type::Command as i32),
@@ -397,12 +400,9 @@ fn a_changed_check_result_is_reported() {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_task_runs_as_its_user_in_a_sandbox_of_its_own() {
-    if !nix::unistd::geteuid().is_root() || nix::unistd::User::from_name("nobody").ok().flatten().is_none() {
-        eprintln!("skipped: only root can switch to another user");
-        return;
-    }
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     let mut task = shell("t", "id -un; touch mine; stat -c %U:%a . mine stdout");
     task.command.as_mut().unwrap().user = Some("nobody".into());
     cluster.run(&framework(), task);
@@ -415,15 +415,12 @@ fn a_task_runs_as_its_user_in_a_sandbox_of_its_own() {
 /// With `LD_DEBUG`, the dynamic linker writes a trace file for each program that it starts. The owner of the file is
 /// the user that started the program.
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn linker_variables_of_a_task_do_not_reach_processes_that_run_as_root() {
-    if !nix::unistd::geteuid().is_root() || nix::unistd::User::from_name("nobody").ok().flatten().is_none() {
-        eprintln!("skipped: only root can switch to another user");
-        return;
-    }
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
     let traces = tempfile::tempdir().unwrap();
     std::fs::set_permissions(traces.path(), std::fs::Permissions::from_mode(0o777)).unwrap();
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     let mut task = shell("t", "echo $COLOR; exec /bin/true");
     let variable = |name: &str, value: String| environment::Variable {
         name: name.into(),
@@ -453,8 +450,8 @@ fn linker_variables_of_a_task_do_not_reach_processes_that_run_as_root() {
 }
 
 #[test]
-fn an_agent_ends_with_an_error_if_the_master_sends_another_id() {
-    let cluster = Cluster::start();
+fn agent_fails_if_the_master_sends_another_id() {
+    let cluster = AgentFixture::start();
     assert_eq!(cluster.agent.failure(), None);
     cluster.send(SlaveRegisteredMessage { slave_id: "S1".into(), connection: None });
     cluster.agent.ended().wait(DEADLINE).unwrap();
@@ -464,7 +461,7 @@ fn an_agent_ends_with_an_error_if_the_master_sends_another_id() {
 
 #[test]
 fn writing_to_dev_stderr_keeps_earlier_output() {
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     let script = "echo 1; echo 2 > /dev/stdout; seq 3 50000; echo a >&2; echo b > /dev/stderr";
     // Only root can switch to another user.
     let users =
@@ -475,7 +472,7 @@ fn writing_to_dev_stderr_keeps_earlier_output() {
         task.command.as_mut().unwrap().user = user.map(str::to_owned);
         cluster.run(&framework(), task);
         cluster.until_state(id, TaskState::TaskFinished);
-        // No wait: the files are complete when the end of the task is reported.
+        // No wait is needed: the files are complete when the terminal update is sent.
         let read = |name: &str| std::fs::read_to_string(cluster.sandbox(id).join(name)).unwrap();
         assert_eq!(read("stderr"), "a\nb\n");
         assert!(read("stdout").lines().map(|line| line.parse::<u32>().unwrap()).eq(1..=50_000));
@@ -485,8 +482,8 @@ fn writing_to_dev_stderr_keeps_earlier_output() {
 
 #[test]
 fn orphans_are_reaped_while_a_task_or_a_custom_executor_runs() {
-    let cluster = Cluster::start();
-    // `sleep` reaps nothing, as most programs.
+    let cluster = AgentFixture::start();
+    // Like most programs, `sleep` does not reap children.
     let script = "(for i in $(seq 20); do (true & echo $! >> pids); done; mv pids all) & exec sleep 1000";
     cluster.run(&framework(), shell("command", script));
     let mut custom = shell("custom", script);

@@ -6,10 +6,10 @@ mod common;
 
 use std::time::Duration;
 
-use api::internal::*;
-use api::v1::*;
 use common::*;
 use libprocess::{Context, Node, Pid, Process, Upid};
+use mesos_api::internal::*;
+use mesos_api::v1::*;
 
 /// An executor that records the messages that it receives.
 struct FakeExecutor {
@@ -50,7 +50,7 @@ struct Executor {
 }
 
 impl Executor {
-    fn start(cluster: &Cluster) -> Executor {
+    fn start(cluster: &AgentFixture) -> Executor {
         let node = Node::builder().listen("127.0.0.1:0").start().unwrap();
         let agent = cluster.agent.upid().clone();
         let pid =
@@ -114,8 +114,9 @@ fn task(id: &str, command: &str) -> TaskInfo {
 
 #[test]
 fn an_executor_registers_gets_its_tasks_and_messages_and_is_shut_down() {
-    let cluster =
-        Cluster::start_with(|flags| flags.executor_shutdown_grace_period = Duration::from_millis(50).into());
+    let cluster = AgentFixture::start_with(|flags| {
+        flags.executor_shutdown_grace_period = Duration::from_millis(50).into()
+    });
     cluster.run(&framework(), task("t1", "sleep 98755.1"));
     cluster.run(&framework(), task("t2", "sleep 98755.1"));
     until("the container", || !processes("sleep 98755.").is_empty());
@@ -154,8 +155,9 @@ fn an_executor_registers_gets_its_tasks_and_messages_and_is_shut_down() {
 
 #[test]
 fn an_executor_that_does_not_register_in_time_fails_its_tasks() {
-    let cluster =
-        Cluster::start_with(|flags| flags.executor_registration_timeout = Duration::from_millis(100).into());
+    let cluster = AgentFixture::start_with(|flags| {
+        flags.executor_registration_timeout = Duration::from_millis(100).into()
+    });
     cluster.run(&framework(), task("t", "sleep 98754.1"));
     cluster.until_state("t", TaskState::TaskFailed);
     let reported = &cluster.history()["t"][0];
@@ -169,9 +171,10 @@ fn an_executor_that_does_not_register_in_time_fails_its_tasks() {
 }
 
 #[test]
-fn shutting_down_a_framework_ends_its_executors_and_sends_no_updates() {
-    let cluster =
-        Cluster::start_with(|flags| flags.executor_shutdown_grace_period = Duration::from_millis(50).into());
+fn framework_shutdown_terminates_its_executors_and_sends_no_updates() {
+    let cluster = AgentFixture::start_with(|flags| {
+        flags.executor_shutdown_grace_period = Duration::from_millis(50).into()
+    });
     cluster.run(&framework(), task("t", "sleep 98753.1"));
     let executor = Executor::start(&cluster);
     until("the container", || !processes("sleep 98753.").is_empty());
@@ -180,22 +183,23 @@ fn shutting_down_a_framework_ends_its_executors_and_sends_no_updates() {
     cluster.send(ShutdownFrameworkMessage { framework_id: "F".into() });
     executor.until_received(&["registered e with S0", "run t", "shutdown"]);
     until("nothing to be left", || processes("sleep 98753.").is_empty());
-    assert!(cluster.history().is_empty());
+    assert!(cluster.history().is_empty(), "{:?}", cluster.history());
     executor.stop();
     cluster.stop();
 }
 
 #[test]
 fn a_restarted_master_gets_the_running_tasks() {
-    let mut cluster =
-        Cluster::start_with(|flags| flags.executor_shutdown_grace_period = Duration::from_millis(50).into());
+    let mut cluster = AgentFixture::start_with(|flags| {
+        flags.executor_shutdown_grace_period = Duration::from_millis(50).into()
+    });
     cluster.run(&framework(), task("t", "sleep 98752.1"));
     let executor = Executor::start(&cluster);
     until("the container", || !processes("sleep 98752.").is_empty());
     executor.register();
     executor.update("t", 1, TaskState::TaskRunning);
     cluster.until_state("t", TaskState::TaskRunning);
-    // The master's process ends and another one takes its place.
+    // Restart the master actor.
     cluster.master_node.terminate(&cluster.master);
     cluster.master_node.wait(&cluster.master).wait(DEADLINE).unwrap();
     let master = cluster.master_node.spawn("master", FakeMaster::default()).unwrap();
@@ -217,7 +221,7 @@ fn a_restarted_master_gets_the_running_tasks() {
 
 #[test]
 fn an_agent_that_the_operator_shuts_down_unregisters() {
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     cluster.agent_node.send(cluster.agent.upid(), ShutdownMessage { message: Some("maintenance".into()) });
     cluster.until("it leaves", |master| master.unregistered);
     cluster.agent.ended().wait(DEADLINE).unwrap();
@@ -226,19 +230,20 @@ fn an_agent_that_the_operator_shuts_down_unregisters() {
 
 #[test]
 fn messages_from_other_processes_are_ignored() {
-    let cluster = Cluster::start();
-    let stranger = Executor::start(&cluster);
+    let cluster = AgentFixture::start();
+    let impostor = Executor::start(&cluster);
     let run = RunTaskMessage {
         framework_id: Some("F".into()),
         framework: framework(),
         task: shell("t", "true"),
         ..Default::default()
     };
-    stranger.send(run);
-    stranger.send(ShutdownMessage { message: None });
-    stranger.send(RegisterExecutorMessage { framework_id: "F".into(), executor_id: "x".into(), token: None });
-    stranger.until_received(&["shutdown"]);
-    assert!(cluster.history().is_empty() && !cluster.with(|master| master.unregistered));
-    stranger.stop();
+    impostor.send(run);
+    impostor.send(ShutdownMessage { message: None });
+    impostor.send(RegisterExecutorMessage { framework_id: "F".into(), executor_id: "x".into(), token: None });
+    impostor.until_received(&["shutdown"]);
+    assert!(cluster.history().is_empty(), "{:?}", cluster.history());
+    assert!(!cluster.with(|master| master.unregistered));
+    impostor.stop();
     cluster.stop();
 }

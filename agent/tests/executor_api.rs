@@ -10,10 +10,10 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use api::internal::*;
-use api::v1::executor::{Call, Event, call, event};
-use api::v1::*;
 use common::*;
+use mesos_api::internal::*;
+use mesos_api::v1::executor::{Call, Event, call, event};
+use mesos_api::v1::*;
 use prost::Message;
 
 struct Answer {
@@ -29,7 +29,7 @@ impl Answer {
 }
 
 /// Connects to the agent through the executor, because only processes in its container may make its calls.
-fn connect(cluster: &Cluster, request: &str, body: &[u8]) -> TcpStream {
+fn connect(cluster: &AgentFixture, request: &str, body: &[u8]) -> TcpStream {
     let port = std::fs::read_to_string(cluster.sandbox("e").join("port")).unwrap();
     connect_to(([127, 0, 0, 1], port.parse().unwrap()).into(), request, body)
 }
@@ -44,7 +44,7 @@ fn connect_to(address: SocketAddr, request: &str, body: &[u8]) -> TcpStream {
     stream
 }
 
-fn ask(cluster: &Cluster, request: &str, body: &[u8]) -> Answer {
+fn ask(cluster: &AgentFixture, request: &str, body: &[u8]) -> Answer {
     answer(connect(cluster, request, body))
 }
 
@@ -75,7 +75,7 @@ impl Form {
 
     fn encode(self, call: &Call) -> Vec<u8> {
         match self {
-            Form::Json => api::json::to_vec(call),
+            Form::Json => mesos_api::json::to_vec(call),
             Form::Protobuf => call.encode_to_vec(),
         }
     }
@@ -90,7 +90,7 @@ fn call(kind: call::Type) -> Call {
     }
 }
 
-fn send(cluster: &Cluster, form: Form, call: &Call) -> Answer {
+fn send(cluster: &AgentFixture, form: Form, call: &Call) -> Answer {
     ask(cluster, &form.request(), &form.encode(call))
 }
 
@@ -99,11 +99,11 @@ struct Subscription {
     stream: TcpStream,
     form: Form,
     raw: Vec<u8>,
-    events: api::recordio::Decoder,
+    events: mesos_api::recordio::Decoder,
 }
 
 impl Subscription {
-    fn open(cluster: &Cluster, form: Form) -> Subscription {
+    fn open(cluster: &AgentFixture, form: Form) -> Subscription {
         let subscribe = Call { subscribe: Some(call::Subscribe::default()), ..call(call::Type::Subscribe) };
         let mut stream = connect(cluster, &form.request(), &form.encode(&subscribe));
         let mut head = Vec::new();
@@ -113,16 +113,17 @@ impl Subscription {
             head.push(byte[0]);
         }
         let head = String::from_utf8(head).unwrap().to_lowercase();
-        assert!(head.starts_with("http/1.1 200") && head.contains("transfer-encoding: chunked"), "{head}");
-        Subscription { stream, form, raw: Vec::new(), events: api::recordio::Decoder::new(1 << 20) }
+        assert!(head.starts_with("http/1.1 200"), "{head}");
+        assert!(head.contains("transfer-encoding: chunked"), "{head}");
+        Subscription { stream, form, raw: Vec::new(), events: mesos_api::recordio::Decoder::new(1 << 20) }
     }
 
-    /// The next event; `None` when the stream has ended.
+    /// Returns the next event, or `None` once the stream is closed.
     fn next(&mut self) -> Option<Event> {
         loop {
             if let Some(record) = self.events.next_record().unwrap() {
                 return Some(match self.form {
-                    Form::Json => api::json::from_slice(&record).unwrap(),
+                    Form::Json => mesos_api::json::from_slice(&record).unwrap(),
                     Form::Protobuf => Event::decode(record).unwrap(),
                 });
             }
@@ -168,12 +169,12 @@ fn task(id: &str) -> TaskInfo {
     TaskInfo { command: None, executor: Some(executor), ..shell(id, "") }
 }
 
-fn with_executor() -> Cluster {
+fn with_executor() -> AgentFixture {
     with_executor_and(|_| {})
 }
 
-fn with_executor_and(change: impl FnOnce(&mut ::agent::Flags)) -> Cluster {
-    let cluster = Cluster::start_with(|flags| {
+fn with_executor_and(change: impl FnOnce(&mut mesos_agent::Flags)) -> AgentFixture {
+    let cluster = AgentFixture::start_with(|flags| {
         flags.executor_shutdown_grace_period = Duration::from_millis(50).into();
         change(flags);
     });
@@ -245,16 +246,16 @@ fn after_a_new_subscription_tasks_lost_with_the_old_stream_are_reported() {
 #[test]
 fn only_processes_in_its_container_may_make_the_calls_of_an_executor() {
     let cluster = with_executor();
-    let stranger = |call: &Call| {
+    let from_outside = |call: &Call| {
         let address = cluster.agent_node.address();
         let answer = answer(connect_to(address, &Form::Json.request(), &Form::Json.encode(call)));
         format!("{} {}", answer.status, answer.text())
     };
     let subscribe = Call { subscribe: Some(call::Subscribe::default()), ..call(call::Type::Subscribe) };
     assert!(
-        stranger(&subscribe).starts_with("403 Only processes in the container"),
+        from_outside(&subscribe).starts_with("403 Only processes in the container"),
         "{}",
-        stranger(&subscribe)
+        from_outside(&subscribe)
     );
     let early = send(&cluster, Form::Json, &update("t", 1, TaskState::TaskRunning));
     assert_eq!((early.status, early.text().as_str()), (403, "Executor e is not subscribed"));
@@ -262,9 +263,13 @@ fn only_processes_in_its_container_may_make_the_calls_of_an_executor() {
     assert_eq!(events.kinds(2), [event::Type::Subscribed, event::Type::Launch]);
     let message = Call { message: Some(call::Message { data: b"x".to_vec() }), ..call(call::Type::Message) };
     for call in [subscribe, update("t", 1, TaskState::TaskFinished), message] {
-        assert!(stranger(&call).starts_with("403 Only processes in the container"), "{}", stranger(&call));
+        assert!(
+            from_outside(&call).starts_with("403 Only processes in the container"),
+            "{}",
+            from_outside(&call)
+        );
     }
-    // The executor's stream is still open, and the false update was ignored.
+    // The executor's stream is still open, and the spoofed update was ignored.
     cluster.run(&framework(), task("u"));
     assert_eq!(events.next().unwrap().launch.unwrap().task.task_id, "u".into());
     assert_eq!(send(&cluster, Form::Json, &update("t", 2, TaskState::TaskRunning)).status, 202);
@@ -352,7 +357,8 @@ fn the_endpoints_show_what_runs() {
     let flags = json("/flags");
     assert_eq!(flags["flags"]["resources"], "cpus:64;mem:65536");
     let changed = flags["changed"].as_object().unwrap();
-    assert!(changed.contains_key("resources") && !changed.contains_key("gc_delay"), "{flags}");
+    assert!(changed.contains_key("resources"), "{flags}");
+    assert!(!changed.contains_key("gc_delay"), "{flags}");
     assert_eq!(json("/containerizer/debug"), serde_json::json!({ "pending": [] }));
     until("the container to use memory", || {
         json("/containers")[0]["statistics"]["mem_rss_bytes"].as_u64().is_some_and(|bytes| bytes > 0)

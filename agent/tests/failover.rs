@@ -4,17 +4,18 @@
 #![allow(clippy::disallowed_methods, reason = "a test waits with a deadline")]
 
 mod common;
-#[path = "../../detector/tests/common/mod.rs"]
+#[path = "../../common/detector/tests/common/mod.rs"]
 mod contenders;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use ::agent::Flags;
-use api::internal::*;
 use common::{FakeMaster, until_registered};
 use contenders::{FakeContender, leader};
-use detector::ComeBack;
 use libprocess::{Node, Pid};
+use mesos_agent::Flags;
+use mesos_api::internal::*;
+use mesos_detector::RetryAfter;
+use mesos_testkit::eventually;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -27,14 +28,14 @@ struct Master {
 impl Master {
     fn new() -> Master {
         let (node, master) = common::master();
-        let contender = node.spawn("contender", FakeContender::saying(0, None)).unwrap();
+        let contender = node.spawn("contender", FakeContender::new(0, None)).unwrap();
         Master { node, master, contender }
     }
 
     /// Reports `other` as the leader.
     fn reports_leader(&self, term: u64, other: Option<&Master>) {
         let leader = other.and_then(|other| leader(other.node.address(), &format!("leader-{term}")));
-        self.contender.call(move |it, ctx| it.says(term, leader, ctx));
+        self.contender.call(move |it, ctx| it.report_leader(term, leader, ctx));
     }
 
     fn get<R: Send + 'static>(&self, f: impl FnOnce(&mut FakeMaster) -> R + Send + 'static) -> R {
@@ -47,11 +48,7 @@ impl Master {
 
     #[track_caller]
     fn until(&self, what: &str, state: fn(&FakeMaster) -> bool) {
-        let begin = Instant::now();
-        while !self.get(move |it| state(it)) {
-            assert!(begin.elapsed() < DEADLINE, "waited for: {what}");
-            std::thread::sleep(Duration::from_millis(2));
-        }
+        eventually(DEADLINE, what, || self.get(move |it| state(it)));
     }
 
     fn send(&self, message: impl libprocess::Message) {
@@ -62,15 +59,15 @@ impl Master {
     }
 }
 
-struct Stage {
+struct FailoverFixture {
     masters: [Master; 2],
     node: Node,
-    agent: ::agent::Handle,
+    agent: mesos_agent::Handle,
     _work_dir: tempfile::TempDir,
 }
 
-impl Stage {
-    fn new(backoff: Duration) -> Stage {
+impl FailoverFixture {
+    fn new(backoff: Duration) -> FailoverFixture {
         let masters = [Master::new(), Master::new()];
         let node = Node::builder().listen("127.0.0.1:0").delegate("slave(1)").start().unwrap();
         let work_dir = tempfile::tempdir().unwrap();
@@ -79,8 +76,8 @@ impl Stage {
         flags.launcher = env!("CARGO_BIN_EXE_agent-test-helper").into();
         flags.resources = Some("cpus:1;mem:64".into());
         flags.registration_backoff_factor = backoff.into();
-        let agent = ::agent::start(&node, flags).unwrap();
-        Stage { masters, node, agent, _work_dir: work_dir }
+        let agent = mesos_agent::start(&node, flags).unwrap();
+        FailoverFixture { masters, node, agent, _work_dir: work_dir }
     }
 
     /// Gives an unwanted message time to arrive.
@@ -89,12 +86,12 @@ impl Stage {
     }
 }
 
-/// Attempts are repeated after a random part of this, so hardly ever before the answer.
+/// A backoff long enough that a retry almost never precedes the response.
 const LONG: Duration = Duration::from_secs(60);
 
 #[test]
-fn it_waits_for_a_leader_and_registers_with_the_next_one_at_once() {
-    let stage = Stage::new(LONG);
+fn agent_waits_for_a_leader_and_reregisters_immediately_after_failover() {
+    let stage = FailoverFixture::new(LONG);
     let [one, two] = &stage.masters;
     stage.settled();
     assert_eq!((one.attempts(), two.attempts()), (0, 0));
@@ -116,8 +113,8 @@ fn it_waits_for_a_leader_and_registers_with_the_next_one_at_once() {
 }
 
 #[test]
-fn without_a_leader_it_is_not_registered() {
-    let stage = Stage::new(LONG);
+fn agent_is_disconnected_while_there_is_no_leader() {
+    let stage = FailoverFixture::new(LONG);
     let [one, two] = &stage.masters;
     one.reports_leader(1, Some(one));
     one.until("the first registration", |it| it.registrations == 1);
@@ -131,8 +128,8 @@ fn without_a_leader_it_is_not_registered() {
 }
 
 #[test]
-fn it_registers_with_the_next_leader_when_the_node_of_the_first_one_dies() {
-    let stage = Stage::new(LONG);
+fn agent_reregisters_after_the_leader_crashes() {
+    let stage = FailoverFixture::new(LONG);
     let [one, two] = &stage.masters;
     one.reports_leader(1, Some(one));
     two.reports_leader(1, Some(one));
@@ -145,19 +142,19 @@ fn it_registers_with_the_next_leader_when_the_node_of_the_first_one_dies() {
 
 #[test]
 fn a_busy_master_sets_the_time_of_the_next_attempt() {
-    let stage = Stage::new(LONG);
+    let stage = FailoverFixture::new(LONG);
     let [one, _] = &stage.masters;
     one.get(|it| it.silent = true);
     one.reports_leader(1, Some(one));
     one.until("an attempt", |it| it.registrations == 1);
-    one.send(ComeBack { after_ms: 20 });
+    one.send(RetryAfter { after_ms: 20 });
     one.until("another one, long before its time", |it| it.registrations == 2);
     one.get(|it| it.silent = false);
-    one.send(ComeBack { after_ms: 20 });
+    one.send(RetryAfter { after_ms: 20 });
     one.until("the last one", |it| it.registrations == 3);
     // A registered agent ignores this.
     until_registered(&stage.node, true);
-    one.send(ComeBack { after_ms: 1 });
+    one.send(RetryAfter { after_ms: 1 });
     stage.settled();
     assert_eq!(one.attempts(), 3);
 }

@@ -1,4 +1,4 @@
-//! What outlives an agent: the tasks of groups, each in a container of its own, and operations on resources.
+//! State that survives an agent restart: task groups in nested containers, and operations on resources.
 
 #![allow(clippy::unwrap_used)] // Helpers of tests are tests.
 
@@ -7,9 +7,9 @@ mod common;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use api::internal::*;
-use api::v1::*;
 use common::*;
+use mesos_api::internal::*;
+use mesos_api::v1::*;
 
 fn executor() -> ExecutorInfo {
     ExecutorInfo {
@@ -19,7 +19,7 @@ fn executor() -> ExecutorInfo {
     }
 }
 
-fn run_group(cluster: &Cluster, tasks: &[(&str, &str)]) {
+fn run_group(cluster: &AgentFixture, tasks: &[(&str, &str)]) {
     let framework = FrameworkInfo { checkpoint: Some(true), ..framework() };
     cluster.send(RunTaskGroupMessage {
         framework,
@@ -29,13 +29,13 @@ fn run_group(cluster: &Cluster, tasks: &[(&str, &str)]) {
     });
 }
 
-fn kill(cluster: &Cluster, task: &str) {
+fn kill(cluster: &AgentFixture, task: &str) {
     cluster.send(KillTaskMessage { framework_id: "F".into(), task_id: task.into(), kill_policy: None });
 }
 
 #[test]
 fn the_tasks_of_a_group_live_and_die_together() {
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     run_group(&cluster, &[("web", "echo hello; touch up; sleep 1000"), ("logs", "sleep 1001")]);
     run_group(&cluster, &[("other", "sleep 1002")]);
     for task in ["web", "logs", "other"] {
@@ -64,7 +64,8 @@ fn the_tasks_of_a_group_live_and_die_together() {
     let history = cluster.history();
     assert!(history["fails"].last().unwrap().starts_with("TASK_FAILED: Command exited with status 3"));
     assert_eq!(history["other"], ["TASK_STARTING", "TASK_RUNNING"], "groups do not affect each other");
-    assert!(processes("sleep 1000").is_empty() && processes("sleep 1003").is_empty());
+    assert!(processes("sleep 1000").is_empty(), "{:?}", processes("sleep 1000"));
+    assert!(processes("sleep 1003").is_empty(), "{:?}", processes("sleep 1003"));
 
     kill(&cluster, "other");
     until("the executor ends with its last task", || processes("").is_empty());
@@ -73,12 +74,12 @@ fn the_tasks_of_a_group_live_and_die_together() {
 
 #[test]
 fn a_group_outlives_its_agent() {
-    let mut cluster = Cluster::start();
+    let mut cluster = AgentFixture::start();
     run_group(&cluster, &[("a", "until [ -e go ]; do sleep 0.02; done; exit 4"), ("b", "sleep 1004")]);
     cluster.until_state("a", TaskState::TaskRunning);
     cluster.until_state("b", TaskState::TaskRunning);
     let sandbox = cluster.sandbox("default").canonicalize().unwrap();
-    // A task counts as running when its first process does, which then starts the program.
+    // A task counts as running once its first process is forked, which then starts the program.
     until("it sleeps", || processes("sleep 1004").len() == 1);
     let sleeper = processes("sleep 1004");
     cluster.restart();
@@ -89,7 +90,7 @@ fn a_group_outlives_its_agent() {
     let history = cluster.history();
     assert!(history["a"].last().unwrap().contains("exited with status 4"), "{history:?}");
 
-    // The next agent still shows what has ended.
+    // A restarted agent still lists completed tasks.
     let meta = cluster.work_dir.path().join("meta/slaves/S0/frameworks/F/executors/default/runs/latest");
     until("the executor is over", || meta.join("executor.sentinel").exists());
     cluster.restart();
@@ -101,7 +102,7 @@ fn a_group_outlives_its_agent() {
     cluster.stop();
 }
 
-fn state(cluster: &Cluster) -> serde_json::Value {
+fn state(cluster: &AgentFixture) -> serde_json::Value {
     let mut agent = TcpStream::connect(cluster.agent_node.address()).unwrap();
     agent.write_all(b"GET /state HTTP/1.0\r\n\r\n").unwrap();
     let mut answer = String::new();
@@ -111,7 +112,7 @@ fn state(cluster: &Cluster) -> serde_json::Value {
 
 #[test]
 fn the_tasks_of_a_group_are_checked() {
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     let check = |command: &str| HealthCheck {
         r#type: Some(health_check::Type::Command as i32),
         command: Some(CommandInfo { value: Some(command.into()), ..Default::default() }),
@@ -145,8 +146,8 @@ fn the_tasks_of_a_group_are_checked() {
 }
 
 #[test]
-fn an_operation_is_told_of_until_it_is_acknowledged_even_by_the_next_agent() {
-    let mut cluster = Cluster::start();
+fn operation_updates_are_retried_across_restarts_until_acknowledged() {
+    let mut cluster = AgentFixture::start();
     let reservation = resource::ReservationInfo {
         r#type: Some(resource::reservation_info::Type::Dynamic as i32),
         role: Some("db".into()),
@@ -175,7 +176,7 @@ fn an_operation_is_told_of_until_it_is_acknowledged_even_by_the_next_agent() {
         ..Default::default()
     };
     cluster.send(apply.clone());
-    // It may be repeated, but is carried out once.
+    // The operation is idempotent: a duplicate is not applied again.
     cluster.send(apply);
     cluster.until("the update", |master| !master.operations.is_empty());
     cluster.restart();

@@ -1,4 +1,4 @@
-//! A trait for the disk, so that an agent can run in a simulation.
+//! Abstracts the disk so that the agent can run in a simulation.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -12,59 +12,87 @@ use rustix::fs::{Mode, OFlags};
 
 use super::{CheckpointError, Layout, Write};
 
-/// The size of a test write: about as much as launching a task writes.
+/// Size of the probe write: roughly what a task launch writes.
 const PROBE_BYTES: usize = 64 << 10;
-/// How the names of checkpoints begin that are being removed.
-const ASIDE: &str = "removed.";
+/// Name prefix of checkpoint directories that are being removed.
+const REMOVED_PREFIX: &str = "removed.";
 
-/// The disk with an agent's files. Every method may block.
+/// The storage for the agent's work directory. Every method may block.
 pub trait Disk: Send + Sync + 'static {
-    /// Performs a change.
+    /// Applies a write.
+    ///
+    /// # Errors
+    ///
+    /// Returns `CheckpointError::Write`, or `CheckpointError::LeftOut` for a failed append.
     fn write(&self, write: &Write) -> Result<(), CheckpointError>;
 
-    /// The content of a file; `None` if it does not exist.
+    /// Reads a file. Returns `None` if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Returns `CheckpointError::Read` on any other I/O error.
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, CheckpointError>;
 
-    /// The names in a directory, sorted; none if it does not exist.
+    /// Lists the entry names of a directory, sorted. A missing directory is empty.
+    ///
+    /// # Errors
+    ///
+    /// Returns `CheckpointError::Read` on any other I/O error.
     fn list(&self, directory: &Path) -> Result<Vec<String>, CheckpointError>;
 
-    /// The target of a symbolic link; `None` if it does not exist.
+    /// Reads the target of a symlink. Returns `None` if the link does not exist.
+    ///
+    /// # Errors
+    ///
+    /// Returns `CheckpointError::Read` on any other I/O error.
     fn link_target(&self, link: &Path) -> Result<Option<PathBuf>, CheckpointError>;
 
-    /// When a file was last written; `None` if that is not known.
+    /// Returns a file's modification time, if known.
     fn modified(&self, _path: &Path) -> Option<Time> {
         None
     }
 
-    /// Checks with a test write whether `directory` accepts checkpoints.
+    /// Checks with a test write that `directory` is writable.
+    ///
+    /// # Errors
+    ///
+    /// Returns `CheckpointError::Write` if it is not, for example because the disk is full.
     fn probe(&self, directory: &Path) -> Result<(), CheckpointError>;
 
-    /// Removes a directory and its contents, if it exists.
+    /// Removes a directory recursively. A missing directory is not an error.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error, or if a symlink redirects the path.
     fn remove(&self, directory: &Path) -> io::Result<()>;
 
-    /// The used part of the disk, from 0 to 1, if known.
+    /// Returns the fraction of the disk in use, from 0 to 1, if known.
     fn usage(&self) -> Option<f64>;
 }
 
 /// The real disk: the file system that contains `directory`.
-pub(crate) struct FileSystem {
-    pub(crate) directory: PathBuf,
+pub struct FileSystem {
+    /// The agent's work directory.
+    pub directory: PathBuf,
 }
 
 impl FileSystem {
-    /// Moves a directory of checkpoints to where no agent reads it. Half of one could describe a finished task as a new one.
-    /// `None` for other directories, and if the disk is too full for that.
-    fn put_aside(&self, directory: &Path, place: &Path) -> Option<PathBuf> {
+    /// Renames a checkpoint directory to a name that recovery ignores. A half-deleted directory could make a
+    /// finished task look new. Returns `None` for other directories, or if the disk is too full for the
+    /// rename.
+    fn rename_for_removal(&self, directory: &Path, place: &Path) -> Option<PathBuf> {
         let meta = Some(Layout::new(&self.directory).meta()).filter(|meta| directory.starts_with(meta))?;
-        let aside = meta.join(format!("{ASIDE}{}", fs::symlink_metadata(place).ok()?.ino()));
+        let aside = meta.join(format!("{REMOVED_PREFIX}{}", fs::symlink_metadata(place).ok()?.ino()));
         fs::rename(place, &aside).is_ok().then_some(aside)
     }
 
-    /// Removes what an earlier agent had begun to remove.
-    pub(crate) fn finish_removals(&self) {
+    /// Completes removals that a previous agent left unfinished.
+    pub fn finish_removals(&self) {
         let meta = Layout::new(&self.directory).meta();
-        for name in self.list(&meta).unwrap_or_default().iter().filter(|name| name.starts_with(ASIDE)) {
-            // The next agent tries again.
+        for name in
+            self.list(&meta).unwrap_or_default().iter().filter(|name| name.starts_with(REMOVED_PREFIX))
+        {
+            // Retried on the next start.
             let _ = fs::remove_dir_all(meta.join(name));
         }
     }
@@ -117,17 +145,18 @@ impl Disk for FileSystem {
             let (Some(above), Some(name)) = (directory.parent(), directory.file_name()) else {
                 return Ok(());
             };
-            // A sandbox can be inside another one, whose user may have put a link on the way to it.
+            // A sandbox can be nested in another sandbox, whose user may have replaced a path component with
+            // a symlink.
             let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
             let opened = rustix::fs::open(above, flags, Mode::empty())?;
             let place = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
-            // The first part may be the operator's link to another disk.
+            // The first component may be the operator's symlink to another disk.
             let below = above.strip_prefix(&self.directory).unwrap_or(Path::new(""));
             if !fs::read_link(&place)?.ends_with(below.iter().skip(1).collect::<PathBuf>()) {
-                return Err(io::Error::other("a link on the way leads to another directory"));
+                return Err(io::Error::other("a symlink in the path leads to another directory"));
             }
             let place = place.join(name);
-            fs::remove_dir_all(self.put_aside(directory, &place).unwrap_or(place))
+            fs::remove_dir_all(self.rename_for_removal(directory, &place).unwrap_or(place))
         };
         match remove() {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -147,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checkpoints_vanish_at_once_and_the_next_agent_finishes_their_removal() {
+    fn checkpoint_removal_is_atomic_and_resumed_after_restart() {
         let work = tempfile::tempdir().unwrap();
         let (disk, meta) = (FileSystem { directory: work.path().to_owned() }, work.path().join("meta"));
         let [whole, interrupted] = ["slaves/whole", "slaves/interrupted"].map(|name| meta.join(name));
@@ -155,14 +184,14 @@ mod tests {
             Write::marker(run.join("file")).perform().unwrap();
         }
         disk.remove(&whole).unwrap();
-        assert!(disk.put_aside(&interrupted, &interrupted).unwrap().join("file").exists());
+        assert!(disk.rename_for_removal(&interrupted, &interrupted).unwrap().join("file").exists());
         assert_eq!((disk.list(&meta.join("slaves")).unwrap().len(), disk.list(&meta).unwrap().len()), (0, 2));
         disk.finish_removals();
         assert_eq!(disk.list(&meta).unwrap(), ["slaves"]);
     }
 
     #[test]
-    fn nothing_is_removed_behind_a_link() {
+    fn removal_does_not_follow_symlinks() {
         let directory = tempfile::tempdir().unwrap();
         let (work, host) = (directory.path().join("work"), directory.path().join("host"));
         fs::create_dir_all(host.join("home")).unwrap();

@@ -9,7 +9,7 @@ pub(super) fn parent(path: &Path) -> &Path {
     path.parent().unwrap_or(Path::new("."))
 }
 
-/// Calls `create`, and again with the directories above `path` if they are missing. Most of the time they exist.
+/// Calls `create`. If the parent directories of `path` are missing, which is rare, creates them and retries.
 fn with_directories<T>(path: &Path, create: impl Fn() -> io::Result<T>) -> io::Result<T> {
     match create() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -20,15 +20,17 @@ fn with_directories<T>(path: &Path, create: impl Fn() -> io::Result<T>) -> io::R
     }
 }
 
-/// Only the agent's user may read the file: descriptions of executors hold their environment.
+/// Replaces a file, with an fsync if `syncs` is set. The mode is 0600, because an `ExecutorInfo` contains the
+/// executor's environment.
 pub(super) fn replace(path: &Path, bytes: &[u8], syncs: bool) -> io::Result<()> {
-    // A new file needs no temporary name: readers take an empty file, or a part of a message, for a missing file.
+    // A new file needs no rename: readers treat an empty file or a truncated message as a missing file.
     if !syncs {
         match with_directories(path, || {
             OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
         }) {
-            // ext4 begins to write a file out when it replaces another, which takes half a millisecond. Each framework
-            // that comes back to the agent would pay that twice. An empty file is a marker, whose time counts.
+            // Skip the write if the content is unchanged. ext4 starts flushing a file when it is renamed over
+            // another, which takes half a millisecond, and each framework returning to the agent would pay
+            // that twice. Empty files are always rewritten: they are markers whose mtime matters.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 if !bytes.is_empty() && fs::read(path).is_ok_and(|old| old == bytes) {
                     return Ok(());
@@ -46,13 +48,14 @@ pub(super) fn replace(path: &Path, bytes: &[u8], syncs: bool) -> io::Result<()> 
     Ok(())
 }
 
-/// Syncs a file or directory, and all directories above it on its disk. Any of them may be new.
-pub(super) fn sync_upwards(path: &Path) -> io::Result<()> {
+/// Fsyncs a file or directory and all its ancestors on the same device, since any of them may be new. See
+/// fsync(2).
+pub(super) fn fsync_ancestors(path: &Path) -> io::Result<()> {
     use io::ErrorKind::{InvalidInput, NotFound, PermissionDenied};
     let mut device = None;
     for path in path.ancestors() {
         let file = match File::open(path) {
-            // The agent has not made this one.
+            // The agent did not create this ancestor.
             Err(error) if matches!(error.kind(), NotFound | PermissionDenied) => continue,
             opened => opened?,
         };
@@ -61,7 +64,7 @@ pub(super) fn sync_upwards(path: &Path) -> io::Result<()> {
             break;
         }
         match file.sync_all() {
-            // Some file systems cannot sync directories.
+            // Some file systems cannot fsync directories.
             Err(error) if error.kind() == InvalidInput => {}
             synced => synced?,
         }
@@ -74,8 +77,8 @@ pub(super) fn append(path: &Path, bytes: &[u8]) -> io::Result<()> {
         with_directories(path, || OpenOptions::new().create(true).append(true).mode(0o600).open(path))?;
     let whole = file.metadata()?.len();
     file.write_all(bytes).inspect_err(|_| {
-        // Remove the partial record, because it would make later ones unreadable. If this fails, too, the reader
-        // reports it.
+        // Truncate the partial record, which would make later records unreadable. If that also fails, the
+        // reader reports the corruption.
         let _ = file.set_len(whole);
     })
 }
@@ -112,7 +115,7 @@ pub(super) fn link(path: &Path, target: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
         created => return created,
     }
-    // Created under another name and renamed, so that a reader finds the old target or the new one.
+    // Create under a temporary name and rename, so that readers see either the old or the new target.
     let temporary = tempfile::Builder::new().make_in(parent(path), |path| symlink(target, path))?;
     temporary.persist(path).map_err(|error| error.error)?;
     Ok(())

@@ -1,19 +1,19 @@
-//! The order between an actor's writes to disk and everything that depends on them.
+//! Orders an actor's disk writes before the work that depends on them.
 //!
-//! Items run in the order in which they were added. Writes run on another thread, all waiting ones together; later
-//! items wait for them. Without a pending write, items run at once. If a write fails, the actor decides: drop it, or
-//! retry until it succeeds.
+//! Items run in FIFO order. Queued writes run as one batch on a blocking thread, and later items wait for the
+//! batch. With no write pending, items run immediately. If a write fails, the actor decides whether to drop
+//! it or retry until it succeeds.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use libprocess::{Abandoned, Context, Future, Process};
+use libprocess::{Context, Future, FutureError, Process};
 
 use super::{CheckpointError, Disk, Write};
 
-/// The pause before a failed write is retried.
-pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Delay before a failed write is retried.
+pub const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 type Then<P> = Box<dyn FnOnce(&mut P, &mut Context<P>) + Send>;
 type Wait<P> = Box<dyn FnOnce(&mut P, &mut Context<P>) -> Future<()> + Send>;
@@ -25,58 +25,62 @@ enum Item<P: Process> {
 }
 
 /// An actor with a journal.
-pub(crate) trait Journaled: Process {
+pub trait Journaled: Process {
+    /// The actor's journal. Must return the same one on every call.
     fn journal(&mut self) -> &mut Journal<Self>;
 
-    /// A write failed. Returns true to retry it until it succeeds; later items wait. Returns false to drop it.
+    /// Handles a failed write. Returns true to retry until it succeeds, blocking later items, or false to
+    /// drop it.
     fn write_failed(&mut self, write: &Write, error: &CheckpointError, ctx: &mut Context<Self>) -> bool;
 
-    /// A write panicked, so the contents of the disk are unknown. No later item runs.
+    /// Handles a panic during a write. The disk state is unknown, so no later item runs.
     fn write_panicked(&mut self, ctx: &mut Context<Self>);
 }
 
 /// The queued items of an actor, in order.
-pub(crate) struct Journal<P: Process> {
+pub struct Journal<P: Process> {
     disk: Arc<dyn Disk>,
     items: VecDeque<Item<P>>,
     /// The number of queued writes. Without any, `take_writes` need not search.
     n_writes: usize,
-    /// An item is running.
+    /// Whether an item is in progress.
     busy: bool,
 }
 
 impl<P: Process> Journal<P> {
-    pub(crate) fn new(disk: Arc<dyn Disk>) -> Journal<P> {
+    /// Creates an empty journal that writes to `disk`.
+    pub fn new(disk: Arc<dyn Disk>) -> Journal<P> {
         Journal { disk, items: VecDeque::new(), n_writes: 0, busy: false }
     }
 
-    pub(crate) fn disk(&self) -> Arc<dyn Disk> {
+    /// The disk that the journal writes to. Using it directly bypasses the queue and its ordering.
+    pub fn disk(&self) -> Arc<dyn Disk> {
         self.disk.clone()
     }
 }
 
-/// Adds a write.
-pub(crate) fn write<P: Journaled>(process: &mut P, write: Write) {
+/// Enqueues a write.
+pub fn write<P: Journaled>(process: &mut P, write: Write) {
     let journal = process.journal();
     journal.n_writes += 1;
     journal.items.push_back(Item::Write(write));
 }
 
-/// Adds a function that runs after all earlier items.
-pub(crate) fn then<P: Journaled>(process: &mut P, f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static) {
+/// Enqueues a callback that runs after all earlier items.
+pub fn then<P: Journaled>(process: &mut P, f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static) {
     process.journal().items.push_back(Item::Then(Box::new(f)));
 }
 
-/// Adds an asynchronous step. Later items wait until its future is settled or abandoned.
-pub(crate) fn wait<P: Journaled>(
+/// Enqueues an asynchronous step. Later items wait until its future resolves or is abandoned.
+pub fn wait<P: Journaled>(
     process: &mut P,
     f: impl FnOnce(&mut P, &mut Context<P>) -> Future<()> + Send + 'static,
 ) {
     process.journal().items.push_back(Item::Wait(Box::new(f)));
 }
 
-/// Runs the queued items. After a write or a `Wait` it continues by itself.
-pub(crate) fn run<P: Journaled>(process: &mut P, ctx: &mut Context<P>) {
+/// Runs the queued items. Resumes automatically after a write or a `Wait`.
+pub fn run<P: Journaled>(process: &mut P, ctx: &mut Context<P>) {
     if std::mem::replace(&mut process.journal().busy, true) {
         return;
     }
@@ -112,7 +116,7 @@ fn perform<P: Journaled>(disk: Arc<dyn Disk>, writes: Vec<Write>, ctx: &mut Cont
             match disk.write(&write) {
                 Err(error) => failed.push((write, error)),
                 Ok(()) if write.replaces() => {
-                    // An earlier write of this file that failed is out of date.
+                    // This write supersedes earlier failed writes to the same file.
                     failed.retain(|(earlier, _)| earlier.path() != write.path());
                 }
                 Ok(()) => {}
@@ -123,7 +127,7 @@ fn perform<P: Journaled>(disk: Arc<dyn Disk>, writes: Vec<Write>, ctx: &mut Cont
     ctx.then(done, written);
 }
 
-fn written<P: Journaled>(process: &mut P, done: Result<FailedWrites, Abandoned>, ctx: &mut Context<P>) {
+fn written<P: Journaled>(process: &mut P, done: Result<FailedWrites, FutureError>, ctx: &mut Context<P>) {
     // `busy` stays true, so no later item runs.
     let Ok(mut failed) = done else { return process.write_panicked(ctx) };
     failed.retain(|(write, error)| process.write_failed(write, error, ctx));
@@ -135,8 +139,8 @@ fn written<P: Journaled>(process: &mut P, done: Result<FailedWrites, Abandoned>,
     ctx.delay(RETRY_INTERVAL, move |process, ctx| perform(process.journal().disk(), again, ctx));
 }
 
-/// Takes all writes before the next `Wait`. Writes may overtake a `Then`: it is safe if the disk has an update before
-/// it is sent, but not after.
+/// Takes all writes before the next `Wait`. Writes may be reordered before a `Then`: writing an update before
+/// it is sent is safe, whereas the reverse is not.
 fn take_writes<P: Process>(journal: &mut Journal<P>) -> Vec<Write> {
     if journal.n_writes == 0 {
         return Vec::new();
@@ -162,12 +166,13 @@ fn take_writes<P: Process>(journal: &mut Journal<P>) -> Vec<Write> {
 #[cfg(test)]
 mod tests {
     use std::path::PathBuf;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use libprocess::{Node, Promise};
+    use mesos_testkit::eventually;
 
     use super::*;
-    use crate::checkpoint::FileSystem;
+    use crate::FileSystem;
 
     struct TestActor {
         journal: Journal<TestActor>,
@@ -210,19 +215,19 @@ mod tests {
         }
     }
 
-    fn note(actor: &mut TestActor, what: &'static str, file: PathBuf) {
+    fn record(actor: &mut TestActor, what: &'static str, file: PathBuf) {
         then(actor, move |actor, _| actor.happened.push((what, file.exists())));
     }
 
+    #[track_caller]
     fn wait_until(
         actor: &libprocess::Pid<TestActor>,
         state: fn(&TestActor) -> bool,
     ) -> Vec<(&'static str, bool)> {
-        let deadline = Instant::now() + Duration::from_secs(20);
         let limit = Duration::from_secs(20);
-        while !actor.dispatch(move |actor, _| state(actor)).wait(limit).unwrap() {
-            assert!(Instant::now() < deadline, "the state was never reached");
-        }
+        eventually(limit, "the actor reaches the state", || {
+            actor.dispatch(move |actor, _| state(actor)).wait(limit).unwrap()
+        });
         actor.dispatch(|actor, _| actor.happened.clone()).wait(limit).unwrap()
     }
 
@@ -234,17 +239,17 @@ mod tests {
         let actor = node.spawn("actor", TestActor::new()).unwrap();
         let path = file.clone();
         let at_once = actor.dispatch(move |actor, ctx| {
-            note(actor, "alone", path.clone());
+            record(actor, "alone", path.clone());
             run(actor, ctx);
             let at_once = actor.happened.len();
             write(actor, Write::marker(path.clone()));
-            note(actor, "behind", path.clone());
+            record(actor, "behind", path.clone());
             wait(actor, |actor, _| {
                 let (promise, future) = Promise::new();
                 actor.waits_for = Some(promise);
                 future
             });
-            note(actor, "later", path);
+            record(actor, "later", path);
             run(actor, ctx);
             at_once
         });
@@ -270,7 +275,7 @@ mod tests {
                 actor.retries = retries;
                 write(actor, Write::marker(failed));
                 write(actor, Write::marker(other.clone()));
-                note(actor, what, other);
+                record(actor, what, other);
                 run(actor, ctx);
             });
         };
@@ -294,7 +299,7 @@ mod tests {
             actor.journal.busy = true;
             let done = ctx.blocking(|| -> FailedWrites { panic!("on purpose") });
             ctx.then(done, written);
-            note(actor, "behind", PathBuf::from("/"));
+            record(actor, "behind", PathBuf::from("/"));
             run(actor, ctx);
         });
         assert_eq!(wait_until(&actor, |actor| actor.write_panicked), []);

@@ -1,91 +1,96 @@
-//! The paths below the agent's `work_dir`: sandboxes, and under `meta` what a restarted agent reads to find its
-//! executors and their unacknowledged updates again.
+//! Paths under the agent's `work_dir`: sandboxes, and under `meta` the checkpoints from which a restarted
+//! agent recovers its executors and their unacknowledged updates. Follows Apache Mesos's
+//! `src/slave/paths.hpp`.
 
 use std::path::{Path, PathBuf};
 
-use api::resources::Entry;
-use api::v1::resource::disk_info::source;
-use api::v1::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
+use mesos_api::resources::Entry;
+use mesos_api::v1::resource::disk_info::source;
+use mesos_api::v1::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
 
-/// The file name of a task's description. The task's updates are read only if this file exists.
-pub(crate) const TASK_INFO: &str = "task.info";
+/// File name of a checkpointed `Task`. The task's updates are read only if this file exists.
+pub const TASK_INFO: &str = "task.info";
 
 /// The file with the pid of a container's first process, relative to [`Layout::run_meta`].
-pub(crate) const FORKED_PID: &str = "pids/forked.pid";
-/// A file that exists once a container has ended and all its updates are acknowledged, relative to
+pub const FORKED_PID: &str = "pids/forked.pid";
+/// Marker file written once a container has terminated and all its updates are acknowledged, relative to
 /// [`Layout::run_meta`].
-pub(crate) const SENTINEL: &str = "executor.sentinel";
+pub const SENTINEL: &str = "executor.sentinel";
 
-/// The link beside the directories of agents or containers, to the one in use.
-pub(crate) const LATEST: &str = "latest";
+/// Name of the symlink to the current agent or container directory.
+pub const LATEST: &str = "latest";
 
 const VOLUMES: &str = "volumes/roles";
 
 /// The paths below one `work_dir`.
 #[derive(Debug, Clone)]
-pub(crate) struct Layout {
+pub struct Layout {
     work_dir: PathBuf,
 }
 
 /// The ids that determine the directories of an executor.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ExecutorPath<'a> {
-    pub(crate) agent: &'a AgentId,
-    pub(crate) framework: &'a FrameworkId,
-    pub(crate) executor: &'a ExecutorId,
+pub struct ExecutorPath<'a> {
+    /// The agent that runs the executor.
+    pub agent: &'a AgentId,
+    /// The framework that owns the executor.
+    pub framework: &'a FrameworkId,
+    /// Unique within the framework.
+    pub executor: &'a ExecutorId,
 }
 
 impl Layout {
     /// Only computes paths; creates no files.
-    pub(crate) fn new(work_dir: impl Into<PathBuf>) -> Layout {
+    pub fn new(work_dir: impl Into<PathBuf>) -> Layout {
         Layout { work_dir: work_dir.into() }
     }
 
-    pub(crate) fn work_dir(&self) -> &Path {
+    /// `--work_dir`, the root of all paths in this layout.
+    pub fn work_dir(&self) -> &Path {
         &self.work_dir
     }
 
     /// `meta`, the directory of all checkpoints.
-    pub(crate) fn meta(&self) -> PathBuf {
+    pub fn meta(&self) -> PathBuf {
         self.work_dir.join("meta")
     }
 
     /// The kernel's boot id when the agent last started.
-    pub(crate) fn boot_id(&self) -> PathBuf {
+    pub fn boot_id(&self) -> PathBuf {
         self.meta().join("boot_id")
     }
 
-    /// The symbolic link to the directory of the agent id in use.
-    pub(crate) fn latest_agent(&self) -> PathBuf {
+    /// The symlink to the current agent ID's checkpoint directory.
+    pub fn latest_agent(&self) -> PathBuf {
         self.meta().join("slaves").join(LATEST)
     }
 
     /// The sandboxes of one agent id.
-    pub(crate) fn agent(&self, agent: &AgentId) -> PathBuf {
+    pub fn agent(&self, agent: &AgentId) -> PathBuf {
         self.work_dir.join("slaves").join(&agent.value)
     }
 
     /// The checkpoints of one agent id.
-    pub(crate) fn agent_meta(&self, agent: &AgentId) -> PathBuf {
+    pub fn agent_meta(&self, agent: &AgentId) -> PathBuf {
         self.meta().join("slaves").join(&agent.value)
     }
 
-    /// The agent's own description.
-    pub(crate) fn agent_info(&self, agent: &AgentId) -> PathBuf {
+    /// The checkpointed `AgentInfo`.
+    pub fn agent_info(&self, agent: &AgentId) -> PathBuf {
         self.agent_meta(agent).join("slave.info")
     }
 
-    /// How the agent is being drained. Exists only meanwhile.
-    pub(crate) fn drain_config(&self, agent: &AgentId) -> PathBuf {
+    /// The checkpointed `DrainConfig`. Exists only while the agent is draining.
+    pub fn drain_config(&self, agent: &AgentId) -> PathBuf {
         self.agent_meta(agent).join("drain.config")
     }
 
-    /// The resources that survive restarts, reservations and volumes, and unacknowledged operations on them.
-    pub(crate) fn resource_state(&self) -> PathBuf {
+    /// The checkpointed resources (reservations and persistent volumes) and unacknowledged operations.
+    pub fn resource_state(&self) -> PathBuf {
         self.meta().join("resources").join("resources_and_operations.state")
     }
 
-    /// The root of the disk that a resource is on: the work directory, unless it says another one.
+    /// The root directory of a disk resource: its `PATH` or `MOUNT` root, or else the work directory.
     fn disk(&self, resource: &Entry) -> PathBuf {
         let source = resource.disk().and_then(|disk| disk.source.as_ref());
         let root = source.and_then(|source| match source.r#type() {
@@ -97,28 +102,29 @@ impl Layout {
     }
 
     /// The directory of a persistent volume; `None` for other resources.
-    pub(crate) fn volume(&self, resource: &Entry) -> Option<PathBuf> {
+    pub fn volume(&self, resource: &Entry) -> Option<PathBuf> {
         let root = self.disk(resource);
         if is_mount(resource) {
             return resource.persistence().map(|_| root);
         }
-        // A role like `a/b` is one directory.
+        // A hierarchical role such as `a/b` maps to a single directory.
         let role = resource.reservation_role()?.replace('/', " ");
         Some(root.join(VOLUMES).join(role).join(&resource.persistence()?.id))
     }
 
-    /// The persistent volumes on the agent's own disk.
-    pub(crate) fn volumes(&self) -> PathBuf {
+    /// The directory of persistent volumes on the root disk.
+    pub fn volumes(&self) -> PathBuf {
         self.work_dir.join(VOLUMES)
     }
 
-    /// Where destroyed volumes wait for their deletion: on the same disk, so that renaming them is enough.
-    pub(crate) fn destroyed_volumes(&self, resource: &Entry) -> PathBuf {
+    /// The staging directory for destroyed volumes awaiting deletion. It is on the volume's disk, so that a
+    /// rename suffices.
+    pub fn destroyed_volumes(&self, resource: &Entry) -> PathBuf {
         self.disk(resource).join("volumes/destroyed")
     }
 
-    /// Where the terminal of a container is served.
-    pub(crate) fn terminal(&self, container: &ContainerId) -> PathBuf {
+    /// The directory from which a container's TTY is served.
+    pub fn terminal(&self, container: &ContainerId) -> PathBuf {
         let above = match &container.parent {
             Some(parent) => self.terminal(parent),
             None => self.work_dir.join("terminals"),
@@ -126,13 +132,13 @@ impl Layout {
         above.join(&container.value)
     }
 
-    /// The root file systems of containers with an image.
-    pub(crate) fn all_provisioned(&self) -> PathBuf {
+    /// The provisioner directory, with the root file systems of all containers that have an image.
+    pub fn all_provisioned(&self) -> PathBuf {
         self.work_dir.join("provisioner/containers")
     }
 
-    /// That of one container, and of those inside it.
-    pub(crate) fn provisioned(&self, container: &ContainerId) -> PathBuf {
+    /// The provisioner directory of one container and its nested containers.
+    pub fn provisioned(&self, container: &ContainerId) -> PathBuf {
         let above = match &container.parent {
             Some(parent) => self.provisioned(parent).join("containers"),
             None => self.all_provisioned(),
@@ -140,8 +146,8 @@ impl Layout {
         above.join(&container.value)
     }
 
-    /// The sandbox and the checkpoints of a container without an executor, or of one inside it.
-    pub(crate) fn standalone(&self, container: &ContainerId) -> [PathBuf; 2] {
+    /// The sandbox and checkpoint directory of a standalone container, or of a container nested in one.
+    pub fn standalone(&self, container: &ContainerId) -> [PathBuf; 2] {
         fn below(root: &Path, container: &ContainerId) -> PathBuf {
             let above = container.parent.as_ref().map(|parent| below(root, parent));
             above.unwrap_or_else(|| root.to_owned()).join("containers").join(&container.value)
@@ -149,8 +155,8 @@ impl Layout {
         [below(&self.work_dir, container), below(&self.meta(), container)]
     }
 
-    /// Its user; empty for the agent's own.
-    pub(crate) fn user_of_standalone(&self, container: &ContainerId) -> PathBuf {
+    /// The file with a standalone container's user. It is empty for the agent's user.
+    pub fn user_of_standalone(&self, container: &ContainerId) -> PathBuf {
         let [_, meta] = self.standalone(container);
         meta.join("user")
     }
@@ -164,26 +170,26 @@ impl Layout {
     }
 
     /// A framework's sandboxes.
-    pub(crate) fn framework(&self, agent: &AgentId, framework: &FrameworkId) -> PathBuf {
+    pub fn framework(&self, agent: &AgentId, framework: &FrameworkId) -> PathBuf {
         Self::framework_below(&self.work_dir, agent, framework)
     }
 
     /// The checkpoints of a framework.
-    pub(crate) fn framework_meta(&self, agent: &AgentId, framework: &FrameworkId) -> PathBuf {
+    pub fn framework_meta(&self, agent: &AgentId, framework: &FrameworkId) -> PathBuf {
         Self::framework_below(&self.meta(), agent, framework)
     }
 
     /// An executor's sandboxes, one for each run.
-    pub(crate) fn executor(&self, path: ExecutorPath<'_>) -> PathBuf {
+    pub fn executor(&self, path: ExecutorPath<'_>) -> PathBuf {
         Self::executor_below(&self.work_dir, path)
     }
 
     /// The checkpoints of an executor.
-    pub(crate) fn executor_meta(&self, path: ExecutorPath<'_>) -> PathBuf {
+    pub fn executor_meta(&self, path: ExecutorPath<'_>) -> PathBuf {
         Self::executor_below(&self.meta(), path)
     }
 
-    /// A container's directory: inside that of its parent container, or in `runs` of its executor.
+    /// A container's directory: inside its parent container's directory, or in `runs` of its executor.
     fn container_below(executor: &Path, container: &ContainerId) -> PathBuf {
         let siblings = match &container.parent {
             Some(parent) => Self::container_below(executor, parent).join("containers"),
@@ -193,78 +199,63 @@ impl Layout {
     }
 
     /// The sandbox of a container.
-    pub(crate) fn sandbox(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
+    pub fn sandbox(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
         Self::container_below(&self.executor(path), container)
     }
 
     /// The checkpoints of a container.
-    pub(crate) fn run_meta(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
+    pub fn run_meta(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
         Self::container_below(&self.executor_meta(path), container)
     }
 
     /// The file with the pid of the container's first process.
-    pub(crate) fn forked_pid(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
+    pub fn forked_pid(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
         self.run_meta(path, container).join(FORKED_PID)
     }
 
     /// The file with the libprocess address of a driver-based executor.
-    pub(crate) fn libprocess_pid(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
+    pub fn libprocess_pid(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
         self.run_meta(path, container).join("pids").join("libprocess.pid")
     }
 
     /// A file that exists once the executor has subscribed over HTTP.
-    pub(crate) fn http_marker(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
+    pub fn http_marker(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
         self.run_meta(path, container).join("pids").join("http.marker")
     }
 
-    /// The file with the wait status of a container's program, once it has ended.
-    pub(crate) fn status(forked_pid: &Path) -> PathBuf {
+    /// The file with the wait status of a container's command, written when it exits.
+    pub fn status(forked_pid: &Path) -> PathBuf {
         forked_pid.with_file_name("status")
     }
 
-    /// The file with what a container had asked for, if it is not that of an executor.
-    pub(crate) fn container_info(forked_pid: &Path) -> PathBuf {
+    /// The checkpointed `ContainerInfo` of a nested or standalone container.
+    pub fn container_info(forked_pid: &Path) -> PathBuf {
         forked_pid.with_file_name("container.info")
     }
 
     /// See [`SENTINEL`].
-    pub(crate) fn sentinel(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
+    pub fn sentinel(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
         self.run_meta(path, container).join(SENTINEL)
     }
 
     /// The checkpoints of a task.
-    pub(crate) fn task_meta(
-        &self,
-        path: ExecutorPath<'_>,
-        container: &ContainerId,
-        task: &TaskId,
-    ) -> PathBuf {
+    pub fn task_meta(&self, path: ExecutorPath<'_>, container: &ContainerId, task: &TaskId) -> PathBuf {
         self.run_meta(path, container).join("tasks").join(&task.value)
     }
 
-    /// The task's description.
-    pub(crate) fn task_info(
-        &self,
-        path: ExecutorPath<'_>,
-        container: &ContainerId,
-        task: &TaskId,
-    ) -> PathBuf {
+    /// The checkpointed `Task`.
+    pub fn task_info(&self, path: ExecutorPath<'_>, container: &ContainerId, task: &TaskId) -> PathBuf {
         self.task_meta(path, container, task).join(TASK_INFO)
     }
 
-    /// The task's updates and acknowledgements, in the order in which they came.
-    pub(crate) fn task_updates(
-        &self,
-        path: ExecutorPath<'_>,
-        container: &ContainerId,
-        task: &TaskId,
-    ) -> PathBuf {
+    /// The append-only log of the task's updates and acknowledgements.
+    pub fn task_updates(&self, path: ExecutorPath<'_>, container: &ContainerId, task: &TaskId) -> PathBuf {
         self.task_meta(path, container, task).join("task.updates")
     }
 }
 
-/// Whether a resource is a whole file system. Then its volume is the root itself.
-pub(crate) fn is_mount(resource: &Entry) -> bool {
+/// Returns whether a resource is a `MOUNT` disk, whose volume is the disk's root directory.
+pub fn is_mount(resource: &Entry) -> bool {
     let source = resource.disk().and_then(|disk| disk.source.as_ref());
     source.is_some_and(|source| source.r#type() == source::Type::Mount)
 }

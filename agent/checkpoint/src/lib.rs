@@ -1,26 +1,27 @@
-//! Checkpoints: files that a restarted agent reads. It finds their whole content or none.
+//! Checkpoints: the files from which a restarted agent recovers. A reader sees either a complete checkpoint
+//! or none.
+
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test waits with a deadline"))]
 
 mod disk;
 mod files;
-pub(crate) mod journal;
+pub mod journal;
 mod layout;
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use prost::Message;
 
-pub use self::disk::Disk;
-pub(crate) use self::disk::FileSystem;
-use self::files::{append, empty, link, parent, remove, rename, replace, sync_upwards};
-pub(crate) use self::layout::{ExecutorPath, FORKED_PID, LATEST, Layout, SENTINEL, TASK_INFO, is_mount};
+pub use self::disk::{Disk, FileSystem};
+use self::files::{append, empty, fsync_ancestors, link, parent, remove, rename, replace};
+pub use self::layout::{ExecutorPath, FORKED_PID, LATEST, Layout, SENTINEL, TASK_INFO, is_mount};
 
-/// The largest record to read. The agent received each record in one message, and messages are smaller than this, so a
-/// larger length means a damaged file.
+/// Maximum record size. Each record arrived in one message, and messages are smaller than this, so a larger
+/// length prefix indicates corruption.
 const RECORD_BYTES_MAX: u32 = 256 * 1024 * 1024;
 
-/// A checkpoint that could not be written or read.
+/// An error reading or writing a checkpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
     /// A write failed.
@@ -28,15 +29,15 @@ pub enum CheckpointError {
     Write {
         /// The file, link or directory.
         path: PathBuf,
-        /// The error of the system.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A record could not be written, so the file that it depends on was deleted: see [`Write::Append`].
+    /// An append failed, so the log's key file was deleted. See [`Write::Append`].
     #[error("could not write checkpoint `{path}`; its task is no longer checkpointed")]
     LeftOut {
-        /// The file of records.
+        /// The record log.
         path: PathBuf,
-        /// The error of the system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// A read failed.
@@ -44,75 +45,76 @@ pub enum CheckpointError {
     Read {
         /// The file.
         path: PathBuf,
-        /// The error of the system.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A record is longer than any that the agent writes.
+    /// A length prefix exceeds the maximum record size.
     #[error(
-        "checkpoint `{path}` announces a record of {length} bytes, more than the {RECORD_BYTES_MAX} ever written"
+        "checkpoint `{path}` has a record of {length} bytes, more than the maximum of {RECORD_BYTES_MAX}"
     )]
     TooLong {
         /// The file.
         path: PathBuf,
-        /// The length of the record.
+        /// The length prefix, in bytes.
         length: u32,
     },
-    /// A record is not a message of the expected kind.
-    #[error("checkpoint `{path}` holds no {kind}")]
+    /// A record does not decode as the expected message type.
+    #[error("checkpoint `{path}` does not contain a valid {kind}")]
     Decode {
         /// The file.
         path: PathBuf,
-        /// The expected kind of message.
+        /// The name of the expected message type.
         kind: &'static str,
-        /// Where the decoder stopped.
+        /// The protobuf decoding error.
         source: prost::DecodeError,
     },
 }
 
-/// One change on disk, as a value: the workload can request it without access to the disk.
+/// A file system change represented as a value, so that the workload can request it without doing I/O.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Write {
     /// Replaces the content of a file atomically.
     Replace {
         /// The file. Missing directories are created.
         path: PathBuf,
-        /// Its new content.
+        /// The new content.
         bytes: Vec<u8>,
     },
     /// Appends bytes to a file.
     Append {
         /// The file. It is created if it does not exist, with its directories.
         path: PathBuf,
-        /// What to add.
+        /// The bytes to append.
         bytes: Vec<u8>,
-        /// `path` is read only if this file exists. If the append fails, this file is deleted, so that outdated records
-        /// are never read.
+        /// The file whose existence makes `path` valid. It is deleted if the append fails, so that stale
+        /// records are never read.
         key: PathBuf,
     },
     /// Creates or replaces a symbolic link.
     Link {
         /// The link.
         path: PathBuf,
-        /// What it points to.
+        /// The link target.
         target: PathBuf,
     },
     /// Creates a directory, if it does not exist.
     Directory {
-        /// The directory. Missing ones above it are created, too.
+        /// The directory. Missing parents are created too.
         path: PathBuf,
     },
-    /// Gives a directory another name, if it exists.
+    /// Renames a directory, if it exists.
     Rename {
         /// The directory.
         path: PathBuf,
-        /// Its new name. Missing directories above it are created.
+        /// The new path. Missing parents are created.
         to: PathBuf,
     },
-    /// Moves what is in a directory to another one on the same disk, which may be inside it.
+    /// Moves a directory's contents to another directory on the same file system, which may be a
+    /// subdirectory.
     Empty {
-        /// The directory. It stays.
+        /// The directory to empty. It is not removed.
         path: PathBuf,
-        /// Where its contents go. Missing directories are created.
+        /// The destination. Missing directories are created.
         into: PathBuf,
     },
     /// Removes a file or link, if it exists.
@@ -120,18 +122,18 @@ pub enum Write {
         /// The file.
         path: PathBuf,
     },
-    /// A change that survives a power cut. It waits for the disk, so it is too slow for the files of each task.
+    /// A write that is fsynced and so survives power loss. Too slow for per-task files.
     Durable(Box<Write>),
 }
 
 impl Write {
-    /// The same change, synced to the disk.
+    /// Returns this write, followed by an fsync.
     #[must_use]
     pub fn durable(self) -> Write {
         Write::Durable(Box::new(self))
     }
 
-    /// Whether it makes earlier writes of its file obsolete.
+    /// Returns whether this write supersedes earlier writes to the same file.
     fn replaces(&self) -> bool {
         match self {
             Write::Durable(write) => write.replaces(),
@@ -139,7 +141,8 @@ impl Write {
         }
     }
 
-    /// A file with one message in Mesos's format: its length in four bytes of native order, then the message.
+    /// Replaces a file with one message in Mesos's checkpoint format: a 4-byte native-endian length, then the
+    /// protobuf encoding.
     pub fn message(path: PathBuf, message: &impl Message) -> Write {
         Write::Replace { path, bytes: record(message) }
     }
@@ -149,17 +152,17 @@ impl Write {
         Write::Append { path, bytes: record(message), key }
     }
 
-    /// A text file.
+    /// Replaces a file with text.
     pub fn text(path: PathBuf, text: impl Into<String>) -> Write {
         Write::Replace { path, bytes: text.into().into_bytes() }
     }
 
-    /// An empty file that serves as a flag.
+    /// Creates an empty marker file.
     pub fn marker(path: PathBuf) -> Write {
         Write::Replace { path, bytes: Vec::new() }
     }
 
-    /// The file or link that it changes.
+    /// Returns the path that this write changes.
     pub fn path(&self) -> &Path {
         match self {
             Write::Replace { path, .. }
@@ -173,7 +176,12 @@ impl Write {
         }
     }
 
-    /// Performs the change. Blocks.
+    /// Applies the write. Blocks on I/O.
+    ///
+    /// # Errors
+    ///
+    /// Returns `CheckpointError::LeftOut` if an append failed and its key file was deleted, and
+    /// `CheckpointError::Write` for any other I/O error.
     pub fn perform(&self) -> Result<(), CheckpointError> {
         self.change(false)
     }
@@ -201,13 +209,13 @@ impl Write {
         written.map_err(|source| CheckpointError::Write { path: path.to_owned(), source })
     }
 
-    /// Syncs the directories that the change has touched.
+    /// Fsyncs the directories that the write touched.
     fn sync(&self) -> io::Result<()> {
         match self {
-            Write::Append { path, .. } | Write::Directory { path } => sync_upwards(path),
-            Write::Rename { path, to } => sync_upwards(to).and_then(|()| sync_upwards(parent(path))),
-            Write::Empty { path, into } => sync_upwards(into).and_then(|()| sync_upwards(path)),
-            write => sync_upwards(parent(write.path())),
+            Write::Append { path, .. } | Write::Directory { path } => fsync_ancestors(path),
+            Write::Rename { path, to } => fsync_ancestors(to).and_then(|()| fsync_ancestors(parent(path))),
+            Write::Empty { path, into } => fsync_ancestors(into).and_then(|()| fsync_ancestors(path)),
+            write => fsync_ancestors(parent(write.path())),
         }
     }
 }
@@ -220,18 +228,23 @@ fn record(message: &impl Message) -> Vec<u8> {
     bytes
 }
 
-/// The content of a file of records.
+/// The decoded content of a record log.
 #[derive(Debug)]
 pub struct Records<M> {
     /// The complete records, in order.
     pub records: Vec<M>,
-    /// The size of the complete records. The bytes after them were being written when the agent died.
+    /// Total size of the complete records. Any bytes after them are a torn write from a crash.
     pub whole_bytes: u64,
-    /// The number of bytes after them.
+    /// Size of the trailing partial record.
     pub partial_bytes: u64,
 }
 
-/// Reads all complete records of `path`; none if it does not exist.
+/// Reads all complete records from `path`. A missing file has no records.
+///
+/// # Errors
+///
+/// Returns `CheckpointError::Read` on an I/O error, and `CheckpointError::TooLong` or
+/// `CheckpointError::Decode` for a corrupt record.
 pub fn read_records<M: Message + Default>(
     path: &Path,
     kind: &'static str,
@@ -248,9 +261,9 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, CheckpointError> {
     }
 }
 
-/// The complete records in `bytes`, the content of `path`. A partial last record is no error, because an append may be
-/// interrupted. A record that is not a valid `kind` is an error.
-pub(crate) fn parse_records<M: Message + Default>(
+/// Decodes the complete records in `bytes`, the content of `path`. A partial last record is not an error,
+/// because an append may be interrupted. A record that is not a valid `kind` is an error.
+pub fn parse_records<M: Message + Default>(
     path: &Path,
     bytes: &[u8],
     kind: &'static str,
@@ -273,8 +286,9 @@ pub(crate) fn parse_records<M: Message + Default>(
     Ok(Records { records, whole_bytes: at as u64, partial_bytes: (bytes.len() - at) as u64 })
 }
 
-/// The size of the records before the first damaged one. A power cut can leave zeros or other bytes in a file that was not synced.
-pub(crate) fn intact_bytes<M: Message + Default>(bytes: &[u8]) -> usize {
+/// Returns the size of the records before the first corrupt one. Power loss can leave zeros or garbage in a
+/// file that was not fsynced.
+pub fn intact_bytes<M: Message + Default>(bytes: &[u8]) -> usize {
     let mut at = 0;
     while let Some((prefix, rest)) = bytes[at..].split_first_chunk::<4>()
         && let Some(body) = rest.get(..u32::from_ne_bytes(*prefix) as usize)
@@ -288,9 +302,10 @@ pub(crate) fn intact_bytes<M: Message + Default>(bytes: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use api::internal::{StatusUpdateRecord, status_update_record};
-    use api::v1::FrameworkInfo;
     use std::os::unix::fs::MetadataExt;
+
+    use mesos_api::internal::{StatusUpdateRecord, status_update_record};
+    use mesos_api::v1::FrameworkInfo;
 
     use super::*;
 
@@ -361,7 +376,7 @@ mod tests {
         assert_eq!(read().unwrap().records, []);
         fs::write(&path, [3, 0, 0, 0, 0xff, 0xff, 0xff]).unwrap();
         let error = read().unwrap_err();
-        assert!(error.to_string().ends_with("holds no FrameworkInfo"), "{error}");
+        assert!(error.to_string().ends_with("FrameworkInfo"), "{error}");
         fs::write(&path, [0xff; 8]).unwrap();
         assert!(matches!(read(), Err(CheckpointError::TooLong { .. })));
     }

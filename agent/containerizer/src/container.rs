@@ -1,54 +1,78 @@
-//! The actor of one container, from its launch until all its processes have ended.
-
-mod fetch;
-mod resize;
+//! The actor of one container, from its launch until all its actors have terminated.
+//!
+//! # State machine
+//!
+//! A container moves forward through [`State`] and never returns to an earlier state:
+//!
+//! ```text
+//! Queued -> Preparing -> Waiting -> Running -> Ended
+//! ```
+//!
+//! | from | event | method | to |
+//! | --- | --- | --- | --- |
+//! | `Queued` | the images are pulled, and the launch is no longer throttled | `start` | `Preparing` |
+//! | `Queued` | recovery finds the first process alive | `recovered` | `Running` |
+//! | `Queued` | a pull fails, recovery finds no process, or a new container is destroyed | `finish` | `Ended` |
+//! | `Preparing` | the launcher is forked and isolated | `launched` | `Waiting` |
+//! | `Preparing` | creating the sandbox, an isolator or the fork fails | `finish` | `Ended` |
+//! | `Waiting` | the URIs are fetched, or there are none | `start_program` | `Running` |
+//! | `Waiting`, `Running` | the first process exits | `finish` | `Ended` |
+//!
+//! Only the methods in this table assign the state. Once a process exists, a destroy request, an exceeded limit or a
+//! failed fetch or update does not change the state: it kills the processes, and their exit leads to `Ended`. A destroy
+//! request during `Preparing` or recovery is recorded in `destroying` and executed when the pid is known.
+//! In `Ended` the actor cleans up the isolators, reports the [`Termination`] and terminates.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::v1::task_status::Reason;
-use api::v1::{NetworkInfo, Resource, TaskState};
-use libprocess::{Abandoned, Context, Deferred, Future, Pid, Process, Promise};
+use libprocess::{Context, Deferred, Future, FutureError, Pid, Process, Promise};
+use mesos_api::error::with_causes;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{NetworkInfo, Resource, TaskState};
 use nix::sys::signal::Signal;
 
-use super::containerizer::{Containers, Turn};
+use super::containerizer::{Containers, LaunchPermit};
+use super::docker::is_for_docker;
 use super::fetcher::cache::{Cache, CachedFile};
-use super::images::Images;
+use super::images::{Images, PullResult, image_of};
 use super::isolators::{Isolation, IsolatorError, Limitation};
-use super::launch::{self, Launcher, SandboxError};
+use super::launch::{self, AttachMethod, Launcher, SandboxError};
 use super::measurement::Measurement;
-use super::tracker;
 use super::{
-    Ceiling, ContainerConfig, ContainerizerSettings, Report, ReportKind, Termination, metrics, wait_status,
+    ContainerConfig, ContainerizerSettings, Report, ReportKind, ResourceLimits, Termination, metrics,
+    tracker, wait_status,
 };
-use crate::error::with_causes;
-use crate::resources::scalar_amount;
+use crate::machine::scalar_amount;
 
-/// Held by a container's actor, and by every thread that is starting a process for the container. Once it is dropped,
-/// no more processes are started for the container.
-pub(super) type Alive = Arc<Promise<()>>;
+/// A guard held by a container's actor and by every thread that is spawning a process for the container. Once
+/// the last clone is dropped, no more processes are spawned for the container.
+pub(super) type AliveGuard = Arc<Promise<()>>;
 
-/// How long a program may take to start before others do.
+/// How long a container keeps its launch permit after its program was told to start.
 const START_TIME: Duration = Duration::from_millis(50);
-/// How long a container may keep others from starting while it is prepared. Its CNI plugin or its disk may hang.
+/// How long a container may hold its launch permit during preparation. Bounded because a CNI plugin or a disk
+/// may hang.
 const PREPARE_TIME: Duration = Duration::from_secs(1);
 
+/// The lifecycle of a container, in order. The module documentation lists the transitions.
 enum State {
-    /// Other containers start first.
+    /// Waiting for images or for a launch permit.
     Queued,
     /// The sandbox and the first process are being created.
     Preparing,
-    /// The first process waits until the URIs are fetched, or until it is killed.
+    /// The launcher is blocked until the URIs are fetched or it is killed.
     Waiting(Launcher),
+    /// The launcher was told to execute the program, or recovery found the first process alive.
     Running,
-    /// The first process has ended; the remaining ones are being killed.
+    /// The first process has exited; the remaining processes are being killed.
     Ended,
 }
 
-/// A container whose first process waits.
+/// A container whose launcher has been spawned and waits for the signal to continue.
 struct Launched {
     launcher: Launcher,
-    /// One for each isolator with a limit. Settled when the container exceeds it.
+    /// One future per isolator that enforces a limit. Resolves when the container exceeds that limit.
     limits: Vec<Future<Limitation>>,
     networks: Vec<NetworkInfo>,
 }
@@ -62,59 +86,61 @@ enum LaunchFailure {
     Isolator(#[from] IsolatorError),
 }
 
-/// The processes that work for all containers.
-pub(super) struct Helpers {
+/// The actors that all containers share.
+pub(super) struct SharedActors {
     pub(super) containers: Pid<Containers>,
-    /// `None` if the agent has none.
+    /// `None` if the agent has no fetcher cache.
     pub(super) cache: Option<Pid<Cache>>,
     pub(super) images: Option<Pid<Images>>,
 }
 
-/// One container. It reports its own start and end.
+/// The actor of one container. Reports the container's start and termination.
 pub(super) struct Container {
     config: Arc<ContainerConfig>,
     settings: Arc<ContainerizerSettings>,
     isolation: Arc<Isolation>,
     report: Deferred<Report>,
     state: State,
-    /// The resources that it may use.
+    /// The container's current resource requests.
     resources: Vec<Resource>,
-    /// How much it may use beyond them.
-    limits: Ceiling,
-    helpers: Helpers,
-    /// Held until the program has started, so that a few containers start fast instead of all slowly.
-    turn: Option<Turn>,
-    /// It may tell why the container has not started. Kept until an executor has registered, or else until the end.
+    /// The limits up to which the container may exceed its requests.
+    limits: ResourceLimits,
+    helpers: SharedActors,
+    /// Held until the program has started, so that a few containers start quickly instead of all of them
+    /// slowly.
+    permit: Option<LaunchPermit>,
+    /// Can report why the container failed to start. Held until the executor registers or the container
+    /// terminates.
     launcher: Option<Arc<Launcher>>,
-    /// What the fetcher uses of the cache.
+    /// The cache entries that the fetcher is using.
     cached: Vec<Option<Arc<CachedFile>>>,
-    /// The fetcher is being started.
+    /// Whether the fetcher is being spawned.
     starts_fetcher: bool,
-    /// Set if the first process ended while the fetcher was being started, with its status.
+    /// The wait status of the first process, if it exited while the fetcher was being spawned.
     exited: Option<Option<i32>>,
-    /// To be told once the program starts.
+    /// The `Forked` report, deferred until the program starts.
     forked: Option<ReportKind>,
-    /// The container must end, even if none of its processes has started yet.
+    /// Whether the container must be destroyed, even if none of its processes has started yet.
     destroying: bool,
-    /// An earlier agent has launched the container.
-    runs: bool,
-    /// Its executor has registered, so the launcher has made all its mounts.
+    /// Whether the container was launched by a previous agent run and is being recovered.
+    is_recovered: bool,
+    /// Whether the executor has registered, which implies that the launcher has set up all mounts.
     has_started: bool,
-    /// What to report at the end, instead of the exit of the first process.
+    /// The termination to report instead of the first process's exit status.
     failure: Option<Termination>,
     /// The last field, so that it is dropped last.
-    alive: Alive,
+    alive: AliveGuard,
 }
 
 impl Container {
     pub(super) fn new(
         config: ContainerConfig,
-        runs: bool,
+        is_recovered: bool,
         settings: Arc<ContainerizerSettings>,
         isolation: Arc<Isolation>,
-        helpers: Helpers,
+        helpers: SharedActors,
         report: Deferred<Report>,
-        alive: Alive,
+        alive: AliveGuard,
     ) -> Container {
         Container {
             resources: config.resources.clone(),
@@ -125,26 +151,26 @@ impl Container {
             report,
             state: State::Queued,
             helpers,
-            turn: None,
+            permit: None,
             launcher: None,
             cached: Vec::new(),
             starts_fetcher: false,
             exited: None,
             forked: None,
             destroying: false,
-            runs,
-            has_started: runs,
+            is_recovered,
+            has_started: is_recovered,
             failure: None,
             alive,
         }
     }
 
-    fn tell(&self, kind: ReportKind) {
+    fn send_report(&self, kind: ReportKind) {
         self.report.call(Report { container_id: self.config.id.clone(), kind });
     }
 
-    /// Runs `start`, which starts a process of the container, on another thread.
-    fn starting<T: Send + 'static>(
+    /// Runs `start`, which spawns a process of the container, on a blocking thread.
+    fn spawn_blocking<T: Send + 'static>(
         &self,
         ctx: &mut Context<Self>,
         start: impl FnOnce(&ContainerizerSettings, &ContainerConfig, &Isolation) -> T + Send + 'static,
@@ -158,17 +184,52 @@ impl Container {
         })
     }
 
-    /// Starts the container when it is its turn.
+    /// Pulls the container's image and its image volumes, then queues the launch.
+    fn pull(&mut self, ctx: &mut Context<Self>) {
+        let container = self.config.container.as_ref().filter(|it| !is_for_docker(Some(it)));
+        let of_volumes = container.into_iter().flat_map(|it| &it.volumes).filter_map(|it| it.image.as_ref());
+        let wanted: Vec<_> = of_volumes.chain(image_of(self.config.container.as_ref())).cloned().collect();
+        let Some(images) = self.helpers.images.as_ref().filter(|_| !wanted.is_empty()) else {
+            return self.begin(ctx);
+        };
+        let pulled = wanted.into_iter().map(|image| {
+            let config = self.config.clone();
+            let errors = Box::new(move || launch::open_stderr(&config).ok());
+            images.dispatch(move |images, ctx| images.get(image, errors, ctx)).flatten()
+        });
+        ctx.then(Future::all(pulled), Self::pulled);
+    }
+
+    fn pulled(&mut self, images: Result<Vec<PullResult>, FutureError>, ctx: &mut Context<Self>) {
+        if !matches!(self.state, State::Queued) {
+            return;
+        }
+        match images.map(|images| images.into_iter().collect::<Result<Vec<_>, _>>()) {
+            Ok(Ok(mut volume_images)) => {
+                let image = image_of(self.config.container.as_ref()).and_then(|_| volume_images.pop());
+                self.config = Arc::new(ContainerConfig { image, volume_images, ..(*self.config).clone() });
+                self.begin(ctx);
+            }
+            Ok(Err(error)) => {
+                self.failure = Some(launch_failed(with_causes(&*error)));
+                self.finish(None, ctx);
+            }
+            Err(_) => ctx.terminate_self(),
+        }
+    }
+
+    /// Acquires a launch permit, then starts the container.
     fn begin(&mut self, ctx: &mut Context<Self>) {
-        // A person who waits for a command goes first.
+        // Interactive sessions skip the queue, because a user is waiting.
         if self.config.stdio.is_some() {
             return self.start(ctx);
         }
-        let turn = ctx.dispatch(&self.helpers.containers, |containers, ctx| containers.turn(ctx)).flatten();
-        ctx.then(turn, |container, turn, ctx| {
+        let permit =
+            ctx.dispatch(&self.helpers.containers, |containers, ctx| containers.permit(ctx)).flatten();
+        ctx.then(permit, |container, permit, ctx| {
             if matches!(container.state, State::Queued) {
-                container.turn = turn.ok();
-                ctx.delay(PREPARE_TIME, |container, _| container.turn = None);
+                container.permit = permit.ok();
+                ctx.delay(PREPARE_TIME, |container, _| container.permit = None);
                 container.start(ctx);
             }
         });
@@ -176,7 +237,7 @@ impl Container {
 
     fn start(&mut self, ctx: &mut Context<Self>) {
         self.state = State::Preparing;
-        let launched = self.starting(ctx, |settings, config, isolation| -> Result<_, LaunchFailure> {
+        let launched = self.spawn_blocking(ctx, |settings, config, isolation| -> Result<_, LaunchFailure> {
             let preparation = isolation.prepare(config)?;
             let launcher = launch::start(settings, config, preparation)?;
             isolation.isolate(launcher.pid)?;
@@ -187,88 +248,217 @@ impl Container {
 
     fn launched(
         &mut self,
-        launched: Result<Result<Launched, LaunchFailure>, Abandoned>,
+        launched: Result<Result<Launched, LaunchFailure>, FutureError>,
         ctx: &mut Context<Self>,
     ) {
         let Launched { launcher, limits, networks } = match launched {
             Ok(Ok(launched)) => launched,
             Ok(Err(error)) => return self.fail(&error, ctx),
-            Err(Abandoned) => return ctx.terminate_self(),
+            Err(_) => return ctx.terminate_self(),
         };
-        // An executor that launches a container inside its own waits until its files are there.
+        // Defer the report for a nested container: the executor that launches it waits until its URIs are
+        // fetched.
         let forked = ReportKind::Forked { pid: launcher.pid, networks };
         if self.config.id.parent.is_some() {
             self.forked = Some(forked);
         } else {
-            self.tell(forked);
+            self.send_report(forked);
         }
         self.watch(launcher.pid, ctx);
         Self::watch_limits(limits, ctx);
         self.state = State::Waiting(launcher);
-        self.catch_up(ctx);
+        self.apply_pending_update(ctx);
         if self.destroying {
             self.kill(ctx);
         } else if self.config.command.uris.is_empty() {
-            self.go(ctx);
+            self.start_program(ctx);
             if self.config.id.parent.is_some() {
-                // It is no executor, and does not register.
-                self.turn = None;
+                // A nested container is not an executor and never registers.
+                self.permit = None;
             } else {
-                ctx.delay(START_TIME, |container, _| container.turn = None);
+                ctx.delay(START_TIME, |container, _| container.permit = None);
             }
         } else {
-            // A server may be slow.
-            self.turn = None;
-            self.look_in_cache(ctx);
+            // Release the permit, because downloads may be slow.
+            self.permit = None;
+            self.fetch_uris(ctx);
         }
     }
 
-    /// Waits for the end of the first process.
+    /// Waits for the first process to exit.
     fn watch(&mut self, pid: u32, ctx: &mut Context<Self>) {
         let exit = ctx.reap(pid);
         ctx.then(exit, move |container, status, ctx| match status {
             Ok(status) => container.exited(status, ctx),
-            // An earlier agent in this program had waited for it, too, and has ended.
-            Err(Abandoned) => container.watch(pid, ctx),
+            // A previous agent in this same OS process was also reaping the pid, and has terminated.
+            Err(_) => container.watch(pid, ctx),
         });
     }
 
-    /// The first process of a container that an earlier agent has launched; `None` if it has ended.
-    fn found(&mut self, pid: Result<Option<u32>, Abandoned>, ctx: &mut Context<Self>) {
-        let Ok(Some(pid)) = pid else { return self.end(None, ctx) };
+    /// Continues recovery with the pid of the container's first process, or `None` if that process has
+    /// exited.
+    fn recovered(&mut self, pid: Result<Option<u32>, FutureError>, ctx: &mut Context<Self>) {
+        let Ok(Some(pid)) = pid else { return self.finish(None, ctx) };
         self.state = State::Running;
-        self.tell(ReportKind::Forked { pid, networks: self.isolation.networks() });
+        self.send_report(ReportKind::Forked { pid, networks: self.isolation.networks() });
         self.watch(pid, ctx);
         Self::watch_limits(self.isolation.watch(), ctx);
-        // What came while it was looked for.
-        self.catch_up(ctx);
+        // Apply the updates that arrived during recovery.
+        self.apply_pending_update(ctx);
         if self.destroying {
             self.kill(ctx);
         }
     }
 
-    fn go(&mut self, ctx: &mut Context<Self>) {
+    /// Waits for the URIs that go through the fetcher cache, then starts the fetcher.
+    fn fetch_uris(&mut self, ctx: &mut Context<Self>) {
+        let cached = self.config.command.uris.iter().map(|uri| match &self.helpers.cache {
+            Some(cache) if uri.cache.unwrap_or(false) => {
+                let (config, uri) = (self.config.clone(), uri.value.clone());
+                cache.dispatch(move |cache, ctx| cache.get(config, uri, ctx)).flatten()
+            }
+            _ => Future::ready(None),
+        });
+        let cached = Future::all(cached);
+        ctx.then(cached, |container, cached, ctx| {
+            if !matches!(container.state, State::Waiting(_)) || container.destroying {
+                return;
+            }
+            container.cached = cached.unwrap_or_default();
+            let paths: Vec<_> =
+                container.cached.iter().map(|file| file.as_ref().map(|it| it.path.clone())).collect();
+            container.starts_fetcher = true;
+            let started = container.spawn_blocking(ctx, move |settings, config, _| {
+                launch::fetch(settings, config, &paths, None)
+            });
+            ctx.then(started, Self::fetching);
+        });
+    }
+
+    fn fetching(&mut self, started: Result<Result<u32, SandboxError>, FutureError>, ctx: &mut Context<Self>) {
+        self.starts_fetcher = false;
+        match started {
+            Ok(Ok(pid)) => {
+                let exit = ctx.reap(pid);
+                ctx.then(exit, move |container, status, ctx| {
+                    container.settings.tracker.collected(&container.config.id, pid);
+                    container.fetched(status.ok().flatten(), ctx);
+                });
+            }
+            Ok(Err(error)) => self.fail(&error.into(), ctx),
+            Err(_) => return ctx.terminate_self(),
+        }
+        if let Some(status) = self.exited.take() {
+            self.finish(status, ctx);
+        } else if self.destroying {
+            self.kill(ctx);
+        }
+    }
+
+    fn fetched(&mut self, status: Option<i32>, ctx: &mut Context<Self>) {
+        self.cached.clear();
+        if !matches!(self.state, State::Waiting(_)) || self.destroying {
+            return;
+        }
+        let has_succeeded = status == Some(0);
+        if let Some(cache) = &self.helpers.cache {
+            cache.call(move |cache, _| cache.count(has_succeeded));
+        }
+        if has_succeeded {
+            return self.start_program(ctx);
+        }
+        let ended = status.map_or_else(|| "terminated".to_owned(), wait_status::describe);
+        let why = format!("fetching its URIs failed: the fetcher {ended}; see the sandbox's stderr");
+        self.failure = Some(launch_failed(why));
+        self.kill(ctx);
+    }
+
+    fn start_program(&mut self, ctx: &mut Context<Self>) {
         let State::Waiting(mut launcher) = std::mem::replace(&mut self.state, State::Running) else { return };
-        if let Err(error) = launcher.go() {
-            tracing::warn!(container = %self.config.id, %error, "the launcher has ended already");
+        if let Err(error) = launcher.start_program() {
+            tracing::warn!(container = %self.config.id, %error, "the launcher has already exited");
         }
         let launcher = self.launcher.insert(Arc::new(launcher)).clone();
         if self.forked.is_some() && self.config.stdio.is_none() && self.settings.has("filesystem/linux") {
-            // A check may enter the container at once. Before the mounts are made, it would find the files of the host.
-            let inside = ctx.blocking(move || launcher.wait_until_inside());
-            ctx.then(inside, |container, _, _| container.tell_forked());
+            // A check may enter the container immediately. Until the mounts are set up, it would see the
+            // host's filesystem.
+            let inside = ctx.blocking(move || launcher.wait_until_set_up());
+            ctx.then(inside, |container, _, _| container.report_forked());
         } else {
-            self.tell_forked();
+            self.report_forked();
         }
     }
 
-    fn tell_forked(&mut self) {
+    fn report_forked(&mut self) {
         if let Some(forked) = self.forked.take() {
-            self.tell(forked);
+            self.send_report(forked);
         }
     }
 
-    /// The launch failed: ends the container with this error.
+    pub(super) fn has_started(&mut self, ctx: &mut Context<Self>) {
+        (self.permit, self.launcher) = (None, None);
+        self.has_started = true;
+        if is_for_docker(self.config.container.as_ref()) {
+            // The Docker engine may have been pulling the image until now.
+            self.apply_pending_update(ctx);
+        }
+    }
+
+    /// Applies resource updates that arrived before the container existed.
+    fn apply_pending_update(&mut self, ctx: &mut Context<Self>) {
+        if self.resources != self.config.resources || self.limits != self.config.limits {
+            drop(self.update(self.resources.clone(), self.limits, ctx));
+        }
+    }
+
+    /// Updates the container's resources and limits. The future resolves when all isolators have applied the
+    /// update.
+    pub(super) fn update(
+        &mut self,
+        resources: Vec<Resource>,
+        limits: ResourceLimits,
+        ctx: &mut Context<Self>,
+    ) -> Future<()> {
+        let before = std::mem::replace(&mut self.resources, resources.clone());
+        self.limits = limits;
+        if !matches!(self.state, State::Waiting(_) | State::Running) {
+            return Future::ready(());
+        }
+        let has_started = self.has_started;
+        let updated = self.spawn_blocking(ctx, move |settings, config, isolation| {
+            let first = || settings.tracker.processes(&config.id).into_iter().take(2).next_back();
+            let method = match settings.has("filesystem/linux") {
+                // The processes still see the host's mounts. Another update follows when the executor
+                // registers.
+                true if !has_started => AttachMethod::Plan,
+                // With a PID namespace, the first process is outside the namespace.
+                true => first().map_or(AttachMethod::Plan, AttachMethod::of_running),
+                false => AttachMethod::Links,
+            };
+            if !is_for_docker(config.container.as_ref()) {
+                launch::detach_volumes(settings, config, &before, &resources, &method);
+                launch::attach_volumes(settings, config, &resources, &method, true)?;
+            }
+            Ok::<_, LaunchFailure>(isolation.update(&resources, limits)?)
+        });
+        let (promise, done) = Promise::new();
+        ctx.then(updated, |container, updated, ctx| {
+            if let Ok(Err(error)) = updated {
+                container.failure.get_or_insert_with(|| Termination {
+                    state: Some(TaskState::TaskGone),
+                    reason: Some(Reason::ContainerUpdateFailed),
+                    message: with_causes(&error),
+                    ..Default::default()
+                });
+                container.destroy(ctx);
+            }
+            promise.set(());
+        });
+        // The agent waits for this future and must not block on an unresponsive Docker engine.
+        if is_for_docker(self.config.container.as_ref()) { Future::ready(()) } else { done }
+    }
+
+    /// Records a launch failure and destroys the container.
     fn fail(&mut self, error: &LaunchFailure, ctx: &mut Context<Self>) {
         let message = with_causes(error);
         self.failure = Some(match error {
@@ -278,7 +468,7 @@ impl Container {
             _ => launch_failed(message),
         });
         match self.state {
-            State::Queued | State::Preparing => self.end(None, ctx),
+            State::Queued | State::Preparing => self.finish(None, ctx),
             _ => self.kill(ctx),
         }
     }
@@ -302,13 +492,14 @@ impl Container {
         self.destroy(ctx);
     }
 
-    /// Ends the container. It reports its end when all its processes have ended.
+    /// Destroys the container. Termination is reported once all of its processes have exited.
     pub(super) fn destroy(&mut self, ctx: &mut Context<Self>) {
         self.destroying = true;
         if matches!(self.state, State::Queued) {
-            // `found` ends a container of an earlier agent. Its processes are not known before.
-            if !self.runs {
-                self.end(None, ctx);
+            // A container under recovery is killed by `recovered`, because its processes are not known until
+            // then.
+            if !self.is_recovered {
+                self.finish(None, ctx);
             }
             return;
         }
@@ -326,7 +517,7 @@ impl Container {
         }
     }
 
-    /// Continues stopped processes (SIGCONT), so that they can handle the request to end.
+    /// Sends SIGCONT so that stopped processes can handle a shutdown request.
     pub(super) fn wake(&mut self, ctx: &mut Context<Self>) {
         if matches!(self.state, State::Running) {
             let (settings, config) = (self.settings.clone(), self.config.clone());
@@ -338,7 +529,7 @@ impl Container {
     pub(super) fn signal(&mut self, signal: Signal, ctx: &mut Context<Self>) {
         match signal {
             Signal::SIGKILL => self.destroy(ctx),
-            // Its program does not run yet, and must not.
+            // The program has not started yet and must not start.
             Signal::SIGTERM if !matches!(self.state, State::Running | State::Ended) => self.destroy(ctx),
             _ if matches!(self.state, State::Running) => {
                 let (settings, config) = (self.settings.clone(), self.config.clone());
@@ -353,32 +544,33 @@ impl Container {
             // Wait until the fetcher has started, so that it is killed, too.
             self.exited = Some(status);
         } else {
-            self.end(status, ctx);
+            self.finish(status, ctx);
         }
     }
 
-    /// The first process has ended, or was never started. Kills the remaining processes, then reports the container's
-    /// end.
-    fn end(&mut self, status: Option<i32>, ctx: &mut Context<Self>) {
+    /// Kills the remaining processes, cleans up and reports the termination. Called when the first process
+    /// has exited or was never started.
+    fn finish(&mut self, status: Option<i32>, ctx: &mut Context<Self>) {
         if matches!(self.state, State::Running) {
-            self.tell_forked();
+            self.report_forked();
         }
         self.forked = None;
         let launcher = match std::mem::replace(&mut self.state, State::Ended) {
             State::Waiting(launcher) => Some(Arc::new(launcher)),
             _ => self.launcher.take(),
         };
-        self.turn = None;
+        self.permit = None;
         let (settings, config, isolation) =
             (self.settings.clone(), self.config.clone(), self.isolation.clone());
         let was_killed = self.destroying;
         let cleaned = ctx.blocking(move || {
             isolation.kill();
-            settings.tracker.end(&config.id);
-            let cause = if was_killed { None } else { isolation.cause_of_end() };
+            settings.tracker.kill_and_wait(&config.id);
+            let cause = if was_killed { None } else { isolation.limitation_at_exit() };
             let failed = isolation.cleanup();
-            // The launcher has noted the status of its program. This program learns it only of its own children.
-            let noted = || launch::noted_status(config.forked_pid.as_deref()?);
+            // The agent can only wait for its own children. Otherwise, use the status that the launcher
+            // recorded.
+            let noted = || launch::recorded_status(config.forked_pid.as_deref()?);
             let status = status.or_else(noted).or(was_killed.then_some(Signal::SIGKILL as i32));
             (status, cause, failed, launcher.and_then(|launcher| launcher.failure()))
         });
@@ -389,7 +581,7 @@ impl Container {
             }
             let failure = container.failure.take().or_else(|| Some(cause?.into()));
             let mut termination = failure.unwrap_or_else(|| {
-                let ended = status.map_or_else(|| "ended".to_owned(), wait_status::describe);
+                let ended = status.map_or_else(|| "terminated".to_owned(), wait_status::describe);
                 let message = match not_started {
                     Some(why) => format!("the container did not start: {why}"),
                     None => format!("the executor {ended}"),
@@ -397,12 +589,12 @@ impl Container {
                 Termination { message, ..Default::default() }
             });
             termination.status = status;
-            container.tell(ReportKind::Ended(termination));
+            container.send_report(ReportKind::Ended(termination));
             ctx.terminate_self();
         });
     }
 
-    /// `None` if the container is not running.
+    /// Returns what is needed to sample the container's usage, or `None` if it is not running.
     pub(super) fn measurement(&self) -> Option<Measurement> {
         matches!(self.state, State::Running).then(|| Measurement {
             config: self.config.clone(),
@@ -447,23 +639,23 @@ fn never_ran(message: String) -> Termination {
 
 impl Process for Container {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        if self.runs {
+        if self.is_recovered {
             let (settings, config) = (self.settings.clone(), self.config.clone());
             let isolation = self.isolation.clone();
             let found = ctx.blocking(move || {
-                let pid = tracker::leftovers::forked(config.forked_pid.as_deref()?)?;
-                let runs = settings.tracker.adopt(&config.id, pid);
-                if runs {
+                let pid = tracker::orphans::forked(config.forked_pid.as_deref()?)?;
+                let is_recovered = settings.tracker.adopt(&config.id, pid);
+                if is_recovered {
                     isolation.resume(&config);
                 }
-                runs.then_some(pid)
+                is_recovered.then_some(pid)
             });
-            return ctx.then(found, Self::found);
+            return ctx.then(found, Self::recovered);
         }
         self.pull(ctx);
     }
 
-    /// The agent ends. A container goes on if the next agent can find it.
+    /// Called on agent shutdown. The container keeps running if the next agent can recover it.
     fn finalize(&mut self, _ctx: &mut Context<Self>) {
         match self.state {
             State::Running if self.config.forked_pid.is_some() && !self.destroying => {
@@ -472,7 +664,7 @@ impl Process for Container {
                 self.helpers.containers.call(move |containers, _| containers.leave(&id));
             }
             State::Waiting(_) | State::Running => {
-                self.settings.tracker.end(&self.config.id);
+                self.settings.tracker.kill_and_wait(&self.config.id);
             }
             State::Queued | State::Preparing | State::Ended => {}
         }

@@ -1,11 +1,11 @@
-//! `--default_container_dns`: name servers for containers with a network of their own.
+//! `--default_container_dns`: DNS configuration for containers that have their own network namespace.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// The name servers for each containerizer and network.
+/// The DNS configuration per containerizer and network.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DefaultDns {
@@ -17,7 +17,7 @@ pub struct DefaultDns {
 #[serde(deny_unknown_fields)]
 struct Entry {
     network_mode: Mode,
-    /// `None` for all networks without an entry.
+    /// `None` makes this the default for networks that have no entry.
     network_name: Option<String>,
     dns: Dns,
 }
@@ -30,7 +30,7 @@ pub(super) enum Mode {
     User,
 }
 
-/// As in the result of a plugin of CNI.
+/// Has the shape of the `dns` object in a CNI plugin result.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Dns {
@@ -40,16 +40,27 @@ pub(super) struct Dns {
     pub(super) options: Vec<String>,
 }
 
+/// `--default_container_dns` is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DnsConfigError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("`network_mode` is CNI for `mesos`, and BRIDGE or USER for `docker`")]
+    WrongNetworkMode,
+    #[error("a network can have only one entry")]
+    DuplicateNetwork,
+}
+
 impl DefaultDns {
-    pub(crate) fn parse(json: &str) -> Result<DefaultDns, String> {
-        let all: DefaultDns = serde_json::from_str(json).map_err(|error| error.to_string())?;
+    pub(crate) fn parse(json: &str) -> Result<DefaultDns, DnsConfigError> {
+        let all: DefaultDns = serde_json::from_str(json)?;
         let is_cni = |entry: &Entry| entry.network_mode == Mode::Cni;
         if !all.mesos.iter().all(is_cni) || all.docker.iter().any(is_cni) {
-            return Err("`network_mode` is CNI for `mesos`, and BRIDGE or USER for `docker`".to_owned());
+            return Err(DnsConfigError::WrongNetworkMode);
         }
         let mut seen = BTreeSet::new();
         if !all.entries().all(|it| seen.insert((it.network_mode, it.network_name.clone()))) {
-            return Err("a network can have only one entry".to_owned());
+            return Err(DnsConfigError::DuplicateNetwork);
         }
         Ok(all)
     }

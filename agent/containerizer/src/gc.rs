@@ -6,23 +6,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::{Context, Deferred, Future, Process, Promise, Time, Timer};
+use mesos_checkpoint::Disk;
 
-use crate::checkpoint::Disk;
+/// The maximum number of concurrent removals. Thousands may be due at once and would exhaust the blocking
+/// thread pool, which launches also need. With a limit of one, a hung mount would block all other removals.
+const CONCURRENT_REMOVALS_MAX: usize = 4;
 
-/// No further removal is begun while so many run. Thousands may be due at once, and would take all threads that may block,
-/// which launches need too. With only one, a mount that hangs would stop all others.
-const AT_ONCE: usize = 4;
-
-/// How long to keep a directory at this `usage` of the disk: for the whole delay on an empty disk, and not at all if
-/// only the headroom is free.
+/// Returns how long to keep a directory at the disk `usage` (0 to 1): the full delay on an empty disk,
+/// falling linearly to zero when only the headroom is free.
 fn max_age(delay: Duration, headroom: f64, usage: f64) -> Duration {
     delay.mul_f64((1.0 - headroom - usage).clamp(0.0, 1.0))
 }
 
-/// The directories to remove, with their times, and those that are being removed.
+/// The scheduled removals with their deadlines, and the removals in progress.
 #[derive(Debug, Default)]
 struct Schedule {
-    /// Not sorted, because these paths are long and slow to compare.
+    /// A hash map, because these paths are long and slow to compare.
     due: HashMap<PathBuf, Time>,
     /// The same entries, sorted by time.
     order: BTreeSet<(Time, PathBuf)>,
@@ -42,12 +41,12 @@ impl Schedule {
         }
     }
 
-    /// The time of the next removal that is not due yet.
+    /// Returns the earliest deadline after `now`.
     fn next_after(&self, now: Time) -> Option<Time> {
         self.order.iter().map(|(due, _)| *due).find(|due| *due > now)
     }
 
-    /// Cancels the removal of paths. Returns those that are being removed already.
+    /// Cancels scheduled removals. Returns the paths whose removal is already in progress.
     fn cancel(&mut self, paths: &[PathBuf]) -> Vec<PathBuf> {
         for path in paths {
             self.forget(path);
@@ -55,9 +54,10 @@ impl Schedule {
         paths.iter().filter(|path| self.removing.contains(*path)).cloned().collect()
     }
 
-    /// Takes the first path that is due by `until`, and is neither above nor below one that is being removed.
+    /// Takes the first path that is due by `until` and is neither an ancestor nor a descendant of a path
+    /// being removed.
     fn take_due(&mut self, until: Time) -> Option<PathBuf> {
-        if self.removing.len() >= AT_ONCE {
+        if self.removing.len() >= CONCURRENT_REMOVALS_MAX {
             return None;
         }
         let is_apart =
@@ -74,11 +74,11 @@ impl Schedule {
     }
 }
 
-/// How long directories may stay, by the free space on the disk.
+/// The gauge for the maximum age of a directory at the current disk usage.
 const MAX_AGE: &str = "slave/executor_directory_max_allowed_age_secs";
 
 /// The garbage collector of one agent.
-pub(crate) struct GarbageCollector {
+pub struct GarbageCollector {
     disk: Arc<dyn Disk>,
     delay: Duration,
     headroom: f64,
@@ -86,16 +86,21 @@ pub(crate) struct GarbageCollector {
     /// Called with each removed path.
     removed: Deferred<PathBuf>,
     schedule: Schedule,
-    /// What is due by this time is removed early, because the disk fills up.
+    /// Removals due by this time start early because of disk pressure.
     early_until: Time,
-    /// The timer for the next removal, and its time.
+    /// The deadline and timer of the next removal.
     timer: Option<(Time, Timer)>,
-    /// Directories that are needed again but are still being removed, each with a promise to settle after that.
+    /// Directories that are needed again but are still being removed, each set with a promise to resolve
+    /// afterwards.
     waiting: Vec<(BTreeSet<PathBuf>, Promise<()>)>,
 }
 
 impl GarbageCollector {
-    pub(crate) fn new(
+    /// Creates a collector that deletes scheduled directories after `delay`, and calls `removed` for each.
+    ///
+    /// Every `watch_interval` it lowers the maximum age to `delay * (1 - headroom - disk usage)`, where `headroom` and
+    /// the usage are fractions from 0 to 1.
+    pub fn new(
         disk: Arc<dyn Disk>,
         delay: Duration,
         headroom: f64,
@@ -116,12 +121,12 @@ impl GarbageCollector {
     }
 
     /// Schedules the removal of directories after the delay.
-    pub(crate) fn schedule(&mut self, paths: Vec<PathBuf>, ctx: &mut Context<Self>) {
+    pub fn schedule(&mut self, paths: Vec<PathBuf>, ctx: &mut Context<Self>) {
         self.schedule_since(paths.into_iter().map(|path| (path, None)).collect(), ctx);
     }
 
-    /// The same for directories whose delay has begun earlier. `None` stands for now.
-    pub(crate) fn schedule_since(&mut self, paths: Vec<(PathBuf, Option<Time>)>, ctx: &mut Context<Self>) {
+    /// Schedules removals with the delay counted from the given time, or from now for `None`.
+    pub fn schedule_since(&mut self, paths: Vec<(PathBuf, Option<Time>)>, ctx: &mut Context<Self>) {
         let now = ctx.now();
         for (path, since) in paths {
             self.schedule.add(path, since.unwrap_or(now).min(now) + self.delay);
@@ -129,21 +134,21 @@ impl GarbageCollector {
         self.remove_due(ctx);
     }
 
-    /// Removes directories at once, however many other removals run.
-    pub(crate) fn remove_now(&mut self, paths: Vec<PathBuf>, ctx: &mut Context<Self>) {
+    /// Removes directories immediately, ignoring the concurrency limit.
+    pub fn remove_now(&mut self, paths: Vec<PathBuf>, ctx: &mut Context<Self>) {
         for path in paths {
             self.schedule.take(&path);
             self.remove(path, ctx);
         }
     }
 
-    /// Begins removals that are due. The others follow at the end of a removal, or at their time.
+    /// Starts the removals that are due. The rest start when a removal finishes or the timer fires.
     fn remove_due(&mut self, ctx: &mut Context<Self>) {
         let until = ctx.now().max(self.early_until);
         while let Some(path) = self.schedule.take_due(until) {
             self.remove(path, ctx);
         }
-        if self.schedule.removing.len() < AT_ONCE
+        if self.schedule.removing.len() < CONCURRENT_REMOVALS_MAX
             && let Some(next) = self.schedule.next_after(until)
         {
             self.set_timer(next, ctx);
@@ -163,8 +168,8 @@ impl GarbageCollector {
         }
     }
 
-    /// Cancels the removal of directories. The future is settled when none of them is being removed any more.
-    pub(crate) fn unschedule(&mut self, paths: &[PathBuf]) -> Future<()> {
+    /// Cancels the removal of directories. The future resolves when none of them is being removed.
+    pub fn unschedule(&mut self, paths: &[PathBuf]) -> Future<()> {
         let removing: BTreeSet<PathBuf> = self.schedule.cancel(paths).into_iter().collect();
         if removing.is_empty() {
             return Future::ready(());
@@ -232,8 +237,10 @@ impl Process for GarbageCollector {
 
 #[cfg(test)]
 mod tests {
+    use mesos_checkpoint::FileSystem;
+    use mesos_testkit::eventually_is;
+
     use super::*;
-    use crate::checkpoint::FileSystem;
 
     const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -312,11 +319,11 @@ mod tests {
         let back = vec![kept.clone()];
         collector.dispatch(move |collector, _| collector.unschedule(&back)).flatten().wait(DAY).unwrap();
         node.clock().advance(DAY / 2);
-        let deadline = std::time::Instant::now() + Duration::from_secs(20);
-        while listener.dispatch(|listener, _| listener.0.clone()).wait(DAY).unwrap() != [gone.clone()] {
-            assert!(std::time::Instant::now() < deadline, "nothing was removed");
-        }
-        assert!(kept.exists() && !gone.exists());
+        eventually_is(Duration::from_secs(20), "the path is removed", vec![gone.clone()], || {
+            listener.dispatch(|listener, _| listener.0.clone()).wait(DAY).unwrap()
+        });
+        assert!(kept.exists(), "{kept:?}");
+        assert!(!gone.exists(), "{gone:?}");
         node.shutdown().wait(DAY).unwrap();
     }
 }

@@ -1,119 +1,139 @@
-//! Containers: each one has a sandbox, and processes that end together.
+//! The containerizer: launches, isolates and destroys containers. Each container has a sandbox and a set of
+//! processes that are destroyed together.
 //!
-//! The code in this directory does not depend on frameworks or tasks.
+//! This crate does not depend on frameworks or tasks.
+
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test waits with a deadline"))]
 
 mod container;
 mod containerizer;
-pub(crate) mod dns;
-pub(crate) mod docker;
-pub(crate) mod environment;
-pub(crate) mod fetcher;
-pub(crate) mod gc;
-pub(crate) mod images;
-pub(crate) mod isolators;
-pub(crate) mod launch;
-pub(crate) mod logger;
-pub(crate) mod long_wait;
+pub mod dns;
+pub mod docker;
+pub mod environment;
+pub mod fetcher;
+pub mod flags;
+pub mod gc;
+pub mod images;
+pub mod isolators;
+pub mod launch;
+pub mod logger;
+pub mod long_wait;
+pub mod machine;
 mod measurement;
 mod metrics;
-pub(crate) mod rotation;
-pub(crate) mod stdio;
-pub(crate) mod terminal;
-pub(crate) mod tracker;
-pub(crate) mod wait_status;
+pub mod rotation;
+pub mod stdio;
+pub mod terminal;
+pub mod tracker;
+pub mod wait_status;
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::v1::task_status::Reason;
-use api::v1::value::Scalar;
-use api::v1::{
+use libprocess::{Deferred, Future, Upid};
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::value::Scalar;
+use mesos_api::v1::{
     CommandInfo, ContainerId, ContainerInfo, ContainerStatus, NetworkInfo, Resource, ResourceStatistics,
     TaskState,
 };
-use libprocess::{Deferred, Future, Upid};
+use mesos_checkpoint::Layout;
 use nix::sys::signal::Signal;
 
-pub(crate) use self::containerizer::MesosContainerizer;
+pub use self::containerizer::MesosContainerizer;
 use self::fetcher::FetcherSettings;
-use self::images::{Image, ImageSettings};
+use self::images::{Image, ImageSettings, PruneError};
 use self::isolators::Isolators;
 use self::launch::ForkServer;
 use self::rotation::Limits;
-pub(crate) use self::stdio::Stdio;
+pub use self::stdio::Stdio;
 use self::tracker::Tracker;
-use crate::checkpoint::Layout;
-use crate::resources::{scalar_amount, whole_machine};
+use crate::machine::{scalar_amount, whole_machine};
 
-/// Launches and ends containers. All methods except `processes` return at once, before the work is done.
+/// Launches and destroys containers. Every method except `processes` returns immediately and works
+/// asynchronously.
 pub trait Containerizer: Send + Sync + 'static {
-    /// The containerizer's actor. If it ends, the agent fails. The agent terminates it when it ends itself.
+    /// Returns the address of the containerizer's actor. The agent fails if this actor exits, and terminates
+    /// it on shutdown.
     fn upid(&self) -> &Upid;
 
-    /// Launches a container. `report` is called when its first process has started, and when the container has ended.
+    /// Launches a container. `report` is called when its first process has started and when the container has
+    /// terminated.
     fn launch(&self, config: ContainerConfig, report: Deferred<Report>);
 
-    /// Goes on with a container that an earlier agent has launched. `report` is called likewise. If its first process
-    /// does not run any more, the container has ended.
+    /// Recovers a container that a previous agent run launched. `report` is called as for `launch`. If the
+    /// first process is gone, the container is reported as terminated.
     fn recover(&self, config: ContainerConfig, report: Deferred<Report>);
 
-    /// Changes the resources that the container may use. Settled when the change is in effect.
-    fn update(&self, container: &ContainerId, resources: Vec<Resource>, limits: Ceiling) -> Future<()>;
+    /// Updates a container's resources and limits. The future resolves when the update is in effect.
+    fn update(&self, container: &ContainerId, resources: Vec<Resource>, limits: ResourceLimits)
+    -> Future<()>;
 
-    /// The container's executor has registered. Others may start now.
+    /// Signals that the container's executor has registered, so that other containers may launch.
     fn has_started(&self, _container: &ContainerId) {}
 
-    /// The container's usage; `None` if it is not running.
+    /// Returns a container's usage, or `None` if it is not running.
     fn usage(&self, container: &ContainerId) -> Future<Option<Usage>>;
 
-    /// The same for several containers, in their order.
+    /// Returns the usage of several containers, in the same order.
     fn usages(&self, containers: Vec<ContainerId>) -> Future<Vec<Option<Usage>>> {
         Future::all(containers.iter().map(|id| self.usage(id).outcome().map(|usage| usage.ok().flatten())))
     }
 
-    /// The pids of the container's processes. This one blocks.
+    /// Returns the pids of a container's processes. Blocks.
     fn processes(&self, container: &ContainerId) -> Vec<u32>;
 
-    /// Continues the container's processes if they were stopped.
+    /// Resumes a container's stopped processes with SIGCONT.
     fn wake(&self, container: &ContainerId);
 
     /// Sends a signal to the container's processes.
     fn signal(&self, container: &ContainerId, signal: Signal);
 
-    /// Ends a container and those inside it. An unknown container has ended already.
+    /// Destroys a container and its nested containers. Does nothing for an unknown container.
     fn destroy(&self, container: &ContainerId);
 
-    /// Removes all images but these, and those that containers use. The error says why it could not.
-    fn prune_images(&self, _excluded: Vec<String>) -> Future<Result<(), String>> {
+    /// Removes every image that is neither in `excluded` nor used by a container.
+    ///
+    /// # Errors
+    ///
+    /// The future resolves to an error message if a name in `excluded` is invalid, a pull is in progress, or
+    /// the image store cannot be modified.
+    fn prune_images(&self, _excluded: Vec<String>) -> Future<Result<(), PruneError>> {
         Future::ready(Ok(()))
     }
 }
 
 /// The settings for all containers.
-pub(crate) struct ContainerizerSettings {
-    /// The `mesos` command.
-    pub(crate) launcher: PathBuf,
-    /// The same, for containers. `None` on machines that cannot protect it.
-    pub(crate) own_program: Option<OwnedFd>,
-    /// Starts launchers; `None` to execute the `launcher` for each.
-    pub(crate) fork_server: Option<ForkServer>,
-    pub(crate) isolators: Isolators,
-    /// The isolator of containers that a Docker engine runs; `None` if there are no such containers.
-    pub(crate) docker: Option<Isolators>,
-    /// Whether there are others.
-    pub(crate) runs_processes: bool,
+pub struct ContainerizerSettings {
+    /// The path of the `mesos` binary.
+    pub launcher: PathBuf,
+    /// The same binary on a read-only mount, which launchers are executed from. `None` if the host cannot
+    /// protect it.
+    pub own_program: Option<OwnedFd>,
+    /// Forks launchers. With `None`, `launcher` is executed for each container.
+    pub fork_server: Option<ForkServer>,
+    /// The isolators of the Mesos containerizer, in the order in which they are called.
+    pub isolators: Isolators,
+    /// The isolator for Docker containers. `None` if the Docker containerizer is disabled.
+    pub docker: Option<Isolators>,
+    /// Whether the Mesos containerizer is enabled.
+    pub runs_processes: bool,
     /// `--default_container_info`
-    pub(crate) default_container: Option<ContainerInfo>,
-    pub(crate) fetcher: FetcherSettings,
-    pub(crate) images: ImageSettings,
-    pub(crate) tracker: Arc<dyn Tracker>,
-    pub(crate) layout: Layout,
-    /// Where containers with an image have their sandbox.
-    pub(crate) sandbox_directory: PathBuf,
-    /// Of the output files.
-    pub(crate) limits: Limits,
+    pub default_container: Option<ContainerInfo>,
+    /// How the URIs of commands are downloaded and cached.
+    pub fetcher: FetcherSettings,
+    /// How images are pulled, stored and garbage-collected.
+    pub images: ImageSettings,
+    /// Finds, signals and kills the processes of each container.
+    pub tracker: Arc<dyn Tracker>,
+    /// The paths below the agent's work directory.
+    pub layout: Layout,
+    /// The sandbox's path inside containers with an image.
+    pub sandbox_directory: PathBuf,
+    /// The size limits of `stdout` and `stderr`.
+    pub limits: Limits,
 }
 
 impl ContainerizerSettings {
@@ -122,61 +142,63 @@ impl ContainerizerSettings {
     }
 }
 
-/// A container to launch.
+/// The configuration of a container to launch.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ContainerConfig {
-    /// Its id.
+    /// The container's ID.
     pub id: ContainerId,
-    /// What to execute.
+    /// The command to execute.
     pub command: CommandInfo,
-    /// Its requirements beyond a sandbox, such as an image.
+    /// The requirements beyond a sandbox, such as an image.
     pub container: Option<ContainerInfo>,
-    /// Its whole environment.
+    /// The complete environment of the command.
     pub environment: BTreeMap<String, String>,
-    /// The path of its sandbox, which does not exist yet.
+    /// The host path of the sandbox, which the launch creates.
     pub sandbox: PathBuf,
-    /// The user it runs as; `None` for the agent's own.
+    /// The user to run as. `None` means the agent's user.
     pub user: Option<String>,
-    /// The resources that it may use at first.
+    /// The initial resource requests.
     pub resources: Vec<Resource>,
-    /// How much it may use beyond them.
-    pub limits: Ceiling,
-    /// Where it reads and writes; `None` for the files `stdout` and `stderr` in its sandbox, and no input.
-    pub(crate) stdio: Option<Stdio>,
-    /// Its image, once that is there.
-    pub(crate) image: Option<Arc<Image>>,
-    /// Those of its volumes, in their order.
-    pub(crate) volume_images: Vec<Arc<Image>>,
-    /// Where to write the pid of its first process. Such a container goes on if the agent ends.
+    /// The limits up to which the container may exceed its requests.
+    pub limits: ResourceLimits,
+    /// The standard streams. `None` means no stdin, and output to `stdout` and `stderr` in the sandbox.
+    pub stdio: Option<Stdio>,
+    /// The container's image, once it has been pulled.
+    pub image: Option<Arc<Image>>,
+    /// The images of the container's image volumes, in order.
+    pub volume_images: Vec<Arc<Image>>,
+    /// The file to checkpoint the first process's pid to. If set, the container survives agent restarts.
     pub forked_pid: Option<PathBuf>,
 }
 
 impl ContainerConfig {
-    /// A directory that has the sandbox, and that no task can replace. Each inner sandbox is at `containers/ID` in the one around it.
+    /// Returns the top-level container's sandbox, which contains this one and which no task can replace. Each
+    /// nested sandbox is at `containers/ID` in its parent's.
     pub(crate) fn outermost_sandbox(&self) -> &Path {
         let n_around = std::iter::successors(self.id.parent.as_deref(), |id| id.parent.as_deref()).count();
         self.sandbox.ancestors().nth(2 * n_around).unwrap_or(&self.sandbox)
     }
 }
 
-/// The most that a container may use, if that is not what its resources say. A limit may be infinite.
+/// The upper limits of a container, where they differ from its resource requests. A limit may be infinite.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Ceiling {
-    /// Processors.
+pub struct ResourceLimits {
+    /// The CPU limit, in CPUs.
     pub cpus: Option<f64>,
-    /// Memory, in megabytes.
+    /// The memory limit, in megabytes.
     pub mem: Option<f64>,
 }
 
-impl Ceiling {
-    /// The limits that a call or a task names.
-    pub(crate) fn of(limits: &BTreeMap<String, Scalar>) -> Ceiling {
+impl ResourceLimits {
+    /// Reads the `limits` map of a call or a task.
+    pub fn of(limits: &BTreeMap<String, Scalar>) -> ResourceLimits {
         let limit = |name: &str| limits.get(name).map(|limit| limit.value);
-        Ceiling { cpus: limit("cpus"), mem: limit("mem") }
+        ResourceLimits { cpus: limit("cpus"), mem: limit("mem") }
     }
 
-    /// How early the kernel ends a container when the machine has no memory left: 1000 is first. One that may use more than its
-    /// resources goes before the others, and the sooner the less it has. `None` for the others.
+    /// Returns the `oom_score_adj` for a container whose memory limit exceeds its request, or `None`
+    /// otherwise. The score approaches 1000 as the request shrinks, so these containers are OOM-killed first
+    /// when the host runs out of memory. See proc(5).
     pub(crate) fn oom_score(self, resources: &[Resource]) -> Option<u32> {
         let own = scalar_amount(resources, "mem");
         let whole = self.mem.filter(|limit| *limit > own).and_then(|_| whole_machine("mem"))?;
@@ -184,49 +206,50 @@ impl Ceiling {
     }
 }
 
-/// A report about a container.
+/// A container lifecycle event, sent by the containerizer to the agent.
 #[derive(Debug, Clone)]
 pub struct Report {
-    /// The container.
+    /// The container that the event is about.
     pub container_id: ContainerId,
-    /// What happened.
+    /// The event.
     pub kind: ReportKind,
 }
 
-/// The start or the end of a container.
+/// The kind of a container lifecycle event.
 #[derive(Debug, Clone)]
 pub enum ReportKind {
-    /// Its first process has started.
+    /// The container's first process has started.
     Forked {
-        /// That process.
+        /// The pid of the first process.
         pid: u32,
-        /// The networks that it has for itself.
+        /// The container's own networks. Empty on the host network.
         networks: Vec<NetworkInfo>,
     },
-    /// The container and all its processes have ended.
+    /// The container has terminated and all of its processes have exited.
     Ended(Termination),
 }
 
-/// How a container ended.
+/// How a container terminated.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Termination {
-    /// The wait status of its first process.
+    /// The raw wait status of the first process, if known. See waitpid(2).
     pub status: Option<i32>,
-    /// The final state of its tasks, if the container determines it, for example after it exceeded a limit.
+    /// The terminal state for the container's tasks, if the containerizer determines it, for example after a
+    /// limit was exceeded.
     pub state: Option<TaskState>,
-    /// The reason for its tasks' terminal updates.
+    /// The reason for the tasks' terminal status updates.
     pub reason: Option<Reason>,
-    /// The reason as text.
+    /// A human-readable description.
     pub message: String,
-    /// The resources that it exceeded.
+    /// The resources whose limits the container exceeded.
     pub limited_resources: Vec<Resource>,
 }
 
 /// The current usage and status of a container.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Usage {
-    /// Its usage and limits.
+    /// The resource usage and limits.
     pub statistics: ResourceStatistics,
-    /// Its status, as reported by the isolators.
+    /// The status that the isolators report, such as IP addresses.
     pub status: ContainerStatus,
 }

@@ -1,12 +1,15 @@
-//! The logger, `mesos containerizer log`: copies a container's output from two pipes to `stdout` and `stderr` in its sandbox.
+//! The logger, `mesos containerizer log`: copies a container's output from two pipes to `stdout` and `stderr`
+//! in its sandbox.
 //!
-//! A container must not get the files themselves. `/dev/stderr` is a link to `/proc/self/fd/2`, so `echo > /dev/stderr` opens
-//! the file anew with `O_TRUNC`, and erases it. A pipe ignores that flag. See proc_pid_fd(5).
+//! A container must not get the files themselves. `/dev/stderr` is a symlink to `/proc/self/fd/2`, so `echo >
+//! /dev/stderr` reopens the file with `O_TRUNC` and erases it. A pipe ignores that flag. See proc_pid_fd(5).
 //!
-//! The logger belongs neither to the container nor to the agent: the last output of a killed container is written, and the agent
-//! may restart. It runs as the container's user, and exits when nobody can write to the pipes any more.
+//! The logger is independent of both the container and the agent, so it writes the last output of a killed
+//! container and survives agent restarts. It runs as the container's user and exits when all write ends of
+//! the pipes are closed.
 //!
-//! Bytes leave a pipe only after they are in the file. So a writer that finds its pipe empty knows that the file is complete.
+//! Bytes are consumed from a pipe only after they are in the file, so a writer that finds its pipe empty
+//! knows that the file is complete.
 
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut, PipeReader, PipeWriter, Read};
@@ -28,10 +31,10 @@ use serde::{Deserialize, Serialize};
 
 use super::rotation::{Limits, LogFile};
 
-/// The most bytes that are copied at once: the default capacity of a pipe.
+/// The copy buffer size: the default capacity of a pipe.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// What the agent tells a logger.
+/// The configuration that the agent sends to a logger.
 #[derive(Serialize, Deserialize)]
 pub(super) struct LoggerConfig {
     pub(super) limits: Limits,
@@ -40,14 +43,14 @@ pub(super) struct LoggerConfig {
 }
 
 impl LoggerConfig {
-    /// Returns the standard input for a logger, and the pipes that become the container's standard output and error. The
-    /// logger's own standard output and error have to be the files. `sandbox` is passed as a descriptor, because a
-    /// tenant can replace the path of a nested sandbox by a symbolic link.
+    /// Returns the logger's stdin, and the pipes that become the container's stdout and stderr. The logger's
+    /// own stdout and stderr must be the log files. `sandbox` is passed as a file descriptor, because a
+    /// tenant can replace the path of a nested sandbox with a symlink.
     pub(super) fn connect(&self, sandbox: OwnedFd) -> io::Result<(OwnedFd, [OwnedFd; 2])> {
         let ((from_stdout, stdout), (from_stderr, stderr)) = (io::pipe()?, io::pipe()?);
         for pipe in [&stdout, &stderr] {
-            // Opening `/dev/stderr` checks the mode of the pipe, and a task may switch to any user. Other processes cannot
-            // reach it: `/proc/PID/fd` needs the right to trace the process.
+            // Opening `/dev/stderr` checks the pipe's mode, and a task may switch to any user. Other
+            // processes cannot reach the pipe, because `/proc/PID/fd` requires ptrace access.
             fchmod(pipe, Mode::from_raw_mode(0o622))?;
         }
         let (ours, theirs) = UnixStream::pair()?;
@@ -60,8 +63,9 @@ impl LoggerConfig {
     }
 }
 
-/// Whether all that this process and its children have written to the standard output and error is in the files.
-pub(crate) fn is_flushed() -> bool {
+/// Returns whether everything that this process and its children wrote to stdout and stderr has reached the
+/// files.
+pub fn is_flushed() -> bool {
     [io::stdout().as_fd(), io::stderr().as_fd()].into_iter().all(|output| {
         let is_pipe = fstat(output).is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::Fifo);
         !is_pipe || rustix::io::ioctl_fionread(output).unwrap_or(0) == 0
@@ -69,7 +73,7 @@ pub(crate) fn is_flushed() -> bool {
 }
 
 /// Runs until both pipes are closed.
-pub(crate) fn main() -> ExitCode {
+pub fn main() -> ExitCode {
     match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -80,10 +84,11 @@ pub(crate) fn main() -> ExitCode {
 }
 
 fn run() -> io::Result<()> {
-    // Without its logger, a container dies of SIGPIPE. So signals for the agent's process group, or for all processes with its
-    // name, must not end it.
+    // Without its logger, a container dies of SIGPIPE. Signals sent to the agent's process group, or to all
+    // processes with its name, must therefore not kill the logger.
     SigSet::all().thread_block()?;
-    // It stays in the agent's session: in another one, the agent would take it for an orphan of a container.
+    // Stay in the agent's session. In another session, the agent would mistake the logger for a container's
+    // orphan.
     setpgid(Pid::from_raw(0), Pid::from_raw(0))?;
     let mut buffer = vec![0; CHUNK_BYTES];
     let (config, mut pipes) = receive(&mut buffer)?;
@@ -134,7 +139,7 @@ fn receive(buffer: &mut [u8]) -> io::Result<(LoggerConfig, Vec<OwnedFd>)> {
     Ok((serde_json::from_slice(&buffer[..length])?, pipes))
 }
 
-/// Copies one chunk, and returns its length: 0 at the end of the pipe. It peeks with tee(2), writes, and only then consumes.
+/// Copies one chunk and returns its length, or 0 at EOF. Peeks with tee(2), writes, and only then consumes.
 fn copy(
     pipe: &mut File,
     file: &mut LogFile,

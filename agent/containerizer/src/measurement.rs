@@ -1,4 +1,4 @@
-//! Measures what running containers use.
+//! Samples the resource usage of running containers.
 
 use std::sync::Arc;
 
@@ -6,28 +6,29 @@ use libprocess::{Context, Future, Process};
 
 use super::isolators::Isolation;
 use super::tracker::{Stat, Tracker};
-use super::{Ceiling, ContainerConfig, Usage};
-use crate::resources::whole_machine;
+use super::{ContainerConfig, ResourceLimits, Usage};
+use crate::machine::whole_machine;
 
-/// How many threads share the containers of one request. To wake a thread for each would take longer than to measure them.
+/// The number of threads that share the containers of one request. Waking a thread per container would take
+/// longer than measuring it.
 const THREADS: usize = 8;
 
-/// What a container's actor knows about its usage. The isolators know the rest.
+/// The inputs for sampling one container's usage, taken from its actor.
 pub(super) struct Measurement {
     pub(super) config: Arc<ContainerConfig>,
     pub(super) isolation: Arc<Isolation>,
     pub(super) cpus: f64,
     /// In megabytes.
     pub(super) mem: f64,
-    pub(super) limits: Ceiling,
+    pub(super) limits: ResourceLimits,
 }
 
 impl Measurement {
-    /// Blocks.
+    /// Samples the usage. Blocks.
     fn take(self, tracker: &dyn Tracker, timestamp: f64) -> Usage {
         let processes = self.isolation.counts_processes().then(|| tracker.processes(&self.config.id));
         let stats: Vec<Stat> = processes.into_iter().flatten().filter_map(Stat::of).collect();
-        // Without a limit, a container can use all that the machine has.
+        // An infinite limit is reported as the host's capacity.
         let most = |limit: f64, name| if limit.is_finite() { Some(limit) } else { whole_machine(name) };
         let bytes = |megabytes: f64| (megabytes * 1024.0 * 1024.0) as u64;
         let mut usage = Usage::default();
@@ -42,7 +43,7 @@ impl Measurement {
     }
 }
 
-/// The usages in the same order.
+/// Samples all containers and returns their usage in the same order.
 pub(super) fn take_all<P: Process>(
     all: Vec<Option<Measurement>>,
     tracker: &Arc<dyn Tracker>,

@@ -1,4 +1,4 @@
-//! The metrics of the containerizer and its isolators. The names are those of Apache Mesos.
+//! The metrics of the containerizer and its isolators, under the same names as in Apache Mesos.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,11 +7,12 @@ use libprocess::{Context, Process};
 
 use super::isolators::Isolator;
 
-/// How old the metrics of isolators may be. They read files, so they are not asked for each request.
+/// The refresh interval of isolator metrics. They read files, so they are not computed per request.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 const CONTAINERS: &str = "containerizer/mesos/container_destroy_errors";
-/// Of root file systems. Mesos counts each kind of them apart, too, and `bind` always has a counter.
+/// The counters for failures to remove a root filesystem. Mesos also counts per backend, and always has a
+/// counter for `bind`.
 const ROOTS: [&str; 2] = [
     "containerizer/mesos/provisioner/remove_container_errors",
     "containerizer/mesos/provisioner/bind/remove_rootfs_errors",
@@ -23,7 +24,7 @@ pub(super) fn install<P: Process>(ctx: &Context<P>) {
     }
 }
 
-/// `failed` are the isolators that could not clean up.
+/// Counts a container's cleanup errors. `failed` names the isolators that failed.
 pub(super) fn count<P: Process>(failed: &[&str], ctx: &Context<P>) {
     if !failed.is_empty() {
         ctx.metrics().counter(CONTAINERS).inc();
@@ -33,7 +34,7 @@ pub(super) fn count<P: Process>(failed: &[&str], ctx: &Context<P>) {
     }
 }
 
-/// Lets the isolators set their metrics, now and from time to time.
+/// Refreshes the isolators' metrics now and then every `INTERVAL`.
 pub(super) fn refresh<P: Process>(mut isolators: Vec<Arc<dyn Isolator>>, ctx: &mut Context<P>) {
     if isolators.is_empty() {
         return;

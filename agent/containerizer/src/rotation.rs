@@ -5,53 +5,63 @@ use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 
-use api::byte_size;
+use mesos_api::byte_size;
 use nix::fcntl::OFlag;
 use serde::{Deserialize, Serialize};
 
 use super::ContainerConfig;
 use super::environment::variables;
 
-/// The variables with which a task sets its own limits, as with Mesos's `LogrotateContainerLogger`.
+/// The prefix of the variables with which a task sets its own limits, as with Mesos's
+/// `LogrotateContainerLogger`.
 const PREFIX: &str = "CONTAINER_LOGGER_";
-/// Less than a page would be full at once.
+/// The minimum size. A file smaller than a page would rotate constantly.
 const BYTES_MIN: u64 = 4096;
 const KEPT_MAX: u32 = 1000;
 
-/// How large an output file may become.
+/// The rotation limit of one output file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Limit {
-    pub(crate) bytes: u64,
-    /// How many full files are kept beside it.
-    pub(crate) kept: u32,
+pub struct Limit {
+    /// The size at which the file is rotated.
+    pub bytes: u64,
+    /// The number of rotated files to keep.
+    pub kept: u32,
 }
 
-/// The limits of the files `stdout` and `stderr`; a file without one may grow.
-pub(crate) type Limits = [Option<Limit>; 2];
+/// The limits of `stdout` and `stderr`. `None` means unlimited.
+pub type Limits = [Option<Limit>; 2];
 
 /// A limit is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum LimitError {
+pub enum LimitError {
+    /// The size is not a number with a unit.
     #[error(transparent)]
     Size(#[from] byte_size::ByteSizeError),
-    #[error("the size is at least {BYTES_MIN}B")]
+    /// The size is below 4096 bytes.
+    #[error("the size must be at least {BYTES_MIN}B")]
     Small,
+    /// These logrotate options are not supported.
     #[error("the only supported option is `rotate N`, with 0 to {KEPT_MAX} files; this is `{0}`")]
     Option(String),
 }
 
-pub(crate) fn size(text: &str) -> Result<u64, LimitError> {
+/// Parses a file size such as `10MB` into bytes.
+///
+/// # Errors
+/// [`LimitError::Size`] if it is malformed, [`LimitError::Small`] if it is below the minimum.
+pub fn size(text: &str) -> Result<u64, LimitError> {
     let bytes = byte_size::parse(text)?;
     if bytes < BYTES_MIN { Err(LimitError::Small) } else { Ok(bytes) }
 }
 
-/// Reads `rotate N`.
-pub(crate) fn kept(options: &str) -> Result<u32, LimitError> {
+/// Parses the logrotate option `rotate N`.
+pub fn parse_rotate_count(options: &str) -> Result<u32, LimitError> {
     let number = options.trim().strip_prefix("rotate ").and_then(|number| number.trim().parse().ok());
     number.filter(|number| *number <= KEPT_MAX).ok_or_else(|| LimitError::Option(options.trim().to_owned()))
 }
 
-/// The limits of a container: those of the agent, unless its environment sets others. `Err` names the invalid variable.
+/// Returns a container's limits: the agent's, unless its environment overrides them. An error names the
+/// invalid variable.
 pub(crate) fn limits_of(agent: Limits, config: &ContainerConfig) -> Result<Limits, (String, LimitError)> {
     let own: Vec<_> = config.command.environment.iter().flat_map(variables).collect();
     let given = |name: &str| {
@@ -62,7 +72,8 @@ pub(crate) fn limits_of(agent: Limits, config: &ContainerConfig) -> Result<Limit
         let (max, options) =
             (format!("{PREFIX}MAX_{stream}_SIZE"), format!("{PREFIX}LOGROTATE_{stream}_OPTIONS"));
         let bytes = given(&max).map(size).transpose().map_err(|error| (max.clone(), error))?;
-        let kept = given(&options).map(kept).transpose().map_err(|error| (options.clone(), error))?;
+        let kept =
+            given(&options).map(parse_rotate_count).transpose().map_err(|error| (options.clone(), error))?;
         let Some(bytes) = bytes.or(of.map(|it| it.bytes)) else { return Ok(None) };
         Ok(Some(Limit { bytes, kept: kept.or(of.map(|it| it.kept)).unwrap_or(1) }))
     };
@@ -88,7 +99,7 @@ impl LogFile {
     pub(super) fn write(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let room = self.limit.bytes.saturating_sub(self.size).min(bytes.len() as u64) as usize;
-            // Lines stay whole, unless one is longer than a file, or comes in pieces.
+            // Rotate at a line break, unless a line is longer than the limit or arrives in pieces.
             let fits = if room == bytes.len() {
                 room
             } else {
@@ -132,7 +143,7 @@ mod tests {
     fn limits_are_read_and_errors_say_what_is_right() {
         assert_eq!(size("10MB"), Ok(10 << 20));
         assert_eq!(size("1KB"), Err(LimitError::Small));
-        assert_eq!(kept(" rotate 9\n"), Ok(9));
-        assert_eq!(kept("compress"), Err(LimitError::Option("compress".into())));
+        assert_eq!(parse_rotate_count(" rotate 9\n"), Ok(9));
+        assert_eq!(parse_rotate_count("compress"), Err(LimitError::Option("compress".into())));
     }
 }

@@ -1,4 +1,4 @@
-//! The input and output of a container that a person works in: pipes, or a terminal.
+//! The standard streams of an interactive container: pipes or a pseudoterminal.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -14,54 +14,56 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::pty::{OpenptFlags, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
-/// How long one call of [`Output::read`] waits.
-const WAIT: u16 = 10_000;
-const PIECE: usize = 32 << 10;
+/// The timeout of one [`Output::read`] call, in milliseconds.
+const POLL_TIMEOUT_MS: u16 = 10_000;
+const CHUNK_BYTES: usize = 32 << 10;
 
-/// Where a container's program reads and writes. The launcher opens these paths.
+/// The paths of a container's standard streams, which the launcher opens.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Stdio {
-    /// Its standard input. A terminal becomes the one that controls the program.
+pub struct Stdio {
+    /// The program's stdin. A terminal becomes its controlling terminal.
     pub(crate) input: PathBuf,
     pub(crate) output: PathBuf,
     pub(crate) errors: PathBuf,
 }
 
-/// The agent's end of the input.
-pub(crate) struct Input {
-    /// `None` after the end.
+/// The agent's end of the container's stdin.
+pub struct Input {
+    /// `None` once closed.
     file: Option<Arc<File>>,
     is_terminal: bool,
 }
 
-/// The agent's ends of the output.
-pub(crate) struct Output {
+/// The agent's ends of the container's stdout and stderr.
+pub struct Output {
     output: Option<File>,
     errors: Option<File>,
 }
 
-/// The container's ends.
-pub(crate) struct Others {
-    /// To be dropped when the container runs: the output ends with the last copy of these.
-    pub(crate) outputs: Vec<OwnedFd>,
-    /// The launcher opens this one late. To be dropped when the container has ended.
-    pub(crate) input: OwnedFd,
+/// The container's ends of the streams, which the agent holds open until the launcher has opened them.
+pub struct ContainerEnds {
+    /// Drop these once the container is running: the output reaches EOF only when the last copy is closed.
+    pub outputs: Vec<OwnedFd>,
+    /// The launcher opens stdin late, so drop this only after the container has terminated.
+    pub input: OwnedFd,
 }
 
-/// What a container has written.
+/// The result of reading a container's output.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Written {
+pub enum ReadResult {
+    /// Bytes from stdout, or from the terminal.
     Output(Vec<u8>),
+    /// Bytes from stderr.
     Errors(Vec<u8>),
-    /// Nothing yet.
+    /// No data yet.
     Nothing,
-    /// Nothing will come any more.
+    /// All output streams are closed.
     End,
 }
 
 impl Stdio {
-    /// For a command whose output nobody reads.
-    pub(crate) fn none() -> Stdio {
+    /// Connects all three streams to `/dev/null`.
+    pub fn none() -> Stdio {
         let null = PathBuf::from("/dev/null");
         Stdio { input: null.clone(), output: null.clone(), errors: null }
     }
@@ -75,16 +77,17 @@ fn winsize([columns, rows]: [u16; 2]) -> Winsize {
     Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 }
 }
 
-/// The two ends of a terminal.
+/// A pseudoterminal pair. See pty(7).
 pub(super) struct Pty {
-    /// For who serves it.
+    /// The master side.
     pub(super) ours: File,
-    /// For the program.
+    /// The slave side, for the program.
     pub(super) theirs: File,
     pub(super) path: PathBuf,
 }
 
-/// Opens a terminal of this many columns and rows. No process that is started meanwhile inherits it.
+/// Opens a pseudoterminal of size `[columns, rows]`. Both sides are close-on-exec, so concurrently spawned
+/// processes do not inherit them.
 pub(super) fn open_pty(size: [u16; 2]) -> io::Result<Pty> {
     let ours = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
     unlockpt(&ours)?;
@@ -94,13 +97,13 @@ pub(super) fn open_pty(size: [u16; 2]) -> io::Result<Pty> {
     Ok(Pty { ours: ours.into(), theirs, path })
 }
 
-/// Makes pipes, or a terminal of this many columns and rows.
-pub(crate) fn open(terminal: Option<[u16; 2]>) -> io::Result<(Input, Output, Others, Stdio)> {
+/// Creates pipes, or a pseudoterminal if `terminal` gives a size as `[columns, rows]`.
+pub fn open(terminal: Option<[u16; 2]>) -> io::Result<(Input, Output, ContainerEnds, Stdio)> {
     if let Some(size) = terminal {
         let Pty { ours: output, theirs, path: at } = open_pty(size)?;
         let input = Input::terminal(output.try_clone()?);
         let stdio = Stdio { input: at.clone(), output: at.clone(), errors: at };
-        let others = Others { outputs: Vec::new(), input: theirs.into() };
+        let others = ContainerEnds { outputs: Vec::new(), input: theirs.into() };
         return Ok((input, Output { output: Some(output), errors: None }, others, stdio));
     }
     let ((input, to_input), (from_output, output), (from_errors, errors)) =
@@ -113,7 +116,7 @@ pub(crate) fn open(terminal: Option<[u16; 2]>) -> io::Result<(Input, Output, Oth
     let file = |end: OwnedFd| File::from(end);
     let own = Output { output: Some(file(from_output.into())), errors: Some(file(from_errors.into())) };
     let to_input = Input { file: Some(Arc::new(file(to_input.into()))), is_terminal: false };
-    let others = Others { outputs: vec![output.into(), errors.into()], input: input.into() };
+    let others = ContainerEnds { outputs: vec![output.into(), errors.into()], input: input.into() };
     Ok((to_input, own, others, stdio))
 }
 
@@ -122,13 +125,13 @@ impl Input {
         Input { file: Some(Arc::new(file)), is_terminal: true }
     }
 
-    /// To write to it from another thread; `None` after the end.
-    pub(crate) fn file(&self) -> Option<Arc<File>> {
+    /// Returns a handle for writing from another thread, or `None` once closed.
+    pub fn file(&self) -> Option<Arc<File>> {
         self.file.clone()
     }
 
-    /// Ends the input. A terminal gets the character that does that (Ctrl-D).
-    pub(crate) fn end(&mut self) {
+    /// Closes stdin. A terminal is sent the EOF character (Ctrl-D).
+    pub fn close(&mut self) {
         if let Some(input) = self.file.take()
             && self.is_terminal
         {
@@ -136,41 +139,42 @@ impl Input {
         }
     }
 
-    pub(crate) fn resize(&self, size: [u16; 2]) {
+    /// Sets the terminal's window size to `[columns, rows]`. Does nothing without a terminal.
+    pub fn resize(&self, size: [u16; 2]) {
         let Some(terminal) = self.file.as_ref().filter(|_| self.is_terminal) else { return };
         let _ = tcsetwinsize(terminal, winsize(size));
     }
 }
 
 impl Output {
-    /// Both streams in one.
+    /// Wraps a single stream that combines stdout and stderr.
     pub(super) fn one(file: File) -> Output {
         Output { output: Some(file), errors: None }
     }
 
-    /// Waits for what the container writes. Blocks for some seconds at most.
-    pub(crate) fn read(&mut self) -> Written {
+    /// Reads the container's next output. Blocks for at most `POLL_TIMEOUT_MS`.
+    pub fn read(&mut self) -> ReadResult {
         let open: Vec<_> = [&self.output, &self.errors].into_iter().flatten().collect();
         if open.is_empty() {
-            return Written::End;
+            return ReadResult::End;
         }
         let mut polled: Vec<_> =
             open.iter().map(|file| PollFd::new(file.as_fd(), PollFlags::POLLIN)).collect();
-        if !matches!(poll(&mut polled, PollTimeout::from(WAIT)), Ok(1..)) {
-            return Written::Nothing;
+        if !matches!(poll(&mut polled, PollTimeout::from(POLL_TIMEOUT_MS)), Ok(1..)) {
+            return ReadResult::Nothing;
         }
         let ready = polled.iter().position(|fd| fd.any().unwrap_or(false)).unwrap_or(0);
         let is_output = ready == 0 && self.output.is_some();
         let end = if is_output { &mut self.output } else { &mut self.errors };
-        let mut data = vec![0; PIECE];
-        // Reading from a terminal that nobody has open any more is an error.
+        let mut data = vec![0; CHUNK_BYTES];
+        // Reading a pty master fails with EIO once the slave side is closed, so treat errors as EOF.
         let n = end.as_mut().and_then(|file| file.read(&mut data).ok()).unwrap_or(0);
         if n == 0 {
             *end = None;
-            return Written::Nothing;
+            return ReadResult::Nothing;
         }
         data.truncate(n);
-        if is_output { Written::Output(data) } else { Written::Errors(data) }
+        if is_output { ReadResult::Output(data) } else { ReadResult::Errors(data) }
     }
 }
 
@@ -189,14 +193,14 @@ mod tests {
         let mut child = command.stdout(write(&stdio.output)).stderr(write(&stdio.errors)).spawn().unwrap();
         drop((command, others));
         (&*to.file().unwrap()).write_all(input).unwrap();
-        to.end();
+        to.close();
         let (mut output, mut errors) = (Vec::new(), Vec::new());
         loop {
             match from.read() {
-                Written::Output(data) => output.extend(data),
-                Written::Errors(data) => errors.extend(data),
-                Written::Nothing => {}
-                Written::End => break,
+                ReadResult::Output(data) => output.extend(data),
+                ReadResult::Errors(data) => errors.extend(data),
+                ReadResult::Nothing => {}
+                ReadResult::End => break,
             }
         }
         assert!(child.wait().unwrap().success());

@@ -1,8 +1,9 @@
-//! Terminals of tasks: `mesos containerizer terminal` copies what a program writes to its terminal to the file `stdout`, and to
-//! everybody who is attached.
+//! Task terminals. `mesos containerizer terminal` copies a program's terminal output to the `stdout` file and
+//! to every attached client.
 //!
-//! It is a process of its own, because the task has to keep its terminal when the agent restarts. Who connects to its socket gets
-//! the terminal itself, for input and the size of the window, and then the output from now on.
+//! It is a separate process, because the task must keep its terminal across agent restarts. A client that
+//! connects to its socket receives the pty master, for input and window size changes, followed by all
+//! subsequent output.
 
 use std::fs::{self, File};
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
@@ -13,7 +14,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-use api::v1::TtyInfo;
+use mesos_api::v1::TtyInfo;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::{ForkResult, Pid, User, fork, setpgid};
 use rustix::net::{
@@ -25,14 +26,15 @@ use super::stdio::{Input, Output, Pty, open_pty};
 
 /// The name of the socket in its directory.
 const SOCKET: &str = "socket";
-const PIECE: usize = 32 << 10;
-/// How much may wait for somebody who reads slowly. After that he is cut off, because the task must not wait for him.
-const WAITING_MAX: usize = 4 << 20;
-/// The size of a terminal without a window.
+const CHUNK_BYTES: usize = 32 << 10;
+/// The maximum backlog for a slow client. Beyond it the client is disconnected, because the task must not
+/// block on it.
+const BACKLOG_BYTES_MAX: usize = 4 << 20;
+/// The default terminal size, as `[columns, rows]`.
 const SIZE: [u16; 2] = [80, 24];
 
-/// Columns and rows, as a framework asks for them.
-pub(crate) fn size_of(tty: &TtyInfo) -> [u16; 2] {
+/// Returns the requested terminal size as `[columns, rows]`.
+pub fn size_of(tty: &TtyInfo) -> [u16; 2] {
     let part = |wanted: u32, default: u16| u16::try_from(wanted).ok().filter(|it| *it > 0).unwrap_or(default);
     tty.window_size.as_ref().map_or(SIZE, |size| [part(size.columns, SIZE[0]), part(size.rows, SIZE[1])])
 }
@@ -43,12 +45,14 @@ pub(crate) struct Terminal {
     pub(crate) path: PathBuf,
 }
 
-/// Sockets have short paths only, so the directory is named by its descriptor.
-fn short(directory: &File) -> PathBuf {
+/// Returns the socket's path through the directory's file descriptor, because Unix socket paths are limited
+/// in length.
+fn socket_path(directory: &File) -> PathBuf {
     format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd()).into()
 }
 
-/// Opens a terminal, and starts the process that serves it in `directory`. What is written also goes to `log`. Blocks.
+/// Opens a terminal and starts the process that serves it in `directory`. The output is also written to
+/// `log`. Blocks.
 pub(crate) fn start(
     program: &Path,
     directory: &Path,
@@ -59,25 +63,25 @@ pub(crate) fn start(
     fs::create_dir_all(directory)?;
     fs::set_permissions(directory, fs::Permissions::from_mode(0o700))?;
     let _ = fs::remove_file(directory.join(SOCKET));
-    let listener = UnixListener::bind(short(&File::open(directory)?))?;
+    let listener = UnixListener::bind(socket_path(&File::open(directory)?))?;
     let Pty { ours, theirs, path } = open_pty(size)?;
     if let Some(owner) = owner {
         fchown(&theirs, Some(owner.uid.as_raw()), Some(owner.gid.as_raw()))?;
     }
     let mut command = Command::new(program);
     command.args(["containerizer", "terminal"]).env_clear().current_dir(directory);
-    // Only three descriptors can be passed on safely.
+    // Only the three standard file descriptors can be passed safely.
     command.stdin(ours).stdout(log).stderr(OwnedFd::from(listener));
     let status = command.status()?;
     if !status.success() {
-        return Err(io::Error::other(format!("the process of the terminal ended with {status}")));
+        return Err(io::Error::other(format!("the terminal process failed with {status}")));
     }
     Ok(Terminal { file: theirs.into(), path })
 }
 
-/// Attaches to a terminal that is served in `directory`. Blocks shortly.
-pub(crate) fn attach(directory: &Path) -> io::Result<(Input, Output)> {
-    let socket = UnixStream::connect(short(&File::open(directory)?))?;
+/// Attaches to the terminal that is served in `directory`. Blocks briefly.
+pub fn attach(directory: &Path) -> io::Result<(Input, Output)> {
+    let socket = UnixStream::connect(socket_path(&File::open(directory)?))?;
     let mut byte = [0];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
@@ -90,25 +94,25 @@ pub(crate) fn attach(directory: &Path) -> io::Result<(Input, Output)> {
     Ok((Input::terminal(terminal.into()), Output::one(OwnedFd::from(socket).into())))
 }
 
-/// Somebody who is attached.
-struct Reader {
+/// An attached client.
+struct AttachedClient {
     socket: UnixStream,
     waiting: Vec<u8>,
 }
 
-impl Reader {
-    /// Welcomes somebody, with the terminal.
-    fn new(socket: UnixStream, terminal: &File) -> io::Result<Reader> {
+impl AttachedClient {
+    /// Accepts a client and sends it the pty master.
+    fn new(socket: UnixStream, terminal: &File) -> io::Result<AttachedClient> {
         let files = [terminal.as_fd()];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut ancillary = SendAncillaryBuffer::new(&mut space);
         ancillary.push(SendAncillaryMessage::ScmRights(&files));
         sendmsg(&socket, &[IoSlice::new(&[0])], &mut ancillary, SendFlags::empty())?;
         socket.set_nonblocking(true)?;
-        Ok(Reader { socket, waiting: Vec::new() })
+        Ok(AttachedClient { socket, waiting: Vec::new() })
     }
 
-    /// Whether he still reads.
+    /// Buffers and sends output. Returns false if the client has disconnected or is too slow.
     fn write(&mut self, bytes: &[u8]) -> bool {
         self.waiting.extend_from_slice(bytes);
         while !self.waiting.is_empty() {
@@ -119,12 +123,13 @@ impl Reader {
                 Err(_) => return false,
             }
         }
-        self.waiting.len() <= WAITING_MAX
+        self.waiting.len() <= BACKLOG_BYTES_MAX
     }
 }
 
-/// `mesos containerizer terminal`: the process that [`start`] starts. Its parent returns at once.
-pub(crate) fn main() -> ExitCode {
+/// `mesos containerizer terminal`: the process that `start` spawns. It forks, and the parent exits
+/// immediately.
+pub fn main() -> ExitCode {
     let own = |fd: io::Result<OwnedFd>| fd.map_err(|_| ExitCode::FAILURE);
     let opened = || -> Result<_, ExitCode> {
         let terminal = own(io::stdin().as_fd().try_clone_to_owned())?;
@@ -136,23 +141,24 @@ pub(crate) fn main() -> ExitCode {
         Ok(opened) => opened,
         Err(code) => return code,
     };
-    // SAFETY: this process has one thread.
+    // SAFETY: this process is single-threaded.
     match unsafe { fork() } {
         Ok(ForkResult::Parent { .. }) => return ExitCode::SUCCESS,
         Ok(ForkResult::Child) => {}
         Err(_) => return ExitCode::FAILURE,
     }
-    // Signals of the agent's terminal do not reach it. In another session, the agent would take it for an orphan.
+    // A new process group avoids signals from the agent's terminal. Stay in the session, or the agent would
+    // mistake this process for an orphan.
     let _ = setpgid(Pid::from_raw(0), Pid::from_raw(0));
     serve(terminal, log, &listener);
     remove_socket();
     ExitCode::SUCCESS
 }
 
-/// Until nobody has the terminal open any more.
+/// Copies output until the slave side of the terminal is closed.
 fn serve(mut terminal: File, mut log: File, listener: &UnixListener) {
-    let mut readers: Vec<Reader> = Vec::new();
-    let mut piece = vec![0; PIECE];
+    let mut readers: Vec<AttachedClient> = Vec::new();
+    let mut piece = vec![0; CHUNK_BYTES];
     loop {
         let mut polled = vec![
             PollFd::new(terminal.as_fd(), PollFlags::POLLIN),
@@ -175,10 +181,10 @@ fn serve(mut terminal: File, mut log: File, listener: &UnixListener) {
         if !ready[0].is_empty() {
             match terminal.read(&mut piece) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // Reading from a terminal that nobody has open any more is an error.
+                // Reading a pty master fails with EIO once the slave side is closed.
                 Ok(0) | Err(_) => break,
                 Ok(n) => {
-                    // On a full disk the output is lost, but the task goes on.
+                    // On a full disk the output is lost, but the task keeps running.
                     let _ = log.write_all(&piece[..n]);
                     readers.retain_mut(|reader| reader.write(&piece[..n]));
                 }
@@ -186,19 +192,19 @@ fn serve(mut terminal: File, mut log: File, listener: &UnixListener) {
         }
         if !ready[1].is_empty()
             && let Ok((socket, _)) = listener.accept()
-            && let Ok(reader) = Reader::new(socket, &terminal)
+            && let Ok(reader) = AttachedClient::new(socket, &terminal)
         {
             readers.push(reader);
         }
     }
-    for Reader { mut socket, waiting } in readers {
+    for AttachedClient { mut socket, waiting } in readers {
         let _ = socket.set_nonblocking(false);
         let _ = socket.set_write_timeout(Some(std::time::Duration::from_secs(10)));
         let _ = socket.write_all(&waiting);
     }
 }
 
-/// Removes the socket and its directory, which is the current one, and those above that are empty then.
+/// Removes the socket, its directory (the working directory), and any ancestors that become empty.
 fn remove_socket() {
     let _ = fs::remove_file(SOCKET);
     let Ok(mut directory) = std::env::current_dir() else { return };

@@ -36,13 +36,13 @@ const SIGNALS: [&str; 32] = [
     "Bad system call",
 ];
 
-/// The exit code in a raw wait status; `None` when a signal ended the process.
-pub(crate) fn exit_code(status: i32) -> Option<i32> {
+/// Returns the exit code in a raw wait status, or `None` if a signal terminated the process.
+pub fn exit_code(status: i32) -> Option<i32> {
     (status & 0x7f == 0).then_some((status >> 8) & 0xff)
 }
 
 /// A raw wait status as text: `exited with status 1`, `terminated with signal Killed`.
-pub(crate) fn describe(status: i32) -> String {
+pub fn describe(status: i32) -> String {
     match exit_code(status) {
         Some(code) => format!("exited with status {code}"),
         None => {

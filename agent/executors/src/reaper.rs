@@ -12,11 +12,13 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::libc;
 
-/// How often an executor without children looks for new ones. PID 1 adopts the orphans of nested containers at any time.
+/// How often an executor without children checks for new ones. As PID 1, it can adopt the orphans of nested
+/// containers at any time.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const STACK_BYTES: usize = 64 << 10;
 
-/// The children whose exit status the executor wants. Locked during a spawn, so that no child exits before it is listed.
+/// The children whose exit status the executor needs. Locked during a spawn, so that no child is reaped
+/// before it is listed.
 static OWN: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 static OWN_CHANGED: Condvar = Condvar::new();
 
@@ -24,7 +26,8 @@ fn own() -> MutexGuard<'static, BTreeSet<u32>> {
     OWN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A child that the reaper leaves alone. Keep it until [`Context::reap`](libprocess::Context::reap) has the exit status.
+/// A child that the reaper skips. Hold it until [`Context::reap`](libprocess::Context::reap) has returned the
+/// exit status.
 #[derive(Debug)]
 pub(super) struct OwnChild {
     pub(super) pid: u32,
@@ -37,7 +40,8 @@ impl Drop for OwnChild {
     }
 }
 
-/// Starts a child of the executor. The exit status of a child that is started in any other way is lost. Blocks.
+/// Spawns a child of the executor. The reaper discards the exit status of a child that is spawned in any
+/// other way. Blocks.
 pub(super) fn spawn(command: &mut Command) -> io::Result<OwnChild> {
     let mut own = own();
     let pid = command.spawn()?.id();
@@ -46,15 +50,15 @@ pub(super) fn spawn(command: &mut Command) -> io::Result<OwnChild> {
     Ok(OwnChild { pid })
 }
 
-/// Starts the thread that reaps all other children, for as long as this process lives.
+/// Starts the thread that reaps all other children for the lifetime of this process.
 pub(super) fn start() -> io::Result<()> {
     let reap = || {
         loop {
             match wait(libc::P_ALL, 0, libc::WNOWAIT) {
                 Ok(pid) => {
-                    // The kernel reports the same zombie again and again, until it is reaped.
+                    // With `WNOWAIT`, the kernel keeps reporting the same zombie until it is reaped.
                     let unlisted = OWN_CHANGED.wait_while(own(), |own| own.contains(&pid));
-                    // Still locked, so no new child of the executor can have got this pid.
+                    // The lock is still held, so no new child of the executor can have reused this pid.
                     let _ = wait(libc::P_PID, pid, libc::WNOHANG);
                     drop(unlisted);
                 }
@@ -66,7 +70,8 @@ pub(super) fn start() -> io::Result<()> {
     std::thread::Builder::new().name("reaper".to_owned()).stack_size(STACK_BYTES).spawn(reap).map(drop)
 }
 
-/// waitid(2) for a child that has exited; returns its pid. The wrapper of `nix` fails for a child that a real-time signal has killed.
+/// Calls waitid(2) for an exited child and returns its pid. The `nix` wrapper fails for a child killed by a
+/// real-time signal.
 fn wait(kind: libc::idtype_t, pid: u32, flags: libc::c_int) -> Result<u32, Errno> {
     // SAFETY: zeroes are a valid `siginfo_t`, and the call writes nothing else. It sets `si_pid`, or leaves it 0.
     unsafe {

@@ -1,22 +1,22 @@
-//! Carries out the effects of the workload in order. Checkpoints are written before messages that depend on them are
-//! sent.
+//! Executes the workload's effects in order. Checkpoints are written before the messages that depend on them
+//! are sent.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use api::internal::{ExitedExecutorMessage, ReconnectExecutorMessage};
-use api::v1::ContainerId;
 use libprocess::{Context, Future};
+use mesos_api::internal::{ExitedExecutorMessage, ReconnectExecutorMessage};
+use mesos_api::v1::ContainerId;
+use mesos_checkpoint::journal;
+use mesos_containerizer::{Containerizer, Report, ReportKind};
 
 use super::full_disk::WriteFailed;
 use super::{Agent, metrics, to_executor};
-use crate::checkpoint::journal;
-use crate::containers::{Containerizer, Report, ReportKind};
-use crate::workload::{Effect, ExecutorAddress, ExecutorEvent, Tell, Timeout};
+use crate::workload::{Effect, ExecutorAddress, ExecutorEvent, ExecutorNotification, Timeout};
 
-/// After a stall of the agent, the exit of an executor is handled only after this time. The executor's last status updates
-/// may still be unread, and its finished tasks would be reported as failed.
+/// How long after an agent stall the handling of executor exits is deferred. The executor's last status
+/// updates may still be unread, and its finished tasks would otherwise be reported as failed.
 const CATCH_UP: std::time::Duration = std::time::Duration::from_secs(1);
 
 impl Agent {
@@ -29,7 +29,7 @@ impl Agent {
                     let write_failed = write_failed.get_or_insert_default().clone();
                     self.record(*record, write_failed);
                 }
-                Effect::Keep { paths } => self.keep(paths),
+                Effect::UnscheduleGc { paths } => self.unschedule_gc(paths),
                 Effect::Resize { container_id, resources, limits } => {
                     journal::wait(self, move |agent, _| match &agent.helpers {
                         Some(helpers) => helpers.containerizer.update(&container_id, resources, limits),
@@ -40,7 +40,7 @@ impl Agent {
                     let write_failed = write_failed.clone();
                     journal::then(self, move |agent, ctx| {
                         if !write_failed.is_some_and(|failed| failed.load(Ordering::Relaxed)) {
-                            agent.carry_out(other, ctx);
+                            agent.execute_effect(other, ctx);
                         }
                     });
                 }
@@ -49,19 +49,19 @@ impl Agent {
         journal::run(self, ctx);
     }
 
-    /// Cancels the removal of directories, before anything else is written.
-    pub(super) fn keep(&mut self, paths: Vec<PathBuf>) {
+    /// Unschedules directories from garbage collection. Later journal items wait until that is done.
+    pub(super) fn unschedule_gc(&mut self, paths: Vec<PathBuf>) {
         journal::wait(self, move |agent, ctx| match &agent.helpers {
             Some(helpers) => ctx.dispatch(&helpers.collector, move |gc, _| gc.unschedule(&paths)).flatten(),
             None => Future::ready(()),
         });
     }
 
-    fn carry_out(&mut self, effect: Effect, ctx: &mut Context<Self>) {
+    fn execute_effect(&mut self, effect: Effect, ctx: &mut Context<Self>) {
         let Some(helpers) = &self.helpers else { return };
         match effect {
             // `perform` handles these.
-            Effect::Write(_) | Effect::Record(_) | Effect::Keep { .. } | Effect::Resize { .. } => {}
+            Effect::Write(_) | Effect::Record(_) | Effect::UnscheduleGc { .. } | Effect::Resize { .. } => {}
             Effect::Launch(config) => {
                 let report = ctx.defer(|agent, report: Report, ctx| agent.container_report(report, ctx));
                 helpers.containerizer.launch(*config, report);
@@ -75,16 +75,16 @@ impl Agent {
                 ctx.send(&to, ReconnectExecutorMessage { slave_id: self.workload.agent_id() });
             }
             Effect::Destroy { container_id } => helpers.containerizer.destroy(&container_id),
-            Effect::Tell(tell) => self.tell(*tell, ctx),
+            Effect::ExecutorNotification(tell) => self.notify_executor(*tell, ctx),
             Effect::Store { update, file, then } => {
-                if let Some(counter) = metrics::end_counter(&update) {
+                if let Some(counter) = metrics::terminal_counter(&update) {
                     ctx.metrics().counter(counter).inc();
                 }
                 let stored = ctx
                     .dispatch(&helpers.updates, move |manager, ctx| manager.update(*update, file, ctx))
                     .flatten();
                 ctx.then(stored, |agent, stored, ctx| match (stored, then) {
-                    (Ok(Ok(())), Some(tell)) => agent.tell(*tell, ctx),
+                    (Ok(Ok(())), Some(tell)) => agent.notify_executor(*tell, ctx),
                     (Ok(Err(error)), _) => tracing::warn!(%error, "refusing a status update"),
                     _ => {}
                 });
@@ -105,7 +105,7 @@ impl Agent {
                 });
                 self.timers.entry(id).or_default().push(timer);
             }
-            Effect::Collect { paths } => {
+            Effect::ScheduleGc { paths } => {
                 helpers.collector.call(move |collector, ctx| collector.schedule(paths, ctx));
             }
             Effect::ForgetUpdates { framework_id } => {
@@ -115,7 +115,7 @@ impl Agent {
     }
 
     /// Sends an event to an executor: as a libprocess message, or over its HTTP stream.
-    pub(super) fn tell(&mut self, tell: Tell, ctx: &mut Context<Self>) {
+    pub(super) fn notify_executor(&mut self, tell: ExecutorNotification, ctx: &mut Context<Self>) {
         if matches!(tell.event, ExecutorEvent::Kill { .. } | ExecutorEvent::Shutdown)
             && let Ok(executor) = self.workload.caller(&tell.framework_id, &tell.executor_id)
             && let Some(helpers) = &self.helpers
@@ -137,9 +137,13 @@ impl Agent {
         }
     }
 
-    /// Writes an event to an executor's stream. If the stream is closed, later tasks wait until the executor subscribes
-    /// again.
-    pub(crate) fn stream_event(&mut self, container_id: &ContainerId, event: &api::v1::executor::Event) {
+    /// Writes an event to an executor's HTTP stream. If the stream is closed, later tasks are queued until
+    /// the executor resubscribes.
+    pub(crate) fn stream_event(
+        &mut self,
+        container_id: &ContainerId,
+        event: &mesos_api::v1::executor::Event,
+    ) {
         if !self.streams.send(container_id, event) {
             self.workload.stream_closed(container_id);
         }
@@ -166,7 +170,7 @@ impl Agent {
                 for timer in self.timers.remove(&container_id).into_iter().flatten() {
                     timer.cancel();
                 }
-                if termination.reason == Some(api::v1::task_status::Reason::ContainerLaunchFailed) {
+                if termination.reason == Some(mesos_api::v1::task_status::Reason::ContainerLaunchFailed) {
                     ctx.metrics().counter("slave/container_launch_errors").inc();
                 }
                 if termination.status.is_none() {
@@ -174,7 +178,7 @@ impl Agent {
                     self.check_disk(ctx);
                 }
                 self.act(ctx, |workload| workload.terminated(&container_id, termination));
-                self.end_if_shut_down(ctx);
+                self.exit_if_shut_down(ctx);
             }
         }
     }

@@ -1,32 +1,34 @@
-//! Authenticates executors that use a driver, before their messages reach the handlers.
+//! Authenticates driver-based executors before their messages reach the handlers.
 //!
-//! Apache's drivers have no credentials, and anybody can name an executor. So, as for the HTTP API, a process of the
-//! executor's container must hold the other end of the TCP connection. Each connection is checked once.
+//! Apache's drivers have no credentials, and any sender can claim an executor ID. So, as for the HTTP API,
+//! the peer socket of the TCP connection must belong to a process in the executor's container. Each
+//! connection is checked once.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use api::internal::{
+use libprocess::{Context, Delivery, Message, Origin, Upid, quoted};
+use mesos_api::internal::{
     ExecutorToFrameworkMessage, ReconnectExecutorMessage, RegisterExecutorMessage, ReregisterExecutorMessage,
     StatusUpdateMessage,
 };
-use api::v1::{ContainerId, ExecutorId, FrameworkId};
-use libprocess::{Context, Delivery, Message, Origin, Upid, quoted};
+use mesos_api::v1::{ContainerId, ExecutorId, FrameworkId};
+use mesos_executors::AgentCall;
 
 use super::Agent;
-use crate::http::operator::Ask;
-use crate::http::peer;
+use crate::peer;
 use crate::workload::{Executor, ExecutorAddress, ExecutorState};
 
-/// How many connections are remembered for each container. An older one is checked again.
-const REMEMBERED: usize = 8;
-/// The lists in `/proc` can skip an entry while others are removed, and Apache's drivers do not repeat a registration.
+/// Number of verified connections cached per container. An evicted connection is checked again.
+const CACHED_CONNECTIONS_MAX: usize = 8;
+/// Attempts per check. Listings in `/proc` can skip an entry while others are being removed, and Apache's
+/// drivers do not retry a registration.
 const ATTEMPTS: usize = 3;
-/// The pause between checks while a restarted agent has not found the container's processes yet.
+/// Retry interval while a restarted agent has not yet recovered the container's processes.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// Which executor a message claims to come from.
-pub(super) enum Claim {
+/// The executor that a message claims to come from.
+pub(crate) enum SenderClaim {
     Named(FrameworkId, ExecutorId),
     /// The executor of this framework that registered with the sender's address.
     OfFramework(FrameworkId),
@@ -35,67 +37,68 @@ pub(super) enum Claim {
 }
 
 /// A message that only an executor may send.
-pub(super) trait FromExecutor: Message {
-    fn claim(&self) -> Claim;
+pub(crate) trait FromExecutor: Message {
+    fn claim(&self) -> SenderClaim;
 }
 
 impl FromExecutor for RegisterExecutorMessage {
-    fn claim(&self) -> Claim {
-        Claim::Named(self.framework_id.clone(), self.executor_id.clone())
+    fn claim(&self) -> SenderClaim {
+        SenderClaim::Named(self.framework_id.clone(), self.executor_id.clone())
     }
 }
 
 impl FromExecutor for ReregisterExecutorMessage {
-    fn claim(&self) -> Claim {
-        Claim::Named(self.framework_id.clone(), self.executor_id.clone())
+    fn claim(&self) -> SenderClaim {
+        SenderClaim::Named(self.framework_id.clone(), self.executor_id.clone())
     }
 }
 
 impl FromExecutor for StatusUpdateMessage {
-    fn claim(&self) -> Claim {
-        Claim::OfFramework(self.update.framework_id.clone())
+    fn claim(&self) -> SenderClaim {
+        SenderClaim::OfFramework(self.update.framework_id.clone())
     }
 }
 
 impl FromExecutor for ExecutorToFrameworkMessage {
-    fn claim(&self) -> Claim {
-        Claim::OfFramework(self.framework_id.clone())
+    fn claim(&self) -> SenderClaim {
+        SenderClaim::OfFramework(self.framework_id.clone())
     }
 }
 
 impl FromExecutor for ReconnectExecutorMessage {
-    fn claim(&self) -> Claim {
-        Claim::Registered
+    fn claim(&self) -> SenderClaim {
+        SenderClaim::Registered
     }
 }
 
-impl FromExecutor for Ask {
-    fn claim(&self) -> Claim {
-        Claim::Registered
+impl FromExecutor for AgentCall {
+    fn claim(&self) -> SenderClaim {
+        SenderClaim::Registered
     }
 }
 
 type Handle = Box<dyn FnOnce(&mut Agent, &Upid, &mut Context<Agent>) + Send>;
 
-/// A message that waits for the check of its connection.
-struct Waiting {
+/// A message queued until its connection has been verified.
+struct PendingMessage {
     from: Upid,
-    claim: Claim,
+    claim: SenderClaim,
     handle: Handle,
-    /// Bounds the queue: the connection is not read while too many of its messages wait.
+    /// Provides backpressure: the connection is not read while too many of its messages are queued.
     _delivery: Delivery,
 }
 
-/// The connections of drivers.
+/// Verified and pending connections from executor drivers.
 #[derive(Default)]
 pub(super) struct DriverConnections {
     verified: BTreeMap<ContainerId, VecDeque<Origin>>,
-    /// The messages of each connection that is being checked, in order. The check is for the first one.
-    waiting: BTreeMap<Origin, VecDeque<Waiting>>,
+    /// Queued messages per connection under verification, in arrival order. The running check is for the
+    /// first message.
+    waiting: BTreeMap<Origin, VecDeque<PendingMessage>>,
 }
 
 impl DriverConnections {
-    /// A container has terminated.
+    /// Drops the verified connections of a terminated container.
     pub(super) fn forget(&mut self, container_id: &ContainerId) {
         self.verified.remove(container_id);
     }
@@ -103,7 +106,7 @@ impl DriverConnections {
     fn remember(&mut self, container_id: ContainerId, origin: Origin) {
         let origins = self.verified.entry(container_id).or_default();
         origins.push_front(origin);
-        origins.truncate(REMEMBERED);
+        origins.truncate(CACHED_CONNECTIONS_MAX);
     }
 }
 
@@ -114,16 +117,16 @@ enum Verdict {
     Check(ContainerId),
 }
 
-/// The result of a check.
-enum Holder {
+/// The owner of a connection's peer socket.
+enum SocketOwner {
     Container,
     Other,
     /// The container has no known processes.
     Unknown,
 }
 
-/// Wraps the handler of a message, so that it runs only if the message comes from the executor's container.
-pub(super) fn authenticated<M: FromExecutor>(
+/// Wraps a message handler so that it runs only if the message comes from the executor's container.
+pub(crate) fn authenticated<M: FromExecutor>(
     handler: fn(&mut Agent, &Upid, M, &mut Context<Agent>),
 ) -> impl Fn(&mut Agent, &Upid, M, &mut Context<Agent>) + Send + 'static {
     move |agent, from, message, ctx| {
@@ -133,7 +136,7 @@ pub(super) fn authenticated<M: FromExecutor>(
         let claim = message.claim();
         let handle: Handle = Box::new(move |agent, from, ctx| handler(agent, from, message, ctx));
         let queue = agent.drivers.waiting.entry(origin).or_default();
-        queue.push_back(Waiting { from: from.clone(), claim, handle, _delivery: delivery });
+        queue.push_back(PendingMessage { from: from.clone(), claim, handle, _delivery: delivery });
         if queue.len() == 1 {
             agent.handle_waiting(origin, ctx);
         }
@@ -148,12 +151,12 @@ fn driver_of(executor: &Executor) -> Option<&Upid> {
 }
 
 impl Agent {
-    fn judge(&self, origin: Origin, from: &Upid, claim: &Claim) -> Verdict {
+    fn classify(&self, origin: Origin, from: &Upid, claim: &SenderClaim) -> Verdict {
         let is_live = |executor: &Executor| executor.state != ExecutorState::Terminated;
         let container_id = match claim {
-            Claim::Named(framework_id, executor_id) => {
+            SenderClaim::Named(framework_id, executor_id) => {
                 let named = self.workload.caller(framework_id, executor_id).ok().map(|it| &it.container_id);
-                // The answer goes to the claimed address. A shutdown would kill the executor that really is there.
+                // The reply goes to the claimed address, where a shutdown would kill the real executor.
                 let is_at_address =
                     |it: &Executor| driver_of(it).is_some_and(|it| it.address() == from.address());
                 let mut others = self.workload.executors().filter(|(_, it)| Some(&it.container_id) != named);
@@ -162,19 +165,19 @@ impl Agent {
                 }
                 named
             }
-            Claim::OfFramework(framework_id) => {
+            SenderClaim::OfFramework(framework_id) => {
                 let executors =
                     self.workload.framework(framework_id).into_iter().flat_map(|it| it.executors.values());
                 let senders = executors.filter(|it| driver_of(it) == Some(from));
                 senders.max_by_key(|it| is_live(it)).map(|it| &it.container_id)
             }
-            Claim::Registered => self.workload.container_of(from),
+            SenderClaim::Registered => self.workload.container_of(from),
         };
         match container_id {
             Some(id) if !self.drivers.verified.get(id).is_some_and(|it| it.contains(&origin)) => {
                 Verdict::Check(id.clone())
             }
-            // The handlers refuse a sender that is no executor.
+            // The handlers reject senders that are not executors.
             _ => Verdict::Handle,
         }
     }
@@ -182,19 +185,19 @@ impl Agent {
     /// Handles the queued messages of a connection, until one of them needs a check.
     fn handle_waiting(&mut self, origin: Origin, ctx: &mut Context<Self>) {
         while let Some(first) = self.drivers.waiting.get(&origin).and_then(VecDeque::front) {
-            match self.judge(origin, &first.from, &first.claim) {
+            match self.classify(origin, &first.from, &first.claim) {
                 Verdict::Check(container_id) => {
                     let is_link = first.from.claimed_from().is_none();
                     return self.check_connection(origin, container_id, is_link, ctx);
                 }
-                Verdict::Handle => self.settle_first(origin, true, ctx),
-                Verdict::Refuse => self.settle_first(origin, false, ctx),
+                Verdict::Handle => self.dispatch_first(origin, true, ctx),
+                Verdict::Refuse => self.dispatch_first(origin, false, ctx),
             }
         }
         self.drivers.waiting.remove(&origin);
     }
 
-    fn settle_first(&mut self, origin: Origin, is_accepted: bool, ctx: &mut Context<Self>) {
+    fn dispatch_first(&mut self, origin: Origin, is_accepted: bool, ctx: &mut Context<Self>) {
         match self.drivers.waiting.get_mut(&origin).and_then(VecDeque::pop_front) {
             Some(first) if is_accepted => (first.handle)(self, &first.from, ctx),
             Some(first) => self.refuse_driver(&first.from, ctx),
@@ -215,34 +218,36 @@ impl Agent {
             let mut processes = Vec::new();
             for _ in 0..ATTEMPTS {
                 processes = containerizer.as_ref().map(|it| it.processes(&id)).unwrap_or_default();
-                // Another node in the agent's own program is trusted. Its HTTP requests are not: it may forward requests of clients.
+                // Links from another node in the agent's own process are trusted. HTTP requests from it are
+                // not, because it may be proxying clients.
                 if holds(&processes) || is_link && holds(&[std::process::id()]) {
-                    return Holder::Container;
+                    return SocketOwner::Container;
                 }
             }
-            if processes.is_empty() { Holder::Unknown } else { Holder::Other }
+            if processes.is_empty() { SocketOwner::Unknown } else { SocketOwner::Other }
         });
         ctx.then(holder, move |agent, holder, ctx| {
             let state = agent.workload.executor_of(&container_id).map(|it| it.state);
             match (holder, state) {
-                (Ok(Holder::Unknown), Some(ExecutorState::Recovering)) => {
+                (Ok(SocketOwner::Unknown), Some(ExecutorState::Recovering)) => {
                     ctx.delay(RETRY, move |agent, ctx| agent.handle_waiting(origin, ctx));
                     return;
                 }
-                // The executor was removed in the meantime, so the message is judged again.
+                // The executor was removed during the check, so classify the message again.
                 (_, None) => {}
-                // Nothing would remove a record for it.
-                (Ok(Holder::Container), Some(ExecutorState::Terminated)) => {
-                    agent.settle_first(origin, true, ctx)
+                // Do not cache the connection: nothing would ever remove the entry.
+                (Ok(SocketOwner::Container), Some(ExecutorState::Terminated)) => {
+                    agent.dispatch_first(origin, true, ctx)
                 }
-                (Ok(Holder::Container), _) => agent.drivers.remember(container_id, origin),
-                _ => agent.settle_first(origin, false, ctx),
+                (Ok(SocketOwner::Container), _) => agent.drivers.remember(container_id, origin),
+                _ => agent.dispatch_first(origin, false, ctx),
             }
             agent.handle_waiting(origin, ctx);
         });
     }
 
-    /// No answer is sent, because the claimed address may belong to the real executor.
+    /// Logs and counts a rejected message. No reply is sent, because the claimed address may belong to the
+    /// real executor.
     fn refuse_driver(&self, from: &Upid, ctx: &Context<Self>) {
         tracing::warn!(from = %quoted(from), "ignoring a message that does not come from the executor's container");
         self.count("unauthenticated_executor_messages", ctx);

@@ -1,10 +1,10 @@
 //! Messages from driver-based executors. Executors that use HTTP are handled in `http/executor.rs`.
 
-use api::internal::{
+use libprocess::{Context, Upid};
+use mesos_api::internal::{
     ExecutorReregisteredMessage, ExecutorToFrameworkMessage, RegisterExecutorMessage,
     ReregisterExecutorMessage, StatusUpdate, StatusUpdateMessage,
 };
-use libprocess::{Context, Upid};
 
 use super::{Agent, AgentState};
 use crate::workload::ExecutorAddress;
@@ -32,7 +32,7 @@ impl Agent {
         let at = from.clone();
         let known = self.workload.process_of(&message.framework_id, &message.executor_id);
         if known.is_some_and(|known| ctx.is_same_process(from, known)) {
-            self.workload.executor_is(&message.framework_id, &message.executor_id, at.clone());
+            self.workload.set_executor_address(&message.framework_id, &message.executor_id, at.clone());
         }
         let known = self.act(ctx, |workload| {
             let (framework_id, executor_id) = (&message.framework_id, &message.executor_id);
@@ -44,17 +44,18 @@ impl Agent {
         }
     }
 
-    /// An executor has lost its connection, and asks to be reconnected. It does not reregister unasked, because an agent of
-    /// Apache Mesos would shut it down for that, whereas it ignores this message.
+    /// Handles a reconnect request from an executor that lost its connection. The executor does not
+    /// reregister unprompted, because an Apache Mesos agent would shut it down for that, whereas it ignores
+    /// this message.
     pub(super) fn reconnect_executor(
         &mut self,
         from: &Upid,
-        _: api::internal::ReconnectExecutorMessage,
+        _: mesos_api::internal::ReconnectExecutorMessage,
         ctx: &mut Context<Self>,
     ) {
-        // Apache's drivers never ask, and a claimed sender could have another executor shut down.
+        // Apache's drivers never send this, and a spoofed sender could get another executor shut down.
         if from.claimed_from().is_none() && !self.act(ctx, |workload| workload.reconnect_executor(from)) {
-            ctx.send(from, api::internal::ShutdownExecutorMessage::default());
+            ctx.send(from, mesos_api::internal::ShutdownExecutorMessage::default());
         }
     }
 
@@ -64,11 +65,11 @@ impl Agent {
         message: StatusUpdateMessage,
         ctx: &mut Context<Self>,
     ) {
-        self.take_update(message.update, ExecutorAddress::Process(from.clone()), ctx);
+        self.handle_status_update(message.update, ExecutorAddress::Process(from.clone()), ctx);
     }
 
     /// Handles an update from an executor, over libprocess or HTTP.
-    pub(crate) fn take_update(
+    pub(crate) fn handle_status_update(
         &mut self,
         update: StatusUpdate,
         address: ExecutorAddress,
@@ -91,13 +92,18 @@ impl Agent {
         ctx: &mut Context<Self>,
     ) {
         match self.workload.is_executor_of(&message.framework_id, from) {
-            true => self.pass_to_framework(message, ctx),
+            true => self.forward_to_framework(message, ctx),
             false => self.count("invalid_framework_messages", ctx),
         }
     }
 
-    /// Passes an executor's message to its framework: directly to a driver, through the master to an HTTP framework.
-    pub(crate) fn pass_to_framework(&mut self, message: ExecutorToFrameworkMessage, ctx: &mut Context<Self>) {
+    /// Forwards an executor's message to its framework: directly to a driver, or through the master to an
+    /// HTTP framework.
+    pub(crate) fn forward_to_framework(
+        &mut self,
+        message: ExecutorToFrameworkMessage,
+        ctx: &mut Context<Self>,
+    ) {
         let framework = self.workload.framework(&message.framework_id);
         let (AgentState::Running, Some(framework)) = (self.state, framework) else {
             return self.count("invalid_framework_messages", ctx);

@@ -1,21 +1,21 @@
 //! Messages from the master about tasks, executors and frameworks.
 
-use api::internal::{
+use libprocess::{Context, Upid};
+use mesos_api::internal::{
     DrainSlaveMessage, FrameworkToExecutorMessage, KillTaskMessage, RunTaskGroupMessage, RunTaskMessage,
     ShutdownExecutorMessage, ShutdownFrameworkMessage, ShutdownMessage, StatusUpdateAcknowledgementMessage,
     UpdateFrameworkMessage,
 };
-use api::v1::FrameworkId;
-use libprocess::{Context, Upid};
+use mesos_api::v1::FrameworkId;
+use mesos_checkpoint::journal;
 
 use super::{Agent, AgentState};
-use crate::checkpoint::journal;
 use crate::status_updates::TaskKey;
 use crate::workload::RunTask;
 
 impl Agent {
     pub(super) fn run_task(&mut self, from: &Upid, message: RunTaskMessage, ctx: &mut Context<Self>) {
-        if !self.is_from_master(from, "run task", ctx) || self.state == AgentState::Terminating {
+        if !self.admit_from_master(from, "run task", ctx) || self.state == AgentState::Terminating {
             return;
         }
         let mut framework = message.framework;
@@ -29,35 +29,37 @@ impl Agent {
         };
         self.incoming.push_back(run);
         if self.incoming.len() == 1 {
-            ctx.pid().call(Self::take_task);
+            ctx.pid().call(Self::launch_next_task);
         }
     }
 
-    /// Launches the next task. Executors are heard in between: the first of a thousand tasks runs before the last one is
-    /// launched.
-    fn take_task(&mut self, ctx: &mut Context<Self>) {
+    /// Launches the next queued task. Executor messages are handled between launches, so the first of a
+    /// thousand tasks runs before the last is launched.
+    fn launch_next_task(&mut self, ctx: &mut Context<Self>) {
         if let Some(run) = self.incoming.pop_front() {
             self.act(ctx, |workload| workload.run_task(run));
         }
         if !self.incoming.is_empty() {
-            // Once the checkpoints of this one are written. Otherwise a status update would wait for those of all tasks.
-            journal::then(self, |_, ctx| ctx.pid().call(Self::take_task));
+            // Continue after this task's checkpoints are written. Otherwise a status update would wait for
+            // the checkpoints of all queued tasks.
+            journal::then(self, |_, ctx| ctx.pid().call(Self::launch_next_task));
             journal::run(self, ctx);
         }
     }
 
-    /// Launches all tasks that the master has sent, before something that may depend on them.
-    pub(super) fn take_tasks(&mut self, ctx: &mut Context<Self>) {
+    /// Launches all queued tasks. Call this before handling anything that may depend on them.
+    pub(super) fn launch_queued_tasks(&mut self, ctx: &mut Context<Self>) {
         while let Some(run) = self.incoming.pop_front() {
             self.act(ctx, |workload| workload.run_task(run));
         }
     }
 
-    /// Whether a message is from the master. What the master said before is done then.
-    pub(super) fn obeys(&mut self, from: &Upid, what: &str, ctx: &mut Context<Self>) -> bool {
-        let is_master = self.is_from_master(from, what, ctx);
+    /// Returns whether a message is from the master. If so, first launches all queued tasks, to preserve the
+    /// master's message order.
+    pub(super) fn accept_from_master(&mut self, from: &Upid, what: &str, ctx: &mut Context<Self>) -> bool {
+        let is_master = self.admit_from_master(from, what, ctx);
         if is_master {
-            self.take_tasks(ctx);
+            self.launch_queued_tasks(ctx);
         }
         is_master
     }
@@ -68,13 +70,13 @@ impl Agent {
         message: RunTaskGroupMessage,
         ctx: &mut Context<Self>,
     ) {
-        if self.obeys(from, "run task group", ctx) && self.state != AgentState::Terminating {
+        if self.accept_from_master(from, "run task group", ctx) && self.state != AgentState::Terminating {
             self.act(ctx, |workload| workload.run_task_group(message));
         }
     }
 
     pub(super) fn kill_task(&mut self, from: &Upid, message: KillTaskMessage, ctx: &mut Context<Self>) {
-        if self.obeys(from, "kill task", ctx) && self.state != AgentState::Terminating {
+        if self.accept_from_master(from, "kill task", ctx) && self.state != AgentState::Terminating {
             self.act(ctx, |workload| {
                 workload.kill_task(&message.framework_id, &message.task_id, message.kill_policy);
             });
@@ -87,7 +89,7 @@ impl Agent {
         message: ShutdownExecutorMessage,
         ctx: &mut Context<Self>,
     ) {
-        if !self.obeys(from, "shut down executor", ctx) || self.state != AgentState::Running {
+        if !self.accept_from_master(from, "shut down executor", ctx) || self.state != AgentState::Running {
             return;
         }
         if let (Some(framework_id), Some(executor_id)) = (message.framework_id, message.executor_id) {
@@ -101,7 +103,7 @@ impl Agent {
         message: ShutdownFrameworkMessage,
         ctx: &mut Context<Self>,
     ) {
-        if self.obeys(from, "shut down framework", ctx) && self.state == AgentState::Running {
+        if self.accept_from_master(from, "shut down framework", ctx) && self.state == AgentState::Running {
             self.act(ctx, |workload| workload.shutdown_framework(&message.framework_id));
         }
     }
@@ -112,13 +114,13 @@ impl Agent {
         message: UpdateFrameworkMessage,
         ctx: &mut Context<Self>,
     ) {
-        if !self.obeys(from, "update framework", ctx) || self.state != AgentState::Running {
+        if !self.accept_from_master(from, "update framework", ctx) || self.state != AgentState::Running {
             return;
         }
         self.act(ctx, |workload| {
             workload.update_framework(&message.framework_id, message.pid, message.framework_info);
         });
-        // The scheduler may have been replaced, so send all unacknowledged updates again.
+        // The scheduler may have failed over, so resend all unacknowledged updates.
         self.resume_updates();
     }
 
@@ -130,7 +132,7 @@ impl Agent {
     ) {
         // Drivers may send acknowledgements directly to the agent.
         if !self.is_driver(&message.framework_id, from, ctx)
-            && !self.is_from_master(from, "acknowledgement", ctx)
+            && !self.admit_from_master(from, "acknowledgement", ctx)
         {
             return;
         }
@@ -141,7 +143,7 @@ impl Agent {
     }
 
     pub(super) fn drain(&mut self, from: &Upid, message: DrainSlaveMessage, ctx: &mut Context<Self>) {
-        if self.obeys(from, "drain", ctx) && self.state == AgentState::Running {
+        if self.accept_from_master(from, "drain", ctx) && self.state == AgentState::Running {
             self.act(ctx, |workload| workload.drain(message.config));
         }
     }
@@ -149,20 +151,21 @@ impl Agent {
     pub(super) fn shutdown(&mut self, from: &Upid, message: ShutdownMessage, ctx: &mut Context<Self>) {
         let reason = message.message.unwrap_or_else(|| "requested without a reason".to_owned());
         if from.is_anonymous() {
-            // A message without a sender comes from this program.
+            // An anonymous message comes from within this process.
             self.retire(&reason, ctx);
-        } else if self.obeys(from, "shutdown", ctx) {
+        } else if self.accept_from_master(from, "shutdown", ctx) {
             self.shut_down(&reason, ctx);
         }
     }
 
-    /// Whether `from` is the driver of a framework that has tasks here. The master has sent the driver's address.
+    /// Returns whether `from` is the scheduler driver of a framework on this agent, by the address that the
+    /// master sent.
     fn is_driver(&self, framework_id: &FrameworkId, from: &Upid, ctx: &Context<Self>) -> bool {
         let pid = self.workload.framework(framework_id).and_then(|framework| framework.pid.as_deref());
         pid.and_then(Upid::parse_ip).is_some_and(|driver| ctx.is_same_process(from, &driver))
     }
 
-    /// Passes a framework's message to an executor. It comes from the master, or directly from a driver.
+    /// Forwards a framework message to an executor. The sender is the master or the scheduler driver.
     pub(super) fn framework_to_executor(
         &mut self,
         from: &Upid,
@@ -171,7 +174,7 @@ impl Agent {
     ) {
         let reached = self.state == AgentState::Running
             && (self.is_driver(&message.framework_id, from, ctx)
-                || self.obeys(from, "message for an executor", ctx))
+                || self.accept_from_master(from, "message for an executor", ctx))
             && self.act(ctx, |workload| {
                 workload.message_to_executor(&message.framework_id, &message.executor_id, message.data)
             });

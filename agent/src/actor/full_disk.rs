@@ -1,5 +1,5 @@
-//! Handles a full or broken disk. The agent keeps running: it rejects tasks that need a checkpoint, and writes all
-//! other checkpoints when the disk works again.
+//! Handles a full or failing disk. The agent keeps running: it rejects tasks that need a checkpoint, and
+//! writes all other checkpoints once the disk recovers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -7,31 +7,31 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use libprocess::{Context, Promise};
+use mesos_api::error::with_causes;
+use mesos_checkpoint::journal::{Journal, Journaled, RETRY_INTERVAL};
+use mesos_checkpoint::{CheckpointError, Write, journal};
 
 use super::Agent;
-use crate::checkpoint::journal::{self, Journal, Journaled, RETRY_INTERVAL};
-use crate::checkpoint::{CheckpointError, Write};
-use crate::error::with_causes;
 use crate::workload::{Record, Workload};
 
-/// True if a write failed. Then the later effects of the same event are skipped.
+/// Set when a write fails, so that the remaining effects of the same event are skipped.
 pub(super) type WriteFailed = Arc<AtomicBool>;
 
-/// Whether the disk accepts checkpoints, and the checkpoints that are not written yet.
+/// Disk health and the checkpoints that have not been written yet.
 #[derive(Default)]
 pub(crate) struct Checkpoints {
-    /// The last error of the disk; `None` while it works.
+    /// The last disk error, or `None` while the disk is healthy.
     refusal: Option<String>,
-    /// Changes to write when the disk works again, by path. A later change of a file replaces an earlier one.
+    /// Writes to retry once the disk recovers, by path. A later write to a file replaces an earlier one.
     unwritten: BTreeMap<PathBuf, Write>,
-    /// While `unwritten` is being written: the files that were changed again, whose entries are out of date.
+    /// While `unwritten` is being flushed: the paths that were written again, whose entries are stale.
     replaced_meanwhile: Option<BTreeSet<PathBuf>>,
-    /// A timer will check the disk again.
+    /// Whether a timer for the next disk check is pending.
     retry_scheduled: bool,
 }
 
 impl Checkpoints {
-    /// The disk's error, if checkpoints cannot be written.
+    /// Returns the disk error while checkpoints cannot be written.
     pub(crate) fn refusal(&self) -> Option<&str> {
         self.refusal.as_deref()
     }
@@ -52,7 +52,7 @@ impl Agent {
         journal::write(self, write);
     }
 
-    /// A write failed. Checks the disk again after a pause, until it works.
+    /// Records a failed write and rechecks the disk periodically until it recovers.
     pub(super) fn disk_failed(&mut self, reason: String, ctx: &mut Context<Self>) {
         if self.checkpoints.refusal.is_none() {
             tracing::error!(reason, "cannot write checkpoints; tasks that need one are rejected");
@@ -66,7 +66,7 @@ impl Agent {
         }
     }
 
-    /// Checks whether the disk accepts writes. If it does, writes the missing checkpoints.
+    /// Probes the disk and, if it accepts writes, flushes the unwritten checkpoints.
     pub(super) fn check_disk(&mut self, ctx: &mut Context<Self>) {
         journal::wait(self, |agent, ctx| {
             let mut unwritten = std::mem::take(&mut agent.checkpoints.unwritten);
@@ -93,7 +93,7 @@ impl Agent {
                     agent.checkpoints.unwritten = unwritten;
                     match refusal {
                         Some(error) => agent.disk_failed(with_causes(&error), ctx),
-                        None => agent.disk_works(ctx),
+                        None => agent.disk_recovered(ctx),
                     }
                 }
                 promise.set(());
@@ -103,10 +103,10 @@ impl Agent {
         journal::run(self, ctx);
     }
 
-    fn disk_works(&mut self, ctx: &mut Context<Self>) {
+    fn disk_recovered(&mut self, ctx: &mut Context<Self>) {
         if self.checkpoints.refusal.take().is_some() {
             tracing::info!("checkpoints can be written again");
-            // If an update could not be written, its task's description was deleted. So write all descriptions again.
+            // A failed update append deletes its task's `task.info`, so checkpoint all tasks again.
             self.act(ctx, Workload::checkpoint_tasks);
         }
     }

@@ -1,16 +1,16 @@
 //! The agent's metrics.
 
-use api::internal::StatusUpdate;
-use api::resources::Resources;
-use api::v1::TaskState;
 use libprocess::Context;
+use mesos_api::internal::StatusUpdate;
+use mesos_api::resources::Resources;
+use mesos_api::v1::TaskState;
+use mesos_containerizer::machine::scalar_amount;
 
 use super::{Agent, AgentState};
-use crate::resources::scalar_amount;
 use crate::workload::{ExecutorState, FrameworkState, task_state};
 
-/// The counters of ended tasks, by final state.
-const ENDS: [(TaskState, &str); 5] = [
+/// Counter names by terminal task state.
+const TERMINAL_COUNTERS: [(TaskState, &str); 5] = [
     (TaskState::TaskFinished, "slave/tasks_finished"),
     (TaskState::TaskFailed, "slave/tasks_failed"),
     (TaskState::TaskKilled, "slave/tasks_killed"),
@@ -18,10 +18,10 @@ const ENDS: [(TaskState, &str); 5] = [
     (TaskState::TaskGone, "slave/tasks_gone"),
 ];
 
-/// The counter for the final state in this update; `None` if the task has not ended.
-pub(super) fn end_counter(update: &StatusUpdate) -> Option<&'static str> {
+/// Returns the counter for the update's terminal state, or `None` if the state has no counter.
+pub(super) fn terminal_counter(update: &StatusUpdate) -> Option<&'static str> {
     let state = task_state::of(&update.status);
-    ENDS.into_iter().find(|(end, _)| *end == state).map(|(_, counter)| counter)
+    TERMINAL_COUNTERS.into_iter().find(|(end, _)| *end == state).map(|(_, counter)| counter)
 }
 
 /// Registers the agent's metrics.
@@ -39,7 +39,7 @@ pub(super) fn install(ctx: &mut Context<Agent>) {
     {
         ctx.metrics().counter(&format!("slave/{name}"));
     }
-    for (_, counter) in ENDS {
+    for (_, counter) in TERMINAL_COUNTERS {
         ctx.metrics().counter(counter);
     }
     ctx.pull_gauge("slave/registered", |agent: &Agent| f64::from(agent.state == AgentState::Running));

@@ -1,6 +1,7 @@
-//! The agent's actor: receives all its messages, and carries out the effects of the workload.
+//! The agent actor: receives the agent's messages and executes the workload's effects.
 
 mod effects;
+mod event_streams;
 mod executor_auth;
 mod from_executor;
 mod from_master;
@@ -10,8 +11,10 @@ mod metrics;
 pub(crate) mod nested;
 pub(crate) mod operations;
 pub(crate) mod oversubscription;
+pub(crate) mod ownership;
 mod recovery;
 mod registration;
+pub(crate) mod session;
 mod to_executor;
 mod updates;
 
@@ -21,97 +24,120 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::internal::StatusUpdate;
-use api::v1::{AgentId, AgentInfo, ContainerId, Task};
-use detector::Masters;
 use libprocess::{Context, Id, Limiter, Pid, Process, Rng, SpawnError, Time, Timer, Upid};
+use mesos_api::internal::StatusUpdate;
+use mesos_api::v1::{AgentId, AgentInfo, ContainerId, Task};
+use mesos_auth::AuthPolicy;
+use mesos_checkpoint::journal::Journal;
+use mesos_checkpoint::{Disk, Layout, Write, journal};
+use mesos_containerizer::Containerizer;
+use mesos_containerizer::gc::GarbageCollector;
+use mesos_detector::Masters;
 use nix::fcntl::Flock;
 use rand::{RngCore as _, SeedableRng as _};
 
-use self::executor_auth::{DriverConnections, authenticated};
+use self::event_streams::EventStreams;
+use self::executor_auth::DriverConnections;
+pub(crate) use self::executor_auth::authenticated;
 use self::full_disk::Checkpoints;
 use self::nested::Nested;
 use self::operations::Operations;
 use self::oversubscription::Oversubscription;
 use self::registration::Registration;
 pub(crate) use self::registration::capabilities;
-use crate::checkpoint::journal::{self, Journal};
-use crate::checkpoint::{Disk, Layout, Write};
-use crate::containers::Containerizer;
-use crate::containers::gc::GarbageCollector;
 use crate::flags::{Flags, Security};
-use crate::http;
-use crate::http::executor::EventStreams;
-use crate::recovery::Past;
+use crate::recovery::RecoveredState;
 use crate::resources::Machine;
 use crate::status_updates::StatusUpdateManager;
 use crate::workload::{RunTask, Settings, Workload};
 
-/// The states of an agent.
+/// The agent's lifecycle state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AgentState {
-    /// Waiting for the executors of an earlier agent.
+    /// Waiting for executors to reregister after an agent restart.
     Recovering,
     /// Not registered with a master.
     Disconnected,
     /// Registered with a master.
     Running,
-    /// Shutting down: all executors are being ended, or those that cannot go on without the agent.
+    /// Shutting down all executors, or only those that cannot survive an agent restart.
     Terminating,
 }
 
-/// Starts the containerizer, on the agent's node.
+/// Why an agent is not registered with a master.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NotRegistered {
+    /// The agent has restarted, and is waiting for executors to reregister.
+    #[error("recovering executors")]
+    Recovering,
+    /// The agent is shutting down.
+    #[error("shutting down")]
+    Terminating,
+    /// The leading master, with this hostname, has not confirmed the registration yet.
+    #[error("registering with {0}")]
+    Registering(String),
+    /// No leader was detected. Holds the value of `--master`.
+    #[error("no leading master among {0}")]
+    NoLeader(String),
+}
+
+/// Spawns the containerizer on the agent's node.
 pub type StartContainerizer =
     Box<dyn FnOnce(&mut Context<Agent>) -> Result<Arc<dyn Containerizer>, SpawnError> + Send>;
 
 /// The machine that an agent runs on, real or simulated.
 pub struct Host {
-    /// Its resources.
+    /// The machine's detected resources.
     pub machine: Machine,
-    /// The id of its current boot.
+    /// The kernel's boot ID, used to detect reboots.
     pub boot_id: String,
-    /// Where the agent keeps its files.
+    /// The disk that holds the work directory.
     pub disk: Arc<dyn Disk>,
     /// Starts the containerizer.
     pub containerizer: StartContainerizer,
-    /// Locks the work directory against other agents.
+    /// The exclusive lock on the work directory. See flock(2).
     pub lock: Option<Flock<File>>,
 }
 
-/// The parts to create an agent from.
+/// Installs the HTTP endpoints and their message handlers. Injected, because the endpoints depend on the actor.
+type InstallApi = fn(AuthPolicy, &mut Context<Agent>);
+
+/// The arguments of `Agent::new`.
 pub(crate) struct Setup {
     pub(crate) flags: Arc<Flags>,
     pub(crate) security: Security,
     pub(crate) masters: Masters,
     pub(crate) info: AgentInfo,
     pub(crate) host: Host,
+    pub(crate) install_api: InstallApi,
     pub(crate) oversubscription: Oversubscription,
-    /// What an earlier agent has left.
-    pub(crate) past: Past,
-    /// Set if an error ends the agent.
+    /// State recovered from the previous agent's checkpoints.
+    pub(crate) recovered: RecoveredState,
+    /// Set when the agent exits with an error.
     pub(crate) failure: Arc<OnceLock<String>>,
 }
 
-/// The actors that work for an agent.
+/// The agent's helper actors.
 struct Helpers {
     containerizer: Arc<dyn Containerizer>,
     updates: Pid<StatusUpdateManager>,
     collector: Pid<GarbageCollector>,
 }
 
-/// The agent.
+/// The agent actor: registers with the master, launches executors and forwards their status updates.
 pub struct Agent {
     pub(crate) flags: Arc<Flags>,
-    /// Who may do what here, and the agent's own account.
+    /// The authentication and authorization policy, and the agent's own credential.
     pub(crate) security: Security,
     pub(crate) state: AgentState,
     pub(crate) workload: Workload,
     pub(crate) registration: Registration,
-    /// The open streams of executors.
+    /// Open event streams of HTTP executors.
     pub(crate) streams: EventStreams,
     drivers: DriverConnections,
+    install_api: InstallApi,
     pub(crate) started: Time,
-    /// Limits requests for statistics to two per second.
+    /// Rate-limits statistics requests to two per second.
     pub(crate) statistics: Limiter,
     journal: Journal<Agent>,
     pub(crate) checkpoints: Checkpoints,
@@ -122,16 +148,16 @@ pub struct Agent {
     /// `None` once the agent has started.
     containerizer: Option<StartContainerizer>,
     helpers: Option<Helpers>,
-    /// Tasks that the master has sent, and that are not launched yet.
+    /// Tasks received from the master and not yet launched.
     incoming: VecDeque<RunTask>,
-    /// The running timers of each container.
+    /// Pending timers by container.
     timers: BTreeMap<ContainerId, Vec<Timer>>,
     pub(crate) nested: Nested,
     pub(crate) operations: Operations,
     pub(crate) oversubscription: Oversubscription,
-    /// What an earlier agent has left, until this one has started.
-    past: Past,
-    /// The agent ends, and checkpointed executors go on.
+    /// State recovered from checkpoints. Consumed at startup.
+    recovered: RecoveredState,
+    /// Whether the agent is exiting and leaving checkpointed executors running.
     leaving: bool,
 }
 
@@ -157,6 +183,7 @@ impl Agent {
             state: AgentState::Disconnected,
             streams: EventStreams::default(),
             drivers: DriverConnections::default(),
+            install_api: setup.install_api,
             started: Time::from_secs_f64(0.0),
             statistics: Limiter::new(2, Duration::from_secs(1)),
             journal: Journal::new(setup.host.disk),
@@ -171,12 +198,13 @@ impl Agent {
             nested: Nested::default(),
             operations: Operations::default(),
             oversubscription: setup.oversubscription,
-            past: setup.past,
+            recovered: setup.recovered,
             leaving: false,
         }
     }
 
-    /// The id that a master gave the agent. This and the next three are for tests and tools in the same program.
+    /// Returns the ID that the master assigned. This and the other accessors are for tests and embedding
+    /// programs.
     pub fn id(&self) -> Option<&AgentId> {
         self.workload.info.id.as_ref()
     }
@@ -186,74 +214,79 @@ impl Agent {
         self.state == AgentState::Running
     }
 
-    /// What it does. `Err` while it is not registered.
-    pub(crate) fn in_words(&self) -> Result<String, String> {
+    /// Returns a one-line status. It is `Err` while the agent is not registered.
+    pub(crate) fn status_line(&self) -> Result<String, NotRegistered> {
         match (self.state, self.registration.registered_with(), self.registration.master_hostname()) {
             (AgentState::Running, Some(master), _) => {
                 let n_tasks = self.workload.tasks().count();
                 Ok(format!("registered with {} (tasks: {n_tasks})", master.address()))
             }
-            (AgentState::Recovering, ..) => Err("waits for the executors of the earlier agent".to_owned()),
-            (AgentState::Terminating, ..) => Err("ends".to_owned()),
-            (.., Some(master)) => Err(format!("registers with {master}")),
-            _ => Err(format!("no master leads among {}", self.flags.master)),
+            (AgentState::Recovering, ..) => Err(NotRegistered::Recovering),
+            (AgentState::Terminating, ..) => Err(NotRegistered::Terminating),
+            (.., Some(master)) => Err(NotRegistered::Registering(master.to_string())),
+            _ => Err(NotRegistered::NoLeader(self.flags.master.clone())),
         }
     }
 
-    /// All tasks on this agent, including ended ones whose terminal update is not acknowledged yet.
+    /// Returns all tasks on this agent, including terminated tasks whose terminal update is unacknowledged.
     pub fn tasks(&self) -> Vec<Task> {
         self.workload.tasks().collect()
     }
 
-    /// Panics if the agent's tables contradict each other.
+    /// Checks the consistency of the agent's state.
+    ///
+    /// # Panics
+    ///
+    /// Panics if an invariant is violated.
     pub fn check_invariants(&self) {
         self.workload.check_invariants();
     }
 
-    /// Applies an event to the workload, and carries out its effects.
+    /// Applies an event to the workload and executes the resulting effects.
     pub(crate) fn act<R>(&mut self, ctx: &mut Context<Self>, event: impl FnOnce(&mut Workload) -> R) -> R {
         self.workload.now = ctx.now().as_secs_f64();
         let answer = event(&mut self.workload);
         let effects = self.workload.take_effects();
         self.perform(effects, ctx);
         if self.state == AgentState::Recovering {
-            self.end_recovery(ctx);
+            self.finish_recovery(ctx);
         }
         answer
     }
 
-    /// Ends all executors, then the agent itself.
+    /// Shuts down all executors, then terminates the agent.
     pub fn shut_down(&mut self, reason: &str, ctx: &mut Context<Self>) {
-        tracing::info!(reason, "the agent shuts down");
-        self.take_tasks(ctx);
+        tracing::info!(reason, "agent shutting down");
+        self.launch_queued_tasks(ctx);
         self.state = AgentState::Terminating;
         self.act(ctx, Workload::shutdown_all);
-        self.end_if_shut_down(ctx);
+        self.exit_if_shut_down(ctx);
     }
 
-    /// Ends the agent at once, because of an error. [`Handle::failure`](crate::Handle::failure) returns the reason.
+    /// Terminates the agent immediately with an error. [`Handle::failure`](crate::Handle::failure) returns
+    /// the reason.
     fn fail(&mut self, reason: String, ctx: &mut Context<Self>) {
-        tracing::error!(reason, "the agent ends");
+        tracing::error!(reason, "agent failed");
         // Only the first reason is kept.
         let _ = self.failure.set(reason);
         ctx.terminate_self();
     }
 
-    fn end_if_shut_down(&mut self, ctx: &mut Context<Self>) {
-        let is_done = self.workload.is_shut_down() || self.leaving && self.workload.may_be_left();
+    fn exit_if_shut_down(&mut self, ctx: &mut Context<Self>) {
+        let is_done = self.workload.is_shut_down() || self.leaving && self.workload.can_survive_restart();
         if self.state == AgentState::Terminating && is_done {
             if !self.leaving {
-                // Nothing is left to go on with, so the next agent starts anew.
+                // Nothing is left to recover, so the next agent starts with a new ID.
                 self.write(Write::Remove { path: self.workload.settings.layout.latest_agent() }.durable());
             }
-            // Pending writes, such as the last sentinel, are finished first.
+            // Flush pending writes, such as the last sentinel, first.
             journal::then(self, |_, ctx| ctx.terminate_self());
             journal::run(self, ctx);
         }
     }
 
-    /// The processes that the agent needs. If one of them ends, the agent fails.
-    fn parts(&self) -> impl Iterator<Item = &Upid> {
+    /// The actors that the agent depends on. If one of them exits, the agent fails.
+    fn essential_actors(&self) -> impl Iterator<Item = &Upid> {
         self.helpers.iter().flat_map(Helpers::upids).chain(self.registration.follower.detector())
     }
 
@@ -283,7 +316,7 @@ impl Agent {
 }
 
 impl Process for Agent {
-    /// All messages and endpoints of the agent, in one list.
+    /// Installs all message handlers and HTTP endpoints, then starts recovery.
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         self.started = ctx.now();
         let settings = &mut self.workload.settings;
@@ -299,7 +332,7 @@ impl Process for Agent {
         });
         match self.spawn_helpers(ctx) {
             Ok(helpers) => self.helpers = Some(helpers),
-            Err(error) => return self.fail(format!("it cannot start: {error}"), ctx),
+            Err(error) => return self.fail(format!("cannot start: {error}"), ctx),
         }
         for helper in self.helpers.iter().flat_map(Helpers::upids) {
             ctx.link(helper);
@@ -331,15 +364,14 @@ impl Process for Agent {
         ctx.install(authenticated(Self::reconnect_executor));
         ctx.install(authenticated(Self::status_update));
         ctx.install(authenticated(Self::executor_to_framework));
-        ctx.install(authenticated(Self::asked));
-        http::install(self.security.gate.clone(), ctx);
+        (self.install_api)(self.security.gate.clone(), ctx);
         metrics::install(ctx);
         self.recover(ctx);
     }
 
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
-        if self.parts().any(|part| part == pid) {
-            return self.fail(format!("its process {pid} has ended"), ctx);
+        if self.essential_actors().any(|part| part == pid) {
+            return self.fail(format!("actor {pid} exited"), ctx);
         }
         self.master_lost(pid, ctx);
     }
@@ -349,11 +381,11 @@ impl Process for Agent {
     }
 
     fn responsive(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
-        self.master_silence_ended(pid, ctx);
+        self.master_responsive(pid, ctx);
     }
 
     fn finalize(&mut self, ctx: &mut Context<Self>) {
-        for part in self.parts() {
+        for part in self.essential_actors() {
             ctx.terminate(part);
         }
     }

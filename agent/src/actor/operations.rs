@@ -1,38 +1,39 @@
-//! Operations on the agent's resources: reservations and volumes, and what frameworks are told of them.
+//! Applies operations on the agent's resources (reservations and volumes) and sends operation status updates.
 //!
-//! Resources and unacknowledged operations are one file. So an agent that is killed has either done an operation and tells of it,
-//! or knows nothing of it, and says so when the master asks.
+//! Resources and unacknowledged operations are checkpointed in one file. After a crash, the agent has
+//! therefore either applied an operation and reports it, or has no record of it and reports it as dropped
+//! when the master reconciles.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::internal::{
+use libprocess::{Context, Upid};
+use mesos_api::internal::{
     AcknowledgeOperationStatusMessage, ApplyOperationMessage, CheckpointResourcesMessage,
     ReconcileOperationsMessage, ResourceState, UpdateOperationStatusMessage,
 };
-use api::resources::{Conversion, Entry, Resources};
-use api::v1::offer::Operation as Info;
-use api::v1::{FrameworkId, Operation, OperationState, OperationStatus, Resource, Uuid};
-use libprocess::{Context, Upid};
+use mesos_api::resources::{Conversion, Entry, Resources};
+use mesos_api::v1::offer::Operation as Info;
+use mesos_api::v1::{FrameworkId, Operation, OperationState, OperationStatus, Resource, Uuid};
+use mesos_checkpoint::{Write, is_mount, journal};
 
 use super::{Agent, AgentState};
-use crate::checkpoint::{Write, is_mount, journal};
 
-/// How often an update is sent until it is acknowledged.
+/// Retry interval for unacknowledged operation status updates.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Operations whose last update is not acknowledged, by uuid.
+/// Operations whose latest update is unacknowledged, by UUID.
 #[derive(Default)]
 pub(crate) struct Operations {
     known: BTreeMap<Vec<u8>, Operation>,
-    /// A timer runs.
+    /// Whether the retry timer is pending.
     retries: bool,
 }
 
 impl Operations {
-    pub(super) fn recover(&mut self, past: Vec<Operation>) {
-        self.known = past.into_iter().map(|it| (it.uuid.value.clone(), it)).collect();
+    pub(super) fn recover(&mut self, recovered: Vec<Operation>) {
+        self.known = recovered.into_iter().map(|it| (it.uuid.value.clone(), it)).collect();
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Operation> {
@@ -40,23 +41,33 @@ impl Operations {
     }
 }
 
-/// The outcome of an operation.
-fn outcome(resources: &[Resource], info: &Info) -> Result<Vec<Resource>, String> {
-    let change = Conversion::of(info)?.unallocated().checkpointed();
+/// Why an operation cannot be applied to the agent's resources.
+#[derive(Debug, thiserror::Error)]
+enum OperationError {
+    #[error(transparent)]
+    Invalid(mesos_api::resources::ConversionError),
+    #[error("This agent has no {0}")]
+    MissingResources(Resources),
+}
+
+/// Returns the checkpointed resources after applying an operation.
+fn outcome(resources: &[Resource], info: &Info) -> Result<Vec<Resource>, OperationError> {
+    let change = Conversion::of(info).map_err(OperationError::Invalid)?;
+    let change = change.unallocated().checkpointed();
     let mut now = Resources::from_checked(resources);
-    change.apply(&mut now).map_err(|missing| format!("This agent has no {missing}"))?;
+    change.apply(&mut now).map_err(OperationError::MissingResources)?;
     Ok(now.to_messages())
 }
 
 impl Agent {
-    /// From a master that does not track operations.
+    /// Replaces the checkpointed resources. Sent by masters that do not track operations.
     pub(super) fn checkpoint_resources(
         &mut self,
         from: &Upid,
         message: CheckpointResourcesMessage,
         ctx: &mut Context<Self>,
     ) {
-        if self.obeys(from, "checkpoint resources", ctx) {
+        if self.accept_from_master(from, "checkpoint resources", ctx) {
             self.store_resources(message.resources, ctx);
         }
     }
@@ -67,7 +78,7 @@ impl Agent {
         message: ApplyOperationMessage,
         ctx: &mut Context<Self>,
     ) {
-        if !self.obeys(from, "apply an operation", ctx)
+        if !self.accept_from_master(from, "apply an operation", ctx)
             || self.operations.known.contains_key(&message.operation_uuid.value)
         {
             return;
@@ -75,13 +86,15 @@ impl Agent {
         let info = message.operation_info;
         let (state, why, resources) = match outcome(&self.workload.checkpointed_resources, &info) {
             Ok(resources) => (OperationState::OperationFinished, None, Some(resources)),
-            Err(why) => {
+            Err(error) => {
+                let why = error.to_string();
                 tracing::warn!(why, "an operation failed");
                 (OperationState::OperationFailed, Some(why), None)
             }
         };
-        // With it the update is acknowledged: by the framework that gave the operation an id, otherwise by the master. A master of
-        // Apache Mesos may take an update without it for the answer to a question, and wait on.
+        // The UUID makes the update acknowledgeable: by the framework if it gave the operation an ID,
+        // otherwise by the master. An Apache Mesos master may treat an update without a UUID as a
+        // reconciliation response and keep waiting.
         let uuid = Some(Uuid { value: ctx.uuid().as_bytes().to_vec() });
         let status = OperationStatus {
             operation_id: info.id.clone(),
@@ -105,7 +118,7 @@ impl Agent {
             None => self.write_resources(),
         }
         journal::then(self, move |agent, ctx| {
-            agent.tell_operation(&operation, ctx);
+            agent.send_operation_update(&operation, ctx);
             agent.retry_operations(ctx);
         });
         journal::run(self, ctx);
@@ -117,7 +130,7 @@ impl Agent {
         message: AcknowledgeOperationStatusMessage,
         ctx: &mut Context<Self>,
     ) {
-        if !self.obeys(from, "acknowledge an operation", ctx) {
+        if !self.accept_from_master(from, "acknowledge an operation", ctx) {
             return;
         }
         let uuid = message.operation_uuid.value;
@@ -129,20 +142,21 @@ impl Agent {
         }
     }
 
-    /// The master has operations that this agent did not name. They never arrived, or are over.
+    /// Reconciles operations that the master tracks but this agent did not report. They either never arrived
+    /// or have completed.
     pub(super) fn reconcile_operations(
         &mut self,
         from: &Upid,
         message: ReconcileOperationsMessage,
         ctx: &mut Context<Self>,
     ) {
-        if !self.obeys(from, "reconcile operations", ctx) {
+        if !self.accept_from_master(from, "reconcile operations", ctx) {
             return;
         }
         for operation in message.operations {
             let Some(uuid) = operation.operation_uuid else { continue };
             if let Some(known) = self.operations.known.get(&uuid.value).cloned() {
-                self.tell_operation(&known, ctx);
+                self.send_operation_update(&known, ctx);
                 continue;
             }
             let status = OperationStatus {
@@ -156,7 +170,7 @@ impl Agent {
         }
     }
 
-    fn tell_operation(&self, operation: &Operation, ctx: &mut Context<Self>) {
+    fn send_operation_update(&self, operation: &Operation, ctx: &mut Context<Self>) {
         let (framework, status) = (operation.framework_id.clone(), operation.latest_status.clone());
         self.send_operation(framework, operation.uuid.clone(), status, ctx);
     }
@@ -179,7 +193,7 @@ impl Agent {
         ctx.send(master, message);
     }
 
-    /// Repeats all updates until each one is acknowledged.
+    /// Resends all operation updates until each is acknowledged.
     pub(super) fn retry_operations(&mut self, ctx: &mut Context<Self>) {
         if self.operations.known.is_empty() || std::mem::replace(&mut self.operations.retries, true) {
             return;
@@ -187,15 +201,15 @@ impl Agent {
         ctx.delay(RETRY, |agent, ctx| {
             agent.operations.retries = false;
             if agent.state == AgentState::Running {
-                agent.tell_operations(ctx);
+                agent.send_operation_updates(ctx);
             }
             agent.retry_operations(ctx);
         });
     }
 
-    pub(super) fn tell_operations(&self, ctx: &mut Context<Self>) {
+    pub(super) fn send_operation_updates(&self, ctx: &mut Context<Self>) {
         for operation in self.operations.all() {
-            self.tell_operation(operation, ctx);
+            self.send_operation_update(operation, ctx);
         }
     }
 
@@ -207,7 +221,7 @@ impl Agent {
         self.write(Write::message(self.workload.settings.layout.resource_state(), &state).durable());
     }
 
-    /// Makes and removes volumes, and writes the new list of what has to outlive the agent.
+    /// Creates and destroys persistent volumes, then checkpoints the new resources.
     fn store_resources(&mut self, resources: Vec<Resource>, ctx: &mut Context<Self>) {
         let layout = self.workload.settings.layout.clone();
         let volumes = |resources: &[Resource]| -> BTreeMap<PathBuf, Entry> {
@@ -216,7 +230,8 @@ impl Agent {
         };
         let old = volumes(&self.workload.checkpointed_resources);
         let new = volumes(&resources);
-        // Data is given up only for good: if the agent dies in between, the volume exists and is empty.
+        // Volume data is moved away before the resources are checkpointed. If the agent crashes in between,
+        // the volume exists and is empty.
         let mut destroyed = Vec::new();
         for (n, (path, volume)) in old.iter().filter(|(path, _)| !new.contains_key(*path)).enumerate() {
             let path = path.clone();
@@ -248,11 +263,11 @@ mod tests {
     use super::*;
 
     fn operation(json: &str) -> Info {
-        api::json::from_slice(json.as_bytes()).unwrap()
+        mesos_api::json::from_slice(json.as_bytes()).unwrap()
     }
 
     #[test]
-    fn an_operation_changes_only_what_outlives_the_agent() {
+    fn operation_changes_only_checkpointed_resources() {
         let reserve = r#"{"type": "RESERVE", "reserve": {"resources": [{"name": "disk", "type": "SCALAR",
             "scalar": {"value": 9}, "allocation_info": {"role": "db"},
             "reservations": [{"type": "DYNAMIC", "role": "db"}]}]}}"#;
@@ -260,8 +275,8 @@ mod tests {
         assert_eq!(Resources::from_checked(&reserved).to_string(), "disk(reservations: [(DYNAMIC,db)]):9");
         let unreserve =
             operation(&reserve.replace("RESERVE", "UNRESERVE").replace("\"reserve\"", "\"unreserve\""));
-        assert_eq!(outcome(&reserved, &unreserve), Ok(Vec::new()));
-        let why = outcome(&[], &unreserve).unwrap_err();
+        assert_eq!(outcome(&reserved, &unreserve).unwrap(), Vec::new());
+        let why = outcome(&[], &unreserve).unwrap_err().to_string();
         assert_eq!(why, "This agent has no disk(reservations: [(DYNAMIC,db)]):9");
     }
 }

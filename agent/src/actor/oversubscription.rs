@@ -1,35 +1,36 @@
-//! Offers what tasks have and do not use as revocable resources, and ends the containers that use them when others need
-//! them.
+//! Oversubscription: offers allocated but unused resources as revocable, and preempts the containers that use
+//! them under contention.
 
 use std::time::Duration;
 
-use api::internal::UpdateSlaveMessage;
-use api::resources::Resources;
 use libprocess::{Context, Future};
+use mesos_api::internal::UpdateSlaveMessage;
+use mesos_api::resources::Resources;
 
 use super::{Agent, AgentState};
 use crate::resources::oversubscription::{
-    Controller, Estimate, Estimator, Observation, Observed, Strain, revocable,
+    Controller, Estimate, Estimator, Observation, ObservedContainer, SystemLoad, revocable,
 };
 use crate::workload::ExecutorState;
 
-/// The shortest time between two estimates, and between two corrections. Each one asks all containers what they use.
+/// Minimum intervals between estimates and between QoS corrections. Each run collects usage from all
+/// containers.
 const INTERVALS_MIN: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
 
-/// The revocable resources of an agent.
+/// The agent's oversubscription state.
 #[derive(Default)]
 pub(crate) struct Oversubscription {
-    /// `None` if nothing is offered a second time.
+    /// `None` if oversubscription is disabled.
     pub(crate) estimator: Option<Box<dyn Estimator>>,
     pub(crate) controller: Option<Box<dyn Controller>>,
-    /// The revocable resources of the agent, as the master knows them: what is in use, and the estimate.
+    /// The revocable total reported to the master: revocable resources in use plus the estimate.
     pub(crate) total: Resources,
-    /// What the estimate assumes.
+    /// The estimator's explanation of its last estimate.
     pub(crate) why: String,
 }
 
 impl Agent {
-    /// Begins to estimate and to correct, if the flags say so.
+    /// Starts the resource estimator and the QoS controller, if configured.
     pub(super) fn oversubscribe(&mut self, ctx: &mut Context<Self>) {
         if self.oversubscription.estimator.is_some() {
             self.observe(Self::estimate, ctx);
@@ -39,26 +40,26 @@ impl Agent {
         }
     }
 
-    /// Asks all containers what they use, and calls `then` with the answers.
+    /// Collects resource usage from all containers and passes it to `then`.
     fn observe(&mut self, then: fn(&mut Self, &Observation, &mut Context<Self>), ctx: &mut Context<Self>) {
         let Some(helpers) = &self.helpers else { return };
         let executors = self.workload.executors().filter(|(_, it)| it.state != ExecutorState::Terminated);
         let containers: Vec<_> = executors
-            .map(|(_, executor)| Observed {
+            .map(|(_, executor)| ObservedContainer {
                 id: executor.container_id.clone(),
                 resources: Resources::from_checked(executor.resources()).unallocated(),
-                is_ending: executor.state == ExecutorState::Terminating,
-                ..Observed::default()
+                is_terminating: executor.state == ExecutorState::Terminating,
+                ..ObservedContainer::default()
             })
             .collect();
         let usages = containers.iter().map(|it| helpers.containerizer.usage(&it.id).outcome());
-        let (usages, strain) = (Future::all(usages), ctx.blocking(Strain::read));
+        let (usages, system_load) = (Future::all(usages), ctx.blocking(SystemLoad::read));
         ctx.then(usages, move |_, usages, ctx| {
-            ctx.then(strain, move |agent, strain, ctx| {
+            ctx.then(system_load, move |agent, system_load, ctx| {
                 let mut seen = Observation {
                     now: ctx.now().as_secs_f64(),
                     containers,
-                    strain: strain.unwrap_or_default(),
+                    system_load: system_load.unwrap_or_default(),
                 };
                 for (container, usage) in seen.containers.iter_mut().zip(usages.into_iter().flatten()) {
                     let Ok(Some(usage)) = usage else { continue };

@@ -1,37 +1,37 @@
-//! The start of an agent that takes over the executors of an earlier one, and the end of one that leaves them running.
-
-use std::time::Duration;
+//! Agent recovery: reconnecting to executors after a restart, and exiting while they keep running.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use api::internal::UnregisterSlaveMessage;
-use api::resources::Resources;
-use api::v1::ContainerId;
 use libprocess::Context;
+use mesos_api::internal::UnregisterSlaveMessage;
+use mesos_api::resources::Resources;
+use mesos_api::v1::ContainerId;
+use mesos_checkpoint::{ExecutorPath, FORKED_PID, Write, journal};
+use mesos_containerizer::tracker::orphans::forked;
 
 use super::{Agent, AgentState};
-use crate::checkpoint::{ExecutorPath, FORKED_PID, Write, journal};
-use crate::containers::tracker::leftovers::forked;
-use crate::recovery::PastContainer;
+use crate::recovery::RecoveredContainer;
 use crate::workload::Workload;
 
-/// HTTP executors may pause for the whole timeout between two attempts, and those on pymesos do. The last one needs time to arrive.
+/// Extra time for an executor's last reconnect attempt. HTTP executors may back off for the whole
+/// reregistration timeout, as pymesos does.
 const LAST_ATTEMPT: Duration = Duration::from_secs(1);
 
 impl Agent {
-    /// Takes over what an earlier agent has left, then looks for a master.
+    /// Recovers the checkpointed state, then starts leader detection.
     pub(super) fn recover(&mut self, ctx: &mut Context<Self>) {
-        let mut past = std::mem::take(&mut self.past);
+        let mut recovered = std::mem::take(&mut self.recovered);
         self.state = AgentState::Recovering;
-        for why in &past.unreadable {
-            tracing::error!(why, "a checkpoint is damaged; the agent goes on without it");
+        for why in &recovered.unreadable {
+            tracing::error!(why, "a checkpoint is damaged; continuing without it");
             self.count("recovery_errors", ctx);
         }
-        self.operations.recover(std::mem::take(&mut past.operations));
-        self.recover_standalone(std::mem::take(&mut past.standalone), ctx);
-        let over = past.over.clone();
-        let updates = self.workload.recover(past);
+        self.operations.recover(std::mem::take(&mut recovered.operations));
+        self.recover_standalone(std::mem::take(&mut recovered.standalone), ctx);
+        let over = recovered.over.clone();
+        let updates = self.workload.recover(recovered);
         if let Some(helpers) = &self.helpers {
             helpers.updates.call(|manager, _| manager.recover(updates));
             helpers.collector.call(|collector, ctx| collector.schedule_since(over, ctx));
@@ -42,11 +42,12 @@ impl Agent {
             }
         });
         self.reconnect_later(ctx);
-        // Carries out the effects.
+        // Execute the effects of the recovery.
         self.act(ctx, |_| ());
     }
 
-    /// Repeats the request to reconnect. A driver may have answered the first one over its connection to the dead agent.
+    /// Retries the reconnect request. A driver may have answered the first request over its stale connection
+    /// to the previous agent.
     fn reconnect_later(&self, ctx: &mut Context<Self>) {
         let Some(interval) = self.flags.executor_reregistration_retry_interval.as_deref() else { return };
         ctx.delay(*interval, |agent, ctx| {
@@ -57,20 +58,21 @@ impl Agent {
         });
     }
 
-    /// The containers of an earlier agent that still run, and their sandboxes. Only before this one has started.
+    /// Returns the recovered containers that are still running, and their sandboxes. Valid only before the
+    /// agent has started.
     pub(crate) fn running(&self) -> (Vec<ContainerId>, BTreeSet<PathBuf>) {
         let (layout, agent) =
-            (&self.workload.settings.layout, self.past.info.as_ref().and_then(|it| it.id.as_ref()));
+            (&self.workload.settings.layout, self.recovered.info.as_ref().and_then(|it| it.id.as_ref()));
         let mut running = (Vec::new(), BTreeSet::new());
-        for (PastContainer { id, .. }, _) in &self.past.standalone {
+        for (RecoveredContainer { id, .. }, _) in &self.recovered.standalone {
             let [sandbox, meta] = layout.standalone(id);
             if forked(&meta.join(FORKED_PID)).is_some() {
                 running.0.push(id.clone());
                 running.1.insert(sandbox);
             }
         }
-        let Some(agent) = agent.filter(|_| !self.past.rebooted) else { return running };
-        for framework in &self.past.frameworks {
+        let Some(agent) = agent.filter(|_| !self.recovered.rebooted) else { return running };
+        for framework in &self.recovered.frameworks {
             let Some(id) = &framework.info.id else { continue };
             for executor in &framework.executors {
                 let path = ExecutorPath { agent, framework: id, executor: &executor.info.executor_id };
@@ -87,13 +89,14 @@ impl Agent {
         running
     }
 
-    /// The checkpoint directories of the executors that this agent takes over, running or not. Only before it has started.
+    /// Returns the checkpoint directories of all recovered executors, running or not. Valid only before the
+    /// agent has started.
     pub(crate) fn recovered_runs(&self) -> BTreeSet<PathBuf> {
         let mut runs = BTreeSet::new();
-        let Some(agent) = self.past.info.as_ref().and_then(|it| it.id.as_ref()) else { return runs };
-        for past in &self.past.frameworks {
-            let Some(framework) = &past.info.id else { continue };
-            for executor in &past.executors {
+        let Some(agent) = self.recovered.info.as_ref().and_then(|it| it.id.as_ref()) else { return runs };
+        for recovered in &self.recovered.frameworks {
+            let Some(framework) = &recovered.info.id else { continue };
+            for executor in &recovered.executors {
                 let path = ExecutorPath { agent, framework, executor: &executor.info.executor_id };
                 runs.insert(self.workload.settings.layout.run_meta(path, &executor.container_id));
             }
@@ -101,8 +104,8 @@ impl Agent {
         runs
     }
 
-    /// Writes the agent's description and the id of the boot.
-    pub(super) fn checkpoint_itself(&mut self) {
+    /// Checkpoints the `AgentInfo` and the boot ID.
+    pub(super) fn checkpoint_agent_info(&mut self) {
         let (id, layout) = (self.workload.agent_id(), &self.workload.settings.layout);
         let writes = [
             Write::message(layout.agent_info(&id), &self.workload.info),
@@ -114,8 +117,8 @@ impl Agent {
         }
     }
 
-    /// Looks for a master once all executors have come back, or have ended.
-    pub(super) fn end_recovery(&mut self, ctx: &mut Context<Self>) {
+    /// Starts leader detection once every executor has reregistered or terminated.
+    pub(super) fn finish_recovery(&mut self, ctx: &mut Context<Self>) {
         if self.workload.is_recovering() {
             return;
         }
@@ -123,7 +126,7 @@ impl Agent {
         ctx.metrics().gauge("slave/recovery_time_secs").set(took.as_secs_f64());
         let executors = self.workload.executors().count();
         if executors > 0 {
-            tracing::info!(executors, ?took, "recovered the executors of an earlier agent");
+            tracing::info!(executors, ?took, "recovered the executors of the previous agent");
         }
         if let Some(helpers) = &self.helpers {
             let layout = &self.workload.settings.layout;
@@ -133,9 +136,10 @@ impl Agent {
             helpers.collector.call(move |collector, ctx| collector.remove_now(destroyed, ctx));
         }
         self.detect(ctx);
-        // Not earlier: a busy disk could use up the time that executors have to come back.
+        // Deferred until now, because on a busy disk the fsync could use up the executor reregistration
+        // timeout.
         if self.workload.info.id.is_some() {
-            self.checkpoint_itself();
+            self.checkpoint_agent_info();
             journal::run(self, ctx);
         }
         self.oversubscribe(ctx);
@@ -144,17 +148,19 @@ impl Agent {
         }
     }
 
-    /// Ends the agent, but not the executors of checkpointing frameworks. The next agent goes on with them.
+    /// Terminates the agent but leaves the executors of checkpointing frameworks running, for the next agent
+    /// to recover.
     pub fn leave(&mut self, ctx: &mut Context<Self>) {
-        tracing::info!("the agent ends; executors of checkpointing frameworks go on");
-        self.take_tasks(ctx);
+        tracing::info!("agent exiting; executors of checkpointing frameworks keep running");
+        self.launch_queued_tasks(ctx);
         self.state = AgentState::Terminating;
         self.leaving = true;
         self.act(ctx, Workload::leave);
-        self.end_if_shut_down(ctx);
+        self.exit_if_shut_down(ctx);
     }
 
-    /// Ends all executors, then the agent. The master need not wait for it, and the next agent here gets another id.
+    /// Unregisters from the master, shuts down all executors and terminates the agent. The master does not
+    /// wait for the agent to return, and the next agent on this host gets a new ID.
     pub(crate) fn retire(&mut self, reason: &str, ctx: &mut Context<Self>) {
         if let Some(master) = self.registration.registered_with() {
             ctx.send(master, UnregisterSlaveMessage { slave_id: self.workload.agent_id() });

@@ -1,33 +1,32 @@
-//! Registers the agent with its master, and registers it again when pings stop or the connection breaks.
+//! Registers the agent with the master, and reregisters when pings time out or the connection breaks.
 
 use std::time::Duration;
 
-use api::internal::{
+use libprocess::{Backoff, Context, Limiter, Timer, Upid};
+use mesos_api::internal::{
     PingSlaveMessage, PongSlaveMessage, RegisterSlaveMessage, SlaveRegisteredMessage,
     SlaveReregisteredMessage, UpdateSlaveMessage, update_slave_message,
 };
-use api::v1::agent_info::{Capability, capability};
-use api::v1::{AgentId, Uuid};
-use auth::Account;
-use auth::cram_md5::{self, Refused};
-use detector::{Follower, Masters};
-use libprocess::{Context, Limiter, Timer, Upid};
-use rand::Rng as _;
+use mesos_api::v1::agent_info::{Capability, capability};
+use mesos_api::v1::{AgentId, Uuid};
+use mesos_auth::cram_md5::AuthenticationError;
+use mesos_auth::{Account, cram_md5};
+use mesos_checkpoint::journal;
+use mesos_detector::{Follower, Masters};
 
 use super::{Agent, AgentState};
-use crate::checkpoint::journal;
 
-/// The ping timeout, unless the master sends another one.
+/// The default ping timeout. The master may send a different one.
 const PING_TIMEOUT: Duration = Duration::from_secs(75);
-/// The upper limit of the backoff. Each wait is random, from zero to the current backoff.
+/// Maximum backoff. Each delay is drawn uniformly between zero and the current backoff.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
-/// The lower limit of the backoff. It also applies with `--registration_backoff_factor=0secs`.
+/// Minimum backoff. Applies even with `--registration_backoff_factor=0secs`.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
-/// The shortest time between two log lines about ignored messages from other processes.
-const STRANGERS_INTERVAL: Duration = Duration::from_secs(10);
-/// The shortest time between two log lines about a master that does not answer.
-const SILENCE_INTERVAL: Duration = Duration::from_secs(10 * 60);
-/// The capabilities that the agent announces. The master relies on them, so each one must be implemented.
+/// Rate limit for log lines about ignored messages from senders other than the master.
+const UNKNOWN_SENDER_LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// Rate limit for log lines about an unresponsive master.
+const UNRESPONSIVE_LOG_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// The capabilities that the agent advertises. The master relies on them, so each must be implemented.
 const CAPABILITIES: [capability::Type; 8] = [
     capability::Type::MultiRole,
     capability::Type::HierarchicalRole,
@@ -35,7 +34,7 @@ const CAPABILITIES: [capability::Type; 8] = [
     capability::Type::AgentDraining,
     capability::Type::TaskResourceLimits,
     capability::Type::ResizeVolume,
-    // Operations arrive one by one, and are told of.
+    // Operations arrive individually and get status updates.
     capability::Type::ResourceProvider,
     capability::Type::AgentOperationFeedback,
 ];
@@ -44,21 +43,21 @@ const CAPABILITIES: [capability::Type; 8] = [
 pub(crate) struct Registration {
     /// Follows the leading master.
     pub(super) follower: Follower,
-    /// The time over which the leader wants to spread registrations.
+    /// The jitter window over which the leader wants registrations spread.
     pub(super) spread: Duration,
     /// The master that this agent is registered with, under the address that the master advertises.
     pub(super) registered_with: Option<Upid>,
-    /// The master to which it has proved who it is.
-    pub(super) proved_to: Option<Upid>,
+    /// The master that this agent has authenticated with.
+    pub(super) authenticated_with: Option<Upid>,
     pub(super) attempt: Option<Timer>,
     pub(super) ping: Option<Timer>,
     ping_timeout: Duration,
-    /// The master whose connection is open but silent.
+    /// The master whose connection is open but unresponsive.
     unresponsive: Option<Upid>,
-    /// See [`STRANGERS_INTERVAL`].
-    strangers: Limiter,
-    /// See [`SILENCE_INTERVAL`].
-    silences: Limiter,
+    /// See [`UNKNOWN_SENDER_LOG_INTERVAL`].
+    unknown_sender_logs: Limiter,
+    /// See [`UNRESPONSIVE_LOG_INTERVAL`].
+    unresponsive_logs: Limiter,
 }
 
 impl Registration {
@@ -67,13 +66,13 @@ impl Registration {
             follower: Follower::new(masters),
             spread: Duration::MAX,
             registered_with: None,
-            proved_to: None,
+            authenticated_with: None,
             attempt: None,
             ping: None,
             ping_timeout: PING_TIMEOUT,
             unresponsive: None,
-            strangers: Limiter::new(1, STRANGERS_INTERVAL),
-            silences: Limiter::new(1, SILENCE_INTERVAL),
+            unknown_sender_logs: Limiter::new(1, UNKNOWN_SENDER_LOG_INTERVAL),
+            unresponsive_logs: Limiter::new(1, UNRESPONSIVE_LOG_INTERVAL),
         }
     }
 
@@ -81,7 +80,7 @@ impl Registration {
         self.follower.leader().map(|leader| &leader.pid)
     }
 
-    /// The host name of the master that leads, for `/state`.
+    /// Returns the leading master's hostname, for `/state`.
     pub(crate) fn master_hostname(&self) -> Option<&str> {
         self.follower.leader().map(|leader| leader.hostname.as_str())
     }
@@ -91,13 +90,13 @@ impl Registration {
         self.registered_with.as_ref()
     }
 
-    /// The master that this agent is registered with, or tries to register with.
+    /// Returns the master that this agent is registered or registering with.
     fn master(&self) -> Option<&Upid> {
         self.registered_with.as_ref().or(self.leader())
     }
 
-    /// Whether to answer a ping. It must come from the node of the agent's master. An unregistered agent answers every
-    /// ping, because that changes nothing.
+    /// Returns whether to answer a ping: it must come from the master's node. An unregistered agent answers
+    /// every ping, because that has no effect.
     fn may_ping(&self, from: &Upid) -> bool {
         self.registered_with.as_ref().is_none_or(|master| master.is_on_same_node(from))
     }
@@ -109,40 +108,41 @@ pub(crate) fn capabilities() -> Vec<Capability> {
 }
 
 impl Agent {
-    /// Whether a message is from the master. If not, logs that it is ignored.
-    pub(super) fn is_from_master(&mut self, from: &Upid, what: &str, ctx: &Context<Self>) -> bool {
+    /// Returns whether a message is from the master. If not, logs that it is ignored.
+    pub(super) fn admit_from_master(&mut self, from: &Upid, what: &str, ctx: &Context<Self>) -> bool {
         let is_master = self.registration.master() == Some(from);
         if !is_master {
-            self.note_stranger(from, what, ctx);
+            self.log_unknown_sender(from, what, ctx);
         }
         is_master
     }
 
-    /// The same for the answer to a registration. The master may answer from another address than the one that the
-    /// agent used. The agent uses the new address from then on.
-    pub(super) fn is_answer(&mut self, from: &Upid, what: &str, ctx: &mut Context<Self>) -> bool {
-        self.take_tasks(ctx);
+    /// Like `is_from_master`, for registration responses. The master may respond from a different address
+    /// than the agent used; the agent then switches to that address.
+    pub(super) fn admit_answer(&mut self, from: &Upid, what: &str, ctx: &mut Context<Self>) -> bool {
+        self.launch_queued_tasks(ctx);
         let asked = self.registration.leader().filter(|_| self.registration.registered_with.is_none());
-        asked.is_some_and(|asked| ctx.is_same_process(from, asked)) || self.is_from_master(from, what, ctx)
+        asked.is_some_and(|asked| ctx.is_same_process(from, asked)) || self.admit_from_master(from, what, ctx)
     }
 
-    /// Logs an ignored message from another process, at most once per [`STRANGERS_INTERVAL`].
-    fn note_stranger(&mut self, from: &Upid, what: &str, ctx: &Context<Self>) {
-        if self.registration.strangers.reserve_within(ctx.now(), Duration::ZERO).is_some() {
+    /// Logs an ignored message from another process, at most once per [`UNKNOWN_SENDER_LOG_INTERVAL`].
+    fn log_unknown_sender(&mut self, from: &Upid, what: &str, ctx: &Context<Self>) {
+        if self.registration.unknown_sender_logs.reserve_within(ctx.now(), Duration::ZERO).is_some() {
             let master = self.registration.master().map(Upid::to_string).unwrap_or_default();
             tracing::warn!(%from, what, master, "ignoring a message that is not from the master");
         }
     }
 
-    /// Logs that the master does not answer if `say` is set, at most once per [`SILENCE_INTERVAL`].
-    fn note_silence(&mut self, say: bool, ctx: &Context<Self>) {
-        let is_due = self.registration.silences.reserve_within(ctx.now(), Duration::ZERO).is_some();
+    /// If `say` is set, logs that the master is not responding, at most once per
+    /// [`UNRESPONSIVE_LOG_INTERVAL`].
+    fn log_unresponsive(&mut self, say: bool, ctx: &Context<Self>) {
+        let is_due = self.registration.unresponsive_logs.reserve_within(ctx.now(), Duration::ZERO).is_some();
         if let (true, Some(master)) = (is_due && say, self.registration.leader()) {
-            tracing::warn!(%master, "the master does not answer; still trying");
+            tracing::warn!(%master, "the master is not responding; retrying");
         }
     }
 
-    pub(super) fn attempt_after(&mut self, wait: Duration, backoff: Duration, ctx: &mut Context<Self>) {
+    pub(super) fn attempt_after(&mut self, wait: Duration, backoff: Backoff, ctx: &mut Context<Self>) {
         let timer = ctx.delay(wait, move |agent, ctx| {
             if agent.state == AgentState::Disconnected {
                 agent.register(backoff, ctx);
@@ -153,22 +153,22 @@ impl Agent {
         }
     }
 
-    fn register(&mut self, backoff: Duration, ctx: &mut Context<Self>) {
+    fn register(&mut self, mut backoff: Backoff, ctx: &mut Context<Self>) {
         let Some(master) = self.registration.leader().cloned() else { return };
         // The backoff has grown, so the last attempt was not answered.
-        if backoff > *self.flags.registration_backoff_factor * 2 {
-            self.note_silence(true, ctx);
+        if backoff.attempts() > 0 {
+            self.log_unresponsive(true, ctx);
         }
-        // Attempts would queue up in the connection, and arrive with old lists of tasks.
+        // Attempts would queue up in the connection and arrive with stale task lists.
         if self.registration.unresponsive.as_ref() == Some(&master) {
             return;
         }
         self.registration.follower.attempted(ctx.now());
         ctx.link(&master);
         if let Some(account) = self.security.account.clone()
-            && self.registration.proved_to.as_ref() != Some(&master)
+            && self.registration.authenticated_with.as_ref() != Some(&master)
         {
-            return self.prove(account, master, backoff, ctx);
+            return self.authenticate_and_register(account, master, backoff, ctx);
         }
         let (version, resource_version_uuid) = self.version();
         if self.workload.info.id.is_none() {
@@ -181,20 +181,25 @@ impl Agent {
             };
             ctx.send(&master, message);
         } else {
-            self.take_tasks(ctx);
+            self.launch_queued_tasks(ctx);
             let mut message = self.workload.reregistration();
             message.version = version;
             message.agent_capabilities = capabilities();
             message.resource_version_uuid = resource_version_uuid;
             ctx.send(&master, message);
         }
-        let span = span(backoff);
-        let wait = span.mul_f64(ctx.rng().random::<f64>());
-        self.attempt_after(wait, span * 2, ctx);
+        let wait = backoff.next_full_jitter(ctx.rng());
+        self.attempt_after(wait, backoff, ctx);
     }
 
-    /// Proves to the master who it is, and registers then.
-    fn prove(&mut self, account: Account, master: Upid, backoff: Duration, ctx: &mut Context<Self>) {
+    /// Authenticates with the master using CRAM-MD5 (RFC 2195), then registers.
+    fn authenticate_and_register(
+        &mut self,
+        account: Account,
+        master: Upid,
+        mut backoff: Backoff,
+        ctx: &mut Context<Self>,
+    ) {
         let process = ctx.upid().clone();
         let proved = cram_md5::authenticate(account, &master, &process, ctx);
         ctx.then(proved, move |agent, proved, ctx| {
@@ -203,19 +208,18 @@ impl Agent {
             }
             match proved {
                 Ok(Ok(())) => {
-                    agent.registration.proved_to = Some(master);
+                    agent.registration.authenticated_with = Some(master);
                     agent.register(backoff, ctx);
                 }
-                // To repeat it would not help.
-                Ok(Err(Refused::Wrong)) => {
-                    let why = format!("the master {master} refuses the account in --credential");
+                // Retrying with the same credential cannot succeed.
+                Ok(Err(AuthenticationError::Wrong)) => {
+                    let why = format!("the master {master} rejected the credential in --credential");
                     agent.fail(why, ctx);
                 }
-                Ok(Err(why @ (Refused::Failed(_) | Refused::NoAccounts))) => {
-                    tracing::warn!(%master, %why, "could not authenticate; still trying");
-                    let span = span(backoff);
-                    let wait = span.mul_f64(ctx.rng().random::<f64>());
-                    agent.attempt_after(wait, span * 2, ctx);
+                Ok(Err(why @ (AuthenticationError::Failed(_) | AuthenticationError::NoAccounts))) => {
+                    tracing::warn!(%master, %why, "could not authenticate; retrying");
+                    let wait = backoff.next_full_jitter(ctx.rng());
+                    agent.attempt_after(wait, backoff, ctx);
                 }
                 Err(_) => {}
             }
@@ -223,7 +227,7 @@ impl Agent {
     }
 
     fn version(&self) -> (Option<String>, Option<Uuid>) {
-        let version = Some(web::API_LEVEL.to_owned());
+        let version = Some(mesos_http::API_LEVEL.to_owned());
         (version, Some(Uuid { value: self.workload.settings.resource_version.clone() }))
     }
 
@@ -233,15 +237,16 @@ impl Agent {
         message: SlaveRegisteredMessage,
         ctx: &mut Context<Self>,
     ) {
-        // An agent that has an id asks to reregister. While it does, this can only answer an earlier request.
+        // An agent with an ID reregisters instead, so a different ID is a stale response to an earlier
+        // request.
         let reregisters = self.state == AgentState::Disconnected && self.workload.info.id.is_some();
         let is_late = reregisters && self.workload.info.id.as_ref() != Some(&message.slave_id);
-        if !self.is_answer(from, "registered", ctx) || is_late || !self.accept_id(&message.slave_id, ctx) {
+        if !self.admit_answer(from, "registered", ctx) || is_late || !self.accept_id(&message.slave_id, ctx) {
             return;
         }
         let timeout = message.connection.and_then(|connection| connection.total_ping_timeout_seconds);
         self.workload.rebooted = false;
-        self.checkpoint_itself();
+        self.checkpoint_agent_info();
         journal::run(self, ctx);
         self.connected(from, timeout, ctx);
     }
@@ -252,9 +257,13 @@ impl Agent {
         message: SlaveReregisteredMessage,
         ctx: &mut Context<Self>,
     ) {
-        // An agent without an id has not asked for this. It answers an agent that ran at this address before.
+        // An agent without an ID never asked to reregister. The response is for a previous agent at this
+        // address.
         let is_late = self.workload.info.id.is_none();
-        if !self.is_answer(from, "re-registered", ctx) || is_late || !self.accept_id(&message.slave_id, ctx) {
+        if !self.admit_answer(from, "re-registered", ctx)
+            || is_late
+            || !self.accept_id(&message.slave_id, ctx)
+        {
             return;
         }
         let timeout = message.connection.and_then(|connection| connection.total_ping_timeout_seconds);
@@ -265,7 +274,7 @@ impl Agent {
         self.workload.rebooted = false;
     }
 
-    /// Stores the agent id from the master. If the agent already has another id, it ends with an error.
+    /// Stores the agent ID assigned by the master. The agent fails if it already has a different ID.
     fn accept_id(&mut self, id: &AgentId, ctx: &mut Context<Self>) -> bool {
         if let Err(error) = id.validate() {
             tracing::error!(%error, "the master sent an invalid agent id");
@@ -316,7 +325,7 @@ impl Agent {
             ..Default::default()
         };
         ctx.send(master, message);
-        self.tell_operations(ctx);
+        self.send_operation_updates(ctx);
         self.retry_operations(ctx);
     }
 
@@ -334,7 +343,7 @@ impl Agent {
 
     pub(super) fn ping(&mut self, from: &Upid, message: PingSlaveMessage, ctx: &mut Context<Self>) {
         if !self.registration.may_ping(from) {
-            return self.note_stranger(from, "ping", ctx);
+            return self.log_unknown_sender(from, "ping", ctx);
         }
         ctx.send(from, PongSlaveMessage {});
         if self.state != AgentState::Running {
@@ -347,15 +356,16 @@ impl Agent {
         }
     }
 
-    /// A linked process is silent. If it is the master, the agent stays registered, but makes no new attempts.
+    /// Handles an unresponsive link. If it is to the master, the agent stays registered but makes no new
+    /// registration attempts.
     pub(super) fn master_unresponsive(&mut self, pid: &Upid) {
         if self.registration.master() == Some(pid) {
             self.registration.unresponsive = Some(pid.clone());
         }
     }
 
-    /// The silence of a linked process is over. Resumes the attempts to register with it.
-    pub(super) fn master_silence_ended(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+    /// Resumes registration attempts when an unresponsive master responds again.
+    pub(super) fn master_responsive(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         let was_unresponsive = self.registration.unresponsive.take_if(|master| master == pid).is_some();
         if was_unresponsive
             && self.state == AgentState::Disconnected
@@ -365,12 +375,12 @@ impl Agent {
         }
     }
 
-    /// A linked process has ended, or its connection broke. If it was the master, the agent registers again.
+    /// Handles an exited process or a broken link. If it was the master, the agent reregisters.
     pub(super) fn master_lost(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
-        self.master_silence_ended(pid, ctx);
+        self.master_responsive(pid, ctx);
         if self.registration.leader() == Some(pid) && self.state == AgentState::Disconnected {
             // If there is a detector, it logs this.
-            self.note_silence(self.registration.follower.detector().is_none(), ctx);
+            self.log_unresponsive(self.registration.follower.detector().is_none(), ctx);
         }
         if self.registration.registered_with() == Some(pid) && self.state == AgentState::Running {
             tracing::warn!(master = %pid, "lost the connection to the master");
@@ -379,9 +389,9 @@ impl Agent {
     }
 }
 
-/// Limits the backoff to the allowed range.
-fn span(backoff: Duration) -> Duration {
-    backoff.clamp(BACKOFF_MIN, BACKOFF_MAX)
+/// Returns the backoff between registration attempts. It starts at twice `--registration_backoff_factor`.
+pub(super) fn registration_backoff(factor: Duration) -> Backoff {
+    Backoff::new((factor * 2).max(BACKOFF_MIN), BACKOFF_MAX)
 }
 
 #[cfg(test)]
@@ -405,8 +415,8 @@ mod tests {
     #[test]
     fn there_is_always_a_pause_between_attempts_to_register() {
         // Without the lower limit, a backoff of zero would stay zero when it is doubled.
-        assert_eq!(span(Duration::ZERO), BACKOFF_MIN);
-        assert_eq!(span(Duration::from_secs(2)), Duration::from_secs(2));
-        assert_eq!(span(Duration::from_secs(3600)), BACKOFF_MAX);
+        assert_eq!(registration_backoff(Duration::ZERO).delay(), BACKOFF_MIN);
+        assert_eq!(registration_backoff(Duration::from_secs(1)).delay(), Duration::from_secs(2));
+        assert_eq!(registration_backoff(Duration::from_secs(3600)).delay(), BACKOFF_MAX);
     }
 }

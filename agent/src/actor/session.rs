@@ -1,44 +1,47 @@
-//! The process between the client and the container.
+//! The actor that relays I/O between clients and a container.
 
 use std::io::{ErrorKind, Write as _};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::v1::agent::{ProcessIo, process_io};
-use api::v1::{CommandInfo, ContainerId, DurationInfo, FrameworkId, TaskId};
-use auth::Rights;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use libprocess::http::{StatusCode, WebSocket};
 use libprocess::{Context, Future, Id, Pid, Process, Promise, SpawnError};
+use mesos_api::error::ErrorCode;
+use mesos_api::v1::agent::{ProcessIo, process_io};
+use mesos_api::v1::{CommandInfo, ContainerId, DurationInfo, FrameworkId, TaskId};
+use mesos_auth::Permissions;
+use mesos_containerizer::long_wait::on_own_thread;
+use mesos_containerizer::stdio::{Input, Output, ReadResult};
+use mesos_containerizer::{stdio, terminal, wait_status};
+use mesos_http::EventStream;
 use serde::{Deserialize, Serialize, Serializer};
-use web::EventStream;
 
 use crate::actor::Agent;
-use crate::actor::nested::{Attachable, Beside, Refused, SessionLaunch};
-use crate::containers::long_wait::on_own_thread;
-use crate::containers::stdio::{self, Input, Output, Written};
-use crate::containers::{terminal, wait_status};
+use crate::actor::nested::{AttachTarget, Refused, SessionLaunch, SessionTarget};
 
-/// How much may wait for a slow client. After that the command waits.
+/// Bytes to buffer for a slow client before applying backpressure to the command.
 const WAITING_MAX: usize = 1 << 20;
 const PAUSE: Duration = Duration::from_millis(10);
-/// A client that hears nothing for longer may take the agent for dead.
+/// Heartbeat interval. Without heartbeats, a client may assume that the agent has died.
 const HEARTBEAT: Duration = Duration::from_secs(30);
+/// How long the stdin of an aborted command stays open. The container is killed well within this time.
+const ABORTED_INPUT_LINGER: Duration = Duration::from_secs(10);
 
-/// What a client says.
+/// A message from a WebSocket client.
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Heard {
+enum ClientMessage {
     Run {
         framework_id: String,
         task_id: String,
         command: Vec<String>,
-        /// The columns and rows of the terminal, if it is one.
+        /// Columns and rows, if a TTY is requested.
         terminal: Option<[u16; 2]>,
     },
-    /// See the terminal of a task, and type into it.
+    /// Attach to a task's TTY.
     Attach {
         framework_id: String,
         task_id: String,
@@ -48,11 +51,11 @@ enum Heard {
     Resize([u16; 2]),
 }
 
-/// What a client gives to the command.
-pub(super) enum Given {
+/// Input from a client to the command.
+pub(crate) enum SessionInput {
     Input(Vec<u8>),
     End,
-    /// The columns and rows of its window.
+    /// The window size in columns and rows.
     Size([u16; 2]),
 }
 
@@ -67,16 +70,18 @@ impl Serialize for Bytes {
 
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Said {
+enum ServerMessage {
     Output(Bytes),
     Errors(Bytes),
-    /// As a shell has it: 128 and the number of a signal.
+    /// The exit code as a shell reports it: 128 plus the signal number if killed by a signal.
     Exit(i32),
     Refused(String),
+    /// Precedes `Refused` if the reason has a code. A WebSocket message has no header to carry it.
+    ErrorCode(ErrorCode),
 }
 
-/// The way to the client.
-pub(super) enum Client {
+/// The connection to a client.
+pub(crate) enum Client {
     Socket(WebSocket),
     Records(EventStream),
 }
@@ -89,18 +94,20 @@ impl Client {
         }
     }
 
-    /// If it fails, the connection is closed, and this client is forgotten.
-    fn say(&self, said: &Said) {
+    /// Sends a message. If that fails, the connection closes and the client is dropped.
+    fn send_message(&self, said: &ServerMessage) {
         match self {
             Client::Socket(socket) => {
                 let _ = serde_json::to_string(said).map(|text| socket.send(text));
             }
             Client::Records(records) => {
                 let (kind, data) = match said {
-                    Said::Output(data) => (process_io::data::Type::Stdout, data),
-                    Said::Errors(data) => (process_io::data::Type::Stderr, data),
-                    // The end of the stream says it.
-                    Said::Exit(_) | Said::Refused(_) => return,
+                    ServerMessage::Output(data) => (process_io::data::Type::Stdout, data),
+                    ServerMessage::Errors(data) => (process_io::data::Type::Stderr, data),
+                    // An HTTP client only sees the stream close.
+                    ServerMessage::Exit(_) | ServerMessage::Refused(_) | ServerMessage::ErrorCode(_) => {
+                        return;
+                    }
                 };
                 let data = process_io::Data { r#type: Some(kind as i32), data: Some(data.0.clone()) };
                 let kind = Some(process_io::Type::Data as i32);
@@ -110,31 +117,32 @@ impl Client {
     }
 }
 
-/// One command of a client, or one client at the terminal of a task.
+/// An exec session, or one client attached to a task's TTY.
 pub(crate) struct Session {
     agent: Pid<Agent>,
-    /// The first one is who wanted the command, which ends when he leaves. None until his connection is there.
+    /// Connected clients. The first one started the command, which is killed when it disconnects. Empty until
+    /// that client connects.
     clients: Vec<(u64, Client)>,
     n_clients: u64,
     input: Option<Input>,
-    /// The name of its container; empty if the container is a task.
+    /// The name of the session's container. Empty when attached to a task.
     name: String,
-    /// The exit code, once the command has ended.
+    /// The exit code, once the command has exited.
     exit: Option<i32>,
     output_ended: bool,
-    /// Whether somebody may still ask how the command has ended.
+    /// Whether clients may still wait for the exit status after the session closes.
     is_kept: bool,
-    /// Those of the client who wanted the session.
-    rights: Rights,
-    /// The only task that it is for.
-    pub(super) only: Option<(FrameworkId, TaskId)>,
+    /// The permissions of the client that opened the session.
+    permissions: Permissions,
+    /// If set, the only task that the session may access.
+    pub(crate) only: Option<(FrameworkId, TaskId)>,
 }
 
 impl Session {
-    /// `name` is that of the container to come.
-    pub(super) fn start(
+    /// Spawns a session. `name` names the container that it will launch.
+    pub(crate) fn start(
         name: String,
-        rights: Rights,
+        permissions: Permissions,
         ctx: &mut Context<Agent>,
     ) -> Result<Pid<Session>, SpawnError> {
         let session = Session {
@@ -146,14 +154,14 @@ impl Session {
             exit: None,
             output_ended: false,
             is_kept: false,
-            rights,
+            permissions,
             only: None,
         };
         ctx.spawn(Id::prefix("session"), session)
     }
 
-    /// Somebody reads the output from now on.
-    pub(super) fn welcome(&mut self, client: Client, ctx: &mut Context<Self>) {
+    /// Adds a client, which receives all further output.
+    pub(crate) fn add_client(&mut self, client: Client, ctx: &mut Context<Self>) {
         let number = self.n_clients;
         self.n_clients += 1;
         let closed = match &client {
@@ -168,12 +176,12 @@ impl Session {
         });
         if matches!(client, Client::Records(_)) {
             self.is_kept = true;
-            ctx.delay(HEARTBEAT, move |session, ctx| session.beat(number, ctx));
+            ctx.delay(HEARTBEAT, move |session, ctx| session.send_heartbeat(number, ctx));
         }
         self.clients.push((number, client));
     }
 
-    fn beat(&mut self, number: u64, ctx: &mut Context<Self>) {
+    fn send_heartbeat(&mut self, number: u64, ctx: &mut Context<Self>) {
         let Some((_, Client::Records(records))) = self.clients.iter().find(|client| client.0 == number)
         else {
             return;
@@ -186,39 +194,40 @@ impl Session {
         };
         let kind = Some(process_io::Type::Control as i32);
         let _ = records.write(&ProcessIo { r#type: kind, data: None, control: Some(control) });
-        ctx.delay(HEARTBEAT, move |session, ctx| session.beat(number, ctx));
+        ctx.delay(HEARTBEAT, move |session, ctx| session.send_heartbeat(number, ctx));
     }
 
-    fn say(&self, said: &Said) {
+    fn send_message(&self, said: &ServerMessage) {
         for (_, client) in &self.clients {
-            client.say(said);
+            client.send_message(said);
         }
     }
 
     fn n_waiting(&self) -> usize {
-        // Nothing is lost before the first client is there.
+        // Apply backpressure until the first client connects, so that no output is lost.
         self.clients.iter().map(|client| client.1.n_waiting()).max().unwrap_or(usize::MAX)
     }
 
-    /// Says the last word. The connection is closed when the client has read it.
-    fn end(&mut self, said: &Said, ctx: &mut Context<Self>) {
-        self.say(said);
+    /// Sends a final message and terminates. The connection closes once the client has read it.
+    fn close_with(&mut self, said: &ServerMessage, ctx: &mut Context<Self>) {
+        self.send_message(said);
         ctx.terminate_self();
     }
 
-    /// The next message is read when the future is settled.
-    pub(super) fn heard(&mut self, text: &str, ctx: &mut Context<Self>) -> Future<()> {
+    /// Handles a WebSocket message. The next message is read once the future resolves.
+    pub(crate) fn handle_message(&mut self, text: &str, ctx: &mut Context<Self>) -> Future<()> {
         match serde_json::from_str(text) {
-            Ok(Heard::Run { framework_id, task_id, .. } | Heard::Attach { framework_id, task_id })
-                if self
-                    .only
-                    .as_ref()
-                    .is_some_and(|it| it.0.value != framework_id || it.1.value != task_id) =>
-            {
-                self.end(&Said::Refused("the connection is for another task".to_owned()), ctx);
+            Ok(
+                ClientMessage::Run { framework_id, task_id, .. }
+                | ClientMessage::Attach { framework_id, task_id },
+            ) if self.only.as_ref().is_some_and(|it| it.0.value != framework_id || it.1.value != task_id) => {
+                self.close_with(
+                    &ServerMessage::Refused("the connection is for another task".to_owned()),
+                    ctx,
+                );
             }
-            Ok(Heard::Run { framework_id, task_id, command, terminal }) if self.input.is_none() => {
-                let at = Beside::Task(framework_id.into(), task_id.into());
+            Ok(ClientMessage::Run { framework_id, task_id, command, terminal }) if self.input.is_none() => {
+                let at = SessionTarget::Task(framework_id.into(), task_id.into());
                 let command = CommandInfo {
                     shell: Some(false),
                     value: command.first().cloned(),
@@ -228,62 +237,62 @@ impl Session {
                 let started = self.run(at, command, terminal, ctx);
                 ctx.then(started, |session, started, ctx| match started {
                     Ok(Ok(())) => {}
-                    Ok(Err((_, why))) => session.end(&Said::Refused(why), ctx),
-                    Err(_) => session.end(&Said::Refused("the agent ends".to_owned()), ctx),
+                    Ok(Err((_, why))) => session.close_with(&ServerMessage::Refused(why), ctx),
+                    Err(_) => session.close_with(&ServerMessage::Refused("agent failed".to_owned()), ctx),
                 });
             }
-            Ok(Heard::Attach { framework_id, task_id }) if self.input.is_none() => {
+            Ok(ClientMessage::Attach { framework_id, task_id }) if self.input.is_none() => {
                 let (framework_id, task_id) = (FrameworkId::from(framework_id), TaskId::from(task_id));
-                let rights = self.rights.clone();
+                let permissions = self.permissions.clone();
                 let found = ctx.dispatch(&self.agent, move |agent, _| {
-                    agent.terminal_of_task(&framework_id, &task_id, &rights)
+                    agent.terminal_of_task(&framework_id, &task_id, &permissions)
                 });
                 let (attached, done) = Promise::new();
                 ctx.then(found, |session, found, ctx| {
                     let attaches = match found {
-                        Ok(Ok(Attachable::Terminal(directory))) => session.attach(directory, true, ctx),
-                        Ok(Ok(Attachable::Session(_))) | Err(_) => return ctx.terminate_self(),
+                        Ok(Ok(AttachTarget::Terminal(directory))) => session.attach(directory, true, ctx),
+                        Ok(Ok(AttachTarget::Session(_))) | Err(_) => return ctx.terminate_self(),
                         Ok(Err(refused)) => Future::ready(Err(refused)),
                     };
                     ctx.then(attaches, |session, attaches, ctx| {
                         if let Ok(Err((_, why))) = attaches {
-                            session.end(&Said::Refused(why), ctx);
+                            session.close_with(&ServerMessage::Refused(why), ctx);
                         }
                         attached.set(());
                     });
                 });
                 return done;
             }
-            Ok(Heard::Input(data)) => {
+            Ok(ClientMessage::Input(data)) => {
                 if let Ok(data) = BASE64.decode(data) {
-                    return self.give(Given::Input(data), ctx);
+                    return self.write_input(SessionInput::Input(data), ctx);
                 }
             }
-            Ok(Heard::EndInput) => return self.give(Given::End, ctx),
-            Ok(Heard::Resize(size)) => return self.give(Given::Size(size), ctx),
-            Ok(Heard::Run { .. } | Heard::Attach { .. }) => {}
-            Err(error) => self.end(&Said::Refused(format!("the message is not understood: {error}")), ctx),
+            Ok(ClientMessage::EndInput) => return self.write_input(SessionInput::End, ctx),
+            Ok(ClientMessage::Resize(size)) => return self.write_input(SessionInput::Size(size), ctx),
+            Ok(ClientMessage::Run { .. } | ClientMessage::Attach { .. }) => {}
+            Err(error) => self.close_with(&ServerMessage::Refused(format!("invalid message: {error}")), ctx),
         }
         Future::ready(())
     }
 
-    /// Settled when the container can take more.
-    pub(super) fn give(&mut self, given: Given, ctx: &mut Context<Self>) -> Future<()> {
+    /// Passes input to the command. The future resolves when the container can accept more.
+    pub(crate) fn write_input(&mut self, given: SessionInput, ctx: &mut Context<Self>) -> Future<()> {
         let Some(input) = &mut self.input else { return Future::ready(()) };
         match given {
-            Given::Input(data) => {
+            SessionInput::Input(data) => {
                 let Some(file) = input.file() else { return Future::ready(()) };
-                // The command may not read any more.
+                // Ignore errors: the command may have closed its stdin.
                 return on_own_thread(ctx, move || drop((&*file).write_all(&data)));
             }
-            Given::End => input.end(),
-            Given::Size(size) => input.resize(size),
+            SessionInput::End => input.close(),
+            SessionInput::Size(size) => input.resize(size),
         }
         Future::ready(())
     }
 
-    /// Goes to the terminal that is served in `directory`, to type into it, and perhaps to see it.
-    pub(super) fn attach(
+    /// Attaches to the TTY served in `directory` for input, and also for output if `sees` is set.
+    pub(crate) fn attach(
         &mut self,
         directory: PathBuf,
         sees: bool,
@@ -296,7 +305,7 @@ impl Session {
             promise.set(match attached {
                 Ok((input, output)) => {
                     session.input = Some(input);
-                    // The task reports itself how it ends.
+                    // The task's exit status is reported through status updates.
                     session.exit = Some(0);
                     if sees {
                         session.read(output, ctx);
@@ -304,11 +313,12 @@ impl Session {
                     Ok(())
                 }
                 Err(error) if error.kind() == ErrorKind::NotFound => {
-                    let why = "this container has no terminal, because nobody asked for one (`tty_info`)";
+                    session.send_message(&ServerMessage::ErrorCode(ErrorCode::NoTerminal));
+                    let why = "this container has no terminal, because it was launched without `tty_info`";
                     Err((StatusCode::INTERNAL_SERVER_ERROR, why.to_owned()))
                 }
                 Err(error) => {
-                    let why = format!("cannot reach the terminal; the container may have ended: {error}");
+                    let why = format!("cannot reach the terminal; the container may have exited: {error}");
                     Err((StatusCode::INTERNAL_SERVER_ERROR, why))
                 }
             });
@@ -316,10 +326,10 @@ impl Session {
         done
     }
 
-    /// Settled when the command runs.
-    pub(super) fn run(
+    /// Launches the command. The future resolves once it is running.
+    pub(crate) fn run(
         &mut self,
-        at: Beside,
+        at: SessionTarget,
         command: CommandInfo,
         terminal: Option<[u16; 2]>,
         ctx: &mut Context<Self>,
@@ -334,8 +344,8 @@ impl Session {
         self.input = Some(input);
         let (name, is_terminal) = (self.name.clone(), terminal.is_some());
         let session = Some(ctx.pid());
-        let rights = self.rights.clone();
-        let launch = SessionLaunch { name, at, command, stdio, is_terminal, session, rights };
+        let permissions = self.permissions.clone();
+        let launch = SessionLaunch { name, at, command, stdio, is_terminal, session, permissions };
         let launched = ctx.dispatch(&self.agent, |agent, ctx| agent.launch_session(launch, ctx)).flatten();
         let (promise, started) = Promise::new();
         ctx.then(launched, move |session, launched, ctx| {
@@ -354,13 +364,13 @@ impl Session {
                 drop(input);
                 let status = ended.ok().and_then(|ended| ended.status).unwrap_or(9);
                 session.exit = Some(wait_status::exit_code(status).unwrap_or(128 + (status & 0x7f)));
-                session.end_if_over(ctx);
+                session.close_if_done(ctx);
             });
         });
         self.read(output, ctx);
     }
 
-    /// Passes on what the command writes, as fast as the client reads.
+    /// Forwards the command's output, with backpressure from the slowest client.
     fn read(&mut self, mut output: Output, ctx: &mut Context<Self>) {
         if self.n_waiting() > WAITING_MAX {
             ctx.delay(PAUSE, |session, ctx| session.read(output, ctx));
@@ -373,22 +383,22 @@ impl Session {
         ctx.then(read, |session, read, ctx| {
             let Ok((output, written)) = read else { return };
             match written {
-                Written::Output(data) => session.say(&Said::Output(Bytes(data))),
-                Written::Errors(data) => session.say(&Said::Errors(Bytes(data))),
-                Written::Nothing => {}
-                Written::End => {
+                ReadResult::Output(data) => session.send_message(&ServerMessage::Output(Bytes(data))),
+                ReadResult::Errors(data) => session.send_message(&ServerMessage::Errors(Bytes(data))),
+                ReadResult::Nothing => {}
+                ReadResult::End => {
                     session.output_ended = true;
-                    return session.end_if_over(ctx);
+                    return session.close_if_done(ctx);
                 }
             }
             session.read(output, ctx);
         });
     }
 
-    /// The command and its output may end in any order.
-    fn end_if_over(&mut self, ctx: &mut Context<Self>) {
+    /// Closes the session once the command has exited and its output has reached EOF, in either order.
+    fn close_if_done(&mut self, ctx: &mut Context<Self>) {
         if let (Some(exit), true) = (self.exit, self.output_ended) {
-            self.end(&Said::Exit(exit), ctx);
+            self.close_with(&ServerMessage::Exit(exit), ctx);
         }
     }
 }
@@ -396,6 +406,13 @@ impl Session {
 impl Process for Session {
     fn finalize(&mut self, ctx: &mut Context<Self>) {
         let (session, is_kept) = (ctx.upid().clone(), self.is_kept);
-        self.agent.call(move |agent, _| agent.end_session(&session, is_kept));
+        // If stdin closed before the asynchronous kill, the command would take truncated input for complete.
+        let input = self.input.take().filter(|_| self.exit.is_none());
+        self.agent.call(move |agent, ctx| {
+            agent.end_session(&session, is_kept);
+            if let Some(input) = input {
+                ctx.delay(ABORTED_INPUT_LINGER, move |_, _| drop(input));
+            }
+        });
     }
 }

@@ -1,12 +1,12 @@
 //! Converts executor events to libprocess messages, or to events of the HTTP API.
 
-use api::internal::{
+use libprocess::{Context, Process, Upid};
+use mesos_api::internal::{
     ExecutorRegisteredMessage, FrameworkToExecutorMessage, KillTaskMessage, RunTaskGroupMessage,
     RunTaskMessage, ShutdownExecutorMessage, StatusUpdateAcknowledgementMessage,
 };
-use api::v1::executor::{Event, event};
-use api::v1::{AgentId, ExecutorId, FrameworkId, TaskGroupInfo};
-use libprocess::{Context, Process, Upid};
+use mesos_api::v1::executor::{Event, event};
+use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, TaskGroupInfo};
 
 use crate::workload::ExecutorEvent;
 

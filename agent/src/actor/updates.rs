@@ -1,16 +1,18 @@
-//! Between the status update manager and the master: sends stored updates, and passes on their acknowledgements.
+//! Connects the status update manager to the master: forwards checkpointed updates and relays their
+//! acknowledgements.
 
-use api::internal::{StatusUpdate, StatusUpdateMessage};
 use libprocess::Context;
+use mesos_api::internal::{StatusUpdate, StatusUpdateMessage};
+use mesos_checkpoint::journal;
 
 use super::Agent;
-use crate::checkpoint::journal;
 use crate::status_updates::TaskKey;
 
 impl Agent {
-    /// Sends a stored update to the master. The status update manager repeats the call until the update is
+    /// Forwards a checkpointed update to the master. The status update manager retries until the update is
     /// acknowledged.
     pub(super) fn forward(&mut self, mut update: StatusUpdate, ctx: &mut Context<Self>) {
+        self.workload.record_forwarded(&update);
         let latest = self.workload.latest_state(&update);
         if let Some(latest) = latest {
             update.latest_state = Some(latest as i32);
@@ -29,15 +31,17 @@ impl Agent {
             .flatten();
         ctx.then(settled, move |agent, settled, ctx| match settled {
             Ok(Ok(true)) => {
-                agent.act(ctx, |workload| workload.end_acknowledged(&key.framework_id, &key.task_id));
-                agent.end_if_shut_down(ctx);
+                agent.act(ctx, |workload| {
+                    workload.terminal_update_acknowledged(&key.framework_id, &key.task_id)
+                });
+                agent.exit_if_shut_down(ctx);
             }
             Ok(Err(error)) => tracing::info!(%error, "ignoring an acknowledgement"),
             Ok(Ok(false)) | Err(_) => {}
         });
     }
 
-    /// Calls `f` when all status updates so far are on disk.
+    /// Calls `f` once all status updates received so far have been written.
     pub(crate) fn after_updates(&mut self, f: impl FnOnce() + Send + 'static, ctx: &mut Context<Self>) {
         journal::then(self, |agent, _| {
             let Some(helpers) = &agent.helpers else { return };

@@ -1,28 +1,30 @@
-//! Flags that say who runs containers.
+//! Containerizer and Docker flags.
 
 use std::path::PathBuf;
 
-use api::flag::Duration;
 use clap::{ArgAction, Args};
+use mesos_api::flag::Duration;
 use serde::Serialize;
+
+use super::FlagError;
 
 /// See [`Flags::containerizers`](super::Flags::containerizers).
 #[derive(Clone, Debug, Args, Serialize)]
 #[command(rename_all = "snake_case")]
 pub struct ContainerizerFlags {
-    /// Who runs containers: `mesos`, and `docker` for those of the type DOCKER, which need a Docker engine.
+    /// Containerizers to enable: `mesos`, and `docker` to run containers of type DOCKER on a Docker engine.
     #[arg(long, value_name = "NAMES", default_value = "mesos", value_parser = names)]
     pub containerizers: String,
-    /// The socket of the Docker engine.
+    /// Path of the Docker engine's socket.
     #[arg(long, value_name = "FILE", default_value = "/var/run/docker.sock")]
     pub docker_socket: PathBuf,
-    /// How long a Docker container may take to end when the process beside it has ended.
+    /// Grace period for a Docker container to stop after its supervising process exits.
     #[arg(long, default_value = "0ns")]
     pub docker_stop_timeout: Duration,
-    /// How long a Docker container is kept after its end, for `docker logs` and `docker inspect`.
+    /// How long to keep an exited Docker container, for `docker logs` and `docker inspect`.
     #[arg(long, default_value = "6hrs")]
     pub docker_remove_delay: Duration,
-    /// When the agent starts, stop Docker containers that an earlier one has started and nobody looks after.
+    /// At startup, stop orphaned Docker containers left by a previous agent.
     #[arg(long, default_value_t = true, action = ArgAction::Set)]
     pub docker_kill_orphans: bool,
     /// Not supported.
@@ -34,29 +36,27 @@ pub struct ContainerizerFlags {
 }
 
 impl ContainerizerFlags {
-    /// Whether `--containerizers` has this name.
+    /// Returns whether `--containerizers` includes `containerizer`.
     pub(crate) fn names(&self, containerizer: &str) -> bool {
         self.containerizers.split(',').any(|name| name == containerizer)
     }
 }
 
 /// Parses and normalizes `--containerizers`.
-fn names(text: &str) -> Result<String, String> {
+fn names(text: &str) -> Result<String, FlagError> {
     let names: Vec<&str> = text.split(',').map(str::trim).collect();
     match names[..] {
         ["mesos" | "docker"] | ["mesos", "docker"] | ["docker", "mesos"] => Ok(names.join(",")),
-        _ => Err("it is mesos, docker, or both with a comma".to_owned()),
+        _ => Err(FlagError::Containerizers),
     }
 }
 
-fn no_agent_image(_: &str) -> Result<String, String> {
-    Err("an agent in a container starts no others of its image: mount its work directory at the same path, and use the \
-        host's processes and network"
-        .to_owned())
+fn no_agent_image(_: &str) -> Result<String, FlagError> {
+    Err(FlagError::AgentImageUnsupported)
 }
 
-fn no_docker_client(_: &str) -> Result<String, String> {
-    Err("the agent needs no client of Docker: it speaks with the engine at --docker_socket".to_owned())
+fn no_docker_client(_: &str) -> Result<String, FlagError> {
+    Err(FlagError::DockerClientUnsupported)
 }
 
 #[cfg(test)]
@@ -66,7 +66,7 @@ mod tests {
     use crate::Flags;
 
     #[test]
-    fn containerizers_are_named_once_and_a_missing_feature_says_what_to_do() {
+    fn containerizer_flags_reject_duplicates_and_explain_missing_features() {
         let parse = |flag: &str| {
             let parsed = Flags::try_parse_from(["agent", "--master=m", "--work_dir=/w", flag]);
             parsed.map(|flags| flags.containerizers).map_err(|error| error.to_string())
@@ -74,6 +74,6 @@ mod tests {
         let both = parse("--containerizers=docker, mesos").unwrap();
         assert!(both.containerizers == "docker,mesos" && both.names("docker") && both.names("mesos"));
         assert!(parse("--containerizers=docker,docker").unwrap_err().contains("or both"));
-        assert!(parse("--docker_mesos_image=i").unwrap_err().contains("starts no others"));
+        assert!(parse("--docker_mesos_image=i").unwrap_err().contains("does not launch containers"));
     }
 }

@@ -1,32 +1,33 @@
-//! Flags that say how much disk containers may use.
+//! Container disk quota flags.
 
-use api::flag::{Bytes, Duration};
-use api::resources::{Range, Ranges, Value};
 use clap::{ArgAction, Args};
+use mesos_api::flag::{Bytes, Duration};
+use mesos_api::resources::Ranges;
+use mesos_containerizer::flags::ids;
+use mesos_containerizer::isolators::disk_xfs::Settings;
 use serde::{Serialize, Serializer};
-
-use crate::containers::isolators::disk_xfs::Settings;
 
 /// See [`Flags::disk`](super::Flags::disk).
 #[derive(Clone, Debug, Args, Serialize)]
 #[command(rename_all = "snake_case")]
 pub struct DiskFlags {
-    /// With disk/du: end containers that use more disk than they have. With disk/xfs: they cannot write more.
+    /// With disk/du: kill containers that exceed their disk quota. With disk/xfs: fail writes beyond the
+    /// quota.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub enforce_container_disk_quota: bool,
-    /// How often `disk/du` measures all containers, and `disk/xfs` with --xfs_kill_containers.
+    /// Interval between disk usage checks by `disk/du`, and by `disk/xfs` with --xfs_kill_containers.
     #[arg(long, default_value = "15secs")]
     pub container_disk_watch_interval: Duration,
-    /// With disk/xfs: ids of projects for sandboxes and volumes. Agents with work directories on the same file system need
-    /// different ones.
+    /// With disk/xfs: XFS project IDs for sandboxes and volumes. Agents whose work directories share a file
+    /// system need disjoint ranges.
     #[arg(long, value_name = "RANGES", default_value = "[5000-10000]", value_parser = ids)]
     #[serde(serialize_with = "text")]
     pub xfs_project_range: Ranges,
-    /// With disk/xfs and --enforce_container_disk_quota: end containers that write more than they may, and tell their
-    /// framework why.
+    /// With disk/xfs and --enforce_container_disk_quota: kill containers that exceed their quota, and report
+    /// the reason to the framework.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub xfs_kill_containers: bool,
-    /// How much more than it may a container can write before it is ended by --xfs_kill_containers.
+    /// With --xfs_kill_containers: how far a container can write beyond its quota before it is killed.
     #[arg(long, value_name = "SIZE", default_value = "10MB")]
     pub xfs_quota_headroom: Bytes,
 }
@@ -39,15 +40,6 @@ impl DiskFlags {
             enforces: self.enforce_container_disk_quota,
             headroom: ends.then_some(*self.xfs_quota_headroom),
         }
-    }
-}
-
-pub(super) fn ids(text: &str) -> Result<Ranges, String> {
-    // Files without a project have 0, and so has the group of root.
-    let is_id = |range: Range| range.begin > 0 && u32::try_from(range.end).is_ok();
-    match text.parse() {
-        Ok(Value::Ranges(ranges)) if !ranges.is_empty() && ranges.iter().all(is_id) => Ok(ranges),
-        _ => Err("it has to be like [5000-10000], with numbers from 1 to 4294967295".to_owned()),
     }
 }
 

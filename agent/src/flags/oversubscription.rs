@@ -1,30 +1,31 @@
-//! Flags about resources that are offered a second time.
+//! Oversubscription flags.
 
-use api::flag::Duration;
 use clap::{ArgAction, Args};
+use mesos_api::flag::Duration;
 use serde::Serialize;
 
 /// See [`Flags::oversubscription`](super::Flags::oversubscription).
 #[derive(Clone, Debug, Args, Serialize)]
 #[command(rename_all = "snake_case")]
 pub struct OversubscriptionFlags {
-    /// Which resources are offered a second time, as revocable ones (docs/oversubscription.md). `fixed:resources=cpus:4`:
-    /// always these. `measured:margin=0.2,window=5mins`: the cpus that tasks did not use for 5 minutes, without a fifth of
-    /// what they have.
+    /// Estimator for the revocable resources to offer (docs/oversubscription.md). `fixed:resources=cpus:4`
+    /// offers a fixed amount. `measured:margin=0.2,window=5mins` offers the CPUs that tasks left unused for 5
+    /// minutes, minus 20% of their allocation.
     #[arg(long, value_name = "NAME:KEY=VALUE,…", default_value = "none")]
     pub resource_estimator: String,
-    /// How often they are estimated.
+    /// Interval between estimates of revocable resources.
     #[arg(long, default_value = "15secs")]
     pub oversubscribed_resources_interval: Duration,
-    /// When tasks on revocable resources are ended for others. `load:load_threshold_5min=6,load_threshold_15min=4`: all of
-    /// them, above one of these load averages. `pressure:cpu=80,memory=10,io=50`: one after the other, while processes wait
-    /// longer than these percentages of the time.
+    /// QoS controller that preempts tasks on revocable resources.
+    /// `load:load_threshold_5min=6,load_threshold_15min=4` kills them all when a load average exceeds its
+    /// threshold. `pressure:cpu=80,memory=10,io=50` kills them one at a time while pressure stall (PSI)
+    /// percentages exceed these values.
     #[arg(long, value_name = "NAME:KEY=VALUE,…", default_value = "none")]
     pub qos_controller: String,
-    /// How often that is checked, but at most once per second.
+    /// Interval between QoS checks. They run at most once per second.
     #[arg(long, default_value = "0secs")]
     pub qos_correction_interval_min: Duration,
-    /// With cgroups/cpu: tasks on revocable cpus only get what others leave.
+    /// With cgroups/cpu: run tasks on revocable CPUs at low priority, so they get only idle CPU time.
     #[arg(long, default_value_t = true, action = ArgAction::Set)]
     pub revocable_cpu_low_priority: bool,
 }

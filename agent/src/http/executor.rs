@@ -1,73 +1,28 @@
-//! `POST /api/v1/executor`: executors subscribe, report, and send messages.
+//! The v1 executor API, `POST /api/v1/executor`: executors subscribe, send status updates and send framework
+//! messages.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use api::internal::{ExecutorToFrameworkMessage, StatusUpdate};
-use api::v1::executor::{Call, Event, call, event};
-use api::v1::task_status::Source;
-use api::v1::{CheckStatusInfo, ContainerId, TaskState, TaskStatus, check_info};
 use libprocess::http::{Answer, Method, Principal, Request, Response, StatusCode};
 use libprocess::{Context, Promise};
-use web::{EventStream, Media};
+use mesos_api::ids::IdError;
+use mesos_api::internal::{ExecutorToFrameworkMessage, StatusUpdate};
+use mesos_api::v1::executor::{Call, Event, call, event};
+use mesos_api::v1::task_status::Source;
+use mesos_api::v1::{CheckStatusInfo, ContainerId, TaskState, TaskStatus, check_info};
+use mesos_http::{EventStream, Media};
 
-use super::peer::{self, Holder};
 use crate::actor::Agent;
-use crate::workload::{Executor, ExecutorAddress, ExecutorState, Refusal, Subscription, task_state};
+use crate::peer::{self, PeerSocket};
+use crate::workload::{
+    Executor, ExecutorAddress, ExecutorCallError, ExecutorState, Subscription, task_state,
+};
 
 /// The interval between heartbeats on a stream.
 const HEARTBEAT: Duration = Duration::from_secs(30 * 60);
 
-/// An executor's open stream.
-struct Stream {
-    events: EventStream,
-    /// Distinguishes this stream from earlier ones of the same container.
-    number: u64,
-}
-
-/// The streams of all executors, by container.
-#[derive(Default)]
-pub(crate) struct EventStreams {
-    open: BTreeMap<ContainerId, Stream>,
-    opened: u64,
-    /// The connection of each container's last call, and the process that holds its other end.
-    callers: BTreeMap<ContainerId, (SocketAddr, Holder)>,
-}
-
-impl EventStreams {
-    /// Replaces a container's stream. The old stream ends when it is dropped.
-    fn open(&mut self, container_id: &ContainerId, events: EventStream) -> u64 {
-        self.opened += 1;
-        self.open.insert(container_id.clone(), Stream { events, number: self.opened });
-        self.opened
-    }
-
-    /// Writes an event. If the executor does not read, its stream is closed, and it may subscribe again.
-    ///
-    /// Returns whether the stream is still open.
-    pub(crate) fn send(&mut self, container_id: &ContainerId, event: &Event) -> bool {
-        let Some(stream) = self.open.get(container_id) else { return false };
-        let written = stream.events.write(event);
-        if let Err(error) = &written {
-            tracing::warn!(%container_id, %error, "closing an executor's stream");
-            self.open.remove(container_id);
-        }
-        written.is_ok()
-    }
-
-    /// Ends a container's stream.
-    pub(crate) fn close(&mut self, container_id: &ContainerId) {
-        self.open.remove(container_id);
-        self.callers.remove(container_id);
-    }
-
-    fn is_current(&self, container_id: &ContainerId, number: u64) -> bool {
-        self.open.get(container_id).is_some_and(|stream| stream.number == number)
-    }
-}
-
-/// Answers a call. Clients depend on the order of the checks.
+/// Handles an executor call. Clients depend on the order of the checks.
 pub(crate) fn call(agent: &mut Agent, request: Request, ctx: &mut Context<Agent>) -> Answer {
     let (call, media) = match check(agent, &request) {
         Ok(checked) => checked,
@@ -81,18 +36,18 @@ pub(crate) fn call(agent: &mut Agent, request: Request, ctx: &mut Context<Agent>
         return answer(agent, call, media, ctx).unwrap_or_else(|refusal| refusal).into();
     };
     let (promise, answer) = Promise::new();
-    identify(agent, call, media, peer, promise, ctx);
+    authenticate_peer(agent, call, media, peer, promise, ctx);
     answer.into()
 }
 
-/// Checks a call. Returns it with the media type of the answer.
+/// Decodes and validates a call. Returns it with the media type of the response.
 fn check(agent: &Agent, request: &Request) -> Result<(Call, Media), Response> {
     if request.method != Method::POST {
         return Err(Response::method_not_allowed(&[Method::POST], &request.method));
     }
     let bad = |text: String| Response::text(StatusCode::BAD_REQUEST, text);
     let media = Media::of_body(request)?;
-    let call: Call = media.decode(&request.body).map_err(bad)?;
+    let call: Call = media.decode(&request.body).map_err(|error| bad(error.to_string()))?;
     validate(&call).map_err(|error| bad(format!("Failed to validate executor::Call: {error}")))?;
     let media = match call.r#type() {
         call::Type::Subscribe => {
@@ -114,7 +69,7 @@ fn check(agent: &Agent, request: &Request) -> Result<(Call, Media), Response> {
     Ok((call, media))
 }
 
-/// The token must be that of the executor, if executors need one.
+/// Checks that the token's claims match the executor, if executor authentication is enabled.
 fn check_token(client: Option<&Principal>, executor: &Executor) -> Result<(), Response> {
     let Some(client) = client else { return Ok(()) };
     let expected = [
@@ -125,13 +80,13 @@ fn check_token(client: Option<&Principal>, executor: &Executor) -> Result<(), Re
     let wrong =
         expected.iter().find(|(name, id)| client.claims.get(*name).is_none_or(|claimed| claimed != id));
     wrong.map_or(Ok(()), |(name, id)| {
-        let why = format!("The token is not that of this executor: its claim `{name}` is not '{id}'");
+        let why = format!("The token does not belong to this executor: its claim `{name}` is not '{id}'");
         Err(Response::text(StatusCode::FORBIDDEN, why))
     })
 }
 
-/// Makes sure that the call comes from the executor that it names, then answers it.
-fn identify(
+/// Verifies that the connection comes from the named executor's container, then handles the call.
+fn authenticate_peer(
     agent: &mut Agent,
     call: Call,
     media: Media,
@@ -144,7 +99,7 @@ fn identify(
         Err(refusal) => return promise.set(refusal),
     };
     if executor.state == ExecutorState::Terminated {
-        // All processes of its container have ended, so another one makes this call.
+        // All processes in the container have exited, so the caller is some other process.
         return promise.set(refuse(&call, peer));
     }
     let (container_id, is_recovering) =
@@ -154,8 +109,8 @@ fn identify(
     let known = known.map(|(_, holder)| holder.clone());
     // The port that executors connect to.
     let to = ctx.address().port();
-    // An executor may close the connection and end as soon as it has sent its last update.
-    let still = move |holder: &Holder| holder.holds() || !peer::is_open(peer, to);
+    // An executor may close the connection and exit right after sending its last update.
+    let still = move |holder: &PeerSocket| holder.holds() || !peer::is_open(peer, to);
     let id = container_id.clone();
     let found = ctx.blocking(move || {
         if let Some(holder) = known.filter(still) {
@@ -185,14 +140,15 @@ fn identify(
             Err(_) => refuse(&call, peer),
         };
         match is_stored {
-            // pymesos never repeats an update that was accepted, so it would be lost with the agent.
+            // Respond only after the update is checkpointed. pymesos never resends an accepted update, so an
+            // agent crash would lose it.
             true => agent.after_updates(move || promise.set(response), ctx),
             false => promise.set(response),
         }
     });
 }
 
-/// The answer to a process that is not the executor it claims to be.
+/// Builds the 403 response for a caller that is not the executor it claims to be.
 fn refuse(call: &Call, peer: SocketAddr) -> Response {
     let text = format!(
         "Only processes in the container of executor {} may make this call; the connection from {peer} belongs to another process",
@@ -214,7 +170,7 @@ fn answer(
             let address = ExecutorAddress::Stream { container_id: executor.container_id.clone() };
             if let Some(call::Update { status }) = call.update.clone() {
                 let update = update_of(&call, status, ctx.now().as_secs_f64());
-                agent.take_update(update, address, ctx);
+                agent.handle_status_update(update, address, ctx);
             }
         }
         call::Type::Message => {
@@ -224,27 +180,50 @@ fn answer(
                 executor_id: call.executor_id,
                 data: call.message.map(|message| message.data).unwrap_or_default(),
             };
-            agent.pass_to_framework(message, ctx);
+            agent.forward_to_framework(message, ctx);
         }
         call::Type::Heartbeat | call::Type::Unknown => {}
     }
     Ok(Response::new(StatusCode::ACCEPTED))
 }
 
-fn caller(found: Result<&Executor, Refusal>) -> Result<&Executor, Response> {
+fn caller(found: Result<&Executor, ExecutorCallError>) -> Result<&Executor, Response> {
     found.map_err(|refusal| {
         let status = match refusal {
-            Refusal::UnknownFramework(_) | Refusal::UnknownExecutor(_) => StatusCode::BAD_REQUEST,
-            Refusal::NotSubscribed(_) => StatusCode::FORBIDDEN,
+            ExecutorCallError::UnknownFramework(_) | ExecutorCallError::UnknownExecutor(_) => {
+                StatusCode::BAD_REQUEST
+            }
+            ExecutorCallError::NotSubscribed(_) => StatusCode::FORBIDDEN,
         };
         Response::text(status, refusal.to_string())
     })
 }
 
-/// Checks a call by itself, without the agent's state.
-fn validate(call: &Call) -> Result<(), String> {
-    let Some(kind) = call.r#type else { return Err("Expecting 'type' to be present".to_owned()) };
-    let missing = |name: &str| Err(format!("Expecting '{name}' to be present"));
+/// Why an executor's call is malformed.
+#[derive(Debug, thiserror::Error)]
+enum InvalidCall {
+    #[error("Expecting '{0}' to be present")]
+    Missing(&'static str),
+    #[error("Invalid 'uuid': expecting 16 bytes, got {0}")]
+    UuidLength(usize),
+    #[error("Received Call from executor with invalid source {}", .0.as_str_name())]
+    Source(Source),
+    #[error("Received TASK_STAGING from executor, which is not allowed")]
+    Staging,
+    #[error("The status's 'executor_id' does not match the call's")]
+    ExecutorIdMismatch,
+    #[error("Invalid 'task_id': {0}")]
+    TaskId(#[source] IdError),
+    #[error("Expecting 'check_status.type' to be COMMAND, HTTP or TCP")]
+    CheckType,
+    #[error("Expecting 'check_status.{0}' to be present")]
+    MissingCheckResult(&'static str),
+}
+
+/// Performs the stateless validation of a call.
+fn validate(call: &Call) -> Result<(), InvalidCall> {
+    let Some(kind) = call.r#type else { return Err(InvalidCall::Missing("type")) };
+    let missing = |name| Err(InvalidCall::Missing(name));
     match call::Type::try_from(kind) {
         Ok(call::Type::Subscribe) => match &call.subscribe {
             None => missing("subscribe"),
@@ -262,42 +241,42 @@ fn validate(call: &Call) -> Result<(), String> {
     }
 }
 
-fn validate_status(status: &TaskStatus, call: &Call) -> Result<(), String> {
+fn validate_status(status: &TaskStatus, call: &Call) -> Result<(), InvalidCall> {
     match &status.uuid {
-        None => return Err("Expecting 'uuid' to be present".to_owned()),
+        None => return Err(InvalidCall::Missing("uuid")),
         Some(uuid) if uuid.len() != 16 => {
-            return Err(format!("Invalid 'uuid': expecting 16 bytes, got {}", uuid.len()));
+            return Err(InvalidCall::UuidLength(uuid.len()));
         }
         Some(_) => {}
     }
     if status.source != Some(Source::Executor as i32) {
         let source = status.source.and_then(|source| Source::try_from(source).ok()).unwrap_or(Source::Master);
-        return Err(format!("Received Call from executor with invalid source {}", source.as_str_name()));
+        return Err(InvalidCall::Source(source));
     }
     if task_state::of(status) == TaskState::TaskStaging {
-        return Err("Received TASK_STAGING from executor, which is not allowed".to_owned());
+        return Err(InvalidCall::Staging);
     }
     if status.executor_id.as_ref().is_some_and(|id| *id != call.executor_id) {
-        return Err("The status's 'executor_id' is not that of the call".to_owned());
+        return Err(InvalidCall::ExecutorIdMismatch);
     }
     if let Some(check) = &status.check_status {
         validate_check(check)?;
     }
-    status.task_id.validate().map_err(|error| format!("Invalid 'task_id': {error}"))
+    status.task_id.validate().map_err(InvalidCall::TaskId)
 }
 
-/// The status of a check must have a type, and the part for that type.
-fn validate_check(check: &CheckStatusInfo) -> Result<(), String> {
+/// Checks that a check status has a type and the field for that type.
+fn validate_check(check: &CheckStatusInfo) -> Result<(), InvalidCall> {
     let kind = check.r#type.and_then(|kind| check_info::Type::try_from(kind).ok());
     let (part, is_there) = match kind {
         Some(check_info::Type::Command) => ("command", check.command.is_some()),
         Some(check_info::Type::Http) => ("http", check.http.is_some()),
         Some(check_info::Type::Tcp) => ("tcp", check.tcp.is_some()),
         Some(check_info::Type::Unknown) | None => {
-            return Err("Expecting 'check_status.type' to be COMMAND, HTTP or TCP".to_owned());
+            return Err(InvalidCall::CheckType);
         }
     };
-    if is_there { Ok(()) } else { Err(format!("Expecting 'check_status.{part}' to be present")) }
+    if is_there { Ok(()) } else { Err(InvalidCall::MissingCheckResult(part)) }
 }
 
 fn update_of(call: &Call, status: TaskStatus, now: f64) -> StatusUpdate {
@@ -351,8 +330,7 @@ fn subscribe(agent: &mut Agent, call: Call, media: Media, ctx: &mut Context<Agen
 
 /// Marks the stream as closed when the executor closes it.
 fn watch(agent: &mut Agent, container_id: &ContainerId, number: u64, ctx: &mut Context<Agent>) {
-    let Some(stream) = agent.streams.open.get(container_id) else { return };
-    let closed = stream.events.closed();
+    let Some(closed) = agent.streams.closed(container_id) else { return };
     let container_id = container_id.clone();
     ctx.then(closed, move |agent, _, _| {
         if agent.streams.is_current(&container_id, number) {

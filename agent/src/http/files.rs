@@ -1,16 +1,17 @@
-//! Which files clients may read: the sandboxes of executors, and the agent's log.
+//! The files exposed under `/files`: executor sandboxes and the agent's log.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use auth::Action;
+use mesos_auth::Action;
+use mesos_checkpoint::Layout;
+use mesos_containerizer::launch::volume_at;
+use mesos_http::files;
+use mesos_http::files::{ConfinedPath, MayRead, PathResolver};
 use nix::unistd::{Uid, User, geteuid};
-use web::files::{self, MayRead, Place, Places};
 
 use crate::actor::Agent;
-use crate::checkpoint::Layout;
-use crate::containers::launch::volume_at;
 
 /// The path of the log under `/files`.
 const LOG: &str = "/slave/log";
@@ -18,11 +19,12 @@ const LOG: &str = "/slave/log";
 const SANDBOX_PARTS: usize = 7;
 
 impl Agent {
-    /// The sandboxes, by their real paths or as `/frameworks/F/executors/E/runs/latest`, and the log.
-    pub(crate) fn places(&self) -> Places {
+    /// Returns a resolver for the log and for sandboxes, by real path or as
+    /// `/frameworks/F/executors/E/runs/latest`.
+    pub(crate) fn path_resolver(&self) -> PathResolver {
         let layout = self.workload.settings.layout.clone();
         let log = files::one(LOG, self.flags.external_log_file.clone());
-        Arc::new(move |path: &str| log(path).or_else(|| place(&layout, path)))
+        Arc::new(move |path: &str| log(path).or_else(|| resolve_path(&layout, path)))
     }
 
     /// Lists the virtual paths: the log, and the latest sandbox of each executor.
@@ -40,25 +42,26 @@ impl Agent {
         }
     }
 
-    /// Whether a client may read files of a place: those of the user who owns the sandbox or volume, or the log.
+    /// Returns the authorization check for file reads. Access to a sandbox or volume is authorized against
+    /// the user who owns it.
     pub(crate) fn may_read(&self) -> MayRead {
         let (security, log) = (self.security.clone(), self.flags.external_log_file.clone());
         Arc::new(move |client, place| {
-            let rights = security.rights(client.cloned());
-            if !rights.are_limited() {
+            let permissions = security.permissions(client.cloned());
+            if !permissions.are_limited() {
                 return true;
             }
             if log.as_ref() == Some(&place.path) {
-                return rights.allow(Action::AccessLog, None);
+                return permissions.allow(Action::AccessLog, None);
             }
             let owner = std::fs::metadata(&place.root).ok().map(|found| Uid::from_raw(found.uid()));
             let user = owner.and_then(|uid| User::from_uid(uid).ok().flatten()).map(|user| user.name);
-            rights.allow(Action::AccessSandbox, user.as_deref())
+            permissions.allow(Action::AccessSandbox, user.as_deref())
         })
     }
 }
 
-fn place(layout: &Layout, path: &str) -> Option<Place> {
+fn resolve_path(layout: &Layout, path: &str) -> Option<ConfinedPath> {
     let sandboxes = layout.work_dir().join("slaves");
     let path = match path.strip_prefix("/frameworks/") {
         Some(_) => {
@@ -73,12 +76,13 @@ fn place(layout: &Layout, path: &str) -> Option<Place> {
     let is_sandbox =
         names.iter().all(|(at, name)| parts[*at] == *name) && !parts.contains(&Path::new("..").as_os_str());
     let root = sandboxes.join(root);
-    is_sandbox.then(|| volume(layout, &root, &path).unwrap_or(Place { root, path }))
+    is_sandbox.then(|| volume(layout, &root, &path).unwrap_or(ConfinedPath { root, path }))
 }
 
-/// The place in a persistent volume, if the path leads through the agent's link to it, or through the place where the container has
-/// it mounted. A link of another user, such as that of the task, could lead to a volume that is not the task's.
-fn volume(layout: &Layout, sandbox: &Path, path: &Path) -> Option<Place> {
+/// Resolves a path that enters a persistent volume through the agent's symlink or the container's mount
+/// point. Symlinks owned by other users, such as the task's, are not trusted: they could point to another
+/// task's volume.
+fn volume(layout: &Layout, sandbox: &Path, path: &Path) -> Option<ConfinedPath> {
     let below: Vec<_> = path.strip_prefix(sandbox).ok()?.iter().collect();
     let sandbox = sandbox.canonicalize().ok()?;
     let mut at = sandbox.clone();
@@ -90,9 +94,12 @@ fn volume(layout: &Layout, sandbox: &Path, path: &Path) -> Option<Place> {
         let is_ours = !is_link || found.uid() == geteuid().as_raw();
         match root {
             Some(root) if is_ours && root.starts_with(layout.volumes()) => {
-                return Some(Place { path: root.join(below[n + 1..].iter().collect::<PathBuf>()), root });
+                return Some(ConfinedPath {
+                    path: root.join(below[n + 1..].iter().collect::<PathBuf>()),
+                    root,
+                });
             }
-            // Executors link to the sandboxes of their tasks, which are in their own.
+            // Executors create symlinks to their tasks' sandboxes, which are inside their own sandbox.
             _ if is_link => at = at.canonicalize().ok().filter(|it| it.starts_with(&sandbox))?,
             _ => {}
         }
@@ -112,15 +119,15 @@ mod tests {
         std::os::unix::fs::symlink("S0", layout.latest_agent()).unwrap();
         let sandbox = "frameworks/F/executors/e/runs/latest";
         let real = directory.path().join("slaves/S0").join(sandbox);
-        let expected = Some(Place { root: real.clone(), path: real.join("a/b") });
-        assert_eq!(place(&layout, &format!("/{sandbox}/a/b")), expected);
-        assert_eq!(place(&layout, &format!("{}/a/b", real.display())), expected);
+        let expected = Some(ConfinedPath { root: real.clone(), path: real.join("a/b") });
+        assert_eq!(resolve_path(&layout, &format!("/{sandbox}/a/b")), expected);
+        assert_eq!(resolve_path(&layout, &format!("{}/a/b", real.display())), expected);
         let meta = directory.path().join("meta/slaves/S0").join(sandbox);
         for other in
             ["/etc/passwd", "/frameworks/F", "/frameworks/F/executors/e/runs", meta.to_str().unwrap()]
         {
-            assert_eq!(place(&layout, other), None, "{other}");
+            assert_eq!(resolve_path(&layout, other), None, "{other}");
         }
-        assert_eq!(place(&layout, &format!("/{sandbox}/../../../../../../../meta")), None);
+        assert_eq!(resolve_path(&layout, &format!("/{sandbox}/../../../../../../../meta")), None);
     }
 }

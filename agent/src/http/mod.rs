@@ -1,51 +1,53 @@
 //! The agent's HTTP endpoints.
 
-pub(crate) mod executor;
+mod executor;
 mod files;
-pub(crate) mod operator;
-pub(crate) mod peer;
-mod rights;
-pub(crate) mod sessions;
+mod operator;
+mod permissions;
+mod sessions;
 mod views;
 
-pub(crate) use rights::may_touch;
-
-use auth::Gate;
 use libprocess::Context;
 use libprocess::http::{Method, Realm, Request, Response, RouteOptions, StatusCode};
+use mesos_auth::AuthPolicy;
 
-use crate::actor::Agent;
+use crate::actor::{Agent, authenticated};
 
 /// Registers all endpoints.
-pub(crate) fn install(gate: Gate, ctx: &mut Context<Agent>) {
+pub(crate) fn install(gate: AuthPolicy, ctx: &mut Context<Agent>) {
     let help = RouteOptions::help;
     let shown = |summary| help(summary).only(Method::GET).realm(Realm::ReadOnly);
-    let executor = help("Executors subscribe and report here.").realm(Realm::Of("executor"));
-    // Executors may run as other users, or in networks of their own.
+    let executor = help("The v1 executor API.").realm(Realm::Of("executor"));
+    // Executors may run as other users or in their own network namespaces.
     let executor = RouteOptions { self_authenticating: true, ..executor };
     ctx.route_with("/api/v1/executor", executor, executor::call);
-    let operator =
-        help("Calls of operators, and of executors about their containers.").realm(Realm::ReadWrite);
+    let operator = help("The v1 agent API, for operators and for executors managing nested containers.")
+        .realm(Realm::ReadWrite);
     let operator = operator.streamed("application/recordio");
     ctx.route_with("/api/v1", operator, operator::call);
-    let exec = help("A WebSocket for a command beside a task.").only(Method::GET).realm(Realm::ReadWrite);
+    // The same calls as libprocess messages, from the default executor.
+    ctx.install(authenticated(Agent::on_agent_call));
+    let exec = help("A WebSocket for running a command in a task's container.")
+        .only(Method::GET)
+        .realm(Realm::ReadWrite);
     ctx.route_with("/exec", exec, sessions::exec);
     let state = help("The agent with its frameworks, executors and tasks.").realm(Realm::ReadOnly);
     ctx.route_with("/state", state, views::state::state);
-    let authorized = help("What the client may do: /authorized?action=view_containers&object=nobody.");
+    let authorized =
+        help("Checks the client's permissions: /authorized?action=view_containers&object=nobody.");
     ctx.route_shared("/authorized", authorized.only(Method::GET).realm(Realm::ReadWrite), move |request| {
-        gate.rights(request.principal.clone()).answer(&request).into()
+        gate.permissions(request.principal.clone()).answer(&request).into()
     });
     ctx.route_with("/flags", shown("The agent's configuration."), views::state::flags);
     let health = help("200, or 503 with the reason while checkpoints cannot be written.").only(Method::GET);
     ctx.route_with("/health", health, self::health);
     let containers = shown("The containers, with their status and usage.");
     ctx.route_with("/containers", containers, views::containers::containers);
-    let debug = shown("What the containerizer is doing: containers that are being launched.");
+    let debug = shown("Pending container launches.");
     ctx.route_with("/containerizer/debug", debug, views::containers::debug);
     ctx.route_with(
         "/monitor/statistics",
-        shown("The usage of each executor."),
+        shown("Resource usage of each executor."),
         views::containers::statistics,
     );
 }

@@ -1,89 +1,89 @@
-//! What an earlier agent has left on disk, as one value: [`Past`]. A restarted agent goes on from it, see
-//! `workload/recovery.rs`.
+//! Loads the previous agent's checkpoints into a [`RecoveredState`]. `workload/recovery.rs` resumes from that
+//! state.
 
 mod read;
 mod reconfigured;
 
 use std::path::PathBuf;
 
-use api::internal::StatusUpdate;
-use api::v1::{
+use libprocess::Time;
+use mesos_api::internal::StatusUpdate;
+use mesos_api::v1::{
     AgentInfo, ContainerId, ContainerInfo, DrainConfig, ExecutorInfo, FrameworkInfo, Operation, Resource,
     Task,
 };
-use libprocess::Time;
 
 pub(crate) use self::read::read;
 pub(crate) use self::reconfigured::reconfigured;
 
-/// The checkpoints of an earlier agent.
+/// The state read from the previous agent's checkpoints.
 #[derive(Debug, Default)]
-pub(crate) struct Past {
-    /// Its description, with its id. `None` if it was never registered.
+pub(crate) struct RecoveredState {
+    /// The checkpointed `AgentInfo`, including the ID. `None` if the agent never registered.
     pub(crate) info: Option<AgentInfo>,
-    /// The machine was restarted since then, so nothing of it runs any more.
+    /// Whether the machine has rebooted since, in which case no container is still running.
     pub(crate) rebooted: bool,
     /// Set if the agent was being drained.
     pub(crate) drain: Option<DrainConfig>,
-    /// Since when, if known.
+    /// When the drain started, if known.
     pub(crate) drained_since: Option<Time>,
     /// Dynamic reservations and volumes.
     pub(crate) resources: Vec<Resource>,
-    /// Operations on them whose updates were not acknowledged.
+    /// Operations whose status updates are unacknowledged.
     pub(crate) operations: Vec<Operation>,
-    /// Frameworks with executors that had not ended.
-    pub(crate) frameworks: Vec<PastFramework>,
-    /// Frameworks whose executors had all ended, the oldest first.
-    pub(crate) completed: Vec<PastFramework>,
-    /// Containers without an executor, and those inside them, with their users.
-    pub(crate) standalone: Vec<(PastContainer, Option<String>)>,
-    /// Directories that nobody needs any more, and since when. `None` stands for now.
+    /// Frameworks with executors that had not terminated.
+    pub(crate) frameworks: Vec<RecoveredFramework>,
+    /// Frameworks whose executors had all terminated, oldest first.
+    pub(crate) completed: Vec<RecoveredFramework>,
+    /// Standalone containers and their nested containers, each with its user.
+    pub(crate) standalone: Vec<(RecoveredContainer, Option<String>)>,
+    /// Directories to garbage collect, each with the time at which it became unused. `None` means now.
     pub(crate) over: Vec<(PathBuf, Option<Time>)>,
-    /// Why files could not be read. Without `--strict` the agent starts nevertheless.
+    /// Errors from unreadable checkpoints, tolerated with `--strict=false`.
     pub(crate) unreadable: Vec<String>,
 }
 
 #[derive(Debug)]
-pub(crate) struct PastFramework {
+pub(crate) struct RecoveredFramework {
     pub(crate) info: FrameworkInfo,
-    /// The libprocess address of its driver.
+    /// The libprocess address of the scheduler driver.
     pub(crate) pid: Option<String>,
-    pub(crate) executors: Vec<PastExecutor>,
-    /// Those that had ended, the oldest first.
-    pub(crate) completed: Vec<PastExecutor>,
+    pub(crate) executors: Vec<RecoveredExecutor>,
+    /// Terminated executors, oldest first.
+    pub(crate) completed: Vec<RecoveredExecutor>,
 }
 
-/// An executor in its last container.
+/// The latest run of a checkpointed executor.
 #[derive(Debug)]
-pub(crate) struct PastExecutor {
+pub(crate) struct RecoveredExecutor {
     pub(crate) info: ExecutorInfo,
     pub(crate) for_command_task: bool,
     pub(crate) container_id: ContainerId,
-    /// The libprocess address under which it had registered.
+    /// The libprocess address that the executor registered with.
     pub(crate) address: Option<String>,
-    /// It had subscribed over HTTP.
+    /// Whether the executor had subscribed over HTTP.
     pub(crate) http: bool,
-    /// The containers inside it, also those that have ended.
-    pub(crate) nested: Vec<PastContainer>,
-    pub(crate) tasks: Vec<PastTask>,
+    /// Nested containers, including terminated ones.
+    pub(crate) nested: Vec<RecoveredContainer>,
+    pub(crate) tasks: Vec<RecoveredTask>,
 }
 
-/// A container inside that of an executor, or without an executor.
+/// A checkpointed nested or standalone container.
 #[derive(Debug)]
-pub(crate) struct PastContainer {
+pub(crate) struct RecoveredContainer {
     pub(crate) id: ContainerId,
-    /// What it had asked for.
+    /// The `ContainerInfo` from the launch request.
     pub(crate) info: Option<ContainerInfo>,
 }
 
 #[derive(Debug)]
-pub(crate) struct PastTask {
-    /// With the statuses of all its updates.
+pub(crate) struct RecoveredTask {
+    /// The task, with all its checkpointed updates applied.
     pub(crate) task: Task,
-    /// The file of its updates.
+    /// The path of the task's update log.
     pub(crate) file: PathBuf,
     /// Updates that the framework has not acknowledged, oldest first.
     pub(crate) pending: Vec<StatusUpdate>,
-    /// The uuids of the others.
+    /// UUIDs of the acknowledged updates.
     pub(crate) acknowledged: Vec<Vec<u8>>,
 }

@@ -2,41 +2,49 @@
 
 use std::path::{Path, PathBuf};
 
-use api::internal::{ResourceState, StatusUpdateRecord, status_update_record};
-use api::v1::{
+use libprocess::Time;
+use mesos_api::error::with_causes;
+use mesos_api::internal::{ResourceState, StatusUpdateRecord, status_update_record};
+use mesos_api::v1::{
     AgentId, AgentInfo, ContainerId, ContainerInfo, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo,
     Task,
 };
-use libprocess::Time;
-use prost::Message;
-
-use super::{Past, PastContainer, PastExecutor, PastFramework, PastTask};
-use crate::checkpoint::{
+use mesos_checkpoint::{
     CheckpointError, Disk, ExecutorPath, FORKED_PID, LATEST, Layout, Records, SENTINEL, TASK_INFO, Write,
     intact_bytes, parse_records,
 };
-use crate::containers::tracker::leftovers::forked;
-use crate::error::with_causes;
+use mesos_containerizer::tracker::orphans::forked;
+use prost::Message;
+
+use super::{RecoveredContainer, RecoveredExecutor, RecoveredFramework, RecoveredState, RecoveredTask};
 use crate::workload::{COMPLETED_FRAMEWORKS_MAX, task_state};
 
-/// A file that exists in the directories of earlier agents, which had other ids. It is written when a later agent finds them.
+/// Marker file in the directory of an obsolete agent ID. It is written when a later agent first finds the
+/// directory, and its mtime starts the GC delay.
 const AGENT_SENTINEL: &str = "agent.sentinel";
 
-/// Reads what an earlier agent has left, with at most `completed_max` ended executors of each framework. Blocks.
+/// Reads the previous agent's checkpoints, keeping at most `completed_max` completed executors per framework.
+/// Blocks on I/O.
 ///
-/// An agent may have been killed at any moment, so missing files are no errors. A damaged file is one if `strict`,
-/// unless a power cut explains it.
+/// An agent can be killed at any point, so missing files are not errors. A corrupt file is an error if
+/// `strict` is set, unless power loss explains it.
 pub(crate) fn read(
     disk: &dyn Disk,
     layout: &Layout,
     boot_id: &str,
     strict: bool,
     completed_max: usize,
-) -> Result<Past, CheckpointError> {
-    let mut reader =
-        Reader { disk, layout, strict, completed_max, may_be_torn: false, past: Past::default() };
-    reader.agent(boot_id)?;
-    Ok(reader.past)
+) -> Result<RecoveredState, CheckpointError> {
+    let mut reader = Reader {
+        disk,
+        layout,
+        strict,
+        completed_max,
+        may_be_torn: false,
+        recovered: RecoveredState::default(),
+    };
+    reader.read_agent(boot_id)?;
+    Ok(reader.recovered)
 }
 
 struct Reader<'a> {
@@ -44,36 +52,36 @@ struct Reader<'a> {
     layout: &'a Layout,
     strict: bool,
     completed_max: usize,
-    /// The files that are read now were not synced, and the machine has restarted.
+    /// Whether the files being read were not fsynced and the machine has rebooted.
     may_be_torn: bool,
-    past: Past,
+    recovered: RecoveredState,
 }
 
-/// An executor that has ended: when, its id, and its last container.
-type Ended = (Option<Time>, ExecutorId, ContainerId);
+/// A terminated executor: its termination time, ID and last container.
+type TerminatedExecutor = (Option<Time>, ExecutorId, ContainerId);
 
 impl Reader<'_> {
-    fn agent(&mut self, boot_id: &str) -> Result<(), CheckpointError> {
+    fn read_agent(&mut self, boot_id: &str) -> Result<(), CheckpointError> {
         let state = self.message::<ResourceState>(&self.layout.resource_state(), "ResourceState")?;
-        ResourceState { operations: self.past.operations, resources: self.past.resources } =
+        ResourceState { operations: self.recovered.operations, resources: self.recovered.resources } =
             state.unwrap_or_default();
         let then = self.text(&self.layout.boot_id())?;
-        self.past.rebooted = then.is_some_and(|then| then != boot_id);
-        self.standalone()?;
+        self.recovered.rebooted = then.is_some_and(|then| then != boot_id);
+        self.read_standalone()?;
         let latest = self.disk.link_target(&self.layout.latest_agent())?;
         let latest =
             latest.as_deref().and_then(Path::file_name).and_then(|id| id.to_str()).map(str::to_owned);
-        // The directories of earlier agents, which had other ids.
+        // Garbage collect the directories of obsolete agent IDs.
         for root in [self.layout.work_dir().to_owned(), self.layout.meta()] {
             let ids = self.names(&root.join("slaves"))?;
             for id in ids.into_iter().filter(|id| latest.as_ref() != Some(id)) {
                 let directory = root.join("slaves").join(id);
                 let sentinel = directory.join(AGENT_SENTINEL);
                 if self.disk.modified(&sentinel).is_none() {
-                    // If the disk is full, the delay begins again with the next agent.
+                    // If the disk is full, the GC delay restarts with the next agent.
                     let _ = self.disk.write(&Write::marker(sentinel.clone()));
                 }
-                self.over([directory], self.disk.modified(&sentinel));
+                self.schedule_gc([directory], self.disk.modified(&sentinel));
             }
         }
         let Some(id) = latest.map(AgentId::from) else { return Ok(()) };
@@ -81,23 +89,23 @@ impl Reader<'_> {
             return Ok(());
         };
         info.id = Some(id.clone());
-        self.past.info = Some(info);
+        self.recovered.info = Some(info);
         let drain = self.layout.drain_config(&id);
-        self.past.drain = self.message(&drain, "DrainConfig")?;
-        self.past.drained_since = self.disk.modified(&drain);
-        self.may_be_torn = self.past.rebooted;
+        self.recovered.drain = self.message(&drain, "DrainConfig")?;
+        self.recovered.drained_since = self.disk.modified(&drain);
+        self.may_be_torn = self.recovered.rebooted;
         let mut completed = Vec::new();
         for name in self.names(&self.layout.agent_meta(&id).join("frameworks"))? {
             let framework_id = FrameworkId::from(name);
             match self.framework(&id, &framework_id)? {
                 Some((mut framework, ended)) if !framework.executors.is_empty() => {
                     framework.completed = self.completed(&id, &framework_id, ended)?;
-                    self.past.frameworks.push(framework);
+                    self.recovered.frameworks.push(framework);
                 }
                 found => {
                     let since = found.as_ref().and_then(|(_, ended)| ended.last()?.0);
                     let layout = self.layout;
-                    self.over(
+                    self.schedule_gc(
                         [layout.framework(&id, &framework_id), layout.framework_meta(&id, &framework_id)],
                         since,
                     );
@@ -109,50 +117,52 @@ impl Reader<'_> {
         let n_forgotten = completed.len().saturating_sub(COMPLETED_FRAMEWORKS_MAX);
         for (_, framework_id, mut framework, ended) in completed.into_iter().skip(n_forgotten) {
             framework.completed = self.completed(&id, &framework_id, ended)?;
-            self.past.completed.push(framework);
+            self.recovered.completed.push(framework);
         }
         Ok(())
     }
 
-    fn over(&mut self, directories: impl IntoIterator<Item = PathBuf>, since: Option<Time>) {
-        self.past.over.extend(directories.into_iter().map(|directory| (directory, since)));
+    fn schedule_gc(&mut self, directories: impl IntoIterator<Item = PathBuf>, since: Option<Time>) {
+        self.recovered.over.extend(directories.into_iter().map(|directory| (directory, since)));
     }
 
-    fn standalone(&mut self) -> Result<(), CheckpointError> {
+    fn read_standalone(&mut self) -> Result<(), CheckpointError> {
         let known = self.names(&self.layout.meta().join("containers"))?;
-        // The checkpoints of such a container are removed at its end, its sandbox only after a delay.
+        // A standalone container's checkpoints are removed when it terminates, but its sandbox only after the
+        // GC delay.
         let sandboxes = self.layout.work_dir().join("containers");
         let ended = self.names(&sandboxes)?.into_iter().filter(|name| !known.contains(name));
-        self.over(ended.map(|name| sandboxes.join(name)), None);
+        self.schedule_gc(ended.map(|name| sandboxes.join(name)), None);
         for name in known {
             let id = ContainerId::from(name);
             let [sandbox, meta] = self.layout.standalone(&id);
             let sentinel = meta.join(SENTINEL);
-            if self.past.rebooted || self.exists(&sentinel)? {
-                self.over([sandbox, meta], self.disk.modified(&sentinel));
+            if self.recovered.rebooted || self.exists(&sentinel)? {
+                self.schedule_gc([sandbox, meta], self.disk.modified(&sentinel));
                 continue;
             }
             let user = self.text(&self.layout.user_of_standalone(&id))?;
-            let inner = self.below(&meta, &id)?;
-            let outer = self.container(&meta, id)?;
+            let inner = self.read_below(&meta, &id)?;
+            let outer = self.read_container(&meta, id)?;
             let all = std::iter::once(outer).chain(inner);
-            self.past.standalone.extend(all.map(|container| (container, user.clone())));
+            self.recovered.standalone.extend(all.map(|container| (container, user.clone())));
         }
         Ok(())
     }
 
-    /// A framework with the executors that had not ended, and the others, the oldest first.
+    /// Reads a framework and its live executors. Also returns its terminated executors, oldest first.
     fn framework(
         &mut self,
         agent: &AgentId,
         id: &FrameworkId,
-    ) -> Result<Option<(PastFramework, Vec<Ended>)>, CheckpointError> {
+    ) -> Result<Option<(RecoveredFramework, Vec<TerminatedExecutor>)>, CheckpointError> {
         let layout = self.layout;
         let meta = layout.framework_meta(agent, id);
         let Some(mut info) = self.message::<FrameworkInfo>(&meta.join("framework.info"), "FrameworkInfo")?
         else {
-            // Otherwise the next task of the framework would bring back the files below, which may be torn.
-            if self.past.rebooted {
+            // Otherwise the framework's next task would revive the files in this directory, which may be
+            // torn.
+            if self.recovered.rebooted {
                 self.disk.remove(&meta).map_err(|source| CheckpointError::Write { path: meta, source })?;
             }
             return Ok(None);
@@ -168,8 +178,8 @@ impl Reader<'_> {
             let latest = self.disk.link_target(&layout.executor_meta(path).join("runs").join(LATEST))?;
             let latest = latest.as_deref().and_then(Path::file_name).and_then(|id| id.to_str());
             let Some(container) = latest.map(|id| ContainerId::from(id.to_owned())) else {
-                // It was never started.
-                self.over(directories, None);
+                // The executor was never launched.
+                self.schedule_gc(directories, None);
                 continue;
             };
             let sentinel = layout.sentinel(path, &container);
@@ -180,22 +190,22 @@ impl Reader<'_> {
                 continue;
             }
             let since = self.disk.modified(&sentinel);
-            self.over(directories, since);
-            // Apart, because a new run of the executor needs the directories around them.
-            self.over([layout.sandbox(path, &container), layout.run_meta(path, &container)], since);
+            self.schedule_gc(directories, since);
+            // Scheduled separately, because a new run of the executor unschedules the parent directories.
+            self.schedule_gc([layout.sandbox(path, &container), layout.run_meta(path, &container)], since);
             ended.push((since, executor, container));
         }
         ended.sort_by_key(|(since, ..)| *since);
-        Ok(Some((PastFramework { info, pid, executors, completed: Vec::new() }, ended)))
+        Ok(Some((RecoveredFramework { info, pid, executors, completed: Vec::new() }, ended)))
     }
 
-    /// The last of the executors that had ended.
+    /// Reads the most recent `completed_max` of the terminated executors.
     fn completed(
         &mut self,
         agent: &AgentId,
         framework: &FrameworkId,
-        ended: Vec<Ended>,
-    ) -> Result<Vec<PastExecutor>, CheckpointError> {
+        ended: Vec<TerminatedExecutor>,
+    ) -> Result<Vec<RecoveredExecutor>, CheckpointError> {
         let n_forgotten = ended.len().saturating_sub(self.completed_max);
         let mut completed = Vec::new();
         for (_, executor, container) in ended.into_iter().skip(n_forgotten) {
@@ -205,12 +215,12 @@ impl Reader<'_> {
         Ok(completed)
     }
 
-    /// An executor in its last container. `None` without a description.
+    /// Reads an executor's latest run. Returns `None` if `executor.info` is missing.
     fn executor(
         &mut self,
         path: ExecutorPath<'_>,
         container_id: ContainerId,
-    ) -> Result<Option<PastExecutor>, CheckpointError> {
+    ) -> Result<Option<RecoveredExecutor>, CheckpointError> {
         let layout = self.layout;
         let meta = layout.executor_meta(path);
         let Some(mut info) = self.message::<ExecutorInfo>(&meta.join("executor.info"), "ExecutorInfo")?
@@ -222,75 +232,85 @@ impl Reader<'_> {
             let earlier = ContainerId::from(name);
             if earlier != container_id {
                 let since = self.disk.modified(&layout.sentinel(path, &earlier));
-                self.over([layout.sandbox(path, &earlier), layout.run_meta(path, &earlier)], since);
+                self.schedule_gc([layout.sandbox(path, &earlier), layout.run_meta(path, &earlier)], since);
             }
         }
         let generated = self.text(&meta.join("executor_generated_for_command_task"))?;
         let mut tasks = Vec::new();
         for name in self.names(&layout.run_meta(path, &container_id).join("tasks"))? {
             let file = layout.task_updates(path, &container_id, &name.into());
-            tasks.extend(self.task(file)?);
+            tasks.extend(self.read_task(file)?);
         }
-        let changed = |it: &PastTask| it.task.statuses.last().map_or(0.0, |status| status.timestamp());
+        let changed = |it: &RecoveredTask| it.task.statuses.last().map_or(0.0, |status| status.timestamp());
         tasks.sort_by(|one, other| changed(one).total_cmp(&changed(other)));
-        Ok(Some(PastExecutor {
+        Ok(Some(RecoveredExecutor {
             info,
             for_command_task: generated.as_deref() == Some("1"),
             address: self.text(&layout.libprocess_pid(path, &container_id))?,
             http: self.exists(&layout.http_marker(path, &container_id))?,
-            nested: self.below(&layout.run_meta(path, &container_id), &container_id)?,
+            nested: self.read_below(&layout.run_meta(path, &container_id), &container_id)?,
             container_id,
             tasks,
         }))
     }
 
-    /// The containers inside another one, whose checkpoints are in `meta`, outer ones first.
-    fn below(&mut self, meta: &Path, outer: &ContainerId) -> Result<Vec<PastContainer>, CheckpointError> {
+    /// Reads the containers nested in `outer`, whose checkpoints are in `meta`. Parents precede their
+    /// children.
+    fn read_below(
+        &mut self,
+        meta: &Path,
+        outer: &ContainerId,
+    ) -> Result<Vec<RecoveredContainer>, CheckpointError> {
         let mut found = Vec::new();
         let inside = meta.join("containers");
         for name in self.names(&inside)? {
             let (inner, meta) = (outer.child(name.clone()), inside.join(name));
             let pid = meta.join(FORKED_PID);
-            // The launcher makes the status file before the program starts. Without it, the executor can repeat its launch.
+            // The launcher creates the status file before the command starts. If it is missing, the executor
+            // can safely retry the launch.
             if forked(&pid).is_none() && !self.exists(&Layout::status(&pid))? {
                 continue;
             }
-            let below = self.below(&meta, &inner)?;
-            found.push(self.container(&meta, inner)?);
+            let below = self.read_below(&meta, &inner)?;
+            found.push(self.read_container(&meta, inner)?);
             found.extend(below);
         }
         Ok(found)
     }
 
-    fn container(&mut self, meta: &Path, id: ContainerId) -> Result<PastContainer, CheckpointError> {
+    fn read_container(
+        &mut self,
+        meta: &Path,
+        id: ContainerId,
+    ) -> Result<RecoveredContainer, CheckpointError> {
         let info = Layout::container_info(&meta.join(FORKED_PID));
-        Ok(PastContainer { id, info: self.message::<ContainerInfo>(&info, "ContainerInfo")? })
+        Ok(RecoveredContainer { id, info: self.message::<ContainerInfo>(&info, "ContainerInfo")? })
     }
 
-    /// Applies the updates of a task to its description.
-    fn task(&mut self, file: PathBuf) -> Result<Option<PastTask>, CheckpointError> {
+    /// Reads a task and replays its update log.
+    fn read_task(&mut self, file: PathBuf) -> Result<Option<RecoveredTask>, CheckpointError> {
         let Some(task) = self.message::<Task>(&file.with_file_name(TASK_INFO), "Task")? else {
             return Ok(None);
         };
         let records = self.records::<StatusUpdateRecord>(&file, "StatusUpdateRecord")?;
-        let mut past = PastTask { task, file, pending: Vec::new(), acknowledged: Vec::new() };
+        let mut recovered = RecoveredTask { task, file, pending: Vec::new(), acknowledged: Vec::new() };
         for record in records {
             match (record.update, record.uuid) {
                 (Some(update), _) => {
-                    task_state::note(&mut past.task, &update.status);
-                    past.pending.push(update);
+                    task_state::apply_status(&mut recovered.task, &update.status);
+                    recovered.pending.push(update);
                 }
                 (None, Some(uuid)) if record.r#type == status_update_record::Type::Ack as i32 => {
-                    past.pending.retain(|update| update.uuid.as_ref() != Some(&uuid));
-                    past.acknowledged.push(uuid);
+                    recovered.pending.retain(|update| update.uuid.as_ref() != Some(&uuid));
+                    recovered.acknowledged.push(uuid);
                 }
                 _ => {}
             }
         }
-        Ok(Some(past))
+        Ok(Some(recovered))
     }
 
-    /// All records of a file. If the last one was cut off, it is removed, so that the next one can be read.
+    /// Reads all records of a file. A partial last record is truncated, so that later appends stay readable.
     fn records<M: Message + Default>(
         &mut self,
         path: &Path,
@@ -301,7 +321,7 @@ impl Reader<'_> {
             let intact = intact_bytes::<M>(&bytes);
             if intact < bytes.len() {
                 tracing::warn!(path = %path.display(), "a checkpoint was torn when the machine stopped");
-                // The next agent does not know of the reboot, and would refuse the file.
+                // Repair the file now: the next agent will not know about the reboot, and would reject it.
                 bytes.truncate(intact);
                 self.disk.write(&Write::Replace { path: path.to_owned(), bytes: bytes.clone() })?;
             }
@@ -316,7 +336,7 @@ impl Reader<'_> {
             }
             Err(error) if self.strict => Err(error),
             Err(error) => {
-                self.past.unreadable.push(with_causes(&error));
+                self.recovered.unreadable.push(with_causes(&error));
                 Ok(Vec::new())
             }
         }
@@ -339,7 +359,7 @@ impl Reader<'_> {
         Ok(self.disk.read(path)?.is_some())
     }
 
-    /// The entries of a directory, without the link to the latest one.
+    /// Lists a directory, without the `latest` symlink.
     fn names(&self, directory: &Path) -> Result<Vec<String>, CheckpointError> {
         let mut names = self.disk.list(directory)?;
         names.retain(|name| name != LATEST);

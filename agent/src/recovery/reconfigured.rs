@@ -1,12 +1,13 @@
-//! Whether an agent may go on with the tasks of an earlier one that had another configuration.
+//! Enforces `--reconfiguration_policy` when an agent restarts with a different configuration.
 
-use api::resources::Resources;
-use api::v1::value::Type;
-use api::v1::{AgentInfo, Attribute};
+use mesos_api::resources::Resources;
+use mesos_api::v1::value::Type;
+use mesos_api::v1::{AgentInfo, Attribute};
 
 use crate::flags::ReconfigurationPolicy;
 
-/// What has changed more than the policy allows; `None` if the agent may go on.
+/// Names the first setting whose change the policy does not allow, or returns `None` if the agent may
+/// recover.
 pub(crate) fn reconfigured(
     old: &AgentInfo,
     new: &AgentInfo,
@@ -34,7 +35,7 @@ pub(crate) fn reconfigured(
     unchanged.into_iter().find(|(_, unchanged)| !unchanged).map(|(what, _)| what)
 }
 
-/// Whether an attribute is the same as before, or a range or set that has grown.
+/// Returns whether an attribute is unchanged, or is a range or set that has grown.
 fn includes(new: &Attribute, old: &Attribute) -> bool {
     if new.name != old.name || new.r#type != old.r#type {
         return false;
@@ -63,7 +64,7 @@ mod tests {
             hostname: "a1".into(),
             port: Some(5051),
             resources: Resources::parse(resources, "*").unwrap().to_messages(),
-            attributes: api::attributes::parse(attributes).unwrap(),
+            attributes: mesos_api::attributes::parse(attributes).unwrap(),
             ..Default::default()
         }
     }

@@ -1,20 +1,17 @@
-//! What hooks add to the resources and attributes of an agent.
+//! Applies hooks to the agent's resources and attributes.
 
-use api::hooks::Hooks;
-use api::resources::{Name, Resources};
-use api::v1::AgentInfo;
+use mesos_api::hooks::Hooks;
+use mesos_api::resources::{Name, Resources};
+use mesos_api::v1::AgentInfo;
 
 use crate::start::StartError;
 
-/// Lets hooks change the resources and attributes.
+/// Adds the resources and attributes that hooks return, replacing any with the same name.
 ///
 /// # Errors
-/// If a hook does not name them as the flags would.
-pub(crate) fn add_those_of_hooks(
-    info: &mut AgentInfo,
-    hooks: &Hooks,
-    default_role: &str,
-) -> Result<(), StartError> {
+///
+/// Fails if a hook's output is not in the syntax of `--resources` or `--attributes`.
+pub(crate) fn apply_hooks(info: &mut AgentInfo, hooks: &Hooks, default_role: &str) -> Result<(), StartError> {
     for text in hooks.agent_resources(info) {
         let added = Resources::parse(&text, default_role)?;
         let is_replaced = |name: &Name| added.iter().any(|entry| entry.name() == name);
@@ -22,7 +19,7 @@ pub(crate) fn add_those_of_hooks(
         info.resources = (kept + &added).to_messages();
     }
     for text in hooks.agent_attributes(info) {
-        let added = api::attributes::parse(&text)?;
+        let added = mesos_api::attributes::parse(&text)?;
         info.attributes.retain(|old| added.iter().all(|new| new.name != old.name));
         info.attributes.extend(added);
     }
@@ -35,7 +32,7 @@ mod tests {
 
     struct Licenses(&'static str);
 
-    impl api::hooks::Hook for Licenses {
+    impl mesos_api::hooks::Hook for Licenses {
         fn agent_resources(&self, agent: &AgentInfo) -> String {
             assert_eq!(agent.hostname, "h");
             self.0.to_owned()
@@ -49,11 +46,11 @@ mod tests {
     #[test]
     fn hooks_add_and_replace_resources_and_attributes() {
         let resources = Resources::parse("cpus:4;mem:1024", "*").unwrap().to_messages();
-        let attributes = api::attributes::parse("rack:a1;size:2").unwrap();
+        let attributes = mesos_api::attributes::parse("rack:a1;size:2").unwrap();
         let mut info = AgentInfo { hostname: "h".into(), resources, attributes, ..AgentInfo::default() };
         let mut hooks = Hooks::default();
         hooks.add(Licenses("licenses:5;cpus:3"));
-        add_those_of_hooks(&mut info, &hooks, "*").unwrap();
+        apply_hooks(&mut info, &hooks, "*").unwrap();
         assert_eq!(
             Resources::from_checked(&info.resources),
             Resources::parse("cpus:3;licenses:5;mem:1024", "*").unwrap()
@@ -61,6 +58,6 @@ mod tests {
         let names: Vec<_> = info.attributes.iter().map(|it| it.name.as_str()).collect();
         assert_eq!(names, ["size", "rack"]);
         hooks.add(Licenses("licenses"));
-        assert!(add_those_of_hooks(&mut info, &hooks, "*").is_err());
+        assert!(apply_hooks(&mut info, &hooks, "*").is_err());
     }
 }

@@ -1,50 +1,21 @@
-//! The resources of an agent: those in `--resources`, and the missing ones as detected on the machine.
+//! Computes the agent's resources from `--resources`, auto-detecting any that it omits.
 
-use std::path::Path;
+use mesos_api::resources::{Entry, Name, ParseError, Resources};
+use mesos_containerizer::machine::Machine;
 
-use api::resources::{Entry, Name, ParseError, Resources};
-
-/// The values that are used if a resource cannot be detected.
+/// Fallbacks for resources that cannot be detected.
 const FALLBACK_CPUS: f64 = 1.0;
 const FALLBACK_MEM_MB: f64 = 1024.0;
 const FALLBACK_DISK_MB: f64 = 10.0 * 1024.0;
-/// The default ports: above those that services use, below those that the kernel assigns.
+/// The default ports: above common service ports and below the kernel's ephemeral range.
 const DEFAULT_PORTS: &str = "[31000-32000]";
 
-/// The resources of a machine. Small defaults replace unknown ones.
-#[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Machine {
-    /// Processors online.
-    pub cpus: Option<f64>,
-    /// Memory in megabytes.
-    pub mem_mb: Option<f64>,
-    /// The size of the file system of the work directory, in megabytes.
-    pub disk_mb: Option<f64>,
-    /// GPUs that the agent can give to containers.
-    pub gpus: Option<usize>,
-}
-
-impl Machine {
-    /// Detects the resources of this machine.
-    pub fn detect(work_dir: &Path) -> Machine {
-        let cpus = std::thread::available_parallelism().ok().map(|cpus| cpus.get() as f64);
-        let mem_mb = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| {
-            let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-            let kilobytes: f64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-            Some((kilobytes / 1024.0).floor())
-        });
-        let disk_mb = nix::sys::statvfs::statvfs(work_dir)
-            .ok()
-            .map(|stat| (stat.blocks() as f64 * stat.fragment_size() as f64 / (1024.0 * 1024.0)).floor());
-        Machine { cpus, mem_mb, disk_mb, gpus: None }
-    }
-}
-
-/// The resources in `named`. Those of `cpus`, `mem`, `disk` and `ports` that are missing there are taken from the
-/// machine, minus a reserve for the system. A resource with the amount zero is neither offered nor detected.
+/// Parses `named`, the value of `--resources`. If it omits `cpus`, `mem`, `disk` or `ports`, they are taken
+/// from `machine`, minus a reserve for the system. A resource set to zero is neither offered nor detected.
 ///
 /// # Errors
-/// Names the invalid item and the reason.
+///
+/// Returns a `ParseError` that names the invalid item and the reason.
 pub(crate) fn of_agent(
     named: Option<&str>,
     default_role: &str,
@@ -54,12 +25,13 @@ pub(crate) fn of_agent(
     let mut resources =
         if text.is_empty() { Resources::default() } else { Resources::parse(text, default_role)? };
     let is_named = |name: &str| {
-        api::resources::parse_list(text, default_role)
+        mesos_api::resources::parse_list(text, default_role)
             .is_ok_and(|entries| entries.iter().any(|entry| entry.name().as_str() == name))
             || mentions(text, name)
     };
-    let mem = machine.mem_mb.map_or(FALLBACK_MEM_MB, |total| less(total, 2.0 * 1024.0, 1024.0));
-    let disk = machine.disk_mb.map_or(FALLBACK_DISK_MB, |total| less(total, 10.0 * 1024.0, 5.0 * 1024.0));
+    let mem = machine.mem_mb.map_or(FALLBACK_MEM_MB, |total| minus_reserve(total, 2.0 * 1024.0, 1024.0));
+    let disk =
+        machine.disk_mb.map_or(FALLBACK_DISK_MB, |total| minus_reserve(total, 10.0 * 1024.0, 5.0 * 1024.0));
     let detected = [
         ("cpus", machine.cpus.unwrap_or(FALLBACK_CPUS).to_string()),
         ("mem", mem.to_string()),
@@ -77,10 +49,10 @@ pub(crate) fn of_agent(
     Ok(resources)
 }
 
-/// The number of `gpus` in `--resources`; `None` if it does not name them.
+/// Returns the number of `gpus` in `--resources`, if specified.
 pub(crate) fn named_gpus(named: Option<&str>, default_role: &str) -> Option<usize> {
-    // Another function reports what is invalid.
-    let entries = api::resources::parse_list(named?.trim(), default_role).ok()?;
+    // Parse errors are reported by `of_agent`.
+    let entries = mesos_api::resources::parse_list(named?.trim(), default_role).ok()?;
     let amounts = entries.iter().filter(|entry| *entry.name() == Name::GPUS).filter_map(Entry::scalar);
     amounts.map(|amount| amount.to_f64() as usize).reduce(|sum, n| sum + n)
 }
@@ -90,13 +62,13 @@ fn mentions(text: &str, name: &str) -> bool {
     text.split(';').filter_map(|item| item.split([':', '(']).next()).any(|item| item.trim() == name)
 }
 
-/// The id of the machine's current boot; empty if unknown.
+/// Returns the kernel's boot ID, or an empty string if it is unavailable.
 pub(crate) fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }
 
-/// `total` without the system's reserve of `kept`, or half of `total` if it is less than `small`.
-fn less(total: f64, small: f64, kept: f64) -> f64 {
+/// Returns `total` minus the system reserve `kept`, or half of `total` if it is less than `small`.
+fn minus_reserve(total: f64, small: f64, kept: f64) -> f64 {
     if total >= small { total - kept } else { (total / 2.0).floor() }
 }
 
@@ -140,7 +112,7 @@ mod tests {
 
     #[test]
     fn the_resources_of_this_machine_are_detected() {
-        let machine = Machine::detect(Path::new("/"));
+        let machine = Machine::detect(std::path::Path::new("/"));
         assert!(machine.cpus.is_some_and(|cpus| cpus >= 1.0));
         assert!(machine.mem_mb.is_some() && machine.disk_mb.is_some());
     }

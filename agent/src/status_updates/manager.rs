@@ -1,24 +1,25 @@
-//! The actor around [`Streams`]: writes updates to disk, sends them to the master, and repeats them.
+//! The actor that drives [`Streams`]: checkpoints status updates, forwards them to the master and retries
+//! them.
 //!
-//! **Invariant:** the checkpoint of a task is never older than what the master or the executor has received. An update
-//! is written before it is sent. If the disk is full, the task's description is deleted instead, so a restarted agent
-//! ignores the task. If that fails too, nothing is sent until the disk works again. Then the description is written
-//! with the task's current state; the updates that could not be written stay missing.
+//! **Invariant:** a task's checkpoint is never older than what the master or the executor has received. An
+//! update is written before it is sent. If the disk is full, `task.info` is deleted instead, so that a
+//! restarted agent ignores the task. If that also fails, nothing is sent until the disk recovers. `task.info`
+//! is then rewritten with the task's current state; the updates that could not be written stay missing.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::internal::StatusUpdate;
-use api::v1::FrameworkId;
 use libprocess::{Context, Deferred, Future, Process, Promise, Timer};
+use mesos_api::error::with_causes;
+use mesos_api::internal::StatusUpdate;
+use mesos_api::v1::FrameworkId;
+use mesos_checkpoint::journal::{Journal, Journaled};
+use mesos_checkpoint::{CheckpointError, Disk, TASK_INFO, Write, journal};
 
 use super::streams::{AcknowledgeError, Effect, Streams, TaskKey, UpdateError};
-use crate::checkpoint::journal::{self, Journal, Journaled};
-use crate::checkpoint::{CheckpointError, Disk, TASK_INFO, Write};
-use crate::error::with_causes;
-use crate::workload::PastUpdates;
+use crate::workload::RecoveredUpdates;
 
 /// All status updates that await acknowledgement.
 pub(crate) struct StatusUpdateManager {
@@ -28,7 +29,7 @@ pub(crate) struct StatusUpdateManager {
     forward: Deferred<StatusUpdate>,
     /// Called with the error when a record cannot be written.
     on_write_error: Deferred<String>,
-    /// The timer of each task that sends its oldest update again.
+    /// The retry timer for each task's oldest update.
     timers: BTreeMap<TaskKey, Timer>,
 }
 
@@ -49,12 +50,12 @@ impl StatusUpdateManager {
         }
     }
 
-    /// Adds the updates that an earlier agent has stored. They are sent once this one is registered.
-    pub(crate) fn recover(&mut self, past: Vec<PastUpdates>) {
-        self.streams.recover(past);
+    /// Adds updates recovered from checkpoints. They are sent once the agent is registered.
+    pub(crate) fn recover(&mut self, recovered: Vec<RecoveredUpdates>) {
+        self.streams.recover(recovered);
     }
 
-    /// Takes an update. The future is settled when it is stored.
+    /// Enqueues an update. The future resolves once it is checkpointed.
     pub(crate) fn update(
         &mut self,
         update: StatusUpdate,
@@ -73,7 +74,7 @@ impl StatusUpdateManager {
         stored
     }
 
-    /// The framework has acknowledged an update. The result is true if it was the task's terminal one.
+    /// Handles a framework's acknowledgement. Resolves to true if the update was terminal.
     pub(crate) fn acknowledge(
         &mut self,
         key: &TaskKey,
@@ -94,12 +95,12 @@ impl StatusUpdateManager {
         settled
     }
 
-    /// Stops sending, because the agent has no master.
+    /// Stops forwarding while the agent is disconnected.
     pub(crate) fn pause(&mut self) {
         self.streams.pause();
     }
 
-    /// The agent is registered: sends the oldest update of every task again.
+    /// Resumes forwarding, and resends the oldest update of every task.
     pub(crate) fn resume(&mut self, ctx: &mut Context<Self>) {
         self.streams.resume();
         self.perform(ctx);
@@ -152,8 +153,7 @@ impl StatusUpdateManager {
         journal::run(self, ctx);
     }
 
-    /// Calls `f` after all earlier writes. If the task has no checkpoints, calls it at once instead of waiting for the
-    /// disk.
+    /// Calls `f` after all earlier writes, or immediately if the task is not checkpointed.
     fn after_writes(
         &mut self,
         on_disk: bool,
@@ -191,7 +191,7 @@ impl Journaled for StatusUpdateManager {
     }
 
     fn write_panicked(&mut self, ctx: &mut Context<Self>) {
-        tracing::error!("the agent panicked while it stored status updates, and ends");
+        tracing::error!("panicked while checkpointing status updates; terminating the agent");
         ctx.terminate_self();
     }
 }

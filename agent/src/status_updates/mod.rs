@@ -1,4 +1,4 @@
-//! Status updates on their way to the frameworks: stored, sent, and repeated until they are acknowledged.
+//! At-least-once delivery of status updates: each is checkpointed, forwarded, and retried until acknowledged.
 
 mod manager;
 mod streams;

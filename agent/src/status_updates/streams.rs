@@ -1,37 +1,39 @@
-//! Unacknowledged status updates, in one queue per task. The oldest one is sent again until it is acknowledged.
+//! Unacknowledged status updates, in one queue per task. The head of each queue is retried until it is
+//! acknowledged.
 //!
-//! Uses no disk and no clock. Each call records its effects, and the actor takes them with [`Streams::take_effects`]
-//! and carries them out in order. An update is written before it is sent.
+//! Does no I/O and reads no clock. Each call records effects, which the actor collects with
+//! [`Streams::take_effects`] and executes in order. An update is written before it is sent.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::internal::{StatusUpdate, StatusUpdateRecord, status_update_record};
-use api::v1::task_status::Source;
-use api::v1::{FrameworkId, TaskId, TaskStatus};
+use libprocess::Backoff;
+use mesos_api::internal::{StatusUpdate, StatusUpdateRecord, status_update_record};
+use mesos_api::v1::task_status::Source;
+use mesos_api::v1::{FrameworkId, TaskId, TaskStatus};
 use prost::Message as _;
 
-use crate::workload::{PastUpdates, task_state};
+use crate::workload::{RecoveredUpdates, task_state};
 
-/// The first wait for an acknowledgement.
+/// The initial retry interval.
 pub(super) const RETRY_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// The longest wait. Each wait is twice as long as the one before, up to this.
+/// The cap on the retry interval, which doubles with each retry.
 pub(super) const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(600);
-/// How many unacknowledged updates a task may have. The agent does not accept more, so a faulty executor cannot fill
-/// its memory.
+const RETRY_BACKOFF: Backoff = Backoff::new(RETRY_INTERVAL_MIN, RETRY_INTERVAL_MAX);
+/// Maximum unacknowledged updates per task, so that a faulty executor cannot exhaust the agent's memory.
 pub(super) const PENDING_MAX: usize = 10_000;
-/// How many tasks of a framework may have streams. The agent then accepts no updates from executors about other tasks.
-/// Executors may report on tasks that the agent does not know, so their number must be limited.
+/// Maximum streams per framework. Beyond it, executor updates for further tasks are rejected. The limit is
+/// needed because executors may report on tasks that the agent does not know.
 pub(super) const STREAMS_MAX: usize = 100_000;
-/// How many bytes of unacknowledged updates a framework may have. The agent does not accept more, except terminal
-/// updates, which it shortens.
+/// Maximum bytes of unacknowledged updates per framework. Beyond it, terminal updates are truncated and other
+/// updates are rejected.
 pub(super) const BYTES_MAX: usize = 64 << 20;
-/// How many bytes of its message a shortened terminal update keeps.
+/// Bytes of `message` kept in a truncated terminal update.
 const MESSAGE_BYTES_MAX: usize = 1 << 10;
-/// How many acknowledged updates of a task are remembered, to recognize duplicates. An executor repeats only updates
-/// that the agent has not confirmed, so older duplicates do not occur.
-const REMEMBERED_MAX: usize = 1_000;
+/// Acknowledged UUIDs kept per task for deduplication. An executor resends only updates that the agent has
+/// not acknowledged, so older duplicates do not occur.
+const ACKNOWLEDGED_UUIDS_MAX: usize = 1_000;
 
 /// Identifies a task. Task ids are unique only within a framework.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -40,14 +42,14 @@ pub(crate) struct TaskKey {
     pub task_id: TaskId,
 }
 
-/// Something that the actor has to do after a call.
+/// An action for the actor to execute after a call.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Effect {
     /// Append a record to the task's file. Later effects wait until it is written.
     Append {
         /// The task's `task.updates`.
         file: PathBuf,
-        /// The update, or the acknowledgement of one.
+        /// An update or an acknowledgement.
         record: Box<StatusUpdateRecord>,
     },
     /// Send the update to the master.
@@ -61,7 +63,7 @@ pub(super) enum Effect {
     },
 }
 
-/// Why an update is not accepted.
+/// The reason an update is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum UpdateError {
     /// Without a uuid it could not be acknowledged.
@@ -72,7 +74,7 @@ pub(crate) enum UpdateError {
         "cannot store the update of task `{task}`: {STREAMS_MAX} tasks of its framework have unacknowledged ones"
     )]
     TooManyTasks { task: String },
-    /// The framework's unacknowledged updates are too large together.
+    /// The framework's unacknowledged updates exceed the byte limit.
     #[error(
         "cannot store the update of task `{task}`: its framework has {BYTES_MAX} bytes of unacknowledged ones"
     )]
@@ -82,25 +84,31 @@ pub(crate) enum UpdateError {
     TooManyPending { task: String },
 }
 
-/// An acknowledgement without a matching update: a duplicate, or one that came late.
+/// An acknowledgement that matches no update, because it is a duplicate or arrived late.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AcknowledgeError {
     /// The task has no unacknowledged update.
     #[error("task `{task}` of framework `{framework}` has no unacknowledged status updates")]
     UnknownTask { framework: String, task: String },
-    /// The uuid is not that of the oldest update.
+    /// The UUID does not match the oldest pending update.
     #[error("the update acknowledged for task `{task}` is not the one that was sent")]
     NotTheHead { task: String },
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Stream {
     /// The checkpoint file; `None` for frameworks without checkpointing.
     file: Option<PathBuf>,
     /// The unacknowledged updates, oldest first. Only the first one is sent.
     pending: VecDeque<StatusUpdate>,
     acknowledged: VecDeque<Vec<u8>>,
-    interval: Duration,
+    backoff: Backoff,
+}
+
+impl Default for Stream {
+    fn default() -> Stream {
+        Stream { file: None, pending: VecDeque::new(), acknowledged: VecDeque::new(), backoff: RETRY_BACKOFF }
+    }
 }
 
 impl Stream {
@@ -109,14 +117,14 @@ impl Stream {
             || self.acknowledged.iter().any(|known| known == uuid)
     }
 
-    fn send_head(&mut self, key: &TaskKey, interval: Duration, effects: &mut Vec<Effect>) {
+    fn send_head(&mut self, key: &TaskKey, backoff: Backoff, effects: &mut Vec<Effect>) {
         let Some(head) = self.pending.front() else { return };
-        self.interval = interval;
+        self.backoff = backoff;
         effects.push(Effect::Forward(Box::new(head.clone())));
         effects.push(Effect::Retry {
             key: key.clone(),
             uuid: head.uuid.clone().unwrap_or_default(),
-            after: interval,
+            after: backoff.delay(),
         });
     }
 }
@@ -128,12 +136,12 @@ pub(super) struct Streams {
     streams: BTreeMap<TaskKey, Stream>,
     effects: Vec<Effect>,
     /// The size of each framework's streams, for the limits.
-    amounts: BTreeMap<FrameworkId, Amount>,
+    amounts: BTreeMap<FrameworkId, FrameworkUsage>,
 }
 
 /// The size of all streams of one framework.
 #[derive(Debug, Default)]
-struct Amount {
+struct FrameworkUsage {
     /// The number of its tasks with a stream.
     n_streams: usize,
     /// The encoded size of its unacknowledged updates.
@@ -148,8 +156,8 @@ impl Default for Streams {
 }
 
 impl Streams {
-    /// Adds an update. It is sent at once if its task has no earlier unacknowledged one. A duplicate is no error and
-    /// changes nothing, so the caller may confirm it again.
+    /// Adds an update, and sends it immediately if its task has no earlier unacknowledged update. Idempotent:
+    /// a duplicate succeeds without effect, so the caller may acknowledge it again.
     pub(super) fn update(
         &mut self,
         mut update: StatusUpdate,
@@ -171,7 +179,7 @@ impl Streams {
         if known.is_none() && of_executor && amount.n_streams >= STREAMS_MAX {
             return Err(UpdateError::TooManyTasks { task: task() });
         }
-        // The first terminal update of a task is accepted beyond all limits.
+        // A task's first terminal update is exempt from the limits below.
         let ends = |update: &StatusUpdate| task_state::of(&update.status).is_terminal();
         let is_the_end = ends(&update) && !known.is_some_and(|stream| stream.pending.iter().any(ends));
         if !is_the_end && known.is_some_and(|stream| stream.pending.len() >= PENDING_MAX) {
@@ -193,7 +201,8 @@ impl Streams {
         amount.n_streams += usize::from(known.is_none());
         amount.bytes += update.encoded_len();
         let stream = self.streams.entry(key.clone()).or_default();
-        // An update from the agent for a task whose executor is unknown has no file. The stream keeps its own.
+        // An agent-generated update for a task with an unknown executor has no file, so keep the stream's
+        // existing file.
         stream.file = stream.file.take().or(file);
         if let Some(file) = &stream.file {
             let record = StatusUpdateRecord {
@@ -205,24 +214,25 @@ impl Streams {
         }
         stream.pending.push_back(update);
         if stream.pending.len() == 1 && !self.paused {
-            stream.send_head(&key, RETRY_INTERVAL_MIN, &mut self.effects);
+            stream.send_head(&key, RETRY_BACKOFF, &mut self.effects);
         }
         Ok(())
     }
 
-    /// Adds the updates that an earlier agent has stored.
-    pub(super) fn recover(&mut self, past: Vec<PastUpdates>) {
-        for past in past {
-            let amount = self.amounts.entry(past.framework_id.clone()).or_default();
+    /// Adds updates recovered from checkpoints.
+    pub(super) fn recover(&mut self, recovered: Vec<RecoveredUpdates>) {
+        for recovered in recovered {
+            let amount = self.amounts.entry(recovered.framework_id.clone()).or_default();
             amount.n_streams += 1;
-            amount.bytes += past.pending.iter().map(StatusUpdate::encoded_len).sum::<usize>();
+            amount.bytes += recovered.pending.iter().map(StatusUpdate::encoded_len).sum::<usize>();
             let stream = Stream {
-                file: Some(past.file),
-                pending: past.pending.into(),
-                acknowledged: past.acknowledged.into(),
-                interval: RETRY_INTERVAL_MIN,
+                file: Some(recovered.file),
+                pending: recovered.pending.into(),
+                acknowledged: recovered.acknowledged.into(),
+                backoff: RETRY_BACKOFF,
             };
-            self.streams.insert(TaskKey { framework_id: past.framework_id, task_id: past.task_id }, stream);
+            self.streams
+                .insert(TaskKey { framework_id: recovered.framework_id, task_id: recovered.task_id }, stream);
         }
     }
 
@@ -231,8 +241,8 @@ impl Streams {
         std::mem::take(&mut self.effects)
     }
 
-    /// The framework has acknowledged the update `uuid`. Sends the task's next update, if any. Returns true for the
-    /// terminal update, which ends the stream.
+    /// Handles the acknowledgement of update `uuid` and sends the task's next update, if any. Returns true
+    /// for the terminal update, which closes the stream.
     pub(super) fn acknowledge(&mut self, key: &TaskKey, uuid: &[u8]) -> Result<bool, AcknowledgeError> {
         let task = || key.task_id.to_string();
         let unknown =
@@ -267,17 +277,16 @@ impl Streams {
         amount.bytes = amount.bytes.saturating_sub(head.encoded_len());
         stream.pending.pop_front();
         stream.acknowledged.push_back(uuid.to_vec());
-        if stream.acknowledged.len() > REMEMBERED_MAX {
+        if stream.acknowledged.len() > ACKNOWLEDGED_UUIDS_MAX {
             stream.acknowledged.pop_front();
         }
         if !self.paused {
-            stream.send_head(key, RETRY_INTERVAL_MIN, &mut self.effects);
+            stream.send_head(key, RETRY_BACKOFF, &mut self.effects);
         }
         Ok(false)
     }
 
-    /// The wait for an acknowledgement is over. Sends the update again, unless it was acknowledged meanwhile or the
-    /// streams are paused.
+    /// Handles a retry timeout. Resends the update unless it has been acknowledged or the streams are paused.
     pub(super) fn timeout(&mut self, key: &TaskKey, uuid: &[u8]) {
         if self.paused {
             return;
@@ -285,21 +294,20 @@ impl Streams {
         if let Some(stream) = self.streams.get_mut(key)
             && stream.pending.front().is_some_and(|head| head.uuid.as_deref() == Some(uuid))
         {
-            let interval = (stream.interval * 2).min(RETRY_INTERVAL_MAX);
-            stream.send_head(key, interval, &mut self.effects);
+            stream.send_head(key, stream.backoff.after(1), &mut self.effects);
         }
     }
 
-    /// The agent has no master: sends nothing until [`Streams::resume`].
+    /// Stops sending until [`Streams::resume`].
     pub(super) fn pause(&mut self) {
         self.paused = true;
     }
 
-    /// The agent is registered, perhaps with another master than before. Sends the oldest update of every task again.
+    /// Resends the oldest update of every task. Called on registration, which may be with a new master.
     pub(super) fn resume(&mut self) {
         self.paused = false;
         for (key, stream) in &mut self.streams {
-            stream.send_head(key, RETRY_INTERVAL_MIN, &mut self.effects);
+            stream.send_head(key, RETRY_BACKOFF, &mut self.effects);
         }
     }
 
@@ -321,7 +329,7 @@ impl Streams {
     }
 }
 
-/// Shortens the message of a terminal update, and removes its optional fields.
+/// Truncates a terminal update's message and drops its optional fields.
 fn shorten(status: &mut TaskStatus) {
     let mut message = status.message.take().unwrap_or_default();
     let end = (0..=MESSAGE_BYTES_MAX.min(message.len())).rev().find(|at| message.is_char_boundary(*at));

@@ -1,9 +1,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::internal::{StatusUpdate, status_update_record};
-use api::v1::task_status::Source;
-use api::v1::{FrameworkId, TaskId, TaskState, TaskStatus};
+use mesos_api::internal::{StatusUpdate, status_update_record};
+use mesos_api::v1::task_status::Source;
+use mesos_api::v1::{FrameworkId, TaskId, TaskState, TaskStatus};
 
 use super::streams::*;
 

@@ -1,14 +1,14 @@
-//! Whether a task may run on this agent.
+//! Admission checks for tasks sent to this agent.
 
-use api::internal::ResourceVersionUuid;
-use api::v1::task_status::Reason;
-use api::v1::{ExecutorInfo, FrameworkId, FrameworkInfo, Resource, TaskInfo, resource};
+use mesos_api::internal::ResourceVersionUuid;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{ExecutorInfo, FrameworkId, FrameworkInfo, Resource, TaskInfo, resource};
 use tracing::warn;
 
 use super::{ExecutorState, FrameworkState, Workload};
 
 impl Workload {
-    /// The framework's id, if its tasks have valid ids and are meant for this agent.
+    /// Returns the framework's ID if the tasks have valid IDs and are addressed to this agent.
     pub(super) fn admit(&self, framework: &FrameworkInfo, tasks: &[TaskInfo]) -> Option<FrameworkId> {
         debug_assert!(self.effects.is_empty(), "an earlier event has left effects behind");
         let Some(framework_id) = framework.id.clone() else {
@@ -16,8 +16,8 @@ impl Workload {
             return None;
         };
         let ids = std::iter::once(&framework_id.value).chain(tasks.iter().map(|task| &task.task_id.value));
-        if let Some(error) = ids.filter_map(|id| api::ids::validate(id).err()).next() {
-            // A task with an invalid id cannot be reported on either.
+        if let Some(error) = ids.filter_map(|id| mesos_api::ids::validate(id).err()).next() {
+            // No status update can be sent for an invalid ID either.
             warn!(%error, "dropping tasks");
             return None;
         }
@@ -39,9 +39,9 @@ impl Workload {
         (!self.terminating).then_some(framework_id)
     }
 
-    /// Why the tasks cannot run; `None` if they can. If the master expects to start an executor whose id is still in use,
-    /// shuts down the old one.
-    pub(super) fn refusal(
+    /// Returns why the tasks are rejected, or `None` if they can run. If the master expects a new executor
+    /// whose ID is still in use, also shuts down the old executor.
+    pub(super) fn rejection_reason(
         &mut self,
         framework_id: &FrameworkId,
         tasks: &[TaskInfo],
@@ -86,16 +86,16 @@ impl Workload {
                 Some((Reason::ExecutorTerminated, message.to_owned()))
             }
             None if launch_executor == Some(false) => {
-                Some((Reason::ExecutorTerminated, "the task's executor has ended".to_owned()))
+                Some((Reason::ExecutorTerminated, "the task's executor has terminated".to_owned()))
             }
             Some(known) if matches!(known.state, ExecutorState::Terminating | ExecutorState::Terminated) => {
-                Some((Reason::ExecutorTerminated, "the task's executor is ending".to_owned()))
+                Some((Reason::ExecutorTerminated, "the task's executor is terminating".to_owned()))
             }
             _ => None,
         }
     }
 
-    /// Whether an isolator can hold a task to a limit above its resources.
+    /// Returns whether an enabled isolator can enforce a limit on `resource` above the task's request.
     fn enforces_limit(&self, resource: &str) -> bool {
         let isolators = match resource {
             "cpus" => ["cgroups/cpu", "cgroups/all", "cgroups"],
@@ -106,7 +106,7 @@ impl Workload {
     }
 
     fn is_checkpointed(&self, resource: &Resource) -> bool {
-        // The resources of a task are allocated to a role, the checkpointed ones are not.
+        // Task resources carry allocation info; checkpointed resources do not.
         let bare = Resource { allocation_info: None, ..resource.clone() };
         let amount = |r: &Resource| r.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
         self.checkpointed_resources.iter().any(|known| {

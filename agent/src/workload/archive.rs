@@ -1,20 +1,20 @@
-//! The completed frameworks and tasks in a reregistration, as many as fit in one message.
+//! Selects the completed frameworks and tasks that fit in a reregistration message.
 
-use api::internal::archive;
+use mesos_api::internal::archive;
 use prost::Message as _;
 use tracing::warn;
 
 use super::Framework;
 
-/// How many bytes completed tasks may take in a reregistration. The message also contains everything that runs now, and
-/// a message of more than 64 MB is not sent at all.
+/// Byte budget for completed tasks in a reregistration. The message also lists all running tasks, and a
+/// message over 64 MB is not sent at all.
 pub(super) const ARCHIVE_BYTES_MAX: usize = 16 << 20;
-/// The overhead of an entry: its field number and its length.
+/// Protobuf overhead per entry: the tag and the length prefix.
 const ENTRY_BYTES: usize = 6;
 
-/// The newest of the `completed` frameworks, and the newest tasks of each, in at most `at_most` bytes, oldest first.
-/// Entries larger than `at_most` are skipped. At the first other entry that does not fit, all older ones are left out,
-/// too.
+/// Returns the newest `completed` frameworks and tasks that fit in `at_most` bytes, oldest first. An entry
+/// larger than `at_most` is skipped. Any other entry that does not fit is dropped along with all older
+/// entries.
 pub(super) fn of<'a>(
     completed: impl DoubleEndedIterator<Item = &'a Framework> + ExactSizeIterator,
     at_most: usize,
@@ -80,7 +80,7 @@ fn take(bytes: usize, at_most: usize, left: &mut usize, full: &mut bool) -> bool
 mod tests {
     use std::collections::VecDeque;
 
-    use api::v1::{ExecutorInfo, FrameworkInfo, Task};
+    use mesos_api::v1::{ExecutorInfo, FrameworkInfo, Task};
 
     use super::*;
     use crate::workload::{Executor, ExecutorState, FrameworkState};
@@ -110,6 +110,7 @@ mod tests {
             networks: Vec::new(),
             was_sent: true,
             sent_before_reconnect: Vec::new(),
+            early_updates: Vec::new(),
             pending_termination: None,
         }
     }

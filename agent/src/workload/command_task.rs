@@ -1,15 +1,15 @@
-//! Creates the executor of a task that has only a command.
+//! Generates the `ExecutorInfo` for a command task, which has no executor of its own.
 
 use std::path::Path;
 use std::time::Duration;
 
-use api::v1::{CommandInfo, DurationInfo, ExecutorId, ExecutorInfo, Resource, TaskInfo, value};
+use mesos_api::v1::{CommandInfo, DurationInfo, ExecutorId, ExecutorInfo, Resource, TaskInfo, value};
 
-/// The CPUs for the executor of a command task, in addition to the task's own.
+/// CPUs added for the command executor, on top of the task's resources.
 const OVERHEAD_CPUS: f64 = 0.1;
-/// The same in megabytes.
+/// Memory added for the command executor, in megabytes.
 const OVERHEAD_MEM_MB: f64 = 32.0;
-/// The time that an executor has to report the end of its task, in addition to the task's grace period.
+/// Time added to the task's grace period so that the executor can send the terminal update.
 const SHUTDOWN_SLACK: Duration = Duration::from_secs(2);
 /// How many characters of the command the executor's name shows.
 const NAME_COMMAND_CHARS: usize = 15;
@@ -17,7 +17,7 @@ const NAME_COMMAND_CHARS: usize = 15;
 /// The arguments of the `mesos` command that start the command executor.
 pub(crate) const EXECUTOR_ARGUMENTS: [&str; 2] = ["executor", "command"];
 
-/// The executor for `task`, run by `launcher`, or `None` if the task has its own.
+/// Returns the command executor for `task`, run by `launcher`, or `None` if the task has its own executor.
 pub(super) fn executor_info(task: &TaskInfo, launcher: &Path) -> Option<ExecutorInfo> {
     let command = match (&task.executor, &task.command) {
         (None, Some(command)) => command,
@@ -36,7 +36,11 @@ pub(super) fn executor_info(task: &TaskInfo, launcher: &Path) -> Option<Executor
     };
     Some(ExecutorInfo {
         executor_id: ExecutorId::from(task.task_id.value.clone()),
-        name: Some(format!("Command Executor (Task: {}) (Command: {})", task.task_id.value, shown(command))),
+        name: Some(format!(
+            "Command Executor (Task: {}) (Command: {})",
+            task.task_id.value,
+            abbreviate(command)
+        )),
         source: Some(task.task_id.to_string()),
         command: Some(CommandInfo {
             shell: Some(false),
@@ -59,8 +63,8 @@ pub(super) fn executor_info(task: &TaskInfo, launcher: &Path) -> Option<Executor
     })
 }
 
-/// The command as the executor's name shows it.
-fn shown(command: &CommandInfo) -> String {
+/// Abbreviates a command for the executor's name.
+fn abbreviate(command: &CommandInfo) -> String {
     if command.shell.unwrap_or(true) {
         match &command.value {
             None => "NO COMMAND".to_owned(),
@@ -84,8 +88,8 @@ fn shown(command: &CommandInfo) -> String {
 
 #[cfg(test)]
 mod tests {
-    use api::v1::{KillPolicy, TaskId};
     use expect_test::expect;
+    use mesos_api::v1::{KillPolicy, TaskId};
 
     use super::*;
 
@@ -134,7 +138,7 @@ mod tests {
         assert_eq!(command.user.as_deref(), Some("nobody"));
         assert_eq!(executor.executor_id.value, "t");
         assert_eq!(executor.shutdown_grace_period.unwrap().nanoseconds, 9_000_000_000);
-        assert_eq!(crate::resources::scalar_amount(&executor.resources, "cpus"), OVERHEAD_CPUS);
+        assert_eq!(mesos_containerizer::machine::scalar_amount(&executor.resources, "cpus"), OVERHEAD_CPUS);
     }
 
     #[test]

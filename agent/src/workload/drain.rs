@@ -1,16 +1,16 @@
-//! Drains the agent: its tasks end, each with its grace period, and it takes no new ones until it is empty.
+//! Drains the agent: kills its tasks with their grace periods, and rejects new tasks until none are left.
 
-use api::v1::framework_info::capability;
-use api::v1::task_status::Reason;
-use api::v1::{DrainConfig, DurationInfo, FrameworkId, KillPolicy, TaskId, TaskState, TaskStatus};
+use mesos_api::v1::framework_info::capability;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{DrainConfig, DurationInfo, FrameworkId, KillPolicy, TaskId, TaskState, TaskStatus};
+use mesos_checkpoint::Write;
 use tracing::info;
 
 use super::framework::is_capable_of;
 use super::{Effect, Workload, task_state};
-use crate::checkpoint::Write;
 
 impl Workload {
-    /// The master drains this agent. It repeats the message until the agent is empty.
+    /// Starts or updates a drain. The master resends the request until the agent is drained.
     pub(crate) fn drain(&mut self, config: DrainConfig) {
         if self.frameworks.is_empty() {
             return;
@@ -37,8 +37,8 @@ impl Workload {
         }
     }
 
-    /// The agent is empty, so it may take tasks again, if the master sends any.
-    pub(super) fn end_drain(&mut self) {
+    /// Finishes the drain once no framework is left, so that the agent accepts tasks again.
+    pub(super) fn finish_drain(&mut self) {
         if self.frameworks.is_empty() && self.draining.take().is_some() {
             info!("drained");
             self.drained_since = None;
@@ -47,8 +47,9 @@ impl Workload {
         }
     }
 
-    /// Says in the status of a task that it ends because the agent is drained.
-    pub(super) fn explain_drain(&self, framework_id: &FrameworkId, status: &mut TaskStatus) {
+    /// Sets `REASON_AGENT_DRAINING` on a kill update during a drain. With `mark_gone`, also turns
+    /// `TASK_KILLED` into `TASK_GONE_BY_OPERATOR` for partition-aware frameworks.
+    pub(super) fn apply_drain_reason(&self, framework_id: &FrameworkId, status: &mut TaskStatus) {
         let Some(drain) = &self.draining else { return };
         let state = task_state::of(status);
         if !matches!(state, TaskState::TaskKilling | TaskState::TaskKilled) {
@@ -64,7 +65,7 @@ impl Workload {
     }
 }
 
-/// The policy for a kill: `None` unless the drain allows less time than the task.
+/// Returns a kill policy override if the drain's maximum grace period is shorter than the task's.
 fn shortened(policy: Option<KillPolicy>, most: Option<DurationInfo>) -> Option<KillPolicy> {
     let own = policy.and_then(|policy| policy.grace_period);
     let is_less = most.is_some_and(|most| own.is_none_or(|own| most.nanoseconds < own.nanoseconds));

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use api::duration;
-use api::v1::{ExecutorInfo, FrameworkId};
+use mesos_api::duration;
+use mesos_api::v1::{ExecutorInfo, FrameworkId};
+use mesos_containerizer::environment::{DEFAULT_PATH, is_variable, variables};
 
-use crate::containers::environment::{DEFAULT_PATH, is_variable, variables};
 use crate::flags::Flags;
 
-/// The agent's values for the environment of its executors.
+/// The agent-side inputs to an executor's environment.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Agent<'a> {
     pub(super) id: &'a str,
-    /// The agent as a libprocess process, `slave(1)@ip:port`.
+    /// The agent's libprocess address, `slave(1)@ip:port`.
     pub(super) upid: &'a str,
     /// `ip:port` of its HTTP endpoints.
     pub(super) endpoint: &'a str,
@@ -22,26 +22,27 @@ pub(super) struct Agent<'a> {
     pub(super) libprocess_ip: Option<&'a str>,
     /// See [`java_library`].
     pub(super) java_library: Option<&'a Path>,
-    /// With which the executor proves to the agent who it is.
+    /// The executor's authentication token.
     pub(super) token: Option<&'a str>,
-    /// What hooks add for this executor.
+    /// Variables added by hooks.
     pub(super) added: &'a [(String, String)],
 }
 
-/// `libmesos.so`, which executors in Java load: the one beside the program of this agent, or else that of the package.
+/// Finds `libmesos.so` for Java executors: next to the agent's binary, or else in `/usr/lib/mesos`.
 pub(crate) fn java_library(program: &Path) -> Option<PathBuf> {
     let beside = program.parent().map(|folder| folder.join("libmesos.so"));
     beside.into_iter().chain([PathBuf::from("/usr/lib/mesos/libmesos.so")]).find(|path| path.is_file())
 }
 
-/// Whether the executor sees the files of an image, not those of this machine.
+/// Returns whether the executor runs in a container image rather than on the host's file system.
 fn has_image(executor: &ExecutorInfo) -> bool {
     let container = executor.container.as_ref();
     container.is_some_and(|it| it.docker.is_some() || it.mesos.as_ref().is_some_and(|it| it.image.is_some()))
 }
 
-/// The environment of `executor`. If variables have the same name, the later of these wins: the agent's address, the
-/// operator's variables, the agent's, those of hooks, the command's own.
+/// Builds the environment of `executor`. In increasing precedence: the defaults such as `LIBPROCESS_IP`,
+/// `--executor_environment_variables`, the agent's `MESOS_*` variables, variables from hooks, and the
+/// command's own.
 pub(super) fn of_executor(
     agent: Agent<'_>,
     executor: &ExecutorInfo,
@@ -76,7 +77,7 @@ pub(super) fn of_executor(
     set("MESOS_CHECKPOINT", if checkpoint { "1" } else { "0" });
     set("MESOS_HTTP_COMMAND_EXECUTOR", "0");
     if let Some(token) = agent.token {
-        set(auth::token::VARIABLE, token);
+        set(mesos_auth::token::VARIABLE, token);
     }
     let grace = executor
         .shutdown_grace_period
@@ -99,8 +100,8 @@ pub(super) fn of_executor(
 
 #[cfg(test)]
 mod tests {
-    use api::v1::{CommandInfo, ContainerInfo, Environment, ExecutorId, Secret, environment, secret};
     use expect_test::expect;
+    use mesos_api::v1::{CommandInfo, ContainerInfo, Environment, ExecutorId, Secret, environment, secret};
 
     use super::*;
 

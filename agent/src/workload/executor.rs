@@ -1,35 +1,37 @@
-//! One executor with its tasks, until their terminal updates are acknowledged.
+//! An executor and its tasks. Tasks are tracked until their terminal updates are acknowledged.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::v1::{
-    ContainerId, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo, NetworkInfo, Resource, Task, TaskId,
-    TaskInfo, TaskState, TaskStatus, value::Scalar,
-};
 use indexmap::IndexMap;
+use mesos_api::internal::StatusUpdate;
+use mesos_api::v1::value::Scalar;
+use mesos_api::v1::{
+    ContainerId, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo, NetworkInfo, Resource, Task, TaskId,
+    TaskInfo, TaskState, TaskStatus,
+};
+use mesos_containerizer::machine::scalar_amount;
+use mesos_containerizer::{ResourceLimits, Termination};
 
-use super::{COMPLETED_TASKS_MAX, Effect, ExecutorAddress, ExecutorEvent, Tell, task_state};
-use crate::containers::{Ceiling, Termination};
-use crate::resources::scalar_amount;
+use super::{COMPLETED_TASKS_MAX, Effect, ExecutorAddress, ExecutorEvent, ExecutorNotification, task_state};
 
-/// The states of an executor.
+/// An executor's lifecycle state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ExecutorState {
-    /// It was launched and has not registered yet.
+    /// Launched but not yet registered.
     Registering,
-    /// An earlier agent has launched it, and it has not come back to this one yet.
+    /// Recovered from a checkpoint but not yet reregistered.
     Recovering,
-    /// It takes tasks.
+    /// Registered and accepting tasks.
     Running,
-    /// It was asked to shut down, or its container is being destroyed.
+    /// Asked to shut down, or its container is being destroyed.
     Terminating,
-    /// Its container has ended; it stays until its updates are acknowledged.
+    /// The container has terminated. The executor is kept until its updates are acknowledged.
     Terminated,
 }
 
-/// One executor in its container.
+/// One run of an executor.
 #[derive(Debug, Clone)]
 pub(crate) struct Executor {
     pub info: ExecutorInfo,
@@ -37,9 +39,9 @@ pub(crate) struct Executor {
     pub container_id: ContainerId,
     pub sandbox: PathBuf,
     pub state: ExecutorState,
-    /// Where to send its events; `None` while it is not connected.
+    /// Where to send events. `None` while the executor is disconnected.
     pub address: Option<ExecutorAddress>,
-    /// Its first process.
+    /// The PID of the container's first process.
     pub pid: Option<u32>,
     /// Whether the agent created it for a command task. The master does not track such executors.
     pub for_command_task: bool,
@@ -47,23 +49,27 @@ pub(crate) struct Executor {
     pub checkpoint: bool,
     /// The user it runs as; `None` for the agent's own.
     pub user: Option<String>,
-    /// Tasks that were not sent to it yet.
+    /// Tasks not yet sent to the executor.
     pub queued: IndexMap<TaskId, TaskInfo>,
-    /// Those of them that have to be sent together.
+    /// Task groups among the queued tasks. Each group is sent atomically.
     pub queued_groups: Vec<Vec<TaskId>>,
-    /// Tasks that were sent to it and have not ended.
+    /// Non-terminal tasks that were sent to the executor.
     pub launched: IndexMap<TaskId, Task>,
-    /// Tasks that have ended, but whose terminal update is not acknowledged yet.
+    /// Terminated tasks whose terminal update is unacknowledged.
     pub terminated: IndexMap<TaskId, Task>,
     /// Tasks whose terminal update is acknowledged, oldest first.
     pub completed: VecDeque<Task>,
-    /// The networks that its container has for itself.
+    /// The container's own networks. Empty on the host network.
     pub networks: Vec<NetworkInfo>,
-    /// Whether a task was ever sent to it. If not, it is shut down once all its queued tasks were killed.
+    /// Whether the executor was ever sent a task. If not, it is shut down once all its queued tasks are
+    /// killed.
     pub was_sent: bool,
-    /// The tasks that were sent over a connection that it has lost. It may not have received them.
+    /// Tasks sent over a connection that has since broken. The executor may not have received them.
     pub sent_before_reconnect: Vec<TaskId>,
-    /// Why the agent ends it. A reason from the container takes precedence.
+    /// Updates that arrived after an agent restart and before the executor reregistered. They may have overtaken updates
+    /// that were lost with the previous agent, so they are applied only if the executor exits without resending them.
+    pub early_updates: Vec<StatusUpdate>,
+    /// Why the agent is terminating the executor. A reason from the containerizer takes precedence.
     pub pending_termination: Option<Termination>,
 }
 
@@ -76,20 +82,21 @@ impl Executor {
         self.info.name.as_deref().unwrap_or_default()
     }
 
-    /// Whether it has the task: queued, running, or ended and not acknowledged.
+    /// Returns whether the task is queued, launched, or terminated but unacknowledged.
     pub(crate) fn has(&self, task: &TaskId) -> bool {
         self.queued.contains_key(task)
             || self.launched.contains_key(task)
             || self.terminated.contains_key(task)
     }
 
-    /// Whether its framework has named this user, for it or for one of its tasks.
+    /// Returns whether the framework named `user` for this executor or one of its tasks. Always true if the
+    /// executor runs as the agent's user.
     pub(crate) fn may_run_as(&self, user: &str) -> bool {
         let mut of_tasks = self.launched.values().filter_map(|task| task.user.as_deref());
         self.user.as_deref().is_none_or(|own| own == user) || of_tasks.any(|it| it == user)
     }
 
-    /// Whether it has no task.
+    /// Returns whether the executor has no queued, launched or unacknowledged tasks.
     pub(crate) fn is_idle(&self) -> bool {
         self.queued.is_empty() && self.launched.is_empty() && self.terminated.is_empty()
     }
@@ -110,13 +117,13 @@ impl Executor {
         }
     }
 
-    fn limits(&self, has_cfs: bool) -> Ceiling {
+    fn limits(&self, has_cfs: bool) -> ResourceLimits {
         let queued = self.queued.values().map(|task| (&task.resources, &task.limits));
         let launched = self.launched.values().map(|task| (&task.resources, &task.limits));
         limits(&self.info.resources, queued.chain(launched), has_cfs)
     }
 
-    /// The user that such an executor runs as; `None` for the agent's own.
+    /// Returns the user to run an executor as, or `None` for the agent's user.
     pub(super) fn user_of(
         info: &ExecutorInfo,
         framework: &FrameworkInfo,
@@ -126,7 +133,7 @@ impl Executor {
         Some(own.unwrap_or_else(|| framework.user.clone())).filter(|user| switch_user && !user.is_empty())
     }
 
-    /// How long it may take to shut down.
+    /// Returns the executor's shutdown grace period.
     pub(crate) fn shutdown_grace(&self, default: Duration) -> Duration {
         self.info
             .shutdown_grace_period
@@ -135,8 +142,8 @@ impl Executor {
     }
 
     /// Addresses an event to this executor; `None` while it is not connected.
-    pub(crate) fn tell(&self, event: ExecutorEvent) -> Option<Tell> {
-        Some(Tell {
+    pub(crate) fn notification(&self, event: ExecutorEvent) -> Option<ExecutorNotification> {
+        Some(ExecutorNotification {
             address: self.address.clone()?,
             framework_id: self.framework_id.clone(),
             executor_id: self.info.executor_id.clone(),
@@ -155,7 +162,7 @@ impl Executor {
             self.launched.insert(id.clone(), queued_as(task));
         }
         let Some(task) = self.launched.get_mut(id) else { return true };
-        task_state::note(task, status);
+        task_state::apply_status(task, status);
         if task_state::of(status).is_terminal()
             && let Some(task) = self.launched.shift_remove(id)
         {
@@ -164,7 +171,7 @@ impl Executor {
         true
     }
 
-    /// The terminal update of a task was acknowledged.
+    /// Moves a task to `completed` once its terminal update is acknowledged.
     pub(super) fn complete(&mut self, task: &TaskId) {
         if let Some(task) = self.terminated.shift_remove(task) {
             self.remember(task);
@@ -187,13 +194,14 @@ impl Executor {
     }
 }
 
-/// The most that an executor and its tasks may use together. A task without a limit counts with its resources. But its cpus
-/// are a limit only with `--cgroups_enable_cfs`; otherwise it may use more, and so may all of them.
+/// Computes the combined limits of an executor and its tasks. A task without a limit contributes its request.
+/// For CPUs that holds only with `--cgroups_enable_cfs`; otherwise such a task is unlimited, and so is the
+/// whole container.
 pub(super) fn limits<'a>(
     of_executor: &[Resource],
     tasks: impl Iterator<Item = (&'a Vec<Resource>, &'a BTreeMap<String, Scalar>)> + Clone,
     has_cfs: bool,
-) -> Ceiling {
+) -> ResourceLimits {
     let limit = |name: &str| {
         let mut limited = tasks.clone().map(|(_, limits)| limits.contains_key(name));
         let counts = limited.clone().any(|it| it) && (has_cfs || name != "cpus" || limited.all(|it| it));
@@ -204,5 +212,5 @@ pub(super) fn limits<'a>(
             scalar_amount(of_executor, name) + tasks.clone().map(most).sum::<f64>()
         })
     };
-    Ceiling { cpus: limit("cpus"), mem: limit("mem") }
+    ResourceLimits { cpus: limit("cpus"), mem: limit("mem") }
 }

@@ -1,32 +1,33 @@
-//! Executors register, over libprocess or over `/api/v1/executor`.
+//! Executor registration over libprocess, and subscription over `/api/v1/executor`.
 
-use api::internal::StatusUpdate;
-use api::v1::task_status::Reason;
-use api::v1::{ContainerId, ExecutorId, FrameworkId, TaskId, TaskInfo, TaskState, executor_info};
 use libprocess::Upid;
+use mesos_api::internal::StatusUpdate;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{ContainerId, ExecutorId, FrameworkId, TaskId, TaskInfo, TaskState, executor_info};
+use mesos_checkpoint::{ExecutorPath, Layout, Write};
 use tracing::{info, warn};
 
 use super::framework::dropped;
 use super::{
-    Effect, Executor, ExecutorAddress, ExecutorEvent, ExecutorState, FrameworkState, Tell, Workload,
+    Effect, Executor, ExecutorAddress, ExecutorEvent, ExecutorNotification, ExecutorState, FrameworkState,
+    Workload,
 };
-use crate::checkpoint::{ExecutorPath, Layout, Write};
 
-/// Why a call of `/api/v1/executor` is refused. `http/executor.rs` has the status codes.
+/// The reason an executor API call is rejected. `http/executor.rs` maps it to a status code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum ExecutorCallError {
     /// The framework has no executors here.
     #[error("Framework {0} cannot be found")]
     UnknownFramework(String),
     /// The framework has no such executor here.
     #[error("Executor {0} cannot be found")]
     UnknownExecutor(String),
-    /// It must subscribe first.
+    /// The executor must subscribe first.
     #[error("Executor {0} is not subscribed")]
     NotSubscribed(String),
 }
 
-/// The answer to a subscription.
+/// The outcome of a subscription.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Subscription {
     /// The executor is subscribed.
@@ -34,12 +35,12 @@ pub(crate) enum Subscription {
         /// Its container, which identifies its stream.
         container_id: ContainerId,
     },
-    /// The executor has to shut down. Its stream ends after that event.
+    /// The executor must shut down. Its stream is closed after that event.
     Shutdown,
 }
 
 impl Workload {
-    /// A driver-based executor registers.
+    /// Registers a driver-based executor, or tells it to shut down if it is not expected.
     pub(crate) fn register_executor(
         &mut self,
         framework_id: &FrameworkId,
@@ -51,16 +52,15 @@ impl Workload {
         let wanted = !self.terminating
             && self.frameworks.get(framework_id).is_some_and(|framework| {
                 framework.state == FrameworkState::Running
-                    && framework
-                        .executors
-                        .get(executor_id)
-                        .is_some_and(|e| e.state == ExecutorState::Registering && self.is_proved(e, token))
+                    && framework.executors.get(executor_id).is_some_and(|e| {
+                        e.state == ExecutorState::Registering && self.is_authenticated(e, token)
+                    })
             });
         if !wanted {
             warn!(framework = framework_id.as_str(), executor = executor_id.as_str(), %from, "refusing an executor");
             let (framework_id, executor_id) = (framework_id.clone(), executor_id.clone());
             let event = ExecutorEvent::Shutdown;
-            return self.effects.push(Effect::Tell(Box::new(Tell {
+            return self.effects.push(Effect::ExecutorNotification(Box::new(ExecutorNotification {
                 address,
                 framework_id,
                 executor_id,
@@ -74,14 +74,14 @@ impl Workload {
         });
     }
 
-    /// Whether a driver has the token of its executor, if it needs one. Apache's drivers know no tokens, so only the executors that
-    /// come with the agent have to have one.
-    fn is_proved(&self, executor: &Executor, token: Option<&str>) -> bool {
+    /// Verifies a driver's token if executor authentication is enabled. Apache's drivers do not send tokens,
+    /// so only the built-in executors are required to.
+    fn is_authenticated(&self, executor: &Executor, token: Option<&str>) -> bool {
         let is_ours = executor.for_command_task || executor.info.r#type() == executor_info::Type::Default;
         match (&self.settings.key, token) {
             (None, _) => true,
             (Some(_), None) => !is_ours,
-            (Some(key), Some(token)) => key.is_of_executor(
+            (Some(key), Some(token)) => key.verify_executor_token(
                 token,
                 executor.framework_id.as_str(),
                 executor.info.executor_id.as_str(),
@@ -90,7 +90,7 @@ impl Workload {
         }
     }
 
-    /// Whether that process is the driver of an executor of the framework.
+    /// Returns whether `from` is the driver of one of the framework's executors.
     pub(crate) fn is_executor_of(&self, framework_id: &FrameworkId, from: &Upid) -> bool {
         let mut executors =
             self.frameworks.get(framework_id).into_iter().flat_map(|it| it.executors.values());
@@ -99,7 +99,7 @@ impl Workload {
         )
     }
 
-    /// The process of an executor's driver, as far as the agent knows it.
+    /// Returns the libprocess address of an executor's driver, if known.
     pub(crate) fn process_of(&self, framework_id: &FrameworkId, executor_id: &ExecutorId) -> Option<&Upid> {
         match &self.frameworks.get(framework_id)?.executors.get(executor_id)?.address {
             Some(ExecutorAddress::Process(upid)) => Some(upid),
@@ -107,16 +107,22 @@ impl Workload {
         }
     }
 
-    /// An executor is the process with this reference. The one from a checkpoint is another if the executor uses Apache's
-    /// library, which only claims its address.
-    pub(crate) fn executor_is(&mut self, framework_id: &FrameworkId, executor_id: &ExecutorId, upid: Upid) {
+    /// Replaces an executor's address with the live sender's `Upid`. The checkpointed `Upid` compares unequal
+    /// if the executor uses Apache's library, whose address is only claimed, not verified.
+    pub(crate) fn set_executor_address(
+        &mut self,
+        framework_id: &FrameworkId,
+        executor_id: &ExecutorId,
+        upid: Upid,
+    ) {
         let framework = self.frameworks.get_mut(framework_id);
         if let Some(executor) = framework.and_then(|it| it.executors.get_mut(executor_id)) {
             executor.address = Some(ExecutorAddress::Process(upid));
         }
     }
 
-    /// Asks the executor `from`, which has lost its connection, to reregister. False if it is unknown or has to shut down.
+    /// Asks the executor `from` to reregister after it lost its connection. Returns false if it is unknown or
+    /// must shut down.
     pub(crate) fn reconnect_executor(&mut self, from: &Upid) -> bool {
         let address = Some(ExecutorAddress::Process(from.clone()));
         let mut executors = self.frameworks.values_mut().flat_map(|it| it.executors.values_mut());
@@ -130,8 +136,8 @@ impl Workload {
         true
     }
 
-    /// A driver-based executor registers again, as it does when it has lost its connection with the agent. Returns
-    /// false for an unknown executor, which is shut down.
+    /// Reregisters a driver-based executor after a lost connection or an agent restart. Returns false for an
+    /// unknown executor, which is told to shut down.
     pub(crate) fn reregister_executor(
         &mut self,
         framework_id: &FrameworkId,
@@ -152,12 +158,14 @@ impl Workload {
                 let was_recovering = executor.state == ExecutorState::Recovering;
                 let in_doubt = std::mem::take(&mut executor.sent_before_reconnect);
                 executor.state = ExecutorState::Running;
+                // `updates` contains these too, in the order in which the executor sent them.
+                executor.early_updates.clear();
                 for update in updates {
                     if let Err(error) = self.status_update(update, ExecutorAddress::Process(from.clone())) {
-                        warn!(%error, "ignoring an update of an executor that registers again");
+                        warn!(%error, "ignoring an update from a reregistering executor");
                     }
                 }
-                // Tasks that were sent later are still on their way.
+                // Tasks sent after the reconnect request are still in flight.
                 let may_be_lost = |id: &TaskId| was_recovering || in_doubt.contains(id);
                 self.drop_tasks_never_received(framework_id, executor_id, tasks, may_be_lost);
                 true
@@ -165,49 +173,57 @@ impl Workload {
             _ => {
                 let (framework_id, executor_id) = (framework_id.clone(), executor_id.clone());
                 let (address, event) = (ExecutorAddress::Process(from), ExecutorEvent::Shutdown);
-                self.effects.push(Effect::Tell(Box::new(Tell { address, framework_id, executor_id, event })));
+                self.effects.push(Effect::ExecutorNotification(Box::new(ExecutorNotification {
+                    address,
+                    framework_id,
+                    executor_id,
+                    event,
+                })));
                 false
             }
         }
     }
 
-    /// The executor that a call of `/api/v1/executor` comes from.
+    /// Looks up the executor named in an executor API call.
     pub(crate) fn caller(
         &self,
         framework_id: &FrameworkId,
         executor_id: &ExecutorId,
-    ) -> Result<&Executor, Refusal> {
+    ) -> Result<&Executor, ExecutorCallError> {
         let framework = self
             .frameworks
             .get(framework_id)
-            .ok_or_else(|| Refusal::UnknownFramework(framework_id.to_string()))?;
-        framework.executors.get(executor_id).ok_or_else(|| Refusal::UnknownExecutor(executor_id.to_string()))
+            .ok_or_else(|| ExecutorCallError::UnknownFramework(framework_id.to_string()))?;
+        framework
+            .executors
+            .get(executor_id)
+            .ok_or_else(|| ExecutorCallError::UnknownExecutor(executor_id.to_string()))
     }
 
-    /// The same, for calls that only a subscribed executor may make.
+    /// Like `caller`, but also requires the executor to be subscribed.
     pub(crate) fn subscribed_caller(
         &self,
         framework_id: &FrameworkId,
         executor_id: &ExecutorId,
-    ) -> Result<&Executor, Refusal> {
+    ) -> Result<&Executor, ExecutorCallError> {
         let executor = self.caller(framework_id, executor_id)?;
         match executor.state {
             ExecutorState::Registering | ExecutorState::Recovering => {
-                Err(Refusal::NotSubscribed(executor_id.to_string()))
+                Err(ExecutorCallError::NotSubscribed(executor_id.to_string()))
             }
             _ => Ok(executor),
         }
     }
 
-    /// An executor subscribes over HTTP. It sends the `updates` that the agent has not confirmed, and the `tasks`
-    /// without a confirmed update.
+    /// Subscribes an HTTP executor. `updates` are its unacknowledged updates, and `tasks` are its tasks that
+    /// have no acknowledged update.
     pub(crate) fn subscribe(
         &mut self,
         framework_id: &FrameworkId,
         executor_id: &ExecutorId,
         tasks: &[TaskInfo],
         updates: Vec<StatusUpdate>,
-    ) -> Result<Subscription, Refusal> {
+    ) -> Result<Subscription, ExecutorCallError> {
         let executor = self.caller(framework_id, executor_id)?;
         let ending = self.terminating
             || matches!(executor.state, ExecutorState::Terminating | ExecutorState::Terminated)
@@ -219,7 +235,7 @@ impl Workload {
         let address = ExecutorAddress::Stream { container_id: container_id.clone() };
         for update in updates {
             if let Err(error) = self.status_update(update, address.clone()) {
-                warn!(%error, "ignoring an update of an executor that subscribes");
+                warn!(%error, "ignoring an update from a subscribing executor");
             }
         }
         self.drop_tasks_never_received(framework_id, executor_id, tasks, |_| true);
@@ -257,7 +273,7 @@ impl Workload {
         }
     }
 
-    /// Stores where to send the executor's events. Confirms the registration, and sends the queued tasks.
+    /// Records the executor's address, confirms the registration and sends the queued tasks.
     fn accept(
         &mut self,
         path: ExecutorPath<'_>,
@@ -273,7 +289,7 @@ impl Workload {
             framework = path.framework.as_str(),
             executor = path.executor.as_str(),
             ?address,
-            "an executor registers"
+            "executor registered"
         );
         executor.address = Some(address);
         executor.state = ExecutorState::Running;
@@ -291,16 +307,17 @@ impl Workload {
             agent,
             container_id,
         };
-        self.effects.extend(executor.tell(event).map(|tell| Effect::Tell(Box::new(tell))));
+        self.effects
+            .extend(executor.notification(event).map(|tell| Effect::ExecutorNotification(Box::new(tell))));
         if executor.resources().any(|it| it.disk.as_ref().is_some_and(|disk| disk.persistence.is_some())) {
-            // The volumes of tasks that came while it started are not in its container yet.
+            // Volumes of tasks queued during the launch are not yet mounted in the container.
             self.effects.push(executor.resize(self.settings.flags.cgroups_enable_cfs));
         }
         let info = executor.info.clone();
         self.send_queued(path.framework, &info);
     }
 
-    /// An executor's stream was closed. The executor may subscribe again.
+    /// Marks an HTTP executor as disconnected. It may resubscribe.
     pub(crate) fn stream_closed(&mut self, container_id: &ContainerId) {
         if let Some(executor) = self.executor_mut(container_id)
             && matches!(executor.address, Some(ExecutorAddress::Stream { .. }))

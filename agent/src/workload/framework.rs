@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use api::v1::framework_info::capability;
-use api::v1::{ExecutorId, FrameworkId, FrameworkInfo, TaskId, TaskState};
+use mesos_api::v1::framework_info::capability;
+use mesos_api::v1::{ExecutorId, FrameworkId, FrameworkInfo, TaskId, TaskState};
 
 use super::Executor;
 
-/// The states of a framework.
+/// A framework's lifecycle state on this agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FrameworkState {
-    /// Its tasks run.
+    /// Active.
     Running,
-    /// It was shut down: its executors end, and no updates of their tasks are sent.
+    /// Shutting down: its executors are terminating, and its status updates are no longer sent.
     Terminating,
 }
 
@@ -20,14 +20,14 @@ pub(crate) enum FrameworkState {
 #[derive(Debug, Clone)]
 pub(crate) struct Framework {
     pub id: FrameworkId,
-    /// Its description; `info.id` is set.
+    /// The `FrameworkInfo`, with `id` set.
     pub info: FrameworkInfo,
-    /// The libprocess address of its driver; `None` if it subscribed over HTTP.
+    /// The libprocess address of the scheduler driver, or `None` for an HTTP framework.
     pub pid: Option<String>,
     pub state: FrameworkState,
-    /// Its executors, each in one container.
+    /// The executors that have not completed.
     pub executors: BTreeMap<ExecutorId, Executor>,
-    /// Those that ended, oldest first.
+    /// Completed executors, oldest first.
     pub completed_executors: VecDeque<Executor>,
 }
 
@@ -52,17 +52,17 @@ impl Framework {
     }
 }
 
-/// Whether a framework has announced a capability.
+/// Returns whether a framework has a capability.
 pub(super) fn is_capable_of(info: &FrameworkInfo, capability: capability::Type) -> bool {
     info.capabilities.iter().any(|has| has.r#type == Some(capability as i32))
 }
 
 /// The state of a task that never ran: `TASK_DROPPED` for partition-aware frameworks, otherwise `TASK_LOST`.
 pub(super) fn dropped(info: &FrameworkInfo) -> TaskState {
-    aware(info, TaskState::TaskDropped)
+    state_or_lost(info, TaskState::TaskDropped)
 }
 
 /// `state` for partition-aware frameworks, otherwise `TASK_LOST`.
-pub(super) fn aware(info: &FrameworkInfo, state: TaskState) -> TaskState {
+pub(super) fn state_or_lost(info: &FrameworkInfo, state: TaskState) -> TaskState {
     if is_capable_of(info, capability::Type::PartitionAware) { state } else { TaskState::TaskLost }
 }

@@ -1,15 +1,15 @@
-//! Ends tasks, executors, frameworks, and the agent's whole workload.
+//! Kills tasks, and shuts down executors, frameworks and the whole workload.
 
-use api::v1::task_status::Reason;
-use api::v1::{ContainerId, ExecutorId, FrameworkId, KillPolicy, TaskId, TaskState};
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{ContainerId, ExecutorId, FrameworkId, KillPolicy, TaskId, TaskState};
+use mesos_containerizer::Termination;
 use tracing::{info, warn};
 
-use super::framework::{aware, dropped};
+use super::framework::{dropped, state_or_lost};
 use super::{Effect, ExecutorEvent, ExecutorState, FrameworkState, Timeout, Workload};
-use crate::containers::Termination;
 
 impl Workload {
-    /// Kills a task on request of its framework.
+    /// Kills a task at its framework's request.
     pub(crate) fn kill_task(
         &mut self,
         framework_id: &FrameworkId,
@@ -29,12 +29,12 @@ impl Workload {
             return self.effects.push(Effect::Store { update: Box::new(update), file: None, then: None });
         };
         let (container_id, state) = (executor.container_id.clone(), executor.state);
-        // If the executor is ending, its queued tasks end with it.
+        // If the executor is terminating, its queued tasks terminate with it.
         if executor.queued.contains_key(task_id)
             && matches!(state, ExecutorState::Registering | ExecutorState::Running)
         {
             let executor_id = executor.id().clone();
-            // A group lives and dies together.
+            // Killing one queued task of a group kills the whole group.
             let group = executor.queued_groups.iter().find(|group| group.contains(task_id));
             for task_id in group.cloned().unwrap_or_else(|| vec![task_id.clone()]) {
                 let mut update = self.agent_update(
@@ -45,7 +45,7 @@ impl Workload {
                     Some(Reason::TaskKilledDuringLaunch),
                     "the task was killed before it reached its executor",
                 );
-                self.explain_drain(framework_id, &mut update.status);
+                self.apply_drain_reason(framework_id, &mut update.status);
                 self.store(update, None);
             }
             // An executor that has not registered yet is shut down when it registers.
@@ -59,7 +59,9 @@ impl Workload {
         match state {
             ExecutorState::Running => {
                 let kill = ExecutorEvent::Kill { task_id: task_id.clone(), kill_policy };
-                self.effects.extend(executor.tell(kill).map(|tell| Effect::Tell(Box::new(tell))));
+                self.effects.extend(
+                    executor.notification(kill).map(|tell| Effect::ExecutorNotification(Box::new(tell))),
+                );
             }
             ExecutorState::Registering
             | ExecutorState::Recovering
@@ -68,13 +70,13 @@ impl Workload {
                 info!(
                     task = task_id.as_str(),
                     ?state,
-                    "not killing a task whose executor is ending or has not registered yet"
+                    "not killing a task whose executor is terminating or has not registered yet"
                 );
             }
         }
     }
 
-    /// Shuts an executor down on request of its framework.
+    /// Shuts down an executor at its framework's request.
     pub(crate) fn shutdown_executor(&mut self, framework_id: &FrameworkId, executor_id: &ExecutorId) {
         let executor = self.frameworks.get(framework_id).and_then(|f| f.executors.get(executor_id));
         match executor.map(|executor| executor.container_id.clone()) {
@@ -87,7 +89,7 @@ impl Workload {
         }
     }
 
-    /// Asks an executor to end, and destroys its container if that takes too long.
+    /// Asks an executor to shut down, and destroys its container after the grace period.
     pub(super) fn shut_down(&mut self, container_id: &ContainerId) {
         let default = *self.settings.flags.executor_shutdown_grace_period;
         let Some(executor) = self.executor_mut(container_id) else { return };
@@ -99,8 +101,9 @@ impl Workload {
         let has_time = executor.state == ExecutorState::Running;
         executor.state = ExecutorState::Terminating;
         let container_id = container_id.clone();
-        let (tell, delay) = (executor.tell(ExecutorEvent::Shutdown), executor.shutdown_grace(default));
-        self.effects.extend(tell.map(|tell| Effect::Tell(Box::new(tell))));
+        let (tell, delay) =
+            (executor.notification(ExecutorEvent::Shutdown), executor.shutdown_grace(default));
+        self.effects.extend(tell.map(|tell| Effect::ExecutorNotification(Box::new(tell))));
         self.effects.push(if has_time {
             Effect::After { delay, container_id, timeout: Timeout::Shutdown }
         } else {
@@ -108,16 +111,17 @@ impl Workload {
         });
     }
 
-    /// Ends an executor with revocable resources, because others need them. Returns false if it has none, or ends already.
+    /// Preempts an executor that uses revocable resources. Returns false if it has none or is already
+    /// terminating.
     pub(crate) fn preempt(&mut self, container_id: &ContainerId, why: &str) -> bool {
         let Some((framework, executor_id)) = self.framework_mut(container_id) else { return false };
-        let gone = aware(&framework.info, TaskState::TaskGone);
+        let gone = state_or_lost(&framework.info, TaskState::TaskGone);
         let Some(executor) = framework.executors.get_mut(&executor_id) else { return false };
         let runs = matches!(executor.state, ExecutorState::Registering | ExecutorState::Running);
         if !runs || !executor.resources().any(|resource| resource.revocable.is_some()) {
             return false;
         }
-        info!(%container_id, why, "ending an executor with revocable resources");
+        info!(%container_id, why, "preempting an executor with revocable resources");
         executor.state = ExecutorState::Terminating;
         executor.pending_termination = Some(Termination {
             state: Some(gone),
@@ -129,7 +133,7 @@ impl Workload {
         true
     }
 
-    /// The framework has ended: shuts down its executors, and sends no more updates of its tasks.
+    /// Shuts down a framework's executors and stops sending its status updates.
     pub(crate) fn shutdown_framework(&mut self, framework_id: &FrameworkId) {
         self.effects.push(Effect::ForgetUpdates { framework_id: framework_id.clone() });
         let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
@@ -146,7 +150,7 @@ impl Workload {
         self.remove_framework_if_idle(framework_id);
     }
 
-    /// The agent shuts down: all frameworks end.
+    /// Shuts down all frameworks, because the agent is terminating.
     pub(crate) fn shutdown_all(&mut self) {
         self.terminating = true;
         let frameworks: Vec<_> = self.frameworks.keys().cloned().collect();
@@ -155,21 +159,21 @@ impl Workload {
         }
     }
 
-    /// Whether the agent shuts down and nothing runs any more.
+    /// Returns whether the agent is terminating and no framework is left.
     pub(crate) fn is_shut_down(&self) -> bool {
         self.terminating && self.frameworks.is_empty()
     }
 
-    /// The time that an executor had to end is over.
+    /// Destroys the container of an executor that outlived its shutdown grace period.
     pub(crate) fn shutdown_timeout(&mut self, container_id: &ContainerId) {
         let Some(executor) = self.executor_of(container_id) else { return };
         if executor.state == ExecutorState::Terminating {
-            info!(%container_id, "an executor did not end in time");
+            info!(%container_id, "an executor did not exit within its grace period");
             self.effects.push(Effect::Destroy { container_id: container_id.clone() });
         }
     }
 
-    /// The time that an executor had to register is over.
+    /// Destroys the container of an executor that did not register in time.
     pub(crate) fn registration_timeout(&mut self, container_id: &ContainerId) {
         let waited = self.settings.flags.executor_registration_timeout.to_string();
         let Some(executor) = self.executor_mut(container_id) else { return };

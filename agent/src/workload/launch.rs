@@ -2,14 +2,16 @@
 
 use std::path::Path;
 
-use api::internal::{ResourceVersionUuid, RunTaskGroupMessage};
-use api::secrets::HideSecrets;
-use api::v1::framework_info::capability;
-use api::v1::task_status::Reason;
-use api::v1::{
+use mesos_api::internal::{ResourceVersionUuid, RunTaskGroupMessage};
+use mesos_api::secrets::HideSecrets;
+use mesos_api::v1::framework_info::capability;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{
     CommandInfo, ContainerId, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo, Task, TaskInfo,
     TaskState, executor_info, resource,
 };
+use mesos_checkpoint::{ExecutorPath, Write};
+use mesos_containerizer::ContainerConfig;
 use tracing::{info, warn};
 
 use super::executor::limits;
@@ -18,13 +20,11 @@ use super::{
     Effect, Executor, ExecutorEvent, ExecutorState, Framework, FrameworkState, Record, Timeout, Workload,
     command_task, environment,
 };
-use crate::checkpoint::{ExecutorPath, Write};
-use crate::containers::ContainerConfig;
 
-/// How an agent starts the executor for task groups: `mesos executor default`.
+/// The arguments of the `mesos` command that start the default executor, which runs task groups.
 pub(crate) const DEFAULT_EXECUTOR_ARGUMENTS: [&str; 2] = ["executor", "default"];
 
-/// A task as the master sends it.
+/// A request from the master to run a task.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct RunTask {
     /// The framework, with its id.
@@ -38,12 +38,12 @@ pub(crate) struct RunTask {
     pub launch_executor: Option<bool>,
 }
 
-/// Tasks that start together on one executor: a single one, or a group.
+/// A task or task group to launch on one executor.
 struct Launch {
     framework: FrameworkInfo,
     framework_pid: Option<String>,
     tasks: Vec<TaskInfo>,
-    /// `None` if the agent makes one for the command of the task.
+    /// `None` for a command task, whose executor the agent generates.
     executor: Option<ExecutorInfo>,
     is_group: bool,
     resource_versions: Vec<ResourceVersionUuid>,
@@ -51,7 +51,7 @@ struct Launch {
 }
 
 impl Workload {
-    /// The master launches a task.
+    /// Handles a task launch from the master.
     pub(crate) fn run_task(&mut self, run: RunTask) {
         self.run(Launch {
             framework: run.framework,
@@ -64,7 +64,7 @@ impl Workload {
         });
     }
 
-    /// The master launches a task group. Its tasks reach their executor together, or not at all.
+    /// Handles a task group launch from the master. The tasks are delivered to the executor atomically.
     pub(crate) fn run_task_group(&mut self, group: RunTaskGroupMessage) {
         self.run(Launch {
             framework: group.framework,
@@ -87,7 +87,7 @@ impl Workload {
         if let Some(known) = run.tasks.iter().find(|task| is_known(task)) {
             return warn!(task = known.task_id.as_str(), "ignoring a task that was launched already");
         }
-        allocate(&mut run);
+        inject_allocation_info(&mut run);
         let Some(first) = run.tasks.first() else { return warn!("ignoring an empty task group") };
         let generated =
             command_task::executor_info(first, &self.settings.flags.launcher).filter(|_| !run.is_group);
@@ -101,7 +101,7 @@ impl Workload {
             let reason = format!("the executor's id is invalid: {error}");
             return self.refuse(&run, TaskState::TaskError, Reason::TaskInvalid, &reason);
         }
-        if let Some((reason, message)) = self.refusal(
+        if let Some((reason, message)) = self.rejection_reason(
             &framework_id,
             &run.tasks,
             &run.resource_versions,
@@ -124,7 +124,7 @@ impl Workload {
         }
     }
 
-    /// Reports to the framework that tasks will not run.
+    /// Rejects tasks by sending a terminal update for each.
     fn refuse(&mut self, run: &Launch, state: TaskState, reason: Reason, message: &str) {
         let Some(framework_id) = &run.framework.id else { return };
         let executor_id = run.executor.as_ref().map(|executor| executor.executor_id.clone());
@@ -141,8 +141,8 @@ impl Workload {
         self.remove_framework_if_idle(framework_id);
     }
 
-    /// Reports to the master that the executor of a refused task was not launched. Until then, the master keeps
-    /// resources for it.
+    /// Tells the master that a rejected task's executor was not launched, so that it releases the executor's
+    /// resources.
     fn executor_not_launched(&mut self, framework_id: &FrameworkId, executor_id: &ExecutorId) {
         let known = self.frameworks.get(framework_id).and_then(|f| f.executors.get(executor_id));
         if known.is_none_or(|executor| executor.state == ExecutorState::Terminated) {
@@ -166,7 +166,7 @@ impl Workload {
         };
         let agent_id = self.agent_id();
         let layout = &self.settings.layout;
-        self.keep(vec![layout.framework(&agent_id, id), layout.framework_meta(&agent_id, id)]);
+        self.unschedule_gc(vec![layout.framework(&agent_id, id), layout.framework_meta(&agent_id, id)]);
         if framework.checkpoint() {
             writes.extend(self.framework_checkpoint(&framework));
         }
@@ -182,7 +182,8 @@ impl Workload {
         ]
     }
 
-    /// Adds the executor and returns the container to launch for it; `None` if it exists already.
+    /// Adds the executor and returns the container to launch for it. Returns `None` if the executor already
+    /// exists.
     fn start_executor(
         &mut self,
         framework_id: &FrameworkId,
@@ -267,11 +268,12 @@ impl Workload {
                 networks: Vec::new(),
                 was_sent: false,
                 sent_before_reconnect: Vec::new(),
+                early_updates: Vec::new(),
                 pending_termination: None,
             },
         );
         self.containers.insert(container_id.clone(), (framework_id.clone(), info.executor_id.clone()));
-        self.keep(directories);
+        self.unschedule_gc(directories);
         let resources = info.resources.iter().chain(first.iter().flat_map(|task| &task.resources));
         let resources = resources.cloned().collect();
         Some(ContainerConfig {
@@ -294,8 +296,8 @@ impl Workload {
         })
     }
 
-    /// Queues tasks for their executor. A running executor gets them at once. `starts` is set if the executor is being
-    /// started for them. `writes` must be on disk before they run.
+    /// Queues tasks for their executor, and sends them immediately if it is running. `starts` is set if the
+    /// executor is being launched for these tasks. `writes` must be on disk before they run.
     fn queue(
         &mut self,
         framework_id: &FrameworkId,
@@ -321,7 +323,7 @@ impl Workload {
                 ExecutorPath { agent: &agent_id, framework: framework_id, executor: &info.executor_id };
             for task in &tasks {
                 let file = self.settings.layout.task_info(path, &executor.container_id, &task.task_id);
-                let staging = staging(task.clone(), framework_id, executor.for_command_task);
+                let staging = staging_task(task.clone(), framework_id, executor.for_command_task);
                 writes.push(Write::message(file, &staging));
             }
             let (container_id, tasks) = (executor.container_id.clone(), ids.clone());
@@ -340,13 +342,13 @@ impl Workload {
         }
     }
 
-    /// A task may have the id of an earlier task of the same executor. Then this clears the old updates, and cancels
-    /// the removal of the task's directory.
+    /// Handles reuse of a task ID on the same executor: clears the old update log and unschedules the task's
+    /// directory from garbage collection.
     fn reset_checkpoints(
         &mut self,
         framework_id: &FrameworkId,
         info: &ExecutorInfo,
-        task_id: &api::v1::TaskId,
+        task_id: &mesos_api::v1::TaskId,
         writes: &mut Vec<Write>,
     ) {
         let agent_id = self.agent_id();
@@ -360,7 +362,7 @@ impl Workload {
         let meta = layout.task_meta(path, &executor.container_id, task_id);
         let updates = layout.task_updates(path, &executor.container_id, task_id);
         if self.to_remove.contains(&meta) {
-            self.keep(vec![meta]);
+            self.unschedule_gc(vec![meta]);
             writes.push(Write::marker(updates));
         }
     }
@@ -377,7 +379,7 @@ impl Workload {
                 continue;
             }
             for task in &tasks {
-                let staging = staging(task.clone(), framework_id, executor.for_command_task);
+                let staging = staging_task(task.clone(), framework_id, executor.for_command_task);
                 executor.launched.insert(task.task_id.clone(), staging);
             }
             executor.was_sent = true;
@@ -386,7 +388,9 @@ impl Workload {
                 executor: Box::new(executor.info.clone()),
                 tasks,
             };
-            self.effects.extend(executor.tell(event).map(|tell| Effect::Tell(Box::new(tell))));
+            self.effects.extend(
+                executor.notification(event).map(|tell| Effect::ExecutorNotification(Box::new(tell))),
+            );
         }
         for (id, task) in queued {
             let event = ExecutorEvent::Launch {
@@ -394,24 +398,27 @@ impl Workload {
                 framework_pid: framework_pid.clone(),
                 task: Box::new(task.clone()),
             };
-            executor.launched.insert(id, staging(task, framework_id, executor.for_command_task));
+            executor.launched.insert(id, staging_task(task, framework_id, executor.for_command_task));
             executor.was_sent = true;
-            self.effects.extend(executor.tell(event).map(|tell| Effect::Tell(Box::new(tell))));
+            self.effects.extend(
+                executor.notification(event).map(|tell| Effect::ExecutorNotification(Box::new(tell))),
+            );
         }
     }
 
-    /// Cancels the removal of directories that are needed again.
-    fn keep(&mut self, paths: Vec<std::path::PathBuf>) {
+    /// Unschedules directories that are needed again from garbage collection.
+    fn unschedule_gc(&mut self, paths: Vec<std::path::PathBuf>) {
         let paths: Vec<_> = paths.into_iter().filter(|path| self.to_remove.remove(path)).collect();
         if !paths.is_empty() {
-            self.effects.push(Effect::Keep { paths });
+            self.effects.push(Effect::UnscheduleGc { paths });
         }
     }
 }
 
-/// Adds the role that the resources are allocated to. Old masters do not send it, but then the framework has only one role.
+/// Injects allocation info into resources. Old masters do not send it, but then the framework has only one
+/// role.
 #[allow(deprecated)] // Such frameworks set `role`.
-fn allocate(run: &mut Launch) {
+fn inject_allocation_info(run: &mut Launch) {
     if super::framework::is_capable_of(&run.framework, capability::Type::MultiRole) {
         return;
     }
@@ -426,7 +433,7 @@ fn allocate(run: &mut Launch) {
     }
 }
 
-/// The command of the executor for task groups.
+/// Returns the command of the default executor.
 fn default_executor(launcher: &Path) -> CommandInfo {
     let launcher = launcher.display().to_string();
     let words = std::iter::once(launcher.clone()).chain(DEFAULT_EXECUTOR_ARGUMENTS.map(str::to_owned));
@@ -438,8 +445,8 @@ fn default_executor(launcher: &Path) -> CommandInfo {
     }
 }
 
-/// The description of a task in the state TASK_STAGING.
-pub(crate) fn staging(task: TaskInfo, framework_id: &FrameworkId, of_command_executor: bool) -> Task {
+/// Converts a `TaskInfo` to a `Task` in state `TASK_STAGING`.
+pub(crate) fn staging_task(task: TaskInfo, framework_id: &FrameworkId, of_command_executor: bool) -> Task {
     let executor_command = task.executor.as_ref().and_then(|executor| executor.command.as_ref());
     let user = task.command.as_ref().or(executor_command).and_then(|command| command.user.clone());
     Task {

@@ -1,16 +1,17 @@
 //! Creates the reregistration message, and handles messages from the master about frameworks.
 
-use api::internal::{ReconcileTasksMessage, ReregisterSlaveMessage};
-use api::v1::task_status::Reason;
-use api::v1::{ExecutorId, FrameworkId, FrameworkInfo, Task, TaskState};
+use mesos_api::internal::{ReconcileTasksMessage, ReregisterSlaveMessage};
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{ExecutorId, FrameworkId, FrameworkInfo, Task, TaskState};
 use tracing::warn;
 
-use super::framework::{aware, dropped};
+use super::framework::{dropped, state_or_lost};
 use super::recovery::REBOOTED;
 use super::{Effect, ExecutorEvent, ExecutorState, FrameworkState, Workload, archive, launch};
 
 impl Workload {
-    /// The message for a reregistration, with everything that runs here. The caller adds the agent's capabilities.
+    /// Builds the reregistration message with all executors and tasks. The caller adds the agent's
+    /// capabilities.
     pub(crate) fn reregistration(&self) -> ReregisterSlaveMessage {
         let executor_infos = self
             .executors()
@@ -32,18 +33,19 @@ impl Workload {
         }
     }
 
-    /// All tasks on this agent, including ended ones whose terminal update is not acknowledged yet.
+    /// Returns all tasks on this agent, including terminated tasks whose terminal update is unacknowledged.
     pub(crate) fn tasks(&self) -> impl Iterator<Item = Task> {
         self.executors().flat_map(|(framework, executor)| {
             let queued = executor.queued.values();
             queued
-                .map(|task| launch::staging(task.clone(), &framework.id, executor.for_command_task))
+                .map(|task| launch::staging_task(task.clone(), &framework.id, executor.for_command_task))
                 .chain(executor.launched.values().cloned())
                 .chain(executor.terminated.values().cloned())
         })
     }
 
-    /// The master expects these tasks on this agent. Reports the unknown ones as lost.
+    /// Reconciles the tasks that the master expects on this agent, sending a terminal update for each unknown
+    /// one.
     pub(crate) fn reconcile(&mut self, reconciliation: &ReconcileTasksMessage) {
         let framework_id = &reconciliation.framework_id;
         let framework = self.frameworks.get(framework_id);
@@ -54,8 +56,8 @@ impl Workload {
         let unknown = FrameworkInfo::default();
         let info = info.unwrap_or(&unknown);
         let (state, reason, message) = match self.rebooted {
-            // TASK_DROPPED would say that the task has not run.
-            true => (aware(info, TaskState::TaskGone), Reason::AgentRestarted, REBOOTED),
+            // TASK_DROPPED would imply that the task never ran.
+            true => (state_or_lost(info, TaskState::TaskGone), Reason::AgentRestarted, REBOOTED),
             false => {
                 (dropped(info), Reason::Reconciliation, "the task never reached this agent, or is long over")
             }
@@ -73,7 +75,7 @@ impl Workload {
         }
     }
 
-    /// A framework has a new description, or another address.
+    /// Updates a framework's `FrameworkInfo` and driver address.
     pub(crate) fn update_framework(
         &mut self,
         framework_id: &FrameworkId,
@@ -96,7 +98,7 @@ impl Workload {
         }
     }
 
-    /// Passes a framework's message to an executor. False if the executor does not run.
+    /// Forwards a framework message to an executor. Returns false if the executor is not running.
     pub(crate) fn message_to_executor(
         &mut self,
         framework_id: &FrameworkId,
@@ -109,13 +111,13 @@ impl Workload {
             .filter(|framework| framework.state == FrameworkState::Running)
             .and_then(|framework| framework.executors.get(executor_id))
             .filter(|executor| executor.state == ExecutorState::Running);
-        let tell = executor.and_then(|executor| executor.tell(ExecutorEvent::Message { data }));
+        let tell = executor.and_then(|executor| executor.notification(ExecutorEvent::Message { data }));
         if tell.is_none() {
             let (framework, executor) = (framework_id.as_str(), executor_id.as_str());
             warn!(framework, executor, "dropping a message for an executor that is not running");
         }
         let reached = tell.is_some();
-        self.effects.extend(tell.map(|tell| Effect::Tell(Box::new(tell))));
+        self.effects.extend(tell.map(|tell| Effect::ExecutorNotification(Box::new(tell))));
         reached
     }
 }

@@ -1,7 +1,7 @@
-//! What runs on this agent: frameworks, their executors, and the tasks of each.
+//! The state machine of the frameworks, executors and tasks on this agent.
 //!
-//! Uses no clock, no disk and no network. Each event is a method that records its effects. The actor takes them with
-//! [`Workload::take_effects`], and carries them out in order.
+//! Does no I/O and reads no clock. Each event is a method that records effects. The actor collects them with
+//! [`Workload::take_effects`] and executes them in order.
 
 mod admission;
 mod archive;
@@ -27,47 +27,47 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::internal::StatusUpdate;
-use api::v1::{
+use libprocess::Upid;
+use mesos_api::internal::StatusUpdate;
+use mesos_api::v1::{
     AgentId, AgentInfo, ContainerId, DrainConfig, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo,
     KillPolicy, Resource, TaskId, TaskInfo,
 };
-use libprocess::Upid;
+use mesos_checkpoint::{ExecutorPath, Layout, Write};
+use mesos_containerizer::{ContainerConfig, ResourceLimits};
 use uuid::Uuid;
 
 pub(crate) use self::command_task::EXECUTOR_ARGUMENTS;
 pub(crate) use self::environment::java_library;
 pub(crate) use self::executor::{Executor, ExecutorState};
-pub(crate) use self::executor_registration::{Refusal, Subscription};
+pub(crate) use self::executor_registration::{ExecutorCallError, Subscription};
 pub(crate) use self::framework::{Framework, FrameworkState};
-pub(crate) use self::launch::{DEFAULT_EXECUTOR_ARGUMENTS, RunTask, staging};
+pub(crate) use self::launch::{DEFAULT_EXECUTOR_ARGUMENTS, RunTask, staging_task};
 pub(crate) use self::record::Record;
-pub(crate) use self::recovery::PastUpdates;
+pub(crate) use self::recovery::RecoveredUpdates;
 pub(crate) use self::updates::describe;
-use crate::checkpoint::{ExecutorPath, Layout, Write};
-use crate::containers::{Ceiling, ContainerConfig};
 use crate::flags::Flags;
 
-/// How many finished frameworks are remembered.
+/// Maximum number of completed frameworks to keep.
 pub(crate) const COMPLETED_FRAMEWORKS_MAX: usize = 50;
-/// How many finished tasks of an executor are remembered.
+/// Maximum number of completed tasks to keep per executor.
 const COMPLETED_TASKS_MAX: usize = 200;
 
-/// Where to send the events of an executor.
+/// Where to send an executor's events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ExecutorAddress {
-    /// To its libprocess address.
+    /// The libprocess address of a driver-based executor.
     Process(Upid),
-    /// To its open stream of `/api/v1/executor`, which the agent finds by the container.
+    /// The `/api/v1/executor` stream of an HTTP executor, keyed by container.
     Stream { container_id: ContainerId },
 }
 
 /// An event for an executor.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum ExecutorEvent {
-    /// It is registered.
+    /// Confirms the registration.
     Registered {
-        /// The framework's description, with its id.
+        /// The `FrameworkInfo`, with `id` set.
         framework: Box<FrameworkInfo>,
         /// The executor as it was launched.
         executor: Box<ExecutorInfo>,
@@ -82,32 +82,32 @@ pub(crate) enum ExecutorEvent {
         framework_pid: Option<String>,
         task: Box<TaskInfo>,
     },
-    /// Run tasks that belong together.
+    /// Run a task group.
     LaunchGroup { framework: Box<FrameworkInfo>, executor: Box<ExecutorInfo>, tasks: Vec<TaskInfo> },
-    /// End a task.
+    /// Kill a task.
     Kill {
         task_id: TaskId,
         /// Overrides the task's own kill policy.
         kill_policy: Option<KillPolicy>,
     },
-    /// The update is stored, so the executor need not repeat it.
+    /// The agent has stored the update, so the executor need not resend it.
     Acknowledged { task_id: TaskId, uuid: Vec<u8> },
     /// A message from the framework.
     Message { data: Vec<u8> },
-    /// End all tasks, then exit.
+    /// Kill all tasks, then exit.
     Shutdown,
 }
 
-/// An event, and the executor that gets it.
+/// An event addressed to an executor.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Tell {
+pub(crate) struct ExecutorNotification {
     pub address: ExecutorAddress,
     pub framework_id: FrameworkId,
     pub executor_id: ExecutorId,
     pub event: ExecutorEvent,
 }
 
-/// A timeout of a container.
+/// The kind of a container's timeout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Timeout {
     /// [`Workload::registration_timeout`].
@@ -116,7 +116,7 @@ pub(crate) enum Timeout {
     Shutdown,
 }
 
-/// Something that the actor has to do after an event.
+/// An action for the actor to execute after an event.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Effect {
     /// Change a file. Later effects wait for it. If the write fails, they continue, and the write is retried.
@@ -126,30 +126,30 @@ pub(crate) enum Effect {
     Record(Box<Record>),
     /// Start a container.
     Launch(Box<ContainerConfig>),
-    /// Go on with a container that an earlier agent has started. It reports its end as usual.
+    /// Recover a container launched before the agent restarted. Its termination is reported as usual.
     Recover(Box<ContainerConfig>),
-    /// Ask an executor that an earlier agent has started to register again.
+    /// Ask a driver-based executor to reregister.
     Reconnect { to: Upid },
     /// Change the resources that a container may use. Later effects wait for it, because a new task may need them.
     Resize {
         container_id: ContainerId,
         /// The resources of its executor and all its tasks.
         resources: Vec<Resource>,
-        /// How much it may use beyond them.
-        limits: Ceiling,
+        /// The container's resource limits.
+        limits: ResourceLimits,
     },
-    /// End a container. It reports its end as usual.
+    /// Destroy a container. Its termination is reported as usual.
     Destroy { container_id: ContainerId },
     /// Send an event to an executor.
-    Tell(Box<Tell>),
-    /// Store an update and send it to the master. If it came from an executor, then confirm it.
+    ExecutorNotification(Box<ExecutorNotification>),
+    /// Store an update and forward it to the master. If it came from an executor, acknowledge it afterwards.
     Store {
         update: Box<StatusUpdate>,
-        /// The task's file, for frameworks that checkpoint.
+        /// The task's update log, for checkpointing frameworks.
         file: Option<PathBuf>,
-        then: Option<Box<Tell>>,
+        then: Option<Box<ExecutorNotification>>,
     },
-    /// Report to the master that an executor has ended.
+    /// Report to the master that an executor has exited.
     ExitedExecutor {
         framework_id: FrameworkId,
         executor_id: ExecutorId,
@@ -158,10 +158,10 @@ pub(crate) enum Effect {
     },
     /// Call the handler of a container's timeout after a delay.
     After { delay: Duration, container_id: ContainerId, timeout: Timeout },
-    /// Remove directories that are no longer needed, after `--gc_delay`.
-    Collect { paths: Vec<PathBuf> },
-    /// Keep directories that are needed again. Later effects wait until none of them is being removed.
-    Keep { paths: Vec<PathBuf> },
+    /// Schedule directories for garbage collection after `--gc_delay`.
+    ScheduleGc { paths: Vec<PathBuf> },
+    /// Unschedule directories from garbage collection. Later effects wait for any removal in progress.
+    UnscheduleGc { paths: Vec<PathBuf> },
     /// Drop all status updates of a removed framework.
     ForgetUpdates { framework_id: FrameworkId },
 }
@@ -180,23 +180,23 @@ pub(crate) struct Settings {
     pub ip: String,
     /// The value of `--ip`, or of `LIBPROCESS_IP` in the agent's environment.
     pub libprocess_ip: Option<String>,
-    /// The library that executors in Java load.
+    /// The path of `libmesos.so`, for Java executors.
     pub java_library: Option<PathBuf>,
-    /// Signs the tokens of executors, if they need one.
-    pub key: Option<auth::token::Key>,
-    /// The version of the agent's resources. A task that was launched on another version is refused.
+    /// The key that signs executor tokens, if executor authentication is enabled.
+    pub key: Option<mesos_auth::token::Key>,
+    /// The version of the agent's resources. Tasks launched against another version are rejected.
     pub resource_version: Vec<u8>,
 }
 
-/// All running frameworks, executors and tasks, and the recently ended ones.
+/// All active and recently completed frameworks, executors and tasks.
 pub(crate) struct Workload {
     /// The time of the current event, in seconds since the epoch.
     pub now: f64,
-    /// Creates random ids. The actor sets this when it starts.
+    /// Generates random UUIDs. Set by the actor at startup.
     pub uuids: Box<dyn FnMut() -> Uuid + Send>,
     effects: Vec<Effect>,
     pub settings: Settings,
-    /// The agent's description. It contains the id once the agent has registered.
+    /// The `AgentInfo`. It contains the ID once the agent has registered.
     pub info: AgentInfo,
     /// Dynamic reservations and volumes, as last received from the master.
     pub checkpointed_resources: Vec<Resource>,
@@ -204,20 +204,20 @@ pub(crate) struct Workload {
     completed: VecDeque<Framework>,
     /// The executor in each container.
     containers: BTreeMap<ContainerId, (FrameworkId, ExecutorId)>,
-    /// Directories whose removal is scheduled. A new container that needs one must cancel the removal.
+    /// Directories scheduled for garbage collection. A new container that reuses one must unschedule it.
     to_remove: std::collections::HashSet<PathBuf>,
     /// Set while the agent is being drained.
     pub draining: Option<DrainConfig>,
-    /// When that began, in seconds since the epoch.
+    /// When the drain started, in seconds since the epoch.
     pub drained_since: Option<f64>,
     /// The agent is shutting down, so it does not wait for acknowledgements.
     terminating: bool,
-    /// The machine has restarted, and the agent has not reregistered yet. The files of tasks may be lost.
+    /// Whether the machine has rebooted and the agent has not yet reregistered. Task checkpoints may have
+    /// been lost.
     pub rebooted: bool,
 }
 
 impl Workload {
-    /// An empty workload.
     pub(crate) fn new(settings: Settings, info: AgentInfo) -> Workload {
         Workload {
             now: 0.0,
@@ -256,7 +256,7 @@ impl Workload {
         self.frameworks.get(id)
     }
 
-    /// Frameworks that had executors here, the oldest first.
+    /// Returns the completed frameworks, oldest first.
     pub(crate) fn completed_frameworks(&self) -> impl ExactSizeIterator<Item = &Framework> {
         self.completed.iter()
     }
@@ -267,7 +267,8 @@ impl Workload {
         self.frameworks.get(framework_id)?.executors.get(executor_id)
     }
 
-    /// The sandbox and the checkpoints of an executor's container, or of one inside it.
+    /// Returns the sandbox and checkpoint directory of an executor's container or one of its nested
+    /// containers.
     pub(crate) fn directories(&self, container_id: &ContainerId) -> Option<[PathBuf; 2]> {
         let (framework, executor) = self.containers.get(container_id.root())?;
         let (agent, layout) = (self.agent_id(), &self.settings.layout);
@@ -283,7 +284,7 @@ impl Workload {
     ) -> Option<ContainerId> {
         let framework = self.frameworks.get(framework_id)?;
         let executor = framework.executors.values().find(|it| it.launched.contains_key(task_id))?;
-        // The executor of a group has told the container of each task.
+        // The default executor reports each task's nested container in its status updates.
         let statuses = executor.launched[task_id].statuses.iter().rev();
         let told =
             statuses.filter_map(|status| status.container_status.as_ref()?.container_id.clone()).next();
@@ -315,7 +316,7 @@ impl Workload {
             .flat_map(|framework| framework.executors.values().map(move |e| (framework, e)))
     }
 
-    /// Panics if the tables contradict each other. Tests call this after every step.
+    /// Panics if the state is inconsistent. Tests call this after every step.
     pub(crate) fn check_invariants(&self) {
         for (container_id, (framework_id, executor_id)) in &self.containers {
             let executor = self.frameworks.get(framework_id).and_then(|f| f.executors.get(executor_id));
@@ -325,7 +326,7 @@ impl Workload {
             );
         }
         for (framework, executor) in self.executors() {
-            assert_eq!(framework.id, executor.framework_id, "an executor lies with its own framework");
+            assert_eq!(framework.id, executor.framework_id, "an executor is stored under its own framework");
             assert!(self.containers.contains_key(&executor.container_id), "an executor's container is known");
             for task in executor.queued.keys() {
                 assert!(
@@ -334,12 +335,12 @@ impl Workload {
                 );
             }
             for task in executor.launched.keys() {
-                assert!(!executor.terminated.contains_key(task), "a launched task has not ended");
+                assert!(!executor.terminated.contains_key(task), "a launched task has not terminated");
             }
             assert!(
                 executor.state != ExecutorState::Terminated
                     || (executor.queued.is_empty() && executor.launched.is_empty()),
-                "nothing runs in an executor that ended"
+                "a terminated executor has no live tasks"
             );
             assert!(executor.completed.len() <= COMPLETED_TASKS_MAX);
         }

@@ -1,12 +1,12 @@
-//! Checkpoints of tasks, and what happens to a task whose checkpoint cannot be written.
+//! Task checkpoints, and the handling of tasks whose checkpoint cannot be written.
 
-use api::v1::task_status::Reason;
-use api::v1::{ContainerId, TaskId};
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{ContainerId, TaskId};
+use mesos_checkpoint::{ExecutorPath, Write};
+use mesos_containerizer::Termination;
 
 use super::framework::dropped;
 use super::{Effect, ExecutorEvent, Workload};
-use crate::checkpoint::{ExecutorPath, Write};
-use crate::containers::Termination;
 
 /// The checkpoints that must be on disk before a task may run.
 #[derive(Debug, Clone, PartialEq)]
@@ -15,13 +15,13 @@ pub(crate) struct Record {
     /// The container of the task's executor.
     pub container_id: ContainerId,
     pub tasks: Vec<TaskId>,
-    /// Whether the container is started for them.
+    /// Whether the container is being launched for these tasks.
     pub starts: bool,
 }
 
 impl Workload {
-    /// A task's checkpoint could not be written. The task does not run. If its executor was to be started for it, that
-    /// does not start either.
+    /// Drops tasks whose checkpoint could not be written. An executor that was to be launched for them is not
+    /// launched either.
     pub(crate) fn not_recorded(
         &mut self,
         container_id: &ContainerId,
@@ -38,11 +38,11 @@ impl Workload {
             return self.terminated(container_id, termination);
         }
         let Some(executor) = framework.executors.get(&executor_id) else { return };
-        // Tasks that were sent to their executor before the write failed.
+        // Kill tasks that were sent to the executor before the write failed.
         let sent = tasks.iter().filter(|task_id| executor.launched.contains_key(*task_id));
         let kill = |task_id: &TaskId| ExecutorEvent::Kill { task_id: task_id.clone(), kill_policy: None };
-        let kills: Vec<_> = sent.filter_map(|task_id| executor.tell(kill(task_id))).collect();
-        self.effects.extend(kills.into_iter().map(|tell| Effect::Tell(Box::new(tell))));
+        let kills: Vec<_> = sent.filter_map(|task_id| executor.notification(kill(task_id))).collect();
+        self.effects.extend(kills.into_iter().map(|tell| Effect::ExecutorNotification(Box::new(tell))));
         for task_id in tasks {
             let (executor_id, reason) = (Some(executor_id.clone()), Some(Reason::GcError));
             let update = self.agent_update(&framework_id, task_id, executor_id, state, reason, &message);
@@ -50,7 +50,7 @@ impl Workload {
         }
     }
 
-    /// Writes the checkpoints of all running tasks again.
+    /// Rewrites the checkpoints of all launched tasks.
     pub(crate) fn checkpoint_tasks(&mut self) {
         let agent_id = self.agent_id();
         let mut writes = Vec::new();

@@ -1,41 +1,41 @@
-//! A restarted agent goes on with the executors and tasks of the earlier one.
+//! Recovers executors and tasks after an agent restart.
 //!
-//! The executors still run. Those with a driver are asked to register again; those that use HTTP subscribe again by
-//! themselves. Until all have done so, or the time for it is over, the agent does not register with a master: so the
-//! master learns of all tasks at once.
+//! The executors are still running. Driver-based executors are asked to reregister, and HTTP executors
+//! resubscribe on their own. The agent does not register with a master until all have done so or the timeout
+//! expires, so that the master learns of all tasks at once.
 
 use std::path::PathBuf;
 
-use api::internal::StatusUpdate;
-use api::v1::task_status::Reason;
-use api::v1::{ContainerId, ContainerInfo, FrameworkId, TaskId, TaskState};
 use libprocess::{Time, Upid};
+use mesos_api::internal::StatusUpdate;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{ContainerId, ContainerInfo, FrameworkId, TaskId, TaskState};
+use mesos_checkpoint::ExecutorPath;
+use mesos_containerizer::{ContainerConfig, Termination};
 use tracing::info;
 
-use super::framework::{aware, dropped};
+use super::framework::{dropped, state_or_lost};
 use super::{
     Effect, Executor, ExecutorAddress, ExecutorState, Framework, FrameworkState, Workload, task_state,
 };
-use crate::checkpoint::ExecutorPath;
-use crate::containers::{ContainerConfig, Termination};
-use crate::recovery::{Past, PastExecutor, PastFramework, PastTask};
+use crate::recovery::{RecoveredExecutor, RecoveredFramework, RecoveredState, RecoveredTask};
 
 pub(super) const REBOOTED: &str = "the machine of the agent was restarted";
 
-/// The updates of a task that an earlier agent has stored.
+/// The checkpointed status updates of one task.
 #[derive(Debug)]
-pub(crate) struct PastUpdates {
+pub(crate) struct RecoveredUpdates {
     pub(crate) framework_id: FrameworkId,
     pub(crate) task_id: TaskId,
     pub(crate) file: PathBuf,
-    /// Not acknowledged yet, oldest first.
+    /// Unacknowledged updates, oldest first.
     pub(crate) pending: Vec<StatusUpdate>,
     pub(crate) acknowledged: Vec<Vec<u8>>,
 }
 
 impl Workload {
-    /// Takes over what an earlier agent has left. Returns the updates of its tasks.
-    pub(crate) fn recover(&mut self, past: Past) -> Vec<PastUpdates> {
+    /// Restores the workload from checkpoints. Returns the tasks' status updates.
+    pub(crate) fn recover(&mut self, past: RecoveredState) -> Vec<RecoveredUpdates> {
         let mut updates = Vec::new();
         self.checkpointed_resources = past.resources;
         if let Some(id) = past.info.and_then(|info| info.id) {
@@ -47,13 +47,18 @@ impl Workload {
         for framework in past.completed.into_iter().chain(past.frameworks) {
             self.recover_framework(framework, past.rebooted, &mut updates);
         }
-        // The caller schedules the removal, because the delay has begun earlier.
+        // The caller schedules the garbage collection, because the delay started before the restart.
         self.to_remove.extend(past.over.into_iter().map(|(path, _)| path));
-        self.end_drain();
+        self.finish_drain();
         updates
     }
 
-    fn recover_framework(&mut self, past: PastFramework, rebooted: bool, updates: &mut Vec<PastUpdates>) {
+    fn recover_framework(
+        &mut self,
+        past: RecoveredFramework,
+        rebooted: bool,
+        updates: &mut Vec<RecoveredUpdates>,
+    ) {
         let Some(id) = past.info.id.clone() else { return };
         let mut framework = Framework {
             id: id.clone(),
@@ -76,13 +81,13 @@ impl Workload {
         }
     }
 
-    /// An executor that had ended.
-    fn completed_executor(&self, framework_id: &FrameworkId, past: PastExecutor) -> Executor {
-        let mut executor = self.as_it_was(framework_id, &past);
+    /// Restores a completed executor.
+    fn completed_executor(&self, framework_id: &FrameworkId, past: RecoveredExecutor) -> Executor {
+        let mut executor = self.restore_executor(framework_id, &past);
         executor.state = ExecutorState::Terminated;
         executor.address = None;
-        for PastTask { mut task, .. } in past.tasks {
-            // No update tells of the end of a task whose framework was shut down.
+        for RecoveredTask { mut task, .. } in past.tasks {
+            // Tasks of a framework that was shut down have no terminal update.
             if !task_state::of_task(&task).is_terminal() {
                 task.state = TaskState::TaskKilled as i32;
             }
@@ -91,8 +96,8 @@ impl Workload {
         executor
     }
 
-    /// An executor without its tasks.
-    fn as_it_was(&self, framework_id: &FrameworkId, past: &PastExecutor) -> Executor {
+    /// Restores an executor without its tasks.
+    fn restore_executor(&self, framework_id: &FrameworkId, past: &RecoveredExecutor) -> Executor {
         let agent_id = self.agent_id();
         let path =
             ExecutorPath { agent: &agent_id, framework: framework_id, executor: &past.info.executor_id };
@@ -115,6 +120,7 @@ impl Workload {
             networks: Vec::new(),
             was_sent: true,
             sent_before_reconnect: Vec::new(),
+            early_updates: Vec::new(),
             pending_termination: None,
         }
     }
@@ -122,15 +128,15 @@ impl Workload {
     fn recover_executor(
         &mut self,
         framework_id: &FrameworkId,
-        past: PastExecutor,
+        past: RecoveredExecutor,
         rebooted: bool,
-        updates: &mut Vec<PastUpdates>,
+        updates: &mut Vec<RecoveredUpdates>,
     ) {
         let agent_id = self.agent_id();
         let executor_id = past.info.executor_id.clone();
         let path = ExecutorPath { agent: &agent_id, framework: framework_id, executor: &executor_id };
         let (layout, container_id) = (&self.settings.layout, past.container_id.clone());
-        let as_it_was = self.as_it_was(framework_id, &past);
+        let as_it_was = self.restore_executor(framework_id, &past);
         let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
         // No task was sent to an executor that had not registered.
         let had_registered = past.address.is_some() || past.http;
@@ -140,14 +146,14 @@ impl Workload {
             message: message.to_owned(),
             ..Default::default()
         };
-        let gone = aware(&framework.info, TaskState::TaskGone);
+        let gone = state_or_lost(&framework.info, TaskState::TaskGone);
         let user = Executor::user_of(&past.info, &framework.info, self.settings.flags.switch_user);
         let pending_termination = match (had_registered, rebooted) {
             (false, false) => {
                 let message = "the agent restarted before the task had reached its executor";
                 Some(ended(dropped(&framework.info), message))
             }
-            // A power cut may have lost the note that it had registered.
+            // Power loss may have dropped the checkpoint of its registration.
             (_, true) => Some(ended(gone, REBOOTED)),
             (true, false) => None,
         };
@@ -166,7 +172,7 @@ impl Workload {
             }
             let tasks = if has_ended { &mut executor.terminated } else { &mut executor.launched };
             tasks.insert(task_id.clone(), task);
-            updates.push(PastUpdates {
+            updates.push(RecoveredUpdates {
                 framework_id: framework_id.clone(),
                 task_id,
                 file: past.file,
@@ -197,18 +203,18 @@ impl Workload {
         let containers = std::iter::once(container).chain(nested);
         self.effects.extend(containers.map(|container| Effect::Recover(Box::new(container))));
         if !had_registered {
-            self.end_recovering(&container_id);
+            self.destroy_recovering(&container_id);
         } else if let Some(ExecutorAddress::Process(to)) = reconnect {
             self.effects.push(Effect::Reconnect { to });
         }
     }
 
-    /// Whether executors have not come back yet, and still have time.
+    /// Returns whether any executor is still expected to reregister.
     pub(crate) fn is_recovering(&self) -> bool {
         self.executors().any(|(_, executor)| executor.state == ExecutorState::Recovering)
     }
 
-    /// Asks the drivers that have not come back yet once more.
+    /// Resends the reconnect request to drivers that have not reregistered.
     pub(crate) fn reconnect_again(&mut self) {
         for executor in self.frameworks.values().flat_map(|framework| framework.executors.values()) {
             if let (ExecutorState::Recovering, Some(ExecutorAddress::Process(to))) =
@@ -219,17 +225,18 @@ impl Workload {
         }
     }
 
-    /// The time to come back is over. Executors that have not done so are ended.
+    /// Destroys the executors that did not reregister in time.
     pub(crate) fn recovery_timeout(&mut self) {
         let late = self.executors().filter(|(_, executor)| executor.state == ExecutorState::Recovering);
         let late: Vec<_> = late
             .map(|(framework, executor)| {
-                (executor.container_id.clone(), aware(&framework.info, TaskState::TaskGone))
+                (executor.container_id.clone(), state_or_lost(&framework.info, TaskState::TaskGone))
             })
             .collect();
         for (container_id, state) in late {
             let waited = &self.settings.flags.executor_reregistration_timeout;
-            let message = format!("the executor did not come back within {waited} after the agent restarted");
+            let message =
+                format!("the executor did not reregister within {waited} after the agent restarted");
             if let Some(executor) = self.executor_mut(&container_id) {
                 executor.pending_termination = Some(Termination {
                     state: Some(state),
@@ -238,27 +245,28 @@ impl Workload {
                     ..Default::default()
                 });
             }
-            self.end_recovering(&container_id);
+            self.destroy_recovering(&container_id);
         }
     }
 
-    fn end_recovering(&mut self, container_id: &ContainerId) {
-        info!(%container_id, "ending an executor that an earlier agent had started");
+    fn destroy_recovering(&mut self, container_id: &ContainerId) {
+        info!(%container_id, "destroying a recovered executor");
         if let Some(executor) = self.executor_mut(container_id) {
             executor.state = ExecutorState::Terminating;
         }
         self.effects.push(Effect::Destroy { container_id: container_id.clone() });
     }
 
-    /// The agent ends, but the executors of checkpointing frameworks go on. Ends the others.
+    /// Prepares for the agent to exit: shuts down frameworks that do not checkpoint, and leaves the other
+    /// executors running.
     pub(crate) fn leave(&mut self) {
         let ended = self.frameworks.values().filter(|framework| !framework.checkpoint());
         let ended: Vec<_> = ended.map(|framework| framework.id.clone()).collect();
         ended.iter().for_each(|id| self.shutdown_framework(id));
     }
 
-    /// Whether only executors run that can go on without their agent.
-    pub(crate) fn may_be_left(&self) -> bool {
+    /// Returns whether all remaining executors can survive an agent restart.
+    pub(crate) fn can_survive_restart(&self) -> bool {
         self.frameworks.values().all(Framework::checkpoint)
     }
 }

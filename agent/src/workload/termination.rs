@@ -1,17 +1,17 @@
-//! Handles the start and the end of containers. Removes executors and frameworks that have ended, once their updates
-//! are acknowledged.
+//! Handles container launch and termination. Removes terminated executors and idle frameworks once their
+//! updates are acknowledged.
 
-use api::v1::task_status::Reason;
-use api::v1::{ContainerId, FrameworkId, NetworkInfo, TaskResourceLimitation, TaskState};
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{ContainerId, FrameworkId, NetworkInfo, TaskResourceLimitation, TaskState};
+use mesos_checkpoint::{ExecutorPath, Write};
+use mesos_containerizer::Termination;
 use tracing::info;
 
-use super::framework::{aware, dropped};
+use super::framework::{dropped, state_or_lost};
 use super::{COMPLETED_FRAMEWORKS_MAX, Effect, ExecutorState, FrameworkState, Workload, launch};
-use crate::checkpoint::{ExecutorPath, Write};
-use crate::containers::Termination;
 
 impl Workload {
-    /// A container's first process has started.
+    /// Records the PID and networks of a launched container.
     pub(crate) fn forked(&mut self, container_id: &ContainerId, pid: u32, networks: Vec<NetworkInfo>) {
         if let Some(executor) = self.executor_mut(container_id) {
             executor.pid = Some(pid);
@@ -19,18 +19,20 @@ impl Workload {
         }
     }
 
-    /// A container has ended, or could not be launched.
+    /// Handles a container that terminated or failed to launch.
     pub(crate) fn terminated(&mut self, container_id: &ContainerId, termination: Termination) {
+        self.apply_early_updates(container_id);
         let Some((framework, executor_id)) = self.framework_mut(container_id) else { return };
         let (framework_id, sends_updates) =
             (framework.id.clone(), framework.state == FrameworkState::Running);
-        let (never_ran, gone) = (dropped(&framework.info), aware(&framework.info, TaskState::TaskGone));
+        let (never_ran, gone) =
+            (dropped(&framework.info), state_or_lost(&framework.info, TaskState::TaskGone));
         let Some(executor) = framework.executors.get_mut(&executor_id) else { return };
         info!(
             %container_id,
             executor = executor_id.as_str(),
             message = termination.message,
-            "an executor has ended"
+            "executor terminated"
         );
         executor.state = ExecutorState::Terminated;
         executor.address = None;
@@ -48,7 +50,7 @@ impl Workload {
             let messages = [pending.message.as_str(), termination.message.as_str()];
             let messages: Vec<_> = messages.into_iter().filter(|message| !message.is_empty()).collect();
             let message =
-                if messages.is_empty() { "the executor ended".to_owned() } else { messages.join("; ") };
+                if messages.is_empty() { "the executor terminated".to_owned() } else { messages.join("; ") };
             for task_id in tasks {
                 let executor_id = Some(executor_id.clone());
                 let mut update =
@@ -67,7 +69,7 @@ impl Workload {
                 executor.remember(task);
             }
             for (_, task) in std::mem::take(&mut executor.queued) {
-                let mut task = launch::staging(task, &framework_id, for_command_task);
+                let mut task = launch::staging_task(task, &framework_id, for_command_task);
                 task.state = TaskState::TaskKilled as i32;
                 executor.remember(task);
             }
@@ -82,7 +84,20 @@ impl Workload {
         self.remove_executor_if_done(container_id);
     }
 
-    /// Removes an executor that has ended, once all its updates are acknowledged.
+    /// Applies the updates of an executor that exited before it reregistered, so that a finished task is not reported as
+    /// failed.
+    fn apply_early_updates(&mut self, container_id: &ContainerId) {
+        let Some(executor) = self.executor_mut(container_id) else { return };
+        let (updates, from) = (std::mem::take(&mut executor.early_updates), executor.address.clone());
+        for update in updates {
+            if self.frameworks.get(&update.framework_id).is_some_and(|it| it.state == FrameworkState::Running)
+            {
+                self.store(update, from.clone());
+            }
+        }
+    }
+
+    /// Removes a terminated executor once all its updates are acknowledged.
     pub(super) fn remove_executor_if_done(&mut self, container_id: &ContainerId) {
         let (agent_id, terminating) = (self.agent_id(), self.terminating);
         let at_most = self.settings.flags.max_completed_executors_per_framework;
@@ -140,15 +155,15 @@ impl Workload {
         }
         self.completed.push_back(framework);
         self.schedule_removal(paths);
-        self.end_drain();
+        self.finish_drain();
     }
 
     pub(super) fn schedule_removal(&mut self, paths: Vec<std::path::PathBuf>) {
         self.to_remove.extend(paths.iter().cloned());
-        self.effects.push(Effect::Collect { paths });
+        self.effects.push(Effect::ScheduleGc { paths });
     }
 
-    /// A directory was removed, so its removal cannot be cancelled any more.
+    /// Records that a directory was garbage collected and can no longer be unscheduled.
     pub(crate) fn collected(&mut self, path: &std::path::Path) {
         self.to_remove.remove(path);
     }

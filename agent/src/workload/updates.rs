@@ -1,23 +1,26 @@
 //! Handles status updates from executors and from the agent, and acknowledgements of terminal updates.
 
-use api::internal::StatusUpdate;
-use api::v1::task_status::{Reason, Source};
-use api::v1::{
+use libprocess::Upid;
+use mesos_api::internal::StatusUpdate;
+use mesos_api::v1::task_status::{Reason, Source};
+use mesos_api::v1::{
     ContainerId, ContainerStatus, ExecutorId, FrameworkId, NetworkInfo, TaskId, TaskState, TaskStatus,
     network_info,
 };
-use libprocess::Upid;
+use mesos_checkpoint::ExecutorPath;
 use tracing::warn;
 
 use super::{
-    Effect, Executor, ExecutorAddress, ExecutorEvent, ExecutorState, FrameworkState, Tell, Workload, launch,
-    task_state,
+    Effect, Executor, ExecutorAddress, ExecutorEvent, ExecutorNotification, ExecutorState, FrameworkState,
+    Workload, launch, task_state,
 };
-use crate::checkpoint::ExecutorPath;
+
+/// How many of an executor's most recent updates are held until it reregisters.
+const EARLY_UPDATES_MAX: usize = 64;
 
 /// Why an executor's update is ignored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Ignored {
+pub(crate) enum StatusUpdateError {
     /// Without a valid uuid it could not be acknowledged.
     #[error("the update of task `{0}` has no uuid of 16 bytes")]
     Uuid(String),
@@ -25,12 +28,13 @@ pub(crate) enum Ignored {
     #[error("the update of task `{0}` is from agent `{1}`")]
     Agent(String, String),
     /// The framework is unknown or is being shut down.
-    #[error("framework `{0}` is not known here, or is being shut down")]
+    #[error("framework `{0}` is unknown on this agent, or is being shut down")]
     Framework(String),
     /// Only the executors of a framework may report on its tasks.
     #[error("the update of task `{0}` comes from {1}, which is not an executor of its framework")]
     Sender(String, Upid),
-    /// One framework can run the tasks of several tenants.
+    /// The sender runs as a different user than the task's executor. One framework can run tasks for several
+    /// tenants.
     #[error("the update of task `{0}` comes from an executor of another user")]
     User(String),
     /// Executors may not report TASK_STAGING.
@@ -38,35 +42,35 @@ pub(crate) enum Ignored {
     Staging(String),
     /// The task id is invalid.
     #[error("the update has an invalid task id: {0}")]
-    Task(#[from] api::ids::IdError),
+    Task(#[from] mesos_api::ids::IdError),
 }
 
 impl Workload {
-    /// Handles an update from an executor. The confirmation is sent to `address`.
+    /// Handles an update from an executor. The acknowledgement is sent to `address`.
     pub(crate) fn status_update(
         &mut self,
         mut update: StatusUpdate,
         address: ExecutorAddress,
-    ) -> Result<(), Ignored> {
+    ) -> Result<(), StatusUpdateError> {
         let task_id = update.status.task_id.clone();
         task_id.validate()?;
         match &update.uuid {
             Some(uuid) if uuid.len() == 16 => update.status.uuid = Some(uuid.clone()),
-            _ => return Err(Ignored::Uuid(task_id.to_string())),
+            _ => return Err(StatusUpdateError::Uuid(task_id.to_string())),
         }
         let agent_id = self.agent_id();
         if let Some(claimed) = update.slave_id.as_ref().filter(|claimed| **claimed != agent_id) {
-            return Err(Ignored::Agent(task_id.to_string(), claimed.to_string()));
+            return Err(StatusUpdateError::Agent(task_id.to_string(), claimed.to_string()));
         }
         let framework_id = update.framework_id.clone();
         let framework = match self.frameworks.get(&framework_id) {
             Some(framework) if framework.state == FrameworkState::Running => framework,
-            _ => return Err(Ignored::Framework(framework_id.to_string())),
+            _ => return Err(StatusUpdateError::Framework(framework_id.to_string())),
         };
         if let ExecutorAddress::Process(from) = &address
             && !self.is_executor_of(&framework_id, from)
         {
-            return Err(Ignored::Sender(task_id.to_string(), from.clone()));
+            return Err(StatusUpdateError::Sender(task_id.to_string(), from.clone()));
         }
         let executor_id = update.executor_id.clone();
         let executor = framework
@@ -79,13 +83,13 @@ impl Workload {
         if let Some(executor) = executor.filter(|it| !is_sender(it))
             && framework.executors.values().filter(is_sender).any(|sender| sender.user != executor.user)
         {
-            return Err(Ignored::User(task_id.to_string()));
+            return Err(StatusUpdateError::User(task_id.to_string()));
         }
         if task_state::of(&update.status) == TaskState::TaskStaging {
             if let Some(container_id) = executor.map(|executor| executor.container_id.clone()) {
                 self.shut_down(&container_id);
             }
-            return Err(Ignored::Staging(task_id.to_string()));
+            return Err(StatusUpdateError::Staging(task_id.to_string()));
         }
         if let Some(executor) = executor {
             update.executor_id.get_or_insert_with(|| executor.id().clone());
@@ -95,14 +99,26 @@ impl Workload {
         status.source = Some(Source::Executor as i32);
         status.agent_id = Some(agent_id);
         status.executor_id = update.executor_id.clone();
-        self.explain_drain(&framework_id, status);
+        self.apply_drain_reason(&framework_id, status);
         let timestamp = if update.timestamp > 0.0 { update.timestamp } else { self.now };
         status.timestamp.get_or_insert(timestamp);
-        self.store(update, Some(address));
+        let mut executors =
+            self.frameworks.get_mut(&framework_id).into_iter().flat_map(|it| it.executors.values_mut());
+        match executors
+            .find(|it| it.state == ExecutorState::Recovering && it.address.as_ref() == Some(&address))
+        {
+            Some(sender) => {
+                if sender.early_updates.len() == EARLY_UPDATES_MAX {
+                    sender.early_updates.remove(0);
+                }
+                sender.early_updates.push(update);
+            }
+            None => self.store(update, Some(address)),
+        }
         Ok(())
     }
 
-    /// Creates an update from the agent itself, also for unknown tasks.
+    /// Creates an agent-generated update. The task need not be known.
     pub(super) fn agent_update(
         &mut self,
         framework_id: &FrameworkId,
@@ -146,7 +162,12 @@ impl Workload {
             let event = ExecutorEvent::Acknowledged { task_id: task_id.clone(), uuid: uuid.clone() };
             let executor_id = executor_id.unwrap_or_default();
             address.map(|address| {
-                Box::new(Tell { address, framework_id: framework_id.clone(), executor_id, event })
+                Box::new(ExecutorNotification {
+                    address,
+                    framework_id: framework_id.clone(),
+                    executor_id,
+                    event,
+                })
             })
         };
         let by_task = self
@@ -154,7 +175,7 @@ impl Workload {
             .get_mut(&framework_id)
             .and_then(|framework| framework.executors.values_mut().find(|executor| executor.has(&task_id)));
         let Some(executor) = by_task else {
-            // The task is unknown, or ended long ago. The framework gets the update anyway.
+            // The task is unknown or already completed. The framework gets the update anyway.
             let then = confirm(update.executor_id.clone(), from);
             return self.effects.push(Effect::Store { update: Box::new(update), file: None, then });
         };
@@ -171,45 +192,50 @@ impl Workload {
             }
             describe(container_status, &executor.container_id, executor.pid, ip);
         }
-        let news =
-            executor.note(&update.status, |task| launch::staging(task, &framework_id, of_command_executor));
+        let news = executor
+            .note(&update.status, |task| launch::staging_task(task, &framework_id, of_command_executor));
         let then = confirm(Some(executor_id.clone()), from);
         if !news {
-            // Only the first terminal update of a task counts. This one is confirmed, so that the executor does not
-            // repeat it.
+            // Only a task's first terminal update counts. Acknowledge this one so that the executor does not
+            // resend it.
             warn!(task = task_id.as_str(), "ignoring a second terminal update");
-            self.effects.extend(then.map(Effect::Tell));
+            self.effects.extend(then.map(Effect::ExecutorNotification));
             return;
         }
         let path = ExecutorPath { agent: &agent_id, framework: &framework_id, executor: &executor_id };
         let file = executor.checkpoint.then(|| layout.task_updates(path, &executor.container_id, &task_id));
         update.latest_state = executor.task_state(&task_id).map(|state| state as i32);
         self.effects.push(Effect::Store { update: Box::new(update), file, then });
-        // The executor of a command task ends with it.
+        // A command executor exits with its task, so it needs no resize.
         if state.is_terminal() && !of_command_executor && executor.state != ExecutorState::Terminated {
             self.effects.push(executor.resize(self.settings.flags.cgroups_enable_cfs));
         }
     }
 
     /// The current state of a task whose update is being sent to the master.
-    pub(crate) fn latest_state(&mut self, update: &StatusUpdate) -> Option<TaskState> {
-        let framework = self.frameworks.get_mut(&update.framework_id)?;
-        let task_id = &update.status.task_id;
-        for executor in framework.executors.values_mut() {
-            let Some(task) =
-                executor.launched.get_mut(task_id).or_else(|| executor.terminated.get_mut(task_id))
-            else {
-                continue;
-            };
-            task.status_update_state = Some(update.status.state);
-            task.status_update_uuid = update.uuid.clone();
-            return Some(task_state::of_task(task));
-        }
-        None
+    pub(crate) fn latest_state(&self, update: &StatusUpdate) -> Option<TaskState> {
+        let id = &update.status.task_id;
+        let mut executors = self.frameworks.get(&update.framework_id)?.executors.values();
+        executors
+            .find_map(|it| it.launched.get(id).or_else(|| it.terminated.get(id)))
+            .map(task_state::of_task)
     }
 
-    /// The framework has acknowledged the terminal update of a task.
-    pub(crate) fn end_acknowledged(&mut self, framework_id: &FrameworkId, task_id: &TaskId) {
+    /// Records on the task which of its updates was last forwarded to the master.
+    pub(crate) fn record_forwarded(&mut self, update: &StatusUpdate) {
+        let Some(framework) = self.frameworks.get_mut(&update.framework_id) else { return };
+        let id = &update.status.task_id;
+        let mut executors = framework.executors.values_mut();
+        if let Some(task) =
+            executors.find_map(|it| it.launched.get_mut(id).or_else(|| it.terminated.get_mut(id)))
+        {
+            task.status_update_state = Some(update.status.state);
+            task.status_update_uuid.clone_from(&update.uuid);
+        }
+    }
+
+    /// Completes a task whose terminal update the framework has acknowledged.
+    pub(crate) fn terminal_update_acknowledged(&mut self, framework_id: &FrameworkId, task_id: &TaskId) {
         let agent_id = self.agent_id();
         let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
         let Some(executor) = framework.executors.values_mut().find(|e| e.terminated.contains_key(task_id))

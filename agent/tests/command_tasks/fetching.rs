@@ -1,10 +1,10 @@
-//! The files that commands name.
+//! Fetching of command URIs.
 
 use super::*;
 
 #[test]
 fn uris_are_fetched_before_the_command_runs() {
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     let source = tempfile::tempdir().unwrap();
     let program = source.path().join("tool");
     std::fs::write(&program, "#!/bin/sh\necho fetched\n").unwrap();
@@ -37,7 +37,7 @@ fn a_file_that_many_tasks_want_is_downloaded_once() {
                 .unwrap();
         }
     });
-    let cluster = Cluster::start();
+    let cluster = AgentFixture::start();
     for n in 0..6 {
         let mut task = shell(&format!("t{n}"), "cat words; echo more >> words");
         let uri = command_info::Uri { value: uri.clone(), cache: Some(true), ..Default::default() };
@@ -47,7 +47,7 @@ fn a_file_that_many_tasks_want_is_downloaded_once() {
     for n in 0..6 {
         let id = format!("t{n}");
         cluster.until_state(&id, TaskState::TaskFinished);
-        // What the others have added is not there.
+        // Changes that other tasks made to their copies are not visible.
         assert_eq!(std::fs::read_to_string(cluster.sandbox(&id).join("stdout")).unwrap(), "words\n");
     }
     assert_eq!(n_asked.load(std::sync::atomic::Ordering::SeqCst), 1);

@@ -4,12 +4,13 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use ::agent::Flags;
-use api::internal::*;
-use api::v1::*;
 use libprocess::{Context, Node, Pid, Process, Upid};
+use mesos_agent::Flags;
+use mesos_api::internal::*;
+use mesos_api::v1::*;
+use mesos_testkit::{eventually, eventually_ok};
 
 /// How long a test waits for a state.
 pub const DEADLINE: Duration = Duration::from_secs(60);
@@ -23,11 +24,11 @@ pub struct FakeMaster {
     pub reregistrations: Vec<ReregisterSlaveMessage>,
     pub unregistered: bool,
     pub operations: Vec<UpdateOperationStatusMessage>,
-    /// What the agent named when it registered last.
+    /// The operations that the agent reported at its last registration.
     pub known_operations: Vec<Operation>,
     pub pongs: usize,
     pub acknowledge: bool,
-    /// Does not answer new agents.
+    /// If set, registrations of new agents get no response.
     pub silent: bool,
 }
 
@@ -86,42 +87,38 @@ pub fn master() -> (Node, Pid<FakeMaster>) {
     (node, master)
 }
 
-pub struct Cluster {
+pub struct AgentFixture {
     pub master_node: Node,
     pub master: Pid<FakeMaster>,
     pub agent_node: Node,
-    pub agent: ::agent::Handle,
+    pub agent: mesos_agent::Handle,
     pub work_dir: tempfile::TempDir,
 }
 
-impl Cluster {
-    pub fn start() -> Cluster {
-        Cluster::start_with(|_| {})
+impl AgentFixture {
+    pub fn start() -> AgentFixture {
+        AgentFixture::start_with(|_| {})
     }
 
-    pub fn start_with(change: impl FnOnce(&mut Flags)) -> Cluster {
+    pub fn start_with(change: impl FnOnce(&mut Flags)) -> AgentFixture {
         let (master_node, master) = master();
         let policy = libprocess::access::AccessPolicy { jsonp: true, ..Default::default() };
         let agent_node =
             Node::builder().listen("127.0.0.1:0").delegate("slave(1)").access(policy).start().unwrap();
         let work_dir = work_dir();
         let agent = start_agent(&agent_node, master_node.address(), work_dir.path(), change);
-        let cluster = Cluster { master_node, master, agent_node, agent, work_dir };
+        let cluster = AgentFixture { master_node, master, agent_node, agent, work_dir };
         until_registered(&cluster.agent_node, true);
         cluster
     }
 
-    /// Ends the agent as a crash would, and starts another one at the same address.
+    /// Simulates an agent crash, and starts a new agent at the same address.
     pub fn restart(&mut self) {
         let address = self.agent_node.address();
         self.agent_node.shutdown().wait(DEADLINE).unwrap();
-        let deadline = Instant::now() + DEADLINE;
-        self.agent_node = loop {
-            match Node::builder().listen(address.to_string()).delegate("slave(1)").start() {
-                Ok(node) => break node,
-                Err(error) => assert!(Instant::now() < deadline, "{error}"),
-            }
-        };
+        self.agent_node = eventually_ok(DEADLINE, "the address is free", || {
+            Node::builder().listen(address.to_string()).delegate("slave(1)").start()
+        });
         self.agent = start_agent(&self.agent_node, self.master_node.address(), self.work_dir.path(), |_| {});
         until_registered(&self.agent_node, true);
     }
@@ -130,17 +127,17 @@ impl Cluster {
         self.master.dispatch(|master, _| f(master)).wait(DEADLINE).unwrap()
     }
 
-    /// Waits for a state of the master.
+    /// Waits until the master satisfies a predicate.
     #[track_caller]
     pub fn until(&self, what: &str, state: impl Fn(&FakeMaster) -> bool + Send + Clone + 'static) {
-        let deadline = Instant::now() + DEADLINE;
-        while !self.with({
+        eventually_ok(DEADLINE, what, || {
             let state = state.clone();
-            move |master| state(master)
-        }) {
-            assert!(Instant::now() < deadline, "waited for: {what}; updates: {:?}", self.history());
-            std::thread::sleep(Duration::from_millis(2));
-        }
+            if self.with(move |master| state(master)) {
+                Ok(())
+            } else {
+                Err(format!("updates: {:?}", self.history()))
+            }
+        });
     }
 
     pub fn send(&self, message: impl libprocess::Message) {
@@ -210,17 +207,17 @@ fn start_agent(
     master: std::net::SocketAddr,
     work_dir: &std::path::Path,
     change: impl FnOnce(&mut Flags),
-) -> ::agent::Handle {
+) -> mesos_agent::Handle {
     let mut flags = Flags::new(master.to_string(), work_dir);
     flags.launcher = env!("CARGO_BIN_EXE_agent-test-helper").into();
     flags.registration_backoff_factor = Duration::from_millis(20).into();
     flags.resources = Some("cpus:64;mem:65536".into());
     change(&mut flags);
-    ::agent::start(node, flags).unwrap()
+    mesos_agent::start(node, flags).unwrap()
 }
 
-/// Ends all processes after a failed test, too.
-impl Drop for Cluster {
+/// Kills all processes even if the test failed.
+impl Drop for AgentFixture {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let _ = self.agent_node.shutdown().wait(DEADLINE);
@@ -278,9 +275,5 @@ pub fn processes(marker: &str) -> Vec<u32> {
 
 #[track_caller]
 pub fn until(what: &str, state: impl Fn() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !state() {
-        assert!(Instant::now() < deadline, "waited for: {what}");
-        std::thread::sleep(Duration::from_millis(2));
-    }
+    eventually(DEADLINE, what, state);
 }

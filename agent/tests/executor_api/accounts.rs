@@ -1,18 +1,19 @@
-//! An agent with accounts, access control lists and tokens.
+//! An agent with HTTP authentication, ACLs and executor tokens.
 
 use std::collections::BTreeSet;
 
-use api::v1::agent::call::Type;
-use auth::flags::HttpFlags;
-use auth::token::Key;
-use auth::{Account, Action};
+use mesos_api::v1::agent::call::Type;
+use mesos_auth::flags::HttpFlags;
+use mesos_auth::token::Key;
+use mesos_auth::{Account, Action};
 use serde_json::{Value, json};
 
 use super::*;
 
 const KEY: &str = "0123456789abcdef";
 
-/// `guest` may do nothing. The objects of each list have another name, and an error names it.
+/// ACLs that deny `guest` everything. The object field has a different name in each ACL, and the parse error
+/// reveals it.
 fn acls() -> String {
     let mut lists = json!({});
     for action in Action::all() {
@@ -26,7 +27,7 @@ fn acls() -> String {
         ];
         let list = objects.into_iter().chain(others).find_map(|objects| {
             let entry = json!([{ "principals": { "values": ["guest"] }, objects: { "type": "NONE" } }]);
-            let is_right = json!({ action.name(): entry }).to_string().parse::<auth::Acls>().is_ok();
+            let is_right = json!({ action.name(): entry }).to_string().parse::<mesos_auth::Acls>().is_ok();
             is_right.then_some(entry)
         });
         lists[action.name()] = list.unwrap();
@@ -34,8 +35,8 @@ fn acls() -> String {
     lists.to_string()
 }
 
-/// An agent that lets only `admin`, `guest` and its executors in.
-fn with_accounts() -> (Cluster, tempfile::TempDir) {
+/// Starts an agent that authenticates only `admin`, `guest` and its executors.
+fn with_accounts() -> (AgentFixture, tempfile::TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
         let path = directory.path().join(name);
@@ -62,7 +63,7 @@ fn with_accounts() -> (Cluster, tempfile::TempDir) {
     (cluster, directory)
 }
 
-/// Every call, with the answers to a client without rights and to an administrator.
+/// Every call, with the expected status for an unauthorized client and for an administrator.
 fn calls() -> Vec<(Value, u16, u16)> {
     let of = |kind: &str, part: Value| json!({ "type": kind, kind.to_lowercase(): part });
     let (alone, inside) =
@@ -106,7 +107,7 @@ fn calls() -> Vec<(Value, u16, u16)> {
 }
 
 #[test]
-fn every_call_needs_an_account_and_a_right() {
+fn every_call_is_authenticated_and_authorized() {
     let (cluster, _directory) = with_accounts();
     let calls = calls();
     let named: BTreeSet<_> = calls.iter().filter_map(|(call, ..)| call["type"].as_str()).collect();
@@ -142,7 +143,7 @@ fn every_call_needs_an_account_and_a_right() {
 }
 
 #[test]
-fn an_executor_signs_in_with_its_token_and_works_only_with_its_own_containers() {
+fn executor_token_authorizes_only_its_own_containers() {
     let (cluster, _directory) = with_accounts();
     let token = std::fs::read_to_string(cluster.sandbox("e").join("token")).unwrap();
     let container = std::fs::read_link(cluster.sandbox("e")).unwrap();
@@ -155,9 +156,9 @@ fn an_executor_signs_in_with_its_token_and_works_only_with_its_own_containers() 
         ask(&cluster, &head, body)
     };
     let early = Form::Json.encode(&update("t", 1, TaskState::TaskRunning));
-    let stranger = post("", "/api/v1/executor", &early);
-    assert_eq!(stranger.status, 401);
-    assert!(stranger.head.contains("Bearer realm=\"mesos-agent-executor\""), "{}", stranger.head);
+    let anonymous = post("", "/api/v1/executor", &early);
+    assert_eq!(anonymous.status, 401);
+    assert!(anonymous.head.contains("Bearer realm=\"mesos-agent-executor\""), "{}", anonymous.head);
     let subscribe = Call { subscribe: Some(call::Subscribe::default()), ..call(call::Type::Subscribe) };
     let other = Key::new(KEY).of_executor("F", "e", "another");
     let refused = post(&other, "/api/v1/executor", &Form::Json.encode(&subscribe));
@@ -176,7 +177,7 @@ fn an_executor_signs_in_with_its_token_and_works_only_with_its_own_containers() 
     both["kill_nested_container"] = wait(&container)["wait_nested_container"].clone();
     assert_eq!((may(both), may(json!({ "type": "GET_STATE" }))), (403, 403));
 
-    // It would get a directory of the machine.
+    // This volume would expose a host directory.
     let volume = json!({ "name": "disk", "type": "SCALAR", "scalar": { "value": 1 },
         "reservations": [{ "type": "DYNAMIC", "role": "r" }],
         "disk": { "persistence": { "id": "/etc" }, "volume": { "mode": "RW", "container_path": "d" } } });
@@ -186,7 +187,7 @@ fn an_executor_signs_in_with_its_token_and_works_only_with_its_own_containers() 
     let refused = post(&token, "/api/v1", launch.to_string().as_bytes());
     assert!(refused.text().contains("which its executor does not have"), "{}", refused.text());
 
-    // The agent's own executor sends its token in a message.
+    // The built-in executor sends its token in a libprocess message.
     cluster.run(&framework(), shell("command", "true"));
     cluster.until_state("command", TaskState::TaskFinished);
     cluster.stop();

@@ -1,25 +1,26 @@
-//! All containers of an agent.
+//! The Mesos containerizer, which manages all containers of an agent.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use api::v1::{ContainerId, Resource};
 use libprocess::{Context, Deferred, Future, Id, Pid, Process, Promise, SpawnError, Upid};
+use mesos_api::v1::{ContainerId, Resource};
 use nix::sys::signal::Signal;
 
-use super::container::{Container, Helpers, launch_failed};
+use super::container::{Container, SharedActors, launch_failed};
 use super::docker::is_for_docker;
 use super::fetcher::cache::Cache;
-use super::images::{Images, image_of};
+use super::images::{Images, PruneError, image_of};
 use super::isolators::{Isolation, Isolators};
 use super::tracker::Tracker;
 use super::{
-    Ceiling, ContainerConfig, Containerizer, ContainerizerSettings, Report, ReportKind, Termination, Usage,
-    measurement, metrics,
+    ContainerConfig, Containerizer, ContainerizerSettings, Report, ReportKind, ResourceLimits, Termination,
+    Usage, measurement, metrics,
 };
 
-/// Runs containers as process trees. One of these processes may have a Docker engine run the actual container.
-pub(crate) struct MesosContainerizer {
+/// Runs containers as process trees. For a Docker container, the tree holds a supervisor and the Docker
+/// engine runs the container itself.
+pub struct MesosContainerizer {
     actor: Pid<Containers>,
     tracker: Arc<dyn Tracker>,
     docker: Option<Isolators>,
@@ -27,7 +28,7 @@ pub(crate) struct MesosContainerizer {
 
 impl MesosContainerizer {
     /// Starts the actor on the node of `ctx`.
-    pub(crate) fn start<P: Process>(
+    pub fn start<P: Process>(
         settings: ContainerizerSettings,
         ctx: &mut Context<P>,
     ) -> Result<MesosContainerizer, SpawnError> {
@@ -44,7 +45,7 @@ impl MesosContainerizer {
             cache,
             images,
             containers: BTreeMap::new(),
-            free_turns: TURNS_PER_CORE * n_cores,
+            free_permits: PERMITS_PER_CORE * n_cores,
             waiting: VecDeque::new(),
         };
         Ok(MesosContainerizer { actor: ctx.spawn(Id::prefix("containerizer"), containers)?, tracker, docker })
@@ -57,8 +58,8 @@ impl MesosContainerizer {
     ) {
         let id = id.clone();
         self.actor.call(move |it, _| {
-            if let Some(kept) = it.containers.get(&id) {
-                kept.pid.call(f);
+            if let Some(entry) = it.containers.get(&id) {
+                entry.pid.call(f);
             }
         });
     }
@@ -77,11 +78,16 @@ impl Containerizer for MesosContainerizer {
         self.actor.call(move |it, ctx| it.add(config, true, report, ctx));
     }
 
-    fn update(&self, container: &ContainerId, resources: Vec<Resource>, limits: Ceiling) -> Future<()> {
+    fn update(
+        &self,
+        container: &ContainerId,
+        resources: Vec<Resource>,
+        limits: ResourceLimits,
+    ) -> Future<()> {
         let id = container.clone();
         let updated = self.actor.dispatch(move |it, _| match it.containers.get(&id) {
-            Some(kept) => {
-                kept.pid.dispatch(move |container, ctx| container.update(resources, limits, ctx)).flatten()
+            Some(entry) => {
+                entry.pid.dispatch(move |container, ctx| container.update(resources, limits, ctx)).flatten()
             }
             None => Future::ready(()),
         });
@@ -100,11 +106,11 @@ impl Containerizer for MesosContainerizer {
         let (promise, usages) = Promise::new();
         self.actor.call(move |it, ctx| {
             let asked = containers.iter().map(|id| match it.containers.get(id) {
-                Some(kept) => kept.pid.dispatch(|container, _| container.measurement()).outcome(),
+                Some(entry) => entry.pid.dispatch(|container, _| container.measurement()).outcome(),
                 None => Future::ready(Ok(None)),
             });
             ctx.then(Future::all(asked), |it, all, ctx| {
-                // A container that has ended meanwhile has no usage.
+                // A container that has terminated in the meantime has no usage.
                 let all = all.into_iter().flatten().map(|one| one.ok().flatten()).collect();
                 promise.follow(measurement::take_all(all, &it.settings.tracker, ctx));
             });
@@ -113,7 +119,7 @@ impl Containerizer for MesosContainerizer {
     }
 
     fn processes(&self, container: &ContainerId) -> Vec<u32> {
-        // Those of the engine first: they have the network of the container.
+        // List the Docker container's processes first, because they are in its network namespace.
         let docker = self.docker.iter().flat_map(|isolators| isolators.iter());
         let processes = docker.flat_map(|isolator| isolator.processes(container));
         processes.chain(self.tracker.processes(container)).collect()
@@ -131,7 +137,7 @@ impl Containerizer for MesosContainerizer {
         self.with(container, |container, ctx| container.destroy(ctx));
     }
 
-    fn prune_images(&self, excluded: Vec<String>) -> Future<Result<(), String>> {
+    fn prune_images(&self, excluded: Vec<String>) -> Future<Result<(), PruneError>> {
         let pruned = self.actor.dispatch(move |it, _| match &it.images {
             Some(images) => images.dispatch(move |images, ctx| images.prune(&excluded, ctx)).flatten(),
             None => Future::ready(Ok(())),
@@ -140,69 +146,69 @@ impl Containerizer for MesosContainerizer {
     }
 }
 
-/// A container that has not reported its end.
-struct Kept {
+/// A container whose termination has not been reported yet.
+struct ContainerEntry {
     pid: Pid<Container>,
     isolation: Arc<Isolation>,
     is_for_docker: bool,
     has_image: bool,
     report: Deferred<Report>,
-    /// Whether its first process was started.
+    /// Whether the first process has been spawned.
     was_forked: bool,
-    /// Its end, while containers inside it still run.
+    /// The termination, held back while nested containers are still running.
     ended: Option<Termination>,
 }
 
-/// How many containers start at once, for each core of the machine.
-const TURNS_PER_CORE: usize = 2;
+/// The number of concurrent container launches per CPU core.
+const PERMITS_PER_CORE: usize = 2;
 
-/// The right to start a container. It ends when this is dropped.
-pub(super) struct Turn(Pid<Containers>);
+/// A permit to launch a container. Released on drop.
+pub(super) struct LaunchPermit(Pid<Containers>);
 
-impl Drop for Turn {
+impl Drop for LaunchPermit {
     fn drop(&mut self) {
         self.0.call(|containers, ctx| {
-            containers.free_turns += 1;
-            containers.give_turns(ctx);
+            containers.free_permits += 1;
+            containers.grant_permits(ctx);
         });
     }
 }
 
-/// The actor that manages all containers. Each container has its own actor, too.
+/// The actor that manages all containers. Each container also has its own actor.
 pub(super) struct Containers {
     settings: Arc<ContainerizerSettings>,
     cache: Option<Pid<Cache>>,
-    /// `None` if containers cannot have images.
+    /// `None` if container images are not enabled.
     images: Option<Pid<Images>>,
-    containers: BTreeMap<ContainerId, Kept>,
-    free_turns: usize,
-    /// Containers that are to start, in order.
-    waiting: VecDeque<Promise<Turn>>,
+    containers: BTreeMap<ContainerId, ContainerEntry>,
+    free_permits: usize,
+    /// FIFO queue of the containers that wait for a launch permit.
+    waiting: VecDeque<Promise<LaunchPermit>>,
 }
 
 impl Containers {
-    /// Settled when a container may start.
-    pub(super) fn turn(&mut self, ctx: &mut Context<Self>) -> Future<Turn> {
-        let (promise, turn) = Promise::new();
+    /// Returns a future that resolves when a launch permit is available.
+    pub(super) fn permit(&mut self, ctx: &mut Context<Self>) -> Future<LaunchPermit> {
+        let (promise, permit) = Promise::new();
         self.waiting.push_back(promise);
-        self.give_turns(ctx);
-        turn
+        self.grant_permits(ctx);
+        permit
     }
 
-    fn give_turns(&mut self, ctx: &mut Context<Self>) {
-        while self.free_turns > 0
+    fn grant_permits(&mut self, ctx: &mut Context<Self>) {
+        while self.free_permits > 0
             && let Some(next) = self.waiting.pop_front()
         {
-            self.free_turns -= 1;
-            next.set(Turn(ctx.pid()));
+            self.free_permits -= 1;
+            next.set(LaunchPermit(ctx.pid()));
         }
     }
 
-    /// Adds a container. `runs` if an earlier agent has launched it.
+    /// Adds a container. `is_recovered` is true if a previous agent run launched it.
     fn add(
         &mut self,
         mut config: ContainerConfig,
-        runs: bool,
+        is_recovered: bool,
         report: Deferred<Report>,
         ctx: &mut Context<Self>,
     ) {
@@ -211,7 +217,7 @@ impl Containers {
             config.container.clone_from(&self.settings.default_container);
         }
         let has_image = image_of(config.container.as_ref()).is_some();
-        let news = ctx.defer(|it: &mut Self, news: Report, _| it.pass_on(news));
+        let news = ctx.defer(|it: &mut Self, news: Report, _| it.forward_report(news));
         let (alive, gone) = Promise::new();
         let outer = self.containers.get(id.root());
         let is_for_docker =
@@ -220,10 +226,10 @@ impl Containers {
         let isolators = isolators.unwrap_or(&self.settings.isolators).clone();
         let isolation = Arc::new(Isolation::new(id.clone(), isolators));
         let helpers =
-            Helpers { containers: ctx.pid(), cache: self.cache.clone(), images: self.images.clone() };
+            SharedActors { containers: ctx.pid(), cache: self.cache.clone(), images: self.images.clone() };
         let container = Container::new(
             config,
-            runs,
+            is_recovered,
             self.settings.clone(),
             isolation.clone(),
             helpers,
@@ -233,9 +239,10 @@ impl Containers {
         match ctx.spawn(Id::prefix("container"), container) {
             Ok(pid) => {
                 let (was_forked, ended) = (false, None);
-                let kept = Kept { pid, isolation, is_for_docker, has_image, report, was_forked, ended };
-                self.containers.insert(id.clone(), kept);
-                ctx.then(gone, move |it, _, ctx| it.gone(id, ctx));
+                let entry =
+                    ContainerEntry { pid, isolation, is_for_docker, has_image, report, was_forked, ended };
+                self.containers.insert(id.clone(), entry);
+                ctx.then(gone, move |it, _, ctx| it.on_actor_exit(id, ctx));
             }
             Err(error) => {
                 tracing::warn!(container = %id, %error, "cannot create a container");
@@ -245,66 +252,71 @@ impl Containers {
         }
     }
 
-    fn pass_on(&mut self, news: Report) {
-        let Some(kept) = self.containers.get_mut(&news.container_id) else { return };
+    fn forward_report(&mut self, news: Report) {
+        let Some(entry) = self.containers.get_mut(&news.container_id) else { return };
         match &news.kind {
             ReportKind::Forked { .. } => {
-                kept.was_forked = true;
-                kept.report.call(news);
+                entry.was_forked = true;
+                entry.report.call(news);
             }
             ReportKind::Ended(termination) => {
-                kept.ended = Some(termination.clone());
+                entry.ended = Some(termination.clone());
                 let id = news.container_id;
-                // A container has not ended before those inside it.
-                self.inside(&id).for_each(|inner| inner.pid.call(Container::destroy));
-                self.report_end(id);
+                // A container terminates only after its nested containers.
+                self.children(&id).for_each(|inner| inner.pid.call(Container::destroy));
+                self.report_termination(id);
             }
         }
     }
 
-    /// The containers directly inside another one.
-    fn inside(&self, outer: &ContainerId) -> impl Iterator<Item = &Kept> {
-        let inside = |id: &&ContainerId| id.parent.as_deref() == Some(outer);
-        self.containers.iter().filter(move |(id, _)| inside(id)).map(|(_, kept)| kept)
+    /// Returns the direct children of a container.
+    fn children(&self, outer: &ContainerId) -> impl Iterator<Item = &ContainerEntry> {
+        let children = |id: &&ContainerId| id.parent.as_deref() == Some(outer);
+        self.containers.iter().filter(move |(id, _)| children(id)).map(|(_, entry)| entry)
     }
 
-    /// Reports the end of a container if nothing inside it runs any more, and then perhaps that of the one around it.
-    fn report_end(&mut self, id: ContainerId) {
-        let has_ended = self.containers.get(&id).is_some_and(|kept| kept.ended.is_some());
-        if !has_ended || self.inside(&id).next().is_some() {
+    /// Reports a container's termination once it has no nested containers left, then checks its parent in the
+    /// same way.
+    fn report_termination(&mut self, id: ContainerId) {
+        let has_ended = self.containers.get(&id).is_some_and(|entry| entry.ended.is_some());
+        if !has_ended || self.children(&id).next().is_some() {
             return;
         }
-        let Some(Kept { report, ended: Some(termination), .. }) = self.containers.remove(&id) else { return };
+        let Some(ContainerEntry { report, ended: Some(termination), .. }) = self.containers.remove(&id)
+        else {
+            return;
+        };
         let outer = id.parent.as_deref().cloned();
         report.call(Report { container_id: id, kind: ReportKind::Ended(termination) });
         if let Some(outer) = outer {
-            self.report_end(outer);
+            self.report_termination(outer);
         }
     }
 
-    /// A container goes on without its actor, for the next agent. So do those inside it.
+    /// Forgets a container that keeps running, along with its nested containers, for the next agent to
+    /// recover.
     pub(super) fn leave(&mut self, id: &ContainerId) {
         self.containers.remove(id);
     }
 
-    /// A container's actor has ended, and no process is being started for the container any more. If the actor has not
-    /// reported the container's end, it has failed. Then this ends the container.
-    fn gone(&mut self, id: ContainerId, ctx: &mut Context<Self>) {
-        let Some(kept) = self.containers.get(&id).filter(|kept| kept.ended.is_none()) else { return };
-        tracing::error!(container = %id, "a container's actor has failed; the container is ended");
+    /// Called when a container's actor has terminated and no process is being spawned for the container. If
+    /// the actor did not report a termination, it crashed, and this destroys the container.
+    fn on_actor_exit(&mut self, id: ContainerId, ctx: &mut Context<Self>) {
+        let Some(entry) = self.containers.get(&id).filter(|entry| entry.ended.is_none()) else { return };
+        tracing::error!(container = %id, "a container's actor failed; destroying the container");
         let message = "the agent's actor for the container failed".to_owned();
-        let ended = match kept.was_forked {
+        let ended = match entry.was_forked {
             true => Termination { message, ..Default::default() },
             false => launch_failed(message),
         };
-        let (settings, isolation, container) = (self.settings.clone(), kept.isolation.clone(), id.clone());
+        let (settings, isolation, container) = (self.settings.clone(), entry.isolation.clone(), id.clone());
         let cleaned = ctx.blocking(move || {
-            settings.tracker.end(&container);
+            settings.tracker.kill_and_wait(&container);
             isolation.cleanup()
         });
         ctx.then(cleaned, move |it, failed, ctx| {
             metrics::count(&failed.unwrap_or_default(), ctx);
-            it.pass_on(Report { container_id: id, kind: ReportKind::Ended(ended) });
+            it.forward_report(Report { container_id: id, kind: ReportKind::Ended(ended) });
         });
     }
 }
@@ -317,14 +329,14 @@ impl Process for Containers {
         if self.images.is_some() {
             let name = "containerizer/mesos/filesystem/containers_new_rootfs";
             ctx.pull_gauge(name, |it: &Self| {
-                it.containers.values().filter(|kept| kept.has_image).count() as f64
+                it.containers.values().filter(|entry| entry.has_image).count() as f64
             });
         }
     }
 
     fn finalize(&mut self, ctx: &mut Context<Self>) {
-        for kept in self.containers.values() {
-            ctx.terminate(&kept.pid);
+        for entry in self.containers.values() {
+            ctx.terminate(&entry.pid);
         }
         if let Some(cache) = &self.cache {
             ctx.terminate(cache);

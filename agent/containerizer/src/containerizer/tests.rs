@@ -1,24 +1,27 @@
-//! The containerizer with a shell script as its launcher, and isolators that only record.
+//! Tests the containerizer with a shell script as the launcher and with fake isolators that record their
+//! calls.
 
 use std::collections::VecDeque;
 use std::fs;
 use std::process::Command;
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use api::v1::{CommandInfo, ContainerStatus, ResourceStatistics, TaskState, task_status::Reason};
 use libprocess::Node;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{CommandInfo, ContainerStatus, ResourceStatistics, TaskState};
+use mesos_testkit::{eventually_ok, eventually_some};
 
 use super::*;
-use crate::containers::fetcher::FetcherSettings;
-use crate::containers::images::ImageSettings;
-use crate::containers::isolators::{Isolator, IsolatorError, Limitation};
-use crate::containers::launch::{Preparation, Program};
-use crate::containers::tracker::{ProcessTrees, Stat};
+use crate::fetcher::FetcherSettings;
+use crate::images::ImageSettings;
+use crate::isolators::{Isolator, IsolatorError, Limitation};
+use crate::launch::{Preparation, Program};
+use crate::tracker::{ProcessTrees, Stat};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Receives the reports instead of an agent.
+/// Receives the reports in place of an agent.
 #[derive(Default)]
 struct Listener {
     news: VecDeque<ReportKind>,
@@ -26,19 +29,20 @@ struct Listener {
 
 impl Process for Listener {}
 
-struct Stage {
+struct Fixture {
     node: Node,
     listener: Pid<Listener>,
     containerizer: Arc<MesosContainerizer>,
     directory: tempfile::TempDir,
 }
 
-impl Stage {
+impl Fixture {
     /// Launches the container `c` with a shell script as the launcher.
-    fn launch(script: &str, isolators: Vec<Arc<dyn Isolator>>) -> Stage {
+    fn launch(script: &str, isolators: Vec<Arc<dyn Isolator>>) -> Fixture {
         let directory = tempfile::tempdir().unwrap();
         let launcher = directory.path().join("launcher");
-        // By another process: if a test forks while this one has the file open, it cannot be executed (ETXTBSY).
+        // Write the script from a child process. If another test forks while this process has the file open
+        // for writing, exec fails with ETXTBSY.
         let write = r#"printf '#!/bin/sh\n[ "$2" = log ] && exit\n%s\n' "$1" >"$0" && chmod 755 "$0""#;
         assert!(
             Command::new("sh").args(["-c", write]).arg(&launcher).arg(script).status().unwrap().success()
@@ -59,7 +63,7 @@ impl Stage {
                 cache_bytes: 1 << 20,
             },
             tracker: Arc::new(ProcessTrees::new()),
-            layout: crate::checkpoint::Layout::new(directory.path()),
+            layout: mesos_checkpoint::Layout::new(directory.path()),
             sandbox_directory: "/sandbox".into(),
             limits: [None; 2],
             images: ImageSettings::in_directory(directory.path()),
@@ -72,7 +76,7 @@ impl Stage {
             sandbox: directory.path().join("sandbox"),
             user: None,
             resources: Vec::new(),
-            limits: Ceiling::default(),
+            limits: ResourceLimits::default(),
             stdio: None,
             image: None,
             volume_images: Vec::new(),
@@ -88,37 +92,30 @@ impl Stage {
             containerizer
         });
         let containerizer = started.wait(LIMIT).unwrap();
-        Stage { node, listener, containerizer, directory }
+        Fixture { node, listener, containerizer, directory }
     }
 
-    fn next_news(&self) -> ReportKind {
-        let deadline = Instant::now() + LIMIT;
-        loop {
-            let news = self.listener.dispatch(|listener, _| listener.news.pop_front());
-            if let Some(news) = news.wait(LIMIT).unwrap() {
-                return news;
-            }
-            assert!(Instant::now() < deadline, "the container reported nothing");
-        }
+    #[track_caller]
+    fn next_report(&self) -> ReportKind {
+        eventually_some(LIMIT, "the container reports", || {
+            self.listener.dispatch(|listener, _| listener.news.pop_front()).wait(LIMIT).unwrap()
+        })
     }
 
     fn is_forked(&self) {
-        assert!(matches!(self.next_news(), ReportKind::Forked { .. }), "the container did not start");
+        assert!(matches!(self.next_report(), ReportKind::Forked { .. }), "the container did not start");
     }
 
+    #[track_caller]
     fn until_processes(&self, n: usize) -> Vec<u32> {
-        let deadline = Instant::now() + LIMIT;
-        loop {
+        eventually_ok(LIMIT, &format!("the container has {n} processes"), || {
             let processes = self.containerizer.processes(&"c".into());
-            if processes.len() == n {
-                return processes;
-            }
-            assert!(Instant::now() < deadline, "{processes:?} are not {n} processes");
-        }
+            if processes.len() == n { Ok(processes) } else { Err(format!("{processes:?}")) }
+        })
     }
 
     fn until_ended(self) -> Termination {
-        let ReportKind::Ended(ended) = self.next_news() else { panic!("the container started") };
+        let ReportKind::Ended(ended) = self.next_report() else { panic!("the container started") };
         let kept = self.containerizer.actor.dispatch(|it, _| it.containers.len());
         assert_eq!(kept.wait(LIMIT).unwrap(), 0);
         self.node.shutdown().wait(LIMIT).unwrap();
@@ -127,10 +124,12 @@ impl Stage {
 }
 
 #[test]
-fn if_the_actor_of_a_container_fails_its_processes_are_killed_and_its_end_is_reported() {
+fn a_failed_container_actor_kills_its_processes_and_reports_termination() {
     // Starts a grandchild in another session.
-    let stage =
-        Stage::launch("read plan; read go; exec setsid sh -c 'setsid sleep 1000 & exec sleep 1000'", vec![]);
+    let stage = Fixture::launch(
+        "read plan; read go; exec setsid sh -c 'setsid sleep 1000 & exec sleep 1000'",
+        vec![],
+    );
     stage.is_forked();
     let processes = stage.until_processes(2);
     stage.containerizer.with(&"c".into(), |_, _| panic!("on purpose"));
@@ -155,7 +154,7 @@ impl Fake {
         Arc::new(Fake { name, calls, preparation, limit: Mutex::default() })
     }
 
-    fn note(&self, what: &str) {
+    fn record(&self, what: &str) {
         self.calls.lock().unwrap().push(format!("{} {what}", self.name));
     }
 }
@@ -166,12 +165,12 @@ impl Isolator for Fake {
     }
 
     fn prepare(&self, _: &ContainerConfig) -> Result<Preparation, IsolatorError> {
-        self.note("prepare");
+        self.record("prepare");
         Ok(self.preparation.lock().unwrap().take().expect("it is called once"))
     }
 
     fn isolate(&self, _: &ContainerId, _: u32) -> Result<(), IsolatorError> {
-        self.note("isolate");
+        self.record("isolate");
         Ok(())
     }
 
@@ -181,8 +180,13 @@ impl Isolator for Fake {
         Some(limit)
     }
 
-    fn update(&self, _: &ContainerId, resources: &[Resource], _: Ceiling) -> Result<(), IsolatorError> {
-        self.note(&format!("update {}", resources[0].name));
+    fn update(
+        &self,
+        _: &ContainerId,
+        resources: &[Resource],
+        _: ResourceLimits,
+    ) -> Result<(), IsolatorError> {
+        self.record(&format!("update {}", resources[0].name));
         Ok(())
     }
 
@@ -199,13 +203,13 @@ impl Isolator for Fake {
     }
 
     fn cleanup(&self, _: &ContainerId) -> Result<(), IsolatorError> {
-        self.note("cleanup");
+        self.record("cleanup");
         Ok(())
     }
 }
 
 fn mem(megabytes: f64) -> Vec<Resource> {
-    let scalar = Some(api::v1::value::Scalar { value: megabytes });
+    let scalar = Some(mesos_api::v1::value::Scalar { value: megabytes });
     vec![Resource { name: "mem".into(), scalar, ..Default::default() }]
 }
 
@@ -222,22 +226,21 @@ fn isolators_prepare_measure_and_limit_a_container_and_clean_up_in_reverse() {
     let two = Fake::new("two", &calls, Preparation::default());
     let script =
         "read -r plan; printf %s \"$plan\" >\"$MESOS_DIRECTORY/plan\"; read go; exec setsid sleep 1000";
-    let stage = Stage::launch(script, vec![one.clone(), two]);
+    let stage = Fixture::launch(script, vec![one.clone(), two]);
     stage.is_forked();
     let container = ContainerId::from("c");
-    stage.containerizer.update(&container, mem(64.0), Ceiling::default()).wait(LIMIT).unwrap();
+    stage.containerizer.update(&container, mem(64.0), ResourceLimits::default()).wait(LIMIT).unwrap();
     stage.until_processes(1);
     let usage = stage.containerizer.usage(&container).wait(LIMIT).unwrap().unwrap();
     assert_eq!((usage.statistics.processes, usage.status.executor_pid), (Some(1), Some(7)));
     assert_eq!(usage.statistics.mem_limit_bytes, Some(64 << 20));
-    let deadline = Instant::now() + LIMIT;
-    let plan = loop {
-        match fs::read_to_string(stage.directory.path().join("sandbox/plan")) {
-            Ok(plan) if plan.ends_with('}') => break plan,
-            _ => assert!(Instant::now() < deadline, "the launcher never got its plan"),
-        }
-    };
-    assert!(plan.contains(r#""COLOR":"green""#) && plan.contains("/bin/before"), "{plan}");
+    let plan = eventually_some(LIMIT, "the launcher gets its plan", || {
+        fs::read_to_string(stage.directory.path().join("sandbox/plan"))
+            .ok()
+            .filter(|plan| plan.ends_with('}'))
+    });
+    assert!(plan.contains(r#""COLOR":"green""#), "{plan}");
+    assert!(plan.contains("/bin/before"), "{plan}");
     let (reason, resources, message) = (Reason::ContainerLimitationMemory, mem(65.0), "too much".to_owned());
     one.limit.lock().unwrap().take().unwrap().set(Limitation { reason, resources, message });
     let ended = stage.until_ended();
@@ -254,6 +257,6 @@ fn if_the_actor_of_a_container_fails_before_the_first_process_the_launch_has_fai
     // `prepare` panics, because there is no preparation to return.
     let broken = Fake::new("broken", &Arc::default(), Preparation::default());
     broken.preparation.lock().unwrap().take();
-    let stage = Stage::launch("exit 1", vec![broken]);
+    let stage = Fixture::launch("exit 1", vec![broken]);
     assert_eq!(stage.until_ended().reason, Some(Reason::ContainerLaunchFailed));
 }

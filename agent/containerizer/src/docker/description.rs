@@ -1,40 +1,40 @@
-//! Describes a container to the engine, from what its framework wants and its resources.
+//! Builds the Docker Engine API's create request from a `ContainerInfo` and the container's resources.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use api::v1::container_info::docker_info::{self, Network};
-use api::v1::mount_propagation;
-use api::v1::volume::{Mode, source};
-use api::v1::{CommandInfo, ContainerInfo, Resource, Volume, value};
+use mesos_api::v1::container_info::docker_info;
+use mesos_api::v1::container_info::docker_info::Network;
+use mesos_api::v1::volume::{Mode, source};
+use mesos_api::v1::{CommandInfo, ContainerInfo, Resource, Volume, mount_propagation, value};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::parameters;
-use crate::containers::Ceiling;
-use crate::containers::dns::{self, DefaultDns};
-use crate::containers::environment::variables;
-use crate::resources::scalar_amount;
+use super::parameters::{self, ParameterError};
+use crate::dns::DefaultDns;
+use crate::environment::variables;
+use crate::machine::scalar_amount;
+use crate::{ResourceLimits, dns};
 
-/// The label with the work directory of the agent that a container belongs to.
+/// The label that holds the work directory of the agent that owns a container.
 pub(super) const LABEL: &str = "mesos.work_dir";
 
 const SHARES_PER_CPU: f64 = 1024.0;
-/// The smallest weight that the kernel has.
+/// The kernel's minimum for `cpu.shares`.
 const SHARES_MIN: f64 = 2.0;
 const PERIOD_MICROS: f64 = 100_000.0;
 const QUOTA_MIN_MICROS: f64 = 1000.0;
 const MEGABYTE: f64 = 1024.0 * 1024.0;
 const MEGABYTES_MIN: f64 = 32.0;
 
-/// What the agent decides about a container.
+/// The parts of a Docker container's configuration that the agent determines.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Place {
-    /// `mesos-` and the id of the container.
+pub struct AgentConfig {
+    /// `mesos-<container ID>`.
     pub(crate) name: String,
     pub(crate) work_dir: PathBuf,
     pub(crate) sandbox: PathBuf,
-    /// Where the container sees its sandbox.
+    /// The sandbox's path inside the container.
     pub(crate) sandbox_directory: PathBuf,
     /// `--cgroups_enable_cfs`
     pub(crate) limits_cpu: bool,
@@ -43,54 +43,124 @@ pub(crate) struct Place {
     pub(crate) dns: DefaultDns,
 }
 
-/// What a container shall run, and with how much.
-pub(crate) struct Wanted<'a> {
-    pub(crate) container: &'a ContainerInfo,
-    pub(crate) command: &'a CommandInfo,
-    /// Variables beside those of the command, which win.
-    pub(crate) environment: BTreeMap<String, String>,
-    pub(crate) labels: BTreeMap<String, String>,
-    pub(crate) resources: &'a [Resource],
-    pub(crate) limits: Ceiling,
+/// The command and resources that a framework requests for a container.
+pub struct ContainerRequest<'a> {
+    /// The image, network, volumes and Docker parameters.
+    pub container: &'a ContainerInfo,
+    /// The command. Without a shell, its value and arguments replace the image's `Cmd`.
+    pub command: &'a CommandInfo,
+    /// Additional environment variables. The command's own variables override them.
+    pub environment: BTreeMap<String, String>,
+    /// Docker labels to set on the container.
+    pub labels: BTreeMap<String, String>,
+    /// The allocation, which determines CPU shares, memory and the host ports that may be mapped.
+    pub resources: &'a [Resource],
+    /// CPU and memory limits above the allocation.
+    pub limits: ResourceLimits,
 }
 
-/// A container that the engine can make.
+/// Everything that the engine needs to create a container.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Description {
+pub struct CreateRequest {
     pub(crate) image: String,
-    /// Whether the registry is asked even if the image is there.
+    /// Whether to pull the image even if it is already present.
     pub(crate) pulls_always: bool,
-    /// In the words of the engine's API.
+    /// The body of `POST /containers/create`.
     pub(crate) body: Value,
 }
 
-impl Place {
+/// A `ContainerInfo` cannot be translated into a request to the Docker engine.
+#[derive(Debug, thiserror::Error)]
+pub enum DescribeError {
+    /// `ContainerInfo.docker` is not set.
+    #[error("the container has no `docker`")]
+    NoDockerInfo,
+    /// A field is set that only the Mesos containerizer supports.
+    #[error("a Docker container has no `{field}`, but `parameters`: {instead}")]
+    UnsupportedField {
+        /// The field of `ContainerInfo`.
+        field: &'static str,
+        /// The Docker parameters that replace the field.
+        instead: &'static str,
+    },
+    /// The resources include GPUs.
+    #[error("a Docker container has no GPUs; they need the type MESOS")]
+    Gpus,
+    /// The environment variable with this name is a reference to a secret.
+    #[error("the variable `{0}` refers to a secret, which needs the type MESOS")]
+    SecretReference(String),
+    /// The volume with this `container_path` is invalid.
+    #[error("the volume at `{0}`: {1}")]
+    Volume(String, MountError),
+    /// A container on the host network sets a hostname.
+    #[error("`hostname` needs the network BRIDGE, USER or NONE, not HOST")]
+    HostnameOnHostNetwork,
+    /// `CommandInfo.shell` is true, and `value` is not set.
+    #[error("the command has a shell, but no value")]
+    NoShellCommand,
+    /// The `NetworkInfo` of a user-defined network has no `name`.
+    #[error("its `network_infos` do not name the network")]
+    UnnamedNetwork,
+    /// The network mode is USER, and there is not exactly one `NetworkInfo`.
+    #[error("the network USER needs one entry in `network_infos`, with its name")]
+    UserNetworkCount,
+    /// Ports cannot be published on this network: `host` or `none`.
+    #[error("`port_mappings` need the network BRIDGE or USER, not {}", .0.to_uppercase())]
+    PortMappingNetwork(String),
+    /// This host port is mapped, but is not in the `ports` resource.
+    #[error("host port {0} is not in the container's `ports` resource")]
+    PortNotAllocated(u32),
+    /// A Docker parameter is invalid.
+    #[error(transparent)]
+    Parameter(#[from] ParameterError),
+}
+
+/// A `Volume` cannot be translated into a Docker mount.
+#[derive(Debug, thiserror::Error)]
+pub enum MountError {
+    /// The volume does not say what to mount.
+    #[error("it has neither a `host_path` nor a `source`")]
+    NoSource,
+    /// The source lacks this field, which its type requires.
+    #[error("`{0}` is not set")]
+    MissingField(&'static str),
+    /// The source is neither a host path nor a Docker volume.
+    #[error("a Docker container has no volumes of the type {}", .0.as_str_name())]
+    UnsupportedType(source::Type),
+    /// This path is empty or contains `..`.
+    #[error("`{0}` is not a valid volume path")]
+    InvalidPath(PathBuf),
+}
+
+impl AgentConfig {
     /// Describes the container. An error is for its framework.
-    pub(crate) fn describe(&self, wanted: &Wanted<'_>) -> Result<Description, String> {
+    ///
+    /// # Errors
+    /// [`DescribeError`] if the request is invalid, or needs something that a Docker container cannot have.
+    pub fn describe(&self, wanted: &ContainerRequest<'_>) -> Result<CreateRequest, DescribeError> {
         let container = wanted.container;
-        let docker = container.docker.as_ref().ok_or("the container has no `docker`")?;
+        let docker = container.docker.as_ref().ok_or(DescribeError::NoDockerInfo)?;
         let refused = [
             (container.linux_info.is_some(), "linux_info", "cap-add, cap-drop, ipc, pid and shm-size"),
             (container.rlimit_info.is_some(), "rlimit_info", "ulimit"),
             (container.tty_info.is_some(), "tty_info", "none; a terminal needs the type MESOS"),
         ];
-        if let Some((_, field, instead)) = refused.iter().find(|(is_set, ..)| *is_set) {
-            return Err(format!("a Docker container has no `{field}`, but `parameters`: {instead}"));
+        if let Some(&(_, field, instead)) = refused.iter().find(|(is_set, ..)| *is_set) {
+            return Err(DescribeError::UnsupportedField { field, instead });
         }
         if scalar_amount(wanted.resources, "gpus") > 0.0 {
-            return Err("a Docker container has no GPUs; they need the type MESOS".to_owned());
+            return Err(DescribeError::Gpus);
         }
         let mut variables = wanted.command.environment.iter().flat_map(|it| &it.variables);
         let is_reference = variables.find(|it| it.secret.as_ref().is_some_and(|it| it.reference.is_some()));
         if let Some(variable) = is_reference {
-            let name = &variable.name;
-            return Err(format!("the variable `{name}` refers to a secret, which needs the type MESOS"));
+            return Err(DescribeError::SecretReference(variable.name.clone()));
         }
         let network = network(container, docker)?;
         let mut mounts = self.volumes.clone();
         for volume in &container.volumes {
             let mount = self.mount(volume, docker.volume_driver.as_deref());
-            mounts.push(mount.map_err(|why| format!("the volume at `{}`: {why}", volume.container_path))?);
+            mounts.push(mount.map_err(|error| DescribeError::Volume(volume.container_path.clone(), error))?);
         }
         mounts.push(bind(&self.sandbox, &self.sandbox_directory, false));
         let mut host = shares(wanted.resources, wanted.limits, self.limits_cpu);
@@ -118,13 +188,13 @@ impl Place {
         });
         if let Some(hostname) = &container.hostname {
             if network == "host" {
-                return Err("`hostname` needs the network BRIDGE, USER or NONE, not HOST".to_owned());
+                return Err(DescribeError::HostnameOnHostNetwork);
             }
             body["Hostname"] = json!(hostname);
         }
         let command = wanted.command;
         if command.shell.unwrap_or(true) {
-            let line = command.value.as_ref().ok_or("the command has a shell, but no value")?;
+            let line = command.value.as_ref().ok_or(DescribeError::NoShellCommand)?;
             body["Entrypoint"] = json!(["/bin/sh"]);
             body["Cmd"] = json!(["-c", line]);
         } else {
@@ -139,16 +209,16 @@ impl Place {
         for parameter in &docker.parameters {
             parameters::apply(&mut body, &parameter.key, &parameter.value)?;
         }
-        // The agent finds its containers by this.
+        // The agent finds its containers by this label.
         body["Labels"][LABEL] = json!(self.work_dir);
-        Ok(Description {
+        Ok(CreateRequest {
             image: docker.image.clone(),
             pulls_always: docker.force_pull_image.unwrap_or(false),
             body,
         })
     }
 
-    fn environment(&self, wanted: &Wanted<'_>) -> Vec<String> {
+    fn environment(&self, wanted: &ContainerRequest<'_>) -> Vec<String> {
         let mut all = wanted.environment.clone();
         let own = wanted.command.environment.iter().flat_map(variables);
         all.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
@@ -157,11 +227,11 @@ impl Place {
         all.into_iter().map(|(name, value)| format!("{name}={value}")).collect()
     }
 
-    fn mount(&self, volume: &Volume, driver: Option<&str>) -> Result<Value, String> {
-        let target = self.sandbox_directory.join(plain(&volume.container_path)?);
+    fn mount(&self, volume: &Volume, driver: Option<&str>) -> Result<Value, MountError> {
+        let target = self.sandbox_directory.join(checked_path(&volume.container_path)?);
         let read_only = volume.mode() == Mode::Ro;
-        let bound = |path: &str| -> Result<Value, String> {
-            Ok(bind(&self.sandbox.join(plain(path)?), &target, read_only))
+        let bound = |path: &str| -> Result<Value, MountError> {
+            Ok(bind(&self.sandbox.join(checked_path(path)?), &target, read_only))
         };
         let named = |name: &str, driver: Option<&str>, options: BTreeMap<&str, &str>| {
             let driver = driver.map(|driver| json!({ "Name": driver, "Options": options }));
@@ -170,7 +240,7 @@ impl Place {
                 "VolumeOptions": options })
         };
         let Some(source) = &volume.source else {
-            let path = volume.host_path.as_deref().ok_or("it has neither a `host_path` nor a `source`")?;
+            let path = volume.host_path.as_deref().ok_or(MountError::NoSource)?;
             return match driver {
                 Some(_) if !Path::new(path).is_absolute() => Ok(named(path, driver, BTreeMap::new())),
                 _ => bound(path),
@@ -178,7 +248,7 @@ impl Place {
         };
         match source.r#type() {
             source::Type::HostPath => {
-                let path = source.host_path.as_ref().ok_or("it names no `host_path`")?;
+                let path = source.host_path.as_ref().ok_or(MountError::MissingField("host_path"))?;
                 let mut mount = bound(&path.path)?;
                 let propagation = match path.mount_propagation.as_ref().map(|it| it.mode()) {
                     Some(mount_propagation::Mode::HostToContainer) => "rslave",
@@ -189,64 +259,62 @@ impl Place {
                 Ok(mount)
             }
             source::Type::DockerVolume => {
-                let volume = source.docker_volume.as_ref().ok_or("it names no `docker_volume`")?;
+                let volume =
+                    source.docker_volume.as_ref().ok_or(MountError::MissingField("docker_volume"))?;
                 let options = volume.driver_options.iter().flat_map(|options| &options.parameter);
                 let options = options.map(|option| (option.key.as_str(), option.value.as_str()));
                 Ok(named(&volume.name, volume.driver.as_deref().or(driver), options.collect()))
             }
-            kind => Err(format!("a Docker container has no volumes of the type {}", kind.as_str_name())),
+            kind => Err(MountError::UnsupportedType(kind)),
         }
     }
 }
 
-/// A directory of the host in a container.
+/// Returns a bind mount in the Engine API's format.
 pub(super) fn bind(source: &Path, target: &Path, read_only: bool) -> Value {
     json!({ "Type": "bind", "Source": source, "Target": target, "ReadOnly": read_only })
 }
 
-/// The path, if it does not lead upwards.
-fn plain(path: &str) -> Result<&Path, String> {
+/// Validates that a volume path is not empty and has no `..` component.
+fn checked_path(path: &str) -> Result<&Path, MountError> {
     let path = Path::new(path);
     if path.as_os_str().is_empty() || path.components().any(|part| part == Component::ParentDir) {
-        return Err(format!("`{}` is no path of a volume", path.display()));
+        return Err(MountError::InvalidPath(path.to_owned()));
     }
     Ok(path)
 }
 
-/// The name of the network, as the engine has it.
+/// Returns the value for the engine's `NetworkMode`.
 fn network(
     container: &ContainerInfo,
-    docker: &api::v1::container_info::DockerInfo,
-) -> Result<String, String> {
+    docker: &mesos_api::v1::container_info::DockerInfo,
+) -> Result<String, DescribeError> {
     Ok(match docker.network() {
         Network::Host => "host".to_owned(),
         Network::Bridge => "bridge".to_owned(),
         Network::None => "none".to_owned(),
         Network::User => match &container.network_infos[..] {
-            [info] => info.name.clone().ok_or("its `network_infos` do not name the network")?,
-            _ => return Err("the network USER needs one entry in `network_infos`, with its name".to_owned()),
+            [info] => info.name.clone().ok_or(DescribeError::UnnamedNetwork)?,
+            _ => return Err(DescribeError::UserNetworkCount),
         },
     })
 }
 
-/// Opens a port of the host for the container.
+/// Publishes a container port on the host.
 fn publish(
     body: &mut Value,
     mapping: &docker_info::PortMapping,
     network: &str,
     resources: &[Resource],
-) -> Result<(), String> {
+) -> Result<(), DescribeError> {
     if matches!(network, "host" | "none") {
-        return Err(format!(
-            "`port_mappings` need the network BRIDGE or USER, not {}",
-            network.to_uppercase()
-        ));
+        return Err(DescribeError::PortMappingNetwork(network.to_owned()));
     }
     let port = mapping.host_port;
     let has = |range: &value::Range| (range.begin..=range.end).contains(&u64::from(port));
     let ranges = resources.iter().filter(|it| it.name == "ports").filter_map(|it| it.ranges.as_ref());
     if !ranges.flat_map(|ranges| &ranges.range).any(has) {
-        return Err(format!("the port {port} of the host is not among the resources"));
+        return Err(DescribeError::PortNotAllocated(port));
     }
     let inside = format!("{}/{}", mapping.container_port, mapping.protocol.as_deref().unwrap_or("tcp"));
     body["ExposedPorts"][&inside] = json!({});
@@ -259,8 +327,8 @@ fn publish(
     Ok(())
 }
 
-/// The processor time and memory of a container, in the words of the engine's API.
-pub(super) fn shares(resources: &[Resource], limits: Ceiling, limits_cpu: bool) -> Value {
+/// Returns the CPU and memory fields of the Engine API's `HostConfig`.
+pub(super) fn shares(resources: &[Resource], limits: ResourceLimits, limits_cpu: bool) -> Value {
     let (cpus, megabytes) =
         (scalar_amount(resources, "cpus"), scalar_amount(resources, "mem").max(MEGABYTES_MIN));
     let mut shares = json!({ "CpuShares": (cpus * SHARES_PER_CPU).max(SHARES_MIN) as i64 });
@@ -281,18 +349,22 @@ pub(super) fn shares(resources: &[Resource], limits: Ceiling, limits_cpu: bool) 
 
 #[cfg(test)]
 mod tests {
-    use api::v1::container_info::DockerInfo;
-    use api::v1::{NetworkInfo, Parameter};
+    use mesos_api::v1::container_info::DockerInfo;
+    use mesos_api::v1::{NetworkInfo, Parameter};
 
     use super::*;
 
     fn resources() -> Vec<Resource> {
         let text = "cpus:0.5;mem:64;ports:[31000-31001]";
-        api::resources::Resources::parse(text, "*").unwrap().to_messages()
+        mesos_api::resources::Resources::parse(text, "*").unwrap().to_messages()
     }
 
-    fn describe(container: ContainerInfo, command: CommandInfo, limits: Ceiling) -> Result<Value, String> {
-        let place = Place {
+    fn describe(
+        container: ContainerInfo,
+        command: CommandInfo,
+        limits: ResourceLimits,
+    ) -> Result<Value, DescribeError> {
+        let agent_config = AgentConfig {
             name: "mesos-c".into(),
             work_dir: "/w".into(),
             sandbox: "/w/s".into(),
@@ -301,7 +373,7 @@ mod tests {
             dns: DefaultDns::default(),
             volumes: vec![],
         };
-        let wanted = Wanted {
+        let wanted = ContainerRequest {
             container: &container,
             command: &command,
             environment: BTreeMap::new(),
@@ -309,7 +381,7 @@ mod tests {
             resources: &resources(),
             limits,
         };
-        place.describe(&wanted).map(|it| it.body)
+        agent_config.describe(&wanted).map(|it| it.body)
     }
 
     fn shell(line: &str) -> CommandInfo {
@@ -328,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_has_what_its_framework_wants_and_its_resources() {
+    fn create_request_has_the_requested_config_and_resources() {
         let volume =
             Volume { container_path: "data".into(), host_path: Some("/d".into()), ..Default::default() };
         let mapping = docker_info::PortMapping { host_port: 31_001, container_port: 80, protocol: None };
@@ -338,7 +410,7 @@ mod tests {
             docker.port_mappings = vec![mapping];
             docker.parameters = vec![Parameter { key: "label".into(), value: format!("{LABEL}=/other") }];
         });
-        let limits = Ceiling { cpus: Some(1.0), mem: Some(f64::INFINITY) };
+        let limits = ResourceLimits { cpus: Some(1.0), mem: Some(f64::INFINITY) };
         let expected = json!({
             "Image": "i",
             "Hostname": "h",
@@ -364,18 +436,20 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_cannot_be_had_is_refused_with_the_reason() {
+    fn unsupported_container_is_rejected_with_a_reason() {
         let mapping = |host_port| docker_info::PortMapping { host_port, container_port: 80, protocol: None };
-        let refused = |container| describe(container, shell("true"), Ceiling::default()).unwrap_err();
+        let refused = |container| {
+            describe(container, shell("true"), ResourceLimits::default()).unwrap_err().to_string()
+        };
         let none =
             refused(container(Network::Host, |_, docker| docker.port_mappings = vec![mapping(31_000)]));
         assert_eq!(none, "`port_mappings` need the network BRIDGE or USER, not HOST");
         let port = refused(container(Network::Bridge, |_, docker| docker.port_mappings = vec![mapping(80)]));
-        assert_eq!(port, "the port 80 of the host is not among the resources");
+        assert!(port.contains("port 80"), "{port}");
         let upwards =
             Volume { container_path: "a/../../b".into(), host_path: Some("/".into()), ..Default::default() };
         let upwards = refused(container(Network::Host, |it, _| it.volumes = vec![upwards]));
-        assert!(upwards.contains("is no path of a volume"), "{upwards}");
+        assert!(upwards.contains("is not a valid volume path"), "{upwards}");
         let user = container(Network::User, |it, _| it.network_infos = vec![NetworkInfo::default(); 2]);
         assert!(refused(user).starts_with("the network USER needs one entry"));
     }
@@ -389,7 +463,7 @@ mod tests {
             ..Default::default()
         };
         let run = |value| {
-            describe(container(Network::None, |_, _| ()), command(value), Ceiling::default()).unwrap()
+            describe(container(Network::None, |_, _| ()), command(value), ResourceLimits::default()).unwrap()
         };
         assert_eq!((&run(Some("a"))["Cmd"], &run(None)["Cmd"]), (&json!(["a", "x"]), &json!(["x"])));
         assert!(run(None).get("Entrypoint").is_none());

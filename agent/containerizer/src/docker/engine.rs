@@ -1,4 +1,4 @@
-//! The API of a Docker engine.
+//! A blocking client for the Docker Engine API.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -11,67 +11,84 @@ use ureq::{Agent, Body};
 
 use super::socket::UnixSocket;
 
-/// The versions of the API that this client speaks, each a major and a minor number.
+/// The range of API versions that this client supports, as `(major, minor)`.
 const OLDEST: (u32, u32) = (1, 25);
 const NEWEST: (u32, u32) = (1, 41);
-/// How long the engine may take for most things.
-const ANSWER_TIME: Duration = Duration::from_secs(60);
+/// The default request timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const DOCUMENT_MAX: u64 = 8 << 20;
 
-/// Why the engine did not do something.
+/// A failed request to the Docker engine.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum EngineError {
+pub enum EngineError {
+    /// The connection failed or timed out.
     #[error("no Docker engine answers at `{socket}` to {what}")]
-    NoAnswer { socket: PathBuf, what: String, source: Box<ureq::Error> },
+    NoAnswer {
+        /// The engine's Unix socket.
+        socket: PathBuf,
+        /// The attempted operation, such as "pull the image".
+        what: String,
+        /// The transport error.
+        source: Box<ureq::Error>,
+    },
+    /// The engine responded with an error status.
     #[error("the Docker engine could not {what}: {message}")]
-    Refused { what: String, status: u16, message: String },
-    #[error("the Docker engine speaks version {0} of its API, and 1.25 or a later one is needed")]
+    Refused {
+        /// The attempted operation.
+        what: String,
+        /// The HTTP status code.
+        status: u16,
+        /// The engine's error message.
+        message: String,
+    },
+    /// The engine's API version, which is too old.
+    #[error("the Docker engine has API version {0}, but 1.25 or later is required")]
     Version(String),
 }
 
 impl EngineError {
-    /// There is no such container or image.
+    /// Returns true for 404: the container or image does not exist.
     pub(super) fn is_missing(&self) -> bool {
         matches!(self, EngineError::Refused { status: 404, .. })
     }
 
-    /// The container does not run.
-    pub(crate) fn is_conflict(&self) -> bool {
+    /// Returns true for 409, which usually means that the container is not running.
+    pub fn is_conflict(&self) -> bool {
         matches!(self, EngineError::Refused { status: 409, .. })
     }
 }
 
-/// Something that the engine shall do.
-pub(super) struct Call<'a> {
-    /// Completes "the engine could not …".
+/// A POST request to the engine.
+pub(super) struct EngineRequest<'a> {
+    /// The operation, for error messages. Completes "the engine could not …".
     pub(super) what: &'a str,
     pub(super) path: String,
     pub(super) query: &'a [(&'a str, &'a str)],
     pub(super) body: Value,
-    /// For a registry, encoded.
+    /// Encoded registry credentials, sent as `X-Registry-Auth`.
     pub(super) account: Option<String>,
-    /// `None` if it may take any time.
+    /// `None` disables the timeout.
     pub(super) timeout: Option<Duration>,
 }
 
-impl<'a> Call<'a> {
-    pub(super) fn new(what: &'a str, path: impl Into<String>) -> Call<'a> {
-        let timeout = Some(ANSWER_TIME);
-        Call { what, path: path.into(), query: &[], body: Value::Null, account: None, timeout }
+impl<'a> EngineRequest<'a> {
+    pub(super) fn new(what: &'a str, path: impl Into<String>) -> EngineRequest<'a> {
+        let timeout = Some(REQUEST_TIMEOUT);
+        EngineRequest { what, path: path.into(), query: &[], body: Value::Null, account: None, timeout }
     }
 }
 
-/// The client of an engine. All methods block.
+/// A Docker engine client. All methods block.
 #[derive(Debug, Clone)]
 pub(crate) struct Engine {
     socket: PathBuf,
     client: Agent,
-    /// The version of the API, as it is in paths.
+    /// The API version as a path prefix, such as `/v1.41`.
     version: String,
 }
 
 impl Engine {
-    /// Agrees on a version of the API.
+    /// Connects to the engine and negotiates the API version.
     pub(crate) fn connect(socket: &Path) -> Result<Engine, EngineError> {
         let config = Agent::config_builder()
             .http_status_as_error(false)
@@ -81,17 +98,17 @@ impl Engine {
             .build();
         let client = Agent::with_parts(config, UnixSocket(socket.to_owned()), DefaultResolver::default());
         let mut engine = Engine { socket: socket.to_owned(), client, version: String::new() };
-        let about = engine.get("say its version", "/version", &[])?;
+        let about = engine.get("report its version", "/version", &[])?;
         let text = |name: &str| about[name].as_str().unwrap_or_default().to_owned();
         let [oldest, newest] = ["MinAPIVersion", "ApiVersion"].map(text);
-        let version = common(parse(&oldest).unwrap_or(OLDEST), parse(&newest).unwrap_or_default());
+        let version = negotiate_version(parse(&oldest).unwrap_or(OLDEST), parse(&newest).unwrap_or_default());
         let (major, minor) = version.ok_or(EngineError::Version(newest))?;
         engine.version = format!("/v{major}.{minor}");
         Ok(engine)
     }
 
     fn uri(&self, path: &str) -> String {
-        // The name of the host does not matter, but it must not have to be looked up.
+        // The host is ignored. An IP address avoids a DNS lookup.
         format!("http://127.0.0.1{}{path}", self.version)
     }
 
@@ -121,24 +138,24 @@ impl Engine {
         Ok(serde_json::from_slice(&text).unwrap_or_default())
     }
 
-    /// Gets a document. `what` is that of a [`Call`].
+    /// Sends a GET request and returns the JSON response. `what` names the operation in error messages.
     pub(super) fn get(&self, what: &str, path: &str, query: &[(&str, &str)]) -> Result<Value, EngineError> {
         let request = self.client.get(self.uri(path)).query_pairs(query.iter().copied());
-        let answer = request.config().timeout_global(Some(ANSWER_TIME)).build().call();
+        let answer = request.config().timeout_global(Some(REQUEST_TIMEOUT)).build().call();
         self.document(what, self.checked(what, answer)?)
     }
 
-    /// Tells the engine to do something, and returns what it answers.
-    pub(super) fn post(&self, call: &Call<'_>) -> Result<Value, EngineError> {
+    /// Sends a POST request and returns the JSON response.
+    pub(super) fn post(&self, call: &EngineRequest<'_>) -> Result<Value, EngineError> {
         self.document(call.what, self.checked(call.what, self.request(call))?)
     }
 
-    /// The same, for an answer that comes while something is done.
-    pub(super) fn stream(&self, call: &Call<'_>) -> Result<impl Read + use<>, EngineError> {
+    /// Sends a POST request and returns the response body as a stream.
+    pub(super) fn stream(&self, call: &EngineRequest<'_>) -> Result<impl Read + use<>, EngineError> {
         Ok(self.checked(call.what, self.request(call))?.into_body().into_reader())
     }
 
-    fn request(&self, call: &Call<'_>) -> Result<Response<Body>, ureq::Error> {
+    fn request(&self, call: &EngineRequest<'_>) -> Result<Response<Body>, ureq::Error> {
         let mut request = self.client.post(self.uri(&call.path)).query_pairs(call.query.iter().copied());
         if let Some(account) = &call.account {
             request = request.header("X-Registry-Auth", account);
@@ -152,7 +169,7 @@ impl Engine {
 
     pub(super) fn delete(&self, what: &str, path: &str, query: &[(&str, &str)]) -> Result<(), EngineError> {
         let request = self.client.delete(self.uri(path)).query_pairs(query.iter().copied());
-        let answer = request.config().timeout_global(Some(ANSWER_TIME)).build().call();
+        let answer = request.config().timeout_global(Some(REQUEST_TIMEOUT)).build().call();
         self.checked(what, answer).map(drop)
     }
 }
@@ -162,9 +179,9 @@ fn parse(version: &str) -> Option<(u32, u32)> {
     Some((major.parse().ok()?, minor.parse().ok()?))
 }
 
-/// The newest version that both can speak. Engines keep what this client needs in later versions, too, so it follows an
-/// engine that has dropped the older ones.
-fn common(oldest: (u32, u32), newest: (u32, u32)) -> Option<(u32, u32)> {
+/// Returns the newest API version that both sides support. Later versions keep the endpoints that this client
+/// uses, so it uses the engine's minimum version if that is above `NEWEST`.
+fn negotiate_version(oldest: (u32, u32), newest: (u32, u32)) -> Option<(u32, u32)> {
     let version = NEWEST.min(newest).max(oldest);
     (version >= OLDEST && version <= newest).then_some(version)
 }
@@ -174,11 +191,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_common_version_is_spoken() {
-        assert_eq!(common((1, 12), (1, 41)), Some((1, 41)));
-        assert_eq!(common((1, 12), (1, 30)), Some((1, 30)));
-        assert_eq!(common((1, 44), (1, 52)), Some((1, 44)));
-        assert_eq!(common((1, 12), (1, 24)), None);
+    fn newest_common_version_is_negotiated() {
+        assert_eq!(negotiate_version((1, 12), (1, 41)), Some((1, 41)));
+        assert_eq!(negotiate_version((1, 12), (1, 30)), Some((1, 30)));
+        assert_eq!(negotiate_version((1, 44), (1, 52)), Some((1, 44)));
+        assert_eq!(negotiate_version((1, 12), (1, 24)), None);
         assert_eq!((parse("1.41"), parse("?")), (Some((1, 41)), None));
     }
 }

@@ -1,5 +1,5 @@
-//! What the agent has to do with the engine: it tells the process beside a container what to run, changes and measures
-//! containers, and stops and removes them.
+//! The agent's side of Docker support: configures each container's supervisor, and updates, measures, stops
+//! and removes containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -7,53 +7,60 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use api::resources::Resources;
-use api::v1::task_status::Reason;
-use api::v1::volume::Mode;
-use api::v1::{ContainerId, ContainerStatus, Resource, ResourceStatistics};
 use libprocess::metrics::Metrics;
+use mesos_api::error::with_causes;
+use mesos_api::resources::Resources;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::volume::Mode;
+use mesos_api::v1::{ContainerId, ContainerStatus, Resource, ResourceStatistics};
+use mesos_checkpoint::Layout;
 use serde_json::{Value, json};
 
 use super::container::{Container, networks_in, pid_in};
 use super::description::{LABEL, bind, shares};
-use super::engine::{Call, Engine, EngineError};
-use super::{Orders, Place, Wanted};
-use crate::checkpoint::Layout;
-use crate::containers::dns::DefaultDns;
-use crate::containers::isolators::{Isolator, IsolatorError, Limitation};
-use crate::containers::launch::{Preparation, Program};
-use crate::containers::tracker::{Stat, process_tree};
-use crate::containers::{Ceiling, ContainerConfig};
-use crate::error::with_causes;
+use super::engine::{Engine, EngineError, EngineRequest};
+use super::{AgentConfig, ContainerRequest, SupervisorConfig};
+use crate::dns::DefaultDns;
+use crate::isolators::{Isolator, IsolatorError, Limitation};
+use crate::launch::{Preparation, Program};
+use crate::tracker::{Stat, process_tree};
+use crate::{ContainerConfig, ResourceLimits};
 
-/// How often the agent looks for containers to remove.
-const SWEEP: Duration = Duration::from_secs(60);
-/// How often its thread looks whether the agent still runs.
-const LOOK: Duration = Duration::from_secs(1);
-/// The time that the engine may need to stop a container, beside that of the container.
+/// How often the agent sweeps for exited containers to remove.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+/// How often the sweeper thread checks whether the isolator has been dropped.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The time allowed for a stop request on top of the container's grace period.
 const STOP_TIME: Duration = Duration::from_secs(30);
 
-/// What the flags say about Docker.
+/// The Docker settings from the agent's flags.
 #[derive(Debug, Clone)]
-pub(crate) struct Settings {
-    pub(crate) socket: PathBuf,
-    pub(crate) accounts: Option<String>,
-    /// The `mesos` command.
-    pub(crate) launcher: PathBuf,
-    pub(crate) layout: Layout,
-    pub(crate) sandbox_directory: PathBuf,
-    pub(crate) limits_cpu: bool,
-    /// How long a container may take to end when its task has ended or is unknown.
-    pub(crate) stop_timeout: Duration,
-    /// How long a container is kept after its end.
-    pub(crate) remove_delay: Duration,
-    pub(crate) kills_orphans: bool,
-    pub(crate) dns: DefaultDns,
+pub struct Settings {
+    /// `--docker_socket`: the engine's Unix socket.
+    pub socket: PathBuf,
+    /// `--docker_config`: registry credentials, as the JSON that `docker login` writes.
+    pub accounts: Option<String>,
+    /// The path of the `mesos` binary.
+    pub launcher: PathBuf,
+    /// The paths below the agent's work directory.
+    pub layout: Layout,
+    /// `--sandbox_directory`: where the sandbox is mounted inside a container.
+    pub sandbox_directory: PathBuf,
+    /// `--cgroups_enable_cfs`: whether `cpus` is also a hard CFS quota.
+    pub limits_cpu: bool,
+    /// The grace period for stopping a container whose task is terminal or unknown.
+    pub stop_timeout: Duration,
+    /// How long an exited container is kept before it is removed.
+    pub remove_delay: Duration,
+    /// Whether recovery stops this agent's containers that it has no checkpoint for.
+    pub kills_orphans: bool,
+    /// `--default_container_dns`: name servers for networks that configure none.
+    pub dns: DefaultDns,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    /// Its supervisor is the command executor, which limits it and reports its end.
+enum ContainerKind {
+    /// The supervisor is the command executor, which sets the container's limits and reports its exit.
     Task,
     Executor,
 }
@@ -61,59 +68,60 @@ enum Kind {
 struct Shared {
     engine: Engine,
     settings: Settings,
-    /// The containers of this agent that have not ended.
-    known: Mutex<BTreeMap<ContainerId, Kind>>,
-    /// The names of those that have ended for the agent, but that the engine could not stop yet.
+    /// This agent's containers that have not terminated.
+    known: Mutex<BTreeMap<ContainerId, ContainerKind>>,
+    /// The names of containers that the agent considers terminated but that the engine failed to stop.
     unstopped: Mutex<BTreeSet<String>>,
 }
 
-/// The containers of an agent that a Docker engine runs.
-pub(crate) struct Docker(Arc<Shared>);
+/// The isolator for containers that a Docker engine runs.
+pub struct Docker(Arc<Shared>);
 
 fn name_of(id: &ContainerId) -> String {
     format!("mesos-{}", id.value)
 }
 
-/// The command executor has its task's command only later.
-fn kind_of(config: &ContainerConfig) -> Kind {
+/// Recognizes the command executor by its arguments. It receives the task's command only later.
+fn kind_of(config: &ContainerConfig) -> ContainerKind {
     let is_own = config.command.arguments.get(1).is_some_and(|word| word == "executor");
-    if is_own { Kind::Task } else { Kind::Executor }
+    if is_own { ContainerKind::Task } else { ContainerKind::Executor }
 }
 
-fn failed(what: &str) -> impl FnOnce(String) -> IsolatorError {
+fn failed<E: Into<Box<dyn std::error::Error + Send + Sync>>>(what: &str) -> impl FnOnce(E) -> IsolatorError {
     let what = what.to_owned();
     move |why| IsolatorError { isolator: "docker", what, source: io::Error::other(why) }
 }
 
 impl Docker {
-    /// Finds the engine. Removes what ended long ago from time to time, until this is dropped.
+    /// Connects to the engine and starts a thread that periodically removes old containers until the isolator
+    /// is dropped.
     #[expect(clippy::disallowed_methods, reason = "a thread of its own, not an actor")]
-    pub(crate) fn start(settings: Settings) -> Result<Docker, EngineError> {
+    pub fn start(settings: Settings) -> Result<Docker, EngineError> {
         let engine = Engine::connect(&settings.socket)?;
         let (known, unstopped) = (Mutex::default(), Mutex::default());
         let shared = Arc::new(Shared { engine, settings, known, unstopped });
         let weak = Arc::downgrade(&shared);
         std::thread::spawn(move || {
-            // When each of them was first seen to have ended.
+            // When each container was first seen exited.
             let mut ended: BTreeMap<String, Instant> = BTreeMap::new();
             let mut waited = Duration::ZERO;
             while let Some(shared) = weak.upgrade() {
-                if waited >= SWEEP {
+                if waited >= SWEEP_INTERVAL {
                     waited = Duration::ZERO;
                     if let Err(error) = shared.sweep(&mut ended) {
-                        tracing::warn!(error = with_causes(&error), "old Docker containers are not removed");
+                        tracing::warn!(error = with_causes(&error), "cannot remove old Docker containers");
                     }
                 }
                 drop(shared);
-                std::thread::sleep(LOOK);
-                waited += LOOK;
+                std::thread::sleep(POLL_INTERVAL);
+                waited += POLL_INTERVAL;
             }
         });
         Ok(Docker(shared))
     }
 
-    /// Stops all containers of the agent that `running` does not name.
-    pub(crate) fn stop_others(&self, running: &[ContainerId]) -> Result<usize, EngineError> {
+    /// Stops this agent's running containers that are not in `running`, and returns how many it stopped.
+    pub fn stop_others(&self, running: &[ContainerId]) -> Result<usize, EngineError> {
         let names: Vec<String> = running.iter().map(name_of).collect();
         let mut others = self.0.list()?;
         others.retain(|(name, state)| state == "running" && !names.contains(name));
@@ -123,7 +131,7 @@ impl Docker {
 }
 
 impl Shared {
-    fn known(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Kind>> {
+    fn known(&self) -> MutexGuard<'_, BTreeMap<ContainerId, ContainerKind>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -135,7 +143,7 @@ impl Shared {
         Container::named(&self.engine, &name_of(id))
     }
 
-    /// What the engine says of a container that this agent knows; `None` if there is no such container.
+    /// Inspects a container. Returns `None` if the agent does not know it or the request fails.
     fn inspect(&self, id: &ContainerId) -> Option<Value> {
         if !self.known().contains_key(id) {
             return None;
@@ -143,7 +151,7 @@ impl Shared {
         self.container(id).inspect().ok()
     }
 
-    /// All containers of agents in this work directory, with their state.
+    /// Lists the name and state of every container labeled with this work directory.
     fn list(&self) -> Result<Vec<(String, String)>, EngineError> {
         let label = format!("{LABEL}={}", self.settings.layout.work_dir().display());
         let filters = json!({ "label": [label] }).to_string();
@@ -155,15 +163,15 @@ impl Shared {
     }
 
     fn stop(&self, name: &str) -> Result<(), EngineError> {
-        let patience = self.settings.stop_timeout;
-        let seconds = patience.as_secs().to_string();
-        let stopped = self.engine.post(&Call {
+        let grace_period = self.settings.stop_timeout;
+        let seconds = grace_period.as_secs().to_string();
+        let stopped = self.engine.post(&EngineRequest {
             query: &[("t", &seconds)],
-            timeout: Some(patience + STOP_TIME),
-            ..Call::new("stop the container", format!("/containers/{name}/stop"))
+            timeout: Some(grace_period + STOP_TIME),
+            ..EngineRequest::new("stop the container", format!("/containers/{name}/stop"))
         });
         match stopped {
-            // It was never made.
+            // The container was never created.
             Err(error) if error.is_missing() => return Ok(()),
             stopped => stopped?,
         };
@@ -171,7 +179,7 @@ impl Shared {
     }
 
     fn remove(&self, name: &str) -> Result<(), EngineError> {
-        // With its anonymous volumes.
+        // `v=1` also removes anonymous volumes.
         let query = [("v", "1"), ("force", "1")];
         match self.engine.delete("remove the container", &format!("/containers/{name}"), &query) {
             Err(error) if error.is_missing() || error.is_conflict() => Ok(()),
@@ -179,8 +187,8 @@ impl Shared {
         }
     }
 
-    /// Removes containers that ended long ago, or were never started. Stops those that could not be stopped before. Returns one of
-    /// the errors, after it has tried all.
+    /// Retries failed stops, and removes containers that have not been running for `remove_delay`. Tries
+    /// every container and returns the last error.
     #[expect(clippy::disallowed_methods, reason = "it does not run on an actor's thread")]
     fn sweep(&self, ended: &mut BTreeMap<String, Instant>) -> Result<(), EngineError> {
         let mut found = self.list()?;
@@ -194,7 +202,8 @@ impl Shared {
                 Err(error) => outcome = Err(error),
             }
         }
-        // After the list, so that a container that has started meanwhile is not taken for an old one.
+        // Read `known` after listing, so that a container created in the meantime is not mistaken for an old
+        // one.
         let known: Vec<String> = self.known().keys().map(name_of).collect();
         found.retain(|(name, state)| state != "running" && !known.contains(name));
         ended.retain(|name, _| found.iter().any(|(found, _)| found == name));
@@ -229,11 +238,11 @@ impl Isolator for Docker {
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
         let preparing = || failed("prepare the container");
         if config.id.parent.is_some() {
-            let why = "no other containers can be inside one that a Docker engine runs";
+            let why = "a Docker container cannot have nested containers";
             return Err(preparing()(why.to_owned()));
         }
         let Shared { settings, .. } = &*self.0;
-        let place = Place {
+        let agent_config = AgentConfig {
             name: name_of(&config.id),
             work_dir: settings.layout.work_dir().to_owned(),
             sandbox: config.sandbox.clone(),
@@ -244,11 +253,11 @@ impl Isolator for Docker {
         };
         let kind = kind_of(config);
         let (executor, program) = match &config.container {
-            Some(container) if kind == Kind::Executor => {
+            Some(container) if kind == ContainerKind::Executor => {
                 let mut environment = config.environment.clone();
                 let inside = settings.sandbox_directory.display().to_string();
                 environment.insert("MESOS_DIRECTORY".to_owned(), inside);
-                let described = place.describe(&Wanted {
+                let described = agent_config.describe(&ContainerRequest {
                     container,
                     command: &config.command,
                     environment,
@@ -258,18 +267,18 @@ impl Isolator for Docker {
                 });
                 let path = settings.launcher.display().to_string();
                 let arguments = vec![path.clone(), "containerizer".to_owned(), "docker".to_owned()];
-                (Some(described.map_err(preparing())?), Some(Program { path, arguments }))
+                (Some(described.map_err(failed("prepare the container"))?), Some(Program { path, arguments }))
             }
             _ => (None, None),
         };
         let (socket, accounts) = (settings.socket.clone(), settings.accounts.clone());
-        let orders = serde_json::to_string(&Orders { socket, accounts, place, executor });
-        let orders = orders.map_err(|error| preparing()(error.to_string()))?;
+        let json = serde_json::to_string(&SupervisorConfig { socket, accounts, agent_config, executor });
+        let json = json.map_err(|error| preparing()(error.to_string()))?;
         self.0.known().insert(config.id.clone(), kind);
         Ok(Preparation {
             program,
-            environment: [(Orders::VARIABLE.to_owned(), orders)].into(),
-            is_of_agent: true,
+            environment: [(SupervisorConfig::VARIABLE.to_owned(), json)].into(),
+            runs_as_agent: true,
             ..Preparation::default()
         })
     }
@@ -292,15 +301,15 @@ impl Isolator for Docker {
         &self,
         container: &ContainerId,
         resources: &[Resource],
-        limits: Ceiling,
+        limits: ResourceLimits,
     ) -> Result<(), IsolatorError> {
-        if self.0.known().get(container) != Some(&Kind::Executor) {
+        if self.0.known().get(container) != Some(&ContainerKind::Executor) {
             return Ok(());
         }
-        // A container that is not there yet gets them when its executor has registered.
+        // A container that does not exist yet is updated when its executor registers.
         let Some(found) = self.0.inspect(container) else { return Ok(()) };
         let mut body = shares(resources, limits, self.0.settings.limits_cpu);
-        // A lower limit could end a container for memory that it may still use.
+        // Never lower the memory limit: that could OOM-kill the container for memory that it still uses.
         let had = found["HostConfig"]["Memory"].as_i64().unwrap_or_default();
         match body["Memory"].as_i64() {
             Some(memory) if memory > had && had > 0 => body["MemorySwap"] = json!(memory.saturating_mul(2)),
@@ -311,9 +320,10 @@ impl Isolator for Docker {
             }
         }
         let path = format!("/containers/{}/update", name_of(container));
-        match self.0.engine.post(&Call { body, ..Call::new("change the container", path) }) {
+        match self.0.engine.post(&EngineRequest { body, ..EngineRequest::new("update the container", path) })
+        {
             Err(error) if !error.is_missing() && !error.is_conflict() => {
-                Err(failed("change the container")(with_causes(&error)))
+                Err(failed("update the container")(with_causes(&error)))
             }
             _ => Ok(()),
         }
@@ -324,10 +334,10 @@ impl Isolator for Docker {
             return;
         }
         let path = format!("/containers/{}/stats", name_of(container));
-        // `one-shot` answers at once, without a second look after a second.
+        // `one-shot` returns immediately instead of taking a second sample a second later.
         let query = [("stream", "0"), ("one-shot", "1")];
         if let Ok(found) = self.0.engine.get("measure the container", &path, &query) {
-            measured(&found, usage);
+            fill_statistics(&found, usage);
         }
     }
 
@@ -337,9 +347,9 @@ impl Isolator for Docker {
         }
     }
 
-    /// Of an executor. The command executor reports by itself how its task has ended.
-    fn cause_of_end(&self, container: &ContainerId) -> Option<Limitation> {
-        if self.0.known().get(container) != Some(&Kind::Executor) {
+    /// Applies only to custom executors. The command executor reports its task's termination itself.
+    fn limitation_at_exit(&self, container: &ContainerId) -> Option<Limitation> {
+        if self.0.known().get(container) != Some(&ContainerKind::Executor) {
             return None;
         }
         let (reason, message) = match self.0.container(container).inspect() {
@@ -348,7 +358,7 @@ impl Isolator for Docker {
                 (Reason::ContainerLimitationMemory, format!("Memory limit exceeded: Requested: {limit}MB"))
             }
             Err(error) if error.is_missing() => {
-                let why = "the Docker engine has not started the container; the sandbox's stderr says why";
+                let why = "the Docker engine has not started the container; see the sandbox's stderr";
                 (Reason::ContainerLaunchFailed, why.to_owned())
             }
             _ => return None,
@@ -370,7 +380,8 @@ impl Isolator for Docker {
 
     fn cleanup(&self, container: &ContainerId) -> Result<(), IsolatorError> {
         if container.parent.is_some() {
-            // `prepare` has refused it. The id came with the call, so it may be that of another framework's container.
+            // `prepare` rejected this nested container. The caller chose its ID, which may match another
+            // framework's container.
             return Ok(());
         }
         let name = name_of(container);
@@ -383,8 +394,8 @@ impl Isolator for Docker {
     }
 }
 
-/// Reads the engine's statistics. Version 2 of control groups has other names for memory.
-fn measured(found: &Value, usage: &mut ResourceStatistics) {
+/// Converts the engine's statistics. The memory fields have different names under cgroups v1 and v2.
+fn fill_statistics(found: &Value, usage: &mut ResourceStatistics) {
     let seconds = |value: &Value| value.as_f64().map(|nanos| nanos / 1e9);
     let cpu = &found["cpu_stats"];
     usage.cpus_user_time_secs = seconds(&cpu["cpu_usage"]["usage_in_usermode"]);

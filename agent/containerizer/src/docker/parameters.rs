@@ -1,37 +1,37 @@
-//! The `parameters` of a Docker container: options of `docker run`, as fields of the engine's API.
+//! Translates a Docker container's `parameters`, which are `docker run` options, into Engine API fields.
 
 use serde_json::{Map, Value, json};
 
-/// How the value of an option becomes that of a field.
+/// How an option's value is converted into a field.
 #[derive(Clone, Copy)]
-enum Form {
+enum ValueFormat {
     Text,
     Flag,
     Number,
-    /// Such as `64m`.
+    /// A size such as `64m`.
     Bytes,
-    /// One more entry of a list.
+    /// Appended to a list.
     Entry,
-    /// The only entry of a list.
+    /// The only element of a list.
     Single,
-    /// `KEY=VALUE`, one more entry of an object.
+    /// `KEY=VALUE`, inserted into an object.
     Pair,
-    /// `PATH:OPTIONS`, likewise.
+    /// `PATH:OPTIONS`, inserted into an object.
     Tmpfs,
     /// `NAME=SOFT:HARD`
     Ulimit,
-    /// `HOST:CONTAINER:RIGHTS`
+    /// `HOST:CONTAINER:PERMISSIONS`
     Device,
-    /// A number of processors.
+    /// A number of CPUs.
     Cpus,
     /// `PORT/PROTOCOL`
     Expose,
 }
 
-use Form::*;
+use ValueFormat::*;
 
-/// The options, with the place of their field.
-const OPTIONS: [(&str, Form, &str); 57] = [
+/// The supported options, each with the JSON pointer of its field.
+const OPTIONS: [(&str, ValueFormat, &str); 57] = [
     ("add-host", Entry, "/HostConfig/ExtraHosts"),
     ("blkio-weight", Number, "/HostConfig/BlkioWeight"),
     ("cap-add", Entry, "/HostConfig/CapAdd"),
@@ -91,22 +91,35 @@ const OPTIONS: [(&str, Form, &str); 57] = [
     ("workdir", Text, "/WorkingDir"),
 ];
 
-/// Sets the field for the option `--key=value` in the description of a container.
-pub(super) fn apply(description: &mut Value, key: &str, value: &str) -> Result<(), String> {
+/// An entry of `DockerInfo.parameters` is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum ParameterError {
+    /// This key is not a supported option of `docker run`.
+    #[error("there is no parameter `{}` for Docker containers, only {}", libprocess::quoted(.0), OPTIONS.map(|(name, ..)| name).join(", "))]
+    Unknown(String),
+    /// The value does not have the format of its option.
+    #[error("invalid value {} for parameter `{key}`: expected {expected}", libprocess::quoted(.value))]
+    InvalidValue {
+        /// The option, without leading dashes.
+        key: String,
+        /// The rejected value.
+        value: String,
+        /// The accepted format, such as "a number".
+        expected: &'static str,
+    },
+}
+
+/// Applies the option `--key=value` to the body of a create request.
+pub(super) fn apply(description: &mut Value, key: &str, value: &str) -> Result<(), ParameterError> {
     let key = key.trim_start_matches('-');
     let invalid =
-        |what: &str| format!("the parameter `{key}` is {}, and not {what}", libprocess::quoted(value));
-    let Some((_, form, place)) = OPTIONS.iter().find(|(name, ..)| *name == key) else {
-        let known: Vec<&str> = OPTIONS.iter().map(|(name, ..)| *name).collect();
-        let key = libprocess::quoted(key);
-        return Err(format!(
-            "there is no parameter `{key}` for Docker containers, only {}",
-            known.join(", ")
-        ));
+        |expected| ParameterError::InvalidValue { key: key.to_owned(), value: value.to_owned(), expected };
+    let Some((_, form, pointer)) = OPTIONS.iter().find(|(name, ..)| *name == key) else {
+        return Err(ParameterError::Unknown(key.to_owned()));
     };
     let pair = |by: char| value.split_once(by).unwrap_or((value, ""));
     let number = |text: &str| text.parse::<i64>().ok();
-    let field = field(description, place);
+    let field = field(description, pointer);
     match form {
         Text => *field = json!(value),
         Single => *field = json!([value]),
@@ -144,9 +157,9 @@ pub(super) fn apply(description: &mut Value, key: &str, value: &str) -> Result<(
     Ok(())
 }
 
-/// The field at that place. Objects on the way are made.
-fn field<'a>(description: &'a mut Value, place: &str) -> &'a mut Value {
-    place.split('/').skip(1).fold(description, |value, name| {
+/// Returns the field at the JSON pointer `pointer`, creating intermediate objects.
+fn field<'a>(description: &'a mut Value, pointer: &str) -> &'a mut Value {
+    pointer.split('/').skip(1).fold(description, |value, name| {
         if !value.is_object() {
             *value = Value::Object(Map::new());
         }
@@ -176,7 +189,7 @@ fn flag(text: &str) -> Option<bool> {
     }
 }
 
-/// A number of bytes with one of Docker's units.
+/// Parses a size with an optional Docker unit suffix into bytes.
 fn bytes(text: &str) -> Option<i64> {
     let text = text.to_ascii_lowercase();
     let text = text.strip_suffix('b').unwrap_or(&text);
@@ -231,8 +244,8 @@ mod tests {
         });
         assert_eq!(description, expected);
         let error = apply(&mut description, "restart", "always").unwrap_err();
-        assert!(error.starts_with("there is no parameter `restart`"), "{error}");
+        assert!(matches!(&error, ParameterError::Unknown(key) if key == "restart"), "{error}");
         let error = apply(&mut description, "memory", "much").unwrap_err();
-        assert_eq!(error, "the parameter `memory` is much, and not a size such as 64m");
+        assert!(matches!(&error, ParameterError::InvalidValue { key, .. } if key == "memory"), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! The metric of Docker's pulls. A supervisor pulls, and leaves the time in a file for the agent.
+//! The Docker image pull timer. The supervisor pulls, so it passes each duration to the agent through a file.
 
 use std::fs;
 use std::path::Path;
@@ -6,19 +6,19 @@ use std::time::{Duration, Instant};
 
 use libprocess::metrics::Metrics;
 
-use super::Place;
+use super::AgentConfig;
 
-/// In the work directory.
+/// Relative to the work directory.
 const DIRECTORY: &str = "docker_pulls";
 
 #[expect(clippy::disallowed_methods, reason = "it does not run on an actor's thread")]
-pub(super) fn timed<T>(place: &Place, pull: impl FnOnce() -> T) -> T {
-    let (start, directory) = (Instant::now(), place.work_dir.join(DIRECTORY));
+pub(super) fn timed<T>(agent_config: &AgentConfig, pull: impl FnOnce() -> T) -> T {
+    let (start, directory) = (Instant::now(), agent_config.work_dir.join(DIRECTORY));
     let pulled = pull();
-    // The time is in the name, so the agent never reads half of it.
-    let file = directory.join(format!("{}.{}", place.name, start.elapsed().as_micros()));
+    // The duration is in the file name, so the agent never sees a partial write.
+    let file = directory.join(format!("{}.{}", agent_config.name, start.elapsed().as_micros()));
     if let Err(error) = fs::create_dir_all(&directory).and_then(|()| fs::write(file, "")) {
-        eprintln!("cannot note the time of the pull: {error}");
+        eprintln!("cannot record the pull duration: {error}");
     }
     pulled
 }

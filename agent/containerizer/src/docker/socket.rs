@@ -9,7 +9,7 @@ use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport,
 };
 
-/// The path of the socket.
+/// A connector for the Unix socket at this path.
 #[derive(Debug)]
 pub(super) struct UnixSocket(pub(super) PathBuf);
 
@@ -62,7 +62,7 @@ impl Transport for UnixConnection {
         Ok(amount > 0)
     }
 
-    /// Each request has a connection of its own.
+    /// Connections are never reused.
     fn is_open(&mut self) -> bool {
         false
     }

@@ -1,4 +1,4 @@
-//! The process beside a Docker container.
+//! The supervisor: the host process that starts a Docker container and waits for it.
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -6,79 +6,82 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use mesos_api::error::with_causes;
 use nix::sys::signal::{SigSet, Signal};
 use serde::{Deserialize, Serialize};
 
 use super::container::{self, Container, RunError};
 use super::engine::EngineError;
-use super::{Description, Place};
-use crate::error::with_causes;
+use super::{AgentConfig, CreateRequest};
 
-/// The exit status of a container that could not be started, as that of `docker run`.
+/// The exit code for a container that failed to start, as with `docker run`.
 const NOT_STARTED: u8 = 125;
 
-/// What the agent tells the process beside a container.
+/// The configuration that the agent passes to a supervisor.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Orders {
+pub struct SupervisorConfig {
     /// `--docker_socket`
     pub(crate) socket: PathBuf,
     /// `--docker_config`
     pub(crate) accounts: Option<String>,
-    pub(crate) place: Place,
-    /// The container of an executor. That of a task is described by the task.
-    pub(crate) executor: Option<Description>,
+    /// The name, sandbox, volumes and DNS settings that the agent assigned.
+    #[serde(rename = "place")]
+    pub agent_config: AgentConfig,
+    /// The create request for a custom executor. `None` for a task, whose container is defined by its
+    /// `TaskInfo`.
+    pub(crate) executor: Option<CreateRequest>,
 }
 
-impl Orders {
-    /// The environment variable that has them.
+impl SupervisorConfig {
+    /// The environment variable that holds the configuration as JSON.
     pub(super) const VARIABLE: &str = "MESOS_DOCKER_ORDERS";
 
-    /// `None` if this process is beside no Docker container.
-    pub(crate) fn from_environment() -> Option<Orders> {
-        serde_json::from_str(&std::env::var(Orders::VARIABLE).ok()?).ok()
+    /// Reads the configuration. Returns `None` if this process is not a supervisor.
+    pub fn from_environment() -> Option<SupervisorConfig> {
+        serde_json::from_str(&std::env::var(SupervisorConfig::VARIABLE).ok()?).ok()
     }
 }
 
-/// A container that may be ended at any time, also before it has started. All methods block.
-pub(crate) struct Supervisor {
-    pub(crate) orders: Orders,
+/// Runs one container, which can be stopped at any time, even before it has started. All methods block.
+pub struct Supervisor {
+    /// The configuration from the agent.
+    pub config: SupervisorConfig,
     is_cancelled: AtomicBool,
     container: OnceLock<Container>,
 }
 
 impl Supervisor {
-    pub(crate) fn new(orders: Orders) -> Supervisor {
-        Supervisor { orders, is_cancelled: AtomicBool::new(false), container: OnceLock::new() }
+    /// Creates a supervisor without contacting the engine.
+    pub fn new(config: SupervisorConfig) -> Supervisor {
+        Supervisor { config, is_cancelled: AtomicBool::new(false), container: OnceLock::new() }
     }
 
-    /// Starts the container, and returns it with its output.
-    pub(crate) fn start(
-        &self,
-        description: &Description,
-    ) -> Result<(&Container, impl Read + use<>), RunError> {
-        let (container, output) = container::start(&self.orders, description, &self.is_cancelled)?;
+    /// Starts the container and returns it with its output stream.
+    pub fn start(&self, description: &CreateRequest) -> Result<(&Container, impl Read + use<>), RunError> {
+        let (container, output) = container::start(&self.config, description, &self.is_cancelled)?;
         let container = self.container.get_or_init(|| container);
         if self.is_cancelled.load(Ordering::Relaxed) {
-            self.ask_to_end();
+            self.request_stop();
         }
         Ok((container, output))
     }
 
     /// The container, once it has started.
-    pub(crate) fn container(&self) -> Option<&Container> {
+    pub fn container(&self) -> Option<&Container> {
         self.container.get()
     }
 
-    /// Asks the program to end. If it has not started yet, it never will.
-    pub(crate) fn ask_to_end(&self) {
-        self.end_with(Container::ask_to_end);
+    /// Sends the stop signal, or cancels the start if the container is not running yet.
+    pub fn request_stop(&self) {
+        self.stop_with(Container::request_stop);
     }
 
-    pub(crate) fn kill(&self) {
-        self.end_with(Container::kill);
+    /// Sends SIGKILL to the container, or cancels its start. Errors are printed to stderr.
+    pub fn kill(&self) {
+        self.stop_with(Container::kill);
     }
 
-    fn end_with(&self, end: fn(&Container) -> Result<(), EngineError>) {
+    fn stop_with(&self, end: fn(&Container) -> Result<(), EngineError>) {
         self.is_cancelled.store(true, Ordering::Relaxed);
         if let Some(Err(error)) = self.container().map(end) {
             eprintln!("{}", with_causes(&error));
@@ -86,22 +89,23 @@ impl Supervisor {
     }
 }
 
-/// `mesos containerizer docker`: runs an executor in a container, and ends as it does. A request to end is for the executor.
-pub(crate) fn main() -> ExitCode {
-    let orders = Orders::from_environment();
-    let Some((description, orders)) = orders.and_then(|it| Some((it.executor.clone()?, it))) else {
-        eprintln!("`mesos containerizer docker` is started by an agent, which says what to run");
+/// `mesos containerizer docker`: runs a custom executor in a container and exits with its exit code. On
+/// SIGTERM, sends the stop signal to the executor.
+pub fn main() -> ExitCode {
+    let config = SupervisorConfig::from_environment();
+    let Some((description, config)) = config.and_then(|it| Some((it.executor.clone()?, it))) else {
+        eprintln!("`mesos containerizer docker` must be started by an agent");
         return ExitCode::FAILURE;
     };
-    let supervisor = Arc::new(Supervisor::new(orders));
+    let supervisor = Arc::new(Supervisor::new(config));
     let mut requests = SigSet::empty();
     requests.add(Signal::SIGTERM);
-    // Threads that are started from here on do not get them either, except for the one that waits for them.
+    // Threads spawned after this inherit the mask, so only the waiting thread receives SIGTERM.
     if requests.thread_block().is_ok() {
         let supervisor = supervisor.clone();
         std::thread::spawn(move || {
             while requests.wait().is_ok() {
-                supervisor.ask_to_end();
+                supervisor.request_stop();
             }
         });
     }

@@ -1,26 +1,26 @@
-//! The cache of the fetcher: files that several containers want are downloaded once.
+//! The fetcher cache, which downloads a URI once for all containers that use it.
 //!
-//! Each user has files of his own: nobody gets a file that he could not fetch himself. Containers copy what they use, so
-//! none can change it for others. The cache is empty when an agent starts.
+//! Entries are per user, so no user gets a file that they could not fetch themselves. Containers copy from
+//! the cache, so they cannot modify each other's files. The cache is cleared when the agent starts.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::v1::CommandInfo;
-use api::v1::command_info::Uri;
 use indexmap::IndexMap;
 use libprocess::metrics::{Counter, Gauge};
 use libprocess::{Context, Future, Process, Promise};
+use mesos_api::error::with_causes;
+use mesos_api::v1::CommandInfo;
+use mesos_api::v1::command_info::Uri;
 
-use crate::containers::launch;
-use crate::containers::{Ceiling, ContainerConfig, ContainerizerSettings};
-use crate::error::with_causes;
+use crate::{ContainerConfig, ContainerizerSettings, ResourceLimits, launch};
 
-/// How much of a long file name is kept at its beginning and its end. The end shows the kind of an archive.
+/// The number of characters kept from each end of a long file name. The extension identifies the archive
+/// format.
 const NAME_PART: usize = 10;
 
-/// A file in the cache. It is deleted when neither the cache nor a container needs it.
+/// A file in the cache. It is deleted once neither the cache nor a container references it.
 #[derive(Debug)]
 pub(crate) struct CachedFile {
     pub(crate) path: PathBuf,
@@ -32,25 +32,25 @@ impl Drop for CachedFile {
     }
 }
 
-/// `None` if a file cannot be cached. The container then fetches it itself, and tells what is wrong.
-type Outcome = Option<Arc<CachedFile>>;
+/// `None` if the file could not be cached. The container then fetches it directly and reports any error.
+type CacheResult = Option<Arc<CachedFile>>;
 
-enum Entry {
-    Downloading(Vec<Promise<Outcome>>),
+enum CacheEntry {
+    Downloading(Vec<Promise<CacheResult>>),
     Ready { file: Arc<CachedFile>, bytes: u64 },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Key {
+struct CacheKey {
     user: Option<String>,
     uri: String,
 }
 
-/// The actor of the cache.
+/// The actor that manages the cache.
 pub(crate) struct Cache {
     settings: Arc<ContainerizerSettings>,
-    /// The least recently used first.
-    entries: IndexMap<Key, Entry>,
+    /// Ordered from least to most recently used.
+    entries: IndexMap<CacheKey, CacheEntry>,
     n_files: u64,
     used_bytes: u64,
     metrics: Option<Metrics>,
@@ -67,21 +67,21 @@ impl Cache {
         Cache { settings, entries: IndexMap::new(), n_files: 0, used_bytes: 0, metrics: None }
     }
 
-    /// The file of a URI, as the container's user gets it. If nobody has wanted it before, downloads it, and writes the progress to
-    /// this container's `stderr`.
+    /// Returns the cached file for a URI and the container's user. On a miss, downloads it and writes the
+    /// progress to this container's stderr.
     pub(crate) fn get(
         &mut self,
         container: Arc<ContainerConfig>,
         uri: String,
         ctx: &mut Context<Self>,
-    ) -> Future<Outcome> {
-        let key = Key { user: container.user.clone(), uri };
+    ) -> Future<CacheResult> {
+        let key = CacheKey { user: container.user.clone(), uri };
         if let Some(entry) = self.entries.shift_remove(&key) {
-            // Used last, so it moves to the end.
+            // Reinsert the entry to mark it as most recently used.
             let (_, entry) = (self.entries.insert(key.clone(), entry), self.entries.get_mut(&key));
             match entry {
-                Some(Entry::Ready { file, .. }) => return Future::ready(Some(file.clone())),
-                Some(Entry::Downloading(waiting)) => {
+                Some(CacheEntry::Ready { file, .. }) => return Future::ready(Some(file.clone())),
+                Some(CacheEntry::Downloading(waiting)) => {
                     let (promise, future) = Promise::new();
                     waiting.push(promise);
                     return future;
@@ -90,19 +90,19 @@ impl Cache {
             }
         }
         let (promise, future) = Promise::new();
-        self.entries.insert(key.clone(), Entry::Downloading(vec![promise]));
+        self.entries.insert(key.clone(), CacheEntry::Downloading(vec![promise]));
         self.n_files += 1;
         let config = self.download_of(&key);
         let (settings, own) = (self.settings.clone(), config.clone());
-        let started =
-            ctx.blocking(move || launch::fetch_to_cache(&settings, &own, launch::errors_of(&container).ok()));
+        let started = ctx
+            .blocking(move || launch::fetch_to_cache(&settings, &own, launch::open_stderr(&container).ok()));
         ctx.then(started, move |cache, started, ctx| match started {
             Ok(Ok(pid)) => {
                 let exit = ctx.reap(pid);
                 ctx.then(exit, move |cache, status, ctx| {
                     cache.settings.tracker.collected(&config.id, pid);
                     let path = path_of(&config);
-                    // Looked at in any case, so that a part of a file is deleted.
+                    // Create the guard even on failure, so that a partial file is deleted.
                     let file = Arc::new(CachedFile { path: path.clone() });
                     let size = ctx.blocking(move || fs::metadata(path).ok().map(|it| it.len()));
                     let succeeded = matches!(status, Ok(Some(0)));
@@ -123,30 +123,30 @@ impl Cache {
         future
     }
 
-    fn downloaded(&mut self, key: Key, got: Option<(Arc<CachedFile>, u64)>) {
-        let Some(Entry::Downloading(waiting)) = self.entries.shift_remove(&key) else { return };
+    fn downloaded(&mut self, key: CacheKey, got: Option<(Arc<CachedFile>, u64)>) {
+        let Some(CacheEntry::Downloading(waiting)) = self.entries.shift_remove(&key) else { return };
         for promise in waiting {
             promise.set(got.as_ref().map(|(file, _)| file.clone()));
         }
         if let Some((file, bytes)) = got.filter(|(_, bytes)| *bytes <= self.settings.fetcher.cache_bytes) {
-            self.entries.insert(key, Entry::Ready { file, bytes });
+            self.entries.insert(key, CacheEntry::Ready { file, bytes });
             self.used_bytes += bytes;
         }
         self.evict();
     }
 
-    /// Counts the fetches of containers, from the cache or not.
+    /// Counts a container's fetch in the metrics, whether or not it used the cache.
     pub(crate) fn count(&mut self, has_succeeded: bool) {
         if let Some(metrics) = &self.metrics {
             if has_succeeded { &metrics.succeeded } else { &metrics.failed }.inc();
         }
     }
 
-    /// Removes files until the others fit.
+    /// Evicts the least recently used files until the cache is within its size limit.
     fn evict(&mut self) {
         while self.used_bytes > self.settings.fetcher.cache_bytes {
-            let oldest = self.entries.iter().position(|(_, entry)| matches!(entry, Entry::Ready { .. }));
-            let Some((_, Entry::Ready { bytes, .. })) =
+            let oldest = self.entries.iter().position(|(_, entry)| matches!(entry, CacheEntry::Ready { .. }));
+            let Some((_, CacheEntry::Ready { bytes, .. })) =
                 oldest.and_then(|at| self.entries.shift_remove_index(at))
             else {
                 break;
@@ -158,8 +158,8 @@ impl Cache {
         }
     }
 
-    /// A container without a program, for the process that downloads.
-    fn download_of(&self, key: &Key) -> ContainerConfig {
+    /// Returns the config of a pseudo-container, without a command, for the download process.
+    fn download_of(&self, key: &CacheKey) -> ContainerConfig {
         let name: Vec<char> = key.uri.rsplit('/').next().unwrap_or_default().chars().collect();
         let name: String = match name.len() {
             0..=20 => name.iter().collect(),
@@ -180,11 +180,11 @@ impl Cache {
             command: CommandInfo { uris: vec![uri], ..CommandInfo::default() },
             container: None,
             environment: Default::default(),
-            // No user name has a colon, so no task's user gets the directory of the agent's own.
+            // User names cannot contain a colon, so no task user shares the agent's directory.
             sandbox: self.settings.fetcher.cache.join(key.user.as_deref().unwrap_or(":agent")),
             user: key.user.clone(),
             resources: Vec::new(),
-            limits: Ceiling::default(),
+            limits: ResourceLimits::default(),
             stdio: None,
             image: None,
             volume_images: Vec::new(),
@@ -198,12 +198,12 @@ fn path_of(config: &ContainerConfig) -> PathBuf {
     config.sandbox.join(name.unwrap_or_default())
 }
 
-/// Deletes what an earlier agent has left.
-pub(crate) fn clear(directory: &Path) {
+/// Deletes the cache that a previous agent run left behind.
+pub fn clear(directory: &Path) {
     if let Err(error) = fs::remove_dir_all(directory)
         && error.kind() != std::io::ErrorKind::NotFound
     {
-        tracing::warn!(directory = %directory.display(), %error, "cannot clear the cache of the fetcher");
+        tracing::warn!(directory = %directory.display(), %error, "cannot clear the fetcher cache");
     }
 }
 

@@ -1,9 +1,10 @@
-//! Downloads over HTTP. A broken download goes on where it stopped, if the server allows that.
+//! HTTP downloads. An interrupted download is resumed with a range request if the server supports it. See RFC
+//! 9110, section 14.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,40 +15,66 @@ use ureq::tls::{RootCerts, TlsConfig, TlsConfigBuilder};
 use super::{FetchError, run};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often a download is tried without any progress.
+/// The maximum number of consecutive attempts without progress.
 const TRIES: u32 = 4;
-const PAUSE: Duration = Duration::from_secs(1);
-/// How often the sandbox's stderr shows how far a download is.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How often progress is written to the sandbox's stderr.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-const PIECE: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
-/// Why a try has failed.
-enum Broken {
-    /// Another one may succeed.
-    Perhaps(String),
-    Finally(String),
+/// Why a download attempt failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DownloadError {
+    #[error("{0}")]
+    File(io::Error),
+    #[error("{0}")]
+    Request(Box<ureq::Error>),
+    #[error("the server answered {0}")]
+    Status(StatusCode),
+    #[error("the download was interrupted: {0}")]
+    Body(io::Error),
+    #[error("the download was interrupted after {n_bytes} bytes")]
+    Truncated { n_bytes: u64 },
+    #[error("`{program}` could not be run: {error}")]
+    Spawn { program: String, error: io::Error },
+    #[error("`{program}` failed with {status}: {stderr}")]
+    Exit { program: String, status: ExitStatus, stderr: String },
 }
 
-/// Downloads a file. `stall` is how long the server may send nothing.
-/// `report` is told how far it is.
+impl DownloadError {
+    /// Whether a retry may succeed.
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::Request(error) => matches!(
+                **error,
+                ureq::Error::Io(_) | ureq::Error::Timeout(_) | ureq::Error::ConnectionFailed
+            ),
+            Self::Status(status) => status.is_server_error() || *status == StatusCode::TOO_MANY_REQUESTS,
+            Self::Body(_) | Self::Truncated { .. } => true,
+            Self::File(_) | Self::Spawn { .. } | Self::Exit { .. } => false,
+        }
+    }
+}
+
+/// Downloads `uri` to the file `to`. `stall` is the idle timeout. `report` receives progress messages.
 pub(crate) fn download(
     uri: &str,
     to: &Path,
     stall: Duration,
     report: &dyn Fn(&str),
 ) -> Result<(), FetchError> {
-    let failed = |reason: String| FetchError::Download { uri: uri.to_owned(), reason };
+    let failed = |reason| FetchError::Download { uri: uri.to_owned(), reason };
     if !uri.starts_with("http") {
         return ftp(uri, to, stall).map_err(failed);
     }
-    let mut file = File::create(to).map_err(|error| failed(error.to_string()))?;
+    let mut file = File::create(to).map_err(|error| failed(DownloadError::File(error)))?;
     let mut download = Download { agent: agent(stall), uri, version: None, report };
     let (mut tries, mut reached) = (0, 0);
     loop {
-        let why = match download.go_on(&mut file) {
+        let why = match download.resume(&mut file) {
             Ok(()) => return Ok(()),
-            Err(Broken::Finally(why)) => return Err(failed(why)),
-            Err(Broken::Perhaps(why)) => why,
+            Err(why) if why.is_transient() => why,
+            Err(why) => return Err(failed(why)),
         };
         let size = file.metadata().map_or(0, |it| it.len());
         if size > reached {
@@ -58,13 +85,13 @@ pub(crate) fn download(
             return Err(failed(why));
         }
         report(&format!("fetching `{uri}`: {why}; trying again"));
-        #[expect(clippy::disallowed_methods, reason = "a process of its own, which waits for a server")]
-        std::thread::sleep(PAUSE);
+        #[expect(clippy::disallowed_methods, reason = "runs in the fetcher process, not on an actor")]
+        std::thread::sleep(RETRY_DELAY);
     }
 }
 
 pub(crate) fn agent(stall: Duration) -> Agent {
-    // The certificates of the machine, which may include those of an organization.
+    // Use the system trust store, which may include an organization's own CA.
     let tls = tls().root_certs(RootCerts::PlatformVerifier).build();
     let config = Agent::config_builder()
         .tls_config(tls)
@@ -75,7 +102,8 @@ pub(crate) fn agent(stall: Duration) -> Agent {
     Agent::new_with_config(config.build())
 }
 
-pub(crate) fn tls() -> TlsConfigBuilder {
+/// A TLS configuration for ureq that uses the `ring` provider of rustls.
+pub fn tls() -> TlsConfigBuilder {
     #[expect(deprecated, reason = "the provider with post-quantum algorithms takes minutes to compile")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     TlsConfig::builder().unversioned_rustls_crypto_provider(provider)
@@ -84,57 +112,48 @@ pub(crate) fn tls() -> TlsConfigBuilder {
 struct Download<'a> {
     agent: Agent,
     uri: &'a str,
-    /// What the server calls this version of the file. Without it, the parts of two versions could be mixed.
+    /// The `ETag` or `Last-Modified` validator, sent as `If-Range` so that parts of two versions are never
+    /// mixed.
     version: Option<String>,
     report: &'a dyn Fn(&str),
 }
 
 impl Download<'_> {
-    /// Downloads what is missing in the file.
-    fn go_on(&mut self, file: &mut File) -> Result<(), Broken> {
-        let local = |error: io::Error| Broken::Finally(error.to_string());
-        let mut have = file.seek(io::SeekFrom::End(0)).map_err(local)?;
+    /// Downloads the part of the file that is still missing.
+    fn resume(&mut self, file: &mut File) -> Result<(), DownloadError> {
+        let mut have = file.seek(io::SeekFrom::End(0)).map_err(DownloadError::File)?;
         let mut request = self.agent.get(self.uri);
         if let Some(version) = self.version.as_ref().filter(|_| have > 0) {
             request = request.header("Range", format!("bytes={have}-")).header("If-Range", version);
         }
-        let response = request.call().map_err(|error| match error {
-            ureq::Error::Io(_) | ureq::Error::Timeout(_) | ureq::Error::ConnectionFailed => {
-                Broken::Perhaps(error.to_string())
-            }
-            _ => Broken::Finally(error.to_string()),
-        })?;
+        let response = request.call().map_err(|error| DownloadError::Request(Box::new(error)))?;
         match response.status() {
             StatusCode::PARTIAL_CONTENT if have > 0 => {}
             StatusCode::OK => {
-                file.set_len(0).and_then(|()| file.rewind()).map_err(local)?;
+                file.set_len(0).and_then(|()| file.rewind()).map_err(DownloadError::File)?;
                 (have, self.version) = (0, version_of(response.headers()));
             }
-            status => {
-                let why = format!("the server answered {status}");
-                let is_overloaded = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-                return Err(if is_overloaded { Broken::Perhaps(why) } else { Broken::Finally(why) });
-            }
+            status => return Err(DownloadError::Status(status)),
         }
         let length =
             response.headers().get("Content-Length").and_then(|it| it.to_str().ok()?.parse::<u64>().ok());
         let total = length.map(|length| have + length);
         let mut body = response.into_body().into_reader();
         let mut progress = Progress::new(self.uri, total, self.report);
-        let mut piece = vec![0; PIECE];
+        let mut piece = vec![0; CHUNK_BYTES];
         loop {
             let length = match body.read(&mut piece) {
                 Ok(0) => break,
                 Ok(length) => length,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(error) => return Err(Broken::Perhaps(format!("the download broke: {error}"))),
+                Err(error) => return Err(DownloadError::Body(error)),
             };
-            file.write_all(&piece[..length]).map_err(local)?;
+            file.write_all(&piece[..length]).map_err(DownloadError::File)?;
             have += length as u64;
             progress.reached(have);
         }
         if total.is_some_and(|total| have < total) {
-            return Err(Broken::Perhaps(format!("the download broke after {have} bytes")));
+            return Err(DownloadError::Truncated { n_bytes: have });
         }
         progress.done(have);
         Ok(())
@@ -142,13 +161,13 @@ impl Download<'_> {
 }
 
 fn version_of(headers: &HeaderMap) -> Option<String> {
-    // A weak tag does not promise the same bytes.
+    // A weak ETag does not guarantee identical bytes.
     let tag = headers.get("ETag").and_then(|tag| tag.to_str().ok()).filter(|tag| !tag.starts_with("W/"));
     let version = tag.or_else(|| headers.get("Last-Modified")?.to_str().ok());
     version.map(str::to_owned)
 }
 
-/// Shows how far a download is.
+/// Reports the progress of a download.
 pub(crate) struct Progress<'a> {
     uri: &'a str,
     total: Option<u64>,
@@ -157,7 +176,7 @@ pub(crate) struct Progress<'a> {
     report: &'a dyn Fn(&str),
 }
 
-#[expect(clippy::disallowed_methods, reason = "a process of its own, which tells people how long it takes")]
+#[expect(clippy::disallowed_methods, reason = "reports wall-clock time, and does not run on an actor")]
 impl<'a> Progress<'a> {
     pub(crate) fn new(uri: &'a str, total: Option<u64>, report: &'a dyn Fn(&str)) -> Progress<'a> {
         let now = Instant::now();
@@ -183,8 +202,8 @@ fn megabytes(bytes: u64) -> String {
     format!("{:.1} MB", bytes as f64 / 1e6)
 }
 
-/// Few frameworks use FTP, so this is left to `curl`, where it is installed.
-fn ftp(uri: &str, to: &Path, stall: Duration) -> Result<(), String> {
+/// Downloads over FTP by running `curl`, which must be installed. Few frameworks use FTP.
+fn ftp(uri: &str, to: &Path, stall: Duration) -> Result<(), DownloadError> {
     let stall = stall.as_secs().max(1).to_string();
     let mut curl = Command::new("curl");
     curl.args(["--silent", "--show-error", "--fail", "--location", "--globoff"]);
@@ -200,7 +219,7 @@ mod tests {
 
     use super::*;
 
-    /// Answers one request after the other, and returns the ranges that were asked for.
+    /// Serves the responses in order. The thread returns the ranges that were requested.
     fn serve(answers: Vec<String>) -> (String, thread::JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let uri = format!("http://{}/file", listener.local_addr().unwrap());
@@ -224,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_download_goes_on_where_it_stopped() {
+    fn interrupted_download_is_resumed() {
         let directory = tempfile::tempdir().unwrap();
         let to = directory.path().join("file");
         let answers =
@@ -237,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_final_and_named() {
+    fn client_error_is_reported_without_retry() {
         let directory = tempfile::tempdir().unwrap();
         let (uri, _) = serve(vec![answer("404 Not Found", 0, "")]);
         let error =
@@ -246,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_server_is_given_up() {
+    fn stalled_server_times_out() {
         let directory = tempfile::tempdir().unwrap();
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let uri = format!("http://{}/file", silent.local_addr().unwrap());

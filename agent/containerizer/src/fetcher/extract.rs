@@ -1,4 +1,5 @@
-//! Extracts archives. No file of an archive lands outside of the directory, and the disk never becomes full.
+//! Extracts archives, with protection against path traversal and against decompression bombs that would fill
+//! the disk.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
@@ -10,17 +11,18 @@ use lzma_rust2::XzReader;
 
 use super::FetchError;
 
-/// The part of the disk that an archive leaves free.
+/// The fraction of the disk that extraction must leave free.
 const FREE_MIN: f64 = 0.02;
-/// How often the disk is looked at.
+/// The number of bytes read between checks of the free space.
 const CHECKED_BYTES: u64 = 1 << 20;
-/// The room that even a small file takes.
+/// The disk space that even a small file occupies.
 const BLOCK_BYTES: f64 = 4096.0;
 
-/// Tells how many bytes may still be written.
+/// Returns how many more bytes may be written.
 type Spare<'a> = &'a dyn Fn() -> f64;
 
-/// Extracts an archive into a directory. Its format shows in `name`. Returns false for other files.
+/// Extracts an archive into a directory. The extension of `name` selects the format. Returns false if the
+/// file is not an archive.
 pub(super) fn extract(archive: &Path, name: &str, directory: &Path) -> Result<bool, FetchError> {
     extract_within(archive, name, directory, &|| spare_bytes(directory))
 }
@@ -47,7 +49,7 @@ fn extract_within(
     } else if ends(&[".gz"]) {
         open().and_then(|file| {
             let to = directory.join(&name[..name.len() - ".gz".len()]);
-            let mut from = Guarded { inner: MultiGzDecoder::new(file), spare, unchecked: 0 };
+            let mut from = DiskSpaceGuard { inner: MultiGzDecoder::new(file), spare, unchecked: 0 };
             io::copy(&mut from, &mut File::create(to)?).map(drop)
         })
     } else {
@@ -61,16 +63,16 @@ fn extract_within(
 }
 
 fn unpack(tar: impl Read, directory: &Path, spare: Spare<'_>) -> io::Result<()> {
-    let mut archive = tar::Archive::new(Guarded { inner: tar, spare, unchecked: 0 });
+    let mut archive = tar::Archive::new(DiskSpaceGuard { inner: tar, spare, unchecked: 0 });
     let mut directories = Vec::new();
     let checked = |done: io::Result<bool>, name: &Path| match done {
         Ok(true) => Ok(()),
-        Ok(false) => Err(io::Error::other(format!("`{}` leads out of the sandbox", name.display()))),
+        Ok(false) => Err(io::Error::other(format!("`{}` escapes the sandbox", name.display()))),
         Err(error) => Err(error),
     };
     for entry in archive.entries()? {
         let mut entry = entry?;
-        // Last, because one that may not be written would keep out its own files.
+        // Unpack directories last, because a read-only directory would block its own files.
         if entry.header().entry_type().is_dir() {
             directories.push(entry);
             continue;
@@ -87,9 +89,10 @@ fn unpack(tar: impl Read, directory: &Path, spare: Spare<'_>) -> io::Result<()> 
 }
 
 fn unzip(file: BufReader<File>, directory: &Path, spare: Spare<'_>) -> io::Result<()> {
-    // Guarded, because others write to the disk meanwhile.
-    let mut archive = zip::ZipArchive::new(Guarded { inner: file, spare, unchecked: 0 })?;
-    // The library stops a file that is larger than declared. Its own sum is missing for an archive that was written as a stream.
+    // Keep checking the free space, because other processes write to the disk concurrently.
+    let mut archive = zip::ZipArchive::new(DiskSpaceGuard { inner: file, spare, unchecked: 0 })?;
+    // The `zip` crate rejects entries that exceed their declared size. Sum the sizes here, because its own
+    // total is unavailable for streamed archives.
     let mut size = 0.0;
     for index in 0..archive.len() {
         size += archive.by_index_raw(index)?.size() as f64 + BLOCK_BYTES;
@@ -101,14 +104,14 @@ fn unzip(file: BufReader<File>, directory: &Path, spare: Spare<'_>) -> io::Resul
     Ok(())
 }
 
-/// Stops when the disk is nearly full.
-struct Guarded<'a, R> {
+/// A reader that fails when the disk is nearly full.
+struct DiskSpaceGuard<'a, R> {
     inner: R,
     spare: Spare<'a>,
     unchecked: u64,
 }
 
-impl<R: Read> Read for Guarded<'_, R> {
+impl<R: Read> Read for DiskSpaceGuard<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.inner.read(buffer)?;
         self.unchecked += length as u64;
@@ -122,7 +125,7 @@ impl<R: Read> Read for Guarded<'_, R> {
     }
 }
 
-impl<R: Seek> Seek for Guarded<'_, R> {
+impl<R: Seek> Seek for DiskSpaceGuard<'_, R> {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         self.inner.seek(to)
     }
@@ -146,24 +149,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_that_lead_out_of_the_directory_are_refused() {
+    fn paths_that_escape_the_directory_are_refused() {
         let outer = tempfile::tempdir().unwrap();
         let (inner, archive) = (outer.path().join("sandbox"), outer.path().join("x.tar"));
         fs::create_dir(&inner).unwrap();
         let mut bytes = Vec::new();
         let mut header = tar::Header::new_gnu();
         header.set_size(3);
-        // `set_path` refuses such a name.
+        // `set_path` rejects such a name.
         header.as_gnu_mut().unwrap().name[..6].copy_from_slice(b"../bad");
         header.set_cksum();
         bytes.write_all(header.as_bytes()).unwrap();
         bytes.extend([b'x'; 512]);
         fs::write(&archive, bytes).unwrap();
         let error = extract(&archive, "x.tar", &inner).unwrap_err();
-        assert!(crate::error::with_causes(&error).contains("`../bad` leads out of the sandbox"), "{error:?}");
+        assert!(mesos_api::error::with_causes(&error).contains("`../bad` escapes the sandbox"), "{error:?}");
         assert!(!outer.path().join("bad").exists());
 
-        // A link out of the directory is made, but nothing is written through it.
+        // A symlink that points outside the directory is created, but nothing is written through it.
         let mut tar = tar::Builder::new(File::create(&archive).unwrap());
         let mut link = tar::Header::new_gnu();
         link.set_entry_type(tar::EntryType::Symlink);
@@ -211,7 +214,7 @@ mod tests {
             let written = || fs::metadata(directory.join("zeros")).map_or(0, |it| it.len());
             let error =
                 extract_within(&archive, name, directory, &|| ROOM as f64 - written() as f64).unwrap_err();
-            assert!(crate::error::with_causes(&error).contains(why), "{name}: {error:?}");
+            assert!(mesos_api::error::with_causes(&error).contains(why), "{name}: {error:?}");
             assert!(written() <= ROOM, "{name}");
             if why == full {
                 assert!(extract_within(&archive, name, directory, &|| f64::INFINITY).unwrap());

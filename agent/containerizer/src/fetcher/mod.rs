@@ -3,65 +3,64 @@
 //! It is a separate process that runs as the container's user, so that a framework can fetch only local files which
 //! that user may read.
 
-pub(crate) mod cache;
-pub(crate) mod download;
+pub mod cache;
+pub mod download;
 mod extract;
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
+use std::{fs, io};
 
-use api::v1::command_info::Uri;
+use mesos_api::error::with_causes;
+use mesos_api::v1::command_info::Uri;
 use serde::{Deserialize, Serialize};
 
-use self::download::download;
+use self::download::{DownloadError, download};
 use self::extract::extract;
-use crate::error::with_causes;
 
-/// How an agent fetches.
+/// The fetcher settings from the agent's flags.
 #[derive(Debug, Clone)]
-pub(crate) struct FetcherSettings {
-    /// The directory that relative URIs start from.
-    pub(crate) frameworks_home: Option<PathBuf>,
-    /// The directory of Hadoop, whose client fetches from other file systems.
-    pub(crate) hadoop_home: Option<PathBuf>,
-    /// How long a server may send nothing.
-    pub(crate) stall: Duration,
-    /// The directory of the cache.
-    pub(crate) cache: PathBuf,
-    /// How large the cache may become.
-    pub(crate) cache_bytes: u64,
+pub struct FetcherSettings {
+    /// The base directory of relative URIs.
+    pub frameworks_home: Option<PathBuf>,
+    /// The Hadoop installation whose client fetches all other URI schemes.
+    pub hadoop_home: Option<PathBuf>,
+    /// The idle timeout of downloads.
+    pub stall: Duration,
+    /// The cache directory.
+    pub cache: PathBuf,
+    /// The maximum size of the cache.
+    pub cache_bytes: u64,
 }
 
 /// The fetcher's input.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Orders {
+pub struct FetchRequest {
     /// The URIs to fetch, in order.
     pub(crate) items: Vec<Item>,
-    /// The directory to fetch them to.
+    /// The destination directory.
     pub(crate) sandbox: PathBuf,
-    /// The directory that relative URIs start from.
+    /// The base directory of relative URIs.
     pub(crate) frameworks_home: Option<PathBuf>,
-    /// The directory of Hadoop, whose client fetches from other file systems.
+    /// The Hadoop installation whose client fetches all other URI schemes.
     pub(crate) hadoop_home: Option<PathBuf>,
-    /// How long a server may send nothing.
+    /// The idle timeout of downloads.
     pub(crate) stall_seconds: u64,
 }
 
-/// A URI, with options.
+/// One URI to fetch, with its options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Item {
     pub(crate) uri: String,
-    /// Whether to make the file executable. Then it is not extracted.
+    /// Whether to make the file executable. An executable file is not extracted.
     pub(crate) executable: bool,
     /// Whether to extract the file if it is an archive.
     pub(crate) extract: bool,
     /// The file name in the sandbox; by default the last part of the URI.
     pub(crate) output_file: Option<String>,
-    /// The file in the agent's cache.
+    /// The path of the file in the fetcher cache, if it is cached.
     pub(crate) cached: Option<PathBuf>,
 }
 
@@ -91,14 +90,14 @@ pub(crate) enum FetchError {
     #[error("could not fetch `{uri}` to `{to}`")]
     Copy { uri: String, to: PathBuf, source: io::Error },
     #[error("could not download `{uri}`: {reason}")]
-    Download { uri: String, reason: String },
+    Download { uri: String, reason: DownloadError },
     #[error("could not extract `{archive}`{reason}")]
     Extract { archive: PathBuf, reason: String, source: io::Error },
 }
 
 /// Fetches all URIs. Writes errors to stderr, which is a file in the sandbox.
-pub(super) fn main(orders: &Orders) -> ExitCode {
-    match orders.items.iter().try_for_each(|item| fetch(item, orders)) {
+pub fn main(request: &FetchRequest) -> ExitCode {
+    match request.items.iter().try_for_each(|item| fetch(item, request)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{}", with_causes(&error));
@@ -107,9 +106,9 @@ pub(super) fn main(orders: &Orders) -> ExitCode {
     }
 }
 
-fn fetch(item: &Item, orders: &Orders) -> Result<(), FetchError> {
-    let source = source(&item.uri, orders.frameworks_home.as_deref())?;
-    let to = orders.sandbox.join(target(item)?);
+fn fetch(item: &Item, request: &FetchRequest) -> Result<(), FetchError> {
+    let source = source(&item.uri, request.frameworks_home.as_deref())?;
+    let to = request.sandbox.join(target(item)?);
     let failed = |source| FetchError::Copy { uri: item.uri.clone(), to: to.clone(), source };
     if let Some(parent) = to.parent() {
         fs::create_dir_all(parent).map_err(failed)?;
@@ -120,15 +119,16 @@ fn fetch(item: &Item, orders: &Orders) -> Result<(), FetchError> {
     match (&item.cached, source) {
         // The archive itself stays in the cache.
         (Some(cached), _) if extracts && extract(cached, &name, directory)? => return Ok(()),
-        // This calls `copy_file_range`, which makes a reflink where the file system has them.
+        // `fs::copy` calls copy_file_range(2), which creates a reflink if the filesystem supports it.
         (Some(path), _) => drop(fs::copy(path, &to).map_err(failed)?),
         (None, Source::Local(path)) => drop(fs::copy(path, &to).map_err(failed)?),
         (None, Source::Network) => {
-            let stall = Duration::from_secs(orders.stall_seconds);
+            let stall = Duration::from_secs(request.stall_seconds);
             download(&item.uri, &to, stall, &|line| eprintln!("{line}"))?;
         }
         (None, Source::Hadoop) => {
-            let program = orders.hadoop_home.as_ref().map_or("hadoop".into(), |home| home.join("bin/hadoop"));
+            let program =
+                request.hadoop_home.as_ref().map_or("hadoop".into(), |home| home.join("bin/hadoop"));
             let copied = run(Command::new(program).args(["fs", "-copyToLocal", &item.uri]).arg(&to));
             copied.map_err(|reason| FetchError::Download { uri: item.uri.clone(), reason })?;
         }
@@ -142,16 +142,16 @@ fn fetch(item: &Item, orders: &Orders) -> Result<(), FetchError> {
     Ok(())
 }
 
-/// The place of a file to fetch.
+/// Where a URI is fetched from.
 #[derive(Debug, PartialEq, Eq)]
 enum Source {
     Local(PathBuf),
     Network,
-    /// The client of Hadoop knows it: hdfs, s3a and others.
+    /// Any other scheme, such as `hdfs` or `s3a`. Fetched with the Hadoop client.
     Hadoop,
 }
 
-/// Validates a URI and returns the place that it refers to.
+/// Validates a URI and returns its source.
 fn source(uri: &str, home: Option<&Path>) -> Result<Source, FetchError> {
     if uri.is_empty() || uri.contains(['\\', '\'', '\0']) {
         return Err(FetchError::Characters(uri.escape_debug().to_string()));
@@ -178,7 +178,7 @@ fn source(uri: &str, home: Option<&Path>) -> Result<Source, FetchError> {
     home.map(|home| Source::Local(home.join(uri))).ok_or_else(|| FetchError::Relative(uri.to_owned()))
 }
 
-/// The path of the file, relative to the sandbox.
+/// Returns the destination path, relative to the sandbox.
 fn target(item: &Item) -> Result<PathBuf, FetchError> {
     let name = match &item.output_file {
         Some(name) => name.as_str(),
@@ -193,18 +193,18 @@ fn target(item: &Item) -> Result<PathBuf, FetchError> {
     }
 }
 
-/// Runs a program until it ends. If it fails, returns its error output.
-fn run(command: &mut Command) -> Result<(), String> {
+/// Runs a program to completion. On failure, the error includes its stderr.
+fn run(command: &mut Command) -> Result<(), DownloadError> {
     let program = command.get_program().to_string_lossy().into_owned();
     let child = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn();
     let output = child
         .and_then(|child| child.wait_with_output())
-        .map_err(|error| format!("`{program}` could not be run: {error}"))?;
+        .map_err(|error| DownloadError::Spawn { program: program.clone(), error })?;
     if output.status.success() {
         return Ok(());
     }
     let message: String = String::from_utf8_lossy(&output.stderr).trim().chars().take(500).collect();
-    Err(format!("`{program}` ended with {}: {message}", output.status))
+    Err(DownloadError::Exit { program, status: output.status, stderr: message })
 }
 
 #[cfg(test)]
@@ -262,19 +262,19 @@ mod tests {
             Item { executable: true, output_file: Some("bin/run".into()), ..item(&path("run")) },
             item(&format!("file://{}", path("x.tar.gz"))),
         ];
-        let orders = Orders {
+        let request = FetchRequest {
             items,
             sandbox: sandbox.path().into(),
             frameworks_home: None,
             hadoop_home: None,
             stall_seconds: 60,
         };
-        orders.items.iter().try_for_each(|item| fetch(item, &orders)).unwrap();
+        request.items.iter().try_for_each(|item| fetch(item, &request)).unwrap();
         let mode = fs::metadata(sandbox.path().join("bin/run")).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o755);
         assert_eq!(fs::read_to_string(sandbox.path().join("inner")).unwrap(), "inside");
         assert!(sandbox.path().join("x.tar.gz").exists(), "the archive stays");
-        let error = fetch(&item(&path("absent")), &orders).unwrap_err();
+        let error = fetch(&item(&path("absent")), &request).unwrap_err();
         assert!(error.to_string().starts_with("could not fetch"), "{error}");
     }
 }

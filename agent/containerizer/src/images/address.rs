@@ -1,21 +1,21 @@
-//! Finds the registry of an image, and its mirrors.
+//! Resolves the registry URL and the mirrors for an image.
 
 use std::net::Ipv4Addr;
 
 use super::{ImageSettings, Reference};
 
-/// An address from a flag. It has TLS, unless it begins with `http://`.
+/// Normalizes an address from a flag. The scheme defaults to `https://`.
 fn complete(address: &str) -> String {
     let address = address.trim().trim_end_matches('/');
     if address.contains("://") { address.to_owned() } else { format!("https://{address}") }
 }
 
-/// With the port, if there is one.
+/// Returns the host, including the port if there is one.
 pub(super) fn host(address: &str) -> &str {
     address.split("://").last().unwrap_or_default()
 }
 
-/// Such as `https://quay.io`.
+/// Returns the base URL of an image's registry, such as `https://quay.io`.
 pub(super) fn of(settings: &ImageSettings, reference: &Reference) -> String {
     let default = complete(&settings.registry);
     let Some(named) = reference.registry.as_deref().filter(|it| *it != host(&default)) else {
@@ -30,7 +30,7 @@ pub(super) fn of(settings: &ImageSettings, reference: &Reference) -> String {
     }
 }
 
-/// Only the default registry has mirrors.
+/// Returns the mirror URLs for an image. Only the default registry has mirrors.
 pub(super) fn mirrors(settings: &ImageSettings, reference: &Reference) -> Vec<String> {
     let is_default = of(settings, reference) == complete(&settings.registry);
     settings.mirrors.split(',').filter(|it| is_default && !it.trim().is_empty()).map(complete).collect()
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_this_machine_and_port_80_are_asked_without_tls() {
+    fn only_loopback_and_port_80_use_plain_http() {
         let (registry, mirrors) = ("localhost:7".to_owned(), "a, http://b/".to_owned());
         let settings = ImageSettings { registry, mirrors, ..ImageSettings::in_directory("/w".as_ref()) };
         let image = |host: &str| format!("{host}/image").parse::<Reference>().unwrap();

@@ -1,4 +1,4 @@
-//! Copies the layers of an image into one directory, for machines that cannot mount the file system overlay.
+//! The copy backend: flattens an image's layers into one directory, for hosts that cannot mount overlayfs.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
@@ -11,18 +11,18 @@ use rustix::fs::{XattrFlags, lgetxattr, lsetxattr};
 
 use super::layer::opaque;
 
-/// The rights that a program gets by its file, as `ping` does.
+/// The extended attribute that holds file capabilities, as used by `ping`. See capabilities(7).
 const CAPABILITIES: &str = "security.capability";
 
-/// `layers` are the directories of unpacked layers, the lowest one first.
-pub(in crate::containers) fn copy(layers: impl Iterator<Item = PathBuf>, to: &Path) -> io::Result<()> {
+/// Copies the unpacked `layers`, lowest first, into `to`.
+pub(crate) fn copy(layers: impl Iterator<Item = PathBuf>, to: &Path) -> io::Result<()> {
     for layer in layers {
         Layer::default().merge(&layer, to)?;
     }
     Ok(())
 }
 
-/// The copies of files in a layer that have several names, by the number of the file.
+/// Maps the inode number of each hard-linked file in a layer to its first copy.
 #[derive(Default)]
 struct Layer(BTreeMap<u64, PathBuf>);
 
@@ -39,7 +39,7 @@ impl Layer {
                 remove(&to)?;
             }
             if found.file_type().is_char_device() && found.rdev() == 0 {
-                // A removed file.
+                // A whiteout.
                 continue;
             }
             if found.is_dir() {
@@ -51,11 +51,11 @@ impl Layer {
                 fs::hard_link(first, &to)?;
                 continue;
             } else {
-                one(&from, &to, &found)?;
+                copy_entry(&from, &to, &found)?;
             }
             lchown(&to, Some(found.uid()), Some(found.gid()))?;
             if !found.is_symlink() {
-                // A change of the owner takes away the bits of `su` and the like.
+                // Set the mode after the owner, because chown(2) clears the setuid and setgid bits.
                 fs::set_permissions(&to, found.permissions())?;
             }
             if found.nlink() > 1 && !found.is_dir() {
@@ -66,8 +66,8 @@ impl Layer {
     }
 }
 
-/// Copies anything but a directory.
-fn one(from: &Path, to: &Path, found: &Metadata) -> io::Result<()> {
+/// Copies a regular file, symlink or special file.
+fn copy_entry(from: &Path, to: &Path, found: &Metadata) -> io::Result<()> {
     if found.is_symlink() {
         return symlink(fs::read_link(from)?, to);
     }
@@ -100,11 +100,8 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root: cargo xtask privileged"]
     fn upper_layers_replace_and_remove_files_of_lower_ones() {
-        if !nix::unistd::geteuid().is_root() {
-            assert!(std::env::var("CI").as_deref() != Ok("true"), "needs root");
-            return eprintln!("skipped upper_layers_replace_and_remove_files_of_lower_ones: needs root");
-        }
         let directory = tempfile::tempdir().unwrap();
         let [lower, upper, to, host] =
             ["lower", "upper", "to", "host"].map(|name| directory.path().join(name));

@@ -1,4 +1,4 @@
-//! The hashes by which layers are named and checked.
+//! The SHA-256 digests that name and verify layers.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -6,16 +6,16 @@ use std::path::Path;
 
 use ring::digest::{Context as Hash, Digest, SHA256};
 
-/// How much of its hash names a layer. Whole ones would not fit into the options of a mount.
+/// The number of hex digits in a layer's name. Full digests would not fit in the overlayfs mount options.
 pub(super) const NAME_LENGTH: usize = 24;
 
-/// The name of the layer with this digest.
+/// Returns the layer name for a digest, or `None` if it is not a SHA-256 digest.
 pub(super) fn name_of(digest: &str) -> Option<&str> {
     let hash = digest.strip_prefix("sha256:")?;
     hash.bytes().all(|byte| byte.is_ascii_hexdigit()).then(|| hash.get(..NAME_LENGTH))?
 }
 
-/// The SHA-256 of a file, as hexadecimal digits.
+/// Returns the SHA-256 of a file in hex.
 pub(super) fn hash(file: &Path) -> io::Result<String> {
     let mut file = File::open(file)?;
     let (mut hash, mut piece) = (Hash::new(&SHA256), vec![0; 1 << 20]);

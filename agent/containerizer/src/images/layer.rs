@@ -1,4 +1,5 @@
-//! Unpacks a layer. Files that it removes from lower layers are noted in the way that the kernel's overlay file system reads.
+//! Unpacks a layer and converts its OCI whiteouts to the overlayfs format. See `layer.md` in the OCI image
+//! spec.
 
 use std::fs;
 use std::io::{self, BufReader, Read};
@@ -9,17 +10,19 @@ use nix::unistd::geteuid;
 use rustix::fs::{XattrFlags, setxattr};
 use tar::Archive;
 
-use crate::containers::launch::is_administrator;
+use crate::launch::has_sys_admin;
 
-/// How much is read at once.
-const PIECE: usize = 256 << 10;
-/// The prefix of a removed file, and the name that hides all lower files of a directory.
-const REMOVED: &str = ".wh.";
-const ONLY_THIS: &str = ".wh..wh..opq";
+/// The read buffer size.
+const CHUNK_BYTES: usize = 256 << 10;
+/// The prefix of a whiteout, and the name of the opaque whiteout, which hides all lower entries of a
+/// directory.
+const WHITEOUT_PREFIX: &str = ".wh.";
+const OPAQUE_WHITEOUT: &str = ".wh..wh..opq";
 
-/// The attribute of a directory that hides all lower files. Others than root cannot set the one that the kernel reads.
+/// Returns the extended attribute that marks a directory as opaque. Only root can set the `trusted` attribute
+/// that the kernel reads.
 pub(super) fn opaque() -> &'static str {
-    if is_administrator() { "trusted.overlay.opaque" } else { "user.overlay.opaque" }
+    if has_sys_admin() { "trusted.overlay.opaque" } else { "user.overlay.opaque" }
 }
 
 pub(super) fn unpack(mut blob: impl Read, to: &Path) -> io::Result<()> {
@@ -27,9 +30,9 @@ pub(super) fn unpack(mut blob: impl Read, to: &Path) -> io::Result<()> {
     blob.by_ref().take(4).read_to_end(&mut magic)?;
     let is_gzip = magic.starts_with(&[0x1f, 0x8b]);
     let is_zstd = matches!(magic[..], [0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18]);
-    let blob = BufReader::with_capacity(PIECE, io::Cursor::new(magic).chain(blob));
+    let blob = BufReader::with_capacity(CHUNK_BYTES, io::Cursor::new(magic).chain(blob));
     if is_zstd {
-        return entries(super::zstd::Frames::new(blob), to);
+        return entries(super::zstd::MultiFrameDecoder::new(blob), to);
     }
     if is_gzip { entries(flate2::bufread::MultiGzDecoder::new(blob), to) } else { entries(blob, to) }
 }
@@ -41,19 +44,20 @@ fn entries(tar: impl Read, to: &Path) -> io::Result<()> {
     archive.set_preserve_permissions(true);
     archive.set_preserve_ownerships(geteuid().is_root());
     archive.set_overwrite(true);
-    let refused = |path: &Path| io::Error::other(format!("`{}` leads out of the image", path.display()));
+    let refused =
+        |path: &Path| io::Error::other(format!("`{}` escapes the image's root filesystem", path.display()));
     for entry in archive.entries()? {
         let mut entry = entry?;
         let path = entry.path()?.into_owned();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
-        let Some(removed) = name.strip_prefix(REMOVED) else {
+        let Some(removed) = name.strip_prefix(WHITEOUT_PREFIX) else {
             if !entry.unpack_in(&to)? {
                 return Err(refused(&path));
             }
             continue;
         };
         let above = directory(&to, path.parent().unwrap_or(Path::new("")))?.ok_or_else(|| refused(&path))?;
-        if name == ONLY_THIS {
+        if name == OPAQUE_WHITEOUT {
             setxattr(&above, opaque(), b"y", XattrFlags::empty())?;
         } else {
             mknod(&above.join(removed), SFlag::S_IFCHR, Mode::empty(), 0)?;
@@ -62,7 +66,8 @@ fn entries(tar: impl Read, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes a directory of the image. `None` if links lead out of it.
+/// Creates a directory under `root`. Returns `None` if the path escapes `root`, for example through a
+/// symlink.
 fn directory(root: &Path, path: &Path) -> io::Result<Option<PathBuf>> {
     let mut at = root.to_owned();
     for part in path.components() {
@@ -99,7 +104,7 @@ mod tests {
             header.set_uid(0);
             header.set_gid(0);
             header.set_mtime(0);
-            // `set_path` refuses what an attacker would write.
+            // `set_path` rejects the paths that an attacker would use.
             header.as_gnu_mut().unwrap().name[..path.len()].copy_from_slice(path.as_bytes());
             match link {
                 Some(to) => {
@@ -116,11 +121,8 @@ mod tests {
     }
 
     #[test]
-    fn removed_files_are_noted_and_nothing_leaves_the_directory() {
-        if !nix::unistd::geteuid().is_root() {
-            assert!(std::env::var("CI").as_deref() != Ok("true"), "needs root");
-            return eprintln!("skipped removed_files_are_noted_and_nothing_leaves_the_directory: needs root");
-        }
+    #[ignore = "needs root: cargo xtask privileged"]
+    fn whiteouts_are_converted_and_paths_cannot_escape() {
         let directory = tempfile::tempdir().unwrap();
         let to = directory.path().join("layer");
         unpack(tar(&[("a/.wh.gone", None), ("file", None)]), &to).unwrap();

@@ -1,12 +1,15 @@
 //! The documents that describe an image, in the forms of Docker and OCI.
+//!
+//! The types of the `oci-spec` crate reject documents that these accept: they require `architecture`, `os` and `rootfs`
+//! in a config (legacy `docker save` archives have no `rootfs`), and `mediaType` and `size` in every descriptor.
 
 use serde::Deserialize;
 
 use super::Runtime;
 
-/// Something that is named by its hash.
+/// An OCI descriptor: a reference to content by its digest.
 #[derive(Debug, Clone, Deserialize)]
-pub(super) struct Blob {
+pub(super) struct Descriptor {
     pub(super) digest: String,
     #[serde(default)]
     pub(super) platform: Option<Platform>,
@@ -18,32 +21,32 @@ pub(super) struct Platform {
     os: String,
 }
 
-/// A manifest, or a list of manifests for different machines.
+/// An image manifest, or an index of manifests for different platforms.
 #[derive(Debug, Deserialize)]
 pub(super) struct Manifest {
-    pub(super) config: Option<Blob>,
+    pub(super) config: Option<Descriptor>,
     #[serde(default)]
-    pub(super) layers: Vec<Blob>,
+    pub(super) layers: Vec<Descriptor>,
     #[serde(default)]
-    pub(super) manifests: Vec<Blob>,
+    pub(super) manifests: Vec<Descriptor>,
 }
 
-/// An entry of `manifest.json` in an archive of `docker save`.
+/// An entry of `manifest.json` in a `docker save` archive.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Saved {
+pub(super) struct ArchiveManifest {
     pub(super) config: String,
     pub(super) layers: Vec<String>,
 }
 
-/// The description of an image.
+/// An image config.
 #[derive(Debug, Default, Deserialize)]
-pub(super) struct Config {
+pub(super) struct ImageConfig {
     #[serde(default)]
     pub(super) config: Option<Runtime>,
 }
 
-/// That of this machine, as Docker calls it.
+/// Returns the host's architecture under its Docker name, such as `amd64`.
 pub(crate) fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -53,8 +56,8 @@ pub(crate) fn architecture() -> &'static str {
 }
 
 impl Manifest {
-    /// The manifest for this machine, if this is a list.
-    pub(super) fn for_this_machine(&self) -> Option<&Blob> {
+    /// Returns the manifest for the host's platform, if this is an index.
+    pub(super) fn for_host_platform(&self) -> Option<&Descriptor> {
         let fits = |platform: &Platform| platform.architecture == architecture() && platform.os == "linux";
         let exact = self.manifests.iter().find(|it| it.platform.as_ref().is_some_and(fits));
         exact.or_else(|| self.manifests.iter().find(|it| it.platform.is_none()))

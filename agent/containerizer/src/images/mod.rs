@@ -1,8 +1,10 @@
-//! Images of containers, from archives and registries. All containers share the layers of an image; each has its changes for itself.
+//! Container images from registries and local archives. Containers share an image's layers, and each has its
+//! own writable layer.
 
 mod address;
 mod copy;
 mod digest;
+mod error;
 mod layer;
 mod manifest;
 mod progress;
@@ -19,18 +21,21 @@ use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
-use api::v1::{CommandInfo, ContainerInfo, Secret};
 use libprocess::metrics::TimerMetric;
 use libprocess::{Context, Future, Process, Promise};
+use mesos_api::error::with_causes;
+use mesos_api::v1::{CommandInfo, ContainerInfo, Secret};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::copy::copy;
+use self::error::{CredentialsError, PullError};
 pub(super) use self::manifest::architecture;
 use self::progress::{Open, Progress};
-pub use self::prune::ImageGcConfig;
-use self::prune::InUse;
+use self::prune::ImagesInUse;
 pub(super) use self::prune::LAYERS;
+pub use self::prune::{GcConfigError, ImageGcConfig, PruneError};
+pub use self::reference::InvalidReference;
 pub(super) use self::reference::Reference;
 pub(super) use self::registry::account;
 use self::store::Store;
@@ -39,36 +44,38 @@ use super::isolators::secrets::Secrets;
 use super::launch::Program;
 use super::long_wait::on_own_thread;
 
-/// How soon a garbage collection that pulls have prevented is tried again. A whole interval later, there may be a pull again.
+/// The delay before retrying a garbage collection that a pull blocked. After a full interval, another pull
+/// may be running.
 const GC_RETRY: Duration = Duration::from_secs(10);
 
-/// What the flags say about images.
+/// The image settings from the agent's flags.
 #[derive(Debug, Clone)]
-pub(crate) struct ImageSettings {
+pub struct ImageSettings {
     /// `--docker_store_dir`
-    pub(crate) store: PathBuf,
-    /// `--docker_registry`: an address, or a directory of archives.
-    pub(crate) registry: String,
+    pub store: PathBuf,
+    /// `--docker_registry`: a URL, or a directory of archives.
+    pub registry: String,
     /// `--docker_registry_mirrors`
-    pub(crate) mirrors: String,
+    pub mirrors: String,
     /// `--docker_config`: the JSON with credentials.
-    pub(crate) accounts: Option<String>,
-    /// Where tasks find theirs.
-    pub(crate) secrets: Secrets,
-    pub(crate) stall: Duration,
-    /// Where the root file systems of containers are.
-    pub(crate) provisioned: PathBuf,
-    /// `--image_gc_config`; `None` removes images only when somebody asks for it.
-    pub(crate) gc: Option<ImageGcConfig>,
+    pub accounts: Option<String>,
+    /// Resolves the registry credentials that tasks pass as secrets.
+    pub secrets: Secrets,
+    /// `--fetcher_stall_timeout`: how long a registry may send no data.
+    pub stall: Duration,
+    /// The directory that holds the containers' root filesystems.
+    pub provisioned: PathBuf,
+    /// `--image_gc_config`. With `None`, images are only pruned on request.
+    pub gc: Option<ImageGcConfig>,
 }
 
 impl ImageSettings {
-    /// The JSON with the credentials that come with an image.
-    fn accounts_in(&self, secret: &Secret) -> Result<String, String> {
-        let text = String::from_utf8(self.secrets.resolve(secret)?).map_err(|_| "it is not text in UTF-8")?;
+    /// Resolves an image's `config` secret to the Docker config JSON with its credentials.
+    fn resolve_credentials(&self, secret: &Secret) -> Result<String, CredentialsError> {
+        let text = String::from_utf8(self.secrets.resolve(secret)?).map_err(|_| CredentialsError::NotUtf8)?;
         match serde_json::from_str::<serde_json::Value>(&text) {
             Ok(value) if value.is_object() => Ok(text),
-            _ => Err("it is not the JSON that `docker login` writes".to_owned()),
+            _ => Err(CredentialsError::NotDockerConfig),
         }
     }
 }
@@ -89,10 +96,10 @@ impl ImageSettings {
     }
 }
 
-/// What an image says about the programs in it.
+/// The execution parameters from an image's config.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct Runtime {
+pub struct Runtime {
     #[serde(deserialize_with = "null_is_empty")]
     pub(crate) env: Vec<String>,
     #[serde(deserialize_with = "null_is_empty")]
@@ -109,73 +116,77 @@ fn null_is_empty<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<String
 
 /// An image that is in the store.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Image {
+pub struct Image {
     /// The names of the layers' directories in the store, the lowest one first.
     pub(crate) layers: Vec<String>,
     pub(crate) runtime: Runtime,
 }
 
-pub(super) type Pulled = Result<Arc<Image>, String>;
+/// The outcome of a pull, shared by all containers that wait for the image.
+pub(super) type PullResult = Result<Arc<Image>, Arc<PullError>>;
 
-/// The image that a container asks for.
-pub(super) fn image_of(container: Option<&ContainerInfo>) -> Option<&api::v1::Image> {
+/// Returns the Docker image that a Mesos container requests.
+pub(super) fn image_of(container: Option<&ContainerInfo>) -> Option<&mesos_api::v1::Image> {
     let image = container?.mesos.as_ref()?.image.as_ref()?;
     image.docker.is_some().then_some(image)
 }
 
-/// The name of an image, and the credentials for it, encoded: a container that brings none must not wait for those of another.
-type Key = (String, Option<Vec<u8>>);
+/// An image name and its encoded credentials. A container without credentials must not share a pull that uses
+/// another container's.
+type PullKey = (String, Option<Vec<u8>>);
 
-/// The images of an agent. One download serves all who wait for an image.
+/// The actor that manages an agent's images. Concurrent requests for an image share one pull.
 pub(super) struct Images {
     store: Store,
-    in_use: InUse,
-    waiting: BTreeMap<Key, Waiting>,
+    in_use: ImagesInUse,
+    waiting: BTreeMap<PullKey, PendingPull>,
 }
 
 /// The containers that wait for one image.
-struct Waiting {
-    promises: Vec<Promise<Pulled>>,
-    /// To the pull.
+struct PendingPull {
+    promises: Vec<Promise<PullResult>>,
+    /// Sends each container's stderr to the pull, for progress messages.
     listeners: Sender<Open>,
 }
 
 impl Images {
     pub(super) fn new(settings: ImageSettings) -> Images {
-        Images { store: Store::new(settings), in_use: InUse::default(), waiting: BTreeMap::new() }
+        Images { store: Store::new(settings), in_use: ImagesInUse::default(), waiting: BTreeMap::new() }
     }
 
-    /// Pulls an image if it is not there, or if there may be a newer version. `errors` is told how far it is.
+    /// Returns an image, pulling it if it is missing or if `cached` is false. Progress is written to
+    /// `errors`.
     pub(super) fn get(
         &mut self,
-        image: api::v1::Image,
+        image: mesos_api::v1::Image,
         errors: Open,
         ctx: &mut Context<Self>,
-    ) -> Future<Pulled> {
+    ) -> Future<PullResult> {
         let fresh = !image.cached();
         let docker = image.docker.unwrap_or_default();
         let reference = match docker.name.parse::<Reference>() {
             Ok(reference) => reference,
-            Err(why) => return Future::ready(Err(why)),
+            Err(error) => return Future::ready(Err(Arc::new(error.into()))),
         };
         let (promise, pulled) = Promise::new();
         let key = (reference.to_string(), docker.config.as_ref().map(Message::encode_to_vec));
         if let Some(waiting) = self.waiting.get_mut(&key) {
             waiting.promises.push(promise);
-            // An error means that the pull is over, and has nothing more to say.
+            // Sending fails only if the pull has already finished.
             let _ = waiting.listeners.send(errors);
             return pulled;
         }
         let (listeners, listening) = channel();
         let _ = listeners.send(errors);
-        self.waiting.insert(key.clone(), Waiting { promises: vec![promise], listeners });
+        self.waiting.insert(key.clone(), PendingPull { promises: vec![promise], listeners });
         let (store, in_use) = (self.store.clone(), self.in_use.clone());
         let timer = pull_timer(ctx);
-        let done = on_own_thread(ctx, move || -> Pulled {
+        let done = on_own_thread(ctx, move || -> PullResult {
             let _held = in_use.hold();
-            let pull = || -> Result<Image, String> {
-                let accounts = docker.config.as_ref().map(|config| store.settings.accounts_in(config));
-                let accounts = accounts.transpose().map_err(|why| format!("the image's `config`: {why}"))?;
+            let pull = || -> Result<Image, PullError> {
+                let accounts =
+                    docker.config.as_ref().map(|config| store.settings.resolve_credentials(config));
+                let accounts = accounts.transpose()?;
                 let stopwatch = timer.start();
                 let pulled = store.pull(&reference, accounts.as_deref(), &Progress::new(listening));
                 stopwatch.stop();
@@ -187,7 +198,7 @@ impl Images {
             Ok(image)
         });
         ctx.then(done, move |images, done, _| {
-            let outcome = done.unwrap_or_else(|_| Err("the agent ends".to_owned()));
+            let outcome = done.unwrap_or_else(|_| Err(Arc::new(PullError::ShuttingDown)));
             for promise in images.waiting.remove(&key).into_iter().flat_map(|it| it.promises) {
                 promise.set(outcome.clone());
             }
@@ -195,17 +206,17 @@ impl Images {
         pulled
     }
 
-    /// Removes all images but these, and those that containers use.
+    /// Removes every image that is neither excluded nor used by a container.
     pub(super) fn prune(
         &mut self,
         excluded: &[String],
         ctx: &mut Context<Self>,
-    ) -> Future<Result<(), String>> {
+    ) -> Future<Result<(), PruneError>> {
         let always = self.store.settings.gc.as_ref().map_or(Ok(Vec::new()), ImageGcConfig::excluded);
         let excluded: Result<Vec<Reference>, _> = excluded.iter().map(|name| name.parse()).collect();
         let excluded = match (always, excluded) {
             (Ok(always), Ok(excluded)) => [always, excluded].concat(),
-            (Err(why), _) | (_, Err(why)) => return Future::ready(Err(why)),
+            (Err(why), _) | (_, Err(why)) => return Future::ready(Err(why.into())),
         };
         let (store, in_use) = (self.store.clone(), self.in_use.clone());
         ctx.blocking(move || {
@@ -215,7 +226,7 @@ impl Images {
         })
     }
 
-    /// Looks at the disk after the interval, or after `at_most`.
+    /// Schedules a disk usage check after the GC interval or after `at_most`, whichever is shorter.
     fn watch_disk(&mut self, at_most: Duration, ctx: &mut Context<Self>) {
         let Some(gc) = self.store.settings.gc.clone() else { return };
         ctx.delay(gc.interval().min(at_most), move |images, ctx| {
@@ -228,7 +239,10 @@ impl Images {
                 };
                 ctx.then(pruned, |images, pruned, ctx| {
                     if let Ok(Err(error)) = pruned {
-                        tracing::warn!(error, "the disk is full, and no images were removed");
+                        tracing::warn!(
+                            error = with_causes(&error),
+                            "the disk is full, and no images were removed"
+                        );
                         return images.watch_disk(GC_RETRY, ctx);
                     }
                     images.watch_disk(Duration::MAX, ctx);
@@ -251,13 +265,27 @@ impl Process for Images {
     }
 }
 
+/// A container with an image has nothing to execute.
+#[derive(Debug, thiserror::Error)]
+pub enum ProgramError {
+    /// The shell command is empty.
+    #[error("the command is empty")]
+    EmptyCommand,
+    /// The command has no `value`, and the image has neither `Entrypoint` nor `Cmd`.
+    #[error("neither the command nor the image names a program")]
+    NoProgram,
+}
+
 impl Runtime {
-    /// The program of a container, as Mesos combines its command with that of the image.
-    pub(crate) fn program(&self, command: &CommandInfo) -> Result<Program, String> {
+    /// Combines a container's command with the image's entrypoint and command, as Mesos does.
+    ///
+    /// # Errors
+    /// [`ProgramError`] if that leaves nothing to execute.
+    pub fn program(&self, command: &CommandInfo) -> Result<Program, ProgramError> {
         if command.shell.unwrap_or(true) && command.value.is_some() {
-            return Program::of(command).ok_or_else(|| "the command is empty".to_owned());
+            return Program::of(command).ok_or(ProgramError::EmptyCommand);
         }
-        // Without a shell, the first argument is the name of the program.
+        // Without a shell, the first argument is `argv[0]`.
         let given = || command.arguments.iter().skip(usize::from(command.value.is_some())).cloned();
         let words: Vec<String> = match &command.value {
             Some(value) => std::iter::once(value.clone()).chain(given()).collect(),
@@ -270,7 +298,7 @@ impl Runtime {
             None => self.cmd.iter().take(1).cloned().chain(given()).collect(),
         };
         let path = words.first().cloned();
-        let path = path.ok_or("neither the command nor the image names a program")?;
+        let path = path.ok_or(ProgramError::NoProgram)?;
         Ok(Program { path, arguments: words })
     }
 }
@@ -280,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_and_that_of_the_image_are_combined() {
+    fn command_is_combined_with_entrypoint_and_cmd() {
         let words = |words: &[&str]| -> Vec<String> { words.iter().map(|it| (*it).to_owned()).collect() };
         let both = Runtime { entrypoint: words(&["/run"]), cmd: words(&["-v"]), ..Default::default() };
         let only_cmd = Runtime { cmd: words(&["/cmd", "-v"]), ..Default::default() };

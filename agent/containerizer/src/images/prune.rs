@@ -1,4 +1,4 @@
-//! Removes images that nobody uses.
+//! Garbage collection of unused images.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,21 +8,20 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, TryLockError, 
 use serde::{Deserialize, Serialize};
 
 use super::Image;
-use super::reference::Reference;
+use super::reference::{InvalidReference, Reference};
 use super::store::{Store, read};
-use crate::error::with_causes;
 
-/// The file in a container's root file system that names its layers.
-pub(in crate::containers) const LAYERS: &str = "layers";
+/// The file in a container's provisioner directory that lists its layers.
+pub(crate) const LAYERS: &str = "layers";
 
-/// When images are removed without being asked: `--image_gc_config`.
+/// The configuration of automatic image garbage collection (`--image_gc_config`).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ImageGcConfig {
-    /// The part of the disk to keep free, 0 to 1.
+    /// The fraction of the disk to keep free, from 0 to 1.
     #[serde(default = "headroom")]
     image_disk_headroom: f64,
-    /// How often the disk is looked at.
+    /// How often disk usage is checked.
     #[serde(default)]
     image_disk_watch_interval: Interval,
     #[serde(default)]
@@ -44,25 +43,42 @@ impl Default for Interval {
     }
 }
 
-/// An image, as in containers.
+/// An image to keep, in the shape of the `Image` message.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Excluded {
-    docker: Named,
+    docker: DockerImage,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Named {
+struct DockerImage {
     name: String,
+}
+
+/// `--image_gc_config` is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum GcConfigError {
+    /// The JSON is malformed or has an unknown field.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// The headroom is not a fraction.
+    #[error("`image_disk_headroom` must be between 0 and 1")]
+    Headroom,
+    /// The name of an excluded image is invalid.
+    #[error("`excluded_images`: {0}")]
+    ExcludedImage(InvalidReference),
 }
 
 impl ImageGcConfig {
     /// Reads the flag.
-    pub(crate) fn parse(json: &str) -> Result<ImageGcConfig, String> {
-        let config: ImageGcConfig = serde_json::from_str(json).map_err(|error| error.to_string())?;
+    ///
+    /// # Errors
+    /// [`GcConfigError`] if the JSON or one of its values is invalid.
+    pub fn parse(json: &str) -> Result<ImageGcConfig, GcConfigError> {
+        let config: ImageGcConfig = serde_json::from_str(json)?;
         if !(0.0..=1.0).contains(&config.image_disk_headroom) {
-            return Err("`image_disk_headroom` has to be from 0 to 1".to_owned());
+            return Err(GcConfigError::Headroom);
         }
-        config.excluded().map_err(|why| format!("`excluded_images`: {why}"))?;
+        config.excluded().map_err(GcConfigError::ExcludedImage)?;
         Ok(config)
     }
 
@@ -70,27 +86,41 @@ impl ImageGcConfig {
         std::time::Duration::from_nanos(self.image_disk_watch_interval.nanoseconds.max(1_000_000))
     }
 
-    pub(super) fn excluded(&self) -> Result<Vec<Reference>, String> {
+    pub(super) fn excluded(&self) -> Result<Vec<Reference>, InvalidReference> {
         self.excluded_images.iter().map(|image| image.docker.name.parse()).collect()
     }
 
-    /// Whether there is less space on the disk of `directory` than there should be.
+    /// Returns whether the free space on the filesystem of `directory` is below the headroom.
     pub(super) fn is_due(&self, directory: &Path) -> bool {
         let found = nix::sys::statvfs::statvfs(directory);
         found.is_ok_and(|it| (it.blocks_available() as f64) < self.image_disk_headroom * it.blocks() as f64)
     }
 }
 
-/// The images that containers of this agent have, or are about to get.
+/// Unused images could not be removed.
+#[derive(Debug, thiserror::Error)]
+pub enum PruneError {
+    /// The name of an excluded image is invalid. Nothing was removed.
+    #[error(transparent)]
+    ExcludedImage(#[from] InvalidReference),
+    /// A pull holds the lock on the store. Nothing was removed; the caller may retry.
+    #[error("images are being pulled; try again later")]
+    PullInProgress,
+    /// Deleting files failed. Some images may have been removed.
+    #[error("cannot remove images")]
+    Io(#[from] std::io::Error),
+}
+
+/// The images that this agent's containers use or are about to use.
 #[derive(Clone, Default)]
-pub(super) struct InUse {
-    /// Read while an image is pulled or looked for, written while some are removed.
+pub(super) struct ImagesInUse {
+    /// Read-locked during a pull or lookup, write-locked during pruning.
     busy: Arc<RwLock<()>>,
     images: Arc<Mutex<Vec<Weak<Image>>>>,
 }
 
-impl InUse {
-    /// No image is removed while the result is held.
+impl ImagesInUse {
+    /// Prevents pruning while the guard is held.
     pub(super) fn hold(&self) -> RwLockReadGuard<'_, ()> {
         self.busy.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -107,7 +137,8 @@ impl InUse {
     }
 }
 
-/// The layers of the containers in a directory, and of those inside them. An earlier agent may have launched them.
+/// Collects the layers of the containers under a directory, including nested containers and containers from a
+/// previous agent run.
 fn provisioned(containers: &Path, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(containers).into_iter().flatten().flatten() {
         let layers = fs::read_to_string(entry.path().join(LAYERS)).unwrap_or_default();
@@ -117,28 +148,25 @@ fn provisioned(containers: &Path, found: &mut BTreeSet<String>) {
 }
 
 impl Store {
-    /// Removes what an agent that was killed has left of its pulls. Blocks.
-    pub(super) fn clear(&self, in_use: &InUse) {
-        // If there is a new pull already, the next agent does it.
+    /// Removes the partial pulls that a killed agent left behind. Blocks.
+    pub(super) fn clear(&self, in_use: &ImagesInUse) {
+        // If a pull has already started, leave the cleanup to the next agent run.
         let Ok(_alone) = in_use.busy.try_write() else { return };
         let staging = self.settings.store.join("staging");
         for left in fs::read_dir(staging).into_iter().flatten().flatten() {
             if let Err(error) = fs::remove_dir_all(left.path()) {
-                tracing::warn!(path = %left.path().display(), %error, "a part of an image stays");
+                tracing::warn!(path = %left.path().display(), %error, "cannot remove a partial image");
             }
         }
     }
 
-    /// Removes all images but the excluded ones and those in use. Returns how many. Blocks.
-    pub(super) fn prune(&self, in_use: &InUse, excluded: &[Reference]) -> Result<usize, String> {
+    /// Removes every image that is neither excluded nor in use, and returns the count. Blocks.
+    pub(super) fn prune(&self, in_use: &ImagesInUse, excluded: &[Reference]) -> Result<usize, PruneError> {
         let _alone = match in_use.busy.try_write() {
             Ok(alone) => alone,
             Err(TryLockError::Poisoned(alone)) => alone.into_inner(),
-            Err(TryLockError::WouldBlock) => {
-                return Err("images are being pulled; try again later".to_owned());
-            }
+            Err(TryLockError::WouldBlock) => return Err(PruneError::PullInProgress),
         };
-        let failed = |error: std::io::Error| format!("cannot remove images: {}", with_causes(&error));
         let mut used = in_use.layers();
         provisioned(&self.settings.provisioned, &mut used);
         let kept: BTreeSet<_> = excluded.iter().map(|it| self.image(it)).collect();
@@ -152,27 +180,27 @@ impl Store {
                     layers.extend(image.layers);
                 }
                 _ => {
-                    fs::remove_file(&path).map_err(failed)?;
+                    fs::remove_file(&path)?;
                     n_removed += 1;
                 }
             }
         }
-        // Nothing is pulled now, so what is there was left by an agent that was killed.
+        // No pull is running, so anything in staging was left by a killed agent.
         let staging = self.settings.store.join("staging");
         for layer in
             entries("layers").filter(|it| !it.file_name().to_str().is_some_and(|it| layers.contains(it)))
         {
-            // A layer is there as a whole or not at all.
-            fs::create_dir_all(&staging).map_err(failed)?;
-            fs::rename(layer.path(), staging.join(layer.file_name())).map_err(failed)?;
+            // Rename first, so that a layer disappears atomically.
+            fs::create_dir_all(&staging)?;
+            fs::rename(layer.path(), staging.join(layer.file_name()))?;
         }
         if entries("staging").next().is_some() {
-            // After a power cut, a half-deleted layer must not be back under its name.
+            // Fsync the renames, so that a half-deleted layer cannot reappear after a power loss.
             let layers = fs::File::open(self.settings.store.join("layers"));
-            layers.and_then(|layers| layers.sync_all()).map_err(failed)?;
+            layers.and_then(|layers| layers.sync_all())?;
         }
         for left in entries("staging") {
-            fs::remove_dir_all(left.path()).map_err(failed)?;
+            fs::remove_dir_all(left.path())?;
         }
         Ok(n_removed)
     }
@@ -184,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn images_in_use_and_excluded_ones_stay() {
+    fn used_and_excluded_images_are_not_pruned() {
         let directory = tempfile::tempdir().unwrap();
         let settings = ImageSettings::in_directory(directory.path());
         let (place, store) = (settings.store.clone(), Store::new(settings.clone()));
@@ -206,21 +234,21 @@ mod tests {
         let container = settings.provisioned.join("outer/containers/inner");
         fs::create_dir_all(&container).unwrap();
         fs::write(container.join(LAYERS), "recovered\n").unwrap();
-        let in_use = InUse::default();
+        let in_use = ImagesInUse::default();
         in_use.add(&running);
-        assert_eq!(store.prune(&in_use, &["kept:1".parse().unwrap()]), Ok(1));
+        assert_eq!(store.prune(&in_use, &["kept:1".parse().unwrap()]).unwrap(), 1);
         let left = || -> BTreeSet<_> {
             let layers = fs::read_dir(place.join("layers")).unwrap();
             layers.map(|it| it.unwrap().file_name().into_string().unwrap()).collect()
         };
         assert_eq!(left(), ["base", "kept", "recovered", "running"].map(str::to_owned).into());
         drop(running);
-        assert_eq!(store.prune(&in_use, &[]), Ok(2));
+        assert_eq!(store.prune(&in_use, &[]).unwrap(), 2);
         assert_eq!(left(), ["recovered".to_owned()].into());
     }
 
     #[test]
-    fn the_flag_has_the_form_of_mesos() {
+    fn flag_accepts_the_mesos_format() {
         let config = ImageGcConfig::parse(
             r#"{"image_disk_headroom": 0.2, "image_disk_watch_interval": {"nanoseconds": 5000000000},
                 "excluded_images": [{"type": "DOCKER", "docker": {"name": "alpine:3"}}]}"#,

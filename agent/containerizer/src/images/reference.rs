@@ -1,28 +1,36 @@
-//! Names of images: `[registry/]repository[:tag][@digest]`.
+//! Image references: `[registry/]repository[:tag][@digest]`.
 
 use std::fmt;
 use std::str::FromStr;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::containers) struct Reference {
-    pub(in crate::containers) registry: Option<String>,
-    pub(in crate::containers) repository: String,
-    pub(in crate::containers) tag: Option<String>,
-    pub(in crate::containers) digest: Option<String>,
+pub(crate) struct Reference {
+    pub(crate) registry: Option<String>,
+    pub(crate) repository: String,
+    pub(crate) tag: Option<String>,
+    pub(crate) digest: Option<String>,
 }
 
 impl Reference {
-    /// The same image, with a tag if nothing else says which version is meant.
-    pub(in crate::containers) fn or_latest(self) -> Reference {
+    /// Adds the tag `latest` if the reference has neither a tag nor a digest.
+    pub(crate) fn or_latest(self) -> Reference {
         let names_none = self.tag.is_none() && self.digest.is_none();
         Reference { tag: if names_none { Some("latest".to_owned()) } else { self.tag }, ..self }
     }
 }
 
-impl FromStr for Reference {
-    type Err = String;
+/// An image name does not have the form `[registry/]repository[:tag][@digest]`.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{}` is not a valid image name, such as alpine:3", libprocess::quoted(.input))]
+pub struct InvalidReference {
+    /// The rejected name.
+    pub input: String,
+}
 
-    fn from_str(text: &str) -> Result<Reference, String> {
+impl FromStr for Reference {
+    type Err = InvalidReference;
+
+    fn from_str(text: &str) -> Result<Reference, InvalidReference> {
         let (rest, digest) = match text.split_once('@') {
             Some((rest, digest)) => (rest, Some(digest.to_owned())),
             None => (text, None),
@@ -51,8 +59,7 @@ impl FromStr for Reference {
         if is_valid {
             Ok(Reference { registry, repository, tag, digest })
         } else {
-            let shown = libprocess::quoted(text);
-            Err(format!("`{shown}` is no name of an image; write for example alpine:3"))
+            Err(InvalidReference { input: text.to_owned() })
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Pulls images from registries, by version 2 of their API.
+//! Pulls images over the Docker Registry HTTP API V2. See the OCI distribution spec.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,25 +12,25 @@ use serde_json::Value;
 use ureq::http::{Response, StatusCode};
 
 use super::digest::{hash_of, name_of};
-use super::manifest::{Blob, Config, Manifest};
+use super::error::{PullError, RegistryError};
+use super::manifest::{Descriptor, ImageConfig, Manifest};
 use super::progress::Progress;
 use super::reference::Reference;
 use super::store::Store;
-use super::stream::Stream;
+use super::stream::BlobStream;
 use super::{ImageSettings, address, layer};
-use crate::containers::fetcher::download;
-use crate::error::with_causes;
+use crate::fetcher::download;
 
 const MANIFESTS: &str = "application/vnd.docker.distribution.manifest.v2+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.oci.image.manifest.v1+json, \
     application/vnd.oci.image.index.v1+json";
-/// Manifests and descriptions are small.
+/// The maximum size of a manifest or an image config, in bytes.
 const DOCUMENT_MAX: u64 = 8 << 20;
 
-/// How many layers are fetched at once.
-const AT_ONCE: usize = 3;
-/// The pauses before a request is repeated.
-const PAUSES: [Duration; 3] =
+/// The number of layers that are fetched concurrently.
+const CONCURRENT_LAYERS: usize = 3;
+/// The backoff before each retry of a request.
+const RETRY_DELAYS: [Duration; 3] =
     [Duration::from_millis(100), Duration::from_millis(400), Duration::from_millis(1600)];
 
 pub(super) struct ImageRegistry<'a> {
@@ -39,7 +39,7 @@ pub(super) struct ImageRegistry<'a> {
     client: ureq::Agent,
     /// `https://host/v2/repository`
     base: String,
-    /// The value of `Authorization`, once the registry has asked for one.
+    /// The Basic `Authorization` value, if there are credentials for this registry.
     account: Option<String>,
     token: Option<String>,
 }
@@ -58,7 +58,7 @@ impl<'a> ImageRegistry<'a> {
         accounts: Option<&str>,
         progress: &'a Progress,
     ) -> ImageRegistry<'a> {
-        // A mirror has the same names as its registry.
+        // A mirror uses the same repository names as its registry.
         let is_hub = address::of(settings, reference).ends_with(".docker.io");
         let library = if is_hub && !reference.repository.contains('/') { "library/" } else { "" };
         ImageRegistry {
@@ -74,35 +74,40 @@ impl<'a> ImageRegistry<'a> {
         }
     }
 
-    /// Puts the missing layers into the store. Returns the names of all.
-    pub(super) fn pull(mut self, store: &Store, staging: &Path) -> Result<(Vec<String>, Config), String> {
+    /// Pulls the missing layers into the store. Returns the names of all layers, and the image config.
+    pub(super) fn pull(
+        mut self,
+        store: &Store,
+        staging: &Path,
+    ) -> Result<(Vec<String>, ImageConfig), PullError> {
         let version = self.reference.digest.clone().or_else(|| self.reference.tag.clone());
         let mut version = version.unwrap_or_else(|| "latest".to_owned());
         let manifest = loop {
             let text = self.document("manifests", &version)?;
             let manifest: Manifest =
-                serde_json::from_slice(&text).map_err(|error| self.failed(&error.to_string()))?;
-            match manifest.for_this_machine() {
+                serde_json::from_slice(&text).map_err(|error| self.failed(RegistryError::Json(error)))?;
+            match manifest.for_host_platform() {
                 Some(inner) => version = inner.digest.clone(),
                 None => break manifest,
             }
         };
         let config =
-            manifest.config.as_ref().ok_or_else(|| self.failed("it has no version for this machine"))?;
+            manifest.config.as_ref().ok_or_else(|| self.failed(RegistryError::NoMatchingPlatform))?;
         let config = self.document("blobs", &config.digest)?;
-        let config = serde_json::from_slice(&config).map_err(|error| self.failed(&error.to_string()))?;
+        let config =
+            serde_json::from_slice(&config).map_err(|error| self.failed(RegistryError::Json(error)))?;
         Ok((self.layers(&manifest.layers, store, staging)?, config))
     }
 
-    /// Fetches several layers at a time.
-    fn layers(&self, blobs: &[Blob], store: &Store, staging: &Path) -> Result<Vec<String>, String> {
+    /// Fetches the layers concurrently.
+    fn layers(&self, blobs: &[Descriptor], store: &Store, staging: &Path) -> Result<Vec<String>, PullError> {
         let next = AtomicUsize::new(0);
-        let fetch = || -> Result<Vec<(usize, String)>, String> {
+        let fetch = || -> Result<Vec<(usize, String)>, PullError> {
             let mut fetched = Vec::new();
             loop {
                 let n = next.fetch_add(1, Ordering::Relaxed);
                 let Some(blob) = blobs.get(n) else { return Ok(fetched) };
-                self.progress.say(&format!(
+                self.progress.log(&format!(
                     "the image `{}`: layer {} of {}",
                     self.reference,
                     n + 1,
@@ -111,17 +116,18 @@ impl<'a> ImageRegistry<'a> {
                 match self.layer(blob, store, &staging.join(n.to_string())) {
                     Ok(name) => fetched.push((n, name)),
                     Err(why) => {
-                        // The others are not needed any more.
+                        // Cancel the remaining layers.
                         next.store(blobs.len(), Ordering::Relaxed);
                         return Err(why);
                     }
                 }
             }
         };
-        let fetched: Result<Vec<_>, String> = std::thread::scope(|scope| {
-            let threads: Vec<_> = (0..AT_ONCE.min(blobs.len())).map(|_| scope.spawn(fetch)).collect();
+        let fetched: Result<Vec<_>, PullError> = std::thread::scope(|scope| {
+            let threads: Vec<_> =
+                (0..CONCURRENT_LAYERS.min(blobs.len())).map(|_| scope.spawn(fetch)).collect();
             let join = |thread: ScopedJoinHandle<'_, _>| {
-                thread.join().unwrap_or_else(|_| Err(self.failed("a thread for it has failed")))
+                thread.join().unwrap_or_else(|_| Err(self.failed(RegistryError::ThreadPanicked)))
             };
             threads.into_iter().map(join).collect()
         });
@@ -130,56 +136,59 @@ impl<'a> ImageRegistry<'a> {
         Ok(fetched.into_iter().map(|(_, name)| name).collect())
     }
 
-    /// Unpacks a layer into `to` while it comes, and keeps it if it is what its name says.
-    fn layer(&self, blob: &Blob, store: &Store, to: &Path) -> Result<String, String> {
-        let name = name_of(&blob.digest).ok_or_else(|| self.failed("a layer is not named by its hash"))?;
+    /// Streams a layer into `to`, and moves it into the store if its digest matches.
+    fn layer(&self, blob: &Descriptor, store: &Store, to: &Path) -> Result<String, PullError> {
+        let name = name_of(&blob.digest).ok_or_else(|| self.failed(RegistryError::InvalidLayerDigest))?;
         if store.has(name) {
             return Ok(name.to_owned());
         }
         let (uri, report) =
-            (format!("{}/blobs/{}", self.base, blob.digest), |line: &str| self.progress.say(line));
-        let mut stream = Stream::new(&self.client, &uri, self.authorization().map(String::as_str), &report);
+            (format!("{}/blobs/{}", self.base, blob.digest), |line: &str| self.progress.log(line));
+        let mut stream =
+            BlobStream::new(&self.client, &uri, self.authorization().map(String::as_str), &report);
         let unpacked = layer::unpack(&mut stream, to);
-        let found = stream.finish().map_err(|error| self.failed(&error.to_string()))?;
+        let found = stream.finish().map_err(|error| self.failed(RegistryError::Download(error)))?;
         self.check(&blob.digest, &found)?;
-        unpacked.and_then(|()| store.keep(to, name)).map_err(|error| {
-            format!("cannot unpack the image `{}`: {}", self.reference, with_causes(&error))
-        })?;
+        unpacked
+            .and_then(|()| store.commit_layer(to, name))
+            .map_err(|source| PullError::Unpack { image: self.reference.to_string(), source })?;
         Ok(name.to_owned())
     }
 
-    fn failed(&self, why: &str) -> String {
-        format!("cannot pull the image `{}` from {}: {why}", self.reference, self.base)
+    fn failed(&self, source: RegistryError) -> PullError {
+        PullError::Registry { image: self.reference.to_string(), url: self.base.clone(), source }
     }
 
     fn authorization(&self) -> Option<&String> {
         self.token.as_ref().or(self.account.as_ref())
     }
 
-    fn check(&self, digest: &str, found: &str) -> Result<(), String> {
-        let is_it = digest.strip_prefix("sha256:") == Some(found);
-        if is_it { Ok(()) } else { Err(self.failed(&format!("{digest} has another hash: sha256:{found}"))) }
+    fn check(&self, digest: &str, found: &str) -> Result<(), PullError> {
+        if digest.strip_prefix("sha256:") == Some(found) {
+            return Ok(());
+        }
+        Err(self.failed(RegistryError::DigestMismatch { digest: digest.to_owned(), found: found.to_owned() }))
     }
 
-    /// A manifest or a description, by its hash or its tag.
-    fn document(&mut self, kind: &str, name: &str) -> Result<Vec<u8>, String> {
+    /// Fetches a manifest or config blob by tag or digest, and verifies the digest.
+    fn document(&mut self, kind: &str, name: &str) -> Result<Vec<u8>, PullError> {
         let text = self.get(&format!("{kind}/{name}"))?;
-        // Tags have no colon.
+        // Only digests contain a colon.
         if name.contains(':') {
             self.check(name, &hash_of(&text))?;
         }
         Ok(text)
     }
 
-    /// Repeats the request if the connection breaks, or the server is in trouble.
+    /// Sends a GET request. Retries with backoff on connection errors, 5xx and 429.
     #[expect(clippy::disallowed_methods, reason = "it does not run on an actor's thread")]
-    fn ask(
+    fn get_with_retries(
         &self,
         uri: &str,
         query: &[(&str, &str)],
         accept: &str,
         authorization: Option<&String>,
-    ) -> Result<Response<Vec<u8>>, String> {
+    ) -> Result<Response<Vec<u8>>, PullError> {
         let once = || -> Result<_, ureq::Error> {
             let mut request =
                 self.client.get(uri).query_pairs(query.iter().copied()).header("Accept", accept);
@@ -191,66 +200,65 @@ impl<'a> ImageRegistry<'a> {
         };
         let is_busy =
             |status: StatusCode| status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-        let mut pauses = PAUSES.into_iter();
+        let mut pauses = RETRY_DELAYS.into_iter();
         loop {
             let why = match once() {
                 Ok(response) if !is_busy(response.status()) => return Ok(response),
-                Ok(response) => format!("the registry answered {}", response.status()),
-                Err(error) => error.to_string(),
+                Ok(response) => RegistryError::Status(response.status()),
+                Err(error) => RegistryError::Transport(Box::new(error)),
             };
-            let pause = pauses.next().ok_or_else(|| self.failed(&why))?;
-            self.progress.say(&format!("fetching `{uri}`: {why}; trying again"));
+            let Some(pause) = pauses.next() else { return Err(self.failed(why)) };
+            self.progress.log(&format!("fetching `{uri}`: {why}; trying again"));
             std::thread::sleep(pause);
         }
     }
 
-    fn get(&mut self, path: &str) -> Result<Vec<u8>, String> {
+    fn get(&mut self, path: &str) -> Result<Vec<u8>, PullError> {
         let uri = format!("{}/{path}", self.base);
         for attempt in 0..2 {
-            let response = self.ask(&uri, &[], MANIFESTS, self.authorization())?;
+            let response = self.get_with_retries(&uri, &[], MANIFESTS, self.authorization())?;
             let challenge =
                 response.headers().get("WWW-Authenticate").and_then(|it| it.to_str().ok()).map(str::to_owned);
             match (response.status(), challenge) {
                 (StatusCode::OK, _) => return Ok(response.into_body()),
-                (StatusCode::UNAUTHORIZED, Some(challenge)) if attempt == 0 => self.answer(&challenge)?,
-                (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => {
-                    return Err(self.failed("the registry wants an account; the `config` of the image names one, or --docker_config"));
+                (StatusCode::UNAUTHORIZED, Some(challenge)) if attempt == 0 => {
+                    self.authenticate(&challenge)?
                 }
-                (StatusCode::NOT_FOUND, _) => return Err(self.failed("there is no such image")),
-                (status, _) => return Err(self.failed(&format!("the registry answered {status}"))),
+                (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => {
+                    return Err(self.failed(RegistryError::Unauthorized));
+                }
+                (StatusCode::NOT_FOUND, _) => return Err(self.failed(RegistryError::NotFound)),
+                (status, _) => return Err(self.failed(RegistryError::Status(status))),
             }
         }
-        Err(self.failed("the registry does not accept its own token"))
+        Err(self.failed(RegistryError::TokenRejected))
     }
 
-    /// Gets the token that the registry asks for: `Bearer realm="…",service="…",scope="…"`.
-    fn answer(&mut self, challenge: &str) -> Result<(), String> {
+    /// Fetches a bearer token for the challenge `Bearer realm="…",service="…",scope="…"`.
+    fn authenticate(&mut self, challenge: &str) -> Result<(), PullError> {
         let Some(parameters) = challenge.strip_prefix("Bearer ") else { return Ok(()) };
         let value = |name: &str| {
             let rest = parameters.split(&format!("{name}=\"")).nth(1)?;
             rest.split('"').next()
         };
-        let realm = value("realm").ok_or_else(|| self.failed("the registry names no place for tokens"))?;
+        let realm = value("realm").ok_or_else(|| self.failed(RegistryError::NoRealm))?;
         if self.account.is_some() && self.base.starts_with("https://") && !realm.starts_with("https://") {
-            return Err(self.failed("its place for tokens has no TLS, so the account is not sent there"));
+            return Err(self.failed(RegistryError::InsecureRealm));
         }
         let query: Vec<_> =
             ["service", "scope"].into_iter().filter_map(|it| Some((it, value(it)?))).collect();
-        let response = self.ask(realm, &query, "application/json", self.account.as_ref())?;
+        let response = self.get_with_retries(realm, &query, "application/json", self.account.as_ref())?;
         let token: Option<Token> = serde_json::from_slice(response.body()).ok();
         let token = token.and_then(|it| it.token.or(it.access_token));
-        let token = token.ok_or_else(|| {
-            self.failed(
-                "the registry gave no token; the `config` of the image names an account, or --docker_config",
-            )
-        })?;
+        let token = token.ok_or_else(|| self.failed(RegistryError::NoToken))?;
         self.token = Some(format!("Bearer {token}"));
         Ok(())
     }
 }
 
-/// The account for a registry, from the file that `docker login` writes, in its old or new form.
-pub(in crate::containers) fn account(accounts: &str, host: &str) -> Option<String> {
+/// Returns the Basic `Authorization` value for a registry from a Docker `config.json` or a legacy
+/// `.dockercfg`.
+pub(crate) fn account(accounts: &str, host: &str) -> Option<String> {
     let accounts: Value = serde_json::from_str(accounts).ok()?;
     let accounts = accounts.get("auths").unwrap_or(&accounts).as_object()?.clone();
     let name = |key: &str| {
@@ -272,10 +280,13 @@ mod tests {
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
 
+    use mesos_api::error::with_causes;
+
     use super::super::digest::hash;
     use super::*;
 
-    /// Answers requests for these paths, if they have the token. The first request for each path fails. Returns the address.
+    /// Starts a fake registry that serves these paths to requests with the token. The first request for each
+    /// path fails. Returns its address.
     fn registry(documents: BTreeMap<String, Vec<u8>>) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -367,24 +378,32 @@ mod tests {
         let file = directory.path().join("first/store/layers").join(&image.layers[0]).join("file");
         assert_eq!(std::fs::read_to_string(file).unwrap(), "hi");
         let missing = first.pull(&"none:1".parse().unwrap(), None, &progress).unwrap_err();
-        assert!(missing.contains("there is no such image"), "{missing}");
+        assert!(
+            matches!(missing, PullError::Registry { source: RegistryError::NotFound, .. }),
+            "{missing:?}"
+        );
+        let text = format!(
+            "cannot pull the image `none:1` from {}/v2/none: there is no such image",
+            first.settings.registry
+        );
+        assert_eq!(with_causes(&missing), text);
 
         let said = std::fs::read_to_string(said).unwrap();
         assert!(said.contains("layer 1 of 1") && said.contains("fetched"), "{said}");
 
-        // A manifest, a description or a layer that is not what its name says.
+        // Corrupt each manifest, config and layer in turn, so that it no longer matches its digest.
         for path in documents.keys() {
             let mut documents = documents.clone();
             documents.insert("/v2/test/manifests/1".into(), list.clone());
             documents.get_mut(path).unwrap().push(b' ');
             let store = store(registry(documents), &hash_of(path.as_bytes()));
-            let changed = store.pull(&reference, None, &progress).unwrap_err();
-            assert!(changed.contains("has another hash"), "{path}: {changed}");
+            let changed = with_causes(&store.pull(&reference, None, &progress).unwrap_err());
+            assert!(changed.contains("digest mismatch"), "{path}: {changed}");
         }
     }
 
     #[test]
-    fn an_account_is_found_by_the_host() {
+    fn credentials_are_found_by_host() {
         let file = r#"{"auths": {"https://index.docker.io/v1/": {"auth": "aGk="}, "r:5000": {"username": "a", "password": "b"}}}"#;
         assert_eq!(account(file, "registry-1.docker.io").unwrap(), "Basic aGk=");
         assert_eq!(account(file, "r:5000").unwrap(), "Basic YTpi");

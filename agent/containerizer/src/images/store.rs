@@ -1,4 +1,4 @@
-//! The images on this machine: `layers/ID` has the files of a layer, `images/NAME` says which layers an image has.
+//! The local image store. `layers/ID` holds a layer's files, and `images/NAME` lists an image's layers.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -6,19 +6,20 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use mesos_api::error::with_causes;
+use mesos_checkpoint::Write;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::digest::{NAME_LENGTH, hash};
-use super::manifest::{Config, Manifest, Saved};
+use super::error::PullError;
+use super::manifest::{ArchiveManifest, ImageConfig, Manifest};
 use super::progress::Progress;
 use super::reference::Reference;
 use super::registry::ImageRegistry;
 use super::{Image, ImageSettings, address, layer};
-use crate::checkpoint::Write;
-use crate::error::with_causes;
 
-/// The kernel does not mount more.
+/// The most layers that an image may have for the kernel to mount it.
 const LAYERS_MAX: usize = 128;
 
 #[derive(Clone)]
@@ -26,14 +27,14 @@ pub(super) struct Store {
     pub(super) settings: ImageSettings,
 }
 
-pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, String> {
-    let failed = |why: String| format!("`{}`: {why}", path.display());
-    let text = fs::read(path).map_err(|error| failed(error.to_string()))?;
-    serde_json::from_slice(&text).map_err(|error| failed(error.to_string()))
+pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, PullError> {
+    let text = fs::read(path).map_err(|source| PullError::ReadDocument { path: path.to_owned(), source })?;
+    serde_json::from_slice(&text).map_err(|source| PullError::ParseDocument { path: path.to_owned(), source })
 }
 
-/// Makes a directory for the files of images. Tasks must not reach it: an image can bring a program that runs as root.
-pub(in crate::containers) fn make_private(directory: &Path) -> io::Result<()> {
+/// Creates a directory with mode 0700 for image files. Tasks must not reach it, because an image can contain
+/// setuid-root binaries.
+pub(crate) fn make_private(directory: &Path) -> io::Result<()> {
     fs::create_dir_all(directory)?;
     fs::set_permissions(directory, fs::Permissions::from_mode(0o700))
 }
@@ -51,132 +52,135 @@ impl Store {
         self.settings.store.join("images").join(reference.to_string().replace('/', "%"))
     }
 
-    /// An image that was pulled before.
+    /// Returns an image if it and all of its layers are in the store.
     pub(super) fn find(&self, reference: &Reference) -> Option<Image> {
         let image: Image = read(&self.image(reference)).ok()?;
         image.layers.iter().all(|name| self.layer(name).is_dir()).then_some(image)
     }
 
-    /// Blocks until the image is there. `accounts` are tried before those of the agent.
+    /// Pulls an image into the store, blocking until done. The credentials in `accounts` take precedence over
+    /// the agent's.
     pub(super) fn pull(
         &self,
         reference: &Reference,
         accounts: Option<&str>,
         progress: &Progress,
-    ) -> Result<Image, String> {
-        let failed = |what: &str, error: io::Error| {
-            format!("cannot {what} the image `{reference}`: {}", with_causes(&error))
-        };
+    ) -> Result<Image, PullError> {
+        let failed = |source| PullError::Store { image: reference.to_string(), source };
         let store = &self.settings.store;
         for part in ["layers", "images", "staging"] {
-            make_private(&store.join(part)).map_err(|error| failed("store", error))?;
+            make_private(&store.join(part)).map_err(failed)?;
         }
-        let staging = tempfile::tempdir_in(store.join("staging")).map_err(|error| failed("store", error))?;
+        let staging = tempfile::tempdir_in(store.join("staging")).map_err(failed)?;
         let (layers, config) = if self.settings.registry.starts_with('/') {
             let (blobs, config) = self.archive(reference, staging.path())?;
             let layers = blobs.iter().map(|blob| self.add(blob, staging.path()));
             let layers: io::Result<Vec<String>> = layers.collect();
-            (layers.map_err(|error| failed("unpack", error))?, config)
+            (layers.map_err(|source| PullError::Unpack { image: reference.to_string(), source })?, config)
         } else {
             let pull = |address: &str| {
-                // A failed attempt leaves files that were never checked.
-                let own = tempfile::tempdir_in(staging.path()).map_err(|error| failed("store", error))?;
+                // Use a fresh directory, because a failed attempt leaves unverified files.
+                let own = tempfile::tempdir_in(staging.path()).map_err(failed)?;
                 ImageRegistry::new(&self.settings, address, reference, accounts, progress)
                     .pull(self, own.path())
             };
             let mirrors = address::mirrors(&self.settings, reference);
-            let mirrored = mirrors.iter().find_map(|it| pull(it).inspect_err(|why| progress.say(why)).ok());
+            let mirrored = mirrors
+                .iter()
+                .find_map(|it| pull(it).inspect_err(|why| progress.log(&with_causes(why))).ok());
             mirrored.map_or_else(|| pull(&address::of(&self.settings, reference)), Ok)?
         };
         let image = Image { layers, runtime: config.config.unwrap_or_default() };
-        let text = serde_json::to_vec(&image).map_err(|error| failed("store", error.into()))?;
+        let text = serde_json::to_vec(&image).map_err(|error| failed(error.into()))?;
         let index = Write::Replace { path: self.image(reference), bytes: text };
-        index.durable().perform().map_err(|error| failed("store", io::Error::other(error)))?;
+        index.durable().perform().map_err(|error| failed(io::Error::other(error)))?;
         Ok(image)
     }
 
-    /// Whether a layer was unpacked before.
+    /// Returns whether a layer is in the store.
     pub(super) fn has(&self, name: &str) -> bool {
         self.layer(name).is_dir()
     }
 
-    /// Unpacks a layer of an archive, unless it is there, and returns its name.
+    /// Unpacks a layer from an archive unless it is already in the store. Returns its name.
     fn add(&self, blob: &Path, staging: &Path) -> io::Result<String> {
         let name = hash(blob)?[..NAME_LENGTH].to_owned();
         if !self.has(&name) {
             let unpacked = staging.join("layer");
             layer::unpack(File::open(blob)?, &unpacked)?;
-            self.keep(&unpacked, &name)?;
+            self.commit_layer(&unpacked, &name)?;
         }
         Ok(name)
     }
 
-    /// Moves an unpacked layer into the store. A layer in the store is trusted for good, so its files are synced first.
-    pub(super) fn keep(&self, unpacked: &Path, name: &str) -> io::Result<()> {
-        // One syncfs(2) takes far less time than an fsync for each of thousands of files. The layer's own mode may deny reading.
+    /// Moves an unpacked layer into the store. Stored layers are never verified again, so the files are
+    /// synced to disk first.
+    pub(super) fn commit_layer(&self, unpacked: &Path, name: &str) -> io::Result<()> {
+        // One syncfs(2) is much faster than thousands of fsyncs. Open the store's directory, because the
+        // layer's own mode may deny reading.
         rustix::fs::syncfs(File::open(self.settings.store.join("layers"))?)?;
         match fs::rename(unpacked, self.layer(name)) {
-            // Another image with this layer was faster.
+            // A concurrent pull stored this layer first.
             Err(_) if self.has(name) => fs::remove_dir_all(unpacked),
             done => done,
         }
     }
 
-    /// The layers and the description of an image in an archive, as `docker save` and others write it.
-    fn archive(&self, reference: &Reference, staging: &Path) -> Result<(Vec<PathBuf>, Config), String> {
+    /// Returns the layers and the config of an image in a `docker save` or OCI layout archive.
+    fn archive(
+        &self,
+        reference: &Reference,
+        staging: &Path,
+    ) -> Result<(Vec<PathBuf>, ImageConfig), PullError> {
         let archive = Path::new(&self.settings.registry).join(format!("{reference}.tar"));
-        let failed = |error: io::Error| format!("cannot read the image `{}`: {error}", archive.display());
+        let failed = |error| PullError::ReadArchive { archive: archive.clone(), error };
+        let empty = || PullError::EmptyArchive { archive: archive.clone() };
         let files = staging.join("archive");
         fs::create_dir(&files).map_err(failed)?;
         let file = File::open(&archive).map_err(failed)?;
-        // Nothing in it can lead out of the directory.
+        // `unpack` does not write outside the directory.
         tar::Archive::new(io::BufReader::new(file)).unpack(&files).map_err(failed)?;
-        let below = |path: &str| -> Result<PathBuf, String> {
+        let below = |path: &str| -> Result<PathBuf, PullError> {
             let path = files.join(path).canonicalize().map_err(failed)?;
             let is_inside = path.starts_with(files.canonicalize().map_err(failed)?);
-            if is_inside {
-                Ok(path)
-            } else {
-                Err(format!("`{}` names files outside of it", archive.display()))
-            }
+            if is_inside { Ok(path) } else { Err(PullError::PathTraversal { archive: archive.clone() }) }
         };
         if files.join("manifest.json").exists() {
-            let saved: Vec<Saved> = read(&files.join("manifest.json"))?;
-            let saved = saved.first().ok_or_else(|| format!("`{}` has no image", archive.display()))?;
+            let saved: Vec<ArchiveManifest> = read(&files.join("manifest.json"))?;
+            let saved = saved.first().ok_or_else(empty)?;
             let layers: Result<_, _> = saved.layers.iter().map(|path| below(path)).collect();
             return Ok((layers?, read(&below(&saved.config)?)?));
         }
         if files.join("repositories").exists() {
-            return old_archive(reference, &files, below);
+            return legacy_archive(reference, &files, below);
         }
         let blob = |digest: &str| below(&format!("blobs/{}", digest.replace(':', "/")));
         let mut manifest: Manifest = read(&files.join("index.json"))?;
-        while let Some(inner) = manifest.for_this_machine() {
+        while let Some(inner) = manifest.for_host_platform() {
             manifest = read(&blob(&inner.digest)?)?;
         }
-        let config =
-            manifest.config.as_ref().ok_or_else(|| format!("`{}` has no image", archive.display()))?;
+        let config = manifest.config.as_ref().ok_or_else(empty)?;
         let layers: Result<_, _> = manifest.layers.iter().map(|layer| blob(&layer.digest)).collect();
         Ok((layers?, read(&blob(&config.digest)?)?))
     }
 }
 
-/// Older versions of Docker had a directory for each layer, which names the one below.
-fn old_archive(
+/// Reads the legacy `docker save` format, in which each layer has a directory that names its parent.
+fn legacy_archive(
     reference: &Reference,
     files: &Path,
-    below: impl Fn(&str) -> Result<PathBuf, String>,
-) -> Result<(Vec<PathBuf>, Config), String> {
+    below: impl Fn(&str) -> Result<PathBuf, PullError>,
+) -> Result<(Vec<PathBuf>, ImageConfig), PullError> {
     let repositories: BTreeMap<String, BTreeMap<String, String>> = read(&files.join("repositories"))?;
     let tag = reference.tag.as_deref().unwrap_or("latest");
     let found = repositories.iter().find(|(name, _)| name.ends_with(&reference.repository));
     let top = found.and_then(|(_, tags)| tags.get(tag));
-    let top = top.ok_or_else(|| format!("the archive has no image `{reference}`"))?;
+    let top = top.ok_or_else(|| PullError::NotInArchive { image: reference.to_string() })?;
     let config = read(&below(&format!("{top}/json"))?)?;
     let (mut layers, mut next) = (Vec::new(), Some(top.clone()));
     while let Some(id) = next.filter(|id| !id.is_empty()) {
         if layers.len() > LAYERS_MAX {
-            return Err(format!("the image `{reference}` has too many layers"));
+            return Err(PullError::TooManyLayers { image: reference.to_string() });
         }
         layers.push(below(&format!("{id}/layer.tar"))?);
         let Parent { parent } = read(&below(&format!("{id}/json"))?)?;
@@ -198,7 +202,7 @@ mod tests {
 
     use super::*;
 
-    /// An ext4 on a loop device.
+    /// An ext4 filesystem on a loop device.
     struct Disk(tempfile::TempDir);
 
     impl Disk {
@@ -206,14 +210,14 @@ mod tests {
             Command::new("sh").args(["-c", line]).current_dir(&self.0).output().unwrap().status.success()
         }
 
-        /// Loses all that was not synced, and mounts the file system again.
+        /// Simulates a power loss: discards all unsynced data and remounts the filesystem.
         fn cut_power(&self) {
             // See EXT4_IOC_SHUTDOWN and EXT4_GOING_FLAGS_NOLOGFLUSH in the kernel's admin-guide/ext4.
             let (root, no_flush) = (File::open(self.0.path().join("mnt")).unwrap(), 2u32);
-            // SAFETY: the call only reads the number.
+            // SAFETY: the ioctl only reads the `u32`.
             assert_eq!(unsafe { nix::libc::ioctl(root.as_raw_fd(), 0x8004_587D, &raw const no_flush) }, 0);
             drop(root);
-            // A child that another test has just forked may hold a descriptor for a moment.
+            // A child that another test has just forked may briefly hold a file descriptor.
             assert!((0..1000).any(|_| self.shell("umount mnt")) && self.shell("mount -o loop disk mnt"));
         }
     }
@@ -225,13 +229,12 @@ mod tests {
     }
 
     #[test]
-    fn an_image_is_whole_after_a_power_cut() {
+    #[ignore = "needs root: cargo xtask privileged"]
+    fn image_survives_power_loss() {
         let disk = Disk(tempfile::tempdir().unwrap());
-        if !disk.shell("truncate -s 16M disk && mkfs.ext4 -q disk && mkdir mnt && mount -o loop disk mnt") {
-            return eprintln!(
-                "skipped an_image_is_whole_after_a_power_cut: needs root, mkfs.ext4 and loop devices"
-            );
-        }
+        let is_mounted =
+            disk.shell("truncate -s 16M disk && mkfs.ext4 -q disk && mkdir mnt && mount -o loop disk mnt");
+        assert!(is_mounted, "this test needs mkfs.ext4 and loop devices");
         assert!(disk.shell(
             r#"echo whole >file && tar cf layer file && echo {} >config &&
             echo '[{"Config":"config","Layers":["layer"]}]' >manifest.json && tar cf app:1.tar --force-local layer config manifest.json"#

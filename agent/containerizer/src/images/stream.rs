@@ -1,4 +1,4 @@
-//! Reads a blob of a registry while it is downloaded. If the connection breaks, it goes on where it stopped.
+//! Streams a blob from a registry, and resumes the download if the connection breaks.
 
 use std::io::{self, Read};
 use std::time::Duration;
@@ -8,13 +8,13 @@ use ureq::BodyReader;
 use ureq::http::StatusCode;
 
 use super::digest::digits;
-use crate::containers::fetcher::download;
+use crate::fetcher::download;
 
-/// How often it is tried without any progress.
+/// The maximum number of consecutive attempts without progress.
 const TRIES: u32 = 4;
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-pub(super) struct Stream<'a> {
+pub(super) struct BlobStream<'a> {
     client: &'a ureq::Agent,
     uri: String,
     authorization: Option<&'a str>,
@@ -27,14 +27,14 @@ pub(super) struct Stream<'a> {
     hash: Hash,
 }
 
-impl<'a> Stream<'a> {
+impl<'a> BlobStream<'a> {
     pub(super) fn new(
         client: &'a ureq::Agent,
         uri: &'a str,
         authorization: Option<&'a str>,
         report: &'a dyn Fn(&str),
-    ) -> Stream<'a> {
-        Stream {
+    ) -> BlobStream<'a> {
+        BlobStream {
             client,
             uri: uri.to_owned(),
             authorization,
@@ -48,7 +48,7 @@ impl<'a> Stream<'a> {
         }
     }
 
-    /// Reads the rest, and returns the hash of all.
+    /// Reads to the end and returns the SHA-256 of the whole blob.
     pub(super) fn finish(mut self) -> io::Result<String> {
         let mut rest = vec![0; 256 << 10];
         while self.read(&mut rest)? > 0 {}
@@ -72,7 +72,7 @@ impl<'a> Stream<'a> {
         match status {
             StatusCode::PARTIAL_CONTENT => Ok((body, length.map(|length| self.have + length))),
             StatusCode::OK => {
-                // The server begins anew. The same hash means the same bytes.
+                // The server ignored the range. Blobs are content-addressed, so skip the bytes already read.
                 io::copy(&mut (&mut body).take(self.have), &mut io::sink())?;
                 Ok((body, length))
             }
@@ -80,23 +80,23 @@ impl<'a> Stream<'a> {
         }
     }
 
-    fn go_on(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+    fn read_once(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.body.is_none() {
             let (body, total) = self.open()?;
             (self.body, self.total) = (Some(body), total);
         }
         let n = self.body.as_mut().map_or(Ok(0), |body| body.read(buffer))?;
         if n == 0 && self.total.is_some_and(|total| self.have < total) {
-            return Err(io::Error::other(format!("the download broke after {} bytes", self.have)));
+            return Err(io::Error::other(format!("the download was interrupted after {} bytes", self.have)));
         }
         Ok(n)
     }
 }
 
-impl Read for Stream<'_> {
+impl Read for BlobStream<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            match self.go_on(buffer) {
+            match self.read_once(buffer) {
                 Ok(n) => {
                     self.hash.update(&buffer[..n]);
                     self.have += n as u64;
@@ -112,7 +112,7 @@ impl Read for Stream<'_> {
                     }
                     (self.report)(&format!("fetching `{}`: {error}; trying again", self.uri));
                     #[expect(clippy::disallowed_methods, reason = "it does not run on an actor's thread")]
-                    std::thread::sleep(PAUSE);
+                    std::thread::sleep(RETRY_DELAY);
                 }
             }
         }

@@ -1,22 +1,22 @@
-//! Reads layers that are packed with zstd. The library reads one frame, and a layer may have one for each file.
+//! A multi-frame zstd decoder. The library decodes a single frame, but a layer may have one frame per file.
 
 use std::io::{self, BufRead, Read};
 
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
-pub(super) struct Frames<R> {
+pub(super) struct MultiFrameDecoder<R> {
     packed: R,
     decoder: FrameDecoder,
 }
 
-impl<R> Frames<R> {
-    pub(super) fn new(packed: R) -> Frames<R> {
-        Frames { packed, decoder: FrameDecoder::new() }
+impl<R> MultiFrameDecoder<R> {
+    pub(super) fn new(packed: R) -> MultiFrameDecoder<R> {
+        MultiFrameDecoder { packed, decoder: FrameDecoder::new() }
     }
 }
 
-impl<R: BufRead> Read for Frames<R> {
+impl<R: BufRead> Read for MultiFrameDecoder<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.decoder.can_collect() == 0 {
             if !self.decoder.is_finished() {
@@ -48,11 +48,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_frames_are_read_and_a_cut_one_is_an_error() {
+    fn all_frames_are_read_and_truncation_is_an_error() {
         let frame = |text: &str| compress_to_vec(text.as_bytes(), CompressionLevel::Fastest);
         let skipped = vec![0x50, 0x2a, 0x4d, 0x18, 1, 0, 0, 0, 7];
         let packed = [frame("one "), skipped, frame("two")].concat();
-        assert_eq!(io::read_to_string(Frames::new(&packed[..])).unwrap(), "one two");
-        assert!(io::read_to_string(Frames::new(&packed[..packed.len() - 1])).is_err());
+        assert_eq!(io::read_to_string(MultiFrameDecoder::new(&packed[..])).unwrap(), "one two");
+        assert!(io::read_to_string(MultiFrameDecoder::new(&packed[..packed.len() - 1])).is_err());
     }
 }

@@ -1,53 +1,54 @@
-//! What `disk/du` and `disk/xfs` have in common: which directories of a container have which quota, and a thread that compares.
+//! The code that `disk/du` and `disk/xfs` share: maps a container's directories to quotas, and runs a thread
+//! that checks usage against them.
 //!
-//! The thread looks at all containers, one after the other, with a pause between rounds.
+//! The thread measures all containers sequentially and sleeps between rounds.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use std::{fs, io};
 
-use api::resources::{Entry, Resources};
-use api::v1::resource::disk_info::source;
-use api::v1::task_status::Reason;
-use api::v1::{ContainerId, Resource, ResourceStatistics, value};
 use libprocess::metrics::Metrics;
 use libprocess::{Future, Promise};
+use mesos_api::resources::{Entry, Resources};
+use mesos_api::v1::resource::disk_info::source;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{ContainerId, Resource, ResourceStatistics, value};
+use mesos_checkpoint::Layout;
 
 use super::{Isolator, IsolatorError, Limitation};
-use crate::checkpoint::Layout;
-use crate::containers::launch::{Preparation, Profile};
-use crate::containers::tracker::Stat;
-use crate::containers::{Ceiling, ContainerConfig};
+use crate::launch::{Preparation, Profile};
+use crate::tracker::Stat;
+use crate::{ContainerConfig, ResourceLimits};
 
 const MEGABYTE: f64 = 1024.0 * 1024.0;
 
-/// How often the thread looks whether its agent still runs.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often the thread checks whether the isolator has been dropped.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Directories that share a quota: the sandbox with the container's changes to its image, or a volume.
+/// Directories that share one quota: the sandbox plus the container's writable image layer, or a persistent
+/// volume.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Tree {
-    /// The first one exists; others may not.
+pub(super) struct QuotaTree {
+    /// The first directory always exists; the others may not.
     pub(super) roots: Vec<PathBuf>,
-    /// In bytes; `None` for no limit.
+    /// In bytes. `None` means unlimited.
     pub(super) quota: Option<u64>,
 }
 
-/// A way to measure trees.
-pub(super) trait Meter: Send + Sync + 'static {
-    /// The name of its isolator.
+/// A backend that measures, and optionally limits, disk usage.
+pub(super) trait DiskMeter: Send + Sync + 'static {
+    /// The name of the isolator.
     const NAME: &'static str;
-    /// Whether it can measure whenever somebody asks.
+    /// Whether measuring is cheap enough to do on every usage request.
     const IS_QUICK: bool;
 
-    /// The bytes that a tree uses.
-    fn usage(&self, tree: &Tree) -> u64;
+    /// Returns the number of bytes that the directories use.
+    fn usage(&self, tree: &QuotaTree) -> u64;
 
-    /// A container may use this tree from now on.
-    fn limit(&self, _tree: &Tree) -> io::Result<()> {
+    /// Applies the quota before a container uses the directories.
+    fn limit(&self, _tree: &QuotaTree) -> io::Result<()> {
         Ok(())
     }
 
@@ -56,7 +57,7 @@ pub(super) trait Meter: Send + Sync + 'static {
         false
     }
 
-    /// The system calls that containers may make, so that they cannot change what is measured.
+    /// Returns a seccomp profile that stops containers from tampering with the accounting.
     fn system_calls(&self) -> Option<Profile> {
         None
     }
@@ -65,7 +66,7 @@ pub(super) trait Meter: Send + Sync + 'static {
 #[derive(Default)]
 struct Watched {
     sandbox: PathBuf,
-    trees: Vec<Tree>,
+    trees: Vec<QuotaTree>,
     used: u64,
     exceeded: Option<Promise<Limitation>>,
 }
@@ -73,17 +74,22 @@ struct Watched {
 struct Shared<M> {
     meter: M,
     layout: Layout,
-    /// Whether a container that uses more than its quota ends.
-    ends: bool,
+    /// Whether a container that exceeds its quota is killed.
+    kills: bool,
     containers: Mutex<BTreeMap<ContainerId, Watched>>,
 }
 
-pub(super) struct Disks<M>(Arc<Shared<M>>);
+pub(super) struct DiskIsolator<M>(Arc<Shared<M>>);
 
-impl<M: Meter> Disks<M> {
+impl<M: DiskMeter> DiskIsolator<M> {
     #[expect(clippy::disallowed_methods, reason = "a thread of its own, not an actor")]
-    pub(super) fn start(meter: M, layout: Layout, ends: bool, interval: Duration) -> io::Result<Disks<M>> {
-        let shared = Arc::new(Shared { meter, layout, ends, containers: Mutex::default() });
+    pub(super) fn start(
+        meter: M,
+        layout: Layout,
+        kills: bool,
+        interval: Duration,
+    ) -> io::Result<DiskIsolator<M>> {
+        let shared = Arc::new(Shared { meter, layout, kills, containers: Mutex::default() });
         let weak = Arc::downgrade(&shared);
         std::thread::Builder::new().name("disk".to_owned()).spawn(move || {
             let mut waited = Duration::ZERO;
@@ -93,15 +99,16 @@ impl<M: Meter> Disks<M> {
                     waited = Duration::ZERO;
                 }
                 drop(shared);
-                let pause = LOOK.min(interval);
+                let pause = POLL_INTERVAL.min(interval);
                 std::thread::sleep(pause);
                 waited += pause;
             }
         })?;
-        Ok(Disks(shared))
+        Ok(DiskIsolator(shared))
     }
 
-    /// What runs inside a container writes to its sandbox, so only outermost ones are added.
+    /// Starts tracking a top-level container. Nested containers write inside its sandbox and count against
+    /// its quota.
     fn add(&self, config: &ContainerConfig) -> Result<(), IsolatorError> {
         let trees = trees(&self.0.layout, &config.id, &config.sandbox, &config.resources);
         self.limit(&config.id, &trees)?;
@@ -110,34 +117,35 @@ impl<M: Meter> Disks<M> {
         Ok(())
     }
 
-    fn limit(&self, id: &ContainerId, trees: &[Tree]) -> Result<(), IsolatorError> {
+    fn limit(&self, id: &ContainerId, trees: &[QuotaTree]) -> Result<(), IsolatorError> {
         trees.iter().try_for_each(|tree| {
             self.0.meter.limit(tree).map_err(|source| {
-                let what = format!("limit what {id} uses of the disk at `{}`", tree.roots[0].display());
+                let what = format!("set the disk quota of {id} at `{}`", tree.roots[0].display());
                 IsolatorError { isolator: M::NAME, what, source }
             })
         })
     }
 }
 
-fn trees(layout: &Layout, id: &ContainerId, sandbox: &Path, resources: &[Resource]) -> Vec<Tree> {
+fn trees(layout: &Layout, id: &ContainerId, sandbox: &Path, resources: &[Resource]) -> Vec<QuotaTree> {
     let bytes = |entry: &Entry| entry.scalar().map(|amount| (amount.to_f64() * MEGABYTE) as u64);
     let resources = Resources::from_checked(resources);
     let disks: Vec<&Entry> = resources.iter().filter(|entry| entry.name().as_str() == "disk").collect();
     let own: u64 = disks.iter().filter(|it| !it.is_persistent_volume()).filter_map(|it| bytes(it)).sum();
     let roots = vec![sandbox.to_owned(), layout.provisioned(id)];
-    let sandbox = Tree { roots, quota: (own > 0).then_some(own) };
-    // A mounted disk ends by itself when it is full.
+    let sandbox = QuotaTree { roots, quota: (own > 0).then_some(own) };
+    // A `MOUNT` disk needs no quota, because its own size is the limit.
     let is_mounted = |it: &Entry| {
         let source = it.disk().and_then(|disk| disk.source.as_ref());
         source.is_some_and(|source| source.r#type() == source::Type::Mount)
     };
     let volumes = disks.iter().filter(|it| it.is_persistent_volume() && !is_mounted(it));
-    let volumes = volumes.filter_map(|it| Some(Tree { roots: vec![layout.volume(it)?], quota: bytes(it) }));
+    let volumes =
+        volumes.filter_map(|it| Some(QuotaTree { roots: vec![layout.volume(it)?], quota: bytes(it) }));
     std::iter::once(sandbox).chain(volumes).collect()
 }
 
-impl<M: Meter> Shared<M> {
+impl<M: DiskMeter> Shared<M> {
     fn containers(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Watched>> {
         self.containers.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -150,7 +158,7 @@ impl<M: Meter> Shared<M> {
             let Some(watched) = containers.get_mut(&id) else { continue };
             watched.used = used.iter().sum();
             let over = trees.iter().zip(&used).find(|(tree, used)| tree.quota.is_some_and(|it| **used > it));
-            if let Some((tree, used)) = over.filter(|_| self.ends)
+            if let Some((tree, used)) = over.filter(|_| self.kills)
                 && let Some(exceeded) = watched.exceeded.take()
             {
                 exceeded.set(limitation(*used, tree.quota.unwrap_or_default()));
@@ -174,7 +182,7 @@ fn limitation(used: u64, quota: u64) -> Limitation {
     }
 }
 
-impl<M: Meter> Isolator for Disks<M> {
+impl<M: DiskMeter> Isolator for DiskIsolator<M> {
     fn name(&self) -> &'static str {
         M::NAME
     }
@@ -185,10 +193,10 @@ impl<M: Meter> Isolator for Disks<M> {
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
         if config.id.parent.is_none() {
-            // The launcher does the rest for the sandbox.
+            // The launcher finishes setting up the sandbox.
             fs::create_dir_all(&config.sandbox).map_err(|source| IsolatorError {
                 isolator: M::NAME,
-                what: format!("make `{}`", config.sandbox.display()),
+                what: format!("create `{}`", config.sandbox.display()),
                 source,
             })?;
             self.add(config)?;
@@ -201,7 +209,7 @@ impl<M: Meter> Isolator for Disks<M> {
         if config.id.parent.is_none()
             && let Err(error) = self.add(config)
         {
-            tracing::warn!(%error, "the container keeps the quota that it had");
+            tracing::warn!(%error, "the container keeps its previous quota");
         }
     }
 
@@ -211,7 +219,12 @@ impl<M: Meter> Isolator for Disks<M> {
         Some(exceeded)
     }
 
-    fn update(&self, id: &ContainerId, resources: &[Resource], _: Ceiling) -> Result<(), IsolatorError> {
+    fn update(
+        &self,
+        id: &ContainerId,
+        resources: &[Resource],
+        _: ResourceLimits,
+    ) -> Result<(), IsolatorError> {
         let Some(sandbox) = self.0.containers().get(id).map(|it| it.sandbox.clone()) else { return Ok(()) };
         let trees = trees(&self.0.layout, id, &sandbox, resources);
         self.limit(id, &trees)?;
@@ -245,7 +258,7 @@ mod tests {
             "reservations":[{"type":"DYNAMIC","role":"r"}],
             "disk":{"persistence":{"id":"v"},"volume":{"mode":"RW","container_path":"d"}}}"#;
         let mut resources = Resources::parse("disk:1;cpus:1", "*").unwrap().to_messages();
-        resources.push(api::json::from_slice(volume.as_bytes()).unwrap());
+        resources.push(mesos_api::json::from_slice(volume.as_bytes()).unwrap());
         let trees = trees(&Layout::new("/w"), &"c".into(), Path::new("/s"), &resources);
         let quotas: Vec<_> = trees.iter().map(|tree| (&*tree.roots[0], tree.quota)).collect();
         let volume = Path::new("/w/volumes/roles/r/v");

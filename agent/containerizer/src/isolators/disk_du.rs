@@ -1,24 +1,25 @@
-//! `disk/du`: measures the disk that a container uses by looking at all its files.
+//! `disk/du`: measures a container's disk usage by walking its files, like du(1).
 
 use std::collections::HashSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use super::disk::{Meter, Tree};
+use super::disk::{DiskMeter, QuotaTree};
 
-pub(super) struct Files;
+pub(super) struct DuMeter;
 
-impl Meter for Files {
+impl DiskMeter for DuMeter {
     const NAME: &'static str = "disk/du";
     const IS_QUICK: bool = false;
 
-    fn usage(&self, tree: &Tree) -> u64 {
+    fn usage(&self, tree: &QuotaTree) -> u64 {
         usage(&tree.roots)
     }
 }
 
-/// The bytes on disk below these directories, on their own file systems. A file with several names counts once.
+/// Returns the bytes allocated under these directories, without crossing filesystems. Hard-linked files count
+/// once.
 fn usage(roots: &[PathBuf]) -> u64 {
     let mut seen = HashSet::new();
     let mut total = 0;
@@ -28,7 +29,7 @@ fn usage(roots: &[PathBuf]) -> u64 {
         let mut left = vec![root.clone()];
         while let Some(directory) = left.pop() {
             for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
-                // Not of what a link points to.
+                // Does not follow symlinks.
                 let Ok(found) = entry.metadata() else { continue };
                 if found.dev() != device || found.nlink() > 1 && !found.is_dir() && !seen.insert(found.ino())
                 {
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_counts_once_and_links_do_not_lead_away() {
+    fn hard_links_count_once_and_symlinks_are_not_followed() {
         let directory = tempfile::tempdir().unwrap();
         let (sandbox, other) = (directory.path().join("sandbox"), directory.path().join("other"));
         fs::create_dir_all(sandbox.join("deep")).unwrap();

@@ -1,7 +1,8 @@
-//! `disk/xfs`: the kernel counts and limits what containers write, by the project quotas of XFS.
+//! `disk/xfs`: the kernel accounts and limits containers' disk usage with XFS project quotas. See
+//! xfs_quota(8).
 //!
-//! Each sandbox and each volume is a project. Its directory has the project's id, and so has all that is made below. The file system
-//! knows which ids are in use, so the agent does not have to remember them over a restart.
+//! Each sandbox and each volume is a project, and new files inherit the project ID of their directory. The
+//! filesystem knows which IDs are in use, so the agent does not checkpoint them.
 
 use std::ffi::{OsStr, c_long};
 use std::io;
@@ -10,45 +11,44 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use api::resources::Ranges;
 use libprocess::metrics::Metrics;
+use mesos_api::resources::Ranges;
 use nix::libc;
 use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, ResolveFlags, openat, openat2};
 use rustix::io::Errno;
 use rustix::ioctl::{Getter, Opcode, Setter, ioctl, opcode};
 
-use super::disk::{Meter, Tree};
-use crate::containers::launch::Profile;
+use super::SetupError;
+use super::disk::{DiskMeter, QuotaTree};
+use crate::launch::Profile;
 
-/// The kernel counts in these.
+/// The unit of the kernel's block limits, in bytes.
 const BLOCK: u64 = 1024;
 
-/// What the flags say.
+/// The XFS settings from the agent's flags.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// `--xfs_project_range`
-    pub(crate) projects: Ranges,
+    pub projects: Ranges,
     /// `--enforce_container_disk_quota`
-    pub(crate) enforces: bool,
-    /// How much more than its quota a container can write before it ends: `--xfs_quota_headroom` with `--xfs_kill_containers`. Without
-    /// these, the kernel refuses to write more, and the container goes on.
-    pub(crate) headroom: Option<u64>,
+    pub enforces: bool,
+    /// The bytes that a container may write beyond its quota before it is killed (`--xfs_quota_headroom` with
+    /// `--xfs_kill_containers`). With `None`, writes beyond the quota fail and the container keeps running.
+    pub headroom: Option<u64>,
 }
 
 pub(super) struct Projects {
     settings: Settings,
-    /// Where to look for the next free id, counted from the first one.
+    /// Where the search for a free project ID resumes, as an offset into the range.
     next: AtomicU64,
 }
 
 impl Projects {
-    /// The error says what is missing.
-    pub(super) fn new(work_dir: &Path, settings: Settings) -> Result<Projects, String> {
-        // Files without a project count as those of 0.
+    /// Checks that the work directory supports project quotas. An error explains what is missing.
+    pub(super) fn new(work_dir: &Path, settings: Settings) -> Result<Projects, SetupError> {
+        // Project 0 holds all files that have no project.
         let found = open(work_dir).and_then(|directory| used(&directory, 0));
-        found.map_err(|error| {
-            format!("`disk/xfs` needs --work_dir on an XFS that is mounted with the option prjquota, and Linux 5.14: {error}")
-        })?;
+        found.map_err(SetupError::XfsQuota)?;
         Ok(Projects { settings, next: AtomicU64::new(0) })
     }
 
@@ -56,7 +56,7 @@ impl Projects {
         self.settings.projects.iter().any(|range| (range.begin..=range.end).contains(&project.into()))
     }
 
-    /// An id that no file has. Two callers do not get the same one.
+    /// Returns a project ID that no file uses. Concurrent callers get different IDs.
     fn free(&self, directory: &OwnedFd) -> io::Result<u32> {
         let n = self.settings.projects.count();
         for _ in 0..n {
@@ -73,17 +73,17 @@ impl Projects {
                 break;
             }
         }
-        let why = "all ids of --xfs_project_range belong to sandboxes and volumes that are still there; the range can be larger, or \
+        let why = "all IDs in --xfs_project_range are used by existing sandboxes and volumes; make the range larger or \
                    --gc_delay shorter";
         Err(io::Error::other(why))
     }
 }
 
-impl Meter for Projects {
+impl DiskMeter for Projects {
     const NAME: &'static str = "disk/xfs";
     const IS_QUICK: bool = true;
 
-    fn usage(&self, tree: &Tree) -> u64 {
+    fn usage(&self, tree: &QuotaTree) -> u64 {
         let measure = || -> io::Result<u64> {
             let directory = open(&tree.roots[0])?;
             Ok(used(&directory, attributes(&directory)?.project)?.bytes)
@@ -91,14 +91,15 @@ impl Meter for Projects {
         measure().unwrap_or(0)
     }
 
-    fn limit(&self, tree: &Tree) -> io::Result<()> {
+    fn limit(&self, tree: &QuotaTree) -> io::Result<()> {
         let directory = open(&tree.roots[0])?;
         if used(&directory, 0).is_err() {
-            // A volume on another disk, which has no such quotas. That of the sandboxes was checked at the start.
+            // A volume on another filesystem, without project quotas. The sandboxes' filesystem was checked
+            // at startup.
             return Ok(());
         }
         let project = match attributes(&directory)?.project {
-            // From an earlier container or agent.
+            // Assigned by an earlier container or agent run.
             project if self.is_ours(project) => project,
             _ => self.free(&directory)?,
         };
@@ -109,7 +110,7 @@ impl Meter for Projects {
             }
         }
         let soft = tree.quota.filter(|_| self.settings.enforces).unwrap_or(0);
-        // Zero is no limit.
+        // Zero means unlimited.
         let hard = if soft == 0 { 0 } else { soft + self.settings.headroom.unwrap_or(0) };
         limit(&directory, project, soft, hard)
     }
@@ -126,7 +127,7 @@ impl Meter for Projects {
         true
     }
 
-    /// The owner of a file may give it to another project, and so use the quota of others.
+    /// Blocks changing project IDs. Otherwise a file's owner could charge it to another container's quota.
     fn system_calls(&self) -> Option<Profile> {
         let forbidden = [
             ("ioctl", Some((1, u64::from(SET)))),
@@ -154,27 +155,28 @@ struct Attributes {
     padding: [u8; 8],
 }
 
-/// What is made in a directory has its project (`FS_XFLAG_PROJINHERIT`).
+/// `FS_XFLAG_PROJINHERIT`: new files inherit the directory's project ID.
 const INHERITS: u32 = 0x200;
 /// `FS_IOC_FSGETXATTR` and `FS_IOC_FSSETXATTR`
 const GET: Opcode = opcode::read::<Attributes>(b'X', 31);
 const SET: Opcode = opcode::write::<Attributes>(b'X', 32);
-/// `FS_IOC_SETFLAGS`, which can take [`INHERITS`] from a directory.
+/// `FS_IOC_SETFLAGS`, which can clear [`INHERITS`] on a directory.
 const SET_FLAGS: Opcode = opcode::write::<std::ffi::c_long>(b'f', 2);
 
 fn attributes(file: &OwnedFd) -> io::Result<Attributes> {
-    // SAFETY: the kernel writes this structure.
+    // SAFETY: `FS_IOC_FSGETXATTR` writes a `struct fsxattr`, which `Attributes` mirrors.
     Ok(unsafe { ioctl(file, Getter::<GET, Attributes>::new()) }?)
 }
 
 fn set_project(file: &OwnedFd, project: u32) -> io::Result<()> {
     let old = attributes(file)?;
     let new = Attributes { flags: old.flags | INHERITS, project, ..old };
-    // SAFETY: the kernel reads this structure.
+    // SAFETY: `FS_IOC_FSSETXATTR` reads a `struct fsxattr`, which `Attributes` mirrors.
     Ok(unsafe { ioctl(file, Setter::<SET, Attributes>::new(new)) }?)
 }
 
-/// Gives a directory to a project, with all that is in it. Containers may be using a volume meanwhile, so no link is followed.
+/// Recursively assigns a directory to a project. Never follows symlinks, because containers may be modifying
+/// the volume.
 fn assign(root: &OwnedFd, project: u32) -> io::Result<()> {
     if attributes(root)?.project == project {
         return Ok(());
@@ -196,29 +198,29 @@ fn assign(root: &OwnedFd, project: u32) -> io::Result<()> {
         for entry in Dir::read_from(&file)? {
             let entry = entry?;
             let name = entry.file_name().to_bytes();
-            // Others have no content.
+            // Other file types have no data blocks.
             let counts = matches!(entry.file_type(), FileType::Directory | FileType::RegularFile);
             if counts && !matches!(name, b"." | b"..") {
                 left.push((path.join(OsStr::from_bytes(name)), entry.file_type()));
             }
         }
     }
-    // The last one: if the agent ends before, the next one begins again.
+    // Set the root last, so that the next agent redoes an interrupted assignment.
     set_project(root, project)
 }
 
-struct Used {
+struct ProjectUsage {
     bytes: u64,
     n_files: u64,
 }
 
 /// `PRJQUOTA` of linux/quota.h.
-const OF_PROJECTS: i32 = 2;
+const PRJQUOTA: i32 = 2;
 
-/// Asks for, or changes, the quota of a project on the file system of `directory`.
+/// Gets or sets a project's quota on the filesystem of `directory`. See quotactl(2).
 fn quota(command: i32, directory: impl AsFd, project: u32, quota: &mut libc::dqblk) -> io::Result<()> {
-    let (directory, command) = (directory.as_fd().as_raw_fd(), command << 8 | OF_PROJECTS);
-    // SAFETY: both commands have this structure.
+    let (directory, command) = (directory.as_fd().as_raw_fd(), command << 8 | PRJQUOTA);
+    // SAFETY: `Q_GETQUOTA` and `Q_SETQUOTA` both take a `struct dqblk`.
     let done: c_long = unsafe {
         libc::syscall(libc::SYS_quotactl_fd, directory, command, project, std::ptr::from_mut(quota))
     };
@@ -237,27 +239,27 @@ struct NextQuota {
     project: u32,
 }
 
-/// The first project from this id on that the file system knows.
+/// Returns the first project with an ID of at least `from` that the filesystem knows.
 fn next_quota(directory: &OwnedFd, from: u32) -> Option<NextQuota> {
     const Q_GETNEXTQUOTA: i32 = 0x80_0009;
-    let (mut found, command) = (NextQuota::default(), Q_GETNEXTQUOTA << 8 | OF_PROJECTS);
-    // SAFETY: the kernel writes this structure.
+    let (mut found, command) = (NextQuota::default(), Q_GETNEXTQUOTA << 8 | PRJQUOTA);
+    // SAFETY: `Q_GETNEXTQUOTA` writes a `struct if_nextdqblk`, which `NextQuota` mirrors.
     let done =
         unsafe { libc::syscall(libc::SYS_quotactl_fd, directory.as_raw_fd(), command, from, &raw mut found) };
     (done == 0).then_some(found)
 }
 
 fn no_quota() -> libc::dqblk {
-    // SAFETY: it consists of numbers.
+    // SAFETY: `dqblk` has only integer fields, so all zeroes is valid.
     unsafe { std::mem::zeroed() }
 }
 
-fn used(directory: &OwnedFd, project: u32) -> io::Result<Used> {
+fn used(directory: &OwnedFd, project: u32) -> io::Result<ProjectUsage> {
     let mut found = no_quota();
     match quota(libc::Q_GETQUOTA, directory, project, &mut found) {
-        // No file has ever had it.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Used { bytes: 0, n_files: 0 }),
-        done => done.map(|()| Used { bytes: found.dqb_curspace, n_files: found.dqb_curinodes }),
+        // The project ID has never been used.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(ProjectUsage { bytes: 0, n_files: 0 }),
+        done => done.map(|()| ProjectUsage { bytes: found.dqb_curspace, n_files: found.dqb_curinodes }),
     }
 }
 

@@ -1,57 +1,66 @@
-//! `docker/runtime`: containers with an image see its files, with their changes on top, and run with its environment.
+//! `docker/runtime`: gives a container its image as the root filesystem, with a writable layer on top, and
+//! applies the image's environment.
 //!
-//! It also does the work of `volume/image`, which mounts an image as a volume.
+//! Also implements `volume/image`, which mounts an image as a volume.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use api::v1::ContainerId;
+use mesos_api::v1::ContainerId;
+use mesos_checkpoint::Layout;
 use nix::mount::MsFlags;
 use nix::sched::{CloneFlags, unshare};
 
 use super::filesystem_linux::FilesystemLinux;
-use super::{Isolator, IsolatorError, Settings, namespaces};
-use crate::checkpoint::Layout;
-use crate::containers::ContainerConfig;
-use crate::containers::images::{Image, LAYERS, copy, make_private};
-use crate::containers::launch::{Mount, Namespace, Overlay, Preparation, Wish, is_administrator};
+use super::{Isolator, IsolatorError, Settings, SetupError, namespaces};
+use crate::ContainerConfig;
 use crate::flags::Backend;
+use crate::images::{Image, LAYERS, copy, make_private};
+use crate::launch::{IsolationFeature, Mount, Namespace, Overlay, Preparation, has_sys_admin};
 
-/// The variable that tells our executors what the image says about programs.
-pub(crate) const IMAGE_VARIABLE: &str = "MESOS_IMAGE_RUNTIME";
+/// The environment variable that passes the image's runtime config to the built-in executors.
+pub const IMAGE_VARIABLE: &str = "MESOS_IMAGE_RUNTIME";
 
-/// Devices of the host that every container may use.
+/// The host devices that are mounted into every container with an image.
 const DEVICES: [&str; 6] = ["full", "null", "random", "tty", "urandom", "zero"];
-/// Containers on the network of the host need its names.
-const NAMES: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
+/// The host's name resolution files, which containers on the host network need.
+const HOST_NETWORK_FILES: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
 
 pub(super) struct DockerRuntime {
     layout: Layout,
     store: PathBuf,
-    places: FilesystemLinux,
-    /// Each container gets a copy of its image.
+    filesystem: FilesystemLinux,
+    /// Whether the copy backend is used instead of overlayfs.
     copies: bool,
 }
 
 impl DockerRuntime {
-    /// The error says what is missing.
-    pub(super) fn new(settings: &Settings, places: FilesystemLinux) -> Result<DockerRuntime, String> {
+    /// Selects the provisioner backend. An error explains what is missing.
+    pub(super) fn new(settings: &Settings, filesystem: FilesystemLinux) -> Result<DockerRuntime, SetupError> {
         let copies = match settings.flags.image_provisioner_backend {
             Some(Backend::Copy) => true,
             Some(Backend::Overlay) => probe(&settings.layout).map(|()| false)?,
             None => {
                 let probed = probe(&settings.layout);
                 if let Err(why) = &probed {
-                    tracing::warn!(why, "each container gets a copy of its image, which takes time and disk");
+                    tracing::warn!(
+                        why = why.to_string(),
+                        "each container gets a copy of its image, which takes time and disk"
+                    );
                 }
                 probed.is_err()
             }
         };
-        Ok(DockerRuntime { layout: settings.layout.clone(), store: settings.store.clone(), places, copies })
+        Ok(DockerRuntime {
+            layout: settings.layout.clone(),
+            store: settings.store.clone(),
+            filesystem,
+            copies,
+        })
     }
 
-    /// Makes a directory for the files of an image. Returns it, and what the launcher has to mount there.
+    /// Creates a root filesystem directory for an image. Returns it with the overlay, if any, that the
+    /// launcher must mount there.
     fn provision(&self, image: &Image, place: &Path) -> Result<(PathBuf, Option<Overlay>), IsolatorError> {
         let overlay = Overlay {
             store: self.store.join("layers"),
@@ -61,7 +70,7 @@ impl DockerRuntime {
         };
         let root = place.join("root");
         for directory in [&overlay.upper, &overlay.work, &root] {
-            fs::create_dir_all(directory).map_err(failed("make the root file system"))?;
+            fs::create_dir_all(directory).map_err(failed("create the root file system"))?;
         }
         if self.copies {
             let layers = overlay.layers.iter().map(|name| overlay.store.join(name));
@@ -70,15 +79,15 @@ impl DockerRuntime {
         Ok((root, (!self.copies).then_some(overlay)))
     }
 
-    /// The mounts of the volumes that are images.
+    /// Returns the mounts for image volumes.
     fn volumes(&self, config: &ContainerConfig, place: &Path) -> Result<Vec<Mount>, IsolatorError> {
         let volumes = config.container.iter().flat_map(|it| &it.volumes).filter(|it| it.image.is_some());
         let mut mounts = Vec::new();
         for (n, (volume, image)) in volumes.zip(&config.volume_images).enumerate() {
-            let found = self.places.place(config, &volume.container_path).map_err(io::Error::other);
+            let found = self.filesystem.mount_at(config, &volume.container_path).map_err(io::Error::other);
             let target = found.map_err(failed("mount an image as a volume"))?;
             let (source, overlay) = self.provision(image, &place.join(format!("volumes/{n}")))?;
-            let read_only = volume.mode() == api::v1::volume::Mode::Ro;
+            let read_only = volume.mode() == mesos_api::v1::volume::Mode::Ro;
             mounts.push(Mount { source, overlay, read_only, ..target });
         }
         Ok(mounts)
@@ -90,10 +99,10 @@ fn failed(what: &str) -> impl FnOnce(io::Error) -> IsolatorError {
     move |source| IsolatorError { isolator: "docker/runtime", what, source }
 }
 
-/// The mounts of every container with an image, except for those that it asks for.
-fn furniture(sandbox: &Path, at: &Path) -> Vec<Mount> {
-    // In a namespace for users, `/sys` cannot be made, and the group of terminals is unknown.
-    let (sys, terminals) = if is_administrator() {
+/// Returns the default mounts of a container with an image.
+fn default_mounts(sandbox: &Path, at: &Path) -> Vec<Mount> {
+    // In a user namespace, sysfs cannot be mounted and the `tty` group is not mapped.
+    let (sys, terminals) = if has_sys_admin() {
         (Mount::file_system("sysfs", "/sys", "").read_only(), "newinstance,ptmxmode=0666,mode=0620,gid=5")
     } else {
         (Mount::bind("/sys", "/sys").read_only(), "newinstance,ptmxmode=0666,mode=0620")
@@ -108,16 +117,16 @@ fn furniture(sandbox: &Path, at: &Path) -> Vec<Mount> {
     let devices = DEVICES.iter().map(|name| format!("/dev/{name}"));
     mounts.extend(devices.map(|path| Mount::bind(&path, path.as_str())));
     mounts.extend(namespaces::masks());
-    let names = NAMES.iter().filter(|path| Path::new(path).exists());
+    let names = HOST_NETWORK_FILES.iter().filter(|path| Path::new(path).exists());
     mounts.extend(names.map(|path| Mount::bind(*path, *path).read_only()));
     mounts.push(Mount::bind(sandbox, at));
     mounts
 }
 
-/// Tries whether images can be mounted in the work directory. The error says what is missing.
-fn probe(layout: &Layout) -> Result<(), String> {
-    if !is_administrator() {
-        return Err("only an agent with the rights of root mounts images".to_owned());
+/// Tests whether overlayfs can be mounted in the work directory. An error explains what is missing.
+fn probe(layout: &Layout) -> Result<(), SetupError> {
+    if !has_sys_admin() {
+        return Err(SetupError::OverlayNeedsRoot);
     }
     let place = layout.all_provisioned();
     let mount = || -> io::Result<()> {
@@ -129,7 +138,7 @@ fn probe(layout: &Layout) -> Result<(), String> {
         }
         let options =
             format!("lowerdir={},upperdir={},workdir={}", lower.display(), upper.display(), work.display());
-        // A thread of its own has the mount, and ends.
+        // Mount in the private mount namespace of a short-lived thread.
         let tried = std::thread::spawn(move || -> io::Result<()> {
             unshare(CloneFlags::CLONE_NEWNS)?;
             let (none, flags) = (None::<&str>, MsFlags::MS_SLAVE | MsFlags::MS_REC);
@@ -137,15 +146,9 @@ fn probe(layout: &Layout) -> Result<(), String> {
             let (overlay, flags) = (Some("overlay"), MsFlags::empty());
             Ok(nix::mount::mount(overlay, &lower, overlay, flags, Some(options.as_str()))?)
         });
-        tried.join().map_err(|_| io::Error::other("the thread for it has failed"))?
+        tried.join().map_err(|_| io::Error::other("the mount thread panicked"))?
     };
-    mount().map_err(|error| {
-        format!(
-            "the file system overlay cannot be mounted in `{}`: {error}. `modprobe overlay` loads it. It does not work on top of \
-             another one: an agent in a container needs a volume for its --work_dir",
-            place.display()
-        )
-    })
+    mount().map_err(|error| SetupError::OverlayMount(place, error))
 }
 
 impl Isolator for DockerRuntime {
@@ -154,19 +157,19 @@ impl Isolator for DockerRuntime {
     }
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
-        let grants = vec![Wish::Image];
+        let grants = vec![IsolationFeature::Image];
         if config.image.is_none() && config.volume_images.is_empty() {
             return Ok(Preparation { grants, ..Preparation::default() });
         }
         let place = self.layout.provisioned(&config.id);
-        make_private(&place).map_err(failed("make the root file system"))?;
-        // For those who remove images.
+        make_private(&place).map_err(failed("create the root file system"))?;
+        // Record the layers for image garbage collection.
         let layers: Vec<_> =
             config.image.iter().chain(&config.volume_images).map(|it| it.layers.join("\n")).collect();
-        fs::write(place.join(LAYERS), layers.join("\n")).map_err(failed("note its layers"))?;
+        fs::write(place.join(LAYERS), layers.join("\n")).map_err(failed("record the image's layers"))?;
         let volumes = self.volumes(config, &place)?;
         let Some(image) = &config.image else {
-            // An image can bring a program that runs as root.
+            // An image can contain setuid-root binaries.
             return Ok(Preparation {
                 grants,
                 mounts: volumes,
@@ -182,9 +185,9 @@ impl Isolator for DockerRuntime {
             .filter_map(|it| it.split_once('='))
             .map(|(n, v)| (n.to_owned(), v.to_owned()))
             .collect();
-        let sandbox = self.places.sandbox_directory.display().to_string();
+        let sandbox = self.filesystem.sandbox_directory.display().to_string();
         environment.insert("MESOS_SANDBOX".to_owned(), sandbox);
-        // The command executor has its task's command only later.
+        // The command executor receives its task's command only later.
         let is_executor = config.command.arguments.get(1).is_some_and(|word| word == "executor");
         let program = if is_executor {
             let text =
@@ -196,14 +199,14 @@ impl Isolator for DockerRuntime {
             Some(program.map_err(|why| failed("find the program")(io::Error::other(why)))?)
         };
         let directory = match runtime.working_dir.as_str() {
-            "" => self.places.sandbox_directory.clone(),
+            "" => self.filesystem.sandbox_directory.clone(),
             directory => directory.into(),
         };
         Ok(Preparation {
             grants,
             joins: config.id.parent.is_some(),
             namespaces: vec![Namespace::Mount],
-            mounts: [furniture(&config.sandbox, &self.places.sandbox_directory), volumes].concat(),
+            mounts: [default_mounts(&config.sandbox, &self.filesystem.sandbox_directory), volumes].concat(),
             overlay,
             root: Some(root),
             directory: Some(directory),

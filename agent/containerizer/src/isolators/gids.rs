@@ -1,6 +1,6 @@
-//! The gid manager: gives a volume a group, so that tasks of different users can write to it.
+//! The volume gid manager: assigns a group to a volume so that tasks of different users can write to it.
 //!
-//! That applies to shared persistent volumes, and to directories in the sandbox of an outer container.
+//! Applies to shared persistent volumes and to directories in a parent container's sandbox.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -11,37 +11,38 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use api::resources::{Ranges, Resources};
-use api::v1::ContainerId;
-use api::v1::volume::source::sandbox_path;
 use libprocess::metrics::Metrics;
+use mesos_api::resources::{Ranges, Resources};
+use mesos_api::v1::ContainerId;
+use mesos_api::v1::volume::source::sandbox_path;
 use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags, openat2};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::filesystem_linux::FilesystemLinux;
 use super::inherited::Inherited;
-use super::{Isolator, IsolatorError};
-use crate::containers::ContainerConfig;
-use crate::containers::launch::{Preparation, open_path, owner_of};
+use super::{Isolator, IsolatorError, SetupError};
+use crate::ContainerConfig;
+use crate::launch::{Preparation, open_path, owner_of};
 
 pub(crate) const NAME: &str = "volume_gid_manager";
-/// The file in the work directory that has the gids of all volumes.
+/// The checkpoint file in the work directory that holds the gids of all volumes.
 const STATE: &str = "volume_gids";
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Volume {
     path: PathBuf,
-    /// The outermost container, if the volume is in its sandbox. The gid is free when that has ended.
+    /// The top-level container, if the volume is in its sandbox. The gid is released when that container
+    /// terminates.
     container: Option<String>,
 }
 
-type Given = BTreeMap<u32, Volume>;
+type GidAllocations = BTreeMap<u32, Volume>;
 
 pub(super) struct Gids {
     range: Ranges,
-    places: FilesystemLinux,
-    given: Mutex<Given>,
+    filesystem: FilesystemLinux,
+    allocations: Mutex<GidAllocations>,
     of_containers: Inherited<Vec<u32>>,
 }
 
@@ -50,72 +51,79 @@ fn failed(source: io::Error) -> IsolatorError {
 }
 
 impl Gids {
-    pub(super) fn new(range: Ranges, places: FilesystemLinux) -> Result<Gids, String> {
+    pub(super) fn new(range: Ranges, filesystem: FilesystemLinux) -> Result<Gids, SetupError> {
         if !nix::unistd::geteuid().is_root() {
-            return Err("--volume_gid_range needs an agent that runs as root".to_owned());
+            return Err(SetupError::VolumeGidsNeedRoot);
         }
-        // Otherwise a task could link a file of the host into its volume, and have it given to its group.
+        // Otherwise a task could hard-link a host file into its volume and gain group access to it.
         if fs::read_to_string("/proc/sys/fs/protected_hardlinks").is_ok_and(|it| it.trim() == "0") {
-            return Err("--volume_gid_range needs `sysctl fs.protected_hardlinks=1`".to_owned());
+            return Err(SetupError::UnprotectedHardlinks);
         }
-        let file = places.layout.work_dir().join(STATE);
-        let given = match fs::read(&file) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Given::new()),
+        let file = filesystem.layout.work_dir().join(STATE);
+        let allocations = match fs::read(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(GidAllocations::new()),
             text => text.and_then(|text| Ok(serde_json::from_slice(&text)?)),
         };
-        let given = given.map_err(|error| format!("cannot read `{}`: {error}", file.display()))?;
-        Ok(Gids { range, places, given: Mutex::new(given), of_containers: Inherited::default() })
+        let allocations = allocations.map_err(|error| SetupError::VolumeGidState(file, error))?;
+        Ok(Gids {
+            range,
+            filesystem,
+            allocations: Mutex::new(allocations),
+            of_containers: Inherited::default(),
+        })
     }
 
-    /// Without the persistent volumes that were destroyed.
-    fn given(&self) -> MutexGuard<'_, Given> {
-        let mut given = self.given.lock().unwrap_or_else(PoisonError::into_inner);
-        // A container keeps its groups until it ends, and must not reach the next volume with them.
+    /// Locks the allocations, after releasing the gids of destroyed persistent volumes.
+    fn allocations(&self) -> MutexGuard<'_, GidAllocations> {
+        let mut allocations = self.allocations.lock().unwrap_or_else(PoisonError::into_inner);
+        // A running container keeps its supplementary groups, so reusing the gid would give it access to
+        // another volume.
         let is_held = |gid: &u32| self.of_containers.any(|gids| gids.contains(gid));
-        given
+        allocations
             .retain(|gid, it| it.container.is_some() || it.path.try_exists().unwrap_or(true) || is_held(gid));
-        given
+        allocations
     }
 
-    /// The gid of a volume. A new one is on the disk before any file has it.
+    /// Returns a volume's gid, allocating one if necessary. A new allocation is fsynced before any file gets
+    /// the gid.
     fn gid_of(&self, volume: &Volume) -> io::Result<u32> {
-        let mut given = self.given();
-        if let Some((gid, _)) = given.iter().find(|(_, it)| *it == volume) {
+        let mut allocations = self.allocations();
+        if let Some((gid, _)) = allocations.iter().find(|(_, it)| *it == volume) {
             return Ok(*gid);
         }
         let mut all =
             self.range.iter().flat_map(|it| it.begin..=it.end).filter_map(|it| u32::try_from(it).ok());
-        let gid = all.find(|gid| !given.contains_key(gid));
+        let gid = all.find(|gid| !allocations.contains_key(gid));
         let gid =
             gid.ok_or_else(|| io::Error::other("all gids are in use; --volume_gid_range can be larger"))?;
-        let mut next = given.clone();
+        let mut next = allocations.clone();
         next.insert(gid, volume.clone());
-        let directory = self.places.layout.work_dir();
+        let directory = self.filesystem.layout.work_dir();
         let mut file = tempfile::NamedTempFile::new_in(directory)?;
         file.write_all(&serde_json::to_vec(&next)?)?;
         file.as_file().sync_all()?;
         file.persist(directory.join(STATE))?;
         File::open(directory)?.sync_all()?;
-        *given = next;
+        *allocations = next;
         Ok(gid)
     }
 
-    /// Gives groups to the volumes of a container. Returns them, with those of the container around it.
+    /// Assigns gids to a container's volumes. Returns them along with the gids inherited from its parent.
     fn assign(&self, config: &ContainerConfig) -> io::Result<Vec<u32>> {
-        let mut gids = self.of_containers.of_outer(&config.id).unwrap_or_default();
-        // Root needs no group. The launch reports an unknown user.
+        let mut gids = self.of_containers.of_ancestor(&config.id).unwrap_or_default();
+        // Root needs no group. An unknown user is reported by the launch.
         if !matches!(owner_of(config), Ok(Some(_))) {
             return Ok(gids);
         }
         let resources = Resources::from_checked(&config.resources);
         let shared =
-            resources.iter().filter(|it| it.is_shared()).filter_map(|it| self.places.layout.volume(it));
+            resources.iter().filter(|it| it.is_shared()).filter_map(|it| self.filesystem.layout.volume(it));
         let mut volumes: Vec<_> = shared.map(|path| Volume { path, container: None }).collect();
         let asked = config.container.iter().flat_map(|it| &it.volumes);
         let asked = asked.filter_map(|it| it.source.as_ref()?.sandbox_path.as_ref());
         for of_parent in asked.filter(|it| it.r#type() == sandbox_path::Type::Parent) {
-            let path = self.places.sandbox_path(config, of_parent).map_err(io::Error::other)?;
-            // The sandbox itself keeps its group. That keeps out those who get the gid later.
+            let path = self.filesystem.sandbox_path(config, of_parent).map_err(io::Error::other)?;
+            // The sandbox itself keeps its group, which locks out later holders of the gid.
             if path != config.outermost_sandbox() {
                 volumes.push(Volume { path, container: Some(config.id.root().to_string()) });
             }
@@ -126,12 +134,13 @@ impl Gids {
             share(base, &volume.path, gid)?;
             gids.push(gid);
         }
-        self.of_containers.note(&config.id, gids.clone());
+        self.of_containers.insert(&config.id, gids.clone());
         Ok(gids)
     }
 }
 
-/// Lets a group write to a directory and all in it. Tasks may change what is in `base` meanwhile, so no link is followed there.
+/// Recursively makes a directory writable for a group. Never follows symlinks under `base`, because tasks may
+/// be modifying it.
 fn share(base: &Path, volume: &Path, gid: u32) -> io::Result<()> {
     let top = Path::new(".").join(volume.strip_prefix(base).map_err(io::Error::other)?);
     let base = open_path(base, base)?;
@@ -161,20 +170,20 @@ fn share(base: &Path, volume: &Path, gid: u32) -> io::Result<()> {
             }
         }
         if path != top {
-            give(&file, gid)?;
+            set_group(&file, gid)?;
         }
     }
-    // The last one: if the agent ends before, the next one begins again.
-    give(&root, gid)
+    // Change the root last, so that the next agent redoes an interrupted run.
+    set_group(&root, gid)
 }
 
-fn give(file: &File, gid: u32) -> io::Result<()> {
+fn set_group(file: &File, gid: u32) -> io::Result<()> {
     let found = file.metadata()?;
     let mode = match found.is_dir() {
-        // New files get the group of the directory.
+        // The setgid bit makes new files inherit the directory's group.
         true => found.mode() | 0o2070,
         false if found.is_file() && found.nlink() == 1 => found.mode() & 0o777 | 0o060,
-        // Its other name may be outside of the volume.
+        // Skip hard-linked files: another link may be outside the volume.
         false => return Ok(()),
     };
     file.set_permissions(Permissions::from_mode(mode))?;
@@ -191,7 +200,8 @@ impl Isolator for Gids {
     }
 
     fn resume(&self, config: &ContainerConfig) {
-        // The user of an inner container is not known any more. What starts in it gets the groups of the outer one.
+        // A nested container's user is unknown after recovery. Containers launched in it inherit the
+        // top-level container's groups.
         if config.id.parent.is_none()
             && let Err(error) = self.assign(config)
         {
@@ -202,7 +212,8 @@ impl Isolator for Gids {
     fn set_metrics(&self, metrics: &Metrics) -> bool {
         let is_ours =
             |gid: &&u32| self.range.iter().any(|it| (it.begin..=it.end).contains(&u64::from(**gid)));
-        let (total, used) = (self.range.count() as f64, self.given().keys().filter(is_ours).count() as f64);
+        let (total, used) =
+            (self.range.count() as f64, self.allocations().keys().filter(is_ours).count() as f64);
         metrics.gauge("volume_gid_manager/volume_gids_total").set(total);
         metrics.gauge("volume_gid_manager/volume_gids_free").set(total - used);
         true
@@ -210,14 +221,14 @@ impl Isolator for Gids {
 
     fn recover(&self, running: &[ContainerId]) -> Result<(), IsolatorError> {
         let running: Vec<_> = running.iter().map(ToString::to_string).collect();
-        self.given().retain(|_, it| it.container.as_ref().is_none_or(|id| running.contains(id)));
+        self.allocations().retain(|_, it| it.container.as_ref().is_none_or(|id| running.contains(id)));
         Ok(())
     }
 
     fn cleanup(&self, container: &ContainerId) -> Result<(), IsolatorError> {
         self.of_containers.forget(container);
         let ended = Some(container.to_string());
-        self.given().retain(|_, it| it.container != ended);
+        self.allocations().retain(|_, it| it.container != ended);
         Ok(())
     }
 }

@@ -1,9 +1,9 @@
-//! What an isolator has given to containers. What starts inside one of them later gets the same, unless it asks for something else.
+//! Per-container isolator settings that nested containers inherit unless they request their own.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use api::v1::ContainerId;
+use mesos_api::v1::ContainerId;
 
 pub(super) struct Inherited<T>(Mutex<BTreeMap<ContainerId, T>>);
 
@@ -18,8 +18,8 @@ impl<T: Clone> Inherited<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// That of the container around this one.
-    pub(super) fn of_outer(&self, container: &ContainerId) -> Option<T> {
+    /// Returns the value of the nearest ancestor that has one.
+    pub(super) fn of_ancestor(&self, container: &ContainerId) -> Option<T> {
         let (all, mut outer) = (self.all(), container.parent.as_deref());
         while let Some(id) = outer {
             if let Some(given) = all.get(id) {
@@ -34,7 +34,7 @@ impl<T: Clone> Inherited<T> {
         self.all().values().any(is_it)
     }
 
-    pub(super) fn note(&self, container: &ContainerId, given: T) {
+    pub(super) fn insert(&self, container: &ContainerId, given: T) {
         self.all().insert(container.clone(), given);
     }
 

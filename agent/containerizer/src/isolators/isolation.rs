@@ -3,43 +3,44 @@
 use std::io;
 use std::sync::{Mutex, PoisonError};
 
-use api::v1::{ContainerId, ContainerStatus, NetworkInfo, Resource};
 use libprocess::Future;
+use mesos_api::v1::{ContainerId, ContainerStatus, NetworkInfo, Resource};
 
 use super::{Isolator, IsolatorError, Isolators, Limitation};
-use crate::containers::launch::Preparation;
-use crate::containers::tracker::Stat;
-use crate::containers::{Ceiling, ContainerConfig, Usage};
+use crate::launch::Preparation;
+use crate::tracker::Stat;
+use crate::{ContainerConfig, ResourceLimits, Usage};
 
-/// Calls the isolators for one container, one at a time, and not at all after the cleanup. Every method may block.
+/// Serializes the isolator calls for one container, and suppresses them after cleanup. Every method may
+/// block.
 pub(crate) struct Isolation {
     container: ContainerId,
     isolators: Isolators,
-    /// Locked while an isolator is called.
-    is_over: Mutex<bool>,
+    /// Whether cleanup has run. The lock is held during isolator calls.
+    is_cleaned_up: Mutex<bool>,
 }
 
 impl Isolation {
     pub(crate) fn new(container: ContainerId, isolators: Isolators) -> Isolation {
-        Isolation { container, isolators, is_over: Mutex::new(false) }
+        Isolation { container, isolators, is_cleaned_up: Mutex::new(false) }
     }
 
     fn each(
         &self,
         call: impl FnMut(&dyn Isolator) -> Result<(), IsolatorError>,
     ) -> Result<(), IsolatorError> {
-        let is_over = self.is_over.lock().unwrap_or_else(PoisonError::into_inner);
-        if *is_over { Ok(()) } else { self.isolators.iter().map(AsRef::as_ref).try_for_each(call) }
+        let is_cleaned_up = self.is_cleaned_up.lock().unwrap_or_else(PoisonError::into_inner);
+        if *is_cleaned_up { Ok(()) } else { self.isolators.iter().map(AsRef::as_ref).try_for_each(call) }
     }
 
     /// Calls `prepare` of all isolators, and merges the results.
     pub(crate) fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
         let mut all = Preparation::default();
         self.each(|isolator| {
-            all.add(isolator.prepare(config)?).map_err(|what| IsolatorError {
+            all.add(isolator.prepare(config)?).map_err(|conflict| IsolatorError {
                 isolator: isolator.name(),
                 what: "prepare the container".to_owned(),
-                source: io::Error::other(format!("another isolator sets the same {what}")),
+                source: io::Error::other(conflict),
             })
         })?;
         Ok(all)
@@ -49,7 +50,7 @@ impl Isolation {
         self.each(|isolator| isolator.isolate(&self.container, pid))
     }
 
-    /// The networks that the container has for itself.
+    /// Returns the container's own networks.
     pub(crate) fn networks(&self) -> Vec<NetworkInfo> {
         let mut status = ContainerStatus::default();
         self.isolators.iter().for_each(|isolator| isolator.status(&self.container, &mut status));
@@ -64,7 +65,7 @@ impl Isolation {
         self.isolators.iter().filter_map(|isolator| isolator.watch(&self.container)).collect()
     }
 
-    pub(crate) fn update(&self, resources: &[Resource], limits: Ceiling) -> Result<(), IsolatorError> {
+    pub(crate) fn update(&self, resources: &[Resource], limits: ResourceLimits) -> Result<(), IsolatorError> {
         self.each(|isolator| isolator.update(&self.container, resources, limits))
     }
 
@@ -82,20 +83,21 @@ impl Isolation {
         });
     }
 
-    /// Does not wait for other calls: one of them may hang until the container has ended.
+    /// Kills the container without taking the lock, because another call may hang until the container is
+    /// dead.
     pub(crate) fn kill(&self) {
         self.isolators.iter().for_each(|isolator| isolator.kill(&self.container));
     }
 
-    pub(crate) fn cause_of_end(&self) -> Option<Limitation> {
-        self.isolators.iter().find_map(|isolator| isolator.cause_of_end(&self.container))
+    pub(crate) fn limitation_at_exit(&self) -> Option<Limitation> {
+        self.isolators.iter().find_map(|isolator| isolator.limitation_at_exit(&self.container))
     }
 
     /// Calls `cleanup` of all isolators, in reverse order. Returns the names of those that failed.
     pub(crate) fn cleanup(&self) -> Vec<&'static str> {
         let mut failed = Vec::new();
-        let mut is_over = self.is_over.lock().unwrap_or_else(PoisonError::into_inner);
-        if std::mem::replace(&mut *is_over, true) {
+        let mut is_cleaned_up = self.is_cleaned_up.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(&mut *is_cleaned_up, true) {
             return failed;
         }
         for isolator in self.isolators.iter().rev() {

@@ -1,227 +1,280 @@
-//! Isolators: each one limits a resource of a container, or measures its usage.
+//! Isolators, each of which limits or measures one resource of a container.
 //!
-//! Each isolator has its own file. Add a new one to [`named`], too.
+//! Each isolator has its own file. Register a new isolator in [`named`].
 
-pub(crate) mod cgroups;
-pub(crate) mod cni;
+pub mod cgroups;
+pub mod cni;
 mod disk;
 mod disk_du;
-pub(crate) mod disk_xfs;
-pub(crate) mod docker_runtime;
+pub mod disk_xfs;
+pub mod docker_runtime;
 pub(crate) mod filesystem_linux;
 pub(crate) mod gids;
-pub(crate) mod gpu;
+pub mod gpu;
 mod inherited;
 mod isolation;
 mod namespaces;
-pub(crate) mod needs;
+pub mod needs;
 mod operator_files;
-pub(crate) mod ports;
+pub mod ports;
 mod posix_cpu;
 mod posix_mem;
-pub(crate) mod rights;
+pub mod privileges;
 mod sandbox_links;
-pub(crate) mod seccomp;
-pub(crate) mod secrets;
+pub mod seccomp;
+pub mod secrets;
+mod setup_error;
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::v1::task_status::Reason;
-use api::v1::{ContainerId, ContainerStatus, Resource, ResourceStatistics};
 use libprocess::Future;
 use libprocess::metrics::Metrics;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{ContainerId, ContainerStatus, Resource, ResourceStatistics};
+use mesos_checkpoint::Layout;
 
-use self::disk::{Disks, Meter};
+use self::disk::{DiskIsolator, DiskMeter};
 use self::docker_runtime::DockerRuntime;
 use self::filesystem_linux::FilesystemLinux;
+pub(super) use self::isolation::Isolation;
+pub use self::operator_files::ReadFileError;
 use self::posix_cpu::PosixCpu;
 use self::posix_mem::PosixMem;
 use self::secrets::{EnvironmentSecrets, SecretVolumes, Secrets};
+pub use self::setup_error::SetupError;
 use super::launch::Preparation;
 use super::tracker::Stat;
-use super::{Ceiling, ContainerConfig};
-use crate::checkpoint::Layout;
+use super::{ContainerConfig, ResourceLimits};
 use crate::flags::{IsolationFlags, LauncherKind};
 
-pub(super) use self::isolation::Isolation;
-
-/// An isolator failed.
+/// An error from an isolator.
 #[derive(Debug, thiserror::Error)]
 #[error("isolator `{isolator}` could not {what}")]
 pub struct IsolatorError {
-    /// Its name in `--isolation`.
+    /// The isolator's name in `--isolation`.
     pub isolator: &'static str,
-    /// What it was doing.
+    /// The operation that failed, as a verb phrase.
     pub what: String,
-    /// The error of the system.
+    /// The underlying error.
     pub source: io::Error,
 }
 
-/// A container exceeded a limit, so it must end.
+/// A resource limit that a container exceeded, for which it is destroyed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Limitation {
-    /// The reason for the frameworks of its tasks.
+    /// The reason in the status updates of the container's tasks.
     pub reason: Reason,
     /// The exceeded resources, with the amounts used.
     pub resources: Vec<Resource>,
-    /// The same as a text.
+    /// A human-readable description.
     pub message: String,
 }
 
-/// One way of isolating containers.
+/// One isolation mechanism, modeled on Apache Mesos's `include/mesos/slave/isolator.hpp`.
 ///
-/// The methods may block, because they do not run on an actor's thread. For one container they are called one at a
-/// time: `prepare`, `isolate` and `watch` in this order; then `update`, `usage` and `status` as often as needed;
-/// finally `cleanup`, even if an earlier method failed or was not called.
+/// Methods may block, because they do not run on an actor's thread. Calls for one container are serialized:
+/// first `prepare`, `isolate` and `watch`, in this order; then `update`, `usage` and `status` any number of
+/// times; finally `cleanup`, even if an earlier method failed or was not called.
 pub trait Isolator: Send + Sync + 'static {
-    /// Its name in `--isolation`.
+    /// Returns the isolator's name in `--isolation`.
     fn name(&self) -> &'static str;
 
-    /// Called before a container is launched. Returns what the launcher has to do.
+    /// Called before a container is launched. Returns the setup that the launcher must perform.
+    ///
+    /// # Errors
+    ///
+    /// An error fails the launch.
     fn prepare(&self, _config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
         Ok(Preparation::default())
     }
 
-    /// How many GPUs it has to give; `None` if it has nothing to do with them.
+    /// Returns the number of GPUs that the isolator manages, or `None` if it does not handle GPUs.
     fn gpus(&self) -> Option<usize> {
         None
     }
 
-    /// The container's first process has started, and waits.
+    /// Called after the container's first process has been spawned, while it is still blocked.
+    ///
+    /// # Errors
+    ///
+    /// An error fails the launch.
     fn isolate(&self, _container: &ContainerId, _pid: u32) -> Result<(), IsolatorError> {
         Ok(())
     }
 
-    /// The container of an earlier agent goes on. `prepare` and `isolate` are not called for it again.
+    /// Called instead of `prepare` and `isolate` for a container recovered from a previous agent run.
     fn resume(&self, _config: &ContainerConfig) {}
 
-    /// A future that is settled when the container exceeds a limit; `None` if this isolator has no limits.
+    /// Returns a future that resolves when the container exceeds a limit, or `None` if this isolator enforces
+    /// no limit.
     fn watch(&self, _container: &ContainerId) -> Option<Future<Limitation>> {
         None
     }
 
-    /// The container may use other resources now, because its executor got another task, or one has ended.
+    /// Applies new resources and limits after a task was added to the executor or has terminated.
+    ///
+    /// # Errors
+    ///
+    /// An error destroys the container.
     fn update(
         &self,
         _container: &ContainerId,
         _resources: &[Resource],
-        _limits: Ceiling,
+        _limits: ResourceLimits,
     ) -> Result<(), IsolatorError> {
         Ok(())
     }
 
-    /// The container's processes that are not descendants of its first one. None, except for a Docker engine's.
+    /// Returns the container's processes that are not descendants of its first process. Only Docker
+    /// containers have any.
     fn processes(&self, _container: &ContainerId) -> Vec<u32> {
         Vec::new()
     }
 
-    /// The limit that the container exceeded, if that is known only now that its first process has ended by itself.
-    fn cause_of_end(&self, _container: &ContainerId) -> Option<Limitation> {
+    /// Called after the first process exited without being killed by the agent. Returns the limit that the
+    /// container exceeded, if that can only be detected afterwards.
+    fn limitation_at_exit(&self, _container: &ContainerId) -> Option<Limitation> {
         None
     }
 
-    /// Whether `usage` needs the processes of the container. Finding them takes longer than all other measurements.
+    /// Returns whether `usage` needs the container's processes. Listing them costs more than all other
+    /// measurements.
     fn counts_processes(&self) -> bool {
         false
     }
 
-    /// Adds the container's usage. `processes` are empty if no isolator counts them.
+    /// Adds the container's resource usage. `processes` is empty unless an isolator's `counts_processes` is
+    /// true.
     fn usage(&self, _container: &ContainerId, _processes: &[Stat], _usage: &mut ResourceStatistics) {}
 
-    /// Adds facts about the container, such as addresses and control groups.
+    /// Adds status information such as IP addresses and cgroups.
     fn status(&self, _container: &ContainerId, _status: &mut ContainerStatus) {}
 
-    /// Kills all processes of the container at once, if it can. It may be called at any time, also during other calls.
+    /// Kills all of the container's processes atomically, if the isolator can. May be called at any time,
+    /// even concurrently with other methods.
     fn kill(&self, _container: &ContainerId) {}
 
-    /// Sets its metrics. It is called every few seconds, until it returns false because it has none.
+    /// Updates the isolator's metrics. Called every few seconds until it returns false, which means that it
+    /// has none.
     fn set_metrics(&self, _metrics: &Metrics) -> bool {
         false
     }
 
-    /// Called when the agent starts, with the containers of an earlier agent that still run. Cleans up after all
-    /// others.
+    /// Called at agent startup with the recovered containers that are still running. Cleans up the state of
+    /// all other containers.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the isolator cannot recover its state or clean up an orphan.
     fn recover(&self, _running: &[ContainerId]) -> Result<(), IsolatorError> {
         Ok(())
     }
 
-    /// The container and all its processes have ended.
+    /// Releases the container's state after all of its processes have exited.
+    ///
+    /// # Errors
+    ///
+    /// An error is logged and counted. The remaining isolators still clean up.
     fn cleanup(&self, _container: &ContainerId) -> Result<(), IsolatorError> {
         Ok(())
     }
 }
 
 /// The isolators of an agent, in the order in which they are called.
-pub(crate) type Isolators = Arc<[Arc<dyn Isolator>]>;
+pub type Isolators = Arc<[Arc<dyn Isolator>]>;
 
-/// `--isolation` is invalid, or cannot be had on this machine.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+/// `--isolation` is invalid or cannot be satisfied on this host.
+#[derive(Debug, thiserror::Error)]
 pub enum IsolationError {
     /// No isolator has this name.
     #[error("--isolation: there is no isolator `{0}`; `mesos agent --help` lists them")]
     Unknown(String),
-    /// Apache Mesos has it, but this agent does not.
+    /// An Apache Mesos isolator that this agent does not support, with the reason.
     #[error("--isolation: `{0}` is not supported: {1}")]
     Unsupported(String, &'static str),
     /// An isolator is named twice.
     #[error("--isolation: `{0}` is named twice")]
     Twice(String),
-    /// Something is missing on this machine.
+    /// The host or the configuration lacks a prerequisite.
     #[error("--isolation: {0}")]
-    Missing(String),
+    Missing(SetupError),
 }
 
-/// Isolators of Apache Mesos that this agent will not have, with the reason.
+// Not `#[from]`, which would make the error a source as well and print it twice.
+impl From<SetupError> for IsolationError {
+    fn from(error: SetupError) -> IsolationError {
+        IsolationError::Missing(error)
+    }
+}
+
+/// The Apache Mesos isolators that are deliberately unsupported, with the reason.
 const UNSUPPORTED: [(&str, &str); 9] = [
-    ("appc/runtime", "there are no images in this format any more"),
-    ("cgroups/net_cls", "firewalls can match control groups by their path"),
-    ("cgroups/net_prio", "version 2 of control groups does not have it"),
+    ("appc/runtime", "the image format is obsolete"),
+    ("cgroups/net_cls", "firewalls can match cgroups by path"),
+    ("cgroups/net_prio", "cgroups v2 does not have it"),
     ("docker/volume", "the tool that it calls is not maintained any more"),
     ("filesystem/shared", "`filesystem/linux` replaces it"),
-    ("linux/devices", "containers get only harmless devices, and GPUs by `gpu/nvidia`"),
-    ("network/port_mapping", "networks by CNI replace it"),
+    ("linux/devices", "containers get only the default devices, and GPUs through `gpu/nvidia`"),
+    ("network/port_mapping", "CNI networks replace it"),
     ("volume/csi", "there are no resource providers"),
     ("volume/docker", "the tool that it calls is not maintained any more"),
 ];
 
-/// What the flags say about isolators.
+/// The isolator settings from the agent's flags.
 #[derive(Debug, Clone)]
-pub(crate) struct Settings {
-    pub(crate) cgroups: cgroups::Settings,
-    pub(crate) capabilities: rights::Allowed,
-    pub(crate) layout: Layout,
-    /// Where containers with an image have their sandbox.
-    pub(crate) sandbox_directory: PathBuf,
-    pub(crate) cni: cni::Settings,
-    pub(crate) gpus: gpu::Settings,
-    /// Where images are.
-    pub(crate) store: PathBuf,
-    /// Whether a container that uses too much disk ends.
-    pub(crate) enforces_disk: bool,
-    /// How often the use of disks is measured.
-    pub(crate) disk_interval: Duration,
-    pub(crate) xfs: disk_xfs::Settings,
-    pub(crate) seccomp: seccomp::Settings,
-    pub(crate) ports: ports::Settings,
+pub struct Settings {
+    /// For `cgroups/*`.
+    pub cgroups: cgroups::Settings,
+    /// For `linux/capabilities`.
+    pub capabilities: privileges::AllowedCapabilities,
+    /// The paths below the agent's work directory.
+    pub layout: Layout,
+    /// The sandbox's path inside containers with an image.
+    pub sandbox_directory: PathBuf,
+    /// For `network/cni`.
+    pub cni: cni::Settings,
+    /// For `gpu/nvidia`.
+    pub gpus: gpu::Settings,
+    /// The image store directory.
+    pub store: PathBuf,
+    /// Whether a container that exceeds its disk quota is killed.
+    pub enforces_disk: bool,
+    /// How often disk usage is measured.
+    pub disk_interval: Duration,
+    /// For `disk/xfs`.
+    pub xfs: disk_xfs::Settings,
+    /// For `linux/seccomp`.
+    pub seccomp: seccomp::Settings,
+    /// For `network/ports`.
+    pub ports: ports::Settings,
     /// `--secret_dir`
-    pub(crate) secrets: Option<PathBuf>,
-    pub(crate) flags: IsolationFlags,
+    pub secrets: Option<PathBuf>,
+    /// The flags for the launcher, namespaces, volumes and image backend.
+    pub flags: IsolationFlags,
 }
 
-/// An isolator that ends containers with this measure if they use too much disk.
-fn disks<M: Meter>(meter: M, ends: bool, settings: &Settings) -> Result<Arc<dyn Isolator>, IsolationError> {
-    let started = Disks::start(meter, settings.layout.clone(), ends, settings.disk_interval);
-    Ok(Arc::new(started.map_err(|error| IsolationError::Missing(format!("{}: {error}", M::NAME)))?))
+/// Creates a disk isolator that measures with `meter` and, if `kills` is set, kills containers that exceed
+/// their quota.
+fn disks<M: DiskMeter>(
+    meter: M,
+    kills: bool,
+    settings: &Settings,
+) -> Result<Arc<dyn Isolator>, IsolationError> {
+    let started = DiskIsolator::start(meter, settings.layout.clone(), kills, settings.disk_interval);
+    Ok(Arc::new(started.map_err(|error| SetupError::Thread(M::NAME, error))?))
 }
 
 /// The isolators that `--isolation` names.
-pub(crate) fn named(isolation: &str, settings: &Settings) -> Result<Isolators, IsolationError> {
+///
+/// # Errors
+/// [`IsolationError`] for the first isolator that is unknown, repeated or unusable on this machine.
+pub fn named(isolation: &str, settings: &Settings) -> Result<Isolators, IsolationError> {
     let mut names: Vec<String> = Vec::new();
     for name in isolation.split(',').map(str::trim).filter(|name| !name.is_empty()) {
-        // Old names.
+        // Expand legacy aliases.
         let full: &[&str] = match name {
             "process" => &["posix/cpu", "posix/mem"],
             "cgroups" => &["cgroups/cpu", "cgroups/mem"],
@@ -236,16 +289,16 @@ pub(crate) fn named(isolation: &str, settings: &Settings) -> Result<Isolators, I
         }
     }
     names.sort_by_key(|name| match name.as_str() {
-        // The root file system is there before what is mounted in it.
+        // First, because other mounts go into the root filesystem.
         "docker/runtime" => 0,
-        // Its profiles may forbid to add more.
+        // Last, because its profiles may forbid installing further filters.
         "linux/seccomp" => 2,
         _ => 1,
     });
     let secrets = Secrets(settings.secrets.clone());
     let mut isolators: Vec<Arc<dyn Isolator>> = Vec::new();
     let flags = &settings.flags;
-    let places = FilesystemLinux {
+    let filesystem = FilesystemLinux {
         layout: settings.layout.clone(),
         sandbox_directory: settings.sandbox_directory.clone(),
         may_create: flags.host_path_volume_force_creation.iter().flat_map(std::env::split_paths).collect(),
@@ -254,51 +307,53 @@ pub(crate) fn named(isolation: &str, settings: &Settings) -> Result<Isolators, I
     };
     let mut parts = Vec::new();
     let mut has_gpus = false;
-    let (groups, others): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| cgroups::is_one(name));
+    let (groups, others): (Vec<_>, Vec<_>) =
+        names.into_iter().partition(|name| cgroups::is_cgroup_isolator(name));
     for name in others {
         if flags.launcher == Some(LauncherKind::Posix) && needs::namespaces(&name) {
-            return Err(IsolationError::Missing(format!("`{name}` needs --launcher=linux")));
+            return Err(SetupError::requires(&name, "--launcher=linux").into());
         }
         if let Some(lack) = needs::Host::this().lacks(&name) {
-            return Err(IsolationError::Missing(lack));
+            return Err(lack.into());
         }
         isolators.push(match name.as_str() {
             "posix/cpu" => Arc::new(PosixCpu),
             "posix/mem" => Arc::new(PosixMem),
-            "posix/rlimits" => Arc::new(rights::Limits),
-            "linux/nnp" => Arc::new(rights::NoNewPrivileges),
-            "network/cni" => Arc::new(cni::Cni::new(settings.cni.clone()).map_err(IsolationError::Missing)?),
-            "disk/du" => disks(disk_du::Files, settings.enforces_disk, settings)?,
-            "linux/seccomp" => {
-                Arc::new(seccomp::Seccomp::new(&settings.seccomp).map_err(IsolationError::Missing)?)
-            }
+            "posix/rlimits" => Arc::new(privileges::Limits),
+            "linux/nnp" => Arc::new(privileges::NoNewPrivileges),
+            "network/cni" => Arc::new(cni::Cni::new(settings.cni.clone())?),
+            "disk/du" => disks(disk_du::DuMeter, settings.enforces_disk, settings)?,
+            "linux/seccomp" => Arc::new(seccomp::Seccomp::new(&settings.seccomp)?),
             "network/ports" => {
                 let started = ports::Ports::start(settings.ports.clone());
-                Arc::new(started.map_err(|error| IsolationError::Missing(format!("network/ports: {error}")))?)
+                Arc::new(started.map_err(|error| SetupError::Thread("network/ports", error))?)
             }
-            // Links in the sandbox; what an agent without `filesystem/linux` does. The others are always there.
+            // `filesystem/posix` (symlinks in the sandbox) is the default without `filesystem/linux`. The
+            // other two are always enabled.
             "filesystem/posix" | "environment_secret" | "volume/sandbox_path" => continue,
-            // Parts of `filesystem/linux` and `docker/runtime`.
+            // Implemented by `filesystem/linux` and `docker/runtime`.
             "volume/host_path" | "volume/image" => {
                 parts.push(name);
                 continue;
             }
-            // It needs the control groups.
+            // Created below, because it needs the cgroups isolator.
             "gpu/nvidia" => {
                 has_gpus = true;
                 continue;
             }
             "disk/xfs" => {
                 let projects = disk_xfs::Projects::new(settings.layout.work_dir(), settings.xfs.clone());
-                let ends = settings.xfs.headroom.is_some();
-                disks(projects.map_err(IsolationError::Missing)?, ends, settings)?
+                let kills = settings.xfs.headroom.is_some();
+                disks(projects?, kills, settings)?
             }
-            "linux/capabilities" => Arc::new(rights::LinuxCapabilities::new(settings.capabilities.clone())),
-            "filesystem/linux" => Arc::new(places.clone()),
-            "volume/secret" => Arc::new(SecretVolumes { secrets: secrets.clone(), places: places.clone() }),
-            "docker/runtime" => {
-                Arc::new(DockerRuntime::new(settings, places.clone()).map_err(IsolationError::Missing)?)
+            "linux/capabilities" => {
+                Arc::new(privileges::LinuxCapabilities::new(settings.capabilities.clone()))
             }
+            "filesystem/linux" => Arc::new(filesystem.clone()),
+            "volume/secret" => {
+                Arc::new(SecretVolumes { secrets: secrets.clone(), filesystem: filesystem.clone() })
+            }
+            "docker/runtime" => Arc::new(DockerRuntime::new(settings, filesystem.clone())?),
             "namespaces/pid" => {
                 Arc::new(namespaces::Pids { may_share: !flags.disallow_sharing_agent_pid_namespace })
             }
@@ -316,12 +371,12 @@ pub(crate) fn named(isolation: &str, settings: &Settings) -> Result<Isolators, I
         });
     }
     if isolators.iter().all(|isolator| isolator.name() != "filesystem/linux") {
-        isolators.push(Arc::new(sandbox_links::SandboxLinks(places.clone())));
+        isolators.push(Arc::new(sandbox_links::SandboxLinks(filesystem.clone())));
     }
     if let Some(range) = &flags.volume_gid_range {
-        isolators.push(Arc::new(gids::Gids::new(range.clone(), places).map_err(IsolationError::Missing)?));
+        isolators.push(Arc::new(gids::Gids::new(range.clone(), filesystem)?));
     }
-    // Its variables replace those of an image.
+    // After `docker/runtime`, so that its variables override the image's.
     isolators.push(Arc::new(EnvironmentSecrets(secrets)));
     let has = |name: &str| isolators.iter().any(|isolator| isolator.name() == name);
     if let Some(name) = ["namespaces/pid", "namespaces/ipc", "docker/runtime", "network/cni", "volume/secret"]
@@ -330,72 +385,19 @@ pub(crate) fn named(isolation: &str, settings: &Settings) -> Result<Isolators, I
         .or(parts.first().map(String::as_str))
         && !has("filesystem/linux")
     {
-        return Err(IsolationError::Missing(format!("`{name}` needs `filesystem/linux`, too")));
+        return Err(SetupError::requires(name, "`filesystem/linux`, too").into());
     }
     let mut devices = None;
     if !groups.is_empty() {
-        let made =
-            cgroups::Cgroups::new(&groups, settings.cgroups.clone()).map_err(IsolationError::Missing)?;
+        let made = cgroups::Cgroups::new(&groups, settings.cgroups.clone())?;
         let made = Arc::new(made);
         devices = Some(made.clone()).filter(|made| made.limits_devices());
         isolators.push(made);
     }
     if has_gpus {
-        let why = "`gpu/nvidia` needs `cgroups/devices`, too, which keeps the GPUs of containers apart";
-        let devices = devices.ok_or_else(|| IsolationError::Missing(why.to_owned()))?;
+        let devices = devices.ok_or(SetupError::Gpu(gpu::GpuError::NoDeviceCgroup))?;
         let gpus = gpu::Gpus::new(&gpu::Nvidia, &settings.gpus, devices);
-        isolators.push(Arc::new(gpus.map_err(IsolationError::Missing)?));
+        isolators.push(Arc::new(gpus.map_err(SetupError::Gpu)?));
     }
     Ok(isolators.into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn named(names: &str) -> Result<Isolators, IsolationError> {
-        super::named(names, &crate::Flags::new("m", "/w").isolators())
-    }
-
-    #[test]
-    fn isolators_are_found_by_name_and_an_error_contains_the_unknown_one() {
-        // Secrets and links are always there.
-        assert_eq!(named("process").unwrap().len(), 4);
-        assert_eq!(named("posix/mem").unwrap()[0].name(), "posix/mem");
-        assert_eq!(named("posix/cpu,posix/cpu").err(), Some(IsolationError::Twice("posix/cpu".into())));
-        assert_eq!(named("gpu").err(), Some(IsolationError::Unknown("gpu".into())));
-        assert!(named("volume/csi").err().unwrap().to_string().contains("no resource providers"));
-        assert!(named("linux/seccomp").err().unwrap().to_string().contains("--seccomp_config_dir"));
-    }
-
-    #[test]
-    fn the_posix_launcher_makes_no_namespaces() {
-        let mut settings = crate::Flags::new("m", "/w").isolators();
-        settings.flags.launcher = Some(LauncherKind::Posix);
-        assert!(super::named("posix/cpu,linux/nnp", &settings).is_ok());
-        let refusal = super::named("filesystem/linux", &settings).err().unwrap().to_string();
-        assert!(refusal.ends_with("needs --launcher=linux"), "{refusal}");
-    }
-
-    #[test]
-    fn usage_is_the_sum_over_the_processes() {
-        let stat = Stat {
-            parent: 1,
-            group: 1,
-            session: 1,
-            state: 'S',
-            user_ticks: 100,
-            system_ticks: 50,
-            threads: 2,
-            resident_pages: 10,
-            started_ticks: 1,
-        };
-        let mut usage = ResourceStatistics::default();
-        for isolator in named("posix/cpu,posix/mem").unwrap().iter() {
-            isolator.usage(&"c".into(), &[stat, stat], &mut usage);
-        }
-        assert_eq!(usage.cpus_user_time_secs, Some(2.0 * usage.cpus_system_time_secs.unwrap()));
-        assert_eq!((usage.processes, usage.threads), (Some(2), Some(4)));
-        assert!(usage.mem_rss_bytes.is_some_and(|bytes| bytes >= 20 * 4096));
-    }
 }

@@ -1,17 +1,18 @@
-//! `namespaces/pid` and `namespaces/ipc`: containers see only their own processes, and share no memory with others.
+//! `namespaces/pid` and `namespaces/ipc`: give containers their own PID and IPC namespaces. See
+//! pid_namespaces(7) and ipc_namespaces(7).
 
 use std::io;
 use std::path::Path;
 
-use api::v1::linux_info::IpcMode;
+use mesos_api::v1::linux_info::IpcMode;
 
 use super::{Isolator, IsolatorError};
-use crate::containers::ContainerConfig;
-use crate::containers::launch::{Mount, Namespace, Preparation, Wish};
+use crate::ContainerConfig;
+use crate::launch::{IsolationFeature, Mount, Namespace, Preparation};
 
-/// What a container may read of the kernel's settings, but not change.
+/// Kernel settings that a container may read but not write.
 const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
-/// What tells of the host, or changes it.
+/// Paths that are masked because they expose or modify the host.
 const HIDDEN: [&str; 10] = [
     "/proc/acpi",
     "/proc/asound",
@@ -25,7 +26,7 @@ const HIDDEN: [&str; 10] = [
     "/sys/firmware",
 ];
 
-/// The mounts that protect and hide parts of a new `/proc`.
+/// Returns the mounts that make parts of a new `/proc` read-only or mask them.
 pub(super) fn masks() -> impl Iterator<Item = Mount> {
     let protected =
         READ_ONLY.into_iter().filter(|path| Path::new(path).exists()).map(|path| Mount::bind(path, path));
@@ -45,13 +46,13 @@ fn not_shared(isolator: &'static str, kind: &str) -> IsolatorError {
     IsolatorError { isolator, what: "share the namespace of the agent".to_owned(), source }
 }
 
-/// What is inside a container shares its namespaces.
-fn joins(grants: Vec<Wish>) -> Preparation {
+/// Returns the preparation for a nested container that joins its parent's namespaces.
+fn joins(grants: Vec<IsolationFeature>) -> Preparation {
     Preparation { joins: true, grants, ..Preparation::default() }
 }
 
 pub(super) struct Pids {
-    /// Whether a container may ask for the namespace of the agent.
+    /// Whether a container may share the agent's PID namespace.
     pub(super) may_share: bool,
 }
 
@@ -62,9 +63,10 @@ impl Isolator for Pids {
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
         let linux = config.container.as_ref().and_then(|container| container.linux_info.as_ref());
-        let grants = vec![Wish::Pids];
+        let grants = vec![IsolationFeature::Pids];
         let is_inner = config.id.parent.is_some();
-        // By `/proc/PID/root` of its executor, a task would get out of its image.
+        // A task with an image does not share by default: it could escape its root filesystem through its
+        // executor's `/proc/PID/root`.
         let by_default = config.image.is_none() || config.stdio.is_some();
         if is_inner && linux.and_then(|linux| linux.share_pid_namespace).unwrap_or(by_default) {
             return Ok(joins(grants));
@@ -75,7 +77,7 @@ impl Isolator for Pids {
             }
             return Ok(Preparation { grants, ..Preparation::default() });
         }
-        // With an image, all of `/proc` is made by `docker/runtime`.
+        // With an image, `docker/runtime` mounts `/proc`.
         let mounts = match config.image {
             Some(_) => Vec::new(),
             None => std::iter::once(Mount::file_system("proc", "/proc", "")).chain(masks()).collect(),
@@ -86,9 +88,9 @@ impl Isolator for Pids {
 }
 
 pub(super) struct Ipc {
-    /// Whether a container may ask for the namespace of the agent.
+    /// Whether a container may share the agent's IPC namespace.
     pub(super) may_share: bool,
-    /// The size of `/dev/shm`, unless the container names one.
+    /// The default size of `/dev/shm`.
     pub(super) default_bytes: Option<u64>,
 }
 
@@ -99,7 +101,7 @@ impl Isolator for Ipc {
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
         let linux = config.container.as_ref().and_then(|container| container.linux_info.as_ref());
-        let grants = vec![Wish::Ipc];
+        let grants = vec![IsolationFeature::Ipc];
         let mode = linux.map(|linux| linux.ipc_mode()).unwrap_or_default();
         if config.id.parent.is_some() && mode != IpcMode::Private {
             return Ok(joins(grants));

@@ -1,93 +1,102 @@
-//! What isolators need of the machine, and how to get it.
+//! The host prerequisites of each isolator, and hints on how to meet them.
 
 use std::path::Path;
 
-use crate::containers::launch::{is_administrator, may_separate};
+use super::SetupError;
 use crate::flags::LauncherKind;
+use crate::launch::{has_sys_admin, has_user_namespaces};
 
-enum Need {
+enum Prerequisite {
     /// The agent runs as root.
     Root,
-    /// It may also make namespaces and mounts.
+    /// The agent has CAP_SYS_ADMIN, to create namespaces and mounts.
     Administrator,
-    /// It may, or each container may do so for itself.
+    /// The agent has CAP_SYS_ADMIN, or unprivileged user namespaces are available.
     Namespaces,
-    /// A file of `/proc`, and the option of the kernel that it comes with.
+    /// A file under `/proc`, and the kernel config option that provides it.
     Kernel(&'static str, &'static str),
-    /// Something that is checked when the isolator is made.
+    /// A prerequisite that is checked when the isolator is created.
     Other(&'static str),
 }
-use Need::{Administrator, Kernel, Namespaces, Other, Root};
+use Prerequisite::{Administrator, Kernel, Namespaces, Other, Root};
 
-const MOUNTS: Need = Other("filesystem/linux");
+const MOUNTS: Prerequisite = Other("filesystem/linux");
 
-/// Each isolator, what it does, and what it needs.
-const NEEDS: &[(&str, &str, &[Need])] = &[
-    ("cgroups/all", "all of cgroups/* that the machine has", &[Root]),
-    ("cgroups/blkio", "counts the use of disks", &[Root, Other("the controller blkio or io")]),
-    ("cgroups/cpu", "limits processor time", &[Root, Other("the controller cpu")]),
-    ("cgroups/cpuset", "a group for choosing cores", &[Root, Other("the controller cpuset")]),
-    ("cgroups/devices", "only harmless devices", &[Root, Other("the controller devices or BPF")]),
-    ("cgroups/hugetlb", "a group for huge pages", &[Root, Other("the controller hugetlb")]),
-    ("cgroups/mem", "limits memory", &[Root, Other("the controller memory")]),
-    ("cgroups/perf_event", "a group for perf", &[Root, Other("the controller perf_event")]),
-    ("cgroups/pids", "limits processes", &[Root, Other("the controller pids")]),
+/// Each isolator with its description and prerequisites.
+const NEEDS: &[(&str, &str, &[Prerequisite])] = &[
+    ("cgroups/all", "all cgroups/* that the host supports", &[Root]),
+    ("cgroups/blkio", "reports block I/O", &[Root, Other("the blkio or io controller")]),
+    ("cgroups/cpu", "limits CPU time", &[Root, Other("the cpu controller")]),
+    ("cgroups/cpuset", "a cgroup for CPU pinning", &[Root, Other("the cpuset controller")]),
+    ("cgroups/devices", "restricts device access", &[Root, Other("the devices controller or BPF")]),
+    ("cgroups/hugetlb", "a cgroup for huge pages", &[Root, Other("the hugetlb controller")]),
+    ("cgroups/mem", "limits memory", &[Root, Other("the memory controller")]),
+    ("cgroups/perf_event", "a cgroup for perf", &[Root, Other("the perf_event controller")]),
+    ("cgroups/pids", "limits processes", &[Root, Other("the pids controller")]),
     ("disk/du", "measures disk space", &[]),
     ("disk/xfs", "limits disk space", &[Root, Other("XFS with prjquota")]),
-    ("docker/runtime", "images of Docker and OCI", &[Namespaces, MOUNTS]),
+    ("docker/runtime", "Docker and OCI images", &[Namespaces, MOUNTS]),
     ("environment_secret", "secrets as variables; always on", &[]),
-    ("filesystem/linux", "mounts of its own", &[Namespaces]),
-    ("filesystem/posix", "persistent volumes as links", &[]),
-    ("gpu/nvidia", "GPUs of its own", &[Other("cgroups/devices"), Other("the driver of NVIDIA")]),
-    ("linux/capabilities", "limits what root may do", &[Root]),
-    ("linux/nnp", "no program gains rights", &[]),
+    ("filesystem/linux", "a private mount namespace", &[Namespaces]),
+    ("filesystem/posix", "persistent volumes as symlinks", &[]),
+    ("gpu/nvidia", "dedicated GPUs", &[Other("cgroups/devices"), Other("the NVIDIA driver")]),
+    ("linux/capabilities", "limits capabilities", &[Root]),
+    ("linux/nnp", "sets no_new_privs", &[]),
     (
         "linux/seccomp",
         "limits system calls",
         &[Kernel("sys/kernel/seccomp/actions_avail", "SECCOMP_FILTER"), Other("--seccomp_config_dir")],
     ),
-    ("namespaces/ipc", "hides shared memory", &[Namespaces, Kernel("self/ns/ipc", "IPC_NS"), MOUNTS]),
-    ("namespaces/pid", "hides processes", &[Namespaces, Kernel("self/ns/pid", "PID_NS"), MOUNTS]),
+    ("namespaces/ipc", "a private IPC namespace", &[Namespaces, Kernel("self/ns/ipc", "IPC_NS"), MOUNTS]),
+    ("namespaces/pid", "a private PID namespace", &[Namespaces, Kernel("self/ns/pid", "PID_NS"), MOUNTS]),
     (
         "network/cni",
-        "networks of its own",
+        "container networks",
         &[
             Root,
             Administrator,
             Kernel("self/ns/net", "NET_NS"),
             Kernel("self/ns/uts", "UTS_NS"),
             MOUNTS,
-            Other("plugins of CNI"),
+            Other("CNI plugins"),
         ],
     ),
-    ("network/ports", "only its own ports", &[]),
-    ("posix/cpu", "measures processor time", &[]),
+    ("network/ports", "enforces allocated ports", &[]),
+    ("posix/cpu", "measures CPU time", &[]),
     ("posix/mem", "measures memory", &[]),
-    ("posix/rlimits", "limits of setrlimit", &[]),
-    ("volume/host_path", "directories of the machine", &[MOUNTS]),
+    ("posix/rlimits", "sets rlimits", &[]),
+    ("volume/host_path", "host directories as volumes", &[MOUNTS]),
     ("volume/image", "images as volumes", &[MOUNTS, Other("docker/runtime")]),
-    ("volume/sandbox_path", "directories of sandboxes", &[MOUNTS]),
+    ("volume/sandbox_path", "sandbox directories as volumes", &[MOUNTS]),
     ("volume/secret", "secrets as files", &[Namespaces, MOUNTS]),
 ];
 
-fn of(isolator: &str) -> &'static [Need] {
+fn of(isolator: &str) -> &'static [Prerequisite] {
     NEEDS.iter().find(|it| it.0 == isolator).map_or(&[], |it| it.2)
 }
 
-/// Whether the launcher makes namespaces for this isolator.
+/// Returns whether the launcher creates namespaces for this isolator.
 pub(super) fn namespaces(isolator: &str) -> bool {
     of(isolator).iter().any(|need| matches!(need, Administrator | Namespaces))
 }
 
-/// The launcher for these isolators. The error says why the `chosen` one does not work here.
-pub(crate) fn launcher(chosen: Option<LauncherKind>, isolation: &str) -> Result<LauncherKind, String> {
+/// The launcher that `--launcher` selects does not work on this machine.
+#[derive(Debug, thiserror::Error)]
+pub enum LauncherError {
+    /// The agent has neither `CAP_SYS_ADMIN` nor unprivileged user namespaces.
+    #[error("`linux` needs root with SYS_ADMIN, or user namespaces; `posix` needs neither")]
+    NoNamespaces,
+}
+
+/// Selects the launcher for these isolators. An error explains why the `chosen` launcher cannot work on this
+/// host.
+pub fn launcher(chosen: Option<LauncherKind>, isolation: &str) -> Result<LauncherKind, LauncherError> {
     match chosen {
-        Some(LauncherKind::Linux) if !is_administrator() && !may_separate() => {
-            Err("`linux` needs root with SYS_ADMIN, or namespaces for users; `posix` needs neither"
-                .to_owned())
+        Some(LauncherKind::Linux) if !has_sys_admin() && !has_user_namespaces() => {
+            Err(LauncherError::NoNamespaces)
         }
         Some(chosen) => Ok(chosen),
-        None if is_administrator() || isolation.split(',').any(|name| namespaces(name.trim())) => {
+        None if has_sys_admin() || isolation.split(',').any(|name| namespaces(name.trim())) => {
             Ok(LauncherKind::Linux)
         }
         None => Ok(LauncherKind::Posix),
@@ -95,8 +104,8 @@ pub(crate) fn launcher(chosen: Option<LauncherKind>, isolation: &str) -> Result<
 }
 
 /// The long help of `--isolation`.
-pub(crate) fn help() -> String {
-    let words = |need: &Need| match need {
+pub fn help() -> String {
+    let words = |need: &Prerequisite| match need {
         Root => "root".to_owned(),
         Administrator => "SYS_ADMIN".to_owned(),
         Namespaces => "root or user namespaces".to_owned(),
@@ -113,11 +122,11 @@ pub(crate) fn help() -> String {
     help
 }
 
-/// A machine with an agent.
+/// The properties of the agent's host that prerequisites are checked against.
 pub(super) struct Host<'a> {
     pub(super) is_root: bool,
-    pub(super) is_administrator: bool,
-    pub(super) may_separate: fn() -> bool,
+    pub(super) has_sys_admin: bool,
+    pub(super) has_user_namespaces: fn() -> bool,
     pub(super) proc: &'a Path,
 }
 
@@ -125,25 +134,25 @@ impl Host<'_> {
     pub(super) fn this() -> Host<'static> {
         Host {
             is_root: nix::unistd::geteuid().is_root(),
-            is_administrator: is_administrator(),
-            may_separate,
+            has_sys_admin: has_sys_admin(),
+            has_user_namespaces,
             proc: Path::new("/proc"),
         }
     }
 
-    /// What an isolator needs and this machine does not have.
-    pub(super) fn lacks(&self, isolator: &str) -> Option<String> {
+    /// Returns a message for the first prerequisite of an isolator that this host lacks.
+    pub(super) fn lacks(&self, isolator: &str) -> Option<SetupError> {
         let missing = of(isolator).iter().find(|need| !match need {
             Root => self.is_root,
-            Administrator => self.is_administrator,
-            Namespaces => self.is_administrator || (self.may_separate)(),
+            Administrator => self.has_sys_admin,
+            Namespaces => self.has_sys_admin || (self.has_user_namespaces)(),
             Kernel(file, _) => self.proc.join(file).exists(),
             Other(_) => true,
         })?;
         let what = match missing {
             Root => "an agent that runs as root".to_owned(),
             Namespaces if !self.is_root => {
-                "an agent that runs as root, or a kernel that gives namespaces to all users: see `sysctl -a -r userns`"
+                "an agent that runs as root, or unprivileged user namespaces: see `sysctl -a -r userns`"
                     .to_owned()
             }
             Administrator | Namespaces => {
@@ -151,9 +160,9 @@ impl Host<'_> {
                     .to_owned()
             }
             Kernel(_, option) => format!("a kernel with CONFIG_{option}"),
-Other(what) => (*what).to_owned(),
+            Other(what) => (*what).to_owned(),
         };
-        Some(format!("`{isolator}` needs {what}"))
+        Some(SetupError::requires(isolator, &what))
     }
 }
 
@@ -162,25 +171,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_isolator_says_what_it_lacks() {
+    fn an_isolator_reports_missing_prerequisites() {
         let proc = tempfile::tempdir().unwrap();
-        let host = |is_root, is_administrator| Host {
+        let host = |is_root, has_sys_admin| Host {
             is_root,
-            is_administrator,
-            may_separate: || false,
+            has_sys_admin,
+            has_user_namespaces: || false,
             proc: proc.path(),
         };
         for &(isolator, _, needs) in NEEDS.iter().filter(|it| !it.2.is_empty()) {
-            let lacks = |is_root, is_administrator| {
-                host(is_root, is_administrator).lacks(isolator).unwrap_or_default()
+            let lacks = |is_root, has_sys_admin| {
+                host(is_root, has_sys_admin).lacks(isolator).map(|it| it.to_string()).unwrap_or_default()
             };
             if matches!(needs[0], Root) {
                 assert!(lacks(false, false).ends_with("runs as root"), "{isolator}");
             }
             if matches!(needs[0], Namespaces) {
-                assert!(lacks(false, false).contains("or a kernel that"), "{isolator}");
-                let host = Host { may_separate: || true, ..host(false, false) };
-                assert!(!host.lacks(isolator).unwrap_or_default().contains("root"), "{isolator}");
+                assert!(lacks(false, false).contains("or unprivileged user namespaces"), "{isolator}");
+                let host = Host { has_user_namespaces: || true, ..host(false, false) };
+                assert!(
+                    !host.lacks(isolator).map(|it| it.to_string()).unwrap_or_default().contains("root"),
+                    "{isolator}"
+                );
             }
             if needs.iter().any(|it| matches!(it, Administrator | Namespaces)) {
                 assert!(lacks(true, false).contains("SYS_ADMIN"), "{isolator}");
@@ -192,8 +204,8 @@ mod tests {
                 std::fs::create_dir_all(file.parent().unwrap()).unwrap();
                 std::fs::write(file, "").unwrap();
             }
-            assert_eq!(host(true, true).lacks(isolator), None);
+            assert!(host(true, true).lacks(isolator).is_none(), "{isolator}");
         }
-        assert_eq!(host(false, false).lacks("posix/cpu"), None);
+        assert!(host(false, false).lacks("posix/cpu").is_none());
     }
 }

@@ -1,49 +1,50 @@
-//! `network/ports`: containers that share the network of their machine listen only on ports that they have.
+//! `network/ports`: checks that containers on the host network listen only on the ports allocated to them.
 //!
-//! One thread looks at the sockets of all containers, with a pause between rounds.
+//! One thread scans the sockets of all containers and sleeps between rounds.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::fs;
-use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use std::{fs, io};
 
-use api::resources::{Ranges, Resources};
-use api::v1::task_status::Reason;
-use api::v1::{ContainerId, Resource, value};
 use libprocess::{Future, Promise};
+use mesos_api::resources::{Ranges, Resources};
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{ContainerId, Resource, value};
+use procfs::net::TcpState;
 
 use super::{Isolator, IsolatorError, Limitation};
-use crate::containers::launch::Preparation;
-use crate::containers::tracker::{leftovers, process_tree};
-use crate::containers::{Ceiling, ContainerConfig};
+use crate::launch::Preparation;
+use crate::tracker::{orphans, process_tree};
+use crate::{ContainerConfig, ResourceLimits};
 
-/// How often the thread looks whether its agent still runs.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often the thread checks whether the isolator has been dropped.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the flags say.
+/// The port isolator's settings from the agent's flags.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// `--container_ports_watch_interval`
-    pub(crate) interval: Duration,
+    pub interval: Duration,
     /// `--enforce_container_ports`
-    pub(crate) enforces: bool,
-    /// The agent's ports, with `--check_agent_port_range_only`. Containers may listen on all others.
-    pub(crate) only: Option<Ranges>,
+    pub enforces: bool,
+    /// The agent's port range, with `--check_agent_port_range_only`. Containers may listen on any port
+    /// outside it.
+    pub only: Option<Ranges>,
 }
 
 #[derive(Default)]
 struct Watched {
-    /// The first process.
+    /// The pid of the container's first process.
     pid: u32,
-    /// Ports that were in the log.
-    noted: BTreeSet<u16>,
+    /// The violations that have already been logged.
+    logged: BTreeSet<u16>,
     exceeded: Option<Promise<Limitation>>,
 }
 
 #[derive(Default)]
 struct Containers {
-    /// Of the outermost containers. Those inside use them, too.
+    /// The ports allocated to each top-level container. Nested containers share them.
     ports: BTreeMap<ContainerId, Ranges>,
     watched: BTreeMap<ContainerId, Watched>,
 }
@@ -65,11 +66,11 @@ impl Ports {
             let mut waited = Duration::ZERO;
             while let Some(shared) = weak.upgrade() {
                 if waited >= interval {
-                    shared.look();
+                    shared.scan();
                     waited = Duration::ZERO;
                 }
                 drop(shared);
-                let pause = LOOK.min(interval).max(Duration::from_millis(1));
+                let pause = POLL_INTERVAL.min(interval).max(Duration::from_millis(1));
                 std::thread::sleep(pause);
                 waited += pause;
             }
@@ -87,7 +88,7 @@ impl Shared {
         self.containers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn look(&self) {
+    fn scan(&self) {
         let listening = listening();
         let all: Vec<_> = self.containers().watched.iter().map(|(id, it)| (id.clone(), it.pid)).collect();
         for (id, pid) in all {
@@ -99,7 +100,7 @@ impl Shared {
             };
             let Some(watched) = containers.watched.get_mut(&id) else { continue };
             for port in open.into_iter().filter(is_wrong) {
-                if !watched.noted.insert(port) {
+                if !watched.logged.insert(port) {
                     continue;
                 }
                 tracing::warn!(container = %id, port, "a container listens on a port that it does not have");
@@ -126,28 +127,20 @@ fn limitation(port: u16) -> Limitation {
     }
 }
 
-/// The ports on which somebody waits for TCP connections, by the inodes of the sockets.
+/// Returns the ports of all listening TCP sockets, by socket inode.
 fn listening() -> HashMap<u64, u16> {
-    let texts = ["/proc/net/tcp", "/proc/net/tcp6"].map(|path| fs::read_to_string(path).unwrap_or_default());
-    texts.iter().flat_map(|text| text.lines().skip(1)).filter_map(listener).collect()
+    let sockets = [procfs::net::tcp(), procfs::net::tcp6()].into_iter().flatten().flatten();
+    sockets.filter(|it| it.state == TcpState::Listen).map(|it| (it.inode, it.local_address.port())).collect()
 }
 
-/// A line of the kernel's table: its number, `ADDRESS:PORT` of both ends, the state, six other fields, the inode.
-fn listener(line: &str) -> Option<(u64, u16)> {
-    let mut fields = line.split_whitespace().skip(1);
-    let (_, port) = fields.next()?.split_once(':')?;
-    let is_listening = fields.nth(1)? == "0A";
-    let inode = fields.nth(5)?.parse().ok()?;
-    is_listening.then_some((inode, u16::from_str_radix(port, 16).ok()?))
-}
-
-/// The ports on which a container listens, without those of our own executors, which wait for their agent.
+/// Returns the ports that a container listens on, except those on which the built-in executors listen for
+/// their agent.
 fn ports_of(first: u32, listening: &HashMap<u64, u16>) -> BTreeSet<u16> {
     let namespace = |pid: u32, kind: &str| fs::read_link(format!("/proc/{pid}/ns/{kind}")).ok();
     if namespace(first, "net") != namespace(std::process::id(), "net") {
         return BTreeSet::new();
     }
-    // With a namespace for processes, the launcher goes on in its child.
+    // With a PID namespace, the launcher continues in its child.
     let has_child = namespace(first, "pid") != namespace(first, "pid_for_children");
     let is_ours = |pid: u32| {
         let is_first =
@@ -158,7 +151,7 @@ fn ports_of(first: u32, listening: &HashMap<u64, u16>) -> BTreeSet<u16> {
     let processes = std::iter::once(first).chain(process_tree::descendants(first));
     let (ours, others): (Vec<_>, Vec<_>) = processes.partition(|pid| is_ours(*pid));
     let open: BTreeSet<u64> = others.into_iter().flat_map(sockets_of).collect();
-    // A child of an executor has its sockets until it executes the task's program.
+    // An executor's child inherits its sockets until it execs the task's program.
     let of_executor: BTreeSet<u64> = ours.into_iter().flat_map(sockets_of).collect();
     open.difference(&of_executor).filter_map(|inode| listening.get(inode).copied()).collect()
 }
@@ -186,9 +179,9 @@ impl Isolator for Ports {
     }
 
     fn resume(&self, config: &ContainerConfig) {
-        // These two cannot fail.
+        // Neither call can fail.
         let _ = self.update(&config.id, &config.resources, config.limits);
-        if let Some(pid) = config.forked_pid.as_deref().and_then(leftovers::forked) {
+        if let Some(pid) = config.forked_pid.as_deref().and_then(orphans::forked) {
             let _ = self.isolate(&config.id, pid);
         }
     }
@@ -201,7 +194,12 @@ impl Isolator for Ports {
         Some(exceeded)
     }
 
-    fn update(&self, id: &ContainerId, resources: &[Resource], _: Ceiling) -> Result<(), IsolatorError> {
+    fn update(
+        &self,
+        id: &ContainerId,
+        resources: &[Resource],
+        _: ResourceLimits,
+    ) -> Result<(), IsolatorError> {
         if id.parent.is_none() {
             let ports = Resources::from_checked(resources).ports();
             self.0.containers().ports.insert(id.clone(), ports);
@@ -222,14 +220,15 @@ mod tests {
     use std::net::TcpListener;
     use std::os::fd::OwnedFd;
     use std::process::{Command, Stdio};
-    use std::time::Instant;
+
+    use mesos_testkit::eventually;
 
     use super::*;
 
     #[test]
     fn a_socket_that_a_child_shares_with_its_executor_does_not_count() {
         let directory = tempfile::tempdir().unwrap();
-        // The shell forks for `cat`, which ends with its input.
+        // The shell forks for `cat`, which exits when its stdin closes.
         fs::write(directory.path().join("containerizer"), "cat; :").unwrap();
         for (word, is_blamed) in [("launch", false), ("other", true)] {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -237,10 +236,9 @@ mod tests {
             let mut shell = Command::new("sh");
             shell.args(["containerizer", word]).current_dir(directory.path());
             let mut shell = shell.stdin(Stdio::piped()).stdout(OwnedFd::from(listener)).spawn().unwrap();
-            let deadline = Instant::now() + Duration::from_secs(60);
-            while process_tree::descendants(shell.id()).is_empty() {
-                assert!(Instant::now() < deadline, "the shell has not forked");
-            }
+            eventually(Duration::from_secs(60), "the shell forks", || {
+                !process_tree::descendants(shell.id()).is_empty()
+            });
             assert_eq!(ports_of(shell.id(), &listening()).contains(&port), is_blamed);
             shell.wait().unwrap();
         }

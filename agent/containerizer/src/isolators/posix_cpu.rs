@@ -1,9 +1,10 @@
-//! `posix/cpu`: measures the processor time of a container's processes. It limits nothing.
+//! `posix/cpu`: measures the CPU time of a container's processes. Enforces no limit.
 
-use api::v1::{ContainerId, ResourceStatistics};
+use mesos_api::v1::{ContainerId, ResourceStatistics};
 
 use super::Isolator;
-use crate::containers::tracker::{Stat, process_tree::ticks_per_second};
+use crate::tracker::Stat;
+use crate::tracker::process_tree::ticks_per_second;
 
 pub(crate) struct PosixCpu;
 

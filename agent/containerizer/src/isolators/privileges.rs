@@ -1,17 +1,17 @@
-//! `posix/rlimits`, `linux/nnp` and `linux/capabilities`: what the processes of a container may do.
+//! `posix/rlimits`, `linux/nnp` and `linux/capabilities`: restrict the privileges of a container's processes.
 
 use std::io;
 
-use api::v1::capability_info::Capability;
-use api::v1::{CapabilityInfo, ContainerId, LinuxInfo};
+use mesos_api::v1::capability_info::Capability;
+use mesos_api::v1::{CapabilityInfo, ContainerId, LinuxInfo};
 
 use super::inherited::Inherited;
 use super::{Isolator, IsolatorError};
-use crate::containers::ContainerConfig;
-use crate::containers::launch::{Capabilities, Preparation, Wish, owner_of};
+use crate::ContainerConfig;
+use crate::launch::{Capabilities, IsolationFeature, Preparation, owner_of};
 
-/// The API's number of a capability is that of the kernel and this.
-const FIRST: i32 = 1000;
+/// The offset between a capability's number in the Mesos API and in the kernel.
+const API_OFFSET: i32 = 1000;
 
 pub(super) struct Limits;
 
@@ -29,18 +29,26 @@ impl Isolator for Limits {
                 match (limit.soft, limit.hard) {
                     (Some(soft), Some(hard)) if soft <= hard => Some([soft, hard]),
                     (None, None) => None,
-                    _ => {
-                        let why = "a limit has a soft and a hard value, the soft one not above the other, or neither";
-                        return Err(refused("posix/rlimits", why.to_owned()));
-                    }
+                    _ => return Err(refused("posix/rlimits", PrivilegeError::InvalidRlimit)),
                 },
             ));
         }
-        Ok(Preparation { grants: vec![Wish::Limits], limits, ..Preparation::default() })
+        Ok(Preparation { grants: vec![IsolationFeature::Limits], limits, ..Preparation::default() })
     }
 }
 
-fn refused(isolator: &'static str, why: String) -> IsolatorError {
+/// A container's rlimits or capabilities are refused. Capabilities are given by their kernel numbers.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum PrivilegeError {
+    #[error("an rlimit needs both a soft and a hard value, with soft at most hard, or neither")]
+    InvalidRlimit,
+    #[error("containers on this agent may not have {}", name_of(*.0))]
+    OutsideBoundingSet(u8),
+    #[error("only root may have {}: the agent's --effective_capabilities do not include it", name_of(*.0))]
+    RootOnly(u8),
+}
+
+fn refused(isolator: &'static str, why: PrivilegeError) -> IsolatorError {
     IsolatorError { isolator, what: "accept the container".to_owned(), source: io::Error::other(why) }
 }
 
@@ -56,30 +64,32 @@ impl Isolator for NoNewPrivileges {
     }
 }
 
-/// The capabilities that containers may have at most, and have by default. `None` is all.
+/// The default (`effective`) and maximum (`bounding`) capabilities of containers. `None` means unrestricted.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Allowed {
-    pub(crate) effective: Option<CapabilityInfo>,
-    pub(crate) bounding: Option<CapabilityInfo>,
+pub struct AllowedCapabilities {
+    /// `--effective_capabilities`: the default effective set.
+    pub effective: Option<CapabilityInfo>,
+    /// `--bounding_capabilities`: the largest set that a container may request. See capabilities(7).
+    pub bounding: Option<CapabilityInfo>,
 }
 
 pub(super) struct LinuxCapabilities {
-    allowed: Allowed,
-    given: Inherited<Given>,
+    allowed: AllowedCapabilities,
+    given: Inherited<GrantedCapabilities>,
 }
 
 #[derive(Clone)]
-struct Given {
+struct GrantedCapabilities {
     capabilities: Capabilities,
     is_root: bool,
 }
 
-/// What every user may ask for within the bounding set. Most other capabilities lead to root, or to the data of other
-/// users. See capabilities(7).
-const HARMLESS: u8 = (Capability::NetBindService as i32 - FIRST) as u8;
+/// The only capability that any user may request within the bounding set. Most others allow escalating to
+/// root or reading other users' data. See capabilities(7).
+const UNPRIVILEGED_CAPABILITY: u8 = (Capability::NetBindService as i32 - API_OFFSET) as u8;
 
 fn name_of(number: u8) -> String {
-    let known = Capability::try_from(i32::from(number) + FIRST);
+    let known = Capability::try_from(i32::from(number) + API_OFFSET);
     known.map_or_else(|_| number.to_string(), |it| it.as_str_name().to_owned())
 }
 
@@ -88,19 +98,20 @@ fn runs_as_root(config: &ContainerConfig) -> bool {
 }
 
 fn numbers(info: &CapabilityInfo) -> Vec<u8> {
-    info.capabilities.iter().filter_map(|it| u8::try_from(it - FIRST).ok()).collect()
+    info.capabilities.iter().filter_map(|it| u8::try_from(it - API_OFFSET).ok()).collect()
 }
 
 impl LinuxCapabilities {
-    pub(super) fn new(allowed: Allowed) -> LinuxCapabilities {
+    pub(super) fn new(allowed: AllowedCapabilities) -> LinuxCapabilities {
         LinuxCapabilities { allowed, given: Inherited::default() }
     }
 
-    /// The capabilities of a container; `None` leaves them to the kernel: all for root, and none for other users.
+    /// Computes a container's capabilities. `None` keeps the kernel's default: all for root and none for
+    /// other users.
     ///
-    /// The bounding set is only a ceiling. Root has all of it, unless an effective set is named. Another user has at most
-    /// `--effective_capabilities`, and [`HARMLESS`] if it asks.
-    fn of(&self, config: &ContainerConfig, is_root: bool) -> Result<Option<Capabilities>, String> {
+    /// The bounding set is only an upper limit. Root gets all of it unless an effective set is specified. Any
+    /// other user gets at most `--effective_capabilities`, plus [`UNPRIVILEGED_CAPABILITY`] on request.
+    fn of(&self, config: &ContainerConfig, is_root: bool) -> Result<Option<Capabilities>, PrivilegeError> {
         let linux = config.container.as_ref().and_then(|container| container.linux_info.as_ref());
         let none = LinuxInfo::default();
         let linux = linux.unwrap_or(&none);
@@ -110,7 +121,8 @@ impl LinuxCapabilities {
         let is_granted = |number: &u8| granted.as_ref().is_some_and(|it| it.contains(number));
         if asked.is_none()
             && bounding.is_none()
-            && let Some(Given { mut capabilities, is_root: outer_is_root }) = self.given.of_outer(&config.id)
+            && let Some(GrantedCapabilities { mut capabilities, is_root: outer_is_root }) =
+                self.given.of_ancestor(&config.id)
         {
             if outer_is_root && !is_root {
                 capabilities.effective.retain(is_granted);
@@ -126,13 +138,12 @@ impl LinuxCapabilities {
         let effective = effective.unwrap_or_else(|| if is_root { bounding.clone() } else { Vec::new() });
         let exceeds = |number: &&u8| most.as_ref().is_some_and(|most| !most.contains(number));
         if let Some(excess) = bounding.iter().chain(&effective).find(exceeds) {
-            return Err(format!("containers on this agent may not have {}", name_of(*excess)));
+            return Err(PrivilegeError::OutsideBoundingSet(*excess));
         }
-        if let Some(excess) = effective.iter().find(|it| !is_root && **it != HARMLESS && !is_granted(it)) {
-            let name = name_of(*excess);
-            return Err(format!(
-                "only root may have {name}: the agent's --effective_capabilities do not include it"
-            ));
+        if let Some(excess) =
+            effective.iter().find(|it| !is_root && **it != UNPRIVILEGED_CAPABILITY && !is_granted(it))
+        {
+            return Err(PrivilegeError::RootOnly(*excess));
         }
         Ok(Some(Capabilities { effective, bounding }))
     }
@@ -147,9 +158,13 @@ impl Isolator for LinuxCapabilities {
         let is_root = runs_as_root(config);
         let capabilities = self.of(config, is_root).map_err(|why| refused(self.name(), why))?;
         if let Some(capabilities) = capabilities.clone() {
-            self.given.note(&config.id, Given { capabilities, is_root });
+            self.given.insert(&config.id, GrantedCapabilities { capabilities, is_root });
         }
-        Ok(Preparation { grants: vec![Wish::Capabilities], capabilities, ..Preparation::default() })
+        Ok(Preparation {
+            grants: vec![IsolationFeature::Capabilities],
+            capabilities,
+            ..Preparation::default()
+        })
     }
 
     fn resume(&self, config: &ContainerConfig) {
@@ -160,15 +175,17 @@ impl Isolator for LinuxCapabilities {
                 || it.bounding_capabilities.is_some()
         });
         if config.id.parent.is_some() && !asks {
-            // It has those of the container around it, which may be resumed later.
+            // It inherits its parent's capabilities, and the parent may be recovered later.
             return;
         }
         let is_root = runs_as_root(config);
         match self.of(config, is_root) {
-            Ok(Some(capabilities)) => self.given.note(&config.id, Given { capabilities, is_root }),
+            Ok(Some(capabilities)) => {
+                self.given.insert(&config.id, GrantedCapabilities { capabilities, is_root })
+            }
             Ok(None) => {}
             Err(error) => {
-                tracing::warn!(container = %config.id, error, "what starts inside a container has the default capabilities");
+                tracing::warn!(container = %config.id, error = error.to_string(), "nested containers will get the default capabilities");
             }
         }
     }
@@ -181,14 +198,15 @@ impl Isolator for LinuxCapabilities {
 
 #[cfg(test)]
 mod tests {
-    use api::v1::ContainerInfo;
+    use mesos_api::v1::ContainerInfo;
 
     use super::*;
 
     #[test]
-    fn what_starts_inside_a_container_has_its_capabilities() {
+    fn nested_container_inherits_capabilities() {
         let some = |names: &[i32]| Some(CapabilityInfo { capabilities: names.to_vec() });
-        let isolator = LinuxCapabilities::new(Allowed { effective: some(&[1000, 1001]), bounding: None });
+        let isolator =
+            LinuxCapabilities::new(AllowedCapabilities { effective: some(&[1000, 1001]), bounding: None });
         let config = |id: ContainerId, wanted: Option<CapabilityInfo>| {
             let linux_info =
                 wanted.map(|it| LinuxInfo { effective_capabilities: Some(it), ..Default::default() });
@@ -202,8 +220,9 @@ mod tests {
         assert_eq!(of(&isolator, &config(outer.clone(), some(&[1001]))), [1]);
         assert_eq!(of(&isolator, &config(outer.child("session"), None)), [1]);
         assert_eq!(of(&isolator, &config(outer.child("own"), some(&[1000]))), [0]);
-        // The next agent knows only what the container had asked for.
-        let next = LinuxCapabilities::new(Allowed { effective: some(&[1000, 1001]), bounding: None });
+        // After a restart, the agent knows only what the container requested.
+        let next =
+            LinuxCapabilities::new(AllowedCapabilities { effective: some(&[1000, 1001]), bounding: None });
         next.resume(&config(outer.clone(), some(&[1001])));
         assert_eq!(of(&next, &config(outer.child("later"), None)), [1]);
         next.cleanup(&outer).unwrap();
@@ -215,7 +234,8 @@ mod tests {
         // CHOWN, DAC_OVERRIDE, NET_BIND_SERVICE
         let some = |names: &[i32]| CapabilityInfo { capabilities: names.to_vec() };
         let bounding = Some(some(&[1000, 1001, 1010]));
-        let isolator = LinuxCapabilities::new(Allowed { effective: None, bounding: bounding.clone() });
+        let isolator =
+            LinuxCapabilities::new(AllowedCapabilities { effective: None, bounding: bounding.clone() });
         let of = |isolator: &LinuxCapabilities, id: ContainerId, asked: &[i32], is_root| {
             let effective_capabilities = (!asked.is_empty()).then(|| some(asked));
             let linux_info = Some(LinuxInfo { effective_capabilities, ..Default::default() });
@@ -226,14 +246,15 @@ mod tests {
         assert_eq!(of(&isolator, "c".into(), &[], true), Ok(vec![0, 1, 10]));
         assert_eq!(of(&isolator, "c".into(), &[], false), Ok(vec![]));
         assert_eq!(of(&isolator, "c".into(), &[1010], false), Ok(vec![10]));
-        assert!(of(&isolator, "c".into(), &[1001], false).unwrap_err().contains("DAC_OVERRIDE"));
+        assert!(of(&isolator, "c".into(), &[1001], false).unwrap_err().to_string().contains("DAC_OVERRIDE"));
         // A task does not inherit the capabilities of an executor that runs as root.
         let capabilities = Capabilities { effective: vec![0, 1, 10], bounding: vec![0, 1, 10] };
-        isolator.given.note(&"c".into(), Given { capabilities, is_root: true });
+        isolator.given.insert(&"c".into(), GrantedCapabilities { capabilities, is_root: true });
         assert_eq!(of(&isolator, ContainerId::from("c").child("task"), &[], false), Ok(vec![]));
-        let without_flags = LinuxCapabilities::new(Allowed::default());
+        let without_flags = LinuxCapabilities::new(AllowedCapabilities::default());
         assert!(of(&without_flags, "c".into(), &[1001], false).is_err());
-        let granting = LinuxCapabilities::new(Allowed { effective: Some(some(&[1000])), bounding });
+        let granting =
+            LinuxCapabilities::new(AllowedCapabilities { effective: Some(some(&[1000])), bounding });
         assert_eq!(of(&granting, "c".into(), &[1000], false), Ok(vec![0]));
     }
 }

@@ -1,21 +1,22 @@
-//! `volume/sandbox_path` without `filesystem/linux`: the tasks of a group share directories of their executor by symbolic links.
+//! `volume/sandbox_path` without `filesystem/linux`: the tasks of a group share directories in their
+//! executor's sandbox through symlinks.
 
 use std::io;
 use std::path::Path;
 
-use api::v1::Volume;
-use api::v1::volume::Mode;
-use api::v1::volume::source::{SandboxPath, sandbox_path};
+use mesos_api::error::with_causes;
+use mesos_api::v1::Volume;
+use mesos_api::v1::volume::Mode;
+use mesos_api::v1::volume::source::{SandboxPath, sandbox_path};
 
 use super::filesystem_linux::FilesystemLinux;
 use super::{Isolator, IsolatorError};
-use crate::containers::ContainerConfig;
-use crate::containers::launch::{Preparation, Wish, make_sandbox, open_path, owner_of};
-use crate::error::with_causes;
+use crate::ContainerConfig;
+use crate::launch::{IsolationFeature, Preparation, make_sandbox, open_path, owner_of};
 
 pub(super) struct SandboxLinks(pub(super) FilesystemLinux);
 
-/// The directory of the outer container, if a link can stand for this volume.
+/// Returns the parent sandbox path of a volume if a symlink can implement the volume.
 fn shared(volume: &Volume) -> Option<&SandboxPath> {
     let source = volume.source.as_ref()?.sandbox_path.as_ref()?;
     let is_name =
@@ -27,9 +28,9 @@ impl SandboxLinks {
     fn link(&self, config: &ContainerConfig, name: &str, source: &SandboxPath) -> io::Result<()> {
         let owner = owner_of(config).map_err(|error| io::Error::other(with_causes(&error)))?;
         make_sandbox(config, owner.as_ref()).map_err(|error| io::Error::other(with_causes(&error)))?;
-        // The sandbox is at `containers/ID` in the outer one.
+        // The sandbox is at `containers/ID` in the parent's sandbox.
         let target = Path::new("../..").join(source.path.trim_start_matches('/'));
-        // A persistent volume of the executor is there already, as a link.
+        // A persistent volume of the executor already exists there as a symlink.
         if config.id.parent.is_none() || config.sandbox.join(&target).symlink_metadata().is_err() {
             self.0.sandbox_path(config, source).map_err(io::Error::other)?;
         }
@@ -46,7 +47,7 @@ impl Isolator for SandboxLinks {
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
         let volumes = config.container.iter().flat_map(|container| &container.volumes);
         let links: Option<Vec<_>> = volumes.map(|it| Some((&it.container_path, shared(it)?))).collect();
-        // Other volumes need mounts, and the launch is refused with that reason.
+        // Other volumes need mounts. Without the grant, the launch is rejected with that reason.
         let Some(links) = links else { return Ok(Preparation::default()) };
         for (name, source) in links {
             self.link(config, name, source).map_err(|source| IsolatorError {
@@ -55,6 +56,6 @@ impl Isolator for SandboxLinks {
                 source,
             })?;
         }
-        Ok(Preparation { grants: vec![Wish::Volumes], ..Preparation::default() })
+        Ok(Preparation { grants: vec![IsolationFeature::Volumes], ..Preparation::default() })
     }
 }

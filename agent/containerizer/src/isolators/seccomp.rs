@@ -1,63 +1,81 @@
-//! `linux/seccomp`: containers can make only the system calls that a profile of the operator allows.
+//! `linux/seccomp`: restricts containers to the system calls that an operator's profile allows. See
+//! seccomp(2).
 
 use std::io;
 use std::path::PathBuf;
 
-use api::v1::ContainerId;
+use mesos_api::error::with_causes;
+use mesos_api::v1::ContainerId;
 
 use super::inherited::Inherited;
-use super::{Isolator, IsolatorError, operator_files};
-use crate::containers::ContainerConfig;
-use crate::containers::launch::{Preparation, Profile, Wish};
+use super::{Isolator, IsolatorError, ReadFileError, SetupError, operator_files};
+use crate::ContainerConfig;
+use crate::launch::{IsolationFeature, Preparation, Profile};
 
-/// What the flags say.
+/// The seccomp settings from the agent's flags.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// `--seccomp_config_dir`
-    pub(crate) directory: Option<PathBuf>,
+    pub directory: Option<PathBuf>,
     /// `--seccomp_profile_name`
-    pub(crate) default: Option<String>,
+    pub default: Option<String>,
 }
 
 pub(super) struct Seccomp {
     directory: PathBuf,
     default: Option<Profile>,
-    wishes: Inherited<Limits>,
+    inherited: Inherited<Confinement>,
 }
 
-/// `None` for no limits.
-type Limits = Option<Profile>;
+/// `None` means unconfined.
+type Confinement = Option<Profile>;
 
-fn read(directory: &std::path::Path, name: &str) -> Result<Profile, String> {
+/// The seccomp profile of a container cannot be determined or loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum SeccompError {
+    /// `SeccompInfo` sets both of its fields, or neither.
+    #[error("`seccomp` must have either a `profile_name` or `unconfined`")]
+    AmbiguousRequest,
+    /// The file of the profile cannot be read.
+    #[error(transparent)]
+    Read(#[from] ReadFileError),
+    /// The profile with this name is not in Docker's JSON format.
+    #[error("the profile `{0}` is invalid")]
+    Parse(String, #[source] serde_json::Error),
+    /// The profile with this name cannot be compiled to BPF.
+    #[error("the profile `{0}` is invalid")]
+    Compile(String, #[source] seccompiler::BackendError),
+}
+
+fn read(directory: &std::path::Path, name: &str) -> Result<Profile, SeccompError> {
     let text = operator_files::read(directory, &[name])?;
-    let failed = |why: String| format!("the profile `{name}` is invalid: {why}");
-    let profile: Profile = serde_json::from_slice(&text).map_err(|error| failed(error.to_string()))?;
-    // The launcher does this for the rights of each container. Errors are better known before.
-    profile.filters(&caps::all()).map_err(|error| failed(error.to_string()))?;
+    let profile: Profile =
+        serde_json::from_slice(&text).map_err(|error| SeccompError::Parse(name.to_owned(), error))?;
+    // The launcher compiles the profile for each container's capabilities. Compile it here too, to report
+    // errors early.
+    profile.filters(&caps::all()).map_err(|error| SeccompError::Compile(name.to_owned(), error))?;
     Ok(profile)
 }
 
 impl Seccomp {
-    /// The error says what is missing.
-    pub(super) fn new(settings: &Settings) -> Result<Seccomp, String> {
-        let directory = settings.directory.clone();
-        let directory =
-            directory.ok_or("`linux/seccomp` needs --seccomp_config_dir, a directory with profiles")?;
+    /// Loads the default profile. An error explains what is missing.
+    pub(super) fn new(settings: &Settings) -> Result<Seccomp, SetupError> {
+        let directory = settings.directory.clone().ok_or(SetupError::NoSeccompDirectory)?;
         let default = settings.default.as_deref().map(|name| read(&directory, name)).transpose();
-        let default = default.map_err(|why| format!("`linux/seccomp`: {why}"))?;
-        Ok(Seccomp { directory, default, wishes: Inherited::default() })
+        let default = default.map_err(SetupError::SeccompProfile)?;
+        Ok(Seccomp { directory, default, inherited: Inherited::default() })
     }
 
-    /// What the container wishes, or the one around it.
-    fn wish(&self, config: &ContainerConfig) -> Result<Option<Limits>, String> {
+    /// Returns the confinement that the container requests or inherits, if any.
+    fn requested(&self, config: &ContainerConfig) -> Result<Option<Confinement>, SeccompError> {
         let linux = config.container.as_ref().and_then(|container| container.linux_info.as_ref());
         match linux.and_then(|linux| linux.seccomp.as_ref()) {
-            Some(wish) => match (&wish.profile_name, wish.unconfined()) {
+            Some(requested) => match (&requested.profile_name, requested.unconfined()) {
                 (Some(name), false) => read(&self.directory, name).map(|profile| Some(Some(profile))),
                 (None, true) => Ok(Some(None)),
-                _ => Err("`seccomp` has to have either a `profile_name` or `unconfined`".to_owned()),
+                _ => Err(SeccompError::AmbiguousRequest),
             },
-            None => Ok(self.wishes.of_outer(&config.id)),
+            None => Ok(self.inherited.of_ancestor(&config.id)),
         }
     }
 }
@@ -68,30 +86,30 @@ impl Isolator for Seccomp {
     }
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
-        let wish = self.wish(config).map_err(|why| IsolatorError {
+        let requested = self.requested(config).map_err(|why| IsolatorError {
             isolator: self.name(),
             what: "limit the system calls".to_owned(),
             source: io::Error::other(why),
         })?;
-        if let Some(limits) = &wish {
-            self.wishes.note(&config.id, limits.clone());
+        if let Some(limits) = &requested {
+            self.inherited.insert(&config.id, limits.clone());
         }
-        let seccomp = wish.unwrap_or_else(|| self.default.clone()).into_iter().collect();
-        Ok(Preparation { grants: vec![Wish::Seccomp], seccomp, ..Preparation::default() })
+        let seccomp = requested.unwrap_or_else(|| self.default.clone()).into_iter().collect();
+        Ok(Preparation { grants: vec![IsolationFeature::Seccomp], seccomp, ..Preparation::default() })
     }
 
     fn resume(&self, config: &ContainerConfig) {
-        match self.wish(config) {
-            Ok(Some(limits)) => self.wishes.note(&config.id, limits),
+        match self.requested(config) {
+            Ok(Some(limits)) => self.inherited.insert(&config.id, limits),
             Ok(None) => {}
             Err(error) => {
-                tracing::warn!(container = %config.id, error, "what starts inside a container has the default profile");
+                tracing::warn!(container = %config.id, error = with_causes(&error), "nested containers will get the default seccomp profile");
             }
         }
     }
 
     fn cleanup(&self, container: &ContainerId) -> Result<(), IsolatorError> {
-        self.wishes.forget(container);
+        self.inherited.forget(container);
         Ok(())
     }
 }

@@ -1,41 +1,56 @@
-//! `environment_secret` and `volume/secret`: secrets as variables and as files. A secret comes with its value, or names a file
-//! of the operator.
+//! `environment_secret` and `volume/secret`: expose secrets as environment variables and as files. A secret
+//! either carries its value or references a file in `--secret_dir`.
 
+use std::error::Error;
 use std::io;
 use std::path::PathBuf;
 
-use api::v1::Secret;
-use api::v1::environment::variable;
+use mesos_api::v1::Secret;
+use mesos_api::v1::environment::variable;
 
 use super::filesystem_linux::{FilesystemLinux, secret_in};
-use super::{Isolator, IsolatorError, operator_files};
-use crate::containers::ContainerConfig;
-use crate::containers::launch::{self, Mount, Namespace, Preparation, Wish};
+use super::{Isolator, IsolatorError, ReadFileError, operator_files};
+use crate::launch::{IsolationFeature, Mount, Namespace, Preparation};
+use crate::{ContainerConfig, launch};
 
-/// `--secret_dir`
+/// Resolves secrets. Holds `--secret_dir`.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Secrets(pub(crate) Option<PathBuf>);
+pub struct Secrets(pub Option<PathBuf>);
+
+/// A secret cannot be resolved. No variant holds its value, so the error is safe to log.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SecretError {
+    #[error("it must have either a value or a reference")]
+    Ambiguous,
+    #[error("it is a reference, and this agent has no --secret_dir: send its value")]
+    NoSecretDirectory,
+    #[error(transparent)]
+    Read(#[from] ReadFileError),
+    #[error("its value is not valid UTF-8")]
+    NotUtf8,
+}
 
 impl Secrets {
-    /// The value of a secret. Blocks.
-    pub(in crate::containers) fn resolve(&self, secret: &Secret) -> Result<Vec<u8>, String> {
+    /// Returns the value of a secret. Blocks.
+    pub(crate) fn resolve(&self, secret: &Secret) -> Result<Vec<u8>, SecretError> {
         match (&secret.value, &secret.reference) {
             (Some(value), None) => Ok(value.data.clone()),
             (None, Some(reference)) => {
-                let directory = self.0.as_deref();
-                let directory = directory
-                    .ok_or("it is a reference, and this agent has no --secret_dir: send its value")?;
-                // A name may be a path, as Marathon's secrets have it.
+                let directory = self.0.as_deref().ok_or(SecretError::NoSecretDirectory)?;
+                // A name may be a path, as in Marathon's secrets.
                 let names = std::iter::once(&reference.name).chain(&reference.key);
                 let names: Vec<&str> = names.flat_map(|name| name.split('/')).collect();
-                operator_files::read(directory, &names)
+                Ok(operator_files::read(directory, &names)?)
             }
-            _ => Err("it has to have either a value or a reference".to_owned()),
+            _ => Err(SecretError::Ambiguous),
         }
     }
 }
 
-fn refused(isolator: &'static str, what: String) -> impl FnOnce(String) -> IsolatorError {
+fn refused<E: Error + Send + Sync + 'static>(
+    isolator: &'static str,
+    what: String,
+) -> impl FnOnce(E) -> IsolatorError {
     move |why| IsolatorError { isolator, what, source: io::Error::other(why) }
 }
 
@@ -51,9 +66,7 @@ impl Isolator for EnvironmentSecrets {
         let mut preparation = Preparation::default();
         for variable in variables.filter(|it| it.r#type() == variable::Type::Secret) {
             let value = self.0.resolve(&variable.secret.clone().unwrap_or_default());
-            let value = value.and_then(|value| {
-                String::from_utf8(value).map_err(|_| "its value is not text in UTF-8".to_owned())
-            });
+            let value = value.and_then(|value| String::from_utf8(value).map_err(|_| SecretError::NotUtf8));
             let name = variable.name.clone();
             let value = value.map_err(refused(self.name(), format!("set the variable `{name}`")))?;
             preparation.environment.insert(name, value);
@@ -64,8 +77,8 @@ impl Isolator for EnvironmentSecrets {
 
 pub(super) struct SecretVolumes {
     pub(super) secrets: Secrets,
-    /// Knows where volumes go.
-    pub(super) places: FilesystemLinux,
+    /// Resolves the mount targets.
+    pub(super) filesystem: FilesystemLinux,
 }
 
 impl Isolator for SecretVolumes {
@@ -74,17 +87,17 @@ impl Isolator for SecretVolumes {
     }
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
-        let grants = vec![Wish::Secrets];
+        let grants = vec![IsolationFeature::Secrets];
         let mut mounts = Vec::new();
         for volume in config.container.iter().flat_map(|container| &container.volumes) {
             let Some(secret) = secret_in(volume) else { continue };
-            let mounted = self.secrets.resolve(secret).and_then(|value| {
-                let place = self.places.place(config, &volume.container_path)?;
-                let secret = Some(launch::Secret(value));
-                Ok(Mount { secret, read_only: true, ..place })
-            });
             let what = format!("mount the secret at `{}`", volume.container_path);
-            mounts.push(mounted.map_err(refused(self.name(), what))?);
+            let value = self.secrets.resolve(secret).map_err(refused(self.name(), what.clone()))?;
+            let place = self
+                .filesystem
+                .mount_at(config, &volume.container_path)
+                .map_err(refused(self.name(), what))?;
+            mounts.push(Mount { secret: Some(launch::Secret(value)), read_only: true, ..place });
         }
         let namespaces = if mounts.is_empty() { Vec::new() } else { vec![Namespace::Mount] };
         Ok(Preparation { grants, namespaces, mounts, ..Preparation::default() })

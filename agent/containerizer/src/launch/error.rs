@@ -4,12 +4,13 @@ use std::io;
 
 use super::Program;
 
-/// Why a container did not start. It is written to the container's stderr, and told to the agent.
+/// Why a container failed to start. The launcher writes it to the container's stderr and sends it to the
+/// agent.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LaunchError {
-    #[error("the launcher is started by an agent, which writes a plan to its standard input")]
+    #[error("the launcher must be started by an agent, which writes a plan to its stdin")]
     Plan(#[source] serde_json::Error),
-    #[error("`{}`, which has to run before the container, ended with {status}", program.path)]
+    #[error("`{}`, a pre-exec command of the container, failed with {status}", program.path)]
     Command { program: Program, status: std::process::ExitStatus },
     #[error("could not {what}")]
     Step { what: String, source: io::Error },

@@ -1,10 +1,12 @@
-//! Refuses containers that ask for more isolation than the isolators give.
+//! Rejects containers that request features which the enabled isolators do not provide.
 
-use api::v1::linux_info::IpcMode;
-use api::v1::{ContainerInfo, LinuxInfo, NetworkInfo, Volume, container_info, image, mount_propagation};
+use mesos_api::v1::linux_info::IpcMode;
+use mesos_api::v1::{
+    ContainerInfo, LinuxInfo, NetworkInfo, Volume, container_info, image, mount_propagation,
+};
 
-use super::{SandboxError, Wish};
-use crate::containers::isolators::filesystem_linux::secret_in;
+use super::{IsolationFeature, SandboxError};
+use crate::isolators::filesystem_linux::secret_in;
 
 fn shares_mounts(volume: &Volume) -> bool {
     let source = volume.source.as_ref().and_then(|source| source.host_path.as_ref());
@@ -12,7 +14,7 @@ fn shares_mounts(volume: &Volume) -> bool {
     propagation.is_some_and(|it| it.mode() == mount_propagation::Mode::Bidirectional)
 }
 
-/// A field of a container of the type MESOS that would have no effect, and why.
+/// Returns the first field of a `MESOS` container that would have no effect, with the reason.
 fn ineffective_field(container: &ContainerInfo) -> Option<(&'static str, &'static str)> {
     const HOST_NETWORK: &str = "the container is in the host's network; name a network in `network_infos`";
     let unnamed = || container.network_infos.iter().filter(|network| network.name.is_none());
@@ -27,7 +29,7 @@ fn ineffective_field(container: &ContainerInfo) -> Option<(&'static str, &'stati
             "docker",
             "the container has the type MESOS; set the type DOCKER, or name the image in `mesos.image`",
         ),
-        (has_credential, "image.docker.credential", "give the account as `image.docker.config`"),
+        (has_credential, "image.docker.credential", "pass the credentials in `image.docker.config`"),
         (
             container.hostname.is_some() && unnamed().count() == container.network_infos.len(),
             "hostname",
@@ -40,10 +42,10 @@ fn ineffective_field(container: &ContainerInfo) -> Option<(&'static str, &'stati
     fields.into_iter().find(|(is_set, ..)| *is_set).map(|(_, field, why)| (field, why))
 }
 
-/// Refuses a container that needs a feature which this agent does not have.
+/// Rejects a container that needs a feature that is not in `grants`.
 pub(super) fn refuse_unsupported(
     container: Option<&ContainerInfo>,
-    grants: &[Wish],
+    grants: &[IsolationFeature],
 ) -> Result<(), SandboxError> {
     let Some(container) = container else { return Ok(()) };
     let named = |network: &NetworkInfo| network.name.is_some();
@@ -58,26 +60,31 @@ pub(super) fn refuse_unsupported(
     let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
     let images = || image.into_iter().chain(container.volumes.iter().filter_map(|it| it.image.as_ref()));
     if images().any(|image| image.r#type() != image::Type::Docker) {
-        let what = "an image that is not in the format of Docker or OCI";
+        let what = "an image that is not in Docker or OCI format";
         return Err(SandboxError::Unsupported(what, "appc/runtime, which is not supported"));
     }
     if container.volumes.iter().any(shares_mounts) {
         let what = "a volume whose mounts appear on the host (BIDIRECTIONAL)";
         return Err(SandboxError::Unsupported(what, "a trust in tasks that it does not give"));
     }
-    let wishes = [
-        (Wish::Image, images().next().is_some(), "an image", "docker/runtime"),
-        (Wish::Volumes, !container.volumes.is_empty(), "a volume", "filesystem/linux"),
+    let features = [
+        (IsolationFeature::Image, images().next().is_some(), "an image", "docker/runtime"),
+        (IsolationFeature::Volumes, !container.volumes.is_empty(), "a volume", "filesystem/linux"),
         (
-            Wish::Secrets,
+            IsolationFeature::Secrets,
             container.volumes.iter().any(|it| secret_in(it).is_some()),
             "a secret as a file",
             "volume/secret",
         ),
-        (Wish::Network, container.network_infos.iter().any(named), "a network of its own", "network/cni"),
-        (Wish::Limits, container.rlimit_info.is_some(), "`rlimit_info`", "posix/rlimits"),
         (
-            Wish::Capabilities,
+            IsolationFeature::Network,
+            container.network_infos.iter().any(named),
+            "a network of its own",
+            "network/cni",
+        ),
+        (IsolationFeature::Limits, container.rlimit_info.is_some(), "`rlimit_info`", "posix/rlimits"),
+        (
+            IsolationFeature::Capabilities,
             asks(|it| {
                 it.capability_info.is_some()
                     || it.effective_capabilities.is_some()
@@ -87,26 +94,26 @@ pub(super) fn refuse_unsupported(
             "linux/capabilities",
         ),
         (
-            Wish::Pids,
+            IsolationFeature::Pids,
             asks(|it| it.share_pid_namespace == Some(false)),
-            "processes of its own",
+            "a private PID namespace",
             "namespaces/pid",
         ),
         (
-            Wish::Ipc,
+            IsolationFeature::Ipc,
             asks(|it| it.ipc_mode() == IpcMode::Private || it.shm_size.is_some()),
-            "shared memory of its own",
+            "a private IPC namespace",
             "namespaces/ipc",
         ),
         (
-            Wish::Cgroups,
+            IsolationFeature::Cgroups,
             asks(|it| it.share_cgroups == Some(false)),
-            "a control group of its own",
+            "its own cgroup",
             "`cgroups/cpu` or others",
         ),
-        (Wish::Seccomp, asks(|it| it.seccomp.is_some()), "a filter for system calls", "linux/seccomp"),
+        (IsolationFeature::Seccomp, asks(|it| it.seccomp.is_some()), "a seccomp profile", "linux/seccomp"),
     ];
-    match wishes.into_iter().find(|(wish, asked, ..)| *asked && !grants.contains(wish)) {
+    match features.into_iter().find(|(feature, asked, ..)| *asked && !grants.contains(feature)) {
         Some((_, _, what, isolator)) => Err(SandboxError::Unsupported(what, isolator)),
         None => Ok(()),
     }
@@ -120,8 +127,9 @@ mod tests {
     fn a_field_without_an_effect_is_refused_by_name() {
         let refused = |fields: &str| {
             let container =
-                api::json::from_slice(format!(r#"{{"type":"MESOS",{fields}}}"#).as_bytes()).unwrap();
-            match refuse_unsupported(Some(&container), &[Wish::Network, Wish::Image]) {
+                mesos_api::json::from_slice(format!(r#"{{"type":"MESOS",{fields}}}"#).as_bytes()).unwrap();
+            match refuse_unsupported(Some(&container), &[IsolationFeature::Network, IsolationFeature::Image])
+            {
                 Err(SandboxError::Ineffective { field, .. }) => Some(field),
                 other => other.map(|()| None).unwrap(),
             }

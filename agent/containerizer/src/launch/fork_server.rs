@@ -1,12 +1,14 @@
-//! The fork server, `mesos containerizer fork-server`: a launcher that waits, and forks the launchers of all containers.
+//! The fork server, `mesos containerizer fork-server`: an idle launcher process that forks the launchers of
+//! all containers.
 //!
-//! To execute this program for each container would take a millisecond of a processor, and 0.6 MB for the addresses that
-//! the dynamic linker fills in. Forked launchers share them. They are children of the agent, not of the server
-//! (`CLONE_PARENT`), so the agent finds no difference.
+//! Executing the binary for each container would cost a millisecond of CPU time and 0.6 MB for the dynamic
+//! linker's relocations. Forked launchers share those pages. They are created with `CLONE_PARENT`, so they
+//! are children of the agent just like spawned launchers. See clone(2).
 //!
-//! A launcher begins with the memory of the server. So the server reads no plan, which may have secrets, and draws no
-//! random numbers, which would repeat. It has one thread, and no open files but its output and the agent's socket. Addresses
-//! in memory are the same in all launchers, but not those of the agent.
+//! A launcher inherits the server's memory. The server therefore never reads a plan, which may contain
+//! secrets, and never generates random numbers, which would repeat. It is single-threaded and has no open
+//! files except its output and the agent's socket. All launchers share one address space layout, which
+//! differs from the agent's.
 
 use std::io::{self, IoSlice, IoSliceMut, Stdin};
 use std::mem::MaybeUninit;
@@ -21,24 +23,26 @@ use nix::libc;
 use nix::sys::prctl::set_name;
 use nix::sys::signal::{SigSet, SigmaskHow};
 use nix::unistd::{dup2_stderr, dup2_stdin, dup2_stdout};
+use procfs::FromRead;
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, SocketFlags, SocketType, recv, recvmsg, send, sendmsg, socketpair,
 };
 
-use crate::containers::logger;
+use crate::logger;
 
-/// Marks the processes of a container, with its sandbox: see `leftovers.rs`.
+/// The environment variable that marks a container's processes with their sandbox. See `orphans.rs`.
 pub(super) const SANDBOX_VARIABLE: &str = "MESOS_DIRECTORY";
-/// The word of a request for a logger, which is forked like a launcher.
+/// The subcommand in a request for a logger, which is forked like a launcher.
 pub(super) const LOGGER: &str = "log";
-/// Room for the arguments that a launcher shows. Longer ids are cut off.
+/// The space reserved for a launcher's command line. Longer IDs are truncated.
 const ARGUMENTS_BYTES: usize = 256;
-/// Room for the path of a sandbox: as long as a path can be.
+/// The space reserved for the sandbox path.
 const SANDBOX_BYTES: usize = libc::PATH_MAX as usize;
 
-/// The agent's side of the server, which is started when the first container is.
-pub(crate) struct ForkServer(Mutex<Option<Server>>);
+/// The agent's handle to the fork server, which starts with the first container.
+#[derive(Default)]
+pub struct ForkServer(Mutex<Option<Server>>);
 
 struct Server {
     process: Child,
@@ -53,12 +57,9 @@ impl Drop for Server {
 }
 
 impl ForkServer {
-    pub(crate) fn new() -> ForkServer {
-        ForkServer(Mutex::default())
-    }
-
-    /// Forks a launcher with these files as its input, output and errors. Returns its pid. Lists of processes show it with
-    /// `word`, `id` and `sandbox`. `program` starts the server, if that does not run. Blocks shortly.
+    /// Forks a launcher with `files` as its stdin, stdout and stderr, and returns its pid. `word`, `id` and
+    /// `sandbox` appear in process listings. `program` starts the server if it is not running. Blocks
+    /// briefly.
     pub(super) fn fork(
         &self,
         program: impl FnOnce() -> Command,
@@ -72,7 +73,7 @@ impl ForkServer {
             Some(running) => running,
             None => Server::start(program())?,
         };
-        // If this fails, the next launch starts another one.
+        // On failure the server is dropped, and the next launch starts a new one.
         let answer = running.ask(&[word.as_bytes(), id, sandbox.as_os_str().as_bytes()], files)?;
         *server = Some(running);
         u32::try_from(answer).map_err(|_| io::Error::from_raw_os_error(-answer))
@@ -83,14 +84,14 @@ impl Server {
     fn start(mut program: Command) -> io::Result<Server> {
         let (socket, other) =
             socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
-        // The launchers write their own arguments and sandbox over these.
+        // Placeholders that each launcher overwrites with its own arguments and sandbox.
         program.arg("fork-server").arg(" ".repeat(ARGUMENTS_BYTES));
         program.env(SANDBOX_VARIABLE, " ".repeat(SANDBOX_BYTES));
         let process = program.stdin(other).stdout(Stdio::null()).spawn()?;
         Ok(Server { process, socket })
     }
 
-    /// The pid of the new process, or the negative number of an error.
+    /// Sends a fork request. Returns the new pid, or a negated errno.
     fn ask(&self, texts: &[&[u8]], files: [BorrowedFd<'_>; 3]) -> io::Result<i32> {
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
         let mut ancillary = SendAncillaryBuffer::new(&mut space);
@@ -98,14 +99,14 @@ impl Server {
         sendmsg(&self.socket, &[IoSlice::new(&texts.join(&0))], &mut ancillary, SendFlags::NOSIGNAL)?;
         let mut answer = [0; size_of::<i32>()];
         match rustix::io::retry_on_intr(|| recv(&self.socket, &mut answer, RecvFlags::empty()))?.1 {
-            0 => Err(io::Error::other("the fork server has ended")),
+            0 => Err(io::Error::other("the fork server has exited")),
             _ => Ok(i32::from_ne_bytes(answer)),
         }
     }
 }
 
-/// `mesos containerizer fork-server`: runs `launch` in each process that it forks, and ends with the agent.
-pub(crate) fn main(launch: impl FnOnce() -> ExitCode) -> ExitCode {
+/// `mesos containerizer fork-server`: runs `launch` in each forked launcher, and exits when the agent does.
+pub fn main(launch: impl FnOnce() -> ExitCode) -> ExitCode {
     match serve() {
         Ok(Role::Launcher) => launch(),
         Ok(Role::Logger) => logger::main(),
@@ -117,31 +118,31 @@ pub(crate) fn main(launch: impl FnOnce() -> ExitCode) -> ExitCode {
     }
 }
 
-/// What this process is, after a fork.
+/// The role of the process in which `serve` returns.
 enum Role {
-    /// The server itself, when the agent has ended.
+    /// The server itself, after the agent has exited.
     Server,
     Launcher,
     Logger,
 }
 
 fn serve() -> io::Result<Role> {
-    // As in the launcher, which may be executed instead.
+    // Use the same process name as an exec'd launcher.
     let _ = set_name(c"mesos");
-    // The agent decides what signals of its terminal mean.
+    // Block all signals. The agent handles the signals from its terminal.
     let signals = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
-    let (agent, shown) = (io::stdin(), Shown::find()?);
+    let (agent, title) = (io::stdin(), ProcessTitle::find()?);
     let mut text = vec![0; ARGUMENTS_BYTES + 2 * SANDBOX_BYTES];
     loop {
         let Some((length, files)) = receive(&agent, &mut text)? else { return Ok(Role::Server) };
         let forked = fork_for_parent();
         if let Ok(0) = forked {
             signals.thread_set_mask()?;
-            // The first one takes the place of the socket.
+            // The new stdin replaces the socket.
             dup2_stdin(&files[0])?;
             dup2_stdout(&files[1])?;
             dup2_stderr(&files[2])?;
-            shown.replace(&text[..length]);
+            title.replace(&text[..length]);
             let is_logger = text[..length].split(|byte| *byte == 0).next() == Some(LOGGER.as_bytes());
             return Ok(if is_logger { Role::Logger } else { Role::Launcher });
         }
@@ -151,7 +152,7 @@ fn serve() -> io::Result<Role> {
     }
 }
 
-/// The next request; `None` if the agent has ended.
+/// Receives the next request. Returns `None` if the agent has exited.
 fn receive(agent: &Stdin, text: &mut [u8]) -> io::Result<Option<(usize, [OwnedFd; 3])>> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
@@ -166,43 +167,42 @@ fn receive(agent: &Stdin, text: &mut [u8]) -> io::Result<Option<(usize, [OwnedFd
         _ => None,
     });
     let files: Vec<OwnedFd> = files.flatten().collect();
-    let files = files.try_into().map_err(|_| io::Error::other("a request has three files"))?;
+    let files =
+        files.try_into().map_err(|_| io::Error::other("a request must carry three file descriptors"))?;
     Ok(Some((received.bytes, files)))
 }
 
-/// Forks a child of this process's parent. Returns its pid, and 0 in it.
+/// Forks a sibling process with `CLONE_PARENT`. Returns its pid in the caller and 0 in the new process.
 fn fork_for_parent() -> io::Result<i32> {
     let flags = libc::c_long::from(libc::CLONE_PARENT | libc::SIGCHLD);
     let none: libc::c_long = 0;
-    // SAFETY: without other flags and a new stack, this is `fork`. This process has one thread, so no lock is held by another
-    // one, which the child would not have.
+    // SAFETY: with no other flags and no new stack, this is equivalent to fork(2). The process is
+    // single-threaded, so the child cannot inherit a lock held by another thread.
     let pid = unsafe { libc::syscall(libc::SYS_clone, flags, none, none, none, none) };
     if pid < 0 { Err(io::Error::last_os_error()) } else { Ok(pid as i32) }
 }
 
-/// The memory where the kernel finds the arguments and the environment that a process was started with.
-struct Shown {
+/// The memory ranges behind `/proc/PID/cmdline` and `/proc/PID/environ`.
+struct ProcessTitle {
     arguments: Range<usize>,
     environment: Range<usize>,
 }
 
-impl Shown {
-    fn find() -> io::Result<Shown> {
-        let text = std::fs::read_to_string("/proc/self/stat")?;
-        // The name is in parentheses, and may itself contain spaces. The state is the third field.
-        let fields = text.rsplit_once(") ").map_or("", |(_, fields)| fields).split_ascii_whitespace();
-        let addresses: Vec<usize> = fields.skip(48 - 3).take(4).filter_map(|it| it.parse().ok()).collect();
-        match addresses[..] {
+impl ProcessTitle {
+    fn find() -> io::Result<ProcessTitle> {
+        let stat = procfs::process::Stat::from_file("/proc/self/stat").map_err(io::Error::other)?;
+        let addresses = [stat.arg_start, stat.arg_end, stat.env_start, stat.env_end];
+        match addresses.map(|address| address.unwrap_or(0) as usize) {
             [first, end, variables, last]
                 if 0 < first && first < end && end <= variables && variables < last =>
             {
-                Ok(Shown { arguments: first..end, environment: variables..last })
+                Ok(ProcessTitle { arguments: first..end, environment: variables..last })
             }
-            _ => Err(io::Error::other("the kernel does not tell where the arguments are")),
+            _ => Err(io::Error::other("/proc/self/stat has no valid argument addresses")),
         }
     }
 
-    /// Shows a launcher: `containerizer launch ID`, and its sandbox.
+    /// Sets the command line to `containerizer launch ID` and the environment to the sandbox variable.
     fn replace(&self, request: &[u8]) {
         let mut texts = request.splitn(3, |byte| *byte == 0);
         let [word, id, sandbox] = std::array::from_fn(|_| texts.next().unwrap_or_default());
@@ -212,12 +212,13 @@ impl Shown {
     }
 }
 
-/// Writes a text there, as much of it as fits, and zeros behind it.
+/// Overwrites the range with `text`, truncated to fit and padded with zeroes.
 fn write(there: &Range<usize>, text: &[u8]) {
     let length = text.len().min(there.len() - 1);
     let start: *mut u8 = std::ptr::with_exposed_provenance_mut(there.start);
-    // SAFETY: the kernel has made this memory for these texts, and nobody writes it. This process has one thread, so nobody
-    // reads it now. What is read later ends with a zero, as before.
+    // SAFETY: the kernel allocated this memory for the argument or environment strings, and nothing else
+    // writes to it. The process is single-threaded, so nothing reads it concurrently. The range stays
+    // NUL-terminated for later readers.
     unsafe {
         start.copy_from_nonoverlapping(text.as_ptr(), length);
         start.add(length).write_bytes(0, there.len() - length);

@@ -1,7 +1,8 @@
 //! The init process of a container whose program is not a built-in executor.
 //!
-//! It starts the program, reaps the container's orphans, and kills what the program leaves behind. It also notes the program's
-//! wait status: a restarted agent is not the parent of the container, and could not learn it otherwise.
+//! It starts the program, reaps the container's orphans and kills the processes that the program leaves
+//! behind. It also records the program's wait status, because a restarted agent is not the container's parent
+//! and cannot wait for it.
 
 use std::fs::File;
 use std::io::{PipeReader, Read, Write};
@@ -13,18 +14,24 @@ use nix::sys::signal::{SigHandler, Signal, raise, signal};
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::Pid;
 
-use crate::containers::tracker::process_tree;
+use crate::tracker::process_tree;
 
-/// Requests to end. They are for the program; the container itself is ended with SIGKILL.
-const REQUESTS: [Signal; 6] =
+/// Signals that init ignores because they are meant for the program. The container itself is destroyed with
+/// SIGKILL.
+const IGNORED_SIGNALS: [Signal; 6] =
     [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGUSR1, Signal::SIGUSR2];
 
-/// Follows the first process of a container with a namespace for processes. Nobody else outside can wait for it. It says on
-/// `told` how the program has ended: the first process itself cannot end by a signal.
-pub(super) fn follow(child: Pid, mut told: PipeReader, status: Option<File>) -> std::io::Result<ExitCode> {
-    handle(&REQUESTS, SigHandler::SigIgn);
+/// Waits for PID 1 of a container's PID namespace, which only its parent can do, and exits with the program's
+/// status. PID 1 sends that status over a pipe, because it cannot terminate itself with a signal. See
+/// pid_namespaces(7).
+pub(super) fn follow(
+    child: Pid,
+    mut status_pipe: PipeReader,
+    status: Option<File>,
+) -> std::io::Result<ExitCode> {
+    handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
     let mut text = String::new();
-    let _ = told.read_to_string(&mut text);
+    let _ = status_pipe.read_to_string(&mut text);
     let ended = loop {
         match waitpid(child, None) {
             Ok(ended) => {
@@ -38,21 +45,21 @@ pub(super) fn follow(child: Pid, mut told: PipeReader, status: Option<File>) -> 
     };
     let ended = text.trim().parse().unwrap_or(ended);
     if let Some(mut status) = status {
-        note(ended, &mut status);
+        record_status(ended, &mut status);
     }
-    Ok(end_like(ended))
+    Ok(exit_with_status(ended))
 }
 
-fn note(ended: i32, status: &mut impl Write) {
+fn record_status(ended: i32, status: &mut impl Write) {
     if let Err(error) = status.write_all(ended.to_string().as_bytes()) {
-        eprintln!("cannot note the status of the program: {error}");
+        eprintln!("cannot record the program's exit status: {error}");
     }
 }
 
-/// Runs the program to its end, writes its status, and ends in the same way.
+/// Runs the program to completion, records its wait status, and exits with the same status.
 pub(super) fn run(mut program: Command, mut status: impl Write) -> std::io::Result<ExitCode> {
     let child = program.spawn()?.id();
-    handle(&REQUESTS, SigHandler::SigIgn);
+    handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
     let ended = loop {
         match waitpid(None, None) {
             Ok(ended) if ended.pid().is_some_and(|pid| pid.as_raw() as u32 == child) => {
@@ -60,25 +67,25 @@ pub(super) fn run(mut program: Command, mut status: impl Write) -> std::io::Resu
                     break raw;
                 }
             }
-            // Another process, which this one had adopted.
+            // An adopted orphan.
             Ok(_) | Err(Errno::EINTR) => {}
             Err(error) => return Err(error.into()),
         }
     };
     process_tree::kill_descendants(std::process::id());
     while !matches!(waitpid(None, None), Err(Errno::ECHILD)) {}
-    note(ended, &mut status);
-    Ok(end_like(ended))
+    record_status(ended, &mut status);
+    Ok(exit_with_status(ended))
 }
 
-fn end_like(ended: i32) -> ExitCode {
+fn exit_with_status(ended: i32) -> ExitCode {
     match (ended >> 8) & 0xff {
-        _ if ended & 0x7f != 0 => end_by(ended & 0x7f),
+        _ if ended & 0x7f != 0 => exit_by_signal(ended & 0x7f),
         code => ExitCode::from(code as u8),
     }
 }
 
-/// The status as the kernel gives it.
+/// Encodes a raw wait status. See waitpid(2).
 fn raw(status: WaitStatus) -> Option<i32> {
     match status {
         WaitStatus::Exited(_, code) => Some(code << 8),
@@ -87,8 +94,8 @@ fn raw(status: WaitStatus) -> Option<i32> {
     }
 }
 
-/// Ends this process by a signal, without another core dump.
-fn end_by(number: i32) -> ExitCode {
+/// Terminates this process with a signal, without a second core dump.
+fn exit_by_signal(number: i32) -> ExitCode {
     if let Ok(by) = Signal::try_from(number) {
         let _ = setrlimit(Resource::RLIMIT_CORE, 0, 0);
         handle(&[by], SigHandler::SigDfl);
@@ -99,7 +106,7 @@ fn end_by(number: i32) -> ExitCode {
 
 fn handle(signals: &[Signal], how: SigHandler) {
     for each in signals {
-        // SAFETY: neither of the two ways is a function.
+        // SAFETY: `how` is `SigIgn` or `SigDfl`, never a handler function.
         let _ = unsafe { signal(*each, how) };
     }
 }

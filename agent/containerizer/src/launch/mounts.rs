@@ -1,9 +1,10 @@
-//! Makes the mounts of a container, and enters its working directory.
+//! Sets up a container's mounts and enters its working directory.
 //!
-//! The launcher runs as root, but a request chooses the paths, and volumes, images and symbolic links change what a path
-//! means. So the launcher uses root's permissions only on file systems that belong to the container: its image, its
-//! sandbox, and those that the launcher creates. Everywhere else it opens and creates with the effective ids of the
-//! container's user. It decides by the mount of an open directory, never by the text of a path.
+//! The launcher runs as root, but the paths come from an untrusted request, and volumes, images and symlinks
+//! change what a path resolves to. The launcher therefore uses root's permissions only on filesystems that
+//! belong to the container: its image, its sandbox and the filesystems that the launcher creates. Everywhere
+//! else it opens and creates files with the effective IDs of the container's user. It decides by the mount ID
+//! of an open directory, never by the path string.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -25,7 +26,7 @@ use super::{Access, FileId, LaunchPlan, Mount, Overlay};
 
 const NONE: Option<&str> = None;
 
-/// The symbolic links in `/dev` of a container with an image: target and name.
+/// The symlinks in `/dev` of a container with an image, as `(target, name)`.
 const DEVICE_LINKS: [(&str, &str); 5] = [
     ("/proc/self/fd", "fd"),
     ("/proc/self/fd/0", "stdin"),
@@ -34,9 +35,9 @@ const DEVICE_LINKS: [(&str, &str); 5] = [
     ("pts/ptmx", "ptmx"),
 ];
 
-/// Why a path of a request is refused.
+/// Why a requested path is rejected.
 #[derive(Debug, thiserror::Error)]
-enum Refusal {
+enum PathError {
     #[error("the container's user may not reach `{0}`, and it is not below the agent's --allowed_host_paths")]
     Unreachable(PathBuf),
     #[error("`{0}` was replaced after the agent had checked it")]
@@ -49,38 +50,39 @@ enum Refusal {
     ForeignRoot,
 }
 
-impl From<Refusal> for io::Error {
-    fn from(refusal: Refusal) -> io::Error {
+impl From<PathError> for io::Error {
+    fn from(refusal: PathError) -> io::Error {
         io::Error::other(refusal)
     }
 }
 
-/// The launcher's view of the file system, and which parts of it belong to the container.
-pub(super) struct View<'a> {
+/// The launcher's view of the filesystem, which tracks the mounts that belong to the container.
+pub(super) struct MountView<'a> {
     plan: &'a LaunchPlan,
     user: &'a Identity,
-    /// The host's `/proc`. Descriptors are named relative to it, because a volume can cover the path `/proc`.
+    /// The host's `/proc`. File descriptors are named relative to it, because a volume can shadow the path
+    /// `/proc`.
     proc: OwnedFd,
     host_root: FileId,
-    /// `None` if the kernel has no user namespaces.
+    /// The host's user namespace, or `None` if the kernel has no user namespaces.
     host_users: Option<FileId>,
     sandbox: FileId,
-    /// The work directory and the outermost sandbox, without symbolic links.
+    /// The canonical paths of the work directory and the top-level sandbox.
     canonical: [PathBuf; 2],
-    /// The ids of the mounts that belong to the container.
+    /// The IDs of the mounts that belong to the container.
     private: Vec<u64>,
-    /// Whether a request may have changed where the host's paths lead.
+    /// Whether a requested mount may have changed what host paths resolve to.
     is_altered: bool,
 }
 
-impl<'a> View<'a> {
+impl<'a> MountView<'a> {
     /// Call this before entering any namespace.
-    pub(super) fn of_host(plan: &'a LaunchPlan, user: &'a Identity) -> io::Result<View<'a>> {
+    pub(super) fn of_host(plan: &'a LaunchPlan, user: &'a Identity) -> io::Result<MountView<'a>> {
         let canonical = match plan.mounts.iter().any(|it| it.is_requested) {
             true => [plan.work_dir.canonicalize()?, plan.untrusted.canonicalize()?],
             false => [plan.work_dir.clone(), plan.untrusted.clone()],
         };
-        Ok(View {
+        Ok(MountView {
             plan,
             user,
             proc: open(Path::new("/proc"))?,
@@ -93,7 +95,8 @@ impl<'a> View<'a> {
         })
     }
 
-    /// Mounts what the plan says, and changes the root directory. The process must have a mount namespace of its own.
+    /// Performs the plan's mounts and, if it has a root filesystem, calls pivot_root(2). The process must be
+    /// in its own mount namespace.
     pub(super) fn mount_all(&mut self) -> Result<(), LaunchError> {
         let plan = self.plan;
         let root = self.mount_root().map_err(step("mount the root file system"))?;
@@ -102,7 +105,7 @@ impl<'a> View<'a> {
             self.is_altered |= each.is_requested;
         }
         if let Some(path) = &plan.root {
-            self.link_devices(&root).map_err(step("make links in `/dev`"))?;
+            self.link_devices(&root).map_err(step("create symlinks in `/dev`"))?;
             let change = || -> io::Result<()> {
                 nix::unistd::chdir(path)?;
                 nix::unistd::pivot_root(".", ".")?;
@@ -113,8 +116,8 @@ impl<'a> View<'a> {
         nix::unistd::chdir("/").map_err(step("enter the root directory"))
     }
 
-    /// Enters the first of these directories that is the sandbox, belongs to the container, or is reachable for its user.
-    /// Closes the descriptors of the host, which the container must not inherit (CVE-2024-21626).
+    /// Enters the first directory that is the sandbox, belongs to the container or is accessible to its user.
+    /// Closes the host file descriptors, which the container must not inherit (CVE-2024-21626).
     pub(super) fn enter(self, directories: &[PathBuf]) -> io::Result<()> {
         let enter = |path: &PathBuf| -> io::Result<()> {
             let mut directory = open_for_request(path)?;
@@ -137,7 +140,7 @@ impl<'a> View<'a> {
         let Some(path) = &self.plan.root else { return Ok(open(Path::new("/"))?) };
         match &self.plan.overlay {
             Some(overlay) => overlay.mount(path)?,
-            // Only a mount can become the root directory.
+            // pivot_root(2) requires the new root to be a mount point.
             None => mount(Some(path), path, NONE, MsFlags::MS_BIND, NONE)?,
         }
         let root = open(path)?;
@@ -149,17 +152,19 @@ impl<'a> View<'a> {
         Ok(!self.private.is_empty() && self.private.contains(&mount_id(directory)?))
     }
 
-    /// False inside an outer container with an image, where every path is the image's. Also false if the outer container's
-    /// process has created a user namespace, in which it can mount anything anywhere.
+    /// Returns whether paths resolve as on the host. False inside a parent container with an image. Also
+    /// false if the parent container's process has created a user namespace, in which it can mount anything
+    /// anywhere.
     fn sees_host(&self) -> io::Result<bool> {
         let users =
             rustix::fs::openat(&self.proc, "self/ns/user", OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
         let users = users.ok().map(FileId::of).transpose()?;
-        Ok(FileId::at("/")? == self.host_root && (users == self.host_users || !self.user.is_another()))
+        Ok(FileId::at("/")? == self.host_root
+            && (users == self.host_users || !self.user.differs_from_launcher()))
     }
 
-    /// Opens a path in the outermost sandbox, without following symbolic links. Also returns whether it belongs to the
-    /// sandbox itself, and not to a volume that is mounted in it.
+    /// Opens a path in the top-level sandbox without following symlinks. Also returns whether it is on the
+    /// sandbox's own mount rather than on a volume.
     fn open_in_sandbox(&self, path: &Path) -> io::Result<(OwnedFd, bool)> {
         let sandbox = &self.plan.untrusted;
         if !self.sees_host()? {
@@ -182,24 +187,24 @@ impl<'a> View<'a> {
             Access::Allowed(expected) => {
                 let source = open_for_request(path)?;
                 if FileId::of(&source)? != expected {
-                    return Err(Refusal::Replaced(path.clone()).into());
+                    return Err(PathError::Replaced(path.clone()).into());
                 }
                 Ok((source, false))
             }
             Access::Agent if path.starts_with(&self.plan.untrusted) => self.open_in_sandbox(path),
-            // A requested mount of the agent's own files is an image.
+            // A requested mount whose source the agent chose is an image volume.
             Access::Agent if self.sees_host()? => Ok((open(path)?, mount.is_requested)),
             Access::Agent | Access::User => match self.user.with_permissions(|| open_for_request(path)) {
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                    Err(Refusal::Unreachable(path.clone()).into())
+                    Err(PathError::Unreachable(path.clone()).into())
                 }
                 source => Ok((source?, false)),
             },
         }
     }
 
-    /// Opens a path that is relative to the `inside` of a mount, or else to the root. Also returns whether root may create
-    /// a mount point there.
+    /// Opens a path relative to the mount's `inside`, or else to the root. Also returns whether a mount point
+    /// may be created there as root.
     fn open_target(&self, mount: &Mount, root: &OwnedFd, below: &Path) -> io::Result<(OwnedFd, bool)> {
         let has_image = self.plan.root.is_some();
         let (at, is_own) = match &mount.inside {
@@ -212,7 +217,7 @@ impl<'a> View<'a> {
         Ok((at, is_own))
     }
 
-    /// Creates what is missing of a mount point.
+    /// Creates the missing components of a mount point.
     fn create_target(
         &self,
         mount: &Mount,
@@ -231,10 +236,11 @@ impl<'a> View<'a> {
             if is_own {
                 create(&directory, name, is_directory)?;
                 if mount.inside.is_some() {
-                    give_to_owner_of(&self.open_target(mount, root, Path::new(""))?.0, &directory, name)?;
+                    chown_to_owner_of(&self.open_target(mount, root, Path::new(""))?.0, &directory, name)?;
                 }
             } else if mount.inside.is_some() && self.plan.root.is_none() {
-                // The user has walked the part of the path that is outside of the sandbox.
+                // `open_in_sandbox` has already traversed the components beyond the sandbox's own mount with
+                // the user's permissions.
                 self.user.with_permissions(|| create(&directory, name, is_directory))?;
             } else {
                 self.user.with_permissions(|| {
@@ -245,16 +251,16 @@ impl<'a> View<'a> {
         Ok(())
     }
 
-    /// Without an image the launcher keeps using the host's paths as root, for this container and for those that are
-    /// launched inside it. A volume must not redirect these paths.
-    fn refuse_to_cover(&self, target: &OwnedFd) -> io::Result<()> {
+    /// Rejects a volume that would shadow a host path that the launcher uses. Without an image, the launcher
+    /// keeps resolving these paths as root, for this container and its nested containers.
+    fn reject_shadowing(&self, target: &OwnedFd) -> io::Result<()> {
         let target = rustix::fs::readlinkat(&self.proc, in_proc(target), Vec::new())?;
         let target = PathBuf::from(target.to_string_lossy().into_owned());
         let [work_dir, sandbox] = &self.canonical;
         let used = [&self.plan.work_dir, work_dir, sandbox, Path::new("/dev/null"), Path::new("/proc")];
         let is_in_work_dir = target.starts_with(work_dir) && !target.starts_with(sandbox);
         match used.into_iter().find(|it| it.starts_with(&target) || is_in_work_dir) {
-            Some(covered) => Err(Refusal::Covers(covered.to_owned()).into()),
+            Some(covered) => Err(PathError::Covers(covered.to_owned()).into()),
             None => Ok(()),
         }
     }
@@ -262,7 +268,7 @@ impl<'a> View<'a> {
     fn mount(&mut self, each: &Mount, root: &OwnedFd) -> io::Result<()> {
         let uses_host_paths = each.overlay.is_some() || each.secret.is_some();
         if uses_host_paths && !self.sees_host()? {
-            return Err(Refusal::ForeignRoot.into());
+            return Err(PathError::ForeignRoot.into());
         }
         if let Some(overlay) = &each.overlay {
             overlay.mount(&each.source)?;
@@ -270,7 +276,8 @@ impl<'a> View<'a> {
         let below =
             each.inside.as_ref().and_then(|it| each.target.strip_prefix(it).ok()).unwrap_or(&each.target);
         let below: PathBuf = below.components().filter(|part| matches!(part, Component::Normal(_))).collect();
-        // The descriptor is bound, not the path: a task may replace a directory of its sandbox by a link at any time.
+        // Bind the file descriptor, not the path: a task may replace a directory in its sandbox with a
+        // symlink at any time.
         let binds_source = each.file_system.is_none() && each.secret.is_none();
         let source = binds_source.then(|| self.open_source(each)).transpose()?;
         let (at, _) = match self.open_target(each, root, &below) {
@@ -284,8 +291,12 @@ impl<'a> View<'a> {
             }
             at => at?,
         };
-        if each.is_requested && each.inside.is_none() && self.plan.root.is_none() && self.user.is_another() {
-            self.refuse_to_cover(&at)?;
+        if each.is_requested
+            && each.inside.is_none()
+            && self.plan.root.is_none()
+            && self.user.differs_from_launcher()
+        {
+            self.reject_shadowing(&at)?;
         }
         fchdir(&self.proc)?;
         if let Some(kind) = &each.file_system {
@@ -298,9 +309,9 @@ impl<'a> View<'a> {
             let bound = secret.as_ref().map(SecretFile::path).or_else(|| Some(in_proc(&source.as_ref()?.0)));
             mount(bound.as_ref(), &in_proc(&at), NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE)?;
         }
-        // `at` is the place below the mount.
+        // Reopen the target, because `at` still refers to the file underneath the new mount.
         let (mounted, _) = self.open_target(each, root, &below)?;
-        // A task could redirect the path in the meantime, to a mount that is not the container's.
+        // Verify the mount: a task could have redirected the path to a mount that is not the container's.
         let is_private = match &source {
             Some((source, is_private)) => *is_private && FileId::of(source)? == FileId::of(&mounted)?,
             None => each.file_system.is_some() && !self.is_altered,
@@ -310,13 +321,13 @@ impl<'a> View<'a> {
         }
         if each.read_only && each.file_system.is_none() {
             let flags = MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | MsFlags::MS_NOSUID;
-            mount(NONE, &in_proc(&mounted), NONE, flags | kept(&mounted)?, NONE)?;
+            mount(NONE, &in_proc(&mounted), NONE, flags | locked_flags(&mounted)?, NONE)?;
             protect_mounts_below(&mounted)?;
         }
         Ok(())
     }
 
-    /// A volume at `/dev` is left as it is.
+    /// Creates the standard symlinks in `/dev`, unless `/dev` is a volume.
     fn link_devices(&self, root: &OwnedFd) -> io::Result<()> {
         let dev = open_below(root, Path::new("dev"), false)?;
         if !self.is_private(&dev)? {
@@ -333,12 +344,13 @@ fn open(path: &Path) -> rustix::io::Result<OwnedFd> {
     rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
 }
 
-/// Magic links such as `/proc/self/fd/3` would lead to what only the launcher has open. See openat2(2).
+/// Opens a requested path without following magic links such as `/proc/self/fd/3`, which would expose the
+/// launcher's file descriptors. See openat2(2).
 fn open_for_request(path: &Path) -> io::Result<OwnedFd> {
     Ok(openat2(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?)
 }
 
-/// The path of an open file, relative to `/proc`.
+/// Returns the path of a file descriptor, relative to `/proc`.
 fn in_proc(file: &OwnedFd) -> PathBuf {
     format!("self/fd/{}", file.as_raw_fd()).into()
 }
@@ -351,7 +363,7 @@ fn mount_id(file: &OwnedFd) -> io::Result<u64> {
     }
 }
 
-/// Opens a path, and follows no link in the part of it that is below `untrusted`.
+/// Opens a path with `O_PATH`, without following symlinks in the part under `untrusted`.
 pub(crate) fn open_path(path: &Path, untrusted: &Path) -> rustix::io::Result<OwnedFd> {
     match path.strip_prefix(untrusted) {
         Ok(below) => open_below(&open(untrusted)?, below, true),
@@ -359,12 +371,13 @@ pub(crate) fn open_path(path: &Path, untrusted: &Path) -> rustix::io::Result<Own
     }
 }
 
-/// A path that names an open file, wherever that is moved.
+/// Returns the `/proc/self/fd` path of an open file, which stays valid if the file is renamed.
 pub(super) fn path_of(file: &OwnedFd) -> PathBuf {
     Path::new("/proc").join(in_proc(file))
 }
 
-/// Opens a path below `base`. Links lead nowhere outside of it, and nowhere at all if they are `untrusted`.
+/// Opens a path under `base`. Symlinks resolve with `base` as the root, or are rejected if `untrusted` is
+/// true.
 fn open_below(base: &OwnedFd, path: &Path, untrusted: bool) -> rustix::io::Result<OwnedFd> {
     let resolve =
         if untrusted { ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS } else { ResolveFlags::IN_ROOT };
@@ -374,47 +387,49 @@ fn open_below(base: &OwnedFd, path: &Path, untrusted: bool) -> rustix::io::Resul
 
 impl Overlay {
     fn mount(&self, root: &Path) -> io::Result<()> {
-        // The options of a mount are short, so the layers are named within their directory.
+        // Mount options are limited in length, so use layer paths relative to the store.
         nix::unistd::chdir(&self.store)?;
         let layers: Vec<_> = self.layers.iter().rev().map(String::as_str).collect();
         let (upper, work) = (self.upper.display(), self.work.display());
         let options = format!("lowerdir={},upperdir={upper},workdir={work}", layers.join(":"));
         let mount =
             |options: &str| mount(Some("overlay"), root, Some("overlay"), MsFlags::empty(), Some(options));
-        // Nobody needs the changes after a crash of the machine. Otherwise, the end of each container would wait for the whole disk.
+        // `volatile` skips syncing, because the upper layer is not needed after a host crash. Otherwise every
+        // unmount would wait for a sync of the whole disk.
         match mount(&format!("{options},volatile")) {
-            // Linux has this since 5.10.
+            // `volatile` needs Linux 5.10.
             Err(nix::Error::EINVAL) => Ok(mount(&options)?),
             mounted => Ok(mounted?),
         }
     }
 }
 
-/// Makes the mounts inside a mount read-only, which a remount does not.
+/// Makes all submounts read-only, which a remount does not do. See mount_setattr(2).
 fn protect_mounts_below(at: &OwnedFd) -> io::Result<()> {
     let change =
         libc::mount_attr { attr_set: libc::MOUNT_ATTR_RDONLY, attr_clr: 0, propagation: 0, userns_fd: 0 };
     let (flags, size) = (libc::AT_EMPTY_PATH | libc::AT_RECURSIVE, size_of_val(&change));
-    // SAFETY: the kernel only reads the text and the structure.
+    // SAFETY: the kernel only reads the path and the `mount_attr`, which outlive the call.
     let done = unsafe {
         libc::syscall(libc::SYS_mount_setattr, at.as_raw_fd(), c"".as_ptr(), flags, &raw const change, size)
     };
     match nix::Error::result(done) {
-        // Linux has this since 5.12.
+        // mount_setattr(2) needs Linux 5.12.
         Ok(_) | Err(nix::Error::ENOSYS) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
 
-/// What the file system of a mount forbids already. Only root of the host may allow it again.
-fn kept(at: &OwnedFd) -> io::Result<MsFlags> {
+/// Returns the mount's `nodev` and `noexec` flags. A remount must keep them, because only the host's root may
+/// clear them.
+fn locked_flags(at: &OwnedFd) -> io::Result<MsFlags> {
     let has = rustix::fs::fstatvfs(at)?.f_flag;
     let pairs =
         [(StatVfsMountFlags::NODEV, MsFlags::MS_NODEV), (StatVfsMountFlags::NOEXEC, MsFlags::MS_NOEXEC)];
     Ok(pairs.iter().filter(|(flag, _)| has.contains(*flag)).map(|(_, flag)| *flag).collect())
 }
 
-/// For each part of a relative path: the path before it, its name, and whether it is the last one.
+/// Yields `(parent, name, is_last)` for each component of a relative path.
 fn steps(path: &Path) -> impl Iterator<Item = (PathBuf, &Path, bool)> {
     let n_parts = path.iter().count();
     path.iter()
@@ -432,20 +447,20 @@ fn create(directory: &OwnedFd, name: &Path, is_directory: bool) -> io::Result<()
     Ok(())
 }
 
-/// In a sandbox, all belongs to its user.
-fn give_to_owner_of(sandbox: &OwnedFd, directory: &OwnedFd, name: &Path) -> io::Result<()> {
+/// Chowns a new file to the sandbox's owner, who owns everything in the sandbox.
+fn chown_to_owner_of(sandbox: &OwnedFd, directory: &OwnedFd, name: &Path) -> io::Result<()> {
     let owner = fstat(sandbox)?;
     let (uid, gid) = (Uid::from_raw(owner.st_uid), Gid::from_raw(owner.st_gid));
     Ok(rustix::fs::chownat(directory.as_fd(), name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
-/// Creates the missing directories of a relative path in a sandbox, as the agent sees it, and opens the last one. Follows
-/// no symbolic links.
+/// Creates the missing directories of a relative path in a sandbox, from the agent's mount namespace, and
+/// opens the last one. Never follows symlinks.
 pub(super) fn create_in_sandbox(sandbox: &OwnedFd, path: &Path) -> io::Result<OwnedFd> {
     for (above, name, _) in steps(path) {
         let directory = open_below(sandbox, &above, true)?;
         match create(&directory, name, true) {
-            Ok(()) => give_to_owner_of(sandbox, &directory, name)?,
+            Ok(()) => chown_to_owner_of(sandbox, &directory, name)?,
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(error),
         }

@@ -1,4 +1,4 @@
-//! Gives a container its own view of the machine: processes, mounts, and a root directory.
+//! Joins and creates a container's namespaces. See namespaces(7).
 
 use std::fs::File;
 use std::io;
@@ -10,13 +10,14 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 
 use super::error::{LaunchError, step};
-use super::mounts::View;
+use super::mounts::MountView;
 use super::{LaunchPlan, Namespace, users};
 
 const NONE: Option<&str> = None;
 
-/// The namespaces of a process, with their flags. That of users is first: it gives the rights to enter the others. That of mounts is last:
-/// paths mean something else after it.
+/// The namespace kinds and their flags, in the order in which they are joined. The user namespace is first,
+/// because it grants the capabilities to join the others. The mount namespace is last, because it changes
+/// what paths resolve to.
 const KINDS: [(&str, CloneFlags); 7] = [
     ("user", CloneFlags::CLONE_NEWUSER),
     ("ipc", CloneFlags::CLONE_NEWIPC),
@@ -27,8 +28,8 @@ const KINDS: [(&str, CloneFlags); 7] = [
     ("mnt", CloneFlags::CLONE_NEWNS),
 ];
 
-/// Enters the namespaces of the outer container, and makes that of processes. Returns whether the next process that is forked is in
-/// another one of these.
+/// Joins the parent container's namespaces and unshares the PID namespace. Returns true if the caller must
+/// fork, because a PID namespace applies only to children. See pid_namespaces(7).
 pub(super) fn enter(plan: &LaunchPlan) -> Result<bool, LaunchError> {
     let mut has_own_pids = false;
     if let Some(pid) = plan.enter {
@@ -37,41 +38,43 @@ pub(super) fn enter(plan: &LaunchPlan) -> Result<bool, LaunchError> {
         let [own, of_children] =
             ["pid", "pid_for_children"].map(|kind| std::fs::read_link(place(&outer, kind)).ok());
         if own != of_children {
-            // That process waits outside of the container, which is starting or ending. It has the files of the host.
-            return Err(step("enter the outer container")(io::Error::other("it does not run")));
+            // That process is still outside the container's PID namespace and sees the host's files, so the
+            // container is starting or exiting.
+            return Err(step("enter the parent container")(io::Error::other("it is not running")));
         }
         let mut entered = Vec::new();
         for (kind, flag) in KINDS {
             let (ours, theirs) = (place("self", kind), place(&outer, kind));
             let differ = std::fs::read_link(&ours).ok() != std::fs::read_link(&theirs).ok();
-            // An image of its own has to be visible. A process that has entered a namespace for processes cannot make one.
+            // Keep the host's mount namespace, where this container's own image is visible. Skip the PID
+            // namespace if a new one is needed, because unshare(2) fails after joining one.
             let has_own = match kind {
                 "mnt" => plan.root.is_some(),
                 "pid" => plan.namespaces.contains(&Namespace::Pid),
                 _ => false,
             };
             if differ && !has_own {
-                let file = File::open(&theirs).map_err(step("find the namespaces of the outer container"))?;
+                let file = File::open(&theirs).map_err(step("open the parent container's namespaces"))?;
                 entered.push((file, flag));
             }
         }
         for (file, flag) in entered {
             has_own_pids |= flag == CloneFlags::CLONE_NEWPID;
-            setns(&file, flag).map_err(step("enter the namespaces of the outer container"))?;
+            setns(&file, flag).map_err(step("join the parent container's namespaces"))?;
         }
     }
-    if !plan.namespaces.is_empty() && !users::is_administrator() {
-        users::separate().map_err(step("make a namespace for users"))?;
+    if !plan.namespaces.is_empty() && !users::has_sys_admin() {
+        users::unshare_user_namespace().map_err(step("create a user namespace"))?;
     }
     if plan.namespaces.contains(&Namespace::Pid) {
-        unshare(CloneFlags::CLONE_NEWPID).map_err(step("make a namespace for processes"))?;
+        unshare(CloneFlags::CLONE_NEWPID).map_err(step("create a PID namespace"))?;
         has_own_pids = true;
     }
     Ok(has_own_pids)
 }
 
-/// Makes the other namespaces, mounts what the plan says, and changes the root directory.
-pub(super) fn furnish(plan: &LaunchPlan, view: &mut View<'_>) -> Result<(), LaunchError> {
+/// Creates the remaining namespaces, performs the plan's mounts and changes the root directory.
+pub(super) fn setup_rootfs(plan: &LaunchPlan, view: &mut MountView<'_>) -> Result<(), LaunchError> {
     if let Some(network) = &plan.network {
         let enter = || -> io::Result<()> { Ok(setns(File::open(network)?, CloneFlags::CLONE_NEWNET)?) };
         enter().map_err(step("enter the container's network"))?;
@@ -90,7 +93,7 @@ pub(super) fn furnish(plan: &LaunchPlan, view: &mut View<'_>) -> Result<(), Laun
     if flags.is_empty() {
         return Ok(());
     }
-    unshare(flags).map_err(step("make namespaces"))?;
+    unshare(flags).map_err(step("create namespaces"))?;
     if flags.contains(CloneFlags::CLONE_NEWNET) {
         raise_loopback().map_err(step("start the loopback interface"))?;
     }
@@ -100,11 +103,11 @@ pub(super) fn furnish(plan: &LaunchPlan, view: &mut View<'_>) -> Result<(), Laun
     if !flags.contains(CloneFlags::CLONE_NEWNS) {
         return Ok(());
     }
-    // What is mounted here must not appear on the host.
+    // Stop mounts from propagating to the host. See mount_namespaces(7).
     mount(NONE, "/", NONE, MsFlags::MS_SLAVE | MsFlags::MS_REC, NONE)
-        .map_err(step("separate the mounts from those of the host"))?;
+        .map_err(step("stop mount propagation to the host"))?;
     if plan.root.is_none() && plan.enter.is_some() && plan.namespaces.contains(&Namespace::Pid) {
-        // The `/proc` of the outer container does not have this process.
+        // The parent container's `/proc` does not show this process.
         mount(Some("proc"), "/proc", Some("proc"), MsFlags::MS_NOSUID, NONE)
             .map_err(step("mount `/proc`"))?;
     }
@@ -113,11 +116,11 @@ pub(super) fn furnish(plan: &LaunchPlan, view: &mut View<'_>) -> Result<(), Laun
 
 fn raise_loopback() -> io::Result<()> {
     let socket = std::os::unix::net::UnixDatagram::unbound()?;
-    // SAFETY: it consists of numbers, and of a pointer that may be null.
+    // SAFETY: `ifreq` has only integer fields and a nullable pointer, so all zeroes is valid.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     request.ifr_name[..2].copy_from_slice(&b"lo".map(|byte| byte as libc::c_char));
     request.ifr_ifru.ifru_flags = libc::IFF_UP as libc::c_short;
-    // SAFETY: the kernel reads this structure.
+    // SAFETY: `SIOCSIFFLAGS` only reads the `ifreq`.
     let done = unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS as _, &raw const request) };
     if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }

@@ -7,24 +7,25 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use api::v1::CommandInfo;
+use mesos_api::v1::CommandInfo;
 use serde::{Deserialize, Serialize};
 
 use super::seccomp::Profile;
 use super::secret::Secret;
-use crate::containers::fetcher::Orders;
+use crate::fetcher::FetchRequest;
 
 /// A program with its whole argument vector, `argv[0]` included.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Program {
+pub struct Program {
     /// Looked up in `PATH` if it has no slash.
-    pub(crate) path: String,
-    pub(crate) arguments: Vec<String>,
+    pub path: String,
+    /// The `argv` of execve(2).
+    pub arguments: Vec<String>,
 }
 
 impl Program {
-    /// The program that a command executes; `None` if it names none.
-    pub(crate) fn of(command: &CommandInfo) -> Option<Program> {
+    /// Returns the program that a command executes, or `None` if the command has no value.
+    pub fn of(command: &CommandInfo) -> Option<Program> {
         let value = command.value.as_ref().filter(|value| !value.is_empty())?;
         if command.shell.unwrap_or(true) {
             let arguments = ["sh", "-c", value].map(str::to_owned).into();
@@ -36,7 +37,7 @@ impl Program {
     }
 
     /// The program as a [`Command`], for `spawn` or `exec`.
-    pub(crate) fn command(&self) -> Command {
+    pub fn command(&self) -> Command {
         let mut command = Command::new(&self.path);
         if let Some((name, arguments)) = self.arguments.split_first() {
             command.arg0(name).args(arguments);
@@ -45,56 +46,61 @@ impl Program {
     }
 }
 
-/// The namespaces that a container can have for itself.
+/// A namespace that the launcher can create for a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Namespace {
+pub enum Namespace {
+    /// Mount points. See mount_namespaces(7).
     Mount,
+    /// Process ids. See pid_namespaces(7).
     Pid,
+    /// System V IPC and POSIX message queues. See ipc_namespaces(7).
     Ipc,
+    /// The UTS namespace. See uts_namespaces(7).
     Hostname,
+    /// The root of the visible cgroup tree. See cgroup_namespaces(7).
     Cgroup,
-    /// With the loopback interface only.
+    /// A new network namespace with only the loopback interface.
     Network,
 }
 
-/// Something to mount in a container.
+/// A mount in a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mount {
+pub struct Mount {
     pub(crate) source: PathBuf,
-    /// As the container sees it. Missing directories are made.
+    /// The path inside the container. Missing directories are created.
     pub(crate) target: PathBuf,
-    /// A directory of the container's user, that `target` is in: no link below it is followed.
+    /// An ancestor of `target` that the container's user controls. Symlinks under it are not followed.
     pub(crate) inside: Option<PathBuf>,
-    /// `tmpfs`, `proc` and so on; `None` binds `source`.
+    /// The filesystem type, such as `tmpfs` or `proc`. `None` bind-mounts `source`.
     pub(crate) file_system: Option<String>,
-    /// Of the file system.
+    /// The filesystem's mount options.
     pub(crate) options: String,
     pub(crate) read_only: bool,
-    /// Binds a file with this content, not `source`.
+    /// If set, a file with this content is bind-mounted instead of `source`.
     pub(crate) secret: Option<Secret>,
-    /// What is mounted at `source` first.
+    /// An overlay to mount at `source` first.
     pub(crate) overlay: Option<Overlay>,
-    /// With whose permissions `source` is opened.
+    /// Whose permissions are used to open `source`.
     pub(crate) access: Access,
     /// Whether a task or an executor chose `target`.
     pub(crate) is_requested: bool,
 }
 
-/// With whose permissions the source of a bind mount is opened.
+/// Whose permissions are used to open the source of a bind mount.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Access {
-    /// The agent's: it chose the path, or the path is in the sandbox.
+pub enum Access {
+    /// The agent's, because the agent chose the path or the path is in the sandbox.
     #[default]
     Agent,
-    /// The container's user must be able to reach it.
+    /// The permissions of the container's user.
     User,
-    /// The agent's, because the operator allows this file. The path must still lead to it.
+    /// The agent's, because the operator allows this file. The path must still resolve to the same file.
     Allowed(FileId),
 }
 
-/// Identifies a file, whatever path or mount leads to it.
+/// A file's device and inode numbers, which identify it regardless of path or mount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FileId {
+pub struct FileId {
     device: u64,
     inode: u64,
 }
@@ -126,90 +132,104 @@ impl Mount {
     }
 }
 
-/// The files of an image, with the changes of one container on top.
+/// An overlayfs mount of an image's layers, with one container's writable layer on top.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Overlay {
-    /// The directory that has those of the layers.
+pub struct Overlay {
+    /// The directory that contains the layer directories.
     pub(crate) store: PathBuf,
-    /// Their names, the lowest one first.
+    /// The layer names, lowest first.
     pub(crate) layers: Vec<String>,
     pub(crate) upper: PathBuf,
     pub(crate) work: PathBuf,
 }
 
-/// What a container may ask for, and an isolator gives it. An agent without the isolator refuses such a container.
+/// A feature that a container can request and an isolator provides. An agent without that isolator rejects
+/// the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wish {
+pub enum IsolationFeature {
+    /// Effective or bounding capabilities, from `linux/capabilities`.
     Capabilities,
+    /// A separate cgroup, from `cgroups/*`.
     Cgroups,
+    /// An image, from `docker/runtime`.
     Image,
+    /// A private IPC namespace or a size for `/dev/shm`, from `namespaces/ipc`.
     Ipc,
+    /// Resource sets rlimits(2), from `posix/rlimits`.
     Limits,
+    /// Named networks, from `network/cni`.
     Network,
+    /// A private PID namespace, from `namespaces/pid`.
     Pids,
+    /// A seccomp profile, from `linux/seccomp`.
     Seccomp,
+    /// Secrets mounted as files, from `volume/secret`.
     Secrets,
+    /// Volumes, from `filesystem/linux` or `volume/sandbox_path`.
     Volumes,
 }
 
-/// The kernel's numbers of capabilities.
+/// Capability sets, as the kernel's capability numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Capabilities {
+pub struct Capabilities {
     pub(crate) effective: Vec<u8>,
     pub(crate) bounding: Vec<u8>,
 }
 
-/// A limit of `setrlimit`, by its number in the API, with the soft and the hard value; `None` is unlimited.
-pub(crate) type ProcessLimit = (i32, Option<[u64; 2]>);
+/// An rlimit: its type's number in the Mesos API, and `[soft, hard]` or `None` for unlimited. See
+/// setrlimit(2).
+pub type ProcessLimit = (i32, Option<[u64; 2]>);
 
-/// What an isolator needs for the launch of a container.
+/// The setup that an isolator requires for a container's launch.
 #[derive(Debug, Default)]
 pub struct Preparation {
-    pub(crate) grants: Vec<Wish>,
-    /// The container is inside another one, and has to see what that one sees.
+    pub(crate) grants: Vec<IsolationFeature>,
+    /// Whether the container joins its parent container's namespaces.
     pub(crate) joins: bool,
-    /// The files by which the launcher enters its control groups.
+    /// The files that the launcher writes to join its cgroups.
     pub(crate) cgroups: Vec<PathBuf>,
-    /// Groups that its user gets in addition to its own.
+    /// Additional supplementary groups for the container's user.
     pub(crate) gids: Vec<u32>,
     pub(crate) namespaces: Vec<Namespace>,
     pub(crate) mounts: Vec<Mount>,
-    /// The file of a network namespace that is there already.
+    /// The path of an existing network namespace to join.
     pub(crate) network: Option<PathBuf>,
-    /// The container's host name, in a namespace of its own.
+    /// The hostname in the container's UTS namespace.
     pub(crate) hostname: Option<String>,
     /// The directory that becomes `/`.
     pub(crate) root: Option<PathBuf>,
-    /// What is mounted there first.
+    /// An overlay to mount at `root` first.
     pub(crate) overlay: Option<Overlay>,
-    /// The working directory as the container sees it, if that is not the sandbox of the host.
+    /// The working directory inside the container, if it is not the sandbox's host path.
     pub(crate) directory: Option<PathBuf>,
-    /// Instead of the command's own.
+    /// Overrides the command's program.
     pub(crate) program: Option<Program>,
     /// Environment variables for the container. The variables of its command override them.
     pub(crate) environment: BTreeMap<String, String>,
     /// Programs that run as the agent's user before the container's program starts. Each one must succeed.
     pub(crate) commands: Vec<Program>,
-    /// Open files for the container's program, by descriptor: 1 is its standard output.
+    /// Open files for the container's program, by file descriptor number: 1 is stdout.
     pub(crate) descriptors: BTreeMap<i32, OwnedFd>,
     pub(crate) limits: Vec<ProcessLimit>,
     pub(crate) capabilities: Option<Capabilities>,
-    /// No program can gain rights by its file, as `su` does.
+    /// Sets no_new_privs, so that setuid binaries such as `su` gain no privileges.
     pub(crate) no_new_privileges: bool,
-    /// The system calls that it may make: all of these have to allow one. A later profile may forbid to add more.
+    /// Seccomp profiles, installed in order. A system call must pass all of them. A profile may forbid
+    /// installing further filters.
     pub(crate) seccomp: Vec<Profile>,
-    /// The program is one of the agent, with the agent's rights. It sees to all that the container asks for.
-    pub(crate) is_of_agent: bool,
+    /// Whether the program is part of the agent and runs with the agent's privileges. It then implements all
+    /// features that the container requests.
+    pub(crate) runs_as_agent: bool,
 }
 
 impl Preparation {
-    /// Sets an environment variable, if the command of the container does not.
+    /// Sets an environment variable. The container's command can override it.
     pub fn variable(mut self, name: impl Into<String>, value: impl Into<String>) -> Preparation {
         self.environment.insert(name.into(), value.into());
         self
     }
 
-    /// Runs a program as the agent's user before that of the container. If it fails, so does the container.
+    /// Runs a program as the agent's user before the container's program. If it fails, the launch fails.
     pub fn command(mut self, path: impl Into<String>, arguments: &[&str]) -> Preparation {
         let path = path.into();
         let arguments = [path.as_str()].iter().chain(arguments).map(|&it| it.to_owned()).collect();
@@ -217,7 +237,8 @@ impl Preparation {
         self
     }
 
-    /// Mounts a file system such as `tmpfs`, which only the container sees. The agent has to run as root.
+    /// Mounts a filesystem such as `tmpfs` in the container's own mount namespace. The agent must run as
+    /// root.
     pub fn mount(mut self, file_system: &str, options: &str, target: impl Into<PathBuf>) -> Preparation {
         self.namespaces.push(Namespace::Mount);
         self.mounts.push(Mount::file_system(file_system, target, options));
@@ -225,12 +246,12 @@ impl Preparation {
     }
 
     /// Merges the preparation of another isolator. If both set the same thing, returns its name as the error.
-    pub(crate) fn add(&mut self, other: Preparation) -> Result<(), &'static str> {
+    pub(crate) fn add(&mut self, other: Preparation) -> Result<(), MergeConflict> {
         if self.root.is_some() && other.root.is_some() {
-            return Err("root filesystem");
+            return Err(MergeConflict::RootFilesystem);
         }
         if other.descriptors.keys().any(|number| self.descriptors.contains_key(number)) {
-            return Err("file descriptor");
+            return Err(MergeConflict::FileDescriptor);
         }
         self.root = self.root.take().or(other.root);
         self.overlay = self.overlay.take().or(other.overlay);
@@ -241,7 +262,7 @@ impl Preparation {
         self.capabilities = self.capabilities.take().or(other.capabilities);
         self.joins |= other.joins;
         self.no_new_privileges |= other.no_new_privileges;
-        self.is_of_agent |= other.is_of_agent;
+        self.runs_as_agent |= other.runs_as_agent;
         self.grants.extend(other.grants);
         self.cgroups.extend(other.cgroups);
         self.gids.extend(other.gids);
@@ -256,18 +277,27 @@ impl Preparation {
     }
 }
 
-/// The launcher's input, which it reads from its standard input.
+/// Two isolators set the same part of a [`Preparation`].
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum MergeConflict {
+    #[error("another isolator sets the same root filesystem")]
+    RootFilesystem,
+    #[error("another isolator sets the same file descriptor")]
+    FileDescriptor,
+}
+
+/// The launcher's input, read as JSON from stdin.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LaunchPlan {
+pub struct LaunchPlan {
     /// The user to switch to; `None` for the agent's own.
     pub(crate) user: Option<String>,
     /// The working directory of the program.
     pub(crate) directory: PathBuf,
     /// The program's whole environment.
     pub(crate) environment: BTreeMap<String, String>,
-    /// A process in the outer container. Its namespaces are entered first.
+    /// A process in the parent container, whose namespaces are joined first.
     pub(crate) enter: Option<u32>,
-    /// The sandbox of the outermost container. Tasks can change what is in it, so no mount follows a link there.
+    /// The top-level container's sandbox. Tasks can modify it, so mounts never follow symlinks in it.
     pub(crate) untrusted: PathBuf,
     /// The container's own sandbox on the host.
     pub(crate) sandbox: PathBuf,
@@ -282,7 +312,7 @@ pub(crate) struct LaunchPlan {
     pub(crate) root: Option<PathBuf>,
     pub(crate) overlay: Option<Overlay>,
     pub(crate) limits: Vec<ProcessLimit>,
-    /// See [`Ceiling::oom_score`](crate::containers::Ceiling::oom_score).
+    /// See [`ResourceLimits::oom_score`](crate::containers::ResourceLimits::oom_score).
     pub(crate) oom_score: Option<u32>,
     pub(crate) capabilities: Option<Capabilities>,
     pub(crate) no_new_privileges: bool,
@@ -290,7 +320,7 @@ pub(crate) struct LaunchPlan {
     /// See [`Preparation::commands`].
     pub(crate) commands: Vec<Program>,
     pub(crate) run: Run,
-    /// What the program reads; `None` for nothing.
+    /// The program's stdin. `None` means `/dev/null`.
     pub(crate) input: Option<PathBuf>,
     /// The file for the wait status of the program, if the container may outlive its agent.
     pub(crate) status: Option<PathBuf>,
@@ -298,11 +328,11 @@ pub(crate) struct LaunchPlan {
 
 /// The last step of a launcher.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Run {
+pub enum Run {
     /// Executes this program.
     Program(Program),
     /// Fetches the URIs of a command.
-    Fetch(Orders),
+    Fetch(FetchRequest),
 }
 
 #[cfg(test)]
@@ -333,7 +363,7 @@ mod tests {
         let mut all = Preparation::default();
         assert_eq!(all.add(root()), Ok(()));
         assert_eq!(all.add(namespace), Ok(()));
-        assert_eq!(all.add(root()), Err("root filesystem"));
+        assert_eq!(all.add(root()), Err(MergeConflict::RootFilesystem));
         assert_eq!((all.root, all.namespaces), (Some("/image".into()), vec![Namespace::Pid]));
     }
 }

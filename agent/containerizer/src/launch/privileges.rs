@@ -1,7 +1,7 @@
-//! What the processes of a container may do: limits, capabilities, and no way to more.
+//! Applies a container's rlimits, capabilities and no_new_privs.
 
-use api::v1::r_limit_info::r_limit::Type;
 use caps::{CapSet, Capability};
+use mesos_api::v1::r_limit_info::r_limit::Type;
 use nix::sys::prctl::{set_keepcaps, set_no_new_privs};
 use nix::sys::resource::{RLIM_INFINITY, Resource, setrlimit};
 
@@ -35,46 +35,46 @@ pub(super) fn limit(limits: &[ProcessLimit]) -> nix::Result<()> {
     Ok(())
 }
 
-/// Gives up all rights that the plan does not grant, and the user in between.
-pub(super) fn give_up(
+/// Drops every capability that the plan does not grant. Calls `switch_user` in the middle, while CAP_SETUID
+/// is still held. See capabilities(7).
+pub(super) fn drop_privileges(
     plan: &LaunchPlan,
-    take_on_user: impl FnOnce() -> Result<(), LaunchError>,
+    switch_user: impl FnOnce() -> Result<(), LaunchError>,
 ) -> Result<(), LaunchError> {
     let Some(granted) = &plan.capabilities else {
-        take_on_user()?;
-        return refuse_more(plan);
+        switch_user()?;
+        return apply_no_new_privs(plan);
     };
     let set = |numbers: &[u8]| -> caps::CapsHashSet {
         caps::all().into_iter().filter(|it| numbers.contains(&it.index())).collect()
     };
     let (effective, bounding) = (set(&granted.effective), set(&granted.bounding));
-    let changing = |error: caps::errors::CapsError| {
-        step("give up capabilities")(std::io::Error::other(error.to_string()))
-    };
-    // Not read from `/proc`, which a volume may cover by now.
+    let changing =
+        |error: caps::errors::CapsError| step("drop capabilities")(std::io::Error::other(error.to_string()));
+    // Probe the supported capabilities instead of reading `/proc`, which a volume may shadow by now.
     for capability in caps::runtime::thread_all_supported() {
         if !bounding.contains(&capability) {
             caps::drop(None, CapSet::Bounding, capability).map_err(changing)?;
         }
     }
-    // They would go with the user.
+    // Without keepcaps, setuid(2) would clear the permitted set.
     set_keepcaps(true).map_err(step("keep capabilities"))?;
-    take_on_user()?;
-    // In this order, as each set allows the next one.
+    switch_user()?;
+    // The order matters: each set constrains the next.
     let wanted: caps::CapsHashSet =
         effective.iter().copied().filter(|it: &Capability| bounding.contains(it)).collect();
     caps::set(None, CapSet::Effective, &wanted).map_err(changing)?;
     caps::set(None, CapSet::Permitted, &wanted).map_err(changing)?;
     caps::set(None, CapSet::Inheritable, &wanted).map_err(changing)?;
     caps::set(None, CapSet::Ambient, &wanted).map_err(changing)?;
-    refuse_more(plan)
+    apply_no_new_privs(plan)
 }
 
-fn refuse_more(plan: &LaunchPlan) -> Result<(), LaunchError> {
-    // With files of its own at well-known places, a container could make programs like `su` believe anything.
+fn apply_no_new_privs(plan: &LaunchPlan) -> Result<(), LaunchError> {
+    // With its own files at well-known paths, a container could trick setuid binaries such as `su`.
     let has_own_files = plan.root.is_some() || plan.mounts.iter().any(|mount| mount.inside.is_none());
     if plan.no_new_privileges || has_own_files {
-        set_no_new_privs().map_err(step("refuse new privileges"))?;
+        set_no_new_privs().map_err(step("set no_new_privs"))?;
     }
     Ok(())
 }

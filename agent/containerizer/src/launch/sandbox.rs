@@ -1,4 +1,4 @@
-//! Creates a container's sandbox and its output files, for the user who owns them.
+//! Creates a container's sandbox and output files, owned by the container's user.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -7,36 +7,34 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown, fchown};
 use std::path::{Path, PathBuf};
 
+use mesos_checkpoint::{CheckpointError, Write};
 use nix::fcntl::OFlag;
 use nix::unistd::{User, geteuid};
 
 use super::error::LaunchError;
 use super::launcher::look_up;
 use super::mounts::{open_path, path_of};
-use crate::checkpoint::{CheckpointError, Write};
-use crate::containers::ContainerConfig;
-use crate::containers::rotation::LimitError;
+use crate::ContainerConfig;
+use crate::rotation::LimitError;
 
 /// Why a container could not be launched.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SandboxError {
     #[error("the executor's command names no program")]
     NoProgram,
-    #[error("this agent cannot make the container: {0} needs {1}, which its --isolation does not name")]
+    #[error("this agent cannot create the container: {0} needs {1}, which its --isolation does not name")]
     Unsupported(&'static str, &'static str),
     #[error("the container's `{field}` would have no effect: {why}")]
     Ineffective { field: &'static str, why: &'static str },
     #[error("{0} needs an agent with --containerizers=docker,mesos")]
     Containerizer(&'static str),
-    #[error("the container around this one does not run")]
-    NoOuter,
-    #[error("the launcher cannot make {0} yet")]
+    #[error("the parent container is not running")]
+    ParentNotRunning,
+    #[error("the launcher does not support {0} yet")]
     Isolation(String),
-    #[error("could not make the sandbox: {what}")]
+    #[error("could not create the sandbox: {what}")]
     Sandbox { what: String, source: io::Error },
-    #[error(
-        "a persistent volume cannot appear at `{0}`: the path has to be relative, and inside the sandbox"
-    )]
+    #[error("a persistent volume cannot appear at `{0}`: the path must be relative and inside the sandbox")]
     VolumePath(String),
     #[error("the variable `{variable}` is invalid")]
     Limit { variable: String, source: LimitError },
@@ -50,7 +48,7 @@ pub(crate) enum SandboxError {
     Checkpoint(#[from] CheckpointError),
 }
 
-/// The user who will own the sandbox; `None` for the agent's own user.
+/// Returns the user who will own the sandbox, or `None` for the agent's own user.
 pub(crate) fn owner_of(config: &ContainerConfig) -> Result<Option<User>, SandboxError> {
     let Some(name) = &config.user else { return Ok(None) };
     let user = look_up(name)?;
@@ -68,25 +66,25 @@ pub(super) fn failed(what: impl Into<String>) -> impl FnOnce(io::Error) -> Sandb
     move |source| SandboxError::Sandbox { what, source }
 }
 
-pub(crate) fn give_to(path: &Path, owner: Option<&User>) -> Result<(), SandboxError> {
+pub(crate) fn chown_to(path: &Path, owner: Option<&User>) -> Result<(), SandboxError> {
     let Some(owner) = owner else { return Ok(()) };
     chown(path, Some(owner.uid.as_raw()), Some(owner.gid.as_raw())).map_err(failed(format!(
-        "giving `{}` to `{}`",
+        "changing the owner of `{}` to `{}`",
         path.display(),
         owner.name
     )))
 }
 
-/// Makes the sandbox of a container inside another one. All on the way to it belongs to that one's user, so no link is
-/// followed.
-fn make_inner(config: &ContainerConfig) -> io::Result<File> {
+/// Creates a nested container's sandbox. Never follows symlinks, because the parent container's user controls
+/// every directory on the path.
+fn create_nested_sandbox(config: &ContainerConfig) -> io::Result<File> {
     use rustix::fs::{Mode, OFlags, mkdirat, openat};
     let (mut n_around, mut next) = (0, config.id.parent.as_deref());
     while let Some(id) = next {
         n_around += 1;
         next = id.parent.as_deref();
     }
-    // Each is at `containers/ID` in the one around it.
+    // Each nested sandbox is at `containers/ID` in its parent's sandbox.
     let parts: Vec<_> = config.sandbox.iter().collect();
     let (outermost, below) = parts.split_at(parts.len().saturating_sub(2 * n_around));
     let outermost: PathBuf = outermost.iter().collect();
@@ -104,20 +102,20 @@ fn make_inner(config: &ContainerConfig) -> io::Result<File> {
 
 pub(crate) fn make_sandbox(config: &ContainerConfig, owner: Option<&User>) -> Result<(), SandboxError> {
     if config.stdio.is_some() {
-        // A session is in the sandbox of the container around it.
+        // A session uses its parent container's sandbox.
         return Ok(());
     }
     let sandbox = &config.sandbox;
     let making = || failed(format!("`{}`", sandbox.display()));
     if config.id.parent.is_some() {
-        let directory = make_inner(config).map_err(making())?;
+        let directory = create_nested_sandbox(config).map_err(making())?;
         directory.set_permissions(fs::Permissions::from_mode(0o750)).map_err(making())?;
         let Some(owner) = owner else { return Ok(()) };
         return fchown(&directory, Some(owner.uid.as_raw()), Some(owner.gid.as_raw())).map_err(making());
     }
     fs::create_dir_all(sandbox).map_err(making())?;
     fs::set_permissions(sandbox, fs::Permissions::from_mode(0o750)).map_err(making())?;
-    give_to(sandbox, owner)?;
+    chown_to(sandbox, owner)?;
     if let (Some(runs), Some(name)) = (sandbox.parent(), sandbox.file_name())
         && runs.ends_with("runs")
     {
@@ -126,27 +124,27 @@ pub(crate) fn make_sandbox(config: &ContainerConfig, owner: Option<&User>) -> Re
     Ok(())
 }
 
-/// Opens an output file in a sandbox, but follows no symbolic link. The sandbox belongs to its user, who may run other
-/// tasks. They could replace the file by a link to any file of the machine, and the agent may run as root.
+/// Opens an output file in a sandbox with `O_NOFOLLOW`. Other tasks of the sandbox's user could replace the
+/// file with a symlink to any host file, and the agent may run as root.
 pub(super) fn open_output(path: &Path) -> io::Result<File> {
     let no_link = OFlag::O_NOFOLLOW.bits();
     OpenOptions::new().create(true).append(true).mode(0o644).custom_flags(no_link).open(path)
 }
 
-/// Opens a sandbox. A nested sandbox is in a directory of the outer container's user, who can replace it by a
-/// symbolic link at any time. So the agent works relative to this descriptor, not by the path.
+/// Opens a sandbox. The parent container's user can replace a nested sandbox with a symlink at any time, so
+/// the agent works relative to this file descriptor instead of the path.
 pub(super) fn open_sandbox(config: &ContainerConfig) -> io::Result<OwnedFd> {
     Ok(open_path(&config.sandbox, config.outermost_sandbox())?)
 }
 
-/// [`open_output`] in the container's sandbox. Refuses a hard link, which could point to any file.
+/// Calls [`open_output`] in the container's sandbox. Rejects a hard link, which could refer to any file.
 pub(super) fn open_output_of(config: &ContainerConfig, name: &str) -> io::Result<File> {
     let sandbox = open_sandbox(config)?;
     let file = open_output(&path_of(&sandbox).join(name))?;
     if file.metadata()?.nlink() > 1 { Err(rustix::io::Errno::MLINK.into()) } else { Ok(file) }
 }
 
-/// What a container's processes write to: their standard output and error.
+/// Opens the container's stdout and stderr.
 pub(super) fn outputs(
     config: &ContainerConfig,
     mut descriptors: BTreeMap<i32, OwnedFd>,
@@ -158,7 +156,7 @@ pub(super) fn outputs(
         }
         if let Some(stdio) = &config.stdio {
             let path = if number == 1 { &stdio.output } else { &stdio.errors };
-            // A terminal must not become the one that controls the agent.
+            // A terminal must not become the agent's controlling terminal.
             let flags = OFlag::O_NOCTTY.bits();
             let opened = OpenOptions::new().write(true).custom_flags(flags).open(path);
             return Ok(opened.map_err(failed(format!("`{}`", path.display())))?.into());
@@ -182,7 +180,7 @@ pub(super) fn outputs(
 mod tests {
     use std::io::Write as _;
 
-    use api::v1::ContainerId;
+    use mesos_api::v1::ContainerId;
 
     use super::*;
 
@@ -200,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sandbox_of_an_inner_container_is_never_made_behind_a_link() {
+    fn nested_sandbox_is_never_created_through_a_symlink() {
         let directory = tempfile::tempdir().unwrap();
         let (outer, host) = (directory.path().join("outer"), directory.path().join("host"));
         fs::create_dir_all(host.join("etc")).unwrap();

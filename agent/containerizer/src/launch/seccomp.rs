@@ -1,4 +1,4 @@
-//! Profiles for system calls, in Docker's JSON format, and the filters of the kernel that they become.
+//! Parses seccomp profiles in Docker's JSON format and compiles them to BPF filters. See seccomp(2).
 
 use std::collections::BTreeMap;
 use std::env::consts::ARCH;
@@ -16,9 +16,10 @@ use seccompiler::{
 use serde::{Deserialize, Serialize};
 use syscalls::Sysno;
 
-use crate::containers::images::architecture;
+use crate::images::architecture;
 
-/// What happens at system calls. `architectures` and `archMap` are not read: only those of the machine itself can be made.
+/// A seccomp profile. `architectures` and `archMap` are ignored: only the host's native system calls are
+/// allowed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Profile {
@@ -33,7 +34,7 @@ pub(crate) struct Profile {
 struct Rule {
     #[serde(default)]
     names: Vec<String>,
-    /// Old profiles have a rule for each.
+    /// Legacy profiles have one rule per system call.
     name: Option<String>,
     action: Action,
     errno_ret: Option<u32>,
@@ -42,7 +43,7 @@ struct Rule {
     excludes: Option<Conditions>,
 }
 
-/// Which containers and machines a rule is for.
+/// The capabilities, architectures and kernel version that a rule depends on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Conditions {
@@ -93,7 +94,7 @@ enum Comparison {
     Greater,
     #[serde(rename = "SCMP_CMP_GE")]
     AtLeast,
-    /// `value` is the mask, and `valueTwo` what the rest has to be.
+    /// `value` is the mask, and `valueTwo` is the expected result.
     #[serde(rename = "SCMP_CMP_MASKED_EQ")]
     MaskedEqual,
 }
@@ -128,7 +129,7 @@ impl Argument {
     }
 }
 
-/// The first two numbers of a kernel's version.
+/// Parses the major and minor number of a kernel version.
 fn version(text: &str) -> Option<(u32, u32)> {
     let mut numbers = text.split(|c: char| !c.is_ascii_digit()).map(str::parse);
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
@@ -156,14 +157,15 @@ impl Rule {
         includes && !excludes
     }
 
-    /// One of these has to match; none means that all calls do.
+    /// Returns the rule's argument conditions, any one of which must match. Empty means that every invocation
+    /// matches.
     fn alternatives(&self) -> Result<Vec<SeccompRule>, BackendError> {
         let arguments = self.args.as_deref().unwrap_or_default();
         let conditions = arguments.iter().map(Argument::condition).collect::<Result<Vec<_>, _>>()?;
         if conditions.is_empty() {
             return Ok(Vec::new());
         }
-        // An argument that has two conditions in a profile of Docker has to meet one of them.
+        // In Docker's profiles, several conditions on the same argument are ORed.
         let is_repeated =
             (1..arguments.len()).any(|n| arguments[..n].iter().any(|it| it.index == arguments[n].index));
         if is_repeated {
@@ -173,26 +175,27 @@ impl Rule {
     }
 }
 
-/// The system calls that a filter matches, by their numbers.
-type Calls = BTreeMap<i64, Vec<SeccompRule>>;
+/// The system calls that a filter matches, by number.
+type SyscallRules = BTreeMap<i64, Vec<SeccompRule>>;
 
-fn add(calls: &mut Calls, number: i64, alternatives: &[SeccompRule]) {
+fn add(calls: &mut SyscallRules, number: i64, alternatives: &[SeccompRule]) {
     let present = calls.get(&number).map(Vec::len);
     let rules = calls.entry(number).or_default();
     match present {
-        // It matches always.
+        // Already matches unconditionally.
         Some(0) => {}
         _ if alternatives.is_empty() => rules.clear(),
         _ => rules.extend_from_slice(alternatives),
     }
 }
 
-/// Filters, in the order in which the kernel gets them. Of their answers, the strictest one counts.
+/// Compiled filters, in installation order. The kernel applies the most restrictive result.
 #[derive(Clone)]
 pub(crate) struct Filters(Arc<[BpfProgram]>);
 
 impl Profile {
-    /// Allows all system calls but these. With the number of an argument and a value, it only refuses those with this value.
+    /// Returns a profile that allows every system call except `calls`. An `(argument index, value)` pair
+    /// restricts the denial to invocations with that value.
     pub(crate) fn without(calls: &[(&str, Option<(u8, u64)>)]) -> Profile {
         let rule = |(name, argument): &(&str, Option<(u8, u64)>)| Rule {
             names: vec![(*name).to_owned()],
@@ -200,7 +203,7 @@ impl Profile {
             action: Action::Errno,
             errno_ret: None,
             args: argument.map(|(index, value)| {
-                // The kernel reads 32 bits of it, whatever is in the others.
+                // The kernel reads only the low 32 bits, so ignore the rest.
                 let (mask, op) = (u32::MAX.into(), Comparison::MaskedEqual);
                 vec![Argument { index, value: mask, value_two: value, op }]
             }),
@@ -211,39 +214,40 @@ impl Profile {
         Profile { default_action: Action::Allow, default_errno_ret: None, syscalls }
     }
 
-    /// The filters for a process that has these capabilities, and cannot get more.
+    /// Compiles the filters for a process that holds these capabilities and cannot gain more.
     pub(crate) fn filters(&self, held: &CapsHashSet) -> Result<Filters, BackendError> {
         let target = TargetArch::try_from(ARCH)?;
         let default = self.default_action.with(self.default_errno_ret);
-        let mut named = Calls::new();
-        let mut others: Vec<(SeccompAction, Calls)> = Vec::new();
+        let mut named = SyscallRules::new();
+        let mut others: Vec<(SeccompAction, SyscallRules)> = Vec::new();
         for rule in self.syscalls.iter().filter(|rule| rule.applies(held)) {
             let action = rule.action.with(rule.errno_ret);
             if action == default {
                 continue;
             }
             let alternatives = rule.alternatives()?;
-            // A profile also names system calls of other machines.
+            // Skip system calls that exist only on other architectures.
             let numbers = rule.names.iter().chain(&rule.name).filter_map(|name| name.parse::<Sysno>().ok());
             for number in numbers.map(|it| i64::from(it.id())) {
                 add(&mut named, number, &alternatives);
                 if action != SeccompAction::Allow {
                     let found = others.iter().position(|(other, _)| *other == action);
                     let at = found.unwrap_or_else(|| {
-                        others.push((action.clone(), Calls::new()));
+                        others.push((action.clone(), SyscallRules::new()));
                         others.len() - 1
                     });
                     add(&mut others[at].1, number, &alternatives);
                 }
             }
         }
-        // A filter knows two answers. So one allows all that the profile names, and others restrict that again.
+        // A filter has only a match action and a mismatch action. One filter therefore allows every call that
+        // the profile names, and additional filters apply the stricter actions.
         let mut filters = Vec::new();
         for (action, calls) in others {
             filters.push(SeccompFilter::new(calls, SeccompAction::Allow, action, target)?.try_into()?);
         }
         if default != SeccompAction::Allow {
-            // The last one, as it may forbid to add more.
+            // Install this one last, because it may forbid installing more.
             filters.push(SeccompFilter::new(named, default, SeccompAction::Allow, target)?.try_into()?);
         }
         Ok(Filters(filters.into()))
@@ -251,7 +255,7 @@ impl Profile {
 }
 
 impl Filters {
-    /// Limits this thread, and all that it starts. They cannot gain rights by a program's file any more.
+    /// Installs the filters on this thread and its future children. Also sets no_new_privs.
     pub(super) fn install(&self) -> io::Result<()> {
         let installed = self.0.iter().try_for_each(|program| apply_filter(program));
         installed.map_err(|error| match error {
@@ -260,9 +264,9 @@ impl Filters {
         })
     }
 
-    /// Limits a program only, not this one, which starts it.
+    /// Installs the filters in the child process only, just before exec.
     pub(super) fn limit(self, command: &mut Command) {
-        // SAFETY: it only makes system calls.
+        // SAFETY: the closure only makes system calls, which is safe between fork and exec.
         unsafe { command.pre_exec(move || self.install()) };
     }
 }
@@ -273,7 +277,7 @@ mod tests {
 
     use super::*;
 
-    /// How the kernel answers a call, as a number of `linux/seccomp.h`, by running the filters.
+    /// Evaluates the filters for a system call and returns the action value from `linux/seccomp.h`.
     fn answer(profile: &str, held: &[Capability], name: &str, arguments: [u64; 6]) -> u32 {
         let profile: Profile = serde_json::from_str(profile).unwrap();
         let filters = profile.filters(&held.iter().copied().collect()).unwrap();

@@ -1,18 +1,17 @@
-//! Secrets as files. Their memory is never swapped, and only the container sees them.
+//! Secrets as files. They are stored on a ramfs, so they are never swapped, and only the container sees them.
 
-use std::fmt;
 use std::fs::{self, Permissions};
-use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use serde::{Deserialize, Serialize};
 
-/// A directory that every machine has, and that is covered while a secret is mounted from there.
-const COVERED: &str = "/sys";
+/// A directory that exists on every host. The ramfs is mounted over it while a secret is being bind-mounted.
+const STAGING_MOUNT: &str = "/sys";
 
-/// The content of a secret. It does not appear in logs.
+/// The content of a secret. `Debug` redacts it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Secret(pub(crate) Vec<u8>);
 
@@ -22,17 +21,17 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// A file with a secret. Its name goes when this is dropped, but places where it is mounted keep it.
+/// A file that holds a secret. Dropping it unmounts the ramfs, but bind mounts of the file remain valid.
 pub(super) struct SecretFile;
 
 impl Secret {
-    /// Only for a process with mounts of its own.
+    /// Writes the secret to a new ramfs. The process must be in its own mount namespace.
     pub(super) fn file(&self) -> io::Result<SecretFile> {
         let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
-        mount(Some("ramfs"), COVERED, Some("ramfs"), flags, Some("mode=700"))?;
+        mount(Some("ramfs"), STAGING_MOUNT, Some("ramfs"), flags, Some("mode=700"))?;
         let file = SecretFile;
         fs::write(file.path(), &self.0)?;
-        // All programs in the container may read it, whatever their user.
+        // Readable by every user in the container.
         fs::set_permissions(file.path(), Permissions::from_mode(0o444))?;
         Ok(file)
     }
@@ -40,12 +39,12 @@ impl Secret {
 
 impl SecretFile {
     pub(super) fn path(&self) -> PathBuf {
-        Path::new(COVERED).join("secret")
+        Path::new(STAGING_MOUNT).join("secret")
     }
 }
 
 impl Drop for SecretFile {
     fn drop(&mut self) {
-        let _ = umount2(COVERED, MntFlags::MNT_DETACH);
+        let _ = umount2(STAGING_MOUNT, MntFlags::MNT_DETACH);
     }
 }

@@ -1,4 +1,4 @@
-//! The agent's side of a launch: makes the plan, starts a launcher or the fetcher, and sends it the plan.
+//! The agent's side of a launch: builds the plan, spawns a launcher or the fetcher, and sends it the plan.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -10,24 +10,24 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use mesos_checkpoint::Layout;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::User;
 use rustix::net::{RecvFlags, recv};
 
+use super::features::refuse_unsupported;
 use super::fork_server::{LOGGER, SANDBOX_VARIABLE};
-use super::sandbox::{SandboxError, failed, give_to, make_sandbox, open_sandbox, outputs, owner_of};
-use super::volumes::{Way, show_volumes};
-use super::wishes::refuse_unsupported;
+use super::sandbox::{SandboxError, chown_to, failed, make_sandbox, open_sandbox, outputs, owner_of};
+use super::volumes::{AttachMethod, attach_volumes};
 use super::{LaunchPlan, Namespace, Preparation, Program, Run};
-use crate::checkpoint::Layout;
-use crate::containers::fetcher::{Item, Orders};
-use crate::containers::logger::LoggerConfig;
-use crate::containers::rotation::{Limits, limits_of};
-use crate::containers::terminal::{self, Terminal};
-use crate::containers::tracker::leftovers::note_forked;
-use crate::containers::{ContainerConfig, ContainerizerSettings, environment};
+use crate::fetcher::{FetchRequest, Item};
+use crate::logger::LoggerConfig;
+use crate::rotation::{Limits, limits_of};
+use crate::terminal::Terminal;
+use crate::tracker::orphans::checkpoint_pid;
+use crate::{ContainerConfig, ContainerizerSettings, environment, terminal};
 
-/// A launcher that waits for [`Launcher::go`].
+/// A launcher that waits for [`Launcher::start_program`].
 #[derive(Debug)]
 pub(crate) struct Launcher {
     pub(crate) pid: u32,
@@ -36,17 +36,18 @@ pub(crate) struct Launcher {
 
 impl Launcher {
     /// Lets the launcher start its program. If the `Launcher` is dropped instead, the launcher exits.
-    pub(crate) fn go(&mut self) -> io::Result<()> {
+    pub(crate) fn start_program(&mut self) -> io::Result<()> {
         self.input.write_all(b"\n")
     }
 
-    /// Blocks until the launcher has made its namespaces and mounts, or has ended. Then it closes its end of the socket.
-    pub(crate) fn wait_until_inside(&self) {
+    /// Blocks until the launcher closes its end of the socket, which happens once it has set up its
+    /// namespaces and mounts or has exited.
+    pub(crate) fn wait_until_set_up(&self) {
         let mut socket = [PollFd::new(self.input.as_fd(), PollFlags::empty())];
         while poll(&mut socket, PollTimeout::NONE) == Err(nix::Error::EINTR) {}
     }
 
-    /// Why the launcher has ended before it got to its program, if it has.
+    /// Returns the launcher's error message if it failed before starting the program.
     pub(crate) fn failure(&self) -> Option<String> {
         let mut text = [0; 1024];
         let (length, _) = recv(&self.input, &mut text, RecvFlags::DONTWAIT).ok()?;
@@ -54,7 +55,7 @@ impl Launcher {
     }
 }
 
-/// Creates the sandbox, and starts the container's first process, which waits. Blocks.
+/// Creates the sandbox and spawns the container's launcher, which waits for [`Launcher::start_program`]. Blocks.
 pub(crate) fn start(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
@@ -62,7 +63,7 @@ pub(crate) fn start(
 ) -> Result<Launcher, SandboxError> {
     let program = preparation.program.or_else(|| Program::of(&config.command));
     let program = program.ok_or(SandboxError::NoProgram)?;
-    if !preparation.is_of_agent {
+    if !preparation.runs_as_agent {
         if !settings.runs_processes {
             return Err(SandboxError::Containerizer("a container of the type MESOS"));
         }
@@ -72,9 +73,9 @@ pub(crate) fn start(
     let owner = owner_of(config)?;
     let mut plan = plan(settings, config, owner.as_ref(), Run::Program(program));
     let mut own: BTreeMap<_, _> = own.into_iter().flat_map(environment::variables).collect();
-    if preparation.is_of_agent {
+    if preparation.runs_as_agent {
         (plan.user, plan.oom_score) = (None, None);
-        // With a variable such as LD_PRELOAD, the container could take over the program.
+        // A variable such as LD_PRELOAD would let the container take over the privileged program.
         std::mem::take(&mut own).into_keys().for_each(|name| drop(plan.environment.remove(name)));
         plan.environment.insert("PATH".to_owned(), environment::DEFAULT_PATH.to_owned());
     }
@@ -83,9 +84,9 @@ pub(crate) fn start(
     plan.environment.extend(of_isolators);
     let has_mounts = preparation.namespaces.contains(&Namespace::Mount);
     if let Some(parent) = config.id.parent.as_ref().filter(|_| preparation.joins) {
-        // With a namespace for processes, the first one is outside of it.
+        // With a PID namespace, the first process is outside the namespace.
         let processes = settings.tracker.processes(parent);
-        plan.enter = Some(*processes.get(1).or(processes.first()).ok_or(SandboxError::NoOuter)?);
+        plan.enter = Some(*processes.get(1).or(processes.first()).ok_or(SandboxError::ParentNotRunning)?);
     }
     plan.directory = preparation.directory.unwrap_or(plan.directory);
     plan.cgroups = preparation.cgroups;
@@ -103,22 +104,22 @@ pub(crate) fn start(
     plan.commands = preparation.commands;
     plan.status = config.forked_pid.as_deref().map(Layout::status);
     make_sandbox(config, owner.as_ref())?;
-    if !preparation.is_of_agent {
-        let way = if has_mounts { Way::Plan } else { Way::Links };
-        show_volumes(settings, config, &config.resources, &way, false)?;
+    if !preparation.runs_as_agent {
+        let method = if has_mounts { AttachMethod::Plan } else { AttachMethod::Links };
+        attach_volumes(settings, config, &config.resources, &method, false)?;
     }
     let mut outputs = outputs(config, preparation.descriptors, owner.as_ref())?;
     let tty = config.container.as_ref().and_then(|container| container.tty_info.as_ref());
     if config.stdio.is_none() {
         let limits = limits_of(settings.limits, config)
             .map_err(|(variable, source)| SandboxError::Limit { variable, source })?;
-        // A terminal and a Docker engine already stand between the task and the files.
-        if limits != [None; 2] || (tty.is_none() && !preparation.is_of_agent) {
+        // With a terminal or a Docker engine, the task already has no direct access to the files.
+        if limits != [None; 2] || (tty.is_none() && !preparation.runs_as_agent) {
             let logged = start_logger(settings, config, owner.as_ref(), limits, outputs);
             outputs = logged.map_err(failed("a logger for the output files"))?;
         }
     }
-    if let Some(tty) = tty.filter(|_| !preparation.is_of_agent) {
+    if let Some(tty) = tty.filter(|_| !preparation.runs_as_agent) {
         let (directory, size) = (settings.layout.terminal(&config.id), terminal::size_of(tty));
         let [log, _] = outputs;
         let opened = terminal::start(&settings.launcher, &directory, size, owner.as_ref(), log);
@@ -128,7 +129,7 @@ pub(crate) fn start(
     }
     let launcher = launch(settings, config, "launch", &plan, outputs)?;
     if let Some(path) = &config.forked_pid {
-        note_forked(path, launcher.pid)?;
+        checkpoint_pid(path, launcher.pid)?;
     }
     Ok(launcher)
 }
@@ -143,14 +144,14 @@ fn start_logger(
 ) -> io::Result<[OwnedFd; 2]> {
     let user = owner.map(|it| (it.uid.as_raw(), it.gid.as_raw()));
     let (input, pipes) = LoggerConfig { limits, user }.connect(open_sandbox(config)?)?;
-    // Without a sandbox in its environment, it is not killed with the processes of the container.
+    // Pass no sandbox in the logger's environment, so that it is not killed with the container's processes.
     let pid = spawn(settings, config, LOGGER, Path::new(""), [input, stdout, stderr])?;
     settings.tracker.add_logger(&config.id, pid);
     Ok(pipes)
 }
 
-/// Starts the fetcher for the command's URIs, and returns its pid. Blocks until it has started.
-/// `cached` has the file in the cache for each URI that is there. Without `errors` it writes to the sandbox's `stderr`.
+/// Spawns the fetcher for the command's URIs and returns its pid. Blocks until it has started. `cached` holds
+/// the cache path, if any, for each URI. The fetcher's stderr is `errors`, or else the sandbox's `stderr`.
 pub(crate) fn fetch(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
@@ -160,23 +161,26 @@ pub(crate) fn fetch(
     let owner = owner_of(config)?;
     let cached = cached.iter().cloned().chain(std::iter::repeat(None));
     let items = config.command.uris.iter().zip(cached);
-    let orders = Orders {
+    let request = FetchRequest {
         items: items.map(|(uri, cached)| Item { cached, ..Item::from(uri) }).collect(),
-        // The fetcher already runs there. Its user may be unable to use the absolute path.
+        // The fetcher's working directory is the sandbox. Its user may be unable to traverse the absolute
+        // path.
         sandbox: ".".into(),
         frameworks_home: settings.fetcher.frameworks_home.clone(),
         hadoop_home: settings.fetcher.hadoop_home.clone(),
         stall_seconds: settings.fetcher.stall.as_secs().max(1),
     };
-    let plan = plan(settings, config, owner.as_ref(), Run::Fetch(orders));
+    let plan = plan(settings, config, owner.as_ref(), Run::Fetch(request));
     let outputs = outputs(config, errors.into_iter().map(|file| (2, file.into())).collect(), owner.as_ref())?;
     let mut fetcher = launch(settings, config, "fetch", &plan, outputs)?;
     let pid = fetcher.pid;
-    fetcher.go().map_err(|source| SandboxError::Start { program: settings.launcher.clone(), source })?;
+    fetcher
+        .start_program()
+        .map_err(|source| SandboxError::Start { program: settings.launcher.clone(), source })?;
     Ok(pid)
 }
 
-/// Starts the fetcher for a download to the cache.
+/// Spawns the fetcher for a download into the cache.
 pub(crate) fn fetch_to_cache(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
@@ -186,7 +190,7 @@ pub(crate) fn fetch_to_cache(
     let making = || failed(format!("`{}`", config.sandbox.display()));
     fs::create_dir_all(&config.sandbox).map_err(making())?;
     fs::set_permissions(&config.sandbox, fs::Permissions::from_mode(0o700)).map_err(making())?;
-    give_to(&config.sandbox, owner.as_ref())?;
+    chown_to(&config.sandbox, owner.as_ref())?;
     fetch(settings, config, &[], errors)
 }
 
@@ -225,8 +229,8 @@ fn plan(
     }
 }
 
-/// Executes the launcher. It may run as root, so it must not start with the container's variables, such as LD_PRELOAD; they
-/// are in the plan.
+/// Returns the command that runs the launcher. The launcher may run as root, so the container's variables,
+/// such as LD_PRELOAD, are passed in the plan instead of its environment.
 fn program(settings: &ContainerizerSettings) -> Command {
     let own = settings.own_program.as_ref().map(|it| format!("/proc/self/fd/{}", it.as_raw_fd()).into());
     let mut command = Command::new(own.as_ref().unwrap_or(&settings.launcher));
@@ -234,7 +238,7 @@ fn program(settings: &ContainerizerSettings) -> Command {
     command
 }
 
-/// Forks or executes a launcher or a logger, and returns its pid.
+/// Spawns a launcher or a logger, through the fork server if possible, and returns its pid.
 fn spawn(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
@@ -242,7 +246,7 @@ fn spawn(
     sandbox: &Path,
     files: [OwnedFd; 3],
 ) -> io::Result<u32> {
-    // The launcher ignores the id. It only makes lists of processes readable.
+    // The launcher ignores the ID. It is only for process listings.
     let id = config.id.to_string();
     if let Some(server) = &settings.fork_server {
         match server.fork(|| program(settings), [word, &id], sandbox, files.each_ref().map(OwnedFd::as_fd)) {
@@ -266,7 +270,7 @@ fn launch(
 ) -> Result<Launcher, SandboxError> {
     let starting = |source| SandboxError::Start { program: settings.launcher.clone(), source };
     let (waits, mut input) = UnixStream::pair().map_err(starting)?;
-    // This closes the other end here, so that writing the plan fails if the launcher is dead.
+    // `spawn` closes the launcher's end in this process, so writing the plan fails if the launcher has died.
     let pid =
         spawn(settings, config, word, &config.sandbox, [waits.into(), stdout, stderr]).map_err(starting)?;
     settings.tracker.add(&config.id, pid);

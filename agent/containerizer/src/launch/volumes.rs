@@ -1,4 +1,5 @@
-//! Persistent volumes in sandboxes: as mounts if the container has mounts of its own, otherwise as symbolic links.
+//! Attaches persistent volumes to sandboxes: as bind mounts if the container has its own mount namespace,
+//! otherwise as symlinks.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -9,8 +10,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
-use api::resources::{Entry, Resources};
-use api::v1::Resource;
+use mesos_api::resources::{Entry, Resources};
+use mesos_api::v1::Resource;
+use mesos_checkpoint::Write;
 use nix::libc;
 use nix::sched::{CloneFlags, setns, unshare};
 use rustix::fs::{
@@ -20,44 +22,48 @@ use rustix::fs::{
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, UnmountFlags, move_mount, open_tree, unmount};
 
 use super::mounts::{create_in_sandbox, path_of};
-use super::sandbox::{failed, give_to, open_sandbox, owner_of};
+use super::sandbox::{chown_to, failed, open_sandbox, owner_of};
 use super::{FileId, SandboxError, own_program};
-use crate::checkpoint::Write;
-use crate::containers::isolators::gids;
-use crate::containers::{ContainerConfig, ContainerizerSettings};
+use crate::isolators::gids;
+use crate::{ContainerConfig, ContainerizerSettings};
 
 const DIRECTORY: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
-/// Links in a sandbox are its user's, and could lead anywhere.
+/// The sandbox's user controls its symlinks, which could point anywhere.
 const INSIDE: ResolveFlags = ResolveFlags::BENEATH.union(ResolveFlags::NO_SYMLINKS);
-/// An attribute of the directory that a volume is mounted on. Only root can set it.
-const MARK: &str = "trusted.mesos.volume";
+/// The extended attribute that marks a volume's mount point. Only root can set it.
+const VOLUME_XATTR: &str = "trusted.mesos.volume";
 
-/// How the volumes get into a container.
-pub(crate) enum Way {
-    /// The launcher mounts them.
+/// How volumes are attached to a container.
+pub(crate) enum AttachMethod {
+    /// The launcher mounts them according to the plan.
     Plan,
     Links,
-    /// The container runs, and this process of it sees the container's mounts.
+    /// The container is running. Mount them in the mount namespace of this process.
     MountsOf(u32),
 }
 
-impl Way {
-    /// That for a container which runs, by the process in it that sees most.
-    pub(crate) fn of_running(pid: u32) -> Way {
+impl AttachMethod {
+    /// Returns the method for a running container, given one of its processes that is inside its namespaces.
+    pub(crate) fn of_running(pid: u32) -> AttachMethod {
         let mounts = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
-        // An agent without `filesystem/linux` has launched it. A mount on the host would stay, and the volume would be removed with
-        // the sandbox.
-        if mounts(pid) == mounts(std::process::id()) { Way::Links } else { Way::MountsOf(pid) }
+        // A shared mount namespace means that an agent without `filesystem/linux` launched the container. A
+        // mount on the host would persist, and removing the sandbox would delete the volume's data.
+        if mounts(pid) == mounts(std::process::id()) {
+            AttachMethod::Links
+        } else {
+            AttachMethod::MountsOf(pid)
+        }
     }
 }
 
-/// Shows the volumes among `resources` in a container, and gives them to its user. `runs` tells whether the container's
-/// processes have started: they could redirect the directories below their sandbox, so only names in it are used.
-pub(crate) fn show_volumes(
+/// Attaches the volumes in `resources` to a container and chowns them to its user. If `runs` is true, the
+/// container's processes have started and could redirect subdirectories of the sandbox, so only
+/// single-component paths are used.
+pub(crate) fn attach_volumes(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
     resources: &[Resource],
-    way: &Way,
+    method: &AttachMethod,
     runs: bool,
 ) -> Result<(), SandboxError> {
     let of_launch = Resources::from_checked(&config.resources);
@@ -72,18 +78,19 @@ pub(crate) fn show_volumes(
         let found = fs::metadata(&target).map_err(failed(format!("the volume `{}`", target.display())))?;
         let mut owner = owner_of(config)?;
         if let Some(owner) = owner.as_mut().filter(|_| volume.is_shared() && settings.has(gids::NAME)) {
-            // Its other users reach it by its group.
+            // Keep the group, through which the volume's other users access it.
             owner.gid = found.gid().into();
         }
-        give_to(&target, owner.as_ref())?;
-        // Like a sandbox, it is closed to other tenants. Root's stays open: programs in images switch to users of their own.
+        chown_to(&target, owner.as_ref())?;
+        // Close the volume to other tenants, like a sandbox. Root's volumes stay open, because programs in
+        // images switch to their own users.
         if owner.is_some_and(|it| !it.uid.is_root()) && !volume.is_shared() && found.mode() & 0o007 != 0 {
             let private = fs::Permissions::from_mode(found.mode() & !0o007);
             fs::set_permissions(&target, private)
                 .map_err(failed(format!("the volume `{}`", target.display())))?;
         }
         let name = Path::new(&mounted.container_path);
-        if matches!(way, Way::Plan) {
+        if matches!(method, AttachMethod::Plan) {
             if !runs {
                 mark(config, name, &target);
             }
@@ -91,26 +98,26 @@ pub(crate) fn show_volumes(
         }
         let n_parts = name.components().count();
         if runs && n_parts > 1 && of_launch.contains(&target) {
-            // It is there since the launch, where it can be at any path.
+            // Attached at launch, when any path is allowed.
             continue;
         }
         if n_parts == 0 || !name.components().all(|part| matches!(part, Component::Normal(_))) {
             return Err(SandboxError::VolumePath(mounted.container_path.clone()));
         }
         if runs && n_parts > 1 {
-            tracing::warn!(container = %config.id, path = mounted.container_path, "a volume is not there: its path has directories, and the container runs already");
+            tracing::warn!(container = %config.id, path = mounted.container_path, "cannot attach a volume to a running container: its path has several components");
             continue;
         }
         let path = config.sandbox.join(name);
         let adding = || failed(format!("the volume `{}`", path.display()));
-        if let Way::MountsOf(pid) = way {
-            // The tasks of a group can have different volumes at the same path, and see their own. Here, they would cover each other
-            // again and again.
+        if let AttachMethod::MountsOf(pid) = method {
+            // The tasks of a group can have different volumes at the same path, and each sees its own. In the
+            // executor's sandbox, the mounts would stack up on every update.
             if !mounted_at.insert(name.to_owned()) {
                 continue;
             }
             let sandboxes = [config.sandbox.clone(), settings.sandbox_directory.clone()];
-            let read_only = mounted.mode() == api::v1::volume::Mode::Ro;
+            let read_only = mounted.mode() == mesos_api::v1::volume::Mode::Ro;
             mount(*pid, &target, read_only, sandboxes, name).map_err(adding())?;
             mark(config, name, &target);
             continue;
@@ -128,36 +135,37 @@ pub(crate) fn show_volumes(
     Ok(())
 }
 
-/// The volume that a container sees at this place in its sandbox. Others see an empty directory there.
-pub(crate) fn volume_at(place: &Path) -> Option<PathBuf> {
+/// Returns the volume that a container has mounted at this path in its sandbox. Outside the container, the
+/// path is an empty directory.
+pub fn volume_at(place: &Path) -> Option<PathBuf> {
     let mut volume = [0; libc::PATH_MAX as usize];
-    let length = lgetxattr(place, MARK, &mut volume).ok()?;
+    let length = lgetxattr(place, VOLUME_XATTR, &mut volume).ok()?;
     Some(OsStr::from_bytes(&volume[..length]).into())
 }
 
-/// Marks the place of a volume for [`volume_at`], and makes it if it is missing.
+/// Marks a volume's mount point for [`volume_at`], creating it if necessary.
 fn mark(config: &ContainerConfig, name: &Path, volume: &Path) {
     let mark = || -> io::Result<()> {
         let sandbox = open_sandbox(config)?;
         create_in_sandbox(&sandbox, name)?;
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let place = openat2(&sandbox, name, flags, Mode::empty(), INSIDE)?;
-        Ok(fsetxattr(&place, MARK, volume.as_os_str().as_bytes(), XattrFlags::empty())?)
+        Ok(fsetxattr(&place, VOLUME_XATTR, volume.as_os_str().as_bytes(), XattrFlags::empty())?)
     };
     if let Err(error) = mark() {
-        // The container has the volume nevertheless.
+        // The volume is attached regardless.
         tracing::debug!(container = %config.id, %error, "`/files` does not show a volume");
     }
 }
 
-/// Takes the volumes that are not among `resources` any more out of a container that runs: the tasks that had them have ended.
-/// `before` are its earlier resources.
-pub(crate) fn hide_volumes(
+/// Detaches from a running container the volumes that are no longer in `resources`, because their tasks have
+/// terminated. `before` holds the previous resources.
+pub(crate) fn detach_volumes(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
     before: &[Resource],
     resources: &[Resource],
-    way: &Way,
+    method: &AttachMethod,
 ) {
     let volumes = |resources: &[Resource]| -> BTreeSet<(PathBuf, PathBuf)> {
         let place = |it: &Entry| {
@@ -169,37 +177,38 @@ pub(crate) fn hide_volumes(
     let left = volumes(resources);
     let earlier = volumes(before).into_iter().chain(volumes(&config.resources));
     for (name, volume) in earlier.collect::<BTreeSet<_>>().difference(&left) {
-        let hidden = match way {
-            Way::Plan => Ok(()),
-            Way::MountsOf(pid) => {
+        let hidden = match method {
+            AttachMethod::Plan => Ok(()),
+            AttachMethod::MountsOf(pid) => {
                 let sandboxes = [config.sandbox.clone(), settings.sandbox_directory.clone()];
-                hide(*pid, volume, sandboxes, name)
+                unmount_volume(*pid, volume, sandboxes, name)
             }
-            Way::Links => {
+            AttachMethod::Links => {
                 let link = config.sandbox.join(name);
-                // Directories on the way to it belong to the container's user, who could have moved them.
+                // Only remove top-level symlinks: the container's user could have redirected any
+                // subdirectory.
                 let is_it =
                     name.components().count() == 1 && fs::read_link(&link).is_ok_and(|it| it == *volume);
                 if is_it { fs::remove_file(&link) } else { Ok(()) }
             }
         };
         if let Err(error) = hidden {
-            tracing::warn!(container = %config.id, path = %name.display(), %error, "the volume of a task that has ended is still there");
+            tracing::warn!(container = %config.id, path = %name.display(), %error, "cannot detach the volume of a terminated task");
         }
     }
 }
 
-/// Calls `act` with the sandbox of a container that runs, on a thread that sees the container's mounts. `sandboxes` are the paths
-/// that the sandbox can have there.
+/// Calls `act` with a running container's sandbox, on a thread in the container's mount namespace.
+/// `sandboxes` lists the paths that the sandbox may have there.
 fn in_sandbox(
     pid: u32,
     sandboxes: [PathBuf; 2],
     act: impl FnOnce(OwnedFd) -> io::Result<()> + Send + 'static,
 ) -> io::Result<()> {
     let namespace = File::open(format!("/proc/{pid}/ns/mnt"))?;
-    // The container's image and volumes decide where these paths lead.
+    // Verify the directory, because the container's image and volumes control what these paths resolve to.
     let expected = FileId::at(&sandboxes[0])?;
-    // The thread ends after that. All others stay where they are.
+    // Use a short-lived thread, so that all other threads keep their namespace.
     let done = std::thread::spawn(move || -> io::Result<()> {
         unshare(CloneFlags::CLONE_FS)?;
         setns(namespace, CloneFlags::CLONE_NEWNS)?;
@@ -207,11 +216,11 @@ fn in_sandbox(
         let sandbox = opened.find(|it| FileId::of(it).is_ok_and(|it| it == expected));
         act(sandbox.ok_or(io::ErrorKind::NotFound)?)
     });
-    done.join().map_err(|_| io::Error::other("the thread for it has failed"))?
+    done.join().map_err(|_| io::Error::other("the mount thread panicked"))?
 }
 
-/// Ends the mount of a volume in a container that runs.
-fn hide(pid: u32, volume: &Path, sandboxes: [PathBuf; 2], name: &Path) -> io::Result<()> {
+/// Unmounts a volume in a running container.
+fn unmount_volume(pid: u32, volume: &Path, sandboxes: [PathBuf; 2], name: &Path) -> io::Result<()> {
     let (of_volume, name) = (fs::metadata(volume)?, name.to_owned());
     in_sandbox(pid, sandboxes, move |sandbox| {
         let last = name.file_name().ok_or(io::ErrorKind::InvalidInput)?;
@@ -222,19 +231,19 @@ fn hide(pid: u32, volume: &Path, sandboxes: [PathBuf; 2], name: &Path) -> io::Re
             return Ok(());
         }
         rustix::process::fchdir(&above)?;
-        // Programs that still have files open there can go on.
+        // A lazy unmount keeps open files usable.
         unmount(last, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
-        // The container may have put files at the place of the mount.
+        // This fails if the container has put files in the mount point.
         let _ = unlinkat(&above, last, AtFlags::REMOVEDIR);
         Ok(())
     })
 }
 
-/// Mounts a volume in a container that runs. `sandboxes` are the paths that its sandbox can have there.
+/// Mounts a volume in a running container. `sandboxes` lists the paths that its sandbox may have there.
 fn mount(pid: u32, volume: &Path, read_only: bool, sandboxes: [PathBuf; 2], name: &Path) -> io::Result<()> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let (tree, of_volume) = (open_tree(CWD, volume, flags)?, fs::metadata(volume)?);
-    // What the container mounts below it must not appear on the host.
+    // The container's submounts must not propagate to the host.
     let attributes = if read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
     let changed = own_program::change(&tree, attributes, libc::MS_SLAVE);
     if read_only {

@@ -1,47 +1,47 @@
 //! Finds, signals and kills the processes of containers.
 
-pub(crate) mod leftovers;
-pub(crate) mod process_tree;
+pub mod orphans;
+pub mod process_tree;
 
-use api::v1::ContainerId;
+use mesos_api::v1::ContainerId;
 use nix::sys::signal::Signal;
 
-pub(crate) use self::process_tree::ProcessTrees;
-pub use self::process_tree::Stat;
+pub use self::process_tree::{ProcessTrees, Stat};
 
 /// Tracks the processes of containers. A container consists of the processes that the agent started for it and all
 /// their descendants, even if they change their parent, session or environment.
 ///
 /// Every method may block.
-pub(crate) trait Tracker: Send + Sync + 'static {
-    /// Adds a process that this program has just started for the container. The caller waits for its end. It must stay in
-    /// this program's session until it is added.
+pub trait Tracker: Send + Sync + 'static {
+    /// Adds a process that the agent has just spawned for the container. The caller reaps it. The process
+    /// must stay in the agent's session until it is added.
     fn add(&self, container: &ContainerId, pid: u32);
 
-    /// Adds the logger that this program has just started for the container. It is not one of the container's processes, and
-    /// gets no signals. [`Tracker::end`] waits until it has written the last output, and reaps it.
+    /// Adds the logger that the agent has just spawned for the container. The logger is not one of the
+    /// container's processes and receives no signals. [`Tracker::kill_and_wait`] waits for it to flush the output, and
+    /// reaps it.
     fn add_logger(&self, container: &ContainerId, pid: u32);
 
-    /// Adds the first process of a container that an earlier agent has started. False if it has ended.
+    /// Adds the first process of a container from a previous agent run. Returns false if the process has
+    /// exited.
     fn adopt(&self, container: &ContainerId, pid: u32) -> bool;
 
-    /// Forgets the container. Its processes go on.
+    /// Stops tracking the container. Its processes keep running.
     fn leave(&self, container: &ContainerId);
 
-    /// A process that was started for the container has ended before the container, and was reaped. Another process may
-    /// get its pid.
+    /// Forgets a process that exited before its container and has been reaped, because its pid may be reused.
     fn collected(&self, container: &ContainerId, pid: u32);
 
-    /// The processes of the container.
+    /// Returns the pids of the container's processes.
     fn processes(&self, container: &ContainerId) -> Vec<u32>;
 
-    /// Sends a signal to all of them. Those that are forked meanwhile may be missed.
+    /// Sends a signal to all of the container's processes. May miss processes that are forked concurrently.
     fn signal(&self, container: &ContainerId, signal: Signal);
 
-    /// Kills all of them, including those that are forked meanwhile.
+    /// Kills all of the container's processes, including those forked concurrently.
     fn kill(&self, container: &ContainerId);
 
-    /// Kills all remaining processes of the container, and waits until they are gone. Returns false if some are still
-    /// there after many attempts.
-    fn end(&self, container: &ContainerId) -> bool;
+    /// Kills the container's remaining processes and waits until they are gone. Returns false if some survive
+    /// many attempts.
+    fn kill_and_wait(&self, container: &ContainerId) -> bool;
 }

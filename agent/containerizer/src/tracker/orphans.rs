@@ -1,5 +1,5 @@
-//! Kills the processes that an earlier agent has left running and that the new one does not take over, before it starts
-//! in the same `work_dir`.
+//! Kills orphans at agent startup: processes that a previous agent in the same `work_dir` left running and
+//! that the new agent does not recover.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -9,23 +9,24 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::process_tree::{self, Stat};
-use crate::checkpoint::{CheckpointError, FORKED_PID, Layout, SENTINEL, Write};
+use mesos_checkpoint::{CheckpointError, FORKED_PID, Layout, SENTINEL, Write};
 
-/// How long killed processes may take to disappear. A process that takes longer is blocked in the kernel, and runs no
-/// more code of its own.
+use super::process_tree::{self, Stat};
+
+/// How long to wait for killed processes to exit. A process that takes longer is blocked in the kernel and
+/// runs no more user code.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(5);
-/// The file beside that of the pid.
+/// The file, next to the pid file, that holds the process's start time.
 const STARTED: &str = "forked.started";
 
-/// Kills them and returns their number. Containers with their sandbox in `kept` go on. Blocks until the others are gone.
-/// No agent may use the `work_dir` meanwhile.
+/// Kills the orphans, blocks until they are gone, and returns their count. Containers whose sandbox is in
+/// `kept` keep running. No other agent may use the `work_dir` meanwhile.
 ///
-/// The checkpoints in `recovered` get no sentinel: their last updates may not be acknowledged yet. A container with an image
-/// has its sandbox at `in_image`.
+/// The runs in `recovered` get no sentinel, because their last status updates may still be unacknowledged.
+/// `in_image` is the sandbox's path inside containers with an image.
 #[expect(clippy::disallowed_methods, reason = "it runs before there is an actor")]
-pub(crate) fn end(
+pub fn kill_all(
     layout: &Layout,
     in_image: &Path,
     boot_id: &str,
@@ -33,7 +34,7 @@ pub(crate) fn end(
     recovered: &BTreeSet<PathBuf>,
 ) -> usize {
     let mut runs = unfinished_runs(layout);
-    // `meta` has the same directories as `work_dir`.
+    // `meta` mirrors the directory structure of `work_dir`.
     let sandbox = |run: &Path| run.strip_prefix(layout.meta()).map(|run| layout.work_dir().join(run));
     runs.retain(|run| sandbox(run).is_ok_and(|sandbox| !kept.contains(&sandbox)));
     let same_boot = fs::read_to_string(layout.boot_id()).is_ok_and(|then| then == boot_id);
@@ -50,7 +51,7 @@ pub(crate) fn end(
         let left: BTreeSet<u32> = left.filter(|pid| is_alive(*pid)).collect();
         if left.is_empty() || Instant::now() > deadline {
             if !left.is_empty() {
-                tracing::error!(?left, "processes of an earlier agent are still there after SIGKILL");
+                tracing::error!(?left, "processes of an earlier agent survived SIGKILL");
             }
             break;
         }
@@ -61,14 +62,15 @@ pub(crate) fn end(
     }
     for run in runs.iter().filter(|run| !recovered.contains(*run)) {
         if let Err(error) = Write::marker(run.join(SENTINEL)).perform() {
-            tracing::warn!(%error, "could not mark a container of an earlier agent as ended; the next start checks it again");
+            tracing::warn!(%error, "could not mark a container of an earlier agent as terminated; the next start checks it again");
         }
     }
     killed.len()
 }
 
-/// Whether containers of an agent of Apache Mesos run in this `work_dir`. It notes their pids, but not when they started.
-pub(crate) fn are_of_apache(layout: &Layout, boot_id: &str) -> bool {
+/// Returns whether containers of an Apache Mesos agent are running in this `work_dir`. That agent checkpoints
+/// pids without start times.
+pub fn has_apache_containers(layout: &Layout, boot_id: &str) -> bool {
     let is_inside = |pid: u32| sandbox_of(pid).is_some_and(|sandbox| sandbox.starts_with(layout.work_dir()));
     let runs = |run: &PathBuf| {
         let file = run.join(FORKED_PID);
@@ -88,36 +90,37 @@ fn is_alive(pid: u32) -> bool {
 fn unfinished_runs(layout: &Layout) -> Vec<PathBuf> {
     let directories = |path: PathBuf| {
         let entries = fs::read_dir(path).into_iter().flatten().flatten();
-        // `latest` is a link to one of the others.
+        // Skip the `latest` symlink.
         entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path())
     };
     let agents: Vec<PathBuf> = directories(layout.meta().join("slaves")).collect();
     let mut runs = ["frameworks", "executors", "runs"].into_iter().fold(agents, |above, part| {
         above.into_iter().flat_map(|directory| directories(directory.join(part))).collect()
     });
-    // Containers without an executor.
+    // Standalone containers.
     runs.extend(directories(layout.meta().join("containers")));
     runs.retain(|run| !run.join(SENTINEL).exists());
     runs
 }
 
-/// The pid of a container's first process, from its file. `None` if it has ended, even if another process has that pid now:
-/// the time of its start, in ticks since the boot, is noted beside it. The time of day would not do, as it may be set.
-pub(crate) fn forked(file: &Path) -> Option<u32> {
+/// Reads the pid of a container's first process from its pid file. Returns `None` if the process has exited.
+/// Pid reuse is detected by comparing the start time, in clock ticks since boot because the wall clock can be
+/// changed.
+pub fn forked(file: &Path) -> Option<u32> {
     let pid = fs::read_to_string(file).ok()?.trim().parse().ok()?;
     let started: u64 = fs::read_to_string(file.with_file_name(STARTED)).ok()?.parse().ok()?;
     let stat = Stat::of(pid)?;
     (stat.started_ticks == started && stat.state != 'Z').then_some(pid)
 }
 
-/// Notes the first process of a container for [`forked`].
-pub(crate) fn note_forked(file: &Path, pid: u32) -> Result<(), CheckpointError> {
+/// Checkpoints the pid and start time of a container's first process for [`forked`].
+pub(crate) fn checkpoint_pid(file: &Path, pid: u32) -> Result<(), CheckpointError> {
     let started = Stat::of(pid).map_or(0, |stat| stat.started_ticks);
     Write::text(file.with_file_name(STARTED), started.to_string()).perform()?;
     Write::text(file.to_owned(), pid.to_string()).perform()
 }
 
-/// The sandbox that a process names in its environment.
+/// Returns the sandbox in a process's `MESOS_DIRECTORY`.
 fn sandbox_of(pid: u32) -> Option<PathBuf> {
     let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
     let mut variables = environment.split(|byte| *byte == 0);
@@ -125,18 +128,18 @@ fn sandbox_of(pid: u32) -> Option<PathBuf> {
     Some(OsStr::from_bytes(sandbox).into())
 }
 
-/// Kills the processes with a sandbox below this directory.
-pub(crate) fn kill_below(directory: &Path) {
+/// Kills the processes whose sandbox is under this directory.
+pub fn kill_below(directory: &Path) {
     let is_below = |pid: &u32| sandbox_of(*pid).is_some_and(|sandbox| sandbox.starts_with(directory));
     for pid in process_tree::all().into_iter().filter(is_below) {
         process_tree::kill_any_tree(pid);
     }
 }
 
-/// The processes whose `MESOS_DIRECTORY` is a sandbox in this `work_dir`, but not one of those `kept`.
+/// Returns the processes whose `MESOS_DIRECTORY` is a sandbox in this `work_dir` that is not in `kept`.
 fn in_sandboxes_of(layout: &Layout, in_image: &Path, kept: &BTreeSet<PathBuf>) -> Vec<u32> {
     let sandboxes = ["slaves", "containers"].map(|part| layout.work_dir().join(part));
-    // In another container, the same path may be another directory.
+    // Compare inodes, because in another mount namespace the same path may be a different directory.
     let sees = |pid: u32, ours: &Path, theirs: &Path| {
         let place = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
         let theirs = Path::new(&format!("/proc/{pid}/root")).join(theirs.strip_prefix("/").unwrap_or(theirs));
@@ -162,20 +165,21 @@ mod tests {
     use std::io::Write as _;
     use std::process::Child;
 
+    use mesos_testkit::eventually;
+
     use super::*;
 
     fn sleeper(directory: &str) -> Child {
         let (mut command, go) = process_tree::in_own_session("exec sleep 1000");
         let child = command.env("MESOS_DIRECTORY", directory).spawn().unwrap();
-        // Otherwise another test in this program may kill it as an orphan.
+        // Otherwise another test in this process may kill it as an orphan.
         process_tree::mark(child.id()).unwrap();
         writeln!(&go).unwrap();
-        let deadline = Instant::now() + TIMEOUT;
         // Its environment reads as empty during each `exec`, so wait until the last one is over.
         let name = || fs::read_to_string(format!("/proc/{}/comm", child.id())).unwrap();
-        while name() != "sleep\n" || sandbox_of(child.id()).is_none() {
-            assert!(Instant::now() < deadline, "it did not begin to sleep");
-        }
+        eventually(TIMEOUT, "the child runs `sleep`", || {
+            name() == "sleep\n" && sandbox_of(child.id()).is_some()
+        });
         child
     }
 
@@ -187,10 +191,10 @@ mod tests {
         let mut child = sleeper(&format!("{}/slaves/S0/frameworks/F", directory.path().display()));
         Write::text(layout.boot_id(), "boot\n").perform().unwrap();
         Write::text(run.join(FORKED_PID), child.id().to_string()).perform().unwrap();
-        assert!(are_of_apache(&layout, "boot"));
-        assert!(!are_of_apache(&layout, "another"));
-        note_forked(&run.join(FORKED_PID), child.id()).unwrap();
-        assert!(!are_of_apache(&layout, "boot"), "an agent of ours has started it");
+        assert!(has_apache_containers(&layout, "boot"));
+        assert!(!has_apache_containers(&layout, "another"));
+        checkpoint_pid(&run.join(FORKED_PID), child.id()).unwrap();
+        assert!(!has_apache_containers(&layout, "boot"), "an agent of ours has started it");
         child.kill().unwrap();
         child.wait().unwrap();
     }
@@ -201,7 +205,7 @@ mod tests {
         let layout = Layout::new(directory.path());
         let run = |id: &str| layout.agent_meta(&"S0".into()).join("frameworks/F/executors/e/runs").join(id);
         let note = |id: &str, child: &Child| {
-            note_forked(&run(id).join(FORKED_PID), child.id()).unwrap();
+            checkpoint_pid(&run(id).join(FORKED_PID), child.id()).unwrap();
         };
         Write::text(layout.boot_id(), "boot").perform().unwrap();
         let mut named = sleeper("");
@@ -218,7 +222,7 @@ mod tests {
         let mut taken_over = sleeper(&format!("{}/slaves/S0/kept", directory.path().display()));
         let kept = BTreeSet::from([directory.path().join("slaves/S0/kept")]);
 
-        assert_eq!(end(&layout, Path::new("/mnt"), "boot", &kept, &BTreeSet::new()), 2);
+        assert_eq!(kill_all(&layout, Path::new("/mnt"), "boot", &kept, &BTreeSet::new()), 2);
         for ended in [&mut named, &mut inside] {
             assert!(!ended.wait().unwrap().success());
         }
@@ -228,6 +232,6 @@ mod tests {
             others.wait().unwrap();
         }
         assert!(unfinished_runs(&layout).is_empty(), "every container has a sentinel");
-        assert_eq!(end(&layout, Path::new("/mnt"), "boot", &kept, &BTreeSet::new()), 0);
+        assert_eq!(kill_all(&layout, Path::new("/mnt"), "boot", &kept, &BTreeSet::new()), 0);
     }
 }

@@ -1,15 +1,15 @@
 //! Process trees: finds the descendants of a process, and kills a whole tree.
 //!
-//! No process can leave the tree of its container. The container's first process adopts its orphaned descendants
-//! (`PR_SET_CHILD_SUBREAPER`), so they stay below it while it lives, even after `setsid` or a double fork. This program
-//! is a subreaper, too, so the processes that a first process leaves behind become children of this program.
+//! No process can escape its container's tree. The container's first process is a subreaper
+//! (`PR_SET_CHILD_SUBREAPER`; see prctl(2)), so orphaned descendants stay under it even after `setsid` or a
+//! double fork. The agent process is also a subreaper, so it adopts whatever a first process leaves behind.
 //!
-//! Such orphans must be distinguished from the first processes of running containers, which may belong to another agent
-//! in the same program. So each first process is marked, see [`mark`]. Every other child of this program in another
-//! session is an orphan.
+//! These orphans must be distinguished from the first processes of running containers, which may belong to
+//! another agent in the same OS process. Each first process is therefore marked; see `mark`. Any unmarked
+//! child in a different session is an orphan.
 //!
-//! Loggers and terminals of containers are children of this program, too. They stay in its session, in process groups of
-//! their own.
+//! The containers' loggers and terminals are also children of the agent process. They stay in its session, in
+//! their own process groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,27 +17,28 @@ use std::io::{self, Read as _};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use api::v1::ContainerId;
+use mesos_api::v1::ContainerId;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpgrp, getsid};
+use procfs::FromRead;
 use rustix::process::{Resource, Rlimit, WaitId, WaitIdOptions, getrlimit, prlimit, waitid};
 
 use super::Tracker;
 
-/// How many times to search for remaining processes of a container. Each round kills all that it finds, so many rounds
-/// mean a very busy machine, or a process that forks faster than it can be killed.
+/// The maximum number of sweeps for a container's remaining processes. Each sweep kills everything it finds,
+/// so many sweeps mean a very busy host or a process that forks faster than it can be killed.
 const SWEEP_ROUNDS_MAX: usize = 2_500;
-/// The pause between rounds: the time that a killed process takes to disappear.
+/// The pause between sweeps: roughly the time that a killed process takes to exit.
 const SWEEP_PAUSE: Duration = Duration::from_millis(2);
-/// How many pauses the end of a container waits for its logger, which has at most two full pipes left to write.
+/// How many pauses container cleanup waits for the logger, which has at most two full pipes left to write.
 const LOGGER_PAUSES_MAX: usize = 2_500;
 
 /// The containers of one agent, each a process tree.
 #[derive(Default)]
-pub(crate) struct ProcessTrees {
-    /// The pids of the started processes, with their container, until the container has ended.
+pub struct ProcessTrees {
+    /// The spawned processes by pid, kept until their container terminates.
     started: Mutex<BTreeMap<u32, Started>>,
     /// The pids of the loggers, with their container.
     loggers: Mutex<BTreeMap<u32, ContainerId>>,
@@ -46,22 +47,23 @@ pub(crate) struct ProcessTrees {
 /// A process that was started for a container.
 struct Started {
     container: ContainerId,
-    /// Set if an earlier agent has started it.
+    /// Set if a previous agent run started the process.
     adopted: Option<Adopted>,
 }
 
-/// The first process of a container of an earlier agent. The agent is not its parent, unless both are in one program.
+/// The first process of a recovered container. The agent is not its parent, unless the previous agent ran in
+/// the same OS process.
 #[derive(Clone, Copy)]
 struct Adopted {
     started_ticks: u64,
-    /// See [`mark`]. All processes of the container have it.
+    /// See [`mark`]. All of the container's processes inherit it.
     mark: u64,
-    /// It adopts the processes that the first one leaves behind.
+    /// The parent, which adopts the processes that the first process leaves behind.
     parent: u32,
 }
 
 impl Started {
-    /// Whether this is still the process with that pid.
+    /// Returns whether `pid` still refers to this process.
     fn is(&self, pid: u32) -> bool {
         match self.adopted {
             None => is_marked(pid),
@@ -72,8 +74,8 @@ impl Started {
 }
 
 impl ProcessTrees {
-    /// Makes this program adopt orphans from now on.
-    pub(crate) fn new() -> ProcessTrees {
+    /// Creates a tracker and makes this process a subreaper.
+    pub fn new() -> ProcessTrees {
         if let Err(error) = adopt_orphans() {
             tracing::error!(%error, "cannot adopt orphans: processes may outlive their container");
         }
@@ -88,7 +90,7 @@ impl ProcessTrees {
         self.loggers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for the container's logger to exit, for so many pauses at most, and forgets it.
+    /// Waits up to `n_pauses` pauses for the container's logger to exit, then forgets it.
     #[expect(clippy::disallowed_methods, reason = "it does not run on an actor's thread")]
     fn release_logger(&self, container: &ContainerId, n_pauses: usize) {
         let Some(pid) = self.loggers().iter().find(|(_, of)| *of == container).map(|(pid, _)| *pid) else {
@@ -101,21 +103,21 @@ impl ProcessTrees {
             std::thread::sleep(SWEEP_PAUSE);
         }
         if is_marked(pid) {
-            // Without its mark, it is reaped with the orphans of a later container.
+            // Clear the mark, so that the logger is reaped with a later container's orphans.
             let none = Rlimit { current: Some(0), maximum: Some(0) };
             let _ = prlimit(rustix::process::Pid::from_raw(pid as i32), Resource::Locks, none);
         }
         self.loggers().retain(|_, of| of != container);
     }
 
-    /// The processes started for the container that still run, or are not reaped yet.
+    /// Returns the processes spawned for the container that are still running or not yet reaped.
     fn roots(&self, container: &ContainerId) -> Vec<u32> {
         let started = self.started();
         let roots = started.iter().filter(|(pid, it)| it.container == *container && it.is(**pid));
         roots.map(|(pid, _)| *pid).collect()
     }
 
-    /// Takes the processes started for the container out of the table.
+    /// Removes and returns the processes spawned for the container.
     fn take(&self, container: &ContainerId) -> BTreeMap<u32, Started> {
         let mut started = self.started();
         let pids: Vec<u32> =
@@ -123,8 +125,8 @@ impl ProcessTrees {
         pids.iter().filter_map(|pid| started.remove_entry(pid)).collect()
     }
 
-    /// The remaining processes of ended containers, from all agents in this program. Also loggers and terminals that have
-    /// ended, because nobody else reaps them.
+    /// Returns the leftover processes of terminated containers, for all agents in this OS process. Includes
+    /// exited loggers and terminals, which nothing else reaps.
     fn orphans(&self) -> Vec<u32> {
         let own_session = getsid(None).map_or(0, |session| session.as_raw() as u32);
         let own_group = getpgrp().as_raw() as u32;
@@ -135,7 +137,7 @@ impl ProcessTrees {
             let (started, loggers) = (self.started(), self.loggers());
             found.retain(|pid| !started.contains_key(pid) && !loggers.contains_key(pid));
         }
-        // Check the session before the mark: a first process is marked before it leaves this program's session.
+        // Check the session before the mark: a first process is marked before it leaves the agent's session.
         found.retain(|pid| Stat::of(*pid).is_some_and(is_orphan) && !is_marked(*pid));
         found
     }
@@ -152,9 +154,9 @@ impl Tracker for ProcessTrees {
 
     fn add_logger(&self, container: &ContainerId, pid: u32) {
         self.loggers().insert(pid, container.clone());
-        // So that no other agent in this program reaps it, and frees its pid.
+        // Mark it so that no other agent in this OS process reaps it and frees its pid.
         if let Err(error) = mark(pid) {
-            tracing::warn!(pid, %error, "cannot mark a logger; the end of its container will not wait for it");
+            tracing::warn!(pid, %error, "cannot mark a logger; container cleanup will not wait for it");
         }
     }
 
@@ -189,7 +191,7 @@ impl Tracker for ProcessTrees {
     }
 
     #[expect(clippy::disallowed_methods, reason = "it does not run on an actor's thread")]
-    fn end(&self, container: &ContainerId) -> bool {
+    fn kill_and_wait(&self, container: &ContainerId) -> bool {
         let started = self.take(container);
         let adopted: Vec<Adopted> = started.values().filter_map(|it| it.adopted).collect();
         for round in 0..SWEEP_ROUNDS_MAX {
@@ -198,7 +200,7 @@ impl Tracker for ProcessTrees {
             }
             let roots = started.iter().filter(|(pid, it)| it.is(**pid)).map(|(pid, _)| *pid);
             let left: BTreeSet<u32> =
-                roots.chain(self.orphans()).chain(adopted.iter().flat_map(left_behind)).collect();
+                roots.chain(self.orphans()).chain(adopted.iter().flat_map(surviving_processes)).collect();
             if left.is_empty() {
                 self.release_logger(container, LOGGER_PAUSES_MAX);
                 return true;
@@ -211,26 +213,27 @@ impl Tracker for ProcessTrees {
                 }
             }
         }
-        tracing::error!(left = ?self.orphans(), "orphans of a container are still there after SIGKILL");
+        tracing::error!(left = ?self.orphans(), "orphans of a container survived SIGKILL");
         self.release_logger(container, 0);
         false
     }
 }
 
-/// Kills the containers that were being started when the agent ended.
+/// Kills the containers that were being launched when the agent shut down.
 impl Drop for ProcessTrees {
     fn drop(&mut self) {
         let left: BTreeSet<ContainerId> = self.started().values().map(|it| it.container.clone()).collect();
         for container in &left {
-            self.end(container);
+            self.kill_and_wait(container);
         }
     }
 }
 
-/// Marks a child of this program as the first process of a container.
+/// Marks a child of this process as the first process of a container.
 ///
-/// The mark is the process's limit of file locks (RLIMIT_LOCKS), which Linux ignores since 2.4.25. Descendants inherit
-/// it, but the value contains the pids of this program and of the child, so only the child itself matches.
+/// The mark is stored in RLIMIT_LOCKS, which Linux has ignored since 2.4.25 (see getrlimit(2)). Descendants
+/// inherit it, but the value encodes the pids of this process and of the child, so only the child itself
+/// matches.
 pub(super) fn mark(pid: u32) -> io::Result<()> {
     let mark = Some(mark_of(pid));
     let child = rustix::process::Pid::from_raw(pid as i32);
@@ -238,10 +241,11 @@ pub(super) fn mark(pid: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// The mark is lower than this program's own limit, because only root can raise a limit.
+/// Returns the mark for a child. It is below this process's own limit, because only root can raise a hard
+/// limit.
 fn mark_of(pid: u32) -> u64 {
     let own = getrlimit(Resource::Locks).maximum.unwrap_or(u64::MAX).min(1 << 62);
-    // Linux has no pids of more than 22 bits.
+    // Linux pids have at most 22 bits.
     own.saturating_sub(1 + (u64::from(std::process::id()) << 22 | u64::from(pid)))
 }
 
@@ -249,15 +253,16 @@ fn is_marked(pid: u32) -> bool {
     mark_on(pid) == Some(mark_of(pid))
 }
 
-/// The mark of a process. Its descendants have it, too.
+/// Reads the mark that a process has or has inherited.
 fn mark_on(pid: u32) -> Option<u64> {
+    // Not procfs, which would parse every limit of each candidate process for this one value.
     let limits = read(&format!("/proc/{pid}/limits")).ok()?;
     let locks = limits.lines().find_map(|line| line.strip_prefix("Max file locks"))?;
     locks.split_ascii_whitespace().nth(1)?.parse().ok()
 }
 
-/// The processes that the first process of an adopted container has left behind.
-fn left_behind(adopted: &Adopted) -> Vec<u32> {
+/// Returns the processes that a recovered container's first process left behind.
+fn surviving_processes(adopted: &Adopted) -> Vec<u32> {
     let mut found = children(adopted.parent);
     found.retain(|pid| {
         mark_on(*pid) == Some(adopted.mark) && Stat::of(*pid).is_some_and(|stat| stat.state != 'Z')
@@ -265,23 +270,23 @@ fn left_behind(adopted: &Adopted) -> Vec<u32> {
     found
 }
 
-/// From now on, orphaned descendants become children of this process.
+/// Makes this process a subreaper, so that orphaned descendants become its children.
 pub(crate) fn adopt_orphans() -> io::Result<()> {
     nix::sys::prctl::set_child_subreaper(true).map_err(io::Error::from)
 }
 
-/// Whether this process has children, zombies included. Much cheaper than a look at `/proc`.
+/// Returns whether this process has children, including zombies. Much cheaper than scanning `/proc`.
 pub(crate) fn has_children() -> bool {
-    // Also those that send no signal at their end.
+    // `__WALL` includes children that send no signal on exit.
     let all = WaitIdOptions::from_bits_retain(nix::libc::__WALL as u32);
     let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT | all;
     !matches!(waitid(WaitId::All, peek), Err(rustix::io::Errno::CHILD))
 }
 
-/// Reads a file of `/proc`. These have no size, so `fs::read_to_string` would read them in many small pieces.
+/// Reads a `/proc` file. These report size 0, so `fs::read_to_string` would use many small reads.
 fn read(path: &str) -> io::Result<String> {
     let mut bytes = Vec::with_capacity(4096);
-    // With `take` there is no call that asks for the size.
+    // `take` avoids the system calls that query the size.
     fs::File::open(path)?.take(u64::MAX).read_to_end(&mut bytes)?;
     // A process can give itself a name that is not UTF-8.
     Ok(String::from_utf8_lossy(&bytes).into_owned())
@@ -291,13 +296,13 @@ fn parse_pids(text: &str) -> impl Iterator<Item = u32> {
     text.split_ascii_whitespace().filter_map(|pid| pid.parse().ok())
 }
 
-/// The pids in a directory of `/proc`.
+/// Returns the numeric entries of a `/proc` directory.
 fn pids_in(directory: &str) -> Vec<u32> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
-/// All processes.
+/// Returns the pids of all processes.
 pub(crate) fn all() -> Vec<u32> {
     pids_in("/proc")
 }
@@ -309,7 +314,7 @@ fn children(pid: u32) -> Vec<u32> {
         match read(&format!("/proc/{pid}/task/{thread}/children")) {
             Ok(list) => found.extend(parse_pids(&list)),
             Err(_) if fs::exists("/proc/thread-self/children").unwrap_or(false) => {}
-            // This kernel does not list the children of a thread.
+            // This kernel has no `children` files, so scan all processes.
             Err(_) => {
                 let is_child = |child: &u32| Stat::of(*child).is_some_and(|stat| stat.parent == pid);
                 return all().into_iter().filter(is_child).collect();
@@ -331,44 +336,47 @@ pub(crate) fn descendants(pid: u32) -> Vec<u32> {
     found
 }
 
-/// The fields of `/proc/<pid>/stat` that the agent uses.
+/// The fields of `/proc/<pid>/stat` that the agent uses. See proc(5).
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Stat {
-    pub(crate) parent: u32,
-    pub(crate) group: u32,
-    pub(crate) session: u32,
+    /// The parent's pid.
+    pub parent: u32,
+    /// The process group id.
+    pub group: u32,
+    /// The session id.
+    pub session: u32,
     /// `R`, `S`, `Z` and so on.
-    pub(crate) state: char,
-    /// Time in user mode, in clock ticks, with that of children it has waited for.
-    pub(crate) user_ticks: u64,
-    /// Time in the kernel, likewise.
-    pub(crate) system_ticks: u64,
-    pub(crate) threads: u32,
-    pub(crate) resident_pages: u64,
-    /// Its start time, in clock ticks after the boot.
-    pub(crate) started_ticks: u64,
+    pub state: char,
+    /// User CPU time in clock ticks, including reaped children.
+    pub user_ticks: u64,
+    /// System CPU time in clock ticks, including reaped children.
+    pub system_ticks: u64,
+    /// The number of threads.
+    pub threads: u32,
+    /// The resident set size, in pages.
+    pub resident_pages: u64,
+    /// The start time, in clock ticks since boot.
+    pub started_ticks: u64,
 }
 
 impl Stat {
-    /// Reads the file; `None` if there is no such process.
+    /// Reads a process's stat file. Returns `None` if there is no such process.
     pub(crate) fn of(pid: u32) -> Option<Stat> {
         Stat::parse(&read(&format!("/proc/{pid}/stat")).ok()?)
     }
 
     fn parse(text: &str) -> Option<Stat> {
-        // The name is in parentheses, and may itself contain spaces and parentheses.
-        let fields: Vec<&str> = text[text.rfind(')')? + 1..].split_ascii_whitespace().collect();
-        let number = |at: usize| fields.get(at)?.parse::<u64>().ok();
+        let stat = procfs::process::Stat::from_read(text.as_bytes()).ok()?;
         Some(Stat {
-            state: fields.first()?.chars().next()?,
-            parent: number(1)? as u32,
-            group: number(2)? as u32,
-            session: number(3)? as u32,
-            user_ticks: number(11)? + number(13)?,
-            system_ticks: number(12)? + number(14)?,
-            threads: number(17)? as u32,
-            resident_pages: number(21)?,
-            started_ticks: number(19)?,
+            state: stat.state,
+            parent: stat.ppid.try_into().ok()?,
+            group: stat.pgrp.try_into().ok()?,
+            session: stat.session.try_into().ok()?,
+            user_ticks: stat.utime.checked_add_signed(stat.cutime)?,
+            system_ticks: stat.stime.checked_add_signed(stat.cstime)?,
+            threads: stat.num_threads.try_into().ok()?,
+            resident_pages: stat.rss,
+            started_ticks: stat.starttime,
         })
     }
 }
@@ -379,25 +387,25 @@ pub(crate) fn ticks_per_second() -> f64 {
 }
 
 fn signal(pid: u32, signal: Signal) {
-    // The process may have ended already. If the signal failed for another reason, the next round finds the process
-    // again.
+    // The process may have exited already. If the signal failed for another reason, the next sweep finds the
+    // process again.
     let _ = kill(Pid::from_raw(pid as i32), signal);
 }
 
 /// Sends a signal to all descendants of `pid`, but not to `pid` itself. Processes that are forked meanwhile may be
 /// missed.
-pub(crate) fn signal_descendants(pid: u32, with: Signal) {
+pub fn signal_descendants(pid: u32, with: Signal) {
     for descendant in descendants(pid) {
         signal(descendant, with);
     }
 }
 
-/// Kills `top`, a child of this process, and all its descendants. Stops them first, parents before children, until
-/// there are no new ones, because a stopped process cannot fork.
+/// Kills `top`, a child of this process, and all its descendants. First stops them with SIGSTOP, parents
+/// before children, until no new ones appear, because a stopped process cannot fork.
 ///
-/// A child keeps its pid until this process has reaped it. If `top` is not a child any more, another process has its
-/// pid, and nothing is killed.
-pub(crate) fn kill_tree(top: u32) {
+/// A child keeps its pid until it is reaped. If `top` is no longer a child, the pid may have been reused, and
+/// nothing is killed.
+pub fn kill_tree(top: u32) {
     if Stat::of(top).is_none_or(|stat| stat.parent != std::process::id()) {
         return;
     }
@@ -411,7 +419,7 @@ pub(crate) fn kill_any_tree(top: u32) -> BTreeSet<u32> {
 }
 
 /// Kills all descendants of `pid`, but not `pid` itself.
-pub(crate) fn kill_descendants(pid: u32) {
+pub fn kill_descendants(pid: u32) {
     if pid != std::process::id() || has_children() {
         kill_all(pid, BTreeSet::new());
     }
@@ -433,7 +441,8 @@ fn kill_all(top: u32, mut stopped: BTreeSet<u32>) -> BTreeSet<u32> {
     stopped
 }
 
-/// A shell command that begins a session of its own once a line is written to the pipe, as the launcher does.
+/// Returns a shell command that starts a new session once a line is written to the pipe, as the launcher
+/// does.
 #[cfg(test)]
 pub(crate) fn in_own_session(script: &str) -> (std::process::Command, io::PipeWriter) {
     let (waits, go) = io::pipe().unwrap();
@@ -447,11 +456,14 @@ mod tests {
     use std::io::Write as _;
     use std::process::Command;
 
+    use mesos_testkit::eventually;
+
     use super::*;
 
     #[test]
     fn a_stat_line_is_read_whatever_the_process_is_called() {
-        let line = "42 (a) b) S 7 42 40 0 -1 4194560 500 900 0 0 11 22 33 44 20 0 3 0 12345 9999 77 1844 0";
+        let line = "42 (a) b) S 7 42 40 0 -1 4194560 500 900 0 0 11 22 33 44 20 0 3 0 12345 9999 77 1844 0 \
+                    0 0 0 0 0 0 0 0 0 0 0 17 1 0 0 0 0 0 0 0 0 0 0 0 0 0\n";
         let stat = Stat::parse(line).unwrap();
         assert_eq!((stat.parent, stat.group, stat.session, stat.state), (7, 42, 40, 'S'));
         assert_eq!((stat.user_ticks, stat.system_ticks), (11 + 33, 22 + 44));
@@ -459,15 +471,19 @@ mod tests {
         assert_eq!(Stat::parse("42 (x"), None);
     }
 
-    fn until(what: &str, state: impl Fn() -> bool) {
-        let deadline = std::time::Instant::now() + Duration::from_secs(20);
-        while !state() {
-            assert!(std::time::Instant::now() < deadline, "waited for: {what}");
-        }
+    #[test]
+    fn a_process_name_need_not_be_utf8() {
+        std::thread::spawn(|| {
+            nix::sys::prctl::set_name(c"\xff) (\n\xfe").unwrap();
+            let stat = Stat::of(nix::unistd::gettid().as_raw() as u32).unwrap();
+            assert_eq!(stat.parent, std::os::unix::process::parent_id());
+        })
+        .join()
+        .unwrap();
     }
 
     #[test]
-    fn ending_a_container_kills_its_orphans_but_no_process_of_another_agent() {
+    fn cleanup_kills_orphans_but_not_another_agents_processes() {
         let (ours, theirs) = (ProcessTrees::new(), ProcessTrees::new());
         let container = ContainerId::from("c");
         let [first, _] = [&ours, &theirs].map(|trees| {
@@ -475,17 +491,17 @@ mod tests {
             let pid = command.spawn().unwrap().id();
             trees.add(&container, pid);
             writeln!(&go).unwrap();
-            until("both processes", || trees.processes(&container).len() == 2);
+            eventually(Duration::from_secs(20), "both processes", || trees.processes(&container).len() == 2);
             pid
         });
         let orphan = ours.processes(&container)[1];
         signal(first, Signal::SIGKILL);
         waitpid(Pid::from_raw(first as i32), None).unwrap();
-        assert!(ours.end(&container));
+        assert!(ours.kill_and_wait(&container));
         assert_eq!(Stat::of(orphan), None);
         let others = theirs.processes(&container);
         assert_eq!(others.len(), 2);
-        // The containers of an agent end with it.
+        // Dropping a tracker kills its containers.
         drop(theirs);
         assert!(others.into_iter().all(|pid| Stat::of(pid).is_none()));
     }
@@ -493,10 +509,7 @@ mod tests {
     #[test]
     fn nothing_but_a_child_of_this_process_is_killed() {
         let mut child = Command::new("/bin/sh").args(["-c", "sleep 100 & wait"]).spawn().unwrap();
-        let deadline = std::time::Instant::now() + Duration::from_secs(10);
-        while descendants(child.id()).is_empty() {
-            assert!(std::time::Instant::now() < deadline, "the grandchild never came");
-        }
+        eventually(Duration::from_secs(10), "the grandchild starts", || !descendants(child.id()).is_empty());
         let grandchild = descendants(child.id())[0];
         kill_tree(grandchild);
         let stat = Stat::of(grandchild).unwrap();
@@ -508,16 +521,13 @@ mod tests {
     #[test]
     fn a_grandchild_is_killed_with_its_tree() {
         let mut child = Command::new("/bin/sh").args(["-c", "sleep 100 & wait"]).spawn().unwrap();
-        let deadline = std::time::Instant::now() + Duration::from_secs(10);
-        while descendants(child.id()).is_empty() {
-            assert!(std::time::Instant::now() < deadline, "the grandchild never came");
-        }
+        eventually(Duration::from_secs(10), "the grandchild starts", || !descendants(child.id()).is_empty());
         let grandchild = descendants(child.id())[0];
         assert!(descendants(std::process::id()).contains(&grandchild));
         kill_tree(child.id());
         child.wait().unwrap();
-        while Stat::of(grandchild).is_some_and(|stat| stat.state != 'Z') {
-            assert!(std::time::Instant::now() < deadline, "the grandchild was not killed");
-        }
+        eventually(Duration::from_secs(10), "the grandchild is killed", || {
+            Stat::of(grandchild).is_none_or(|stat| stat.state == 'Z')
+        });
     }
 }

@@ -1,43 +1,43 @@
-//! What the checks of one task have found, and what its framework is told.
+//! Tracks the results of one task's check and health check, and decides what to report to its framework.
 
-use api::v1::task_status::Reason;
-use api::v1::{CheckStatusInfo, TaskInfo, TaskStatus};
 use libprocess::{Context, Deferred, Id, Pid, Process, Time};
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{CheckStatusInfo, TaskInfo, TaskStatus};
 
-use super::checker::{Checker, Elsewhere};
-use super::{Finding, Health, Verdict, empty_status, plan_check, plan_health, status_of};
+use super::checker::{Checker, ProbeLocation};
+use super::{Health, HealthVerdict, ProbeResult, empty_status, plan_check, plan_health, status_of};
 
-/// What an executor does after a check.
+/// What an executor must do after a check result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::executors) enum News {
-    /// Report the task again, for this reason.
+pub(crate) enum CheckAction {
+    /// Send a status update with this reason.
     Report(Reason),
-    /// Report it, then kill it: it has failed too many health checks.
+    /// Send a status update, then kill the task, which has failed too many health checks.
     Kill(Reason),
 }
 
 #[derive(Default)]
-pub(in crate::executors) struct Checked {
+pub(crate) struct TaskChecks {
     health: Option<Health>,
-    /// Its health, as last reported.
+    /// The last reported health.
     healthy: Option<bool>,
-    /// The last result of its check.
+    /// The last result of the task's check.
     status: Option<CheckStatusInfo>,
     checkers: Vec<Pid<Checker>>,
 }
 
-impl Checked {
-    pub(in crate::executors) fn new(task: &TaskInfo) -> Checked {
-        Checked { status: task.check.as_ref().map(empty_status), ..Checked::default() }
+impl TaskChecks {
+    pub(crate) fn new(task: &TaskInfo) -> TaskChecks {
+        TaskChecks { status: task.check.as_ref().map(empty_status), ..TaskChecks::default() }
     }
 
-    /// Starts the checks. Results go to `health` and `check`.
-    pub(in crate::executors) fn begin<P: Process>(
+    /// Starts the checks. Their results are sent to `health` and `check`.
+    pub(crate) fn start<P: Process>(
         &mut self,
         task: &TaskInfo,
-        health: Deferred<Finding>,
-        check: Deferred<Finding>,
-        elsewhere: Option<Elsewhere>,
+        health: Deferred<ProbeResult>,
+        check: Deferred<ProbeResult>,
+        location: Option<ProbeLocation>,
         ctx: &mut Context<P>,
     ) {
         let health_check = task.health_check.as_ref();
@@ -47,39 +47,39 @@ impl Checked {
             task.check.as_ref().and_then(plan_check).map(|plan| (plan, check)),
         ];
         for (plan, found) in plans.into_iter().flatten() {
-            match ctx.spawn(Id::prefix("checker"), Checker::new(plan, found, elsewhere.clone())) {
+            match ctx.spawn(Id::prefix("checker"), Checker::new(plan, found, location.clone())) {
                 Ok(checker) => self.checkers.push(checker),
-                Err(error) => eprintln!("the task is not checked: {error}"),
+                Err(error) => eprintln!("cannot start the task's checker: {error}"),
             }
         }
     }
 
-    pub(in crate::executors) fn found_health(&mut self, finding: &Finding, now: Time) -> Option<News> {
-        let verdict = self.health.as_mut()?.judge(finding, now);
+    pub(crate) fn on_health_result(&mut self, result: &ProbeResult, now: Time) -> Option<CheckAction> {
+        let verdict = self.health.as_mut()?.evaluate(result, now);
         let reason = Reason::TaskHealthCheckStatusUpdated;
-        let (healthy, news) = match verdict {
-            Verdict::Silence => return None,
-            Verdict::Report { healthy } => (healthy, News::Report(reason)),
-            Verdict::Kill => (false, News::Kill(reason)),
+        let (healthy, action) = match verdict {
+            HealthVerdict::Ignore => return None,
+            HealthVerdict::Report { healthy } => (healthy, CheckAction::Report(reason)),
+            HealthVerdict::Kill => (false, CheckAction::Kill(reason)),
         };
         self.healthy = Some(healthy);
-        Some(news)
+        Some(action)
     }
 
-    pub(in crate::executors) fn found_check(&mut self, task: &TaskInfo, finding: &Finding) -> Option<News> {
-        let status = Some(status_of(task.check.as_ref()?, finding));
+    pub(crate) fn on_check_result(&mut self, task: &TaskInfo, result: &ProbeResult) -> Option<CheckAction> {
+        let status = Some(status_of(task.check.as_ref()?, result));
         let is_new = self.status != status;
         self.status = status;
-        is_new.then_some(News::Report(Reason::TaskCheckStatusUpdated))
+        is_new.then_some(CheckAction::Report(Reason::TaskCheckStatusUpdated))
     }
 
-    /// Adds the results to a status of the task.
-    pub(in crate::executors) fn describe(&self, status: &mut TaskStatus) {
+    /// Adds the latest results to a task status.
+    pub(crate) fn describe(&self, status: &mut TaskStatus) {
         status.healthy = self.healthy;
         status.check_status = self.status;
     }
 
-    pub(in crate::executors) fn end<P: Process>(&mut self, ctx: &mut Context<P>) {
+    pub(crate) fn stop<P: Process>(&mut self, ctx: &mut Context<P>) {
         for checker in self.checkers.drain(..) {
             ctx.terminate(&checker);
         }

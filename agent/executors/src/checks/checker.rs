@@ -3,80 +3,77 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::v1::CommandInfo;
 use libprocess::{Context, Deferred, Process, Promise, Stalls, Timer};
+use mesos_api::v1::CommandInfo;
+use mesos_containerizer::docker::Supervisor;
+use mesos_containerizer::tracker::process_tree;
 
-use super::{Finding, Plan, Probe, docker, probe_network};
-use crate::containers::docker::Supervisor;
-use crate::containers::tracker::process_tree;
-use crate::executors::command::running::Start;
-use crate::executors::reaper::OwnChild;
+use super::{CheckPlan, Probe, ProbeResult, docker, probe_network};
+use crate::command::running::CommandLaunch;
+use crate::reaper::OwnChild;
 
-/// A command that the executor has to run for a check.
-pub(in crate::executors) struct Run {
-    pub(in crate::executors) command: CommandInfo,
-    pub(in crate::executors) timeout: Duration,
-    /// Abandoned if there was no result, for a reason that says nothing of the task.
-    pub(in crate::executors) done: Promise<Finding>,
+/// A check command that the executor must run in a nested container.
+pub(crate) struct CheckCommand {
+    pub(crate) command: CommandInfo,
+    pub(crate) timeout: Duration,
+    /// Abandoned if the check could not run for a reason unrelated to the task.
+    pub(crate) done: Promise<ProbeResult>,
 }
 
-/// Where the probes of a task run that is not a child of its executor.
+/// Where to run the probes of a task that is not a child process of its executor.
 #[derive(Clone)]
-pub(in crate::executors) enum Elsewhere {
-    /// Commands run in another container of the agent.
-    Nested(Deferred<Run>),
-    /// All probes run in the container.
+pub(crate) enum ProbeLocation {
+    /// Command probes run in a nested container.
+    Nested(Deferred<CheckCommand>),
+    /// All probes run in the Docker container.
     Docker(Arc<Supervisor>),
 }
 
-/// Runs one probe after the other, and reports each result, until it is terminated.
+/// Runs probes sequentially and reports each result until it is terminated.
 pub(super) struct Checker {
-    plan: Plan,
-    found: Deferred<Finding>,
-    /// `None` if the probes run here.
-    elsewhere: Option<Elsewhere>,
-    /// The number, pid and timer of the running command. The number keeps an old timer from killing a new command.
+    plan: CheckPlan,
+    found: Deferred<ProbeResult>,
+    /// `None` if the probes run in the executor's own container.
+    location: Option<ProbeLocation>,
+    /// The sequence number, pid and timeout timer of the running command. The number prevents a stale timer
+    /// from killing a new command.
     running: Option<(u64, u32, Timer)>,
     runs: u64,
     timed_out: bool,
-    /// As they were when the probe started.
+    /// The stall counters at the start of the probe.
     stalls: Stalls,
 }
 
 impl Checker {
-    pub(super) fn new(plan: Plan, found: Deferred<Finding>, elsewhere: Option<Elsewhere>) -> Checker {
-        Checker {
-            plan,
-            found,
-            elsewhere,
-            running: None,
-            runs: 0,
-            timed_out: false,
-            stalls: Stalls::default(),
-        }
+    pub(super) fn new(
+        plan: CheckPlan,
+        found: Deferred<ProbeResult>,
+        location: Option<ProbeLocation>,
+    ) -> Checker {
+        Checker { plan, found, location, running: None, runs: 0, timed_out: false, stalls: Stalls::default() }
     }
 
     fn probe(&mut self, ctx: &mut Context<Self>) {
         let timeout = self.plan.timeout;
         self.stalls = ctx.stalls();
-        match (self.plan.probe.clone(), &self.elsewhere) {
-            (probe, Some(Elsewhere::Docker(container))) => {
+        match (self.plan.probe.clone(), &self.location) {
+            (probe, Some(ProbeLocation::Docker(container))) => {
                 let container = container.clone();
                 self.probe_with(move || docker::probe(&container, &probe, timeout), ctx);
             }
-            (Probe::Command(command), Some(Elsewhere::Nested(elsewhere))) => {
+            (Probe::Command(command), Some(ProbeLocation::Nested(location))) => {
                 let (done, found) = Promise::new();
-                elsewhere.call(Run { command, timeout, done });
+                location.call(CheckCommand { command, timeout, done });
                 ctx.then(found, |checker, found, ctx| match found {
-                    Ok(finding) => checker.tell(finding, ctx),
+                    Ok(result) => checker.report(result, ctx),
                     Err(_) => drop(ctx.delay(checker.plan.interval, Self::probe)),
                 });
             }
             (Probe::Command(command), None) => {
-                let started = ctx.blocking(move || Start { command, role: None }.start());
+                let started = ctx.blocking(move || CommandLaunch { command, role: None }.start());
                 ctx.then(started, |checker, started, ctx| match started {
                     Ok(Ok(child)) => checker.started(child, ctx),
-                    Ok(Err(error)) => checker.tell(Finding::Nothing(error.to_string()), ctx),
+                    Ok(Err(error)) => checker.report(ProbeResult::Inconclusive(error.to_string()), ctx),
                     Err(_) => {}
                 });
             }
@@ -84,13 +81,18 @@ impl Checker {
         }
     }
 
-    /// Runs a probe on another thread. It returns `None` if there was no result, for a reason that says nothing of the task.
-    fn probe_with(&self, probe: impl FnOnce() -> Option<Finding> + Send + 'static, ctx: &mut Context<Self>) {
+    /// Runs a probe on a blocking thread. The probe returns `None` if it could not run for a reason unrelated
+    /// to the task.
+    fn probe_with(
+        &self,
+        probe: impl FnOnce() -> Option<ProbeResult> + Send + 'static,
+        ctx: &mut Context<Self>,
+    ) {
         let found = ctx.blocking(probe);
         ctx.then(found, |checker, found, ctx| match found {
-            Ok(Some(finding)) => checker.tell(finding, ctx),
-            Ok(None) => drop(ctx.delay(checker.plan.interval, Self::probe)),
-            Err(_) => {}
+            Ok(Some(result)) => checker.report(result, ctx),
+            // A probe that panicked says nothing about the task, but checks must not stop.
+            Ok(None) | Err(_) => drop(ctx.delay(checker.plan.interval, Self::probe)),
         });
     }
 
@@ -113,22 +115,22 @@ impl Checker {
             if let Some((.., timer)) = checker.running.take() {
                 timer.cancel();
             }
-            let finding = if checker.timed_out {
-                let timeout = api::duration::format(checker.plan.timeout);
-                Finding::Nothing(format!("the check did not end within {timeout}"))
+            let result = if checker.timed_out {
+                let timeout = mesos_api::duration::format(checker.plan.timeout);
+                ProbeResult::Inconclusive(format!("the check timed out after {timeout}"))
             } else {
-                Finding::of_exit(status.ok().flatten())
+                ProbeResult::of_exit(status.ok().flatten())
             };
-            checker.tell(finding, ctx);
+            checker.report(result, ctx);
         });
     }
 
-    fn tell(&mut self, finding: Finding, ctx: &mut Context<Self>) {
-        if let Finding::Nothing(reason) = &finding {
+    fn report(&mut self, result: ProbeResult, ctx: &mut Context<Self>) {
+        if let ProbeResult::Inconclusive(reason) = &result {
             eprintln!("a check of the task had no result: {reason}");
         }
-        if finding.is_healthy(&[]) || ctx.stalls() == self.stalls {
-            self.found.call(finding);
+        if result.is_healthy(&[]) || ctx.stalls() == self.stalls {
+            self.found.call(result);
         } else {
             eprintln!("a failed check of the task does not count, because the executor was stalled");
         }

@@ -8,76 +8,78 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use api::v1::{
+use libprocess::Time;
+use mesos_api::v1::{
     CheckInfo, CheckStatusInfo, CommandInfo, HealthCheck, check_info, check_status_info, health_check,
     network_info,
 };
-use libprocess::Time;
+use mesos_containerizer::fetcher::download;
+use mesos_containerizer::wait_status;
 
-use crate::containers::fetcher::download;
-use crate::containers::wait_status;
+pub(super) use self::checked::{CheckAction, TaskChecks};
+pub(super) use self::checker::{CheckCommand, ProbeLocation};
 
-pub(super) use self::checked::{Checked, News};
-pub(super) use self::checker::{Elsewhere, Run};
-
-/// The timeout of a check that sets its timeout to 0, which means none.
+/// The timeout used for a check whose `timeout_seconds` is 0, which means no timeout.
 const NO_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// What to probe, and how.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::executors) enum Probe {
-    /// A command, by how it exits.
+pub(crate) enum Probe {
+    /// Runs a command and evaluates its exit code.
     Command(CommandInfo),
-    /// An HTTP server on this machine, by the status it answers with.
+    /// Sends an HTTP GET to a local address and evaluates the status code.
     Http { https: bool, address: SocketAddr, path: String },
-    /// A port on this machine, by whether it takes connections.
+    /// Tests whether a local port accepts TCP connections.
     Tcp { address: SocketAddr },
 }
 
 /// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::executors) enum Finding {
+pub(crate) enum ProbeResult {
     /// The command's exit code.
     Exited(i32),
-    /// The server's answer.
-    Answered(u16),
-    /// Whether the port took the connection.
+    /// The HTTP status code.
+    HttpStatus(u16),
+    /// Whether the TCP connection succeeded.
     Connected(bool),
-    /// No result: the probe took too long, or could not run.
-    Nothing(String),
+    /// The probe timed out or could not run.
+    Inconclusive(String),
 }
 
-impl Finding {
-    /// `statuses` are the healthy HTTP statuses. If there are none, 200 to 399 are healthy.
+impl ProbeResult {
+    /// Returns whether the result is healthy. `statuses` lists the healthy HTTP status codes; if empty, 200
+    /// to 399 are healthy.
     pub(super) fn is_healthy(&self, statuses: &[u32]) -> bool {
         match self {
-            Finding::Exited(code) => *code == 0,
-            Finding::Answered(status) if statuses.is_empty() => (200..400).contains(status),
-            Finding::Answered(status) => statuses.contains(&u32::from(*status)),
-            Finding::Connected(connected) => *connected,
-            Finding::Nothing(_) => false,
+            ProbeResult::Exited(code) => *code == 0,
+            ProbeResult::HttpStatus(status) if statuses.is_empty() => (200..400).contains(status),
+            ProbeResult::HttpStatus(status) => statuses.contains(&u32::from(*status)),
+            ProbeResult::Connected(connected) => *connected,
+            ProbeResult::Inconclusive(_) => false,
         }
     }
 
-    pub(in crate::executors) fn of_exit(status: Option<i32>) -> Finding {
+    pub(crate) fn of_exit(status: Option<i32>) -> ProbeResult {
         match status.map(|status| (wait_status::exit_code(status), status)) {
-            Some((Some(code), _)) => Finding::Exited(code),
-            Some((None, status)) => Finding::Nothing(format!("the check {}", wait_status::describe(status))),
-            None => Finding::Nothing("the check ended with an unknown status".to_owned()),
+            Some((Some(code), _)) => ProbeResult::Exited(code),
+            Some((None, status)) => {
+                ProbeResult::Inconclusive(format!("the check {}", wait_status::describe(status)))
+            }
+            None => ProbeResult::Inconclusive("the check exited with an unknown status".to_owned()),
         }
     }
 }
 
-/// A probe with its times.
+/// A probe with its schedule.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::executors) struct Plan {
-    pub(in crate::executors) probe: Probe,
+pub(crate) struct CheckPlan {
+    pub(crate) probe: Probe,
     /// The time from the task's start to the first run.
-    pub(in crate::executors) delay: Duration,
-    /// The time from the end of one run to the next.
-    pub(in crate::executors) interval: Duration,
-    /// The longest time for one run.
-    pub(in crate::executors) timeout: Duration,
+    pub(crate) delay: Duration,
+    /// The time from the end of one run to the start of the next.
+    pub(crate) interval: Duration,
+    /// The timeout of one run.
+    pub(crate) timeout: Duration,
 }
 
 fn seconds(given: Option<f64>, default: f64) -> Duration {
@@ -97,8 +99,8 @@ fn local(protocol: Option<i32>, port: u32) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip, u16::try_from(port).ok()?))
 }
 
-/// The probe of a health check and its times. `None` if the description is incomplete.
-pub(in crate::executors) fn plan_health(check: &HealthCheck) -> Option<Plan> {
+/// Returns the plan for a health check, or `None` if its definition is incomplete.
+pub(crate) fn plan_health(check: &HealthCheck) -> Option<CheckPlan> {
     let kind = match health_check::Type::try_from(check.r#type.unwrap_or_default()) {
         Ok(health_check::Type::Unknown) | Err(_) if check.command.is_some() => health_check::Type::Command,
         Ok(health_check::Type::Unknown) | Err(_) => health_check::Type::Http,
@@ -119,7 +121,7 @@ pub(in crate::executors) fn plan_health(check: &HealthCheck) -> Option<Plan> {
             }
         }
     };
-    Some(Plan {
+    Some(CheckPlan {
         probe,
         delay: seconds(check.delay_seconds, 15.0),
         interval: seconds(check.interval_seconds, 10.0),
@@ -127,8 +129,8 @@ pub(in crate::executors) fn plan_health(check: &HealthCheck) -> Option<Plan> {
     })
 }
 
-/// The probe of a check and its times. `None` if the description is incomplete.
-pub(in crate::executors) fn plan_check(check: &CheckInfo) -> Option<Plan> {
+/// Returns the plan for a check, or `None` if its definition is incomplete.
+pub(crate) fn plan_check(check: &CheckInfo) -> Option<CheckPlan> {
     let probe = match check.r#type() {
         check_info::Type::Command => Probe::Command(check.command.as_ref()?.command.clone()),
         check_info::Type::Http => {
@@ -139,7 +141,7 @@ pub(in crate::executors) fn plan_check(check: &CheckInfo) -> Option<Plan> {
         check_info::Type::Tcp => Probe::Tcp { address: local(None, check.tcp.as_ref()?.port)? },
         check_info::Type::Unknown => return None,
     };
-    Some(Plan {
+    Some(CheckPlan {
         probe,
         delay: seconds(check.delay_seconds, 15.0),
         interval: seconds(check.interval_seconds, 10.0),
@@ -149,9 +151,9 @@ pub(in crate::executors) fn plan_check(check: &CheckInfo) -> Option<Plan> {
 
 /// What to do after a health check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::executors) enum Verdict {
+pub(crate) enum HealthVerdict {
     /// Do nothing.
-    Silence,
+    Ignore,
     /// Report the task's health to its framework.
     Report { healthy: bool },
     /// Report that the task is unhealthy, and kill it.
@@ -160,10 +162,10 @@ pub(in crate::executors) enum Verdict {
 
 /// A task's health over time.
 #[derive(Debug, Clone)]
-pub(in crate::executors) struct Health {
+pub(crate) struct Health {
     /// Failures before this time are ignored, unless there was a success.
     grace_until: Time,
-    /// See [`Finding::is_healthy`].
+    /// See [`ProbeResult::is_healthy`].
     statuses: Vec<u32>,
     failures_max: u32,
     failures: u32,
@@ -172,7 +174,7 @@ pub(in crate::executors) struct Health {
 }
 
 impl Health {
-    pub(in crate::executors) fn new(check: &HealthCheck, now: Time) -> Health {
+    pub(crate) fn new(check: &HealthCheck, now: Time) -> Health {
         Health {
             grace_until: now + seconds(check.grace_period_seconds, 10.0),
             statuses: check.http.as_ref().map(|http| http.statuses.clone()).unwrap_or_default(),
@@ -183,31 +185,32 @@ impl Health {
         }
     }
 
-    /// Handles the result of a probe. A success is reported if it is the first or follows a failure. A failure is
-    /// ignored during the grace period; after that each one is reported, and `failures_max` in a row kill the task.
-    pub(in crate::executors) fn judge(&mut self, finding: &Finding, now: Time) -> Verdict {
-        if finding.is_healthy(&self.statuses) {
+    /// Handles a probe result. A success is reported if it is the first or follows a failure. Failures are
+    /// ignored during the grace period. After that each one is reported, and `failures_max` consecutive
+    /// failures kill the task.
+    pub(crate) fn evaluate(&mut self, result: &ProbeResult, now: Time) -> HealthVerdict {
+        if result.is_healthy(&self.statuses) {
             self.was_healthy = true;
             self.failures = 0;
             if self.reported.replace(true) == Some(true) {
-                return Verdict::Silence;
+                return HealthVerdict::Ignore;
             }
-            return Verdict::Report { healthy: true };
+            return HealthVerdict::Report { healthy: true };
         }
         if !self.was_healthy && now < self.grace_until {
-            return Verdict::Silence;
+            return HealthVerdict::Ignore;
         }
         self.failures += 1;
         self.reported = Some(false);
         if self.failures_max > 0 && self.failures >= self.failures_max {
-            return Verdict::Kill;
+            return HealthVerdict::Kill;
         }
-        Verdict::Report { healthy: false }
+        HealthVerdict::Report { healthy: false }
     }
 }
 
 /// The status of a check before its first result.
-pub(in crate::executors) fn empty_status(check: &CheckInfo) -> CheckStatusInfo {
+pub(crate) fn empty_status(check: &CheckInfo) -> CheckStatusInfo {
     let kind = check.r#type();
     CheckStatusInfo {
         r#type: Some(kind as i32),
@@ -217,42 +220,49 @@ pub(in crate::executors) fn empty_status(check: &CheckInfo) -> CheckStatusInfo {
     }
 }
 
-/// The status of a check after a probe. Without a result, it is as empty as before the first probe.
-pub(in crate::executors) fn status_of(check: &CheckInfo, finding: &Finding) -> CheckStatusInfo {
+/// Returns the status of a check after a probe. An inconclusive probe gives an empty status.
+pub(crate) fn status_of(check: &CheckInfo, result: &ProbeResult) -> CheckStatusInfo {
     let mut status = empty_status(check);
-    match finding {
-        Finding::Exited(code) => status.command = Some(check_status_info::Command { exit_code: Some(*code) }),
-        Finding::Answered(code) => {
+    match result {
+        ProbeResult::Exited(code) => {
+            status.command = Some(check_status_info::Command { exit_code: Some(*code) })
+        }
+        ProbeResult::HttpStatus(code) => {
             status.http = Some(check_status_info::Http { status_code: Some(u32::from(*code)) });
         }
-        Finding::Connected(connected) => {
+        ProbeResult::Connected(connected) => {
             status.tcp = Some(check_status_info::Tcp { succeeded: Some(*connected) });
         }
-        Finding::Nothing(_) => {}
+        ProbeResult::Inconclusive(_) => {}
     }
     status
 }
 
-/// Probes a server or a port. Blocks for about `timeout` at most.
-pub(in crate::executors) fn probe_network(probe: &Probe, timeout: Duration) -> Finding {
+/// Runs an HTTP or TCP probe. Blocks for at most about `timeout`.
+pub(crate) fn probe_network(probe: &Probe, timeout: Duration) -> ProbeResult {
     match probe {
-        Probe::Tcp { address } => Finding::Connected(TcpStream::connect_timeout(address, timeout).is_ok()),
+        Probe::Tcp { address } => {
+            ProbeResult::Connected(TcpStream::connect_timeout(address, timeout).is_ok())
+        }
         Probe::Http { https, address, path } => {
             let url = format!("http{}://{address}{path}", if *https { "s" } else { "" });
-            let plain = (!https).then(|| ask(*address, path, timeout));
+            let plain = (!https).then(|| http_get(*address, path, timeout));
             let is_final = |answer: &std::io::Result<u16>| !matches!(answer, Ok(300..400));
-            match plain.filter(is_final).unwrap_or_else(|| follow(&url, timeout)) {
-                Ok(status) => Finding::Answered(status),
-                Err(error) => Finding::Nothing(format!("{url}: {error}")),
+            match plain.filter(is_final).unwrap_or_else(|| http_get_with_redirects(&url, timeout)) {
+                Ok(status) => ProbeResult::HttpStatus(status),
+                Err(error) => ProbeResult::Inconclusive(format!("{url}: {error}")),
             }
         }
-        Probe::Command(_) => Finding::Nothing("a command is not probed over the network".to_owned()),
+        Probe::Command(_) => ProbeResult::Inconclusive("a command is not probed over the network".to_owned()),
     }
 }
 
-/// Sends a GET request, and returns the status code of the answer.
-fn ask(address: SocketAddr, path: &str, timeout: Duration) -> std::io::Result<u16> {
-    let invalid = || std::io::Error::other("the answer is not HTTP");
+/// Sends a GET request, and returns the response's status code.
+///
+/// Does not use ureq, which requires a complete, well-formed response head. A task's health endpoint may be a script that
+/// prints only the status line.
+fn http_get(address: SocketAddr, path: &str, timeout: Duration) -> std::io::Result<u16> {
+    let invalid = || std::io::Error::other("the response is not HTTP");
     if path.contains(|c: char| c.is_ascii_control() || c == ' ') {
         return Err(std::io::Error::other("the path contains a space or a control character"));
     }
@@ -262,7 +272,7 @@ fn ask(address: SocketAddr, path: &str, timeout: Duration) -> std::io::Result<u1
     stream.set_write_timeout(Some(timeout))?;
     let request =
         format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nUser-Agent: mesos\r\nConnection: close\r\n\r\n");
-    // In one write, because a server may answer and close the connection after the first line.
+    // Use a single write, because a server may respond and close the connection after the first line.
     stream.write_all(request.as_bytes())?;
     // Only `HTTP/1.1 200` is needed.
     let mut head = [0; 12];
@@ -271,8 +281,9 @@ fn ask(address: SocketAddr, path: &str, timeout: Duration) -> std::io::Result<u1
     text.strip_prefix("HTTP/1.").and_then(|rest| rest.get(2..)?.parse().ok()).ok_or_else(invalid)
 }
 
-/// The same with TLS and redirections. As in Apache Mesos, certificates are not checked: none is made for a task's address.
-fn follow(url: &str, timeout: Duration) -> std::io::Result<u16> {
+/// Sends a GET request with support for TLS and redirects, and returns the status code. As in Apache Mesos,
+/// certificates are not verified, because none is issued for a task's address.
+fn http_get_with_redirects(url: &str, timeout: Duration) -> std::io::Result<u16> {
     let config = ureq::Agent::config_builder()
         .tls_config(download::tls().disable_verification(true).build())
         .http_status_as_error(false)
@@ -288,29 +299,32 @@ mod tests {
 
     use super::*;
 
-    fn verdicts(check: &HealthCheck, findings: &[(f64, bool)]) -> Vec<Verdict> {
+    fn verdicts(check: &HealthCheck, findings: &[(f64, bool)]) -> Vec<HealthVerdict> {
         let at = Time::from_secs_f64;
         let mut health = Health::new(check, at(0.0));
-        let judged = findings.iter().map(|(now, up)| health.judge(&Finding::Connected(*up), at(*now)));
+        let judged = findings.iter().map(|(now, up)| health.evaluate(&ProbeResult::Connected(*up), at(*now)));
         judged.collect()
     }
 
     #[test]
     fn failures_in_the_grace_period_do_not_count_until_the_first_success() {
         let check = HealthCheck { grace_period_seconds: Some(10.0), ..Default::default() };
-        let up = Verdict::Report { healthy: true };
-        let down = Verdict::Report { healthy: false };
-        assert_eq!(verdicts(&check, &[(1.0, false), (2.0, false)]), [Verdict::Silence; 2]);
-        assert_eq!(verdicts(&check, &[(1.0, true), (2.0, true), (3.0, false)]), [up, Verdict::Silence, down]);
+        let up = HealthVerdict::Report { healthy: true };
+        let down = HealthVerdict::Report { healthy: false };
+        assert_eq!(verdicts(&check, &[(1.0, false), (2.0, false)]), [HealthVerdict::Ignore; 2]);
+        assert_eq!(
+            verdicts(&check, &[(1.0, true), (2.0, true), (3.0, false)]),
+            [up, HealthVerdict::Ignore, down]
+        );
         assert_eq!(verdicts(&check, &[(11.0, false), (12.0, true)]), [down, up]);
     }
 
     #[test]
     fn enough_failures_in_a_row_kill() {
         let check = HealthCheck { consecutive_failures: Some(2), ..Default::default() };
-        let [down, up] = [false, true].map(|healthy| Verdict::Report { healthy });
+        let [down, up] = [false, true].map(|healthy| HealthVerdict::Report { healthy });
         let findings = [(20.0, false), (21.0, true), (22.0, false), (23.0, false)];
-        assert_eq!(verdicts(&check, &findings), [down, up, down, Verdict::Kill]);
+        assert_eq!(verdicts(&check, &findings), [down, up, down, HealthVerdict::Kill]);
     }
 
     #[test]
@@ -330,7 +344,7 @@ mod tests {
         assert_eq!(plan_check(&CheckInfo::default()), None);
     }
 
-    /// Reads a whole request, answers it, and returns its path.
+    /// Reads a whole request, responds, and returns the request's path.
     fn answer(stream: &mut TcpStream, status: fn(&str) -> &'static str) -> std::io::Result<String> {
         let mut request = Vec::new();
         while !request.ends_with(b"\r\n\r\n") {
@@ -360,7 +374,20 @@ mod tests {
             }
         });
         let probe = Probe::Http { https: false, address, path: "/up".into() };
-        assert_eq!(probe_network(&probe, Duration::from_secs(30)), Finding::Answered(503));
+        assert_eq!(probe_network(&probe, Duration::from_secs(30)), ProbeResult::HttpStatus(503));
+    }
+
+    #[test]
+    fn a_status_line_without_headers_is_a_response() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            stream.write_all(b"HTTP/1.1 200 OK\n").unwrap();
+            let _ = stream.read_to_end(&mut Vec::new());
+        });
+        let probe = Probe::Http { https: false, address, path: String::new() };
+        assert_eq!(probe_network(&probe, Duration::from_secs(30)), ProbeResult::HttpStatus(200));
     }
 
     #[test]
@@ -368,20 +395,20 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let soon = Duration::from_secs(30);
-        assert_eq!(probe_network(&Probe::Tcp { address }, soon), Finding::Connected(true));
+        assert_eq!(probe_network(&Probe::Tcp { address }, soon), ProbeResult::Connected(true));
         drop(listener.accept().unwrap());
         let server = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
             answer(&mut stream, |_| "404 Not Found").unwrap()
         });
         let probe = Probe::Http { https: false, address, path: "/up".into() };
-        assert_eq!(probe_network(&probe, soon), Finding::Answered(404));
+        assert_eq!(probe_network(&probe, soon), ProbeResult::HttpStatus(404));
         assert_eq!(server.join().unwrap(), "/up");
         // Nothing listens on this port. The port used above may belong to another process by now.
         let unused = "127.0.0.1:1".parse().unwrap();
-        assert_eq!(probe_network(&Probe::Tcp { address: unused }, soon), Finding::Connected(false));
+        assert_eq!(probe_network(&Probe::Tcp { address: unused }, soon), ProbeResult::Connected(false));
         let probe = Probe::Http { https: false, address: unused, path: String::new() };
-        assert!(matches!(probe_network(&probe, soon), Finding::Nothing(_)));
+        assert!(matches!(probe_network(&probe, soon), ProbeResult::Inconclusive(_)));
     }
 
     #[test]
@@ -390,9 +417,16 @@ mod tests {
         let (check, late) =
             (HealthCheck { http: Some(http), ..Default::default() }, Time::from_secs_f64(99.0));
         let mut health = Health::new(&check, Time::default());
-        assert_eq!(health.judge(&Finding::Answered(401), late), Verdict::Report { healthy: true });
-        assert_eq!(health.judge(&Finding::Answered(200), late), Verdict::Report { healthy: false });
-        let check = api::json::from_slice(br#"{"type":"TCP","tcp":{"port":80,"protocol":"IPv6"}}"#).unwrap();
+        assert_eq!(
+            health.evaluate(&ProbeResult::HttpStatus(401), late),
+            HealthVerdict::Report { healthy: true }
+        );
+        assert_eq!(
+            health.evaluate(&ProbeResult::HttpStatus(200), late),
+            HealthVerdict::Report { healthy: false }
+        );
+        let check =
+            mesos_api::json::from_slice(br#"{"type":"TCP","tcp":{"port":80,"protocol":"IPv6"}}"#).unwrap();
         assert_eq!(plan_health(&check).unwrap().probe, Probe::Tcp { address: "[::1]:80".parse().unwrap() });
     }
 }

@@ -1,4 +1,4 @@
-//! Runs the command of a task: starts its process, ends it, and evaluates its exit status.
+//! Runs a task's command: starts its process, stops it, and evaluates its exit status.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
@@ -6,43 +6,44 @@ use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 use std::time::Duration;
 
-use api::v1::task_status::Reason;
-use api::v1::{CommandInfo, KillPolicy, TaskState};
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{CommandInfo, KillPolicy, TaskState};
+use mesos_containerizer::environment::variables;
+use mesos_containerizer::images::Runtime;
+use mesos_containerizer::isolators::docker_runtime::IMAGE_VARIABLE;
+use mesos_containerizer::launch::Program;
+use mesos_containerizer::tracker::process_tree;
+use mesos_containerizer::wait_status;
 use nix::sys::signal::{SigHandler, Signal, signal};
 use nix::unistd::{getpid, setpgid, tcsetpgrp};
 
-use crate::containers::environment::variables;
-use crate::containers::images::Runtime;
-use crate::containers::isolators::docker_runtime::IMAGE_VARIABLE;
-use crate::containers::launch::Program;
-use crate::containers::tracker::process_tree;
-use crate::containers::wait_status;
-use crate::executors::reaper::{self, OwnChild};
+use crate::reaper;
+use crate::reaper::OwnChild;
 
-/// The default time that a task has to end after it was asked to.
+/// The default grace period between SIGTERM and SIGKILL.
 const KILL_GRACE: Duration = Duration::from_secs(3);
 
 /// Why a task did not start.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::executors) enum StartError {
+pub(crate) enum StartError {
     #[error("the task's command names no program")]
     NoProgram,
     #[error("could not execute `{program}`: {source}")]
     Execute { program: String, source: io::Error },
 }
 
-/// What is needed to start a task.
+/// The command and settings that a task or check is started with.
 #[derive(Debug, Clone)]
-pub(in crate::executors) struct Start {
-    pub(in crate::executors) command: CommandInfo,
-    /// The role its resources are allocated to.
-    pub(in crate::executors) role: Option<String>,
+pub(crate) struct CommandLaunch {
+    pub(crate) command: CommandInfo,
+    /// The role that the task's resources are allocated to.
+    pub(crate) role: Option<String>,
 }
 
-impl Start {
-    /// Starts the command, and returns its process. The caller has to reap the process. Blocks.
-    pub(in crate::executors) fn start(self) -> Result<OwnChild, StartError> {
-        // In a container with an image, that may name the program.
+impl CommandLaunch {
+    /// Spawns the command. The caller must reap the process. Blocks.
+    pub(crate) fn start(self) -> Result<OwnChild, StartError> {
+        // In a container with an image, the image may supply the program.
         let image =
             std::env::var(IMAGE_VARIABLE).ok().and_then(|text| serde_json::from_str::<Runtime>(&text).ok());
         let program = match image {
@@ -53,7 +54,7 @@ impl Start {
         let own: BTreeMap<&str, &str> = self.command.environment.iter().flat_map(variables).collect();
         command.envs(own).env_remove(IMAGE_VARIABLE);
         if io::stdin().is_terminal() {
-            // SAFETY: the function only makes system calls.
+            // SAFETY: `take_terminal` only makes system calls, which is safe between fork and exec.
             unsafe { command.pre_exec(take_terminal) };
         } else {
             command.stdin(Stdio::null());
@@ -65,49 +66,54 @@ impl Start {
     }
 }
 
-/// Makes this process the one that Ctrl-C is for, not the executor.
+/// Makes this process the terminal's foreground process group, so that Ctrl-C reaches the task instead of the
+/// executor.
 fn take_terminal() -> io::Result<()> {
     let own = getpid();
     setpgid(own, own)?;
     let set = |how| {
-        // SAFETY: neither of the two ways is a function.
+        // SAFETY: `how` is `SigIgn` or `SigDfl`, never a handler function.
         unsafe { signal(Signal::SIGTTOU, how) }
     };
-    // A process in the background is stopped for taking the terminal, unless it ignores that.
+    // tcsetpgrp(3) stops a background process with SIGTTOU unless that signal is ignored.
     set(SigHandler::SigIgn)?;
     tcsetpgrp(io::stdin(), own)?;
     set(SigHandler::SigDfl)?;
     Ok(())
 }
 
-/// Why a task is ended before it ends by itself.
+/// Why the executor is killing a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::executors) enum Ending {
-    /// Its framework or the agent has killed it.
+pub(crate) enum KillReason {
+    /// The framework or the agent requested the kill, or the task failed its health checks.
     Killed,
-    /// It exceeded its maximum completion time.
-    TooLong,
+    /// The task exceeded its `max_completion_time`.
+    MaxCompletionTime,
 }
 
-/// The final state of a task, with the reason and a message.
-pub(in crate::executors) fn verdict(
+/// Returns a task's terminal state, reason and message for its wait status. The message starts with
+/// `subject`: "Command" or "Container".
+pub(crate) fn terminal_state(
+    subject: &str,
     status: Option<i32>,
-    ending: Option<Ending>,
+    kill_reason: Option<KillReason>,
 ) -> (TaskState, Option<Reason>, String) {
     let message = match status {
-        Some(status) => format!("Command {}", wait_status::describe(status)),
-        None => "Command ended with an unknown status".to_owned(),
+        Some(status) => format!("{subject} {}", wait_status::describe(status)),
+        None => format!("{subject} exited with an unknown status"),
     };
-    match ending {
-        Some(Ending::Killed) => (TaskState::TaskKilled, None, message),
-        Some(Ending::TooLong) => (TaskState::TaskFailed, Some(Reason::MaxCompletionTimeReached), message),
+    match kill_reason {
+        Some(KillReason::Killed) => (TaskState::TaskKilled, None, message),
+        Some(KillReason::MaxCompletionTime) => {
+            (TaskState::TaskFailed, Some(Reason::MaxCompletionTimeReached), message)
+        }
         None if status == Some(0) => (TaskState::TaskFinished, None, message),
         None => (TaskState::TaskFailed, None, message),
     }
 }
 
-/// How long a task may take to end: the time in the kill request, otherwise the task's own.
-pub(in crate::executors) fn grace(requested: Option<KillPolicy>, own: Option<KillPolicy>) -> Duration {
+/// Returns the kill grace period: from the kill request, else from the task's kill policy, else the default.
+pub(crate) fn grace(requested: Option<KillPolicy>, own: Option<KillPolicy>) -> Duration {
     [requested, own]
         .into_iter()
         .find_map(|policy| policy?.grace_period)
@@ -115,13 +121,13 @@ pub(in crate::executors) fn grace(requested: Option<KillPolicy>, own: Option<Kil
         .map_or(KILL_GRACE, Duration::from_nanos)
 }
 
-/// Sends SIGTERM to all descendants of this program.
-pub(in crate::executors) fn ask_to_end() {
+/// Sends SIGTERM to all descendants of this process.
+pub(crate) fn request_stop() {
     process_tree::signal_descendants(std::process::id(), Signal::SIGTERM);
 }
 
-/// Kills all descendants of this program.
-pub(in crate::executors) fn end() {
+/// Kills all descendants of this process.
+pub(crate) fn kill_all() {
     process_tree::kill_descendants(std::process::id());
 }
 
@@ -132,7 +138,7 @@ mod tests {
     #[test]
     fn the_grace_period_comes_from_the_kill_or_the_task_or_is_three_seconds() {
         let policy = |seconds: i64| {
-            let grace_period = Some(api::v1::DurationInfo { nanoseconds: seconds * 1_000_000_000 });
+            let grace_period = Some(mesos_api::v1::DurationInfo { nanoseconds: seconds * 1_000_000_000 });
             Some(KillPolicy { grace_period })
         };
         assert_eq!(grace(policy(7), policy(9)).as_secs(), 7);
@@ -142,9 +148,9 @@ mod tests {
     }
 
     #[test]
-    fn the_final_state_depends_on_the_exit_status_and_on_why_the_task_was_ended() {
-        let shown = |status, ending| {
-            let (state, reason, message) = verdict(status, ending);
+    fn terminal_state_depends_on_exit_status_and_kill_reason() {
+        let shown = |status, kill_reason| {
+            let (state, reason, message) = terminal_state("Command", status, kill_reason);
             format!("{} {reason:?} {message}", state.as_str_name())
         };
         assert_eq!(shown(Some(0), None), "TASK_FINISHED None Command exited with status 0");
@@ -154,11 +160,12 @@ mod tests {
             "TASK_FAILED None Command terminated with signal Segmentation fault"
         );
         assert_eq!(
-            shown(Some(15), Some(Ending::Killed)),
+            shown(Some(15), Some(KillReason::Killed)),
             "TASK_KILLED None Command terminated with signal Terminated"
         );
         assert!(
-            shown(Some(9), Some(Ending::TooLong)).starts_with("TASK_FAILED Some(MaxCompletionTimeReached)")
+            shown(Some(9), Some(KillReason::MaxCompletionTime))
+                .starts_with("TASK_FAILED Some(MaxCompletionTimeReached)")
         );
     }
 }

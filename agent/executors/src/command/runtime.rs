@@ -1,134 +1,152 @@
-//! Where a task runs: beside the executor, or in a Docker container.
+//! Where a task runs: as a child process of the executor, or in a Docker container.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::resources::Resources;
-use api::v1::task_status::Reason;
-use api::v1::{TaskInfo, TaskState};
-use libprocess::{Context, Future};
+use libprocess::Future;
+use mesos_api::error::with_causes;
+use mesos_api::resources::Resources;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{TaskInfo, TaskState};
+use mesos_containerizer::docker::{
+    ContainerRequest, CreateRequest, Exit, RunError, Supervisor, SupervisorConfig,
+};
+use mesos_containerizer::{ResourceLimits, logger};
+use mesos_driver::ExecutorCalls;
 use serde_json::Value;
 
 use super::CommandExecutor;
-use super::running::{self, Ending, Start, verdict};
-use crate::containers::docker::{Description, Exit, Orders, RunError, Supervisor, Wanted};
-use crate::containers::{Ceiling, logger};
-use crate::error::with_causes;
-use crate::executors::checks::Elsewhere;
+use super::running::{self, CommandLaunch, KillReason, terminal_state};
+use crate::checks::ProbeLocation;
 
-/// How often, and how many times, the executor checks whether the logger has written the last output of the task.
+/// How often, and how many times, the executor checks whether the logger has flushed the task's output.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(1);
 const FLUSH_CHECKS_MAX: u32 = 2_000;
 
 #[derive(Clone)]
-pub(super) enum Place {
-    Here,
+pub(super) enum TaskRuntime {
+    Local,
     Docker(Arc<Supervisor>),
 }
 
-impl Place {
-    /// The one that the agent has chosen.
-    pub(super) fn chosen() -> Place {
-        let orders = Orders::from_environment();
-        orders.map_or(Place::Here, |orders| Place::Docker(Arc::new(Supervisor::new(orders))))
+impl TaskRuntime {
+    /// Returns the runtime that the agent selected through the environment.
+    pub(super) fn from_environment() -> TaskRuntime {
+        let config = SupervisorConfig::from_environment();
+        config.map_or(TaskRuntime::Local, |config| TaskRuntime::Docker(Arc::new(Supervisor::new(config))))
     }
 
-    /// Ends all processes of the task: at once, or by asking them.
-    pub(super) fn end(&self, at_once: bool, ctx: &mut Context<CommandExecutor>) {
+    /// Kills the task's processes if `force` is true. Otherwise sends them the stop signal.
+    pub(super) fn terminate(&self, force: bool, calls: &mut ExecutorCalls<'_, CommandExecutor>) {
         match self.clone() {
-            // On this thread: a task at its limit of processes leaves none for the executor.
-            Place::Here if at_once => running::end(),
-            Place::Here => running::ask_to_end(),
-            Place::Docker(container) if at_once => drop(ctx.blocking(move || container.kill())),
-            Place::Docker(container) => drop(ctx.blocking(move || container.ask_to_end())),
+            // Stay on this thread: if the task has reached its pids limit, the executor cannot spawn another.
+            TaskRuntime::Local if force => running::kill_all(),
+            TaskRuntime::Local => running::request_stop(),
+            TaskRuntime::Docker(container) if force => {
+                drop(calls.context().blocking(move || container.kill()))
+            }
+            TaskRuntime::Docker(container) => {
+                drop(calls.context().blocking(move || container.request_stop()))
+            }
         }
     }
 
-    /// Where the probes of the task run.
-    pub(super) fn of_probes(&self) -> Option<Elsewhere> {
+    /// Returns where the task's probes run.
+    pub(super) fn probe_location(&self) -> Option<ProbeLocation> {
         match self {
-            Place::Here => None,
-            Place::Docker(container) => Some(Elsewhere::Docker(container.clone())),
+            TaskRuntime::Local => None,
+            TaskRuntime::Docker(container) => Some(ProbeLocation::Docker(container.clone())),
         }
     }
 }
 
 impl CommandExecutor {
-    /// Starts the task. Its end is reported, too.
-    pub(super) fn start(&mut self, ctx: &mut Context<Self>) {
+    /// Starts the task, and arranges for its termination to be reported.
+    pub(super) fn start(&mut self, calls: &mut ExecutorCalls<'_, Self>) {
         let Some(task) = self.task.as_ref().map(|running| &running.task) else { return };
         let role = Resources::from_checked(&task.resources).allocation_role().map(str::to_owned);
-        match &self.place {
-            Place::Here => {
-                let start = Start { command: task.command.clone().unwrap_or_default(), role };
-                // A thread costs more than the start of a shell. Another program may be on a disk that does not answer.
+        match &self.runtime {
+            TaskRuntime::Local => {
+                let start = CommandLaunch { command: task.command.clone().unwrap_or_default(), role };
+                // Spawning a shell is cheaper than spawning a thread. Any other program may be on a hung
+                // filesystem.
                 let started = match start.command.shell() {
                     true => Future::ready(start.start()),
-                    false => ctx.blocking(move || start.start()),
+                    false => calls.context().blocking(move || start.start()),
                 };
-                ctx.then(started, move |executor, started, ctx| match started {
+                calls.then(started, move |executor, started, calls| match started {
                     Ok(Ok(child)) => {
-                        executor.started(None, ctx);
-                        let exit = ctx.reap(child.pid);
-                        ctx.then(exit, move |executor, status, ctx| {
+                        executor.started(None, calls);
+                        let exit = calls.context().reap(child.pid);
+                        calls.then(exit, move |executor, status, calls| {
                             drop(child);
-                            let (state, reason, message) = verdict(status.ok().flatten(), executor.ending());
-                            // Processes in the background could keep the pipes full.
-                            running::end();
-                            executor.over_when_flushed(state, reason, message, FLUSH_CHECKS_MAX, ctx);
+                            let (state, reason, message) =
+                                terminal_state("Command", status.ok().flatten(), executor.kill_reason());
+                            // Background processes could keep the pipes full.
+                            running::kill_all();
+                            executor.finish_when_flushed(state, reason, message, FLUSH_CHECKS_MAX, calls);
                         });
                     }
-                    Ok(Err(error)) => executor.over(TaskState::TaskFailed, None, &error.to_string(), ctx),
-                    Err(_) => executor.over(TaskState::TaskFailed, None, "the executor is ending", ctx),
+                    Ok(Err(error)) => {
+                        executor.finish_task(TaskState::TaskFailed, None, &error.to_string(), calls)
+                    }
+                    Err(_) => executor.finish_task(
+                        TaskState::TaskFailed,
+                        None,
+                        "the executor is shutting down",
+                        calls,
+                    ),
                 });
             }
-            Place::Docker(supervisor) => match describe(&supervisor.orders, task, role) {
-                Ok(description) => start_in_docker(supervisor.clone(), description, ctx),
+            TaskRuntime::Docker(supervisor) => match describe(&supervisor.config, task, role) {
+                Ok(description) => start_in_docker(supervisor.clone(), description, calls),
                 Err(why) => {
                     let reason = Some(Reason::ContainerLaunchFailed);
-                    self.over(TaskState::TaskFailed, reason, &why, ctx);
+                    self.finish_task(TaskState::TaskFailed, reason, &why.to_string(), calls);
                 }
             },
         }
     }
 
-    /// Reports the end of the task once its output is in the sandbox, where its framework may read it right away.
-    fn over_when_flushed(
+    /// Sends the terminal update once the output is in the sandbox, because the framework may read it
+    /// immediately.
+    fn finish_when_flushed(
         &mut self,
         state: TaskState,
         reason: Option<Reason>,
         message: String,
         n_checks_left: u32,
-        ctx: &mut Context<Self>,
+        calls: &mut ExecutorCalls<'_, Self>,
     ) {
         if n_checks_left == 0 || logger::is_flushed() {
-            return self.over(state, reason, &message, ctx);
+            return self.finish_task(state, reason, &message, calls);
         }
-        ctx.delay(FLUSH_INTERVAL, move |executor, ctx| {
-            executor.over_when_flushed(state, reason, message, n_checks_left - 1, ctx);
+        calls.after(FLUSH_INTERVAL, move |executor, calls| {
+            executor.finish_when_flushed(state, reason, message, n_checks_left - 1, calls);
         });
     }
 
-    fn ending(&self) -> Option<Ending> {
-        self.task.as_ref().and_then(|running| running.ending)
+    fn kill_reason(&self) -> Option<KillReason> {
+        self.task.as_ref().and_then(|running| running.kill_reason)
     }
 
-    /// The engine has started the container.
-    fn started_in_docker(&mut self, supervisor: &Supervisor, ctx: &mut Context<Self>) {
+    /// Called when the engine has started the container.
+    fn started_in_docker(&mut self, supervisor: &Supervisor, calls: &mut ExecutorCalls<'_, Self>) {
         let (Some(container), Some(running)) = (supervisor.container(), &mut self.task) else { return };
         running.networks = container.networks();
         let data = inspected(container.inspection.clone(), &running.task);
-        self.started(Some(data.into_bytes()), ctx);
+        self.started(Some(data.into_bytes()), calls);
     }
 
-    fn ended_in_docker(&mut self, ended: Result<Exit, RunError>, ctx: &mut Context<Self>) {
-        let ending = self.ending();
+    fn exited_in_docker(&mut self, ended: Result<Exit, RunError>, calls: &mut ExecutorCalls<'_, Self>) {
+        let kill_reason = self.kill_reason();
         let (state, reason, message) = match ended {
             Ok(exit) => {
-                let (state, reason, message) = verdict(exit.code.map(|code| code << 8), ending);
-                match (reason, ending) {
-                    (None, None) if exit.lacked_memory => {
+                let status = exit.code.map(|code| code << 8);
+                let (state, reason, message) = terminal_state("Container", status, kill_reason);
+                match (reason, kill_reason) {
+                    (None, None) if exit.oom_killed => {
                         let (state, reason) = (TaskState::TaskFailed, Reason::ContainerLimitationMemory);
                         (state, Some(reason), format!("Memory limit exceeded. {message}"))
                     }
@@ -138,18 +156,12 @@ impl CommandExecutor {
             Err(RunError::Cancelled) => (TaskState::TaskKilled, None, RunError::Cancelled.to_string()),
             Err(error) => (TaskState::TaskFailed, Some(Reason::ContainerLaunchFailed), with_causes(&error)),
         };
-        self.over_when_flushed(
-            state,
-            reason,
-            message.replace("Command ", "Container "),
-            FLUSH_CHECKS_MAX,
-            ctx,
-        );
+        self.finish_when_flushed(state, reason, message, FLUSH_CHECKS_MAX, calls);
     }
 }
 
-/// The container as `docker inspect` shows it: tools for service discovery read that. Who may see the task sees it, too, so it is
-/// without secrets.
+/// Returns the `docker inspect` output, which service discovery tools read. Secrets are removed, because
+/// anyone who may view the task can see it.
 fn inspected(mut inspection: Value, task: &TaskInfo) -> String {
     let variables = task.command.iter().flat_map(|it| &it.environment).flat_map(|it| &it.variables);
     let secrets = variables.filter(|it| it.secret.is_some()).map(|it| format!("{}=", it.name));
@@ -161,38 +173,52 @@ fn inspected(mut inspection: Value, task: &TaskInfo) -> String {
     format!("[{inspection}]")
 }
 
-/// Starts the container on a thread that looks after it until it has ended.
+/// Starts the container on a blocking thread that follows it until it exits.
 fn start_in_docker(
     supervisor: Arc<Supervisor>,
-    description: Description,
-    ctx: &mut Context<CommandExecutor>,
+    description: CreateRequest,
+    calls: &mut ExecutorCalls<'_, CommandExecutor>,
 ) {
     let of_start = supervisor.clone();
-    let started = ctx.defer(move |executor: &mut CommandExecutor, (), ctx| {
-        executor.started_in_docker(&of_start, ctx);
+    let started = calls.defer(move |executor: &mut CommandExecutor, (), calls| {
+        executor.started_in_docker(&of_start, calls);
     });
-    let ended = ctx.blocking(move || -> Result<Exit, RunError> {
+    let ended = calls.context().blocking(move || -> Result<Exit, RunError> {
         let (container, output) = supervisor.start(&description)?;
         started.call(());
         Ok(container.follow(output))
     });
-    ctx.then(ended, |executor, ended, ctx| {
-        executor.ended_in_docker(ended.unwrap_or(Err(RunError::Cancelled)), ctx);
+    calls.then(ended, |executor, ended, calls| {
+        executor.exited_in_docker(ended.unwrap_or(Err(RunError::Cancelled)), calls);
     });
 }
 
-/// The container of a task.
-fn describe(orders: &Orders, task: &TaskInfo, role: Option<String>) -> Result<Description, String> {
+/// Why a task cannot be translated into a Docker container.
+#[derive(Debug, thiserror::Error)]
+enum DescribeError {
+    #[error("the task has no container")]
+    NoContainer,
+    #[error(transparent)]
+    Refused(mesos_containerizer::docker::DescribeError),
+}
+
+/// Builds the Docker create request for a task.
+fn describe(
+    config: &SupervisorConfig,
+    task: &TaskInfo,
+    role: Option<String>,
+) -> Result<CreateRequest, DescribeError> {
     let limit = |name: &str| task.limits.get(name).map(|limit| limit.value);
     let labels = task.labels.iter().flat_map(|labels| &labels.labels);
     let labels = labels.map(|label| (label.key.clone(), label.value.clone().unwrap_or_default()));
     let role = role.map(|role| ("MESOS_ALLOCATION_ROLE".to_owned(), role));
-    orders.place.describe(&Wanted {
-        container: task.container.as_ref().ok_or("the task has no container")?,
+    let wanted = ContainerRequest {
+        container: task.container.as_ref().ok_or(DescribeError::NoContainer)?,
         command: &task.command.clone().unwrap_or_default(),
         environment: role.into_iter().collect::<BTreeMap<_, _>>(),
         labels: labels.collect(),
         resources: &task.resources,
-        limits: Ceiling { cpus: limit("cpus"), mem: limit("mem") },
-    })
+        limits: ResourceLimits { cpus: limit("cpus"), mem: limit("mem") },
+    };
+    config.agent_config.describe(&wanted).map_err(DescribeError::Refused)
 }

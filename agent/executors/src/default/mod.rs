@@ -1,98 +1,98 @@
-//! The default executor: runs task groups. Each task has a container of its own inside that of the executor.
+//! The default executor, which runs task groups. Each task runs in its own container, nested in the
+//! executor's.
 //!
-//! The tasks of a group start together. If one fails or is killed, the others are killed. Groups do not affect each other.
+//! The tasks of a group start together. If one fails or is killed, the others are killed. Groups do not
+//! affect each other.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use api::internal::{
-    ExecutorRegisteredMessage, ExecutorReregisteredMessage, KillTaskMessage, ReconnectExecutorMessage,
-    RunTaskGroupMessage, ShutdownExecutorMessage, StatusUpdateAcknowledgementMessage,
-};
-use api::resources::Resources;
-use api::v1::agent::{Call, Response, call, response};
-use api::v1::framework_info::capability;
-use api::v1::task_status::Reason;
-use api::v1::{ContainerId, Environment, TaskId, TaskInfo, TaskResourceLimitation, TaskState, environment};
 use indexmap::IndexMap;
-use libprocess::{Context, Process, Promise, Time, Timer, Upid};
+use libprocess::{Promise, Time, Timer};
+use mesos_api::resources::Resources;
+use mesos_api::v1::agent::{Call, Response, call, response};
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{
+    AgentInfo, ContainerId, Environment, ExecutorInfo, FrameworkInfo, KillPolicy, TaskId, TaskInfo,
+    TaskResourceLimitation, TaskState, TaskStatus, environment,
+};
+use mesos_containerizer::tracker::orphans;
+use mesos_driver::{Executor, ExecutorCalls};
 use nix::sys::signal::Signal;
 use prost::Message as _;
 
-use super::checks::{Checked, Elsewhere, Finding, News, Run};
-use super::command::running::{Ending, grace, verdict};
-use super::link::{AgentLink, Linked, Settings, status};
-use crate::containers::tracker::leftovers;
-use crate::http::operator::{Ask, Told};
+use super::checks::{CheckAction, CheckCommand, ProbeLocation, ProbeResult, TaskChecks};
+use super::command::running::{KillReason, grace, terminal_state};
+use super::status::{send, status, supports_killing};
+use crate::{AgentCall, AgentCallResponse};
 
-/// How long the executor waits for the agent to confirm the last updates. Then it exits anyway.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the executor waits for the agent to acknowledge the last updates before it exits anyway.
+const ACK_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// `mesos executor default`: runs until all its tasks have ended.
-pub(crate) fn main() -> ExitCode {
-    let sandbox = std::env::var_os("MESOS_DIRECTORY").map(PathBuf::from).unwrap_or_default();
-    super::run(|settings| DefaultExecutor::new(settings, &sandbox))
+/// `mesos executor default`: runs until all of its tasks have terminated.
+pub fn main() -> ExitCode {
+    super::run(|environment| DefaultExecutor::new(&environment.directory))
 }
 
-struct Member {
+struct GroupTask {
     task: TaskInfo,
-    /// The tasks of a group have the same number.
+    /// The sequence number of the task's group.
     group: u64,
     container_id: ContainerId,
-    /// Its container was launched.
+    /// Whether the task's container has been launched.
     runs: bool,
-    ending: Option<Ending>,
-    /// When to kill it if it still runs, and the timer for that.
+    kill_reason: Option<KillReason>,
+    /// The deadline for SIGKILL, and its timer.
     deadline: Option<(Time, Timer)>,
-    checked: Checked,
-    /// What it used more of than it may.
+    checked: TaskChecks,
+    /// The resource limit that the task exceeded, if any.
     limitation: Option<TaskResourceLimitation>,
-    over: bool,
+    is_terminal: bool,
 }
 
-/// What the agent was asked about a task.
-enum Asked {
+/// The purpose of an outstanding call to the agent.
+enum PendingCall {
     Launch,
     Wait,
-    /// Something whose answer does not matter.
+    /// A call whose response is ignored.
     Other,
-    /// To run the command of a check, in this container beside the task.
+    /// Launches a check command in a container nested in the task's.
     Check(RunningCheck),
-    /// To tell when it has ended.
+    /// Waits for that check container to exit.
     CheckEnd(RunningCheck),
 }
 
-/// The command of a check, which the agent runs.
+/// A check command that the agent is running.
 struct RunningCheck {
     container_id: ContainerId,
     timeout: Duration,
-    /// See [`AgentLink::epoch`]. If the agent has stalled since, a failure says nothing about the task.
+    /// See [`AgentLink::epoch`]. If the agent has stalled since then, a failure is not the task's fault.
     epoch: u64,
-    done: Promise<Finding>,
+    done: Promise<ProbeResult>,
 }
 
 struct DefaultExecutor {
-    link: AgentLink,
     sandbox: PathBuf,
-    /// The container of the executor.
+    /// The ID of the executor's container.
     container_id: ContainerId,
     supports_killing: bool,
-    tasks: IndexMap<TaskId, Member>,
+    tasks: IndexMap<TaskId, GroupTask>,
     n_groups: u64,
-    /// Calls that the agent has not answered.
-    asked: BTreeMap<u64, (TaskId, Asked)>,
+    /// The outstanding calls to the agent, by request ID.
+    asked: BTreeMap<u64, (TaskId, PendingCall)>,
     n_asked: u64,
     shutting_down: bool,
+    /// The executor is killing the tasks itself, because the agent is gone.
+    is_agent_lost: bool,
 }
 
 impl DefaultExecutor {
-    fn new(settings: Settings, sandbox: &Path) -> DefaultExecutor {
-        // The sandbox has the name of the container.
+    fn new(sandbox: &Path) -> DefaultExecutor {
+        // The sandbox directory is named after the container ID.
         let container_id = sandbox.file_name().map(|name| name.to_string_lossy().into_owned());
         DefaultExecutor {
-            link: AgentLink::new(settings),
             container_id: container_id.unwrap_or_default().into(),
             sandbox: sandbox.to_owned(),
             supports_killing: false,
@@ -101,74 +101,15 @@ impl DefaultExecutor {
             asked: BTreeMap::new(),
             n_asked: 0,
             shutting_down: false,
+            is_agent_lost: false,
         }
     }
 
-    fn registered(&mut self, message: ExecutorRegisteredMessage, _ctx: &mut Context<Self>) {
-        self.link.connected();
-        let kills = |has: &api::v1::framework_info::Capability| {
-            has.r#type == Some(capability::Type::TaskKillingState as i32)
-        };
-        self.supports_killing = message.framework_info.capabilities.iter().any(kills);
-    }
-
-    fn reregistered(&mut self, _message: ExecutorReregisteredMessage, ctx: &mut Context<Self>) {
-        self.link.connected();
-        // The earlier agent has not answered these. The new one knows the containers.
-        self.asked.clear();
-        let running: Vec<_> = self.tasks.values().filter(|it| !it.over).collect();
-        let again: Vec<_> = running.into_iter().map(|it| (it.task.task_id.clone(), it.runs)).collect();
-        for (task_id, runs) in again {
-            if runs {
-                self.wait_for(&task_id, ctx)
-            } else {
-                self.launch(&task_id, ctx)
-            }
-            // A signal may have been lost with the agent.
-            if let Some((at, _)) = self.tasks.get(&task_id).and_then(|it| it.deadline.as_ref()) {
-                let signal = if *at <= ctx.now() { Signal::SIGKILL } else { Signal::SIGTERM };
-                self.signal(&task_id, signal, ctx);
-            }
-        }
-        // The earlier agent died before it sent the first group, and this one has dropped it.
-        self.shutting_down |= self.tasks.is_empty();
-        self.end_if_done(ctx);
-    }
-
-    fn reconnect(&mut self, from: &Upid, _message: ReconnectExecutorMessage, ctx: &mut Context<Self>) {
-        self.link.reconnect(from, self.tasks.values().map(|member| &member.task), ctx);
-    }
-
-    fn run_group(&mut self, message: RunTaskGroupMessage, ctx: &mut Context<Self>) {
-        self.n_groups += 1;
-        let ids: Vec<_> = message.task_group.tasks.iter().map(|task| task.task_id.clone()).collect();
-        for task in message.task_group.tasks {
-            let container_id = self.container_id.child(ctx.uuid().to_string());
-            let task_id = task.task_id.clone();
-            let member = Member {
-                group: self.n_groups,
-                container_id,
-                runs: false,
-                ending: None,
-                deadline: None,
-                checked: Checked::new(&task),
-                task,
-                limitation: None,
-                over: false,
-            };
-            self.tasks.insert(task_id, member);
-        }
-        for task_id in &ids {
-            self.report(task_id, TaskState::TaskStarting, None, "", ctx);
-            self.launch(task_id, ctx);
-        }
-    }
-
-    fn launch(&mut self, task_id: &TaskId, ctx: &mut Context<Self>) {
+    fn launch(&mut self, task_id: &TaskId, calls: &mut ExecutorCalls<'_, Self>) {
         let Some(member) = self.tasks.get(task_id) else { return };
         let mut command = member.task.command.clone().unwrap_or_default();
         let role = Resources::from_checked(&member.task.resources).allocation_role().map(str::to_owned);
-        // The address of a network that the container has for itself, or that of the machine.
+        // The container's own IP address, or else the host's.
         let ip = std::env::var("LIBPROCESS_IP").ok();
         for (name, value) in [("MESOS_ALLOCATION_ROLE", role), ("MESOS_CONTAINER_IP", ip)] {
             if value.is_some() {
@@ -187,130 +128,134 @@ impl DefaultExecutor {
             }),
             ..Default::default()
         };
-        self.ask(task_id, Asked::Launch, &call, ctx);
+        self.ask(task_id, PendingCall::Launch, &call, calls);
     }
 
-    fn wait_for(&mut self, task_id: &TaskId, ctx: &mut Context<Self>) {
+    fn wait_for(&mut self, task_id: &TaskId, calls: &mut ExecutorCalls<'_, Self>) {
         let Some(member) = self.tasks.get(task_id) else { return };
         let call = wait(member.container_id.clone());
-        self.ask(task_id, Asked::Wait, &call, ctx);
+        self.ask(task_id, PendingCall::Wait, &call, calls);
     }
 
-    fn signal(&mut self, task_id: &TaskId, signal: Signal, ctx: &mut Context<Self>) {
+    fn signal(&mut self, task_id: &TaskId, signal: Signal, calls: &mut ExecutorCalls<'_, Self>) {
         let Some(member) = self.tasks.get(task_id) else { return };
         let call = kill(member.container_id.clone(), signal);
-        self.ask(task_id, Asked::Other, &call, ctx);
+        self.ask(task_id, PendingCall::Other, &call, calls);
     }
 
-    fn ask(&mut self, task_id: &TaskId, what: Asked, call: &Call, ctx: &mut Context<Self>) {
+    fn ask(&mut self, task_id: &TaskId, what: PendingCall, call: &Call, calls: &mut ExecutorCalls<'_, Self>) {
         self.n_asked += 1;
         self.asked.insert(self.n_asked, (task_id.clone(), what));
-        ctx.send(&self.link.settings.agent, Ask { id: self.n_asked, call: call.encode_to_vec() });
+        calls.send_to_agent(AgentCall { id: self.n_asked, call: call.encode_to_vec() });
     }
 
-    fn told(&mut self, told: Told, ctx: &mut Context<Self>) {
+    fn on_agent_response(&mut self, told: AgentCallResponse, calls: &mut ExecutorCalls<'_, Self>) {
         let Some((task_id, asked)) = self.asked.remove(&told.id) else { return };
         let is_ok = (200..300).contains(&told.status);
         let why = || String::from_utf8_lossy(&told.body).into_owned();
         match asked {
-            Asked::Launch if is_ok => self.launched(&task_id, ctx),
-            Asked::Launch => {
+            PendingCall::Launch if is_ok => self.launched(&task_id, calls),
+            PendingCall::Launch => {
                 let was_killed =
-                    self.tasks.get(&task_id).is_some_and(|task| task.ending == Some(Ending::Killed));
+                    self.tasks.get(&task_id).is_some_and(|task| task.kill_reason == Some(KillReason::Killed));
                 let (state, reason) = match was_killed {
                     true => (TaskState::TaskKilled, None),
                     false => (TaskState::TaskFailed, Some(Reason::ContainerLaunchFailed)),
                 };
-                self.over(&task_id, state, reason, &why(), ctx);
+                self.finish_task(&task_id, state, reason, &why(), calls);
             }
-            Asked::Wait if is_ok => {
+            PendingCall::Wait if is_ok => {
                 let ended = Response::decode(&*told.body).ok().and_then(|response| response.wait_container);
-                self.ended(&task_id, ended.unwrap_or_default(), ctx);
+                self.on_container_exit(&task_id, ended.unwrap_or_default(), calls);
             }
-            Asked::Wait => self.over(&task_id, TaskState::TaskFailed, None, &why(), ctx),
-            Asked::Other => {}
-            Asked::Check(check) if is_ok => {
-                // The timeout starts only now: a slow agent is no fault of the task.
+            PendingCall::Wait => self.finish_task(&task_id, TaskState::TaskFailed, None, &why(), calls),
+            PendingCall::Other => {}
+            PendingCall::Check(check) if is_ok => {
+                // Start the timeout only now, so that a slow agent does not fail the check.
                 let (of, stop) = (task_id.clone(), kill(check.container_id.clone(), Signal::SIGKILL));
-                ctx.timeout(check.timeout, move |executor, ctx| executor.ask(&of, Asked::Other, &stop, ctx));
+                calls.timeout(check.timeout, move |executor, calls| {
+                    executor.ask(&of, PendingCall::Other, &stop, calls)
+                });
                 let call = wait(check.container_id.clone());
-                self.ask(&task_id, Asked::CheckEnd(check), &call, ctx);
+                self.ask(&task_id, PendingCall::CheckEnd(check), &call, calls);
             }
-            Asked::CheckEnd(check) if is_ok => {
+            PendingCall::CheckEnd(check) if is_ok => {
                 let ended = Response::decode(&*told.body).ok().and_then(|response| response.wait_container);
-                self.ask(&task_id, Asked::Other, &remove(check.container_id), ctx);
-                let finding = Finding::of_exit(ended.and_then(|ended| ended.exit_status));
-                if finding.is_healthy(&[]) || self.link.epoch() == Some(check.epoch) {
-                    check.done.set(finding);
+                self.ask(&task_id, PendingCall::Other, &remove(check.container_id), calls);
+                let result = ProbeResult::of_exit(ended.and_then(|ended| ended.exit_status));
+                if result.is_healthy(&[]) || calls.connection_epoch() == Some(check.epoch) {
+                    check.done.set(result);
                 }
             }
-            // Without a result: the task may have ended.
-            Asked::Check(..) | Asked::CheckEnd(..) => {}
+            // No result: the task may have terminated.
+            PendingCall::Check(..) | PendingCall::CheckEnd(..) => {}
         }
     }
 
-    fn launched(&mut self, task_id: &TaskId, ctx: &mut Context<Self>) {
+    fn launched(&mut self, task_id: &TaskId, calls: &mut ExecutorCalls<'_, Self>) {
         let Some(member) = self.tasks.get_mut(task_id) else { return };
         member.runs = true;
         let max = member.task.max_completion_time;
-        // A task's files are found by its name, too.
+        // Also make the task's sandbox reachable as `tasks/TASK_ID`.
         let (link, target) = (
             Path::new("tasks").join(task_id.as_str()),
             Path::new("../containers").join(&member.container_id.value),
         );
-        drop(ctx.blocking(move || {
+        drop(calls.context().blocking(move || {
             let _ = std::fs::create_dir_all("tasks");
             let _ = std::os::unix::fs::symlink(target, link);
         }));
-        self.report(task_id, TaskState::TaskRunning, None, "", ctx);
-        self.wait_for(task_id, ctx);
-        self.start_checks(task_id, ctx);
+        self.report(task_id, TaskState::TaskRunning, None, "", calls);
+        self.wait_for(task_id, calls);
+        self.start_checks(task_id, calls);
         if let Some(limit) = max.and_then(|time| u64::try_from(time.nanoseconds).ok()) {
             let task_id = task_id.clone();
-            ctx.delay(Duration::from_nanos(limit), move |executor, ctx| {
-                executor.end_task(&task_id, Ending::TooLong, Duration::ZERO, ctx);
+            calls.after(Duration::from_nanos(limit), move |executor, calls| {
+                executor.stop_task(&task_id, KillReason::MaxCompletionTime, Duration::ZERO, calls);
             });
         }
     }
 
-    fn start_checks(&mut self, task_id: &TaskId, ctx: &mut Context<Self>) {
+    fn start_checks(&mut self, task_id: &TaskId, calls: &mut ExecutorCalls<'_, Self>) {
         let Some(member) = self.tasks.get_mut(task_id) else { return };
         let [for_health, for_check, for_run] = [task_id; 3].map(TaskId::clone);
-        let health = ctx.defer(move |executor: &mut Self, found: Finding, ctx| {
-            let now = ctx.now();
-            executor.found(&for_health, |checked, _| checked.found_health(&found, now), ctx);
+        let health = calls.defer(move |executor: &mut Self, found: ProbeResult, calls| {
+            let now = calls.now();
+            executor.report_check(&for_health, |checked, _| checked.on_health_result(&found, now), calls);
         });
-        let check = ctx.defer(move |executor: &mut Self, found: Finding, ctx| {
-            executor.found(&for_check, |checked, task| checked.found_check(task, &found), ctx);
+        let check = calls.defer(move |executor: &mut Self, found: ProbeResult, calls| {
+            executor.report_check(&for_check, |checked, task| checked.on_check_result(task, &found), calls);
         });
-        let run = ctx.defer(move |executor: &mut Self, run: Run, ctx| executor.run_check(&for_run, run, ctx));
-        member.checked.begin(&member.task, health, check, Some(Elsewhere::Nested(run)), ctx);
+        let run = calls.defer(move |executor: &mut Self, run: CheckCommand, calls| {
+            executor.run_check(&for_run, run, calls)
+        });
+        member.checked.start(&member.task, health, check, Some(ProbeLocation::Nested(run)), calls.context());
     }
 
-    /// Reports what a check has found. The task's state does not change by that.
-    fn found(
+    /// Reports a check result. The task's state does not change.
+    fn report_check(
         &mut self,
         task_id: &TaskId,
-        judge: impl FnOnce(&mut Checked, &TaskInfo) -> Option<News>,
-        ctx: &mut Context<Self>,
+        judge: impl FnOnce(&mut TaskChecks, &TaskInfo) -> Option<CheckAction>,
+        calls: &mut ExecutorCalls<'_, Self>,
     ) {
-        let Some(member) = self.tasks.get_mut(task_id).filter(|member| !member.over) else { return };
-        let Some(news) = judge(&mut member.checked, &member.task) else { return };
-        let killing = member.ending.is_some() && self.supports_killing;
+        let Some(member) = self.tasks.get_mut(task_id).filter(|member| !member.is_terminal) else { return };
+        let Some(action) = judge(&mut member.checked, &member.task) else { return };
+        let killing = member.kill_reason.is_some() && self.supports_killing;
         let state = if killing { TaskState::TaskKilling } else { TaskState::TaskRunning };
         let grace = grace(None, member.task.kill_policy);
-        let (News::Report(reason) | News::Kill(reason)) = news;
-        self.report(task_id, state, Some(reason), "", ctx);
-        if matches!(news, News::Kill(_)) {
-            self.end_task(task_id, Ending::Killed, grace, ctx);
+        let (CheckAction::Report(reason) | CheckAction::Kill(reason)) = action;
+        self.report(task_id, state, Some(reason), "", calls);
+        if matches!(action, CheckAction::Kill(_)) {
+            self.stop_task(task_id, KillReason::Killed, grace, calls);
         }
     }
 
-    /// Runs the command of a check beside its task.
-    fn run_check(&mut self, task_id: &TaskId, run: Run, ctx: &mut Context<Self>) {
-        let Some(member) = self.tasks.get(task_id).filter(|member| !member.over) else { return };
-        let Some(epoch) = self.link.epoch() else { return };
-        let container_id = member.container_id.child(format!("check-{}", ctx.uuid()));
+    /// Runs a check command in a container nested in the task's.
+    fn run_check(&mut self, task_id: &TaskId, run: CheckCommand, calls: &mut ExecutorCalls<'_, Self>) {
+        let Some(member) = self.tasks.get(task_id).filter(|member| !member.is_terminal) else { return };
+        let Some(epoch) = calls.connection_epoch() else { return };
+        let container_id = member.container_id.child(format!("check-{}", calls.context().uuid()));
         let call = Call {
             r#type: Some(call::Type::LaunchNestedContainerSession as i32),
             launch_nested_container_session: Some(call::LaunchNestedContainerSession {
@@ -321,57 +266,62 @@ impl DefaultExecutor {
             ..Default::default()
         };
         let check = RunningCheck { container_id, timeout: run.timeout, epoch, done: run.done };
-        self.ask(task_id, Asked::Check(check), &call, ctx);
+        self.ask(task_id, PendingCall::Check(check), &call, calls);
     }
 
-    fn ended(&mut self, task_id: &TaskId, ended: response::WaitContainer, ctx: &mut Context<Self>) {
+    fn on_container_exit(
+        &mut self,
+        task_id: &TaskId,
+        ended: response::WaitContainer,
+        calls: &mut ExecutorCalls<'_, Self>,
+    ) {
         let Some(member) = self.tasks.get_mut(task_id) else { return };
         member.limitation = ended.limitation;
-        let (state, reason, message) = verdict(ended.exit_status, member.ending);
-        // What the container says counts more, for example that it has exceeded a limit.
+        let (state, reason, message) = terminal_state("Command", ended.exit_status, member.kill_reason);
+        // The containerizer's state and reason take precedence, for example after a limit was exceeded.
         let state = ended.state.and_then(|state| TaskState::try_from(state).ok()).unwrap_or(state);
         let reason = ended.reason.and_then(|reason| Reason::try_from(reason).ok()).or(reason);
         let message = ended.message.filter(|_| ended.state.is_some()).unwrap_or(message);
-        self.over(task_id, state, reason, &message, ctx);
+        self.finish_task(task_id, state, reason, &message, calls);
     }
 
-    /// A task has ended. If it did not finish, the others of its group end, too.
-    fn over(
+    /// Handles a task's termination. Unless it finished successfully, kills the rest of its group.
+    fn finish_task(
         &mut self,
         task_id: &TaskId,
         state: TaskState,
         reason: Option<Reason>,
         message: &str,
-        ctx: &mut Context<Self>,
+        calls: &mut ExecutorCalls<'_, Self>,
     ) {
-        let Some(member) = self.tasks.get_mut(task_id).filter(|member| !member.over) else { return };
-        member.over = true;
-        member.checked.end(ctx);
+        let Some(member) = self.tasks.get_mut(task_id).filter(|member| !member.is_terminal) else { return };
+        member.is_terminal = true;
+        member.checked.stop(calls.context());
         if let Some((_, timer)) = member.deadline.take() {
             timer.cancel();
         }
         let group = member.group;
-        self.report(task_id, state, reason, message, ctx);
+        self.report(task_id, state, reason, message, calls);
         if state != TaskState::TaskFinished {
-            let others = self.tasks.values().filter(|it| it.group == group && !it.over);
+            let others = self.tasks.values().filter(|it| it.group == group && !it.is_terminal);
             let others: Vec<_> = others.map(|it| (it.task.task_id.clone(), it.task.kill_policy)).collect();
             for (task_id, policy) in others {
-                self.end_task(&task_id, Ending::Killed, grace(None, policy), ctx);
+                self.stop_task(&task_id, KillReason::Killed, grace(None, policy), calls);
             }
         }
-        self.end_if_done(ctx);
+        self.exit_if_done(calls);
     }
 
-    fn kill_task(&mut self, message: KillTaskMessage, ctx: &mut Context<Self>) {
-        let Some(member) = self.tasks.get(&message.task_id) else { return };
-        let grace = grace(message.kill_policy, member.task.kill_policy);
-        self.end_task(&message.task_id, Ending::Killed, grace, ctx);
-    }
-
-    /// Sends SIGTERM to the task, and SIGKILL after `grace`. A second call can only shorten the time.
-    fn end_task(&mut self, task_id: &TaskId, why: Ending, grace: Duration, ctx: &mut Context<Self>) {
-        let Some(member) = self.tasks.get_mut(task_id).filter(|member| !member.over) else { return };
-        let deadline = ctx.now() + grace;
+    /// Sends SIGTERM to the task, and SIGKILL after `grace`. A later call can only shorten the grace period.
+    fn stop_task(
+        &mut self,
+        task_id: &TaskId,
+        why: KillReason,
+        grace: Duration,
+        calls: &mut ExecutorCalls<'_, Self>,
+    ) {
+        let Some(member) = self.tasks.get_mut(task_id).filter(|member| !member.is_terminal) else { return };
+        let deadline = calls.now() + grace;
         if let Some((at, timer)) = &member.deadline {
             if *at <= deadline {
                 return;
@@ -379,53 +329,47 @@ impl DefaultExecutor {
             timer.cancel();
         }
         let killed = task_id.clone();
-        let timer = ctx.timeout(grace, move |executor, ctx| executor.signal(&killed, Signal::SIGKILL, ctx));
+        let timer =
+            calls.timeout(grace, move |executor, calls| executor.signal(&killed, Signal::SIGKILL, calls));
         member.deadline = Some((deadline, timer));
-        if member.ending.replace(why).is_some() {
+        if member.kill_reason.replace(why).is_some() {
             return;
         }
-        if self.supports_killing && why == Ending::Killed {
-            self.report(task_id, TaskState::TaskKilling, None, "", ctx);
+        if self.supports_killing && why == KillReason::Killed {
+            self.report(task_id, TaskState::TaskKilling, None, "", calls);
         }
-        self.signal(task_id, Signal::SIGTERM, ctx);
+        self.signal(task_id, Signal::SIGTERM, calls);
     }
 
-    fn shutdown(&mut self, _message: ShutdownExecutorMessage, ctx: &mut Context<Self>) {
-        self.shut_down(ctx);
-    }
-
-    fn shut_down(&mut self, ctx: &mut Context<Self>) {
+    fn shut_down(&mut self, calls: &mut ExecutorCalls<'_, Self>) {
         self.shutting_down = true;
-        let running = self.tasks.values().filter(|it| !it.over);
+        let running = self.tasks.values().filter(|it| !it.is_terminal);
         let running: Vec<_> = running.map(|it| it.task.task_id.clone()).collect();
         for task_id in running {
-            // The agent does not wait as long as a task may want.
-            self.end_task(&task_id, Ending::Killed, grace(None, None), ctx);
+            // Use the default grace period, because the agent may not wait as long as the task's kill policy
+            // asks.
+            self.stop_task(&task_id, KillReason::Killed, grace(None, None), calls);
         }
-        self.end_if_done(ctx);
+        self.exit_if_done(calls);
     }
 
-    /// Ends the executor once all tasks have ended and the agent knows it.
-    fn end_if_done(&mut self, ctx: &mut Context<Self>) {
-        if !self.tasks.values().all(|member| member.over) || self.tasks.is_empty() && !self.shutting_down {
+    /// Exits once all tasks have terminated and the agent has acknowledged their updates.
+    fn exit_if_done(&mut self, calls: &mut ExecutorCalls<'_, Self>) {
+        if !self.tasks.values().all(|member| member.is_terminal)
+            || self.tasks.is_empty() && !self.shutting_down
+        {
             return;
         }
-        if !self.link.has_unconfirmed() {
-            return ctx.terminate_self();
+        if !calls.has_unacknowledged_updates() {
+            return calls.stop();
         }
-        ctx.timeout(CONFIRMATION_TIMEOUT, |executor, ctx| {
-            if executor.link.waits_for_agent() {
-                executor.end_if_done(ctx);
-            } else if executor.tasks.values().all(|member| member.over) {
-                ctx.terminate_self();
+        calls.timeout(ACK_TIMEOUT, |executor, calls| {
+            if calls.is_waiting_for_agent() {
+                executor.exit_if_done(calls);
+            } else if executor.tasks.values().all(|member| member.is_terminal) {
+                calls.stop();
             }
         });
-    }
-
-    fn confirmed(&mut self, message: StatusUpdateAcknowledgementMessage, ctx: &mut Context<Self>) {
-        if self.link.confirmed(&message.uuid).is_some() {
-            self.end_if_done(ctx);
-        }
     }
 
     fn report(
@@ -434,7 +378,7 @@ impl DefaultExecutor {
         state: TaskState,
         reason: Option<Reason>,
         message: &str,
-        ctx: &mut Context<Self>,
+        calls: &mut ExecutorCalls<'_, Self>,
     ) {
         let mut status = status(task_id, state, reason, message);
         if let Some(member) = self.tasks.get(task_id) {
@@ -442,7 +386,7 @@ impl DefaultExecutor {
             status.limitation.clone_from(&member.limitation);
             status.container_status.get_or_insert_default().container_id = Some(member.container_id.clone());
         }
-        self.link.report(status, ctx);
+        send(status, calls);
     }
 }
 
@@ -470,45 +414,101 @@ fn remove(container_id: ContainerId) -> Call {
     }
 }
 
-impl Process for DefaultExecutor {
-    fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::registered);
-        ctx.install(Self::reregistered);
-        ctx.install(Self::reconnect);
-        ctx.install(Self::run_group);
-        ctx.install(Self::kill_task);
-        ctx.install(Self::confirmed);
-        ctx.install(Self::shutdown);
-        ctx.install(Self::told);
-        self.link.register(ctx);
+impl Executor for DefaultExecutor {
+    const NEEDS_REGISTRATION_INFO: bool = false;
+
+    fn registered(
+        &mut self,
+        _: &mut ExecutorCalls<'_, Self>,
+        _: &ExecutorInfo,
+        framework: &FrameworkInfo,
+        _: &AgentInfo,
+    ) {
+        self.supports_killing = supports_killing(framework);
     }
 
-    fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
-        self.agent_exited(pid, ctx);
+    fn initialize(&mut self, calls: &mut ExecutorCalls<'_, Self>) {
+        calls.install(Self::on_agent_response);
     }
 
-    fn connection_lost(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
-        self.agent_connection_lost(pid, ctx);
+    fn reregistered(&mut self, calls: &mut ExecutorCalls<'_, Self>, _: &AgentInfo) {
+        // The previous agent never responded to these calls. The new agent has recovered the containers.
+        self.asked.clear();
+        let running: Vec<_> = self.tasks.values().filter(|it| !it.is_terminal).collect();
+        let again: Vec<_> = running.into_iter().map(|it| (it.task.task_id.clone(), it.runs)).collect();
+        for (task_id, runs) in again {
+            if runs {
+                self.wait_for(&task_id, calls)
+            } else {
+                self.launch(&task_id, calls)
+            }
+            // Resend the signal, which may have been lost in the agent restart.
+            if let Some((at, _)) = self.tasks.get(&task_id).and_then(|it| it.deadline.as_ref()) {
+                let signal = if *at <= calls.now() { Signal::SIGKILL } else { Signal::SIGTERM };
+                self.signal(&task_id, signal, calls);
+            }
+        }
+        // The previous agent died before sending the first group, and the new agent has dropped it.
+        self.shutting_down |= self.tasks.is_empty();
+        self.exit_if_done(calls);
     }
 
-    fn unresponsive(&mut self, pid: &Upid, _: &mut Context<Self>) {
-        self.link.set_responsive(pid, false);
+    fn launch_task(&mut self, _: &mut ExecutorCalls<'_, Self>, task: TaskInfo) {
+        eprintln!("ignoring task {}: the default executor runs only task groups", task.task_id);
     }
 
-    fn responsive(&mut self, pid: &Upid, _: &mut Context<Self>) {
-        self.link.set_responsive(pid, true);
+    fn launch_task_group(&mut self, calls: &mut ExecutorCalls<'_, Self>, tasks: Vec<TaskInfo>) {
+        self.n_groups += 1;
+        let ids: Vec<_> = tasks.iter().map(|task| task.task_id.clone()).collect();
+        for task in tasks {
+            let container_id = self.container_id.child(calls.context().uuid().to_string());
+            let task_id = task.task_id.clone();
+            let member = GroupTask {
+                group: self.n_groups,
+                container_id,
+                runs: false,
+                kill_reason: None,
+                deadline: None,
+                checked: TaskChecks::new(&task),
+                task,
+                limitation: None,
+                is_terminal: false,
+            };
+            self.tasks.insert(task_id, member);
+        }
+        for task_id in &ids {
+            self.report(task_id, TaskState::TaskStarting, None, "", calls);
+            self.launch(task_id, calls);
+        }
     }
-}
 
-impl Linked for DefaultExecutor {
-    fn link(&mut self) -> &mut AgentLink {
-        &mut self.link
+    fn kill_task_with_policy(
+        &mut self,
+        calls: &mut ExecutorCalls<'_, Self>,
+        task_id: &TaskId,
+        policy: Option<KillPolicy>,
+    ) {
+        let Some(member) = self.tasks.get(task_id) else { return };
+        let grace = grace(policy, member.task.kill_policy);
+        self.stop_task(task_id, KillReason::Killed, grace, calls);
     }
 
-    fn agent_is_gone(&mut self, ctx: &mut Context<Self>) {
-        eprintln!("the agent at {} is gone; the tasks end", self.link.settings.agent);
+    fn update_acknowledged(&mut self, calls: &mut ExecutorCalls<'_, Self>, _: &TaskStatus) {
+        self.exit_if_done(calls);
+    }
+
+    fn agent_lost(&mut self, calls: &mut ExecutorCalls<'_, Self>) {
+        eprintln!("the agent at {} is gone; killing the tasks", calls.environment().agent);
+        self.is_agent_lost = true;
         let containers = self.sandbox.join("containers");
-        let killed = ctx.blocking(move || leftovers::kill_below(&containers));
-        ctx.then(killed, |_, _, ctx| ctx.terminate_self());
+        let killed = calls.context().blocking(move || orphans::kill_below(&containers));
+        calls.then(killed, |_, _, calls| calls.stop());
+    }
+
+    fn shutdown(&mut self, calls: &mut ExecutorCalls<'_, Self>) {
+        calls.defer_stop_connected();
+        if !self.is_agent_lost {
+            self.shut_down(calls);
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Containers that are not those of executors: inside of one, for example one for each task of a group, or alone. They are
-//! launched and removed by calls, not by messages of the master.
+//! Nested containers, such as one per task of a task group, and standalone containers. Both are launched and
+//! removed through agent API calls rather than by the master.
 
 mod session;
 mod standalone;
@@ -7,35 +7,35 @@ mod standalone;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use api::resources::{Entry, Range, Resources};
-use api::secrets::HideSecrets;
-use api::v1::{CommandInfo, ContainerId, ContainerInfo, Resource, TaskId};
 use libprocess::http::StatusCode;
 use libprocess::{Context, Future, Pid, Promise};
+use mesos_api::resources::{Entry, Range, Resources};
+use mesos_api::secrets::HideSecrets;
+use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo, Resource, TaskId};
+use mesos_checkpoint::{FORKED_PID, Layout, Write, journal};
+use mesos_containerizer::docker::is_for_docker;
+use mesos_containerizer::environment::{DEFAULT_PATH, variables};
+use mesos_containerizer::{ContainerConfig, Report, ReportKind, ResourceLimits, Termination};
 use nix::sys::signal::Signal;
 
-pub(crate) use self::session::{Attachable, Beside, SessionLaunch};
+pub(crate) use self::session::{AttachTarget, SessionLaunch, SessionTarget};
 use super::Agent;
-use crate::checkpoint::{FORKED_PID, Layout, Write, journal};
-use crate::containers::docker::is_for_docker;
-use crate::containers::environment::{DEFAULT_PATH, variables};
-use crate::containers::{Ceiling, ContainerConfig, Report, ReportKind, Termination};
-use crate::http::sessions::Session;
+use crate::actor::session::Session;
 use crate::workload::ExecutorState;
 
-/// Why a call about a container is refused.
+/// The HTTP status and message of a rejected container call.
 pub(crate) type Refused = (StatusCode, String);
 
-/// A container to launch inside another one.
+/// A request to launch a nested or standalone container.
 pub(crate) struct NestedLaunch {
     pub(crate) id: ContainerId,
     pub(crate) command: Option<CommandInfo>,
     pub(crate) container: Option<ContainerInfo>,
     pub(crate) resources: Vec<Resource>,
-    pub(crate) limits: Ceiling,
+    pub(crate) limits: ResourceLimits,
 }
 
-/// The outcome of a launch that was not refused.
+/// The outcome of an accepted launch request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Launched {
     Now,
@@ -43,32 +43,32 @@ pub(crate) enum Launched {
 }
 
 #[derive(Default)]
-struct Inner {
-    /// Until its first process runs.
+struct NestedContainer {
+    /// Pending until the container's first process has been forked.
     launched: Option<Promise<Result<Launched, Refused>>>,
     waiting: Vec<Promise<Termination>>,
-    /// Kept until the container is removed.
+    /// How the container terminated. Kept until the container is removed.
     ended: Option<Termination>,
     session: Option<Pid<Session>>,
     pid: Option<u32>,
     user: Option<String>,
 }
 
-/// All containers but those of executors, also some that have ended.
+/// All nested and standalone containers, including terminated ones that have not been removed.
 #[derive(Default)]
-pub(crate) struct Nested(BTreeMap<ContainerId, Inner>);
+pub(crate) struct Nested(BTreeMap<ContainerId, NestedContainer>);
 
 impl Nested {
     fn runs(&self, id: &ContainerId) -> bool {
         self.0.get(id).is_some_and(|inner| inner.launched.is_none() && inner.ended.is_none())
     }
 
-    /// Those that run, with their first processes.
+    /// Returns the containers that have not terminated, each with the PID of its first process.
     pub(crate) fn running(&self) -> impl Iterator<Item = (&ContainerId, Option<u32>)> {
         self.0.iter().filter(|(_, inner)| inner.ended.is_none()).map(|(id, inner)| (id, inner.pid))
     }
 
-    /// The containers inside this one, at any depth.
+    /// Returns the containers whose root container is `root`.
     fn below<'a>(&'a self, root: &'a ContainerId) -> impl Iterator<Item = &'a ContainerId> {
         self.0.keys().filter(move |id| id.root() == root)
     }
@@ -79,7 +79,7 @@ fn unknown(id: &ContainerId) -> Refused {
 }
 
 impl Agent {
-    /// Launches a container inside another one. Settled when its first process runs.
+    /// Launches a nested or standalone container. The future resolves once its first process is running.
     pub(crate) fn launch_nested(
         &mut self,
         launch: NestedLaunch,
@@ -92,15 +92,15 @@ impl Agent {
                 let (promise, launched) = Promise::new();
                 let user = config.user.clone();
                 if config.id.parent.is_none() {
-                    self.note_standalone(&config);
+                    self.checkpoint_standalone(&config);
                 }
                 if let (Some(pid), Some(container)) = (&config.forked_pid, &config.container) {
                     let asked = container.clone().without_secrets();
                     self.write(Write::message(Layout::container_info(pid), &asked));
                 }
-                let inner = Inner { launched: Some(promise), user, ..Inner::default() };
+                let inner = NestedContainer { launched: Some(promise), user, ..NestedContainer::default() };
                 self.nested.0.insert(config.id.clone(), inner);
-                // The next agent has to know of it first.
+                // Checkpoint before launching, so that a restarted agent finds the container.
                 journal::then(self, move |agent, ctx| {
                     if let Some(containerizer) = agent.containerizer() {
                         let report = ctx
@@ -114,7 +114,8 @@ impl Agent {
         }
     }
 
-    /// `None` if the container exists.
+    /// Validates a launch request and builds the container's config. Returns `None` if the container already
+    /// exists.
     fn prepare_nested(&self, launch: NestedLaunch) -> Result<Option<ContainerConfig>, Refused> {
         let bad = |why: String| Err((StatusCode::BAD_REQUEST, why));
         let id = launch.id;
@@ -134,15 +135,15 @@ impl Agent {
                 None => self.nested.runs(parent),
             };
             if !inside {
-                return bad(format!("Container '{parent}' does not run"));
+                return bad(format!("Container '{parent}' is not running"));
             }
-            if let Some(foreign) = self.foreign(id.root(), &launch.resources) {
-                return bad(format!("It names {foreign}, which its executor does not have"));
+            if let Some(foreign) = self.foreign_resource(id.root(), &launch.resources) {
+                return bad(format!("The container requests {foreign}, which its executor does not have"));
             }
         } else {
             standalone::check(&launch.resources)?;
             if is_for_docker(launch.container.as_ref()) {
-                // The next agent would not know that the engine has it.
+                // A restarted agent would not know that Docker manages the container.
                 return bad("A container without an executor cannot have the type DOCKER".to_owned());
             }
         }
@@ -158,7 +159,7 @@ impl Agent {
         let outlives_agent = self.workload.executor_of(id.root()).is_none_or(|executor| executor.checkpoint);
         let user = command.user.clone().filter(|_| self.flags.switch_user);
         Ok(Some(ContainerConfig {
-            user: user.or_else(|| self.user_around(&id)),
+            user: user.or_else(|| self.root_user(&id)),
             id,
             command,
             container: launch.container,
@@ -173,9 +174,9 @@ impl Agent {
         }))
     }
 
-    /// A volume, or ports, that the executor of the outermost container does not have. The caller has chosen the path of a volume, and
-    /// would get any directory of the machine.
-    fn foreign(&self, root: &ContainerId, wanted: &[Resource]) -> Option<String> {
+    /// Describes the first requested volume or port range that the root container's executor does not hold.
+    /// The caller chooses a volume's path, so without this check it could mount any host directory.
+    fn foreign_resource(&self, root: &ContainerId, wanted: &[Resource]) -> Option<String> {
         let layout = &self.workload.settings.layout;
         let place = |it: &Entry| Some((layout.volume(it)?, it.disk()?.volume.as_ref()?.mode()));
         let executor = self.workload.executor_of(root);
@@ -189,17 +190,17 @@ impl Agent {
         volume.map(Entry::to_string).or(range)
     }
 
-    /// The user of the outermost container; `None` for the agent's own.
-    fn user_around(&self, id: &ContainerId) -> Option<String> {
+    /// Returns the root container's user, or `None` for the agent's user.
+    fn root_user(&self, id: &ContainerId) -> Option<String> {
         match self.workload.executor_of(id.root()) {
             Some(executor) => executor.user.clone(),
             None => self.nested.0.get(id.root())?.user.clone(),
         }
     }
 
-    /// The user that a container runs as; `None` for the agent's own. Checks and shells in it default to this user, because
-    /// the executor's user may have more privileges.
-    fn user_in(&self, id: &ContainerId) -> Option<String> {
+    /// Returns the user that a container runs as, or `None` for the agent's user. Checks and shells in the
+    /// container default to this user, because the executor's user may be more privileged.
+    fn effective_user(&self, id: &ContainerId) -> Option<String> {
         // A restarted agent knows the user of a nested container only from its task.
         let of_task = || {
             let executor = self.workload.executor_of(id.root()).filter(|_| self.flags.switch_user)?;
@@ -208,21 +209,21 @@ impl Agent {
             };
             executor.launched.iter().find(|(task, _)| is_in_it(task))?.1.user.clone()
         };
-        let Some(parent) = &id.parent else { return self.user_around(id) };
+        let Some(parent) = &id.parent else { return self.root_user(id) };
         let own = self.nested.0.get(id).and_then(|inner| inner.user.clone());
-        own.or_else(of_task).or_else(|| self.user_in(parent))
+        own.or_else(of_task).or_else(|| self.effective_user(parent))
     }
 
-    /// The sandbox and the checkpoints of a container, which may not exist yet.
+    /// Returns the container's sandbox and checkpoint directory, which may not exist yet.
     fn directories(&self, id: &ContainerId) -> Option<[PathBuf; 2]> {
         let is_alone = id.parent.is_none() || self.nested.0.contains_key(id.root());
         let alone = || is_alone.then(|| self.workload.settings.layout.standalone(id));
         self.workload.directories(id).or_else(alone)
     }
 
-    /// Goes on with a container that an earlier agent has launched.
+    /// Recovers a container that was launched before the agent restarted.
     pub(super) fn recover_nested(&mut self, config: ContainerConfig, ctx: &mut Context<Self>) {
-        let inner = Inner { user: config.user.clone(), ..Inner::default() };
+        let inner = NestedContainer { user: config.user.clone(), ..NestedContainer::default() };
         self.nested.0.insert(config.id.clone(), inner);
         if let Some(containerizer) = self.containerizer() {
             let report = ctx.defer(|agent: &mut Self, report: Report, ctx| agent.nested_report(report, ctx));
@@ -243,19 +244,20 @@ impl Agent {
                 if let Some(launched) = inner.launched.take() {
                     launched.set(Err((StatusCode::BAD_REQUEST, termination.message.clone())));
                     self.nested.0.remove(&report.container_id);
-                    return self.standalone_ended(&report.container_id, ctx);
+                    return self.standalone_terminated(&report.container_id, ctx);
                 }
                 for waiting in inner.waiting.drain(..) {
                     waiting.set(termination.clone());
                 }
                 inner.ended = Some(termination);
                 self.collect_nested(&report.container_id);
-                self.standalone_ended(&report.container_id, ctx);
+                self.standalone_terminated(&report.container_id, ctx);
             }
         }
     }
 
-    /// Schedules the removal of the sandbox of a nested container that has ended. Its checkpoints stay: they have its exit status.
+    /// Schedules a terminated nested container's sandbox for garbage collection. Its checkpoints are kept,
+    /// because they hold its exit status.
     fn collect_nested(&self, id: &ContainerId) {
         if self.flags.gc_non_executor_container_sandboxes
             && id.parent.is_some()
@@ -265,7 +267,7 @@ impl Agent {
         }
     }
 
-    /// Settled when a container has ended.
+    /// Returns a future that resolves when the container terminates.
     pub(crate) fn wait_for_nested(&mut self, id: &ContainerId) -> Result<Future<Termination>, Refused> {
         let inner = self.nested.0.get_mut(id).ok_or_else(|| unknown(id))?;
         if let Some(ended) = &inner.ended {
@@ -282,17 +284,17 @@ impl Agent {
         inner.ok_or_else(|| unknown(id))?;
         let number = signal.unwrap_or(Signal::SIGKILL as i32);
         let signal = Signal::try_from(number)
-            .map_err(|_| (StatusCode::BAD_REQUEST, format!("There is no signal {number}")))?;
+            .map_err(|_| (StatusCode::BAD_REQUEST, format!("Invalid signal {number}")))?;
         if let Some(containerizer) = self.containerizer() {
             containerizer.signal(id, signal);
         }
         Ok(())
     }
 
-    /// Forgets a container that has ended, and removes its sandbox.
+    /// Removes a terminated nested container along with its sandbox and checkpoints.
     pub(crate) fn remove_nested(&mut self, id: &ContainerId) -> Result<(), Refused> {
         if id.parent.is_none() {
-            let why = "Only containers inside others are removed; the agent removes this one by itself";
+            let why = "Only nested containers can be removed; the agent removes this container automatically";
             return Err((StatusCode::BAD_REQUEST, why.to_owned()));
         }
         let Some(paths) = self.directories(id) else {
@@ -313,7 +315,7 @@ impl Agent {
         Ok(())
     }
 
-    /// The container of an executor has ended, and so have all inside it.
+    /// Drops all containers under a terminated root container. They have terminated with it.
     pub(super) fn forget_nested(&mut self, root: &ContainerId) {
         let below: Vec<_> = self.nested.below(root).cloned().collect();
         for id in below {

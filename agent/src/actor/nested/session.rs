@@ -1,56 +1,57 @@
-//! Commands beside tasks, for people, and who attaches to containers.
+//! Exec sessions in task containers, and attaching to containers.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use api::v1::{CommandInfo, ContainerId, FrameworkId, TaskId};
-use auth::{Action, Rights};
 use libprocess::http::StatusCode;
 use libprocess::{Context, Future, Pid, Promise, Upid};
+use mesos_api::v1::{CommandInfo, ContainerId, FrameworkId, TaskId};
+use mesos_auth::{Action, Permissions};
+use mesos_containerizer::environment::{DEFAULT_PATH, variables};
+use mesos_containerizer::{ContainerConfig, Report, ResourceLimits, Stdio};
 
-use super::{Inner, Refused, unknown};
+use super::{NestedContainer, Refused, unknown};
 use crate::actor::Agent;
-use crate::containers::environment::{DEFAULT_PATH, variables};
-use crate::containers::{Ceiling, ContainerConfig, Report, Stdio};
-use crate::http::may_touch;
-use crate::http::sessions::Session;
+use crate::actor::ownership::authorize_container;
+use crate::actor::session::Session;
 
-/// A command to run beside a task, for a person.
+/// A request to run a command in an existing container.
 pub(crate) struct SessionLaunch {
-    /// Of the new container.
+    /// The last component of the new container's ID.
     pub(crate) name: String,
-    pub(crate) at: Beside,
+    pub(crate) at: SessionTarget,
     pub(crate) command: CommandInfo,
     pub(crate) stdio: Stdio,
     pub(crate) is_terminal: bool,
-    /// Who has the other ends of `stdio`.
+    /// The session actor that holds the other ends of `stdio`.
     pub(crate) session: Option<Pid<Session>>,
-    /// Those of the person.
-    pub(crate) rights: Rights,
+    /// The client's permissions.
+    pub(crate) permissions: Permissions,
 }
 
-/// Where the input and output of a container can be had.
-pub(crate) enum Attachable {
+/// The source of a container's stdin, stdout and stderr.
+pub(crate) enum AttachTarget {
     Session(Pid<Session>),
-    /// A terminal, which is served in this directory.
+    /// A TTY that is served from this directory.
     Terminal(PathBuf),
 }
 
-/// Where a session is.
-pub(crate) enum Beside {
+/// The task or container that a session runs in.
+pub(crate) enum SessionTarget {
     Task(FrameworkId, TaskId),
     Container(ContainerId),
 }
 
-fn not_yours(id: &ContainerId) -> Refused {
-    (StatusCode::FORBIDDEN, format!("You have no right to do this in container '{id}'"))
+fn forbidden(id: &ContainerId) -> Refused {
+    (StatusCode::FORBIDDEN, format!("Not authorized to do this in container '{id}'"))
 }
 
 fn no_task(id: &TaskId) -> Refused {
-    (StatusCode::NOT_FOUND, format!("task {id} does not run on this agent"))
+    (StatusCode::NOT_FOUND, format!("task {id} is not running on this agent"))
 }
 
-/// The environment of a task, from its processes: the first one may be an executor, whose child is the task's own.
+/// Reads a task's environment from `/proc`. The first process may be an executor, in which case the second is
+/// the task.
 fn environment_of(processes: &[u32]) -> BTreeMap<String, String> {
     let read = |pid: &u32| std::fs::read(format!("/proc/{pid}/environ")).ok();
     let environment = processes.iter().take(2).filter_map(read).next_back().unwrap_or_default();
@@ -60,19 +61,19 @@ fn environment_of(processes: &[u32]) -> BTreeMap<String, String> {
 }
 
 impl Agent {
-    /// Runs a command in the container of a task, in its directory and with its environment. The container ends with the
-    /// agent. Settled when the command runs.
+    /// Runs a command in a task's container, with the task's sandbox and environment. The session's container
+    /// does not survive an agent restart. The future resolves once the command is running.
     pub(crate) fn launch_session(
         &mut self,
         launch: SessionLaunch,
         ctx: &mut Context<Self>,
     ) -> Future<Result<ContainerId, Refused>> {
         let outer = match &launch.at {
-            Beside::Task(framework_id, task_id) => {
+            SessionTarget::Task(framework_id, task_id) => {
                 let container = self.workload.container_of_task(framework_id, task_id);
                 container.ok_or_else(|| no_task(task_id))
             }
-            Beside::Container(id) => {
+            SessionTarget::Container(id) => {
                 let runs =
                     self.nested.0.get(id).is_some_and(|it| it.launched.is_none() && it.ended.is_none());
                 if runs || id.parent.is_none() { Ok(id.clone()) } else { Err(unknown(id)) }
@@ -82,13 +83,13 @@ impl Agent {
             Ok(outer) => outer,
             Err(refused) => return Future::ready(Err(refused)),
         };
-        if !may_touch(self, &launch.rights, Action::LaunchSessionUnder, &outer) {
-            return Future::ready(Err(not_yours(&outer)));
+        if !authorize_container(self, &launch.permissions, Action::LaunchSessionUnder, &outer) {
+            return Future::ready(Err(forbidden(&outer)));
         }
         let user = launch.command.user.clone().filter(|_| self.flags.switch_user);
-        let user = user.or_else(|| self.user_in(&outer));
-        if !launch.rights.allow(Action::LaunchSession, user.as_deref()) {
-            return Future::ready(Err(not_yours(&outer)));
+        let user = user.or_else(|| self.effective_user(&outer));
+        if !launch.permissions.allow(Action::LaunchSession, user.as_deref()) {
+            return Future::ready(Err(forbidden(&outer)));
         }
         let (Some(containerizer), Some([sandbox, _])) = (self.containerizer(), self.directories(&outer))
         else {
@@ -100,15 +101,15 @@ impl Agent {
             return Future::ready(Err((StatusCode::BAD_REQUEST, why)));
         }
         if self.nested.0.contains_key(&id) {
-            let why = format!("Container '{id}' exists already");
+            let why = format!("Container '{id}' already exists");
             return Future::ready(Err((StatusCode::ACCEPTED, why)));
         }
         let (started, runs) = Promise::new();
-        let inner = Inner {
+        let inner = NestedContainer {
             launched: Some(started),
             session: launch.session,
             user: user.clone(),
-            ..Inner::default()
+            ..NestedContainer::default()
         };
         self.nested.0.insert(id.clone(), inner);
         let (processes, task) = (containerizer.clone(), outer);
@@ -116,7 +117,7 @@ impl Agent {
         let (promise, launched) = Promise::new();
         ctx.then(environment, move |agent, environment, ctx| {
             if !agent.nested.0.contains_key(&id) {
-                // The person has left already.
+                // The client has already disconnected.
                 return;
             }
             let mut environment = environment.unwrap_or_default();
@@ -135,7 +136,7 @@ impl Agent {
                 sandbox,
                 user,
                 resources: Vec::new(),
-                limits: Ceiling::default(),
+                limits: ResourceLimits::default(),
                 stdio: Some(launch.stdio),
                 image: None,
                 volume_images: Vec::new(),
@@ -148,28 +149,30 @@ impl Agent {
         launched
     }
 
-    /// Where to attach to a container.
-    pub(crate) fn attachable(&self, id: &ContainerId) -> Result<Attachable, Refused> {
+    /// Returns where to attach to a container.
+    pub(crate) fn attachable(&self, id: &ContainerId) -> Result<AttachTarget, Refused> {
         if self.workload.executor_of(id.root()).is_none() {
             return Err(unknown(id));
         }
         match self.nested.0.get(id) {
             None if id.parent.is_some() => Err((StatusCode::INTERNAL_SERVER_ERROR, unknown(id).1)),
-            Some(Inner { session: Some(session), .. }) => Ok(Attachable::Session(session.clone())),
-            _ => Ok(Attachable::Terminal(self.workload.settings.layout.terminal(id))),
+            Some(NestedContainer { session: Some(session), .. }) => {
+                Ok(AttachTarget::Session(session.clone()))
+            }
+            _ => Ok(AttachTarget::Terminal(self.workload.settings.layout.terminal(id))),
         }
     }
 
-    /// The same for a client who will type there.
+    /// Like `attachable`, but first authorizes the client to attach to the container's input.
     pub(crate) fn attachable_for_input(
         &self,
         id: &ContainerId,
-        rights: &Rights,
-    ) -> Result<Attachable, Refused> {
-        if may_touch(self, rights, Action::AttachInput, id) {
+        permissions: &Permissions,
+    ) -> Result<AttachTarget, Refused> {
+        if authorize_container(self, permissions, Action::AttachInput, id) {
             self.attachable(id)
         } else {
-            Err(not_yours(id))
+            Err(forbidden(id))
         }
     }
 
@@ -177,19 +180,20 @@ impl Agent {
         &self,
         framework_id: &FrameworkId,
         task_id: &TaskId,
-        rights: &Rights,
-    ) -> Result<Attachable, Refused> {
+        permissions: &Permissions,
+    ) -> Result<AttachTarget, Refused> {
         let container = self.workload.container_of_task(framework_id, task_id);
         let container = container.ok_or_else(|| no_task(task_id))?;
-        if !may_touch(self, rights, Action::AttachOutput, &container) {
-            return Err(not_yours(&container));
+        if !authorize_container(self, permissions, Action::AttachOutput, &container) {
+            return Err(forbidden(&container));
         }
-        self.attachable_for_input(&container, rights)
+        self.attachable_for_input(&container, permissions)
     }
 
-    /// Ends the container of a session. Forgets it, unless somebody may still ask how it ended.
+    /// Destroys a session's container. With `is_kept`, its record stays so that clients can still wait for
+    /// its exit status.
     pub(crate) fn end_session(&mut self, session: &Upid, is_kept: bool) {
-        let is_it = |inner: &Inner| inner.session.as_ref().is_some_and(|it| it.upid() == session);
+        let is_it = |inner: &NestedContainer| inner.session.as_ref().is_some_and(|it| it.upid() == session);
         let found = self.nested.0.iter().find(|(_, inner)| is_it(inner)).map(|(id, _)| id.clone());
         let Some(id) = found else { return };
         let runs = self.nested.0.get(&id).is_some_and(|inner| inner.ended.is_none());

@@ -1,43 +1,43 @@
-//! Containers without an executor. No framework knows of them, and they outlive the agent.
+//! Standalone containers. They have no executor or framework, and survive agent restarts.
 
 use std::time::Duration;
 
-use api::resources::Resources;
-use api::v1::{ContainerId, Resource};
 use libprocess::Context;
 use libprocess::http::StatusCode;
+use mesos_api::resources::Resources;
+use mesos_api::v1::{ContainerId, Resource};
+use mesos_checkpoint::{FORKED_PID, Write};
+use mesos_containerizer::ContainerConfig;
 
 use super::Refused;
 use crate::actor::Agent;
-use crate::checkpoint::{FORKED_PID, Write};
-use crate::containers::ContainerConfig;
-use crate::recovery::PastContainer;
+use crate::recovery::RecoveredContainer;
 
-/// For how long one can ask how such a container has ended.
-const REMEMBERED: Duration = Duration::from_secs(60);
+/// How long the exit status of a standalone container stays available.
+const EXIT_STATUS_RETENTION: Duration = Duration::from_secs(60);
 
-/// An operator may use what no framework has reserved.
+/// Rejects reserved resources, persistent volumes and revocable resources.
 pub(super) fn check(resources: &[Resource]) -> Result<(), Refused> {
     let all = Resources::from_checked(resources);
     let wrong = all.iter().find(|entry| {
         entry.reservation_role().is_some() || entry.persistence().is_some() || entry.is_revocable()
     });
     wrong.map_or(Ok(()), |entry| {
-        let why = format!("A container without an executor can use neither reserved nor revocable resources, but names {entry}");
+        let why = format!("A container without an executor can use neither reserved nor revocable resources, but requests {entry}");
         Err((StatusCode::BAD_REQUEST, why))
     })
 }
 
 impl Agent {
-    /// So that the next agent finds it.
-    pub(super) fn note_standalone(&mut self, config: &ContainerConfig) {
+    /// Checkpoints a standalone container so that a restarted agent finds it.
+    pub(super) fn checkpoint_standalone(&mut self, config: &ContainerConfig) {
         // An earlier container may have had this id.
-        self.keep(self.workload.settings.layout.standalone(&config.id).into());
+        self.unschedule_gc(self.workload.settings.layout.standalone(&config.id).into());
         let user = config.user.clone().unwrap_or_default();
         self.write(Write::text(self.workload.settings.layout.user_of_standalone(&config.id), user));
     }
 
-    pub(super) fn standalone_ended(&mut self, id: &ContainerId, ctx: &mut Context<Self>) {
+    pub(super) fn standalone_terminated(&mut self, id: &ContainerId, ctx: &mut Context<Self>) {
         if id.parent.is_some() {
             return;
         }
@@ -49,16 +49,16 @@ impl Agent {
             });
         }
         let id = id.clone();
-        ctx.delay(REMEMBERED, move |agent, _| agent.forget_nested(&id));
+        ctx.delay(EXIT_STATUS_RETENTION, move |agent, _| agent.forget_nested(&id));
     }
 
-    /// Goes on with those of an earlier agent.
+    /// Recovers the standalone containers launched before the agent restarted.
     pub(in crate::actor) fn recover_standalone(
         &mut self,
-        past: Vec<(PastContainer, Option<String>)>,
+        recovered: Vec<(RecoveredContainer, Option<String>)>,
         ctx: &mut Context<Self>,
     ) {
-        for (PastContainer { id, info }, user) in past {
+        for (RecoveredContainer { id, info }, user) in recovered {
             let [sandbox, meta] = self.workload.settings.layout.standalone(&id);
             let config = ContainerConfig {
                 id,

@@ -1,17 +1,17 @@
-//! Calls about containers inside those of executors, and about containers without an executor.
+//! Agent API calls for nested and standalone containers.
 
-use api::v1::agent::{Call, Response as Said, call, response};
-use api::v1::{ContainerId, TaskResourceLimitation};
-use auth::Rights;
 use libprocess::http::StatusCode;
 use libprocess::{Context, Future};
+use mesos_api::v1::agent::{Call, Response as Said, call, response};
+use mesos_api::v1::{ContainerId, TaskResourceLimitation};
+use mesos_auth::Permissions;
+use mesos_containerizer::{ResourceLimits, Stdio, Termination};
 
 use super::{Reply, missing};
 use crate::actor::Agent;
-use crate::actor::nested::{Beside, Launched, NestedLaunch, Refused, SessionLaunch};
-use crate::containers::{Ceiling, Stdio, Termination};
+use crate::actor::nested::{Launched, NestedLaunch, Refused, SessionLaunch, SessionTarget};
 
-/// `None` if the call is about something else.
+/// Handles a container call. Returns `None` for other call types.
 pub(super) fn operate(agent: &mut Agent, call: Call, ctx: &mut Context<Agent>) -> Option<Future<Reply>> {
     let kind = call.r#type();
     let done = |done: Result<(), Refused>| Future::ready(done.map(|()| (StatusCode::OK, None)));
@@ -26,7 +26,7 @@ pub(super) fn operate(agent: &mut Agent, call: Call, ctx: &mut Context<Agent>) -
                     command: it.command,
                     container: it.container,
                     resources: it.resources,
-                    limits: Ceiling::of(&it.limits),
+                    limits: ResourceLimits::of(&it.limits),
                 },
                 ctx,
             ),
@@ -44,25 +44,25 @@ pub(super) fn operate(agent: &mut Agent, call: Call, ctx: &mut Context<Agent>) -
                     command: it.command,
                     container: it.container,
                     resources: Vec::new(),
-                    limits: Ceiling::default(),
+                    limits: ResourceLimits::default(),
                 },
                 ctx,
             ),
         },
-        // From our own executors, which do not read the output.
+        // Only reached from the built-in executors, which do not read the output.
         call::Type::LaunchNestedContainerSession => match call.launch_nested_container_session {
             None => missing(),
             Some(it) => {
                 let Some(outer) = it.container_id.parent.as_deref().cloned() else { return Some(missing()) };
                 let launch = SessionLaunch {
                     name: it.container_id.value,
-                    at: Beside::Container(outer),
+                    at: SessionTarget::Container(outer),
                     command: it.command.unwrap_or_default(),
                     stdio: Stdio::none(),
                     is_terminal: false,
                     session: None,
-                    // An executor may do this in its own container.
-                    rights: Rights::default(),
+                    // Executors are always authorized for their own container.
+                    permissions: Permissions::default(),
                 };
                 agent.launch_session(launch, ctx).map(|launched| launched.map(|_| (StatusCode::OK, None)))
             }
@@ -111,7 +111,7 @@ pub(super) fn operate(agent: &mut Agent, call: Call, ctx: &mut Context<Agent>) -
             let pruned = agent.containerizer().map(|it| it.prune_images(excluded));
             pruned.unwrap_or_else(|| Future::ready(Ok(()))).map(|pruned| match pruned {
                 Ok(()) => Ok((StatusCode::OK, None)),
-                Err(why) => Err((StatusCode::INTERNAL_SERVER_ERROR, why)),
+                Err(why) => Err((StatusCode::INTERNAL_SERVER_ERROR, mesos_api::error::with_causes(&why))),
             })
         }
         _ => return None,
@@ -133,19 +133,19 @@ fn wait(
     say: impl FnOnce(response::WaitContainer) -> Said + Send + 'static,
 ) -> Future<Reply> {
     match agent.wait_for_nested(id) {
-        Ok(ended) => ended.map(|ended| Ok((StatusCode::OK, Some(say(described(ended)))))),
+        Ok(ended) => ended.map(|ended| Ok((StatusCode::OK, Some(say(wait_response(ended)))))),
         Err(refused) => Future::ready(Err(refused)),
     }
 }
 
-fn described(ended: Termination) -> response::WaitContainer {
+fn wait_response(ended: Termination) -> response::WaitContainer {
     let resources = ended.limited_resources;
     response::WaitContainer {
         exit_status: ended.status,
         state: ended.state.map(|state| state as i32),
         reason: ended.reason.map(|reason| reason as i32),
         limitation: (!resources.is_empty()).then_some(TaskResourceLimitation { resources }),
-        // Without a reason, the exit status says it all.
+        // Without a reason, the message adds nothing to the exit status.
         message: ended.reason.map(|_| ended.message),
     }
 }

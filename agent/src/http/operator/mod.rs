@@ -1,74 +1,55 @@
-//! `POST /api/v1`: calls of operators, and of executors about the containers inside their own.
+//! The v1 agent API, `POST /api/v1`. It is used by operators, and by executors to manage their nested
+//! containers.
 //!
-//! Our own executors send the same calls as libprocess messages ([`Ask`]).
+//! The built-in executors send the same calls as libprocess messages ([`AgentCall`]).
 
 mod containers;
 mod reads;
 
-use api::v1::ContainerId;
-use api::v1::agent::{Call, Response as Said, call};
-use auth::gate::forbidden;
-use auth::{Action, Rights};
 use libprocess::http::{Answer, Method, Principal, Request, Response, StatusCode};
-use libprocess::{Context, Future, Message, Upid};
+use libprocess::{Context, Future, Upid};
+use mesos_api::v1::ContainerId;
+use mesos_api::v1::agent::{Call, Response as Said, call};
+use mesos_auth::gate::forbidden;
+use mesos_auth::{Action, Permissions};
+use mesos_executors::{AgentCall, AgentCallResponse};
+use mesos_http::files::Readable;
+use mesos_http::{Media, calls};
 use prost::Message as _;
-use serde::{Deserialize, Serialize};
-use web::files::Readable;
-use web::{Media, calls};
 
-use super::rights::{is_own, permits};
+use super::permissions::{authorize_call, is_own};
 use super::sessions;
 use crate::actor::Agent;
 use crate::actor::nested::Refused;
 
-web::common_calls!(api::v1::agent);
+mesos_http::common_calls!(mesos_api::v1::agent);
 
-/// A call of an executor. `id` is in the answer, too.
-#[derive(Debug, Clone, Serialize, Deserialize, Message)]
-#[message(name = "mesos.agent.Ask")]
-pub(crate) struct Ask {
-    pub(crate) id: u64,
-    /// A `mesos.v1.agent.Call`. Protobuf, because executors may be older than their agent.
-    pub(crate) call: Vec<u8>,
-}
-
-/// The answer to an [`Ask`].
-#[derive(Debug, Clone, Serialize, Deserialize, Message)]
-#[message(name = "mesos.agent.Answer")]
-pub(crate) struct Told {
-    pub(crate) id: u64,
-    /// As in HTTP.
-    pub(crate) status: u16,
-    /// A `mesos.v1.agent.Response`, or why the call was refused.
-    pub(crate) body: Vec<u8>,
-}
-
-/// The answer to a call: a response, or only a status.
+/// The result of a call: a status with an optional response, or an error.
 type Reply = Result<(StatusCode, Option<Said>), Refused>;
 
-/// The form of an answer.
+/// The negotiated response format.
 #[derive(Clone, Copy)]
-pub(super) struct Wanted {
+pub(super) struct ResponseFormat {
     pub(super) media: Media,
-    /// Whether it is a stream whose `Content-Type` says so.
+    /// Whether the response is a stream with `Content-Type: application/recordio`.
     pub(super) is_recordio: bool,
 }
 
 pub(super) fn call(agent: &mut Agent, mut request: Request, ctx: &mut Context<Agent>) -> Answer {
-    if let Some(body) = request.arriving.take() {
-        // Which container it is about comes with the first record. Then the rights are checked again.
-        let rights = agent.security.rights(request.principal.clone());
-        if !rights.allow(Action::AttachInput, None) {
+    if let Some(body) = request.incoming.take() {
+        // The container ID arrives with the first record, at which point the client is authorized again.
+        let permissions = agent.security.permissions(request.principal.clone());
+        if !permissions.allow(Action::AttachInput, None) {
             return forbidden().into();
         }
-        return sessions::attach_input(request, body, rights, ctx);
+        return sessions::attach_input(request, body, permissions, ctx);
     }
     let (call, wanted) = match check(&request) {
         Ok(checked) => checked,
         Err(refused) => return refused.into(),
     };
     let client = request.principal.clone();
-    if !permits(agent, &agent.security.rights(client.clone()), &call) {
+    if !authorize_call(agent, &agent.security.permissions(client.clone()), &call) {
         return forbidden().into();
     }
     match (call.r#type(), &call.launch_nested_container_session, &call.attach_container_output) {
@@ -79,7 +60,7 @@ pub(super) fn call(agent: &mut Agent, mut request: Request, ctx: &mut Context<Ag
             return sessions::attach_output(agent, &it.container_id, wanted, ctx).into();
         }
         _ if wanted.is_recordio => {
-            let why = format!("{} has no streamed answer", call.r#type().as_str_name());
+            let why = format!("{} does not have a streaming response", call.r#type().as_str_name());
             return Response::text(StatusCode::NOT_ACCEPTABLE, why).into();
         }
         (call::Type::AttachContainerInput, ..) => {
@@ -89,7 +70,7 @@ pub(super) fn call(agent: &mut Agent, mut request: Request, ctx: &mut Context<Ag
         _ => {}
     }
     let media = wanted.media;
-    let reply = operate(agent, call, Asker::Client(client), ctx);
+    let reply = operate(agent, call, Caller::Client(client), ctx);
     reply
         .map(move |reply| match reply {
             Ok((status, None)) => Response::new(status),
@@ -101,7 +82,7 @@ pub(super) fn call(agent: &mut Agent, mut request: Request, ctx: &mut Context<Ag
         .into()
 }
 
-fn check(request: &Request) -> Result<(Call, Wanted), Response> {
+fn check(request: &Request) -> Result<(Call, ResponseFormat), Response> {
     if request.method != Method::POST {
         return Err(Response::method_not_allowed(&[Method::POST], &request.method));
     }
@@ -112,42 +93,42 @@ fn check(request: &Request) -> Result<(Call, Wanted), Response> {
         return Err(Response::text(StatusCode::UNSUPPORTED_MEDIA_TYPE, why));
     }
     let wanted = wanted(request)?;
-    let call: Call = media.decode(&request.body).map_err(bad)?;
+    let call: Call = media.decode(&request.body).map_err(|error| bad(error.to_string()))?;
     if call.r#type.is_none() {
         return Err(bad("Failed to validate agent::Call: Expecting 'type' to be present".to_owned()));
     }
     Ok((call, wanted))
 }
 
-fn wanted(request: &Request) -> Result<Wanted, Response> {
+fn wanted(request: &Request) -> Result<ResponseFormat, Response> {
     let of_records = request.header("Message-Accept");
     match Media::accepted(request) {
         Ok(_) if of_records.is_some() => {
             let why = "Expecting 'Message-Accept' only if 'Accept' is 'application/recordio'";
             Err(Response::text(StatusCode::NOT_ACCEPTABLE, why))
         }
-        Ok(media) => Ok(Wanted { media, is_recordio: false }),
+        Ok(media) => Ok(ResponseFormat { media, is_recordio: false }),
         Err(refused) => {
             let accept = request.header("Accept").unwrap_or_default();
-            if !web::accepts(accept, "application/recordio") {
+            if !mesos_http::accepts(accept, "application/recordio") {
                 return Err(refused);
             }
-            Ok(Wanted { media: Media::accepted_by(of_records)?, is_recordio: true })
+            Ok(ResponseFormat { media: Media::accepted_by(of_records)?, is_recordio: true })
         }
     }
 }
 
 impl Agent {
-    /// An executor asks about containers inside its own.
-    pub(crate) fn asked(&mut self, from: &Upid, ask: Ask, ctx: &mut Context<Self>) {
+    /// Handles an executor's call about its nested containers.
+    pub(crate) fn on_agent_call(&mut self, from: &Upid, ask: AgentCall, ctx: &mut Context<Self>) {
         let Some(container_id) = self.workload.container_of(from).cloned() else {
-            return tracing::warn!(%from, "ignoring the call of a process that is no executor here");
+            return tracing::warn!(%from, "ignoring a call from a process that is not a known executor");
         };
         let call = match Call::decode(&*ask.call) {
             Ok(call) if is_own(self, &container_id.value, &call) => call,
-            _ => return tracing::warn!(%from, "ignoring a call that the executor may not make"),
+            _ => return tracing::warn!(%from, "ignoring an unauthorized executor call"),
         };
-        let reply = operate(self, call, Asker::Executor, ctx);
+        let reply = operate(self, call, Caller::Executor, ctx);
         let to = from.clone();
         ctx.then(reply, move |_, reply, ctx| {
             let Ok(reply) = reply else { return };
@@ -155,12 +136,12 @@ impl Agent {
                 Ok((status, said)) => (status, said.map(|said| said.encode_to_vec()).unwrap_or_default()),
                 Err((status, why)) => (status, why.into_bytes()),
             };
-            ctx.send(&to, Told { id: ask.id, status: status.as_u16(), body });
+            ctx.send(&to, AgentCallResponse { id: ask.id, status: status.as_u16(), body });
         });
     }
 }
 
-/// The containers that a call names, in any of its parts.
+/// Returns every container ID in any field of a call.
 pub(super) fn containers_in(call: &Call) -> impl Iterator<Item = &ContainerId> {
     let all = [
         call.launch_container.as_ref().map(|it| &it.container_id),
@@ -182,29 +163,29 @@ fn missing(kind: call::Type) -> Refused {
     (StatusCode::BAD_REQUEST, format!("Failed to validate agent::Call: Expecting '{name}' to be present"))
 }
 
-/// Who makes a call.
-enum Asker {
+/// The origin of a call.
+enum Caller {
     Client(Option<Principal>),
-    /// It asks about its own containers, and may do so.
+    /// An executor, already checked to be acting on its own containers.
     Executor,
 }
 
-fn operate(agent: &mut Agent, call: Call, by: Asker, ctx: &mut Context<Agent>) -> Future<Reply> {
-    let (rights, client) = match by {
-        Asker::Client(client) => (agent.security.rights(client.clone()), client),
-        Asker::Executor => (Rights::default(), None),
+fn operate(agent: &mut Agent, call: Call, by: Caller, ctx: &mut Context<Agent>) -> Future<Reply> {
+    let (permissions, client) = match by {
+        Caller::Client(client) => (agent.security.permissions(client.clone()), client),
+        Caller::Executor => (Permissions::default(), None),
     };
     let kind = call.r#type();
-    match common::asked(&call) {
+    match common::parse_call(&call) {
         None => {}
         Some(Err(_)) => return Future::ready(Err(missing(kind))),
         Some(Ok(asked)) => {
-            let files = Readable { places: agent.places(), may_read: agent.may_read(), client };
-            let told = calls::answer(asked, &api::flag::shown(&*agent.flags), &files, ctx);
-            return told.map(|told| told.map(|told| (StatusCode::OK, common::said(told))));
+            let files = Readable { places: agent.path_resolver(), may_read: agent.may_read(), client };
+            let told = calls::answer(asked, &mesos_api::flag::shown(&*agent.flags), &files, ctx);
+            return told.map(|told| told.map(|told| (StatusCode::OK, common::to_response(told))));
         }
     }
-    if let Some(read) = reads::read(agent, &rights, &call) {
+    if let Some(read) = reads::read(agent, &permissions, &call) {
         return read.map(|said| Ok((StatusCode::OK, Some(said))));
     }
     containers::operate(agent, call, ctx).unwrap_or_else(|| {

@@ -1,38 +1,38 @@
-//! Calls that read: what runs on this agent.
+//! Read-only agent API calls.
 
-use api::secrets::HideSecrets;
-use api::v1::TimeInfo;
-use api::v1::agent::{Call, Response as Said, call, response};
-use auth::Rights;
 use libprocess::Future;
+use mesos_api::secrets::HideSecrets;
+use mesos_api::v1::TimeInfo;
+use mesos_api::v1::agent::{Call, Response as Said, call, response};
+use mesos_auth::Permissions;
 
 use crate::actor::Agent;
-use crate::http::rights::{sees_executor, sees_framework, sees_operation, sees_tasks};
-use crate::http::views::containers::{Container, measured};
-use crate::workload::{Executor, Framework, staging};
+use crate::http::permissions::{can_view_executor, can_view_framework, can_view_operation, can_view_tasks};
+use crate::http::views::containers::{Container, with_usage};
+use crate::workload::{Executor, Framework, staging_task};
 
-/// `None` if the call is about something else.
-pub(super) fn read(agent: &mut Agent, rights: &Rights, call: &Call) -> Option<Future<Said>> {
+/// Handles a read-only call. Returns `None` for other call types.
+pub(super) fn read(agent: &mut Agent, permissions: &Permissions, call: &Call) -> Option<Future<Said>> {
     let mut said = Said::default();
     let kind = match call.r#type() {
         call::Type::GetState => {
             said.get_state = Some(response::GetState {
-                get_tasks: Some(tasks(agent, rights)),
-                get_executors: Some(executors(agent, rights)),
-                get_frameworks: Some(frameworks(agent, rights)),
+                get_tasks: Some(tasks(agent, permissions)),
+                get_executors: Some(executors(agent, permissions)),
+                get_frameworks: Some(frameworks(agent, permissions)),
             });
             response::Type::GetState
         }
         call::Type::GetFrameworks => {
-            said.get_frameworks = Some(frameworks(agent, rights));
+            said.get_frameworks = Some(frameworks(agent, permissions));
             response::Type::GetFrameworks
         }
         call::Type::GetExecutors => {
-            said.get_executors = Some(executors(agent, rights));
+            said.get_executors = Some(executors(agent, permissions));
             response::Type::GetExecutors
         }
         call::Type::GetTasks => {
-            said.get_tasks = Some(tasks(agent, rights));
+            said.get_tasks = Some(tasks(agent, permissions));
             response::Type::GetTasks
         }
         call::Type::GetAgent => {
@@ -46,7 +46,7 @@ pub(super) fn read(agent: &mut Agent, rights: &Rights, call: &Call) -> Option<Fu
         }
         call::Type::GetOperations => {
             let operations =
-                agent.operations.all().filter(|it| sees_operation(rights, it)).cloned().collect();
+                agent.operations.all().filter(|it| can_view_operation(permissions, it)).cloned().collect();
             said.get_operations = Some(response::GetOperations { operations });
             response::Type::GetOperations
         }
@@ -56,7 +56,7 @@ pub(super) fn read(agent: &mut Agent, rights: &Rights, call: &Call) -> Option<Fu
         }
         call::Type::GetContainers => {
             let shows = call.get_containers.unwrap_or_default();
-            let all = measured(agent, rights, |container| {
+            let all = with_usage(agent, permissions, |container| {
                 (container.id.parent.is_none() || shows.show_nested())
                     && (container.executor.is_some() || shows.show_standalone())
             });
@@ -89,10 +89,11 @@ fn shown(container: Container) -> response::get_containers::Container {
     }
 }
 
-fn frameworks(agent: &Agent, rights: &Rights) -> response::GetFrameworks {
-    let shown =
-        |info: &api::v1::FrameworkInfo| response::get_frameworks::Framework { framework_info: info.clone() };
-    let sees = |it: &&Framework| sees_framework(rights, it);
+fn frameworks(agent: &Agent, permissions: &Permissions) -> response::GetFrameworks {
+    let shown = |info: &mesos_api::v1::FrameworkInfo| response::get_frameworks::Framework {
+        framework_info: info.clone(),
+    };
+    let sees = |it: &&Framework| can_view_framework(permissions, it);
     response::GetFrameworks {
         frameworks: agent.workload.frameworks().filter(sees).map(|it| shown(&it.info)).collect(),
         completed_frameworks: (agent.workload.completed_frameworks().filter(sees))
@@ -101,21 +102,22 @@ fn frameworks(agent: &Agent, rights: &Rights) -> response::GetFrameworks {
     }
 }
 
-/// The executors with their frameworks, and whether they run.
+/// Returns the executors of all visible frameworks, each with its framework and whether it is live.
 fn all<'a>(
     agent: &'a Agent,
-    rights: &'a Rights,
+    permissions: &'a Permissions,
 ) -> impl Iterator<Item = (&'a Framework, &'a Executor, bool)> {
     let frameworks = agent.workload.frameworks().chain(agent.workload.completed_frameworks());
-    frameworks.filter(|framework| sees_framework(rights, framework)).flat_map(|framework| {
+    frameworks.filter(|framework| can_view_framework(permissions, framework)).flat_map(|framework| {
         let live = framework.executors.values().map(move |executor| (framework, executor, true));
         live.chain(framework.completed_executors.iter().map(move |executor| (framework, executor, false)))
     })
 }
 
-fn executors(agent: &Agent, rights: &Rights) -> response::GetExecutors {
+fn executors(agent: &Agent, permissions: &Permissions) -> response::GetExecutors {
     let mut shown = response::GetExecutors::default();
-    let seen = all(agent, rights).filter(|(framework, it, _)| sees_executor(rights, framework, it));
+    let seen =
+        all(agent, permissions).filter(|(framework, it, _)| can_view_executor(permissions, framework, it));
     for (_, executor, is_live) in seen {
         let list = if is_live { &mut shown.executors } else { &mut shown.completed_executors };
         list.push(response::get_executors::Executor {
@@ -125,14 +127,15 @@ fn executors(agent: &Agent, rights: &Rights) -> response::GetExecutors {
     shown
 }
 
-fn tasks(agent: &Agent, rights: &Rights) -> response::GetTasks {
+fn tasks(agent: &Agent, permissions: &Permissions) -> response::GetTasks {
     let mut shown = response::GetTasks::default();
-    for (_, executor, _) in all(agent, rights).filter(|(framework, it, _)| sees_tasks(rights, framework, it))
+    for (_, executor, _) in
+        all(agent, permissions).filter(|(framework, it, _)| can_view_tasks(permissions, framework, it))
     {
         let queued = executor.queued.values().cloned();
         shown
             .queued_tasks
-            .extend(queued.map(|task| staging(task, &executor.framework_id, executor.for_command_task)));
+            .extend(queued.map(|task| staging_task(task, &executor.framework_id, executor.for_command_task)));
         shown.launched_tasks.extend(executor.launched.values().cloned());
         shown.terminated_tasks.extend(executor.terminated.values().cloned());
         shown.completed_tasks.extend(executor.completed.iter().cloned());

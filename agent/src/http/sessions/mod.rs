@@ -1,45 +1,45 @@
-//! What people do in the containers of tasks: commands beside them, with input and output, and their terminals.
+//! Interactive access to task containers: exec sessions, and attaching to TTYs.
 //!
-//! - `/exec` is a WebSocket, for `mesos exec` and `mesos attach`. The client first says what it wants, then sends its input. All
-//!   bytes are in Base64, because WebSockets here carry texts. With `?framework_id=…&task_id=…` it is only for this task: masters
-//!   check the rights to it, and pass the request on.
-//! - The calls `LAUNCH_NESTED_CONTAINER_SESSION`, `ATTACH_CONTAINER_OUTPUT` and `ATTACH_CONTAINER_INPUT` do the same with streams of
-//!   records.
+//! - `/exec` is the WebSocket behind `mesos exec` and `mesos attach`. The client sends a run or attach
+//!   request, then its input. Bytes are Base64-encoded, because only text frames are supported.
+//!   `?framework_id=…&task_id=…` restricts the connection to one task: the master authorizes access to that
+//!   task and proxies the request.
+//! - The calls `LAUNCH_NESTED_CONTAINER_SESSION`, `ATTACH_CONTAINER_OUTPUT` and `ATTACH_CONTAINER_INPUT` do
+//!   the same over RecordIO streams.
 
 mod feed;
-mod session;
 
-use api::v1::agent::call;
-use api::v1::{CommandInfo, ContainerId, ContainerInfo};
-use auth::gate::forbidden;
-use auth::{Action, Rights};
 use libprocess::http::{Answer, Request, Response, StatusCode, WebSocket};
 use libprocess::{Context, Future};
-use web::EventStream;
+use mesos_api::v1::agent::call;
+use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo};
+use mesos_auth::gate::forbidden;
+use mesos_auth::{Action, Permissions};
+use mesos_containerizer::terminal;
+use mesos_http::EventStream;
 
 pub(super) use self::feed::attach_input;
-pub(crate) use self::session::Session;
-use self::session::{Client, Given};
-use super::operator::Wanted;
+use super::operator::ResponseFormat;
 use crate::actor::Agent;
-use crate::actor::nested::{Attachable, Beside};
-use crate::containers::terminal;
+use crate::actor::nested::{AttachTarget, SessionTarget};
+use crate::actor::session::{Client, Session, SessionInput};
 
 fn unavailable() -> Response {
     Response::new(StatusCode::SERVICE_UNAVAILABLE)
 }
 
 pub(super) fn exec(agent: &mut Agent, request: Request, ctx: &mut Context<Agent>) -> Answer {
-    // The client says only later which container it wants. Then its rights to that one are checked.
-    let rights = agent.security.rights(request.principal.clone());
-    if ![Action::LaunchSession, Action::AttachOutput].into_iter().any(|it| rights.allow_some(it)) {
+    // The container is named in a later message, and access to it is authorized then.
+    let permissions = agent.security.permissions(request.principal.clone());
+    if ![Action::LaunchSession, Action::AttachOutput].into_iter().any(|it| permissions.allow_some(it)) {
         return forbidden().into();
     }
-    // A browser names the page that opens a WebSocket. No page may run commands here.
+    // Browsers send `Origin` when opening a WebSocket. Reject them, so that no web page can run commands
+    // here.
     if request.header("Origin").is_some() {
-        return Response::text(StatusCode::FORBIDDEN, "This is not for web pages.").into();
+        return Response::text(StatusCode::FORBIDDEN, "Requests from web pages are not allowed.").into();
     }
-    let Ok(session) = Session::start(format!("exec-{}", ctx.uuid()), rights, ctx) else {
+    let Ok(session) = Session::start(format!("exec-{}", ctx.uuid()), permissions, ctx) else {
         return unavailable().into();
     };
     let task = request.query.get("framework_id").zip(request.query.get("task_id"));
@@ -48,10 +48,10 @@ pub(super) fn exec(agent: &mut Agent, request: Request, ctx: &mut Context<Agent>
         session.call(|it, _| it.only = Some(only));
     }
     let hears = session.clone();
-    let receive = move |text: String| hears.dispatch(move |it, ctx| it.heard(&text, ctx)).flatten();
+    let receive = move |text: String| hears.dispatch(move |it, ctx| it.handle_message(&text, ctx)).flatten();
     match WebSocket::accept(&request, receive) {
         Ok((response, socket)) => {
-            session.call(|it, ctx| it.welcome(Client::Socket(socket), ctx));
+            session.call(|it, ctx| it.add_client(Client::Socket(socket), ctx));
             response.into()
         }
         Err(refused) => {
@@ -61,8 +61,8 @@ pub(super) fn exec(agent: &mut Agent, request: Request, ctx: &mut Context<Agent>
     }
 }
 
-/// The answer that carries the output.
-fn stream(wanted: Wanted) -> (Response, EventStream) {
+/// Opens the streaming response that carries the output.
+fn stream(wanted: ResponseFormat) -> (Response, EventStream) {
     let (response, records) = EventStream::open(wanted.media);
     if !wanted.is_recordio {
         return (response, records);
@@ -71,10 +71,10 @@ fn stream(wanted: Wanted) -> (Response, EventStream) {
     (response.header("Message-Content-Type", wanted.media.name()), records)
 }
 
-/// `LAUNCH_NESTED_CONTAINER_SESSION`. Settled when the command runs.
+/// Handles `LAUNCH_NESTED_CONTAINER_SESSION`. The future resolves once the command is running.
 pub(super) fn launch(
     call: call::LaunchNestedContainerSession,
-    wanted: Wanted,
+    wanted: ResponseFormat,
     ctx: &mut Context<Agent>,
 ) -> Future<Response> {
     let id = call.container_id;
@@ -82,41 +82,42 @@ pub(super) fn launch(
         let why = "Expecting 'container_id.parent' to be present";
         return Future::ready(Response::text(StatusCode::BAD_REQUEST, why));
     };
-    // The rights to this container are checked already.
-    let Ok(session) = Session::start(id.value, Rights::default(), ctx) else {
+    // The client has already been authorized for this container.
+    let Ok(session) = Session::start(id.value, Permissions::default(), ctx) else {
         return Future::ready(unavailable());
     };
     let command: CommandInfo = call.command.unwrap_or_default();
     let size = |container: ContainerInfo| container.tty_info.as_ref().map(terminal::size_of);
     let terminal = call.container.and_then(size);
-    let started = session.dispatch(move |it, ctx| it.run(Beside::Container(outer), command, terminal, ctx));
+    let started =
+        session.dispatch(move |it, ctx| it.run(SessionTarget::Container(outer), command, terminal, ctx));
     started.flatten().map(move |started| match started {
         Err((status, why)) => Response::text(status, why),
         Ok(()) => {
             let (response, records) = stream(wanted);
-            session.call(|it, ctx| it.welcome(Client::Records(records), ctx));
+            session.call(|it, ctx| it.add_client(Client::Records(records), ctx));
             response
         }
     })
 }
 
-/// `ATTACH_CONTAINER_OUTPUT`
+/// Handles `ATTACH_CONTAINER_OUTPUT`.
 pub(super) fn attach_output(
     agent: &mut Agent,
     id: &ContainerId,
-    wanted: Wanted,
+    wanted: ResponseFormat,
     ctx: &mut Context<Agent>,
 ) -> Future<Response> {
     let directory = match agent.attachable(id) {
         Err((status, why)) => return Future::ready(Response::text(status, why)),
-        Ok(Attachable::Session(session)) => {
+        Ok(AttachTarget::Session(session)) => {
             let (response, records) = stream(wanted);
-            session.call(|it, ctx| it.welcome(Client::Records(records), ctx));
+            session.call(|it, ctx| it.add_client(Client::Records(records), ctx));
             return Future::ready(response);
         }
-        Ok(Attachable::Terminal(directory)) => directory,
+        Ok(AttachTarget::Terminal(directory)) => directory,
     };
-    let Ok(session) = Session::start(String::new(), Rights::default(), ctx) else {
+    let Ok(session) = Session::start(String::new(), Permissions::default(), ctx) else {
         return Future::ready(unavailable());
     };
     let attached = session.dispatch(|it, ctx| it.attach(directory, true, ctx)).flatten();
@@ -124,7 +125,7 @@ pub(super) fn attach_output(
         Err((status, why)) => Response::text(status, why),
         Ok(()) => {
             let (response, records) = stream(wanted);
-            session.call(|it, ctx| it.welcome(Client::Records(records), ctx));
+            session.call(|it, ctx| it.add_client(Client::Records(records), ctx));
             response
         }
     })

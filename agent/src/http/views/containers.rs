@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use api::v1::{ContainerId, ContainerStatus, ExecutorId, FrameworkId, ResourceStatistics};
-use auth::Rights;
 use libprocess::http::{Answer, Request, Response, StatusCode};
 use libprocess::{Context, Future, Promise};
+use mesos_api::v1::{ContainerId, ContainerStatus, ExecutorId, FrameworkId, ResourceStatistics};
+use mesos_auth::Permissions;
 use serde::Serialize;
 use serde_json::json;
 
 use crate::actor::Agent;
-use crate::http::rights::sees_container;
+use crate::http::permissions::can_view_container;
 use crate::workload::{Executor, ExecutorState, describe};
 
-/// The longest time that a request for statistics waits. Their rate is limited, because each one reads every process of
-/// every container.
+/// Maximum queueing time for a statistics request. These requests are rate-limited, because each reads every
+/// process of every container.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 pub(in crate::http) fn statistics(agent: &mut Agent, request: Request, ctx: &mut Context<Agent>) -> Answer {
@@ -33,9 +33,10 @@ pub(in crate::http) fn statistics(agent: &mut Agent, request: Request, ctx: &mut
 }
 
 fn statistics_now(agent: &mut Agent, request: Request) -> Future<Response> {
-    let rights = agent.security.rights(request.principal.clone());
-    let all =
-        measured(agent, &rights, |container| container.id.parent.is_none() && container.executor.is_some());
+    let permissions = agent.security.permissions(request.principal.clone());
+    let all = with_usage(agent, &permissions, |container| {
+        container.id.parent.is_none() && container.executor.is_some()
+    });
     all.map(move |all| {
         let running = all.iter().filter(|container| container.statistics.is_some());
         request.json(documents(running, false))
@@ -55,8 +56,8 @@ pub(in crate::http) fn containers(agent: &mut Agent, request: Request, _ctx: &mu
         return Response::text(StatusCode::BAD_REQUEST, text).into();
     }
     let wanted = |asked: &Option<String>, is: Option<&str>| asked.is_none() || asked.as_deref() == is;
-    let rights = agent.security.rights(request.principal.clone());
-    let all = measured(agent, &rights, |container| {
+    let permissions = agent.security.permissions(request.principal.clone());
+    let all = with_usage(agent, &permissions, |container| {
         let executor = container.executor.as_ref();
         (container.id.parent.is_none() || nested)
             && (executor.is_some() || standalone)
@@ -67,25 +68,25 @@ pub(in crate::http) fn containers(agent: &mut Agent, request: Request, _ctx: &mu
     all.map(move |all| request.json(documents(all.iter(), true))).into()
 }
 
-/// The containers whose first process does not run yet.
+/// Lists the containers whose first process has not been forked yet.
 pub(in crate::http) fn debug(agent: &mut Agent, request: Request, _ctx: &mut Context<Agent>) -> Response {
-    let rights = agent.security.rights(request.principal.clone());
+    let permissions = agent.security.permissions(request.principal.clone());
     let executors = agent.workload.executors().map(|(_, executor)| executor);
     let executors = executors.filter(|executor| executor.state == ExecutorState::Registering);
     let all = executors.map(|executor| (&executor.container_id, executor.pid)).chain(agent.nested.running());
-    let pending = all.filter(|(id, pid)| pid.is_none() && sees_container(agent, &rights, id)).map(|(id, _)| {
+    let pending = all.filter(|(id, pid)| pid.is_none() && can_view_container(agent, &permissions, id)).map(|(id, _)| {
         json!({ "operation": "launch", "component": "containerizer", "args": { "containerId": id.to_string() } })
     });
     request.json(json!({ "pending": pending.collect::<Vec<_>>() }).to_string())
 }
 
-/// A container that runs, or is about to.
+/// A running or launching container.
 pub(in crate::http) struct Container {
     pub(in crate::http) id: ContainerId,
-    /// Of the outermost container; `None` if it has no executor.
+    /// The root container's executor, or `None` for standalone containers.
     pub(in crate::http) executor: Option<Owner>,
     pub(in crate::http) status: ContainerStatus,
-    /// `None` if it does not run.
+    /// `None` if the container is not running.
     pub(in crate::http) statistics: Option<ResourceStatistics>,
 }
 
@@ -96,10 +97,10 @@ pub(in crate::http) struct Owner {
     source: String,
 }
 
-/// Measures the `wanted` containers, as far as the client may see them.
-pub(in crate::http) fn measured(
+/// Collects status and usage for the containers that match `wanted` and that the client may view.
+pub(in crate::http) fn with_usage(
     agent: &mut Agent,
-    rights: &Rights,
+    permissions: &Permissions,
     wanted: impl Fn(&Container) -> bool,
 ) -> Future<Vec<Container>> {
     let Some(containerizer) = agent.containerizer() else { return Future::ready(Vec::new()) };
@@ -117,8 +118,8 @@ pub(in crate::http) fn measured(
         let executor = agent.workload.executor_of(id.root()).map(owner);
         Container { id: id.clone(), executor, status, statistics: None }
     });
-    let all: Vec<_> = all.filter(|it| wanted(it) && sees_container(agent, rights, &it.id)).collect();
-    // A container that ends meanwhile has no usage.
+    let all: Vec<_> = all.filter(|it| wanted(it) && can_view_container(agent, permissions, &it.id)).collect();
+    // A container that terminates in the meantime has no usage.
     let usages = containerizer.usages(all.iter().map(|container| container.id.clone()).collect());
     usages.map(move |usages| {
         let mut all = all;
@@ -167,5 +168,5 @@ fn documents<'a>(containers: impl Iterator<Item = &'a Container>, with_status: b
             status: with_status.then_some(&container.status),
         }
     });
-    api::json::to_vec(&documents.collect::<Vec<_>>())
+    mesos_api::json::to_vec(&documents.collect::<Vec<_>>())
 }

@@ -2,45 +2,45 @@
 
 use std::collections::BTreeMap;
 
-use api::resources::{Classic, Resources};
-use api::v1::TaskInfo;
-use auth::gate::forbidden;
-use auth::{Action, Rights};
 use libprocess::Context;
 use libprocess::http::{Request, Response};
-use web::classic::{self, full_resources};
-use web::json::Object;
-use web::write_version;
+use mesos_api::resources::{Classic, Resources};
+use mesos_api::v1::TaskInfo;
+use mesos_auth::gate::forbidden;
+use mesos_auth::{Action, Permissions};
+use mesos_http::classic::full_resources;
+use mesos_http::json::Object;
+use mesos_http::{classic, write_version};
 
 use crate::actor::{Agent, capabilities};
 use crate::flags::Flags;
-use crate::http::rights::{sees_executor, sees_framework, sees_role, sees_tasks};
+use crate::http::permissions::{can_view_executor, can_view_framework, can_view_role, can_view_tasks};
 use crate::workload::{Executor, Framework};
 
 pub(in crate::http) fn flags(agent: &mut Agent, request: Request, _ctx: &mut Context<Agent>) -> Response {
-    if !agent.security.rights(request.principal.clone()).allow(Action::ViewFlags, None) {
+    if !agent.security.permissions(request.principal.clone()).allow(Action::ViewFlags, None) {
         return forbidden();
     }
     let mut out = Vec::new();
     let mut object = Object::new(&mut out);
-    object.serialize("flags", &api::flag::shown(&*agent.flags));
-    // The defaults of the others are not known here.
+    object.serialize("flags", &mesos_api::flag::shown(&*agent.flags));
+    // The defaults of the embedding program's flags are unknown here.
     let own = Flags { others: BTreeMap::new(), ..(*agent.flags).clone() };
-    object.serialize("changed", &api::flag::changed(&own, &Flags::new("", "")));
+    object.serialize("changed", &mesos_api::flag::changed(&own, &Flags::new("", "")));
     object.end();
     request.json(out)
 }
 
 pub(in crate::http) fn state(agent: &mut Agent, request: Request, ctx: &mut Context<Agent>) -> Response {
     let mut out = Vec::new();
-    let rights = agent.security.rights(request.principal.clone());
-    write(agent, &rights, &ctx.upid().to_string(), Object::new(&mut out));
+    let permissions = agent.security.permissions(request.principal.clone());
+    write(agent, &permissions, &ctx.upid().to_string(), Object::new(&mut out));
     request.json(out)
 }
 
-fn write(agent: &Agent, rights: &Rights, pid: &str, mut state: Object<'_>) {
+fn write(agent: &Agent, permissions: &Permissions, pid: &str, mut state: Object<'_>) {
     let workload = &agent.workload;
-    let seen = |resources: Resources| resources.filter(|entry| sees_role(rights, entry));
+    let seen = |resources: Resources| resources.filter(|entry| can_view_role(permissions, entry));
     let total = seen(Resources::from_checked(&workload.info.resources));
     let used = workload.executors().flat_map(|(_, executor)| executor.resources());
     let used = seen(Resources::from_checked(used).unallocated());
@@ -69,18 +69,18 @@ fn write(agent: &Agent, rights: &Rights, pid: &str, mut state: Object<'_>) {
     }
     state.array("resource_providers").end();
     classic::attributes(state.object("attributes"), &workload.info.attributes);
-    if rights.allow(Action::ViewFlags, None) {
-        let flags = api::flag::shown(&*agent.flags);
+    if permissions.allow(Action::ViewFlags, None) {
+        let flags = mesos_api::flag::shown(&*agent.flags);
         state.optional("log_dir", flags.get("log_dir"));
         state.optional("external_log_file", flags.get("external_log_file"));
         state.serialize("flags", &flags);
     }
-    let sees = |it: &&Framework| sees_framework(rights, it);
+    let sees = |it: &&Framework| can_view_framework(permissions, it);
     let mut list = state.array("frameworks");
-    workload.frameworks().filter(sees).for_each(|it| framework(list.object(), it, rights));
+    workload.frameworks().filter(sees).for_each(|it| framework(list.object(), it, permissions));
     list.end();
     let mut list = state.array("completed_frameworks");
-    workload.completed_frameworks().filter(sees).for_each(|it| framework(list.object(), it, rights));
+    workload.completed_frameworks().filter(sees).for_each(|it| framework(list.object(), it, permissions));
     list.end();
     state.optional("drain_config", workload.draining.as_ref());
     state.optional("estimated_drain_start_time_seconds", workload.drained_since.as_ref());
@@ -99,8 +99,8 @@ fn by_role(mut object: Object<'_>, resources: &Resources) {
     object.end();
 }
 
-fn framework(mut object: Object<'_>, framework: &Framework, rights: &Rights) {
-    let sees = |it: &&Executor| sees_executor(rights, framework, it);
+fn framework(mut object: Object<'_>, framework: &Framework, permissions: &Permissions) {
+    let sees = |it: &&Executor| can_view_executor(permissions, framework, it);
     object.field("id", &framework.id.value);
     classic::framework_info(&mut object, &framework.info);
     let mut list = object.array("executors");
@@ -108,14 +108,14 @@ fn framework(mut object: Object<'_>, framework: &Framework, rights: &Rights) {
         .executors
         .values()
         .filter(sees)
-        .for_each(|it| executor(list.object(), it, sees_tasks(rights, framework, it)));
+        .for_each(|it| executor(list.object(), it, can_view_tasks(permissions, framework, it)));
     list.end();
     let mut list = object.array("completed_executors");
     framework
         .completed_executors
         .iter()
         .filter(sees)
-        .for_each(|it| executor(list.object(), it, sees_tasks(rights, framework, it)));
+        .for_each(|it| executor(list.object(), it, can_view_tasks(permissions, framework, it)));
     list.end();
     object.end();
 }

@@ -1,25 +1,25 @@
-//! `fixed`: always the same resources, whatever the tasks use.
+//! The `fixed` estimator: offers a constant amount of revocable resources, regardless of usage.
 
-use api::resources::{Entry, Name, Resources};
+use mesos_api::resources::{Entry, Name, Resources};
 
-use super::{Estimate, Estimator, Observation, Parameters, revocable};
+use super::{ConfigError, Estimate, Estimator, Observation, Parameters, revocable};
 
 pub(super) struct Fixed {
     resources: Resources,
 }
 
 impl Fixed {
-    pub(super) fn new(parameters: &mut Parameters<'_>) -> Result<Fixed, String> {
+    pub(super) fn new(parameters: &mut Parameters<'_>) -> Result<Fixed, ConfigError> {
         let text = parameters.take::<String>("resources")?;
-        let text = text.ok_or("it needs the resources to offer: fixed:resources=cpus:4;mem:1024")?;
-        let resources =
-            Resources::parse(&text, "*").map_err(|error| format!("`resources={text}`: {error}"))?;
+        let text = text.ok_or(ConfigError::MissingResources)?;
+        let resources = Resources::parse(&text, "*")
+            .map_err(|source| ConfigError::InvalidResources { text: text.clone(), source })?;
         if resources.iter().any(Entry::is_reserved) {
-            return Err(format!("`resources={text}`: revocable resources cannot be reserved"));
+            return Err(ConfigError::ReservedResources { text });
         }
         let is_shareable = |entry: &Entry| entry.scalar().is_some() && *entry.name() != Name::GPUS;
         if let Some(entry) = resources.iter().find(|entry| !is_shareable(entry)) {
-            return Err(format!("`resources={text}`: only one task can have each of the {}", entry.name()));
+            return Err(ConfigError::ExclusiveResource { text, name: entry.name().to_string() });
         }
         Ok(Fixed { resources: revocable(&resources) })
     }
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_in_use_is_not_offered_again() {
+    fn resources_in_use_are_not_offered_again() {
         let (_, mut parameters) = Parameters::parse("fixed:resources=cpus:4;mem:100").unwrap();
         let mut fixed = Fixed::new(&mut parameters).unwrap();
         let mut left = |containers| {

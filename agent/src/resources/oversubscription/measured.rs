@@ -1,28 +1,28 @@
-//! `measured`: the processors that tasks have, but did not use for a while.
+//! The `measured` estimator: offers the allocated CPUs that tasks left unused during a sliding window.
 //!
-//! Only processors, not memory: a task that needs its processors again gets them at once, but memory that another one has
-//! filled is free only after that one has ended.
+//! Memory is not oversubscribed. A task gets its CPUs back immediately, but memory that another task has
+//! filled is freed only when that task exits.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use api::flag::Duration;
-use api::resources::{Entry, Name, Resources, Scalar, Value};
-use api::v1::ContainerId;
+use mesos_api::flag::Duration;
+use mesos_api::resources::{Entry, Name, Resources, Scalar, Value};
+use mesos_api::v1::ContainerId;
 
-use super::{Estimate, Estimator, Observation, Observed, Parameters, revocable};
+use super::{ConfigError, Estimate, Estimator, Observation, Parameters, revocable};
 
 const DEFAULT_MARGIN: f64 = 0.2;
 const DEFAULT_WINDOW: std::time::Duration = std::time::Duration::from_secs(5 * 60);
 
 pub(super) struct Measured {
-    /// The part of its processors that a container keeps, even if it uses none.
+    /// The fraction of its CPUs that a container keeps even when idle.
     margin: f64,
     window: Duration,
     usages: BTreeMap<ContainerId, Usage>,
 }
 
 impl Measured {
-    pub(super) fn new(parameters: &mut Parameters<'_>) -> Result<Measured, String> {
+    pub(super) fn new(parameters: &mut Parameters<'_>) -> Result<Measured, ConfigError> {
         Ok(Measured {
             margin: parameters.number("margin", 0.0, 1.0)?.unwrap_or(DEFAULT_MARGIN),
             window: parameters.take("window")?.unwrap_or(Duration(DEFAULT_WINDOW)),
@@ -31,18 +31,16 @@ impl Measured {
     }
 }
 
-/// The usage of one container: the time of each look, and the processor time until then. In seconds, the oldest first.
+/// Samples of one container as (timestamp, cumulative CPU time) in seconds, oldest first.
 #[derive(Default)]
 struct Usage(VecDeque<(f64, f64)>);
 
 impl Usage {
-    /// The most processors that the container used between two looks of the last `window` seconds. `None` if it was not
-    /// observed for that long.
-    fn peak(&mut self, seen: &Observed, now: f64, window: f64) -> Option<f64> {
+    /// Adds a sample of the CPU time `used`, and drops the samples that the last `window` seconds do not need.
+    fn record(&mut self, used: f64, now: f64, window: f64) {
         let looks = &mut self.0;
-        let used = seen.cpu_secs?;
         if looks.back().is_some_and(|(_, before)| *before > used) {
-            // Processes have ended, and took their part of the sum with them: `posix/cpu` counts only those that run.
+            // The counter went backwards: `posix/cpu` sums only running processes, and some have exited.
             looks.clear();
         }
         if looks.back().is_none_or(|(last, _)| *last < now) {
@@ -51,6 +49,12 @@ impl Usage {
         while looks.get(1).is_some_and(|(at, _)| now - at >= window) {
             looks.pop_front();
         }
+    }
+
+    /// Returns the container's peak CPU usage between consecutive samples in the last `window` seconds, or
+    /// `None` if it has not been sampled for that long.
+    fn peak(&self, now: f64, window: f64) -> Option<f64> {
+        let looks = &self.0;
         looks.front().filter(|(at, _)| now - at >= window)?;
         let pairs = looks.iter().zip(looks.iter().skip(1));
         Some(pairs.map(|(before, after)| (after.1 - before.1) / (after.0 - before.0)).fold(0.0, f64::max))
@@ -63,7 +67,11 @@ impl Estimator for Measured {
         let (mut has, mut used, mut unused, mut n_unknown) = (0.0, 0.0, 0.0, 0);
         for container in seen.containers.iter().filter(|it| !it.is_revocable()) {
             let mut usage = before.remove(&container.id).unwrap_or_default();
-            let peak = usage.peak(container, seen.now, self.window.as_secs_f64());
+            let window = self.window.as_secs_f64();
+            let peak = container.cpu_secs.and_then(|used| {
+                usage.record(used, seen.now, window);
+                usage.peak(seen.now, window)
+            });
             self.usages.insert(container.id.clone(), usage);
             let cpus = container.resources.cpus().to_f64();
             n_unknown += u32::from(peak.is_none());
@@ -71,7 +79,7 @@ impl Estimator for Measured {
             used += peak.unwrap_or(cpus);
             unused += (cpus * (1.0 - self.margin) - peak.unwrap_or(cpus)).max(0.0);
         }
-        // In steps of a tenth: the master takes offers back whenever this changes.
+        // Round down to 0.1 CPU, because the master rescinds offers whenever the estimate changes.
         let tenths = (unused * 10.0 + 1e-6) as u64;
         let cpus = Value::Scalar(Scalar::from_thousandths(tenths * 100));
         let all = Resources::from_iter([Entry::new(Name::CPUS, cpus)]);
@@ -90,39 +98,40 @@ impl Estimator for Measured {
 
 #[cfg(test)]
 mod tests {
+    use super::super::ObservedContainer;
     use super::super::testing::container;
     use super::*;
 
     #[test]
-    fn processors_are_offered_again_after_they_were_not_used_for_a_while() {
+    fn cpus_unused_for_a_window_are_offered_as_revocable() {
         let (_, mut parameters) = Parameters::parse("measured:margin=0.25,window=20secs").unwrap();
         let mut measured = Measured::new(&mut parameters).unwrap();
-        let mut at = |now, cpu_secs, others: Vec<Observed>| {
-            let web = Observed { cpu_secs, ..container("web", "cpus:4", "") };
+        let mut at = |now, cpu_secs, others: Vec<ObservedContainer>| {
+            let web = ObservedContainer { cpu_secs, ..container("web", "cpus:4", "") };
             let containers = std::iter::once(web).chain(others).collect();
             let estimate = measured.estimate(&Observation { now, containers, ..Observation::default() });
             (estimate.resources.cpus().to_f64(), estimate.why)
         };
-        // It is new.
+        // The container is new.
         assert_eq!(at(0.0, Some(0.0), vec![]).0, 0.0);
         assert_eq!(at(10.0, Some(5.0), vec![]).0, 0.0);
-        // It used half a processor, then one, and keeps one in any case.
+        // It used 0.5 CPU, then 1 CPU, and keeps 1 CPU as its margin.
         let (cpus, why) = at(20.0, Some(15.0), vec![]);
         assert_eq!(cpus, 2.0);
         assert_eq!(why, "tasks have 4.0 cpus, used at most 1.0 of them in 20secs, and keep 25% in any case");
-        // A revocable task has some of it. A new one keeps what it has.
-        let guest = Observed { cpu_secs: Some(9.0), ..container("guest", "mem:9", "cpus:1.5") };
-        let new = Observed { cpu_secs: Some(9.0), ..container("new", "cpus:8", "") };
+        // A revocable task uses part of the estimate. A new task contributes nothing.
+        let guest = ObservedContainer { cpu_secs: Some(9.0), ..container("guest", "mem:9", "cpus:1.5") };
+        let new = ObservedContainer { cpu_secs: Some(9.0), ..container("new", "cpus:8", "") };
         let (cpus, why) = at(30.0, Some(15.0), vec![guest, new]);
         assert_eq!(cpus, 0.5);
         assert!(why.ends_with("; 1 of 2 containers were not measured for that long, and keep all"), "{why}");
-        // It needs all again, and is done after a while.
+        // It uses all its CPUs again, then goes idle.
         assert_eq!(at(40.0, Some(55.0), vec![]).0, 0.0);
         assert_eq!(at(50.0, Some(55.0), vec![]).0, 0.0);
         assert_eq!(at(60.0, Some(55.0), vec![]).0, 3.0);
-        // One of its processes has ended.
+        // One of its processes has exited.
         assert_eq!(at(70.0, Some(1.0), vec![]).0, 0.0);
-        // Nothing measures it.
+        // No isolator measures it.
         assert_eq!(at(90.0, None, vec![]).0, 0.0);
     }
 }

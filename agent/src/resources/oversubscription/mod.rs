@@ -1,49 +1,51 @@
-//! Oversubscription: what tasks have and do not use is offered a second time, as revocable resources.
+//! Oversubscription: allocated but unused resources are offered again as revocable resources.
 //!
-//! An [`Estimator`] says how much. A [`Controller`] says which containers with revocable resources have to end, because
-//! the machine is too busy. Neither has a clock or reads files: `actor/oversubscription.rs` observes the machine for them.
-//! A new one is a file here, and a line in [`estimator`] or [`controller`].
+//! An [`Estimator`] decides how much to offer. A [`Controller`] decides which revocable containers to preempt
+//! when the machine is overloaded. Neither reads a clock or files: `actor/oversubscription.rs` collects the
+//! observations. To add one, create a file here and register it in [`estimator`] or [`controller`].
 
+mod error;
 mod fixed;
 mod load;
 mod measured;
 mod parameters;
 mod pressure;
-mod strain;
+mod system_load;
 
-use api::resources::Resources;
-use api::v1::ContainerId;
+use mesos_api::resources::Resources;
+use mesos_api::v1::ContainerId;
 
+pub(crate) use self::error::ConfigError;
 use self::parameters::Parameters;
-pub use self::strain::Strain;
+pub use self::system_load::SystemLoad;
 
-/// What runs on the agent, and how busy the machine is.
+/// A snapshot of container usage and system load.
 #[derive(Debug, Clone, Default)]
 pub struct Observation {
-    /// The time in seconds.
+    /// The time of the snapshot, in seconds.
     pub now: f64,
-    /// All that have not ended.
-    pub containers: Vec<Observed>,
-    /// How busy the machine is.
-    pub strain: Strain,
+    /// All executor containers that have not terminated.
+    pub containers: Vec<ObservedContainer>,
+    /// The machine's load averages and pressure.
+    pub system_load: SystemLoad,
 }
 
-/// A container that has not ended.
+/// The allocation and usage of one live container.
 #[derive(Debug, Clone, Default)]
-pub struct Observed {
-    /// Its id.
+pub struct ObservedContainer {
+    /// The container's ID.
     pub id: ContainerId,
-    /// The resources of its executor and tasks, not allocated to a role.
+    /// The resources of its executor and tasks, without allocation info.
     pub resources: Resources,
-    /// It was told to end.
-    pub is_ending: bool,
-    /// The processor time that it has used since its start, in seconds; `None` if no isolator measures it.
+    /// Whether the executor is already shutting down.
+    pub is_terminating: bool,
+    /// Cumulative CPU time in seconds, or `None` if no isolator measures it.
     pub cpu_secs: Option<f64>,
-    /// The memory that it uses.
+    /// Resident memory in bytes.
     pub mem_bytes: u64,
 }
 
-impl Observed {
+impl ObservedContainer {
     fn is_revocable(&self) -> bool {
         !self.resources.revocable().is_empty()
     }
@@ -57,68 +59,69 @@ impl Observation {
         all
     }
 
-    /// The containers that may be ended for others.
-    fn candidates(&self) -> impl Iterator<Item = &Observed> {
-        self.containers.iter().filter(|it| it.is_revocable() && !it.is_ending)
+    /// Returns the containers that are eligible for preemption.
+    fn candidates(&self) -> impl Iterator<Item = &ObservedContainer> {
+        self.containers.iter().filter(|it| it.is_revocable() && !it.is_terminating)
     }
 }
 
-/// How much can be offered a second time.
+/// An estimate of the resources available for oversubscription.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Estimate {
-    /// Amounts, beside the revocable ones in use. The agent marks them as revocable.
+    /// The resources to offer in addition to the revocable resources already in use. The agent marks them as
+    /// revocable.
     pub resources: Resources,
-    /// What this assumes, for operators.
+    /// A human-readable explanation of the estimate.
     pub why: String,
 }
 
-/// Says how much can be offered a second time.
+/// Estimates the resources available for oversubscription. Corresponds to Apache Mesos's `ResourceEstimator`.
 pub trait Estimator: Send {
     /// Called every `--oversubscribed_resources_interval`.
     fn estimate(&mut self, seen: &Observation) -> Estimate;
 }
 
-/// Makes an estimator for an agent.
+/// A factory that creates an agent's estimator.
 pub type MakeEstimator = dyn Fn() -> Box<dyn Estimator> + Send + Sync;
 
-/// Containers that have to end.
+/// A QoS correction: the containers to preempt.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Correction {
     pub(crate) containers: Vec<ContainerId>,
-    /// The reason, for their frameworks.
+    /// The reason reported to their frameworks.
     pub(crate) why: String,
 }
 
-/// Says which containers have to end so that others get what they were promised. Only those with revocable resources are
-/// ended.
+/// A QoS controller. Selects revocable containers to preempt so that non-revocable tasks get their
+/// allocation.
 pub(crate) trait Controller: Send {
     /// Called every `--qos_correction_interval_min`.
     fn correct(&mut self, seen: &Observation) -> Option<Correction>;
 }
 
-/// The estimator that `--resource_estimator` names. The error says what would be right.
-pub(crate) fn estimator(text: &str) -> Result<Option<Box<dyn Estimator>>, String> {
+/// Parses `--resource_estimator`. The error describes the valid values.
+pub(crate) fn estimator(text: &str) -> Result<Option<Box<dyn Estimator>>, ConfigError> {
     let (name, mut parameters) = Parameters::parse(text)?;
     let found: Option<Box<dyn Estimator>> = match name {
         "none" => None,
         "fixed" => Some(Box::new(fixed::Fixed::new(&mut parameters)?)),
         "measured" => Some(Box::new(measured::Measured::new(&mut parameters)?)),
-        _ => return Err(format!("there is no estimator `{name}`; there are none, fixed and measured")),
+        _ => return Err(ConfigError::UnknownEstimator(name.to_owned())),
     };
-    parameters.end(name)?;
+    parameters.finish(name)?;
     Ok(found)
 }
 
-/// The controller that `--qos_controller` names.
-pub(crate) fn controller(text: &str) -> Result<Option<Box<dyn Controller>>, String> {
+/// Parses `--qos_controller`.
+pub(crate) fn controller(text: &str) -> Result<Option<Box<dyn Controller>>, ConfigError> {
     let (name, mut parameters) = Parameters::parse(text)?;
     let found: Option<Box<dyn Controller>> = match name {
         "none" => None,
-        "load" => Some(Box::new(load::Load::new(&mut parameters)?)),
+        "load" => Some(Box::new(load::LoadController::new(&mut parameters)?)),
         "pressure" => Some(Box::new(pressure::Pressure::new(&mut parameters)?)),
-        _ => return Err(format!("there is no controller `{name}`; there are none, load and pressure")),
+        _ => return Err(ConfigError::UnknownController(name.to_owned())),
     };
-    parameters.end(name)?;
+    parameters.finish(name)?;
     Ok(found)
 }
 
@@ -134,10 +137,10 @@ pub(super) mod testing {
     use super::*;
 
     /// A container with `regular` resources and others that are revocable.
-    pub(in crate::resources) fn container(id: &str, regular: &str, other: &str) -> Observed {
+    pub(in crate::resources) fn container(id: &str, regular: &str, other: &str) -> ObservedContainer {
         let parse = |text| Resources::parse(text, "*").unwrap();
         let resources = parse(regular) + &revocable(&parse(other));
-        Observed { id: id.into(), resources, ..Observed::default() }
+        ObservedContainer { id: id.into(), resources, ..ObservedContainer::default() }
     }
 }
 
@@ -146,9 +149,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_invalid_flag_is_refused_with_what_would_be_right() {
-        let estimate = |text| estimator(text).err().unwrap_or_default();
-        let control = |text| controller(text).err().unwrap_or_default();
+    fn invalid_flag_error_describes_valid_values() {
+        let estimate = |text| estimator(text).err().map(|error| error.to_string()).unwrap_or_default();
+        let control = |text| controller(text).err().map(|error| error.to_string()).unwrap_or_default();
         assert!(matches!((estimator("none"), controller("none")), (Ok(None), Ok(None))));
         assert!(estimate("fix").contains("none, fixed and measured"));
         assert!(estimate("fixed").contains("resources=cpus:4"));

@@ -1,42 +1,42 @@
-//! `pressure`: ends containers with revocable resources, one after the other, while processes wait too much for
-//! processors, memory or disks. The kernel measures that: it calls it pressure stall information.
+//! The `pressure` QoS controller: preempts revocable containers one at a time while CPU, memory or I/O
+//! pressure is too high. See <https://docs.kernel.org/accounting/psi.html>.
 
-use super::{Controller, Correction, Observation, Observed, Parameters, Strain};
+use super::{ConfigError, Controller, Correction, Observation, ObservedContainer, Parameters, SystemLoad};
 
-/// The kernel reports the last 10 seconds. Only then does it show what the end of a container has changed.
+/// Cooldown between preemptions. PSI averages over 10 seconds, so it takes that long to reflect the last
+/// preemption.
 const SETTLE_SECS: f64 = 10.0;
 
 pub(super) struct Pressure {
-    /// The highest percentages for processors, memory and disks.
+    /// Thresholds in percent for CPU, memory and I/O pressure.
     most: [Option<f64>; 3],
-    /// When the last container was ended.
+    /// Time of the last preemption.
     last: Option<f64>,
 }
 
 const KINDS: [(&str, &str); 3] = [("cpu", "processors"), ("memory", "memory"), ("io", "disks")];
 
 impl Pressure {
-    pub(super) fn new(parameters: &mut Parameters<'_>) -> Result<Pressure, String> {
+    pub(super) fn new(parameters: &mut Parameters<'_>) -> Result<Pressure, ConfigError> {
         let mut most = [None; 3];
         for (most, (key, _)) in most.iter_mut().zip(KINDS) {
             *most = parameters.number(key, 0.0, 100.0)?;
         }
         if most == [None; 3] {
-            return Err(
-                "it needs a limit, in percent of the time: pressure:cpu=80,memory=10,io=50".to_owned()
-            );
+            return Err(ConfigError::MissingPressureLimit);
         }
-        if !Strain::has_pressure() {
-            let why =
-                "this machine has no /proc/pressure. That needs a kernel with CONFIG_PSI, started with psi=1";
-            return Err(why.to_owned());
+        if !SystemLoad::has_pressure() {
+            return Err(ConfigError::PressureUnavailable);
         }
         Ok(Pressure { most, last: None })
     }
 }
 
-/// The container whose end helps the most.
-fn largest<'a>(candidates: impl Iterator<Item = &'a Observed>, kind: &str) -> Option<&'a Observed> {
+/// Returns the container whose preemption relieves the pressure most.
+fn largest<'a>(
+    candidates: impl Iterator<Item = &'a ObservedContainer>,
+    kind: &str,
+) -> Option<&'a ObservedContainer> {
     if kind == "memory" {
         candidates.max_by_key(|it| it.mem_bytes)
     } else {
@@ -49,7 +49,7 @@ impl Controller for Pressure {
         if self.last.is_some_and(|last| seen.now - last < SETTLE_SECS) {
             return None;
         }
-        let mut compared = self.most.iter().zip(seen.strain.pressure).zip(KINDS);
+        let mut compared = self.most.iter().zip(seen.system_load.pressure).zip(KINDS);
         let (kind, why) = compared.find_map(|((most, percent), (kind, noun))| {
             let most = most.filter(|most| percent > *most)?;
             let why = format!(
@@ -69,16 +69,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn under_pressure_the_largest_revocable_container_ends_first() {
+    fn pressure_preempts_the_largest_revocable_container_first() {
         let mut controller = Pressure { most: [Some(80.0), Some(10.0), None], last: None };
         let containers = vec![
-            Observed { mem_bytes: 900, ..container("regular", "cpus:9", "") },
-            Observed { mem_bytes: 100, ..container("wide", "", "cpus:2") },
-            Observed { mem_bytes: 500, ..container("deep", "", "cpus:1") },
+            ObservedContainer { mem_bytes: 900, ..container("regular", "cpus:9", "") },
+            ObservedContainer { mem_bytes: 100, ..container("wide", "", "cpus:2") },
+            ObservedContainer { mem_bytes: 500, ..container("deep", "", "cpus:1") },
         ];
         let mut at = |now, pressure| {
-            let strain = Strain { pressure, ..Strain::default() };
-            let correction = controller.correct(&Observation { now, containers: containers.clone(), strain });
+            let system_load = SystemLoad { pressure, ..SystemLoad::default() };
+            let correction =
+                controller.correct(&Observation { now, containers: containers.clone(), system_load });
             correction.map(|it| format!("{}: {}", it.containers[0], it.why))
         };
         assert_eq!(at(0.0, [80.0, 10.0, 99.0]), None);

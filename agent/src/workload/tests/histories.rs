@@ -1,5 +1,6 @@
-//! Random series of events. The tables never contradict each other, and every task gets exactly one terminal update.
-//! When all containers have ended and all terminal updates are acknowledged, nothing is left.
+//! Property tests over random event sequences. The invariants always hold, and every task gets exactly one
+//! terminal update. No state remains once all containers have terminated and all terminal updates are
+//! acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +40,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 struct History {
-    story: Story,
+    scenario: Scenario,
     tasks: Vec<String>,
     alive: BTreeSet<ContainerId>,
     ends: BTreeMap<String, usize>,
@@ -50,8 +51,8 @@ struct History {
 
 impl History {
     fn step<R>(&mut self, step: impl FnOnce(&mut Workload) -> R) -> R {
-        let answer = step(&mut self.story.workload);
-        for effect in self.story.workload.take_effects() {
+        let answer = step(&mut self.scenario.workload);
+        for effect in self.scenario.workload.take_effects() {
             match effect {
                 Effect::Launch(launch) => {
                     assert!(self.alive.insert(launch.id), "a container is launched once");
@@ -64,14 +65,14 @@ impl History {
                 _ => {}
             }
         }
-        self.story.workload.check_invariants();
+        self.scenario.workload.check_invariants();
         answer
     }
 
     fn run(&mut self, make: impl Fn(&str) -> TaskInfo) {
         let id = format!("t{}", self.tasks.len());
         let run = RunTask {
-            framework: self.story.framework(),
+            framework: self.scenario.framework(),
             framework_pid: None,
             task: make(&id),
             resource_versions: vec![],
@@ -90,7 +91,7 @@ impl History {
     fn acknowledge(&mut self, task: String) {
         let id = TaskId::from(task.as_str());
         self.acknowledged.insert(task);
-        self.step(|workload| workload.end_acknowledged(&fw(), &id));
+        self.step(|workload| workload.terminal_update_acknowledged(&fw(), &id));
     }
 
     fn take(&mut self, step: Step) {
@@ -99,7 +100,8 @@ impl History {
             Step::RunCommand => self.run(command_task),
             Step::RunOn(executor) => self.run(|id| executor_task(id, &format!("e{executor}"))),
             Step::Kill(task) => {
-                // Killing an ended task sends another terminal update on purpose, so this step skips ended tasks.
+                // Killing a terminated task deliberately sends another terminal update, so skip terminated
+                // tasks.
                 let known = |task: &&String| !self.ends.contains_key(*task);
                 if let Some(task) = self.tasks.get(task).filter(known) {
                     let id = TaskId::from(task.as_str());
@@ -127,7 +129,7 @@ impl History {
                 // An executor reports only on its own tasks, after it has registered. Refused tasks have no
                 // executor.
                 let id = TaskId::from(task.as_str());
-                let framework = self.story.workload.framework(&fw());
+                let framework = self.scenario.workload.framework(&fw());
                 let executor = framework.and_then(|framework| framework.executor_with(&id));
                 let Some(address) = executor.and_then(|executor| executor.address.clone()) else { return };
                 self.n_updates = self.n_updates.wrapping_add(1);
@@ -166,14 +168,14 @@ impl History {
 
 proptest! {
     #[test]
-    fn every_task_ends_once_and_nothing_stays(
+    fn every_task_terminates_once_and_no_state_leaks(
         checkpoint: bool,
         steps in prop::collection::vec(step(), 0..80),
     ) {
-        let mut story = Story::new();
-        story.checkpoint = checkpoint;
+        let mut scenario = Scenario::new();
+        scenario.checkpoint = checkpoint;
         let mut history = History {
-            story,
+            scenario,
             tasks: vec![],
             alive: BTreeSet::new(),
             ends: BTreeMap::new(),
@@ -193,6 +195,6 @@ proptest! {
         for task in &history.tasks {
             prop_assert_eq!(history.ends.get(task), Some(&1), "the ends of {}", task);
         }
-        prop_assert_eq!(history.story.workload.frameworks().len(), 0);
+        prop_assert_eq!(history.scenario.workload.frameworks().len(), 0);
     }
 }

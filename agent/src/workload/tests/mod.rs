@@ -1,26 +1,31 @@
-//! Tests of the workload. Each one runs a series of events, and compares their effects.
+//! Workload tests. Each runs a sequence of events and compares the effects with a snapshot.
 
 mod histories;
 mod launches;
+mod recovery;
 mod refusals;
 
 use std::sync::Arc;
 
-use api::internal::{ReconcileTasksMessage, RunTaskGroupMessage, StatusUpdate};
-use api::v1::task_status::Reason;
-use api::v1::{
-    AgentId, AgentInfo, CommandInfo, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo, TaskId, TaskInfo,
-    TaskState, TaskStatus, framework_info, framework_info::capability, value::Scalar,
-};
 use expect_test::{Expect, expect};
 use libprocess::Upid;
+use mesos_api::internal::{ReconcileTasksMessage, RunTaskGroupMessage, StatusUpdate};
+use mesos_api::v1::framework_info::capability;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::value::Scalar;
+use mesos_api::v1::{
+    AgentId, AgentInfo, CommandInfo, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo, TaskId, TaskInfo,
+    TaskState, TaskStatus, framework_info,
+};
+use mesos_containerizer::{ContainerConfig, Termination};
 use uuid::Uuid;
 
 use super::*;
-use crate::containers::{ContainerConfig, Termination};
-use crate::recovery::{Past, PastContainer, PastExecutor, PastFramework};
+use crate::recovery::{
+    RecoveredContainer, RecoveredExecutor, RecoveredFramework, RecoveredState, RecoveredTask,
+};
 
-struct Story {
+struct Scenario {
     workload: Workload,
     /// The effects of the last step.
     effects: Vec<Effect>,
@@ -37,8 +42,8 @@ fn pid() -> Upid {
     "executor(1)@127.0.0.1:7000".parse().unwrap()
 }
 
-impl Story {
-    fn new() -> Story {
+impl Scenario {
+    fn new() -> Scenario {
         let mut flags = Flags::new("127.0.0.1:5050", "/w");
         flags.launcher = "/bin/mesos".into();
         flags.switch_user = false;
@@ -62,7 +67,7 @@ impl Story {
             count += 1;
             Uuid::from_u128(count)
         });
-        Story { workload, effects: Vec::new(), checkpoint: false, aware: false, log: String::new() }
+        Scenario { workload, effects: Vec::new(), checkpoint: false, aware: false, log: String::new() }
     }
 
     fn step<R>(&mut self, name: &str, step: impl FnOnce(&mut Workload) -> R) -> R {
@@ -130,7 +135,7 @@ impl Story {
 
     fn acknowledge_end(&mut self, task: &str) {
         let id = TaskId::from(task);
-        self.step("end acknowledged", |workload| workload.end_acknowledged(&fw(), &id));
+        self.step("end acknowledged", |workload| workload.terminal_update_acknowledged(&fw(), &id));
     }
 
     fn container(&self) -> ContainerId {
@@ -164,7 +169,9 @@ fn shown(effect: &Effect) -> String {
         Effect::Reconnect { to } => format!("reconnect {to}"),
         Effect::Resize { container_id, .. } => format!("resize {container_id}"),
         Effect::Destroy { container_id } => format!("destroy {container_id}"),
-        Effect::Tell(tell) => format!("tell {} {}", tell.executor_id, shown_event(&tell.event)),
+        Effect::ExecutorNotification(tell) => {
+            format!("tell {} {}", tell.executor_id, shown_event(&tell.event))
+        }
         Effect::Store { update, file, then } => {
             let status = &update.status;
             let reason = status.reason.and_then(|reason| Reason::try_from(reason).ok());
@@ -186,11 +193,11 @@ fn shown(effect: &Effect) -> String {
         }
         Effect::ExitedExecutor { executor_id, status, .. } => format!("exited {executor_id} {status}"),
         Effect::After { delay, timeout, .. } => format!("after {delay:?} {timeout:?}"),
-        Effect::Collect { paths } => {
+        Effect::ScheduleGc { paths } => {
             let paths: Vec<_> = paths.iter().map(|path| path.display().to_string()).collect();
             format!("collect {}", paths.join(" "))
         }
-        Effect::Keep { paths } => format!("keep {} directories", paths.len()),
+        Effect::UnscheduleGc { paths } => format!("keep {} directories", paths.len()),
         Effect::ForgetUpdates { framework_id } => format!("forget updates of {framework_id}"),
     }
 }
@@ -231,32 +238,32 @@ fn executor_task(id: &str, executor: &str) -> TaskInfo {
 #[test]
 fn a_recovered_executor_keeps_its_user_and_so_do_the_containers_inside_it() {
     let users = |of_command: Option<&str>| {
-        let mut story = Story::new();
-        let mut flags = Flags::clone(&story.workload.settings.flags);
+        let mut scenario = Scenario::new();
+        let mut flags = Flags::clone(&scenario.workload.settings.flags);
         flags.switch_user = true;
-        story.workload.settings.flags = Arc::new(flags);
+        scenario.workload.settings.flags = Arc::new(flags);
         let command = CommandInfo { user: of_command.map(str::to_owned), ..Default::default() };
-        let executor = PastExecutor {
+        let executor = RecoveredExecutor {
             info: ExecutorInfo { executor_id: "e".into(), command: Some(command), ..Default::default() },
             for_command_task: false,
             container_id: "c".into(),
             address: None,
             http: true,
-            nested: vec![PastContainer { id: ContainerId::from("c").child("inner"), info: None }],
+            nested: vec![RecoveredContainer { id: ContainerId::from("c").child("inner"), info: None }],
             tasks: vec![],
         };
-        let framework = PastFramework {
-            info: story.framework(),
+        let framework = RecoveredFramework {
+            info: scenario.framework(),
             pid: None,
             executors: vec![executor],
             completed: vec![],
         };
-        story.step("recover", |workload| {
-            workload.recover(Past { frameworks: vec![framework], ..Default::default() })
+        scenario.step("recover", |workload| {
+            workload.recover(RecoveredState { frameworks: vec![framework], ..Default::default() })
         });
-        // Sessions run as this one.
-        let own = story.workload.executors().next().unwrap().1.user.clone();
-        let recovered = story.effects.iter().filter_map(|effect| match effect {
+        // Exec sessions run as this user.
+        let own = scenario.workload.executors().next().unwrap().1.user.clone();
+        let recovered = scenario.effects.iter().filter_map(|effect| match effect {
             Effect::Recover(config) => Some(ContainerConfig::clone(config).user),
             _ => None,
         });

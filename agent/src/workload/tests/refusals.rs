@@ -1,20 +1,20 @@
-//! Tasks and updates that the workload does not pass on, and what it tells instead.
+//! Tasks and updates that the workload rejects, and the updates that it sends instead.
 
 use super::*;
 
 #[test]
 fn a_task_is_dropped_if_the_master_is_wrong_about_its_executor() {
-    let mut story = Story::new();
-    story.aware = true;
-    story.run(executor_task("t1", "e"), Some(false));
-    story.run(executor_task("t2", "e"), Some(true));
-    story.register("e");
-    story.run(executor_task("t3", "e"), Some(true));
-    story.run(executor_task("t4", "e"), None);
-    story.run(command_task("e"), None);
-    story.check(expect![[r#"
+    let mut scenario = Scenario::new();
+    scenario.aware = true;
+    scenario.run(executor_task("t1", "e"), Some(false));
+    scenario.run(executor_task("t2", "e"), Some(true));
+    scenario.register("e");
+    scenario.run(executor_task("t3", "e"), Some(true));
+    scenario.run(executor_task("t4", "e"), None);
+    scenario.run(command_task("e"), None);
+    scenario.check(expect![[r#"
         run t1
-            store t1 TASK_DROPPED REASON_EXECUTOR_TERMINATED "the task's executor has ended"
+            store t1 TASK_DROPPED REASON_EXECUTOR_TERMINATED "the task's executor has terminated"
         run t2
             launch c2 e
             after 60s Registration
@@ -26,7 +26,7 @@ fn a_task_is_dropped_if_the_master_is_wrong_about_its_executor() {
             after 5s Shutdown
             store t3 TASK_DROPPED REASON_EXECUTOR_TERMINATED "the master asked for a new executor, but one of that id is still running"
         run t4
-            store t4 TASK_DROPPED REASON_EXECUTOR_TERMINATED "the task's executor is ending"
+            store t4 TASK_DROPPED REASON_EXECUTOR_TERMINATED "the task's executor is terminating"
         run e
             store e TASK_DROPPED REASON_TASK_INVALID "a task with the id `e` is still known here"
     "#]]);
@@ -34,16 +34,16 @@ fn a_task_is_dropped_if_the_master_is_wrong_about_its_executor() {
 
 #[test]
 fn the_master_gets_a_report_if_an_expected_executor_was_not_launched() {
-    let mut story = Story::new();
+    let mut scenario = Scenario::new();
     let mut task = executor_task("t1", "e");
     task.limits = [("cpus".to_owned(), Default::default())].into();
-    story.run(task.clone(), Some(true));
+    scenario.run(task.clone(), Some(true));
     // The master does not expect these to start an executor.
-    story.run(TaskInfo { task_id: "t2".into(), ..task }, Some(false));
+    scenario.run(TaskInfo { task_id: "t2".into(), ..task }, Some(false));
     let group = RunTaskGroupMessage {
-        framework: story.framework(),
+        framework: scenario.framework(),
         executor: ExecutorInfo { executor_id: "g".into(), ..Default::default() },
-        task_group: api::v1::TaskGroupInfo {
+        task_group: mesos_api::v1::TaskGroupInfo {
             tasks: vec![
                 TaskInfo { limits: [("mem".to_owned(), Default::default())].into(), ..command_task("t3") },
                 command_task("t4"),
@@ -52,8 +52,8 @@ fn the_master_gets_a_report_if_an_expected_executor_was_not_launched() {
         launch_executor: Some(true),
         ..Default::default()
     };
-    story.step("group", |workload| workload.run_task_group(group));
-    story.check(expect![[r#"
+    scenario.step("group", |workload| workload.run_task_group(group));
+    scenario.check(expect![[r#"
         run t1
             store t1 TASK_LOST REASON_GC_ERROR "a limit of cpus needs an isolator that enforces it, and this agent has none"
             exited e -1
@@ -85,19 +85,19 @@ fn without_cfs_a_task_without_a_cpu_limit_lifts_that_of_its_executor() {
 
 #[test]
 fn a_group_reaches_its_executor_as_a_whole_or_not_at_all() {
-    let mut story = Story::new();
-    let framework = story.framework();
+    let mut scenario = Scenario::new();
+    let framework = scenario.framework();
     let group = |tasks: [&str; 2]| RunTaskGroupMessage {
         framework: framework.clone(),
         executor: ExecutorInfo { executor_id: "g".into(), ..Default::default() },
-        task_group: api::v1::TaskGroupInfo { tasks: tasks.map(command_task).into() },
+        task_group: mesos_api::v1::TaskGroupInfo { tasks: tasks.map(command_task).into() },
         ..Default::default()
     };
-    story.step("one", |workload| workload.run_task_group(group(["t1", "t2"])));
-    story.step("other", |workload| workload.run_task_group(group(["t3", "t4"])));
-    story.kill("t4");
-    story.register("g");
-    story.check(expect![[r#"
+    scenario.step("one", |workload| workload.run_task_group(group(["t1", "t2"])));
+    scenario.step("other", |workload| workload.run_task_group(group(["t3", "t4"])));
+    scenario.kill("t4");
+    scenario.register("g");
+    scenario.check(expect![[r#"
         one
             launch c1 g
             after 60s Registration
@@ -116,17 +116,17 @@ fn a_group_reaches_its_executor_as_a_whole_or_not_at_all() {
 
 #[test]
 fn an_executor_without_a_stream_gets_its_grace_period_too() {
-    let mut story = Story::new();
-    story.run(executor_task("t", "e"), Some(true));
-    let (container, id) = (story.container(), ExecutorId::from("e"));
-    let subscribed = story.step("subscribe", |workload| workload.subscribe(&fw(), &id, &[], vec![]));
+    let mut scenario = Scenario::new();
+    scenario.run(executor_task("t", "e"), Some(true));
+    let (container, id) = (scenario.container(), ExecutorId::from("e"));
+    let subscribed = scenario.step("subscribe", |workload| workload.subscribe(&fw(), &id, &[], vec![]));
     assert_eq!(subscribed, Ok(Subscription::Accepted { container_id: container.clone() }));
-    story.workload.stream_closed(&container);
-    story.step("shut down", |workload| workload.shutdown_executor(&fw(), &id));
-    let again = story.step("subscribe", |workload| workload.subscribe(&fw(), &id, &[], vec![]));
+    scenario.workload.stream_closed(&container);
+    scenario.step("shut down", |workload| workload.shutdown_executor(&fw(), &id));
+    let again = scenario.step("subscribe", |workload| workload.subscribe(&fw(), &id, &[], vec![]));
     assert_eq!(again, Ok(Subscription::Shutdown));
-    story.step("time is up", |workload| workload.shutdown_timeout(&container));
-    story.check(expect![[r#"
+    scenario.step("time is up", |workload| workload.shutdown_timeout(&container));
+    scenario.check(expect![[r#"
         run t
             launch c1 e
             after 60s Registration
@@ -143,13 +143,13 @@ fn an_executor_without_a_stream_gets_its_grace_period_too() {
 
 #[test]
 fn a_queued_task_fails_with_its_executor() {
-    let mut story = Story::new();
-    story.run(executor_task("t", "e"), Some(true));
-    let container = story.container();
-    story.step("timeout", |workload| workload.registration_timeout(&container));
-    story.kill("t");
-    story.terminated(&container, Termination { status: Some(9), ..Default::default() });
-    story.check(expect![[r#"
+    let mut scenario = Scenario::new();
+    scenario.run(executor_task("t", "e"), Some(true));
+    let container = scenario.container();
+    scenario.step("timeout", |workload| workload.registration_timeout(&container));
+    scenario.kill("t");
+    scenario.terminated(&container, Termination { status: Some(9), ..Default::default() });
+    scenario.check(expect![[r#"
         run t
             launch c1 e
             after 60s Registration
@@ -164,15 +164,15 @@ fn a_queued_task_fails_with_its_executor() {
 
 #[test]
 fn tasks_that_cannot_run_here_are_refused_with_the_reason() {
-    let mut story = Story::new();
+    let mut scenario = Scenario::new();
     let mut limited = command_task("limited");
     limited.limits.insert("mem".into(), Default::default());
-    story.run(limited, None);
-    story.run(TaskInfo { command: None, ..command_task("neither") }, None);
-    story.run(TaskInfo { agent_id: "S9".into(), ..command_task("elsewhere") }, None);
-    story.run(command_task("../evil"), None);
-    story.run(executor_task("t", "../evil"), None);
-    story.check(expect![[r#"
+    scenario.run(limited, None);
+    scenario.run(TaskInfo { command: None, ..command_task("neither") }, None);
+    scenario.run(TaskInfo { agent_id: "S9".into(), ..command_task("elsewhere") }, None);
+    scenario.run(command_task("../evil"), None);
+    scenario.run(executor_task("t", "../evil"), None);
+    scenario.check(expect![[r#"
         run limited
             store limited TASK_LOST REASON_GC_ERROR "a limit of mem needs an isolator that enforces it, and this agent has none"
         run neither
@@ -182,19 +182,19 @@ fn tasks_that_cannot_run_here_are_refused_with_the_reason() {
         run t
             store t TASK_ERROR REASON_TASK_INVALID "the executor's id is invalid: '../evil' contains invalid characters"
     "#]]);
-    assert_eq!(story.workload.frameworks().len(), 0);
+    assert_eq!(scenario.workload.frameworks().len(), 0);
 }
 
 #[test]
 fn only_the_first_terminal_update_counts_and_later_ones_are_confirmed() {
-    let mut story = Story::new();
-    story.run(command_task("t"), None);
-    story.register("t");
-    story.update("t", 1, TaskState::TaskFailed);
-    story.update("t", 2, TaskState::TaskFinished);
-    story.update("t", 3, TaskState::TaskRunning);
-    story.update("t", 4, TaskState::TaskStaging);
-    story.check(expect![[r#"
+    let mut scenario = Scenario::new();
+    scenario.run(command_task("t"), None);
+    scenario.register("t");
+    scenario.update("t", 1, TaskState::TaskFailed);
+    scenario.update("t", 2, TaskState::TaskFinished);
+    scenario.update("t", 3, TaskState::TaskRunning);
+    scenario.update("t", 4, TaskState::TaskStaging);
+    scenario.check(expect![[r#"
         run t
             launch c1 t
             after 60s Registration
@@ -216,16 +216,16 @@ fn only_the_first_terminal_update_counts_and_later_ones_are_confirmed() {
 
 #[test]
 fn no_updates_are_sent_for_a_framework_that_was_shut_down() {
-    let mut story = Story::new();
-    story.run(executor_task("t", "e"), None);
-    story.register("e");
-    story.step("shut down", |workload| workload.shutdown_framework(&fw()));
-    story.update("t", 1, TaskState::TaskKilled);
-    story.run(executor_task("u", "e"), None);
-    let container = story.container();
-    story.step("time is up", |workload| workload.shutdown_timeout(&container));
-    story.terminated(&container, Termination::default());
-    story.check(expect![[r#"
+    let mut scenario = Scenario::new();
+    scenario.run(executor_task("t", "e"), None);
+    scenario.register("e");
+    scenario.step("shut down", |workload| workload.shutdown_framework(&fw()));
+    scenario.update("t", 1, TaskState::TaskKilled);
+    scenario.run(executor_task("u", "e"), None);
+    let container = scenario.container();
+    scenario.step("time is up", |workload| workload.shutdown_timeout(&container));
+    scenario.terminated(&container, Termination::default());
+    scenario.check(expect![[r#"
         run t
             launch c1 e
             after 60s Registration
@@ -237,7 +237,7 @@ fn no_updates_are_sent_for_a_framework_that_was_shut_down() {
             tell e shutdown
             after 5s Shutdown
         update
-            ignored: framework `F` is not known here, or is being shut down
+            ignored: framework `F` is unknown on this agent, or is being shut down
         run u
         time is up
             destroy c1
@@ -249,18 +249,18 @@ fn no_updates_are_sent_for_a_framework_that_was_shut_down() {
 
 #[test]
 fn after_a_new_subscription_queued_tasks_are_sent_and_lost_ones_are_dropped() {
-    let mut story = Story::new();
-    story.run(executor_task("t", "e"), None);
+    let mut scenario = Scenario::new();
+    scenario.run(executor_task("t", "e"), None);
     let subscribe = |workload: &mut Workload, known: &[TaskInfo]| {
         workload.subscribe(&fw(), &"e".into(), known, vec![]).unwrap()
     };
-    let container_id = story.container();
-    let answer = story.step("subscribe", |workload| subscribe(workload, &[]));
+    let container_id = scenario.container();
+    let answer = scenario.step("subscribe", |workload| subscribe(workload, &[]));
     assert_eq!(answer, Subscription::Accepted { container_id: container_id.clone() });
-    story.step("closed", |workload| workload.stream_closed(&container_id));
-    story.run(executor_task("u", "e"), None);
-    story.step("subscribe", |workload| subscribe(workload, &[]));
-    story.check(expect![[r#"
+    scenario.step("closed", |workload| workload.stream_closed(&container_id));
+    scenario.run(executor_task("u", "e"), None);
+    scenario.step("subscribe", |workload| subscribe(workload, &[]));
+    scenario.check(expect![[r#"
         run t
             launch c1 e
             after 60s Registration
@@ -280,23 +280,23 @@ fn after_a_new_subscription_queued_tasks_are_sent_and_lost_ones_are_dropped() {
 
 #[test]
 fn tasks_that_only_the_master_knows_are_reported_as_lost() {
-    let mut story = Story::new();
-    story.run(command_task("t"), None);
+    let mut scenario = Scenario::new();
+    scenario.run(command_task("t"), None);
     let status = |id: &str| TaskStatus { task_id: id.into(), ..Default::default() };
     let reconciliation = ReconcileTasksMessage {
         framework_id: fw(),
         statuses: vec![status("t"), status("lost")],
-        framework: Some(story.framework()),
+        framework: Some(scenario.framework()),
     };
-    story.step("reconcile", |workload| workload.reconcile(&reconciliation));
-    story.check(expect![[r#"
+    scenario.step("reconcile", |workload| workload.reconcile(&reconciliation));
+    scenario.check(expect![[r#"
         run t
             launch c1 t
             after 60s Registration
         reconcile
             store lost TASK_LOST REASON_RECONCILIATION "the task never reached this agent, or is long over"
     "#]]);
-    let message = story.workload.reregistration();
+    let message = scenario.workload.reregistration();
     assert_eq!(message.tasks.len(), 1);
     assert_eq!(message.tasks[0].state, TaskState::TaskStaging as i32);
     assert!(message.executor_infos.is_empty(), "masters do not know executors of command tasks");

@@ -1,11 +1,11 @@
-//! `cgroups/blkio`: counts what a container reads from disks and writes to them.
+//! `cgroups/blkio`: reports a container's block I/O statistics.
 
 use std::collections::BTreeMap;
 
-use api::v1::cgroup_info::blkio::{Operation, Statistics, Value, throttling};
-use api::v1::{ResourceStatistics, device};
+use mesos_api::v1::cgroup_info::blkio::{Operation, Statistics, Value, throttling};
+use mesos_api::v1::{ResourceStatistics, device};
 
-use super::{Controller, Files};
+use super::{CgroupFiles, Controller};
 
 pub(super) struct Blkio;
 
@@ -15,7 +15,7 @@ enum Unit {
     Bytes,
 }
 
-/// For each unit, the amounts by operation. The sum of all devices has no number.
+/// The counters per device, unit and operation. The key `None` holds the total over all devices.
 #[derive(Debug, Default, PartialEq)]
 struct Devices(BTreeMap<Option<(u64, u64)>, [Amounts; 2]>);
 
@@ -36,7 +36,7 @@ impl Devices {
         }
     }
 
-    /// Lines such as `8:0 Read 4096`.
+    /// Parses cgroups v1 lines such as `8:0 Read 4096`.
     fn add_v1(&mut self, text: &str, unit: Unit) {
         for (device, rest) in text.lines().filter_map(|line| line.split_once(' ')) {
             match rest.split_once(' ') {
@@ -48,7 +48,7 @@ impl Devices {
         }
     }
 
-    /// Lines such as `8:0 rbytes=4096 rios=1`.
+    /// Parses cgroups v2 lines such as `8:0 rbytes=4096 rios=1`.
     fn add_v2(&mut self, text: &str) {
         for (device, rest) in text.lines().filter_map(|line| line.split_once(' ')) {
             for (name, amount) in rest.split(' ').filter_map(|pair| pair.split_once('=')) {
@@ -85,7 +85,7 @@ impl Controller for Blkio {
         [&["blkio"], &["io"]]
     }
 
-    fn usage(&self, files: &Files<'_>, usage: &mut ResourceStatistics) {
+    fn usage(&self, files: &CgroupFiles<'_>, usage: &mut ResourceStatistics) {
         let mut devices = Devices::default();
         if files.is_v2 {
             files.read("io", "io.stat", |text| devices.add_v2(text));

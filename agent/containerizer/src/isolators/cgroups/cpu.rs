@@ -1,27 +1,27 @@
-//! `cgroups/cpu`: processor time, by weight, and by a quota if the agent has `--cgroups_enable_cfs`.
+//! `cgroups/cpu`: sets the CPU weight, and a CFS quota if there is a CPU limit or `--cgroups_enable_cfs`.
 
-use api::v1::{Resource, ResourceStatistics};
 use cgroups_rs::fs::Cgroup;
 use cgroups_rs::fs::cpu::CpuController;
 use cgroups_rs::fs::error::Error;
+use mesos_api::v1::{Resource, ResourceStatistics};
 
-use super::{Controller, Files, amount};
-use crate::containers::Ceiling;
-use crate::containers::tracker::process_tree::ticks_per_second;
+use super::{CgroupFiles, Controller, amount};
+use crate::ResourceLimits;
+use crate::tracker::process_tree::ticks_per_second;
 
-/// The weight of one processor, in version 1 and 2.
+/// The weight per CPU, in cgroups v1 and v2.
 const WEIGHTS: [f64; 2] = [1024.0, 100.0];
-/// The same for containers with revocable processors, if they only get what others leave.
+/// The weight per revocable CPU with `--revocable_cpu_low_priority`.
 const LOW_WEIGHTS: [f64; 2] = [10.0, 1.0];
-/// The kernel's smallest weights.
+/// The kernel's minimum weights.
 const WEIGHT_MIN: [i64; 2] = [2, 1];
 const PERIOD_MICROS: f64 = 100_000.0;
 const QUOTA_MIN_MICROS: i64 = 1000;
 
 pub(super) struct Cpu {
-    /// Whether a container gets no more than its part, even if the rest is idle.
+    /// Whether to cap a container at its request with a CFS quota, even if CPUs are idle.
     pub(super) limits: bool,
-    /// Whether those with revocable processors only get what others leave.
+    /// Whether containers with revocable CPUs get the low weight.
     pub(super) revocable_is_low: bool,
 }
 
@@ -38,7 +38,7 @@ impl Controller for Cpu {
         &self,
         group: &Cgroup,
         resources: &[Resource],
-        limits: Ceiling,
+        limits: ResourceLimits,
         is_new: bool,
     ) -> Result<(), Error> {
         let Some(cpu) = group.controller_of::<CpuController>() else { return Ok(()) };
@@ -49,11 +49,11 @@ impl Controller for Cpu {
         let weight = amount(resources, "cpus", of_one).max(WEIGHT_MIN[version]);
         cpu.set_shares(weight as u64)?;
         let quota = match limits.cpus {
-            // Without a quota; it may have had one.
+            // -1 removes any previous quota.
             Some(cpus) if cpus.is_infinite() => -1,
             Some(cpus) => ((cpus * PERIOD_MICROS) as i64).max(QUOTA_MIN_MICROS),
             None if self.limits => amount(resources, "cpus", PERIOD_MICROS).max(QUOTA_MIN_MICROS),
-            // It may have had a quota for a task that has ended.
+            // Remove any quota left from a task that has terminated.
             None => -1,
         };
         if is_new && quota < 0 {
@@ -63,7 +63,7 @@ impl Controller for Cpu {
         Ok(())
     }
 
-    fn usage(&self, files: &Files<'_>, usage: &mut ResourceStatistics) {
+    fn usage(&self, files: &CgroupFiles<'_>, usage: &mut ResourceStatistics) {
         let throttled = if files.is_v2 { "throttled_usec" } else { "throttled_time" };
         let names = ["nr_periods", "nr_throttled", throttled, "user_usec", "system_usec"];
         let [periods, n_throttled, throttled, user, system] = files.numbers("cpu", "cpu.stat", names);

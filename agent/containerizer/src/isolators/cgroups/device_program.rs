@@ -1,4 +1,5 @@
-//! Which devices a control group of version 2 can use. The kernel has no files for that, but asks a program.
+//! The device allowlist for cgroups v2, which has no device control files and runs an eBPF program instead.
+//! See bpf(2).
 
 use std::io;
 use std::mem::size_of_val;
@@ -8,11 +9,11 @@ use std::path::Path;
 use nix::libc;
 use rustix::fs::{CWD, Mode, OFlags, openat};
 
-// What the kernel says: why it asks, and about what kind of device. See `bpf_cgroup_dev_ctx` in linux/bpf.h.
-const TO_MAKE: i32 = 1;
-const CHARACTERS: i32 = 2;
+// The access type and device type that the kernel passes. See `bpf_cgroup_dev_ctx` in linux/bpf.h.
+const ACCESS_MKNOD: i32 = 1;
+const DEVICE_CHAR: i32 = 2;
 
-// Instructions that compare, or set, a register and a number.
+// eBPF opcodes. All but `EXIT` take a register and an immediate.
 const EQUAL: u8 = 0x15;
 const NOT_EQUAL: u8 = 0x55;
 const SET: u8 = 0xb7;
@@ -27,7 +28,8 @@ fn instruction(code: u8, to: u8, from: u8, offset: i16, number: i32) -> u64 {
         | u64::from(number as u32) << 32
 }
 
-/// Allows to make all device files, but to open only character devices with these numbers; a minor number of -1 is any.
+/// Builds a program that allows mknod of any device, but opening only the character devices in `allowed`. A
+/// minor number of -1 is a wildcard.
 fn program(allowed: &[(i64, i64)]) -> Vec<u64> {
     let [result, asked, why, kind, major, minor] = [0, 1, 2, 3, 4, 5];
     let read = |to, offset| instruction(0x61, to, asked, offset, 0);
@@ -35,9 +37,9 @@ fn program(allowed: &[(i64, i64)]) -> Vec<u64> {
     let mut program = vec![read(why, 0), read(kind, 0), read(major, 4), read(minor, 8)];
     program.extend([with(SHIFT_RIGHT, why, 16), with(AND, kind, 0xffff)]);
     let mut allows = vec![program.len()];
-    program.push(with(EQUAL, why, TO_MAKE));
-    // To the refusal, which follows the numbers: each has two instructions.
-    program.push(instruction(NOT_EQUAL, kind, 0, 2 * allowed.len() as i16, CHARACTERS));
+    program.push(with(EQUAL, why, ACCESS_MKNOD));
+    // Jump to the deny block, which follows the allowlist. Each entry takes two instructions.
+    program.push(instruction(NOT_EQUAL, kind, 0, 2 * allowed.len() as i16, DEVICE_CHAR));
     for (allowed_major, allowed_minor) in allowed {
         program.push(instruction(NOT_EQUAL, major, 0, 1, *allowed_major as i32));
         allows.push(program.len());
@@ -57,7 +59,7 @@ fn program(allowed: &[(i64, i64)]) -> Vec<u64> {
 }
 
 #[repr(C)]
-struct Load {
+struct ProgLoadAttr {
     kind: u32,
     n_instructions: u32,
     instructions: u64,
@@ -67,7 +69,7 @@ struct Load {
 }
 
 #[repr(C)]
-struct Attach {
+struct ProgAttachAttr {
     group: u32,
     program: u32,
     kind: u32,
@@ -76,46 +78,49 @@ struct Attach {
 }
 
 #[repr(C)]
-struct Query {
+struct ProgQueryAttr {
     group: u32,
     kind: u32,
     flags: [u32; 2],
     programs: u64,
     n_programs: u32,
-    /// The kernel may write here.
+    /// Space for the fields that the kernel may write.
     others: [u32; 9],
 }
 
 /// `BPF_CGROUP_DEVICE`
-const KIND: u32 = 6;
+const ATTACH_TYPE: u32 = 6;
 
 fn bpf<T>(command: libc::c_int, what: &mut T) -> io::Result<libc::c_long> {
-    // SAFETY: `what` is the kernel's structure for this command, and what it points to outlives the call.
+    // SAFETY: `what` is the `bpf_attr` layout for this command, and the memory it points to outlives the
+    // call.
     let done = unsafe { libc::syscall(libc::SYS_bpf, command, std::ptr::from_mut(what), size_of_val(what)) };
     if done < 0 { Err(io::Error::last_os_error()) } else { Ok(done) }
 }
 
 fn opened(program: libc::c_long) -> OwnedFd {
-    // SAFETY: the kernel has just opened it.
+    // SAFETY: the kernel has just returned this file descriptor, and nothing else owns it.
     unsafe { OwnedFd::from_raw_fd(program as i32) }
 }
 
-/// The program that limits a group already.
+/// Returns the device program that is attached to a cgroup, if any.
 fn present(group: &OwnedFd) -> io::Result<Option<OwnedFd>> {
     let mut id = 0_u32;
     let programs = std::ptr::from_mut(&mut id) as u64;
     let group = group.as_raw_fd() as u32;
-    let mut query = Query { group, kind: KIND, flags: [0; 2], programs, n_programs: 1, others: [0; 9] };
+    let mut query =
+        ProgQueryAttr { group, kind: ATTACH_TYPE, flags: [0; 2], programs, n_programs: 1, others: [0; 9] };
     // BPF_PROG_QUERY, BPF_PROG_GET_FD_BY_ID
     bpf(16, &mut query)?;
     if query.n_programs == 0 { Ok(None) } else { bpf(13, &mut [id, 0, 0]).map(opened).map(Some) }
 }
 
-/// Limits a group, and those inside it, for as long as it exists. Replaces the limits that it had.
+/// Restricts the devices of a cgroup and its descendants for the cgroup's lifetime. Replaces the previous
+/// program.
 pub(super) fn limit(group: &Path, allowed: &[(i64, i64)]) -> io::Result<()> {
-    // The numbers are those of linux/bpf.h: BPF_PROG_LOAD, BPF_PROG_TYPE_CGROUP_DEVICE.
+    // The constants are from linux/bpf.h: BPF_PROG_LOAD, BPF_PROG_TYPE_CGROUP_DEVICE.
     let program = program(allowed);
-    let mut load = Load {
+    let mut load = ProgLoadAttr {
         kind: 15,
         n_instructions: program.len() as u32,
         instructions: program.as_ptr() as u64,
@@ -127,11 +132,12 @@ pub(super) fn limit(group: &Path, allowed: &[(i64, i64)]) -> io::Result<()> {
     let group = openat(CWD, group, OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
     let present = present(&group)?;
     let number = |file: &OwnedFd| file.as_raw_fd() as u32;
-    // BPF_PROG_ATTACH with BPF_F_ALLOW_MULTI: programs of outer groups count, too. And BPF_F_REPLACE.
-    let mut attach = Attach {
+    // BPF_PROG_ATTACH with BPF_F_ALLOW_MULTI, so that the programs of ancestor cgroups also run, and with
+    // BPF_F_REPLACE if a program is attached.
+    let mut attach = ProgAttachAttr {
         group: number(&group),
         program: number(&loaded),
-        kind: KIND,
+        kind: ATTACH_TYPE,
         flags: if present.is_some() { 2 | 4 } else { 2 },
         replaced: present.as_ref().map_or(0, number),
     };
@@ -146,19 +152,15 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root: cargo xtask privileged"]
     fn only_allowed_devices_can_be_opened() {
-        let test = "only_allowed_devices_can_be_opened";
-        // Version 2 alone, or beside version 1.
+        // The unified or the hybrid hierarchy.
         let found = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"].map(Path::new);
-        let found =
-            found.into_iter().find(|it| it.join("cgroup.procs").exists() && nix::unistd::geteuid().is_root());
-        let Some(hierarchy) = found else {
-            assert!(std::env::var("CI").as_deref() != Ok("true"), "{test}: needs root and control groups");
-            return eprintln!("skipped {test}: needs root, and version 2 of control groups");
-        };
+        let found = found.into_iter().find(|it| it.join("cgroup.procs").exists());
+        let hierarchy = found.expect("cgroup v2 is mounted");
         let group = hierarchy.join(format!("mesos-test-{}", std::process::id()));
         fs::create_dir(&group).unwrap();
-        // The first limits do not count any more.
+        // The second allowlist replaces the first.
         limit(&group, &[(1, 5)]).unwrap();
         limit(&group, &[(5, -1), (1, 3)]).unwrap();
         let script = "echo $$ > $0/cgroup.procs && : < /dev/null && ! (: < /dev/zero) 2> /dev/null && mknod $0.d c 1 5";

@@ -1,22 +1,23 @@
-//! `cgroups/devices`: only harmless devices can be used.
+//! `cgroups/devices`: restricts a container to an allowlist of safe devices.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use api::v1::{ContainerId, Resource};
 use cgroups_rs::fs::devices::{DevicePermissions, DeviceType, DevicesController};
-use cgroups_rs::fs::{Cgroup, DeviceResource, error::Error};
+use cgroups_rs::fs::error::Error;
+use cgroups_rs::fs::{Cgroup, DeviceResource};
+use mesos_api::v1::{ContainerId, Resource};
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use super::{Cgroups, Controller, device_program};
-use crate::containers::Ceiling;
-use crate::containers::isolators::{IsolatorError, gpu};
+use crate::ResourceLimits;
+use crate::isolators::{IsolatorError, gpu};
 
 pub(super) const NAME: &str = "cgroups/devices";
 
-/// Character devices with their numbers; -1 means all. Those of terminals, `/dev/net/tun`, `null`, `zero`, `full`, `random` and
-/// `urandom`.
+/// The allowed character devices as `(major, minor)`, where -1 is a wildcard: terminals, `/dev/net/tun`,
+/// `null`, `zero`, `full`, `random` and `urandom`.
 const ALLOWED: [(i64, i64); 12] =
     [(5, 1), (4, 0), (4, 1), (136, -1), (5, 2), (10, 200), (1, 3), (1, 5), (1, 7), (5, 0), (1, 9), (1, 8)];
 
@@ -39,14 +40,14 @@ impl Controller for Devices {
         &self,
         group: &Cgroup,
         _resources: &[Resource],
-        _limits: Ceiling,
+        _limits: ResourceLimits,
         is_new: bool,
     ) -> Result<(), Error> {
         let Some(devices) = group.controller_of::<DevicesController>().filter(|_| is_new) else {
             return Ok(());
         };
         devices.deny_device(DeviceType::All, -1, -1, &DevicePermissions::all())?;
-        // Device files may be made, but not opened.
+        // Allow creating any device node, but not opening it.
         for kind in [DeviceType::Char, DeviceType::Block] {
             devices.allow_device(kind, -1, -1, &[DevicePermissions::MkNod])?;
         }
@@ -56,10 +57,11 @@ impl Controller for Devices {
     }
 }
 
-/// Where a group of version 2 notes its GPUs: the kernel does not tell which devices it can use. Only root reads and writes it.
+/// The extended attribute in which a v2 cgroup records its GPUs, because the kernel does not list the allowed
+/// devices. Only root can read or write it.
 const ATTRIBUTE: &str = "trusted.mesos.devices";
 
-fn noted(group: &Path) -> BTreeSet<(u32, u32)> {
+fn recorded_devices(group: &Path) -> BTreeSet<(u32, u32)> {
     let mut text = [0; 4096];
     let n = getxattr(group, ATTRIBUTE, &mut text[..]).unwrap_or(0);
     let text = String::from_utf8_lossy(&text[..n]).into_owned();
@@ -67,27 +69,27 @@ fn noted(group: &Path) -> BTreeSet<(u32, u32)> {
     pairs.filter_map(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?))).collect()
 }
 
-fn note(group: &Path, devices: &BTreeSet<(u32, u32)>) -> io::Result<()> {
+fn record_devices(group: &Path, devices: &BTreeSet<(u32, u32)>) -> io::Result<()> {
     let text: Vec<_> = devices.iter().map(|(major, minor)| format!("{major}:{minor}")).collect();
     Ok(setxattr(group, ATTRIBUTE, text.join(" ").as_bytes(), XattrFlags::empty())?)
 }
 
-/// Changes the devices of a group of version 2. If the agent ends in between, the note has a device too many, never one too few: another
-/// container does not get it.
+/// Allows or denies a device in a v2 cgroup. The steps are ordered so that after a crash the record is a
+/// superset of the allowed devices, and no GPU is assigned twice.
 fn change(group: &Path, device: (u32, u32), is_allowed: bool) -> io::Result<()> {
-    let mut devices = noted(group);
+    let mut devices = recorded_devices(group);
     if is_allowed {
         devices.insert(device);
-        note(group, &devices)?;
+        record_devices(group, &devices)?;
     } else {
         devices.remove(&device);
     }
     let own = devices.iter().map(|(major, minor)| (i64::from(*major), i64::from(*minor)));
     device_program::limit(group, &ALLOWED.into_iter().chain(own).collect::<Vec<_>>())?;
-    if is_allowed { Ok(()) } else { note(group, &devices) }
+    if is_allowed { Ok(()) } else { record_devices(group, &devices) }
 }
 
-/// Containers with GPUs may open more.
+/// Grants containers access to their GPUs.
 impl gpu::Devices for Cgroups {
     fn allow(
         &self,
@@ -112,12 +114,12 @@ impl gpu::Devices for Cgroups {
 
     fn allowed(&self, container: &ContainerId) -> Vec<(u32, u32)> {
         if self.is_v2 {
-            return noted(&self.directory(container)).into_iter().collect();
+            return recorded_devices(&self.directory(container)).into_iter().collect();
         }
         let group = self.group(container);
         let devices = group.controller_of::<DevicesController>();
         let allowed = devices.and_then(|devices| devices.allowed_devices().ok()).unwrap_or_default();
-        // Rules for all devices of a kind have negative numbers.
+        // Skip wildcard rules, which have negative numbers.
         let number = |it: &DeviceResource| Some((it.major.try_into().ok()?, it.minor.try_into().ok()?));
         allowed.iter().filter_map(number).collect()
     }

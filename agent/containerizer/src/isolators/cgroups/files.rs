@@ -1,6 +1,6 @@
-//! Reads the counters of control groups.
+//! Reads cgroup statistics.
 //!
-//! The library reads all files of a controller at once. That is too slow for the statistics of a thousand containers.
+//! `cgroups-rs` reads all files of a controller at once, which is too slow for a thousand containers.
 
 use std::cell::RefCell;
 use std::os::fd::OwnedFd;
@@ -8,31 +8,32 @@ use std::path::PathBuf;
 
 use rustix::fs::{Mode, OFlags, openat};
 
-/// The group around those of all containers, for one controller of the kernel.
-pub(super) struct Root {
+/// The parent cgroup of all containers, for one kernel controller.
+pub(super) struct RootCgroup {
     pub(super) controller: String,
     pub(super) path: PathBuf,
-    /// Saves the kernel most of each path.
+    /// Used with openat(2), which saves most of the path lookup.
     pub(super) directory: OwnedFd,
 }
 
-/// The files of one container's groups.
-pub(super) struct Files<'a> {
+/// The files of one container's cgroups.
+pub(super) struct CgroupFiles<'a> {
     pub(super) is_v2: bool,
-    roots: &'a [Root],
+    roots: &'a [RootCgroup],
     group: &'a str,
     buffer: RefCell<Vec<u8>>,
 }
 
-/// The kernel fills a page with whole lines for each read. After less than half of one, the file has ended.
+/// The kernel fills up to a page with whole lines per read, so a read of less than half a page means EOF.
 const PAGE: usize = 4096;
 
-impl<'a> Files<'a> {
-    pub(super) fn new(roots: &'a [Root], group: &'a str, is_v2: bool) -> Files<'a> {
-        Files { is_v2, roots, group, buffer: RefCell::default() }
+impl<'a> CgroupFiles<'a> {
+    pub(super) fn new(roots: &'a [RootCgroup], group: &'a str, is_v2: bool) -> CgroupFiles<'a> {
+        CgroupFiles { is_v2, roots, group, buffer: RefCell::default() }
     }
 
-    /// Calls `parse` with the text of a file. `None` if this kernel does not have it.
+    /// Calls `parse` with a file's content. Returns `None` if the file cannot be read, for example on an
+    /// older kernel.
     pub(super) fn read<T>(&self, controller: &str, file: &str, parse: impl FnOnce(&str) -> T) -> Option<T> {
         let root = self.roots.iter().find(|root| self.is_v2 || root.controller == controller)?;
         let path = [self.group, file].join("/");
@@ -52,7 +53,7 @@ impl<'a> Files<'a> {
         self.read(controller, file, |text| text.trim().parse().ok())?
     }
 
-    /// The numbers with these names, from a file with a name and a number on each line.
+    /// Returns the values for `names` from a flat-keyed file, which has one `name value` pair per line.
     pub(super) fn numbers<const N: usize>(
         &self,
         controller: &str,

@@ -1,7 +1,9 @@
-//! Finds where the control groups of containers belong on this machine.
+//! Finds the place in the cgroup hierarchy for the containers' cgroups.
 //!
-//! In version 2 a group has either processes, or groups with limits. systemd starts the agent in the group of its unit, so it could not
-//! restart the agent while containers are below that. They are in the group of a second unit, which is never restarted.
+//! In cgroups v2, a cgroup has either processes or child cgroups with controllers (the "no internal
+//! processes" rule; see cgroups(7)). systemd starts the agent in its unit's cgroup, so it could not restart
+//! the agent while containers were below that cgroup. Containers therefore live under a second unit, which is
+//! never restarted.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -11,12 +13,12 @@ use std::path::Path;
 use cgroups_rs::fs::hierarchies::{UNIFIED_MOUNTPOINT, V1, V2, is_cgroup2_unified_mode};
 use cgroups_rs::fs::{Cgroup, Hierarchy as _};
 
-use super::files::Root;
+use super::files::RootCgroup;
 
-/// Where the processes go that were in the delegated group.
-const OTHERS: &str = "init";
+/// The leaf cgroup for the processes that were in the delegated cgroup.
+const INIT_LEAF: &str = "init";
 
-/// The mounts of control groups. They are read once, because the list of all mounts grows with the containers.
+/// The cgroup mounts. Read once, because the mount table grows with the number of containers.
 pub(super) enum Hierarchy {
     V1(V1),
     V2,
@@ -27,7 +29,7 @@ impl Hierarchy {
         if is_cgroup2_unified_mode() { Hierarchy::V2 } else { Hierarchy::V1(V1::new()) }
     }
 
-    /// The names of the kernel's controllers.
+    /// Returns the names of the available kernel controllers.
     pub(super) fn controllers(&self) -> BTreeSet<String> {
         match self {
             Hierarchy::V1(mounts) => mounts.subsystems().iter().map(|it| it.controller_name()).collect(),
@@ -35,7 +37,7 @@ impl Hierarchy {
         }
     }
 
-    /// A handle. The group may not exist.
+    /// Returns a handle to a cgroup, which may not exist.
     pub(super) fn group(&self, path: &str, controllers: &[String]) -> Cgroup {
         let mounts: Box<dyn cgroups_rs::fs::Hierarchy> = match self {
             Hierarchy::V1(mounts) => Box::new(mounts.clone()),
@@ -44,10 +46,14 @@ impl Hierarchy {
         Cgroup::load_with_specified_controllers(mounts, path, controllers.to_vec())
     }
 
-    /// Makes the group around those of all containers. Returns its path in the hierarchy, and its directories.
-    pub(super) fn make_root(&self, name: &str, controllers: &[String]) -> io::Result<(String, Vec<Root>)> {
-        let open = |controller: String, path: &Path| -> io::Result<Root> {
-            Ok(Root { controller, directory: File::open(path)?.into(), path: path.to_owned() })
+    /// Creates the parent cgroup of all containers. Returns its path in the hierarchy and its directories.
+    pub(super) fn make_root(
+        &self,
+        name: &str,
+        controllers: &[String],
+    ) -> io::Result<(String, Vec<RootCgroup>)> {
+        let open = |controller: String, path: &Path| -> io::Result<RootCgroup> {
+            Ok(RootCgroup { controller, directory: File::open(path)?.into(), path: path.to_owned() })
         };
         let name = name.trim_matches('/');
         let path = if matches!(self, Hierarchy::V2) { delegated(name)? } else { name.to_owned() };
@@ -63,45 +69,46 @@ impl Hierarchy {
     }
 }
 
-/// The controllers that a group of version 2 has.
+/// Returns the controllers that are available in a v2 cgroup.
 pub(super) fn controllers_of(group: &Path) -> BTreeSet<String> {
     let names = fs::read_to_string(group.join("cgroup.controllers")).unwrap_or_default();
     names.split_whitespace().map(str::to_owned).collect()
 }
 
-/// The path of the group with this name, inside the group that is delegated to the agent.
+/// Returns the path of the cgroup `name` inside the cgroup that is delegated to the agent.
 fn delegated(name: &str) -> io::Result<String> {
     let top = Path::new(UNIFIED_MOUNTPOINT);
     let own = fs::read_to_string("/proc/self/cgroup")?;
     let unit = own.lines().find_map(|line| line.strip_prefix("0::/")?.strip_suffix(".service"));
     let unit = unit.map(|unit| format!("{unit}-containers.service")).filter(|unit| top.join(unit).is_dir());
-    // Containers of an agent without the second unit may still run.
+    // Keep an existing top-level cgroup: it may hold containers of an agent that ran without the second unit.
     if let Some(unit) = unit.filter(|_| !top.join(name).is_dir()) {
-        vacate(&top.join(&unit))?;
+        move_to_leaf(&top.join(&unit))?;
         return Ok(format!("{unit}/{name}"));
     }
-    // The top group of the machine has no type, and may have processes. That of a container is an ordinary one.
+    // The host's root cgroup has no `cgroup.type` and may contain processes. Inside a container, the root is
+    // an ordinary cgroup.
     if top.join("cgroup.type").exists() {
-        vacate(top)?;
+        move_to_leaf(top)?;
     }
     Ok(name.to_owned())
 }
 
-/// Moves the processes of a group to one inside it.
-fn vacate(group: &Path) -> io::Result<()> {
-    // They may fork meanwhile.
+/// Moves a cgroup's processes into a leaf cgroup.
+fn move_to_leaf(group: &Path) -> io::Result<()> {
+    // Repeat, because the processes may fork in the meantime.
     for _ in 0..100 {
         let processes = fs::read_to_string(group.join("cgroup.procs"))?;
         if processes.is_empty() {
             return Ok(());
         }
-        fs::create_dir_all(group.join(OTHERS))?;
+        fs::create_dir_all(group.join(INIT_LEAF))?;
         for pid in processes.lines() {
-            match fs::write(group.join(OTHERS).join("cgroup.procs"), pid) {
+            match fs::write(group.join(INIT_LEAF).join("cgroup.procs"), pid) {
                 Err(error) if error.raw_os_error() == Some(nix::libc::ESRCH) => {}
                 moved => moved?,
             }
         }
     }
-    Err(io::Error::other(format!("processes stay in `{}`", group.display())))
+    Err(io::Error::other(format!("cannot move all processes out of `{}`", group.display())))
 }

@@ -1,24 +1,26 @@
-//! `cgroups/mem`: memory. A container that needs more than it has is ended, and its framework is told what used it.
+//! `cgroups/mem`: limits memory. A container that exceeds its limit is OOM-killed, and its framework receives
+//! the memory statistics.
 
 use std::fs;
 
-use api::v1::task_status::Reason;
-use api::v1::{Resource, ResourceStatistics, value};
+use cgroups_rs::fs::error::Error;
 use cgroups_rs::fs::memory::{MemController, SetMemory};
-use cgroups_rs::fs::{Cgroup, Controller as _, MaxValue, error::Error};
+use cgroups_rs::fs::{Cgroup, Controller as _, MaxValue};
 use libprocess::Future;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{Resource, ResourceStatistics, value};
 
 use super::oom::{OomWatch, has_reached_limit};
-use super::{Controller, Files, amount};
-use crate::containers::Ceiling;
-use crate::containers::isolators::Limitation;
+use super::{CgroupFiles, Controller, amount};
+use crate::ResourceLimits;
+use crate::isolators::Limitation;
 
 const MEGABYTE: f64 = 1024.0 * 1024.0;
-/// No executor runs with less.
+/// The minimum limit. No executor runs with less.
 const BYTES_MIN: i64 = 32 << 20;
 
 pub(super) struct Memory {
-    /// Whether memory and swap together have the same limit.
+    /// Whether the limit applies to memory plus swap.
     pub(super) limits_swap: bool,
 }
 
@@ -35,22 +37,25 @@ impl Controller for Memory {
         &self,
         group: &Cgroup,
         resources: &[Resource],
-        limits: Ceiling,
+        limits: ResourceLimits,
         is_new: bool,
     ) -> Result<(), Error> {
         let Some(memory) = group.controller_of::<MemController>() else { return Ok(()) };
-        // What it has is kept for it while memory is short. What it may use can be more.
+        // The request is the soft limit, which is protected under memory pressure. The hard limit can be
+        // higher.
         let own = amount(resources, "mem", MEGABYTE).max(BYTES_MIN);
-        // An infinite limit becomes the largest number, which the kernel takes for none.
+        // An infinite limit saturates to `i64::MAX`, which the kernel treats as unlimited.
         let bytes = limits.mem.map_or(own, |megabytes| ((megabytes * MEGABYTE) as i64).max(own));
         let file = memory.path().join(if group.v2() { "memory.max" } else { "memory.limit_in_bytes" });
         let old = || fs::read_to_string(&file).ok()?.trim().parse::<i64>().ok();
-        // A lower limit could end a container for memory that it may still use: it only gets less when it is new.
+        // Never lower the hard limit of a running container: that could OOM-kill it for memory that it still
+        // uses.
         let is_raised = is_new || old().is_some_and(|old| bytes > old);
         if group.v2() {
-            // Without memory, all its processes end at once. Otherwise the executor may report the end of the task without the reason.
+            // Make the OOM killer kill the whole cgroup. Otherwise the executor may report the task's exit
+            // without the reason.
             if is_new && let Err(error) = fs::write(memory.path().join("memory.oom.group"), "1") {
-                tracing::warn!(%error, "a task without enough memory may fail without the reason");
+                tracing::warn!(%error, "cannot set memory.oom.group; OOM-killed tasks may fail without a reason");
             }
             let max = is_raised.then_some(MaxValue::Value(bytes));
             return memory.set_mem(SetMemory { low: Some(MaxValue::Value(own)), max, high: None, min: None });
@@ -59,7 +64,7 @@ impl Controller for Memory {
         if !is_raised {
             return Ok(());
         }
-        // The limit with swap is never below the one without.
+        // Order the writes so that the memory+swap limit is never below the memory limit.
         if self.limits_swap && !is_new {
             memory.set_memswap_limit(bytes)?;
         }
@@ -70,7 +75,7 @@ impl Controller for Memory {
         Ok(())
     }
 
-    fn usage(&self, files: &Files<'_>, usage: &mut ResourceStatistics) {
+    fn usage(&self, files: &CgroupFiles<'_>, usage: &mut ResourceStatistics) {
         let number = |file| files.number("memory", file);
         let (anon, file, mapped, unevictable, swap, kernel, total);
         if files.is_v2 {
@@ -98,17 +103,17 @@ impl Controller for Memory {
         let (path, is_v2) = (memory.path().to_owned(), group.v2());
         let group = memory.clone();
         let watched = watch.add(&path, is_v2, move || limitation(&group));
-        watched.inspect_err(|error| tracing::warn!(%error, "cannot watch for a lack of memory")).ok()
+        watched.inspect_err(|error| tracing::warn!(%error, "cannot watch for OOM events")).ok()
     }
 
-    fn cause_of_end(&self, group: &Cgroup) -> Option<Limitation> {
+    fn limitation_at_exit(&self, group: &Cgroup) -> Option<Limitation> {
         let memory = group.controller_of::<MemController>()?;
-        // With version 1, the kernel ends only one process, and the agent the others.
+        // In cgroups v1, the kernel kills only one process, and the agent kills the rest after the OOM event.
         (group.v2() && has_reached_limit(memory.path(), true)).then(|| limitation(memory))
     }
 }
 
-/// What the framework is told: what the container had, and what used it.
+/// Builds the limitation for the framework, with the limit and the memory statistics.
 fn limitation(memory: &MemController) -> Limitation {
     let found = memory.memory_stat();
     let megabytes = |bytes: u64| bytes >> 20;

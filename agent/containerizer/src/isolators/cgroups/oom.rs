@@ -1,4 +1,4 @@
-//! Hears from the kernel when a container has no memory left. One thread watches all containers.
+//! Listens for the kernel's OOM notifications. One thread watches all containers.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -12,24 +12,24 @@ use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::event::{EventfdFlags, eventfd};
 use rustix::fs::inotify;
 
-use crate::containers::isolators::Limitation;
+use crate::isolators::Limitation;
 
 type Describe = Box<dyn FnOnce() -> Limitation + Send>;
 
 struct Watched {
-    /// An eventfd of version 1, or an inotify of version 2.
+    /// An eventfd in cgroups v1, or an inotify instance in v2.
     event: OwnedFd,
     group: PathBuf,
     is_v2: bool,
     exceeded: Option<(Promise<Limitation>, Describe)>,
 }
 
-/// The number of the latest one, and all that are watched, by their numbers.
-type All = (u64, BTreeMap<u64, Watched>);
+/// The last key that was assigned, and the watches by key.
+type Watches = (u64, BTreeMap<u64, Watched>);
 
 struct Shared {
     epoll: OwnedFd,
-    watched: Mutex<All>,
+    watched: Mutex<Watches>,
 }
 
 pub(super) struct OomWatch(Arc<Shared>);
@@ -44,27 +44,28 @@ impl OomWatch {
             let mut events = Vec::with_capacity(64);
             loop {
                 events.clear();
-                // Wakes up now and then, to end with the agent.
+                // Wake up periodically, to exit when the watcher is dropped.
                 let pause = rustix::event::Timespec { tv_sec: 1, tv_nsec: 0 };
                 let waited =
                     epoll::wait(&descriptor, rustix::buffer::spare_capacity(&mut events), Some(&pause));
                 let Some(shared) = weak.upgrade() else { return };
                 if waited.is_ok() {
-                    events.iter().for_each(|event| shared.happened(event.data.u64()));
+                    events.iter().for_each(|event| shared.handle_event(event.data.u64()));
                 }
             }
         })?;
         Ok(OomWatch(shared))
     }
 
-    /// Settled when the group lacks memory.
+    /// Returns a future that resolves when the cgroup runs out of memory.
     pub(super) fn add(
         &self,
         group: &Path,
         is_v2: bool,
         describe: impl FnOnce() -> Limitation + Send + 'static,
     ) -> io::Result<Future<Limitation>> {
-        // Of the end of a group, the kernel tells only in version 1. Each user can have only so many inotifies.
+        // Drop the watches of removed v2 cgroups: only v1 notifies on removal, and inotify instances are
+        // limited per user.
         self.0.watched().1.retain(|_, it| !it.is_v2 || it.group.exists());
         let event = if is_v2 {
             let changes = inotify::init(inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK)?;
@@ -90,22 +91,22 @@ impl OomWatch {
 }
 
 impl Shared {
-    fn watched(&self) -> MutexGuard<'_, All> {
+    fn watched(&self) -> MutexGuard<'_, Watches> {
         self.watched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn happened(&self, key: u64) {
+    fn handle_event(&self, key: u64) {
         let mut watched = self.watched();
         let Some(entry) = watched.1.get_mut(&key) else { return };
         let mut told = [0; 4096];
         let _ = rustix::io::read(&entry.event, &mut told);
-        // The kernel also tells of the end of a group.
+        // The kernel also notifies when a cgroup is removed.
         let is_there = entry.group.exists();
         if is_there && !has_reached_limit(&entry.group, entry.is_v2) {
             return;
         }
         let exceeded = entry.exceeded.take();
-        // Closes the descriptor, which leaves the epoll by that.
+        // Closing the file descriptor removes it from the epoll set.
         watched.1.remove(&key);
         drop(watched);
         if let Some((promise, describe)) = exceeded.filter(|_| is_there) {
@@ -114,7 +115,8 @@ impl Shared {
     }
 }
 
-/// Whether it is this group that had no memory left. The kernel also tells of groups around it, or inside.
+/// Returns whether this cgroup reached its own limit. The kernel also notifies about ancestors and
+/// descendants.
 pub(super) fn has_reached_limit(group: &Path, is_v2: bool) -> bool {
     let read = |name: &str| fs::read_to_string(group.join(name)).unwrap_or_default();
     if is_v2 {

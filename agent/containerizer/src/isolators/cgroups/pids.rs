@@ -1,16 +1,17 @@
 //! `cgroups/pids`: limits and counts the processes and threads of a container.
 
-use api::v1::task_status::Reason;
-use api::v1::{Resource, ResourceStatistics};
+use cgroups_rs::fs::error::Error;
 use cgroups_rs::fs::pid::PidController;
-use cgroups_rs::fs::{Cgroup, MaxValue, error::Error};
+use cgroups_rs::fs::{Cgroup, MaxValue};
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{Resource, ResourceStatistics};
 
-use super::{Controller, Files, LEAF};
-use crate::containers::Ceiling;
-use crate::containers::isolators::Limitation;
+use super::{CgroupFiles, Controller, LEAF};
+use crate::ResourceLimits;
+use crate::isolators::Limitation;
 
 pub(super) struct Pids {
-    /// 0 is no limit.
+    /// 0 means unlimited.
     pub(super) max: u32,
 }
 
@@ -23,13 +24,13 @@ impl Controller for Pids {
         [&["pids"], &["pids"]]
     }
 
-    fn limit(&self, group: &Cgroup, _: &[Resource], _: Ceiling, is_new: bool) -> Result<(), Error> {
-        // Only once, so that an operator can change it.
+    fn limit(&self, group: &Cgroup, _: &[Resource], _: ResourceLimits, is_new: bool) -> Result<(), Error> {
+        // Set only at creation, so that an operator can change it afterwards.
         let pids = group.controller_of::<PidController>().filter(|_| is_new && self.max > 0);
         pids.map_or(Ok(()), |pids| pids.set_pid_max(MaxValue::Value(self.max.into())))
     }
 
-    fn usage(&self, files: &Files<'_>, usage: &mut ResourceStatistics) {
+    fn usage(&self, files: &CgroupFiles<'_>, usage: &mut ResourceStatistics) {
         // The kernel counts threads.
         usage.threads = files.number("pids", "pids.current").map(|it| it as u32).or(usage.threads);
         let list = if files.is_v2 { &format!("{LEAF}/cgroup.procs") } else { "cgroup.procs" };
@@ -38,16 +39,17 @@ impl Controller for Pids {
     }
 }
 
-/// An executor fails if its task has left no thread for it. Returns the reason, if the kernel has refused one.
-pub(super) fn limitation(files: &Files<'_>) -> Option<Limitation> {
-    // Older kernels count in the group of the process, newer ones in that with the limit.
+/// Returns a limitation if the pids limit has rejected a fork. An executor fails if its task leaves it no
+/// threads.
+pub(super) fn limitation(files: &CgroupFiles<'_>) -> Option<Limitation> {
+    // Older kernels count the event in the process's cgroup, newer ones in the cgroup that has the limit.
     let was_refused = |file: &str| files.numbers("pids", file, ["max"])[0] > Some(0);
     if !(was_refused("pids.events") || files.is_v2 && was_refused(&format!("{LEAF}/pids.events"))) {
         return None;
     }
     let max = files.number("pids", "pids.max")?;
     let message = format!(
-        "The container ended after it had reached its limit of {max} processes and threads (--cgroups_pids_max)"
+        "The container exited after reaching its limit of {max} processes and threads (--cgroups_pids_max)"
     );
     Some(Limitation { reason: Reason::ContainerLimitation, resources: Vec::new(), message })
 }

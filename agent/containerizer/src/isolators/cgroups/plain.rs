@@ -1,4 +1,4 @@
-//! Controllers that only give each container a group of its own, for operators who set or read something there.
+//! Controllers that only create a cgroup per container, for operators who configure or read it themselves.
 
 use super::Controller;
 

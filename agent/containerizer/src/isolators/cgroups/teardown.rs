@@ -1,53 +1,54 @@
-//! Kills all processes of a control group at once, and removes the group.
+//! Kills all processes of a cgroup atomically, and removes cgroups.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// The groups directly inside a group.
+/// Returns the child cgroups.
 pub(super) fn inside(group: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = fs::read_dir(group).into_iter().flatten().flatten();
     entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path())
 }
 
-/// Those of the group, and of all groups inside it.
+/// Returns the processes of a cgroup and its descendants.
 fn processes(group: &Path) -> Vec<Pid> {
     let own = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
     let own = own.lines().filter_map(|pid| pid.parse().ok()).filter(|pid| *pid > 0).map(Pid::from_raw);
     own.chain(inside(group).flat_map(|inner| processes(&inner))).collect()
 }
 
-/// For version 1. A frozen process cannot fork, so none is missed.
+/// Kills all processes with the cgroups v1 freezer. A frozen process cannot fork, so none escapes.
 pub(super) fn freeze_and_kill(group: &Path) -> io::Result<()> {
     if processes(group).is_empty() {
         return Ok(());
     }
     let state = group.join("freezer.state");
     fs::write(&state, "FROZEN")?;
-    // A process that waits for a disk may not freeze. It is killed all the same.
+    // A process in uninterruptible sleep may not freeze. It is killed anyway.
     retry(|| !fs::read_to_string(&state).is_ok_and(|it| it.trim() == "FREEZING"));
     for pid in processes(group) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = kill(pid, Signal::SIGKILL);
     }
     fs::write(&state, "THAWED")
 }
 
-/// Thaws the groups inside this one. An earlier agent may have ended while one was frozen, and not even SIGKILL ends a frozen process.
-pub(super) fn thaw_inside(group: &Path) {
+/// Thaws all descendant cgroups. A previous agent may have died while one was frozen, and even SIGKILL does
+/// not kill a frozen process.
+pub(super) fn thaw_descendants(group: &Path) {
     for inner in inside(group) {
         if let Err(error) = fs::write(inner.join("freezer.state"), "THAWED") {
-            tracing::warn!(group = %inner.display(), %error, "cannot thaw a control group");
+            tracing::warn!(group = %inner.display(), %error, "cannot thaw a cgroup");
         }
-        thaw_inside(&inner);
+        thaw_descendants(&inner);
     }
 }
 
-/// Removes a group, and those inside it. The kernel may take a moment to notice that its processes have ended.
+/// Removes a cgroup and its descendants. Retries on EBUSY, because the kernel may take a moment to release
+/// exited processes.
 pub(super) fn remove(group: &Path) {
     let is_busy =
         |done: &io::Result<()>| done.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::ResourceBusy);
@@ -60,11 +61,11 @@ pub(super) fn remove(group: &Path) {
         });
     }
     if let Some(error) = removed.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-        tracing::warn!(group = %group.display(), %error, "a control group stays");
+        tracing::warn!(group = %group.display(), %error, "cannot remove a cgroup");
     }
 }
 
-/// Tries for about a second.
+/// Polls with exponential backoff for up to about 1.6 seconds.
 #[expect(clippy::disallowed_methods, reason = "isolators do not run on an actor's thread")]
 fn retry(mut is_done: impl FnMut() -> bool) {
     for attempt in 0..13 {

@@ -1,42 +1,37 @@
-//! What a container has received from its networks, and sent.
+//! Network traffic statistics of a container.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use api::v1::ResourceStatistics;
+use mesos_api::v1::ResourceStatistics;
 use nix::sched::{CloneFlags, setns};
+use procfs::FromRead;
+use procfs::net::{DeviceStatus, InterfaceDeviceStatus};
 
-/// The counters of all interfaces in a network namespace, as in `/proc/net/dev`.
-pub(super) fn read(namespace: &Path) -> io::Result<String> {
+/// Returns the content of `/proc/net/dev` in a network namespace.
+pub(super) fn read(namespace: &Path) -> io::Result<InterfaceDeviceStatus> {
     let namespace = File::open(namespace)?;
-    // A thread of its own enters the namespace, and ends.
-    let read = std::thread::spawn(move || -> io::Result<String> {
+    // Enter the namespace on a short-lived thread.
+    let read = std::thread::spawn(move || -> io::Result<InterfaceDeviceStatus> {
         setns(namespace, CloneFlags::CLONE_NEWNET)?;
-        fs::read_to_string("/proc/thread-self/net/dev")
+        InterfaceDeviceStatus::from_file("/proc/thread-self/net/dev").map_err(io::Error::other)
     });
-    read.join().map_err(|_| io::Error::other("the thread for it has failed"))?
+    read.join().map_err(|_| io::Error::other("the namespace thread panicked"))?
 }
 
-/// Adds up those of these interfaces.
-pub(super) fn sum(counters: &str, interfaces: &[String], usage: &mut ResourceStatistics) {
-    let mut sums = [0_u64; 12];
-    for (name, counters) in counters.lines().filter_map(|line| line.split_once(':')) {
-        if interfaces.iter().any(|interface| interface == name.trim()) {
-            for (sum, counter) in sums.iter_mut().zip(counters.split_ascii_whitespace()) {
-                *sum += counter.parse().unwrap_or(0);
-            }
-        }
-    }
-    let [rx_bytes, rx_packets, rx_errors, rx_dropped, .., tx_bytes, tx_packets, tx_errors, tx_dropped] = sums;
-    usage.net_rx_bytes = Some(rx_bytes);
-    usage.net_rx_packets = Some(rx_packets);
-    usage.net_rx_errors = Some(rx_errors);
-    usage.net_rx_dropped = Some(rx_dropped);
-    usage.net_tx_bytes = Some(tx_bytes);
-    usage.net_tx_packets = Some(tx_packets);
-    usage.net_tx_errors = Some(tx_errors);
-    usage.net_tx_dropped = Some(tx_dropped);
+/// Sums the counters of `interfaces` into `usage`.
+pub(super) fn sum(counters: &InterfaceDeviceStatus, interfaces: &[String], usage: &mut ResourceStatistics) {
+    let devices = || interfaces.iter().filter_map(|name| counters.0.get(name));
+    let total = |counter: fn(&DeviceStatus) -> u64| Some(devices().map(counter).sum::<u64>());
+    usage.net_rx_bytes = total(|it| it.recv_bytes);
+    usage.net_rx_packets = total(|it| it.recv_packets);
+    usage.net_rx_errors = total(|it| it.recv_errs);
+    usage.net_rx_dropped = total(|it| it.recv_drop);
+    usage.net_tx_bytes = total(|it| it.sent_bytes);
+    usage.net_tx_packets = total(|it| it.sent_packets);
+    usage.net_tx_errors = total(|it| it.sent_errs);
+    usage.net_tx_dropped = total(|it| it.sent_drop);
 }
 
 #[cfg(test)]
@@ -52,7 +47,8 @@ mod tests {
   eth1:    5   1 0 0 0 0 0 0    7   1 0 0 0 0 0 0
 ";
         let mut usage = ResourceStatistics::default();
-        sum(counters, &["eth0".to_owned(), "eth1".to_owned()], &mut usage);
+        let counters = InterfaceDeviceStatus::from_read(counters.as_bytes()).unwrap();
+        sum(&counters, &["eth0".to_owned(), "eth1".to_owned()], &mut usage);
         assert_eq!(
             (usage.net_rx_bytes, usage.net_rx_packets, usage.net_rx_dropped),
             (Some(1005), Some(11), Some(2))

@@ -1,13 +1,14 @@
-//! `network/cni`: networks for containers, made by plugins of the Container Network Interface.
+//! `network/cni`: attaches containers to networks with Container Network Interface plugins. See the CNI
+//! specification.
 //!
-//! Each container that names networks gets a network namespace of its own. A file keeps it alive, and below it is what an agent needs to
-//! know to remove the container from its networks, also after a crash:
+//! Each container that names networks gets its own network namespace, which a bind mount keeps alive. The
+//! same directory holds the state that the agent needs to detach the container, even after a crash:
 //!
 //! ```text
-//! WORK_DIR/networks/CONTAINER/ns          the namespace, mounted
-//!                             joined      the networks, with the configuration that each was joined by
-//!                             request     the input of the last plugin
-//!                             hosts …     mounted in the container
+//! WORK_DIR/networks/CONTAINER/ns        the bind-mounted namespace
+//!                             joined    the networks, each with the configuration used for ADD
+//!                             request   the stdin of the latest plugin
+//!                             hosts …   mounted into the container
 //! ```
 
 mod counters;
@@ -20,50 +21,51 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use api::resources::Resources;
-use api::v1::network_info::{IpAddress, Protocol};
-use api::v1::{ContainerId, ContainerStatus, NetworkInfo, ResourceStatistics};
+use mesos_api::resources::Resources;
+use mesos_api::v1::network_info::{IpAddress, Protocol};
+use mesos_api::v1::{ContainerId, ContainerStatus, NetworkInfo, ResourceStatistics};
+use mesos_checkpoint::Write;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::statfs::{NSFS_MAGIC, statfs};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use self::plugins::{Network, Plugins, Verb};
-use super::{Isolator, IsolatorError};
-use crate::checkpoint::Write;
-use crate::containers::ContainerConfig;
-use crate::containers::dns::{self, DefaultDns};
-use crate::containers::launch::{Mount, Namespace, Preparation, Wish};
-use crate::containers::tracker::Stat;
+use self::plugins::{CniCommand, Network, Plugins};
+use super::{Isolator, IsolatorError, SetupError};
+use crate::dns::DefaultDns;
+use crate::launch::{IsolationFeature, Mount, Namespace, Preparation};
+use crate::tracker::Stat;
+use crate::{ContainerConfig, dns};
 
-/// What the flags say.
+/// The CNI settings from the agent's flags.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Settings {
-    /// `--network_cni_plugins_dir`, which may name several.
-    pub(crate) plugins: Vec<PathBuf>,
+pub struct Settings {
+    /// The directories in `--network_cni_plugins_dir`.
+    pub plugins: Vec<PathBuf>,
     /// `--network_cni_config_dir`
-    pub(crate) configurations: PathBuf,
-    /// Where the state of containers is.
-    pub(crate) state: PathBuf,
-    /// `--network_cni_metrics`
-    pub(crate) has_metrics: bool,
-    pub(crate) dns: DefaultDns,
+    pub configurations: PathBuf,
+    /// The directory for per-container state.
+    pub state: PathBuf,
+    /// Whether to report network statistics (`--network_cni_metrics`).
+    pub has_metrics: bool,
+    /// `--default_container_dns`: name servers for networks that configure none.
+    pub dns: DefaultDns,
 }
 
-/// A network that a container has joined, or was about to when the agent ended.
+/// A network that a container is attached to, or was being attached to when the agent stopped.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Joined {
+struct Attachment {
     network: Network,
     interface: String,
-    /// Null until the plugins have answered.
+    /// The CNI result. Null until ADD has succeeded.
     result: Value,
 }
 
 pub(super) struct Cni {
     settings: Settings,
     plugins: Plugins,
-    containers: Mutex<BTreeMap<ContainerId, Vec<Joined>>>,
+    containers: Mutex<BTreeMap<ContainerId, Vec<Attachment>>>,
 }
 
 fn failed(what: impl Into<String>) -> impl FnOnce(io::Error) -> IsolatorError {
@@ -71,20 +73,35 @@ fn failed(what: impl Into<String>) -> impl FnOnce(io::Error) -> IsolatorError {
     move |source| IsolatorError { isolator: "network/cni", what, source }
 }
 
+/// A container's `network_infos` cannot be satisfied.
+#[derive(Debug, thiserror::Error)]
+enum NetworkError {
+    #[error("a container in the network `none` has no other networks, and no port mappings")]
+    NoneIsExclusive,
+    #[error("an executor cannot reach its agent from the network `none`; launch the task in a task group")]
+    ExecutorWithoutNetwork,
+    #[error(
+        "its executor could not reach this agent, which listens on 127.0.0.1 only; start it with another --ip"
+    )]
+    AgentOnLoopback,
+    #[error("host port {0} is not in the container's `ports` resource")]
+    PortNotAllocated(u32),
+    #[error("it names the network `{0}` twice")]
+    Duplicate(String),
+    #[error("there is no network `{name}` in {directory}; there are: {}", .known.join(", "))]
+    Unknown { name: String, directory: PathBuf, known: Vec<String> },
+}
+
 impl Cni {
-    pub(super) fn new(settings: Settings) -> Result<Cni, String> {
+    pub(super) fn new(settings: Settings) -> Result<Cni, SetupError> {
         let plugins = Plugins { directories: settings.plugins.clone() };
         if plugins.find("loopback").is_none() {
-            let places: Vec<_> = settings.plugins.iter().map(|it| it.display().to_string()).collect();
-            return Err(format!(
-                "`network/cni` needs the plugins of CNI, and there are none in {}. Debian has them in the package containernetworking-plugins; --network_cni_plugins_dir says where they are",
-                places.join(" and ")
-            ));
+            return Err(SetupError::NoCniPlugins(settings.plugins));
         }
         Ok(Cni { settings, plugins, containers: Mutex::default() })
     }
 
-    fn containers(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Vec<Joined>>> {
+    fn containers(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Vec<Attachment>>> {
         self.containers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -92,9 +109,9 @@ impl Cni {
         self.settings.state.join(container.to_string())
     }
 
-    /// Writes what has to be undone before it is done. A crash leaves the old list or the new one. It is synced, because
-    /// plugins keep their addresses over a power cut.
-    fn keep(&self, container: &ContainerId, joined: &[Joined]) -> io::Result<()> {
+    /// Checkpoints the attachments before they are made, so that they can be undone. The write is atomic, and
+    /// it is fsynced because plugins keep their address allocations across a power loss.
+    fn checkpoint(&self, container: &ContainerId, joined: &[Attachment]) -> io::Result<()> {
         let path = self.directory(container).join("joined");
         Write::Replace { path, bytes: serde_json::to_vec(joined)? }
             .durable()
@@ -102,36 +119,35 @@ impl Cni {
             .map_err(io::Error::other)
     }
 
-    fn join(&self, id: &ContainerId, wanted: &[&NetworkInfo]) -> io::Result<Vec<Joined>> {
+    fn join(&self, id: &ContainerId, wanted: &[&NetworkInfo]) -> io::Result<Vec<Attachment>> {
         let directory = self.directory(id);
         fs::create_dir_all(&directory)?;
         let ns = directory.join("ns");
         make_namespace(&ns)?;
         let networks = plugins::read(&self.settings.configurations)?;
         let loopback = Network::one(json!({ "cniVersion": "0.3.1", "name": "lo", "type": "loopback" }));
-        self.plugins.run(Verb::Add, &loopback, id, &ns, "lo", Value::Null).map_err(io::Error::other)?;
-        let mut joined: Vec<Joined> = Vec::new();
+        self.plugins.run(CniCommand::Add, &loopback, id, &ns, "lo", Value::Null).map_err(io::Error::other)?;
+        let mut joined: Vec<Attachment> = Vec::new();
         for (n, info) in wanted.iter().enumerate() {
             if joined.iter().any(|it| it.network.name == info.name()) {
-                return Err(io::Error::other(format!("it names the network `{}` twice", info.name())));
+                return Err(io::Error::other(NetworkError::Duplicate(info.name().to_owned())));
             }
             let Some(network) = networks.get(info.name()) else {
-                let names: Vec<_> = networks.keys().map(String::as_str).collect();
-                let place = self.settings.configurations.display();
-                return Err(io::Error::other(format!(
-                    "there is no network `{}` in {place}; there are: {}",
-                    info.name(),
-                    names.join(", ")
-                )));
+                return Err(io::Error::other(NetworkError::Unknown {
+                    name: info.name().to_owned(),
+                    directory: self.settings.configurations.clone(),
+                    known: networks.into_keys().collect(),
+                }));
             };
             let (network, interface) = (network.clone().for_container(info), format!("eth{n}"));
-            joined.push(Joined { network, interface, result: Value::Null });
-            self.keep(id, &joined)?;
+            joined.push(Attachment { network, interface, result: Value::Null });
+            self.checkpoint(id, &joined)?;
             if let Some(last) = joined.last_mut() {
-                let added = self.plugins.run(Verb::Add, &last.network, id, &ns, &last.interface, Value::Null);
+                let added =
+                    self.plugins.run(CniCommand::Add, &last.network, id, &ns, &last.interface, Value::Null);
                 last.result = added.map_err(io::Error::other)?;
             }
-            self.keep(id, &joined)?;
+            self.checkpoint(id, &joined)?;
         }
         Ok(joined)
     }
@@ -142,20 +158,21 @@ impl Cni {
             return Ok(());
         }
         let ns = directory.join("ns");
-        plugins::wait_for_earlier(id, &ns);
-        // After a reboot it is a plain file. Plugins refuse that, but give back the address if there is none.
+        plugins::wait_for_orphaned_plugin(id, &ns);
+        // After a reboot, `ns` is a regular file. Plugins reject that, but release the address if the file is
+        // missing.
         if statfs(&ns).is_ok_and(|it| it.filesystem_type() != NSFS_MAGIC) {
             fs::remove_file(&ns)?;
         }
         let joined = fs::read(directory.join("joined")).unwrap_or_default();
-        let joined: Vec<Joined> = serde_json::from_slice(&joined).unwrap_or_default();
+        let joined: Vec<Attachment> = serde_json::from_slice(&joined).unwrap_or_default();
         for it in joined.into_iter().rev() {
-            let left = self.plugins.run(Verb::Delete, &it.network, id, &ns, &it.interface, it.result);
-            // Kept for the next try, which is when the agent starts.
+            let left = self.plugins.run(CniCommand::Delete, &it.network, id, &ns, &it.interface, it.result);
+            // On failure, keep the state for a retry at the next agent start.
             left.map_err(io::Error::other)?;
         }
         match umount2(&ns, MntFlags::MNT_DETACH) {
-            // It was not mounted yet.
+            // EINVAL and ENOENT mean that it was not mounted yet.
             Ok(()) | Err(nix::Error::EINVAL | nix::Error::ENOENT) => {}
             Err(error) => return Err(error.into()),
         }
@@ -163,32 +180,35 @@ impl Cni {
     }
 }
 
-/// Makes a network namespace that exists as long as this file is mounted.
+/// Creates a network namespace and pins it with a bind mount on `file`.
 fn make_namespace(file: &Path) -> io::Result<()> {
     File::create(file)?;
     let file = file.to_owned();
-    // A thread of its own gets the namespace, and ends. All others stay in theirs.
+    // Unshare on a short-lived thread, so that all other threads keep their namespace.
     let made = std::thread::spawn(move || -> io::Result<()> {
         unshare(CloneFlags::CLONE_NEWNET)?;
         let own = "/proc/thread-self/ns/net";
         Ok(mount(Some(own), &file, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
     });
-    made.join().map_err(|_| io::Error::other("the thread for it has failed"))?
+    made.join().map_err(|_| io::Error::other("the namespace thread panicked"))?
 }
 
-/// The network `none`: the container has the loopback interface, and no other.
-fn without_network(config: &ContainerConfig, wanted: &[&NetworkInfo]) -> Result<Preparation, &'static str> {
+/// Prepares the network `none`, which has only a loopback interface.
+fn without_network(config: &ContainerConfig, wanted: &[&NetworkInfo]) -> Result<Preparation, NetworkError> {
     if !matches!(wanted, [only] if only.port_mappings.is_empty()) {
-        return Err("a container in the network `none` has no other networks, and no port mappings");
+        return Err(NetworkError::NoneIsExclusive);
     }
     if config.id.parent.is_none() && config.environment.contains_key("MESOS_AGENT_ENDPOINT") {
-        return Err(
-            "an executor cannot reach its agent from the network `none`; launch the task in a task group",
-        );
+        return Err(NetworkError::ExecutorWithoutNetwork);
     }
     let hostname = config.container.as_ref().and_then(|it| it.hostname.clone());
     let namespaces = vec![Namespace::Network, Namespace::Hostname];
-    Ok(Preparation { grants: vec![Wish::Network], namespaces, hostname, ..Preparation::default() })
+    Ok(Preparation {
+        grants: vec![IsolationFeature::Network],
+        namespaces,
+        hostname,
+        ..Preparation::default()
+    })
 }
 
 impl Isolator for Cni {
@@ -197,7 +217,7 @@ impl Isolator for Cni {
     }
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
-        let grants = vec![Wish::Network];
+        let grants = vec![IsolationFeature::Network];
         let infos = config.container.iter().flat_map(|container| &container.network_infos);
         let wanted: Vec<&NetworkInfo> = infos.filter(|info| info.name.is_some()).collect();
         if wanted.is_empty() {
@@ -208,16 +228,14 @@ impl Isolator for Cni {
             return without_network(config, &wanted).map_err(|why| failed(what)(io::Error::other(why)));
         }
         if config.environment.get("MESOS_AGENT_ENDPOINT").is_some_and(|it| it.starts_with("127.")) {
-            let why = "its executor could not reach this agent, which listens on 127.0.0.1 only; start it with another --ip";
-            return Err(failed(what)(io::Error::other(why)));
+            return Err(failed(what)(io::Error::other(NetworkError::AgentOnLoopback)));
         }
         let own = Resources::from_checked(&config.resources).ports();
         let has = |port: u32| own.iter().any(|it| (it.begin..=it.end).contains(&u64::from(port)));
         let mut opened = wanted.iter().flat_map(|info| &info.port_mappings).map(|it| it.host_port);
         if let Some(port) = opened.find(|port| !has(*port)) {
-            // It could be that of a service of the machine, which would not hear its clients any more.
-            let why = format!("the port {port} of the host is not among the resources");
-            return Err(failed(what)(io::Error::other(why)));
+            // Mapping it could hijack the traffic of a service on the host.
+            return Err(failed(what)(io::Error::other(NetworkError::PortNotAllocated(port))));
         }
         let joined = self.join(&config.id, &wanted).map_err(failed(what))?;
         let directory = self.directory(&config.id);
@@ -232,7 +250,7 @@ impl Isolator for Cni {
         for (name, text) in files {
             let (source, target) = (directory.join(name), Path::new("/etc").join(name));
             fs::write(&source, text).map_err(failed(format!("write {name}")))?;
-            // On the files of the host nothing new is made.
+            // Never create a mount point on the host's filesystem.
             if config.image.is_some() || target.exists() {
                 mounts.push(Mount { source, target, read_only: true, ..Mount::default() });
             }
@@ -255,14 +273,14 @@ impl Isolator for Cni {
 
     fn usage(&self, container: &ContainerId, _processes: &[Stat], usage: &mut ResourceStatistics) {
         let interfaces =
-            |joined: &Vec<Joined>| joined.iter().map(|it| it.interface.clone()).collect::<Vec<_>>();
+            |joined: &Vec<Attachment>| joined.iter().map(|it| it.interface.clone()).collect::<Vec<_>>();
         let Some(interfaces) = self.containers().get(container).map(interfaces) else { return };
         if !self.settings.has_metrics || interfaces.is_empty() {
             return;
         }
         match counters::read(&self.directory(container).join("ns")) {
             Ok(counters) => counters::sum(&counters, &interfaces, usage),
-            Err(error) => tracing::debug!(%container, %error, "cannot read the counters of its networks"),
+            Err(error) => tracing::debug!(%container, %error, "cannot read the network statistics"),
         }
     }
 
@@ -292,7 +310,7 @@ impl Isolator for Cni {
                 }
                 None => {
                     if let Err(error) = self.leave(&id) {
-                        tracing::warn!(container = %id, %error, "the networks of an ended container are not left yet");
+                        tracing::warn!(container = %id, %error, "cannot detach an orphaned container from its networks");
                     }
                 }
             }

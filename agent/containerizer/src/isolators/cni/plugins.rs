@@ -1,26 +1,26 @@
-//! Runs the plugins of a network.
+//! Runs a network's CNI plugins.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use api::v1::{ContainerId, NetworkInfo};
+use libprocess::Backoff;
+use mesos_api::v1::{ContainerId, NetworkInfo};
+use mesos_checkpoint::Write;
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::checkpoint::Write;
-
-/// How long one plugin may take.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// The file beside the namespace that a plugin has as its standard input. It is locked as long as the plugin runs, also if
-/// the agent dies meanwhile.
+/// The timeout of one plugin invocation.
+const PLUGIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// The file next to the namespace that is a plugin's stdin. It stays locked while the plugin runs, even if
+/// the agent dies.
 const REQUEST: &str = "request";
 
-/// A network as an operator configured it: a chain of plugins.
+/// A network configuration: a chain of plugins.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Network {
     pub(super) name: String,
@@ -29,19 +29,19 @@ pub(super) struct Network {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verb {
+pub(super) enum CniCommand {
     Add,
     Delete,
 }
 
 impl Network {
-    /// A network of one plugin.
+    /// Returns a network with a single plugin.
     pub(super) fn one(plugin: Value) -> Network {
         let name = plugin["name"].as_str().unwrap_or_default().to_owned();
         Network { name, version: plugin["cniVersion"].clone(), plugins: vec![plugin] }
     }
 
-    /// Reads a file: a list of plugins, or one.
+    /// Parses a plugin list or a single-plugin configuration.
     fn parse(text: &[u8]) -> Option<Network> {
         let file: Value = serde_json::from_slice(text).ok()?;
         let name = file["name"].as_str().filter(|name| !name.is_empty())?.to_owned();
@@ -52,7 +52,8 @@ impl Network {
         is_valid.then(|| Network { name, version: file["cniVersion"].clone(), plugins: plugins.clone() })
     }
 
-    /// Adds what the container says: ports for plugins that can map them, and all of it for plugins that know Mesos.
+    /// Adds the container's settings: port mappings for plugins with that capability, and the whole
+    /// `NetworkInfo` under `args` for Mesos-aware plugins.
     pub(super) fn for_container(mut self, info: &NetworkInfo) -> Network {
         let ports: Vec<Value> = info
             .port_mappings
@@ -63,7 +64,7 @@ impl Network {
             })
             .collect();
         for plugin in &mut self.plugins {
-            plugin["args"]["org.apache.mesos"]["network_info"] = api::json::to_value(info);
+            plugin["args"]["org.apache.mesos"]["network_info"] = mesos_api::json::to_value(info);
             if plugin["capabilities"]["portMappings"] == true && !ports.is_empty() {
                 plugin["runtimeConfig"]["portMappings"] = json!(ports);
             }
@@ -72,7 +73,7 @@ impl Network {
     }
 }
 
-/// The networks in a directory, by name. Files that are no networks are skipped.
+/// Reads the network configurations in a directory, by name. Skips invalid files.
 pub(super) fn read(directory: &Path) -> io::Result<BTreeMap<String, Network>> {
     let mut paths: Vec<_> = fs::read_dir(directory)?.flatten().map(|entry| entry.path()).collect();
     paths.sort();
@@ -80,10 +81,36 @@ pub(super) fn read(directory: &Path) -> io::Result<BTreeMap<String, Network>> {
     for path in paths.iter().filter(|path| path.is_file()) {
         match fs::read(path).ok().and_then(|text| Network::parse(&text)) {
             Some(network) => drop(networks.entry(network.name.clone()).or_insert(network)),
-            None => tracing::warn!(file = %path.display(), "ignoring a file that is no network of CNI"),
+            None => tracing::warn!(file = %path.display(), "ignoring an invalid CNI network configuration"),
         }
     }
     Ok(networks)
+}
+
+/// A plugin in the chain of a network failed.
+#[derive(Debug, thiserror::Error)]
+#[error("network `{network}`: plugin `{plugin}`")]
+pub(super) struct PluginError {
+    network: String,
+    plugin: String,
+    source: CallError,
+}
+
+/// Why one invocation of a plugin failed.
+#[derive(Debug, thiserror::Error)]
+enum CallError {
+    #[error("it is not in --network_cni_plugins_dir")]
+    NotFound,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("it did not exit within {} s", PLUGIN_TIMEOUT.as_secs())]
+    Timeout,
+    /// The plugin failed without printing an error result.
+    #[error("{0}")]
+    Exit(ExitStatus),
+    /// The `msg` and `details` of the plugin's error result (CNI specification, section 5).
+    #[error("{message}")]
+    Reported { message: String },
 }
 
 pub(super) struct Plugins {
@@ -96,19 +123,19 @@ impl Plugins {
         self.directories.iter().map(|directory| directory.join(kind)).find(|path| is_name && path.is_file())
     }
 
-    /// Runs all plugins of a network, each with the result of the one before it. To delete, they run in reverse, with the result
-    /// of the whole.
+    /// Runs a network's plugin chain. For ADD, each plugin receives the previous plugin's result. For DEL,
+    /// the plugins run in reverse order and each receives the final ADD result.
     pub(super) fn run(
         &self,
-        verb: Verb,
+        verb: CniCommand,
         network: &Network,
         container: &ContainerId,
         ns: &Path,
         interface: &str,
         mut result: Value,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, PluginError> {
         let mut plugins: Vec<&Value> = network.plugins.iter().collect();
-        if verb == Verb::Delete {
+        if verb == CniCommand::Delete {
             plugins.reverse();
         }
         for plugin in plugins {
@@ -121,10 +148,14 @@ impl Plugins {
                 config["prevResult"] = result.clone();
             }
             let kind = plugin["type"].as_str().unwrap_or_default();
-            let said = self.call(verb, kind, &config, container, ns, interface);
-            let said = said.map_err(|why| format!("network `{}`: plugin `{kind}`: {why}", network.name))?;
-            if verb == Verb::Add {
-                result = said;
+            let response = self.call(verb, kind, &config, container, ns, interface);
+            let response = response.map_err(|source| PluginError {
+                network: network.name.clone(),
+                plugin: kind.to_owned(),
+                source,
+            })?;
+            if verb == CniCommand::Add {
+                result = response;
             }
         }
         Ok(result)
@@ -132,81 +163,87 @@ impl Plugins {
 
     fn call(
         &self,
-        verb: Verb,
+        verb: CniCommand,
         kind: &str,
         config: &Value,
         container: &ContainerId,
         ns: &Path,
         interface: &str,
-    ) -> Result<Value, String> {
-        let path = self.find(kind).ok_or("it is not in --network_cni_plugins_dir")?;
+    ) -> Result<Value, CallError> {
+        let path = self.find(kind).ok_or(CallError::NotFound)?;
         let places: Vec<_> = self.directories.iter().map(|it| it.display().to_string()).collect();
-        let failed = |error: io::Error| error.to_string();
-        let request = request(ns, config).map_err(failed)?;
+        let request = request(ns, config)?;
         let mut child = Command::new(path)
             .env_clear()
-            .env("CNI_COMMAND", if verb == Verb::Add { "ADD" } else { "DEL" })
+            .env("CNI_COMMAND", if verb == CniCommand::Add { "ADD" } else { "DEL" })
             .env("CNI_CONTAINERID", container.to_string())
             .env("CNI_NETNS", ns)
             .env("CNI_IFNAME", interface)
             .env("CNI_PATH", places.join(":"))
             .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
-            .stdin(request.try_clone().map_err(failed)?)
+            .stdin(request.try_clone()?)
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
-            .spawn()
-            .map_err(failed)?;
-        let Some(status) = patiently(|| child.try_wait().transpose()) else {
+            .spawn()?;
+        let Some(status) = poll_with_timeout(|| child.try_wait().transpose()) else {
             let _ = child.kill();
             let _ = child.wait();
-            return Err(format!("it did not end within {} s", PATIENCE.as_secs()));
+            return Err(CallError::Timeout);
         };
-        let status = status.map_err(failed)?;
+        let status = status?;
         let mut output = String::new();
-        child.stdout.take().map(|mut it| it.read_to_string(&mut output)).transpose().map_err(failed)?;
-        let said: Value = serde_json::from_str(&output).unwrap_or_default();
+        child.stdout.take().map(|mut it| it.read_to_string(&mut output)).transpose()?;
+        let response: Value = serde_json::from_str(&output).unwrap_or_default();
         if status.success() {
-            return Ok(said);
+            return Ok(response);
         }
-        let why = [said["msg"].as_str(), said["details"].as_str()].into_iter().flatten().collect::<Vec<_>>();
-        Err(if why.is_empty() { status.to_string() } else { why.join(": ") })
+        let why = [response["msg"].as_str(), response["details"].as_str()]
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>();
+        Err(if why.is_empty() {
+            CallError::Exit(status)
+        } else {
+            CallError::Reported { message: why.join(": ") }
+        })
     }
 }
 
 fn request(ns: &Path, config: &Value) -> io::Result<Flock<File>> {
-    // A new file, because a plugin that hangs may have the last one.
+    // Create a new file, because a hung plugin may still hold the previous one.
     let path = ns.with_file_name(REQUEST);
     let _ = fs::remove_file(&path);
     Write::text(path.clone(), config.to_string()).perform().map_err(io::Error::other)?;
     Flock::lock(File::open(path)?, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| errno.into())
 }
 
-/// Waits for the end of a plugin that an earlier agent has started for this container. It could take an address after that was
-/// given back.
-pub(super) fn wait_for_earlier(container: &ContainerId, ns: &Path) {
+/// Waits for a plugin that a previous agent started for this container. Otherwise it could allocate an
+/// address after DEL has released it.
+pub(super) fn wait_for_orphaned_plugin(container: &ContainerId, ns: &Path) {
     let is_running = || {
         let file = File::open(ns.with_file_name(REQUEST));
         file.is_ok_and(|file| Flock::lock(file, FlockArg::LockExclusiveNonblock).is_err())
     };
     if is_running() {
         tracing::warn!(%container, "waiting for a network plugin that an earlier agent has started");
-        if patiently(|| (!is_running()).then_some(())).is_none() {
-            tracing::warn!(%container, "the plugin hangs; an address that it takes later is not given back");
+        if poll_with_timeout(|| (!is_running()).then_some(())).is_none() {
+            tracing::warn!(%container, "the plugin is hung; an address that it allocates later will leak");
         }
     }
 }
 
-/// The first answer of `look`; `None` if it has none in the time that a plugin may take.
+/// Polls `look` with backoff until it returns `Some`. Returns `None` after `PLUGIN_TIMEOUT`.
 #[expect(clippy::disallowed_methods, reason = "isolators do not run on an actor's thread")]
-fn patiently<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {
-    let (mut waited, mut pause) = (Duration::ZERO, Duration::from_millis(1));
-    while waited <= PATIENCE {
+fn poll_with_timeout<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {
+    let mut waited = Duration::ZERO;
+    let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
+    while waited <= PLUGIN_TIMEOUT {
         if let Some(answer) = look() {
             return Some(answer);
         }
+        let pause = backoff.next_delay();
         std::thread::sleep(pause);
         waited += pause;
-        pause = (pause * 2).min(Duration::from_millis(50));
     }
     None
 }
@@ -234,7 +271,7 @@ mod tests {
         assert_eq!(networks.keys().collect::<Vec<_>>(), ["a", "b"]);
         assert_eq!(networks["a"].plugins[0]["type"], "bridge");
         let info = r#"{"name":"b","port_mappings":[{"host_port":80,"container_port":8080}]}"#;
-        let info: NetworkInfo = api::json::from_slice(info.as_bytes()).unwrap();
+        let info: NetworkInfo = mesos_api::json::from_slice(info.as_bytes()).unwrap();
         let ours = networks["b"].clone().for_container(&info);
         let ports = json!([{ "hostPort": 80, "containerPort": 8080, "protocol": "tcp" }]);
         assert_eq!(ours.plugins[1]["runtimeConfig"]["portMappings"], ports);

@@ -1,19 +1,19 @@
-//! What plugins answer, in all versions of CNI: addresses and name servers.
+//! Reads IP addresses and DNS settings from plugin results of any CNI version.
 
 use std::net::IpAddr;
 
 use serde_json::Value;
 
-/// The addresses of an interface.
+/// Returns the IP addresses in a result.
 pub(super) fn addresses(result: &Value) -> Vec<IpAddr> {
     let ips = result["ips"].as_array().into_iter().flatten().map(|ip| &ip["address"]);
-    // Before version 0.3.
+    // The format before CNI 0.3.
     let old = [&result["ip4"]["ip"], &result["ip6"]["ip"]];
     let texts = ips.chain(old).filter_map(Value::as_str);
     texts.filter_map(|text| text.split('/').next()?.parse().ok()).collect()
 }
 
-/// The files of a container that depend on its networks: `hostname`, `hosts` and `resolv.conf`.
+/// Returns the container's network files: `hostname`, `hosts` and `resolv.conf`.
 pub(super) fn files(results: &[&Value], hostname: &str) -> Vec<(&'static str, String)> {
     let first = results.iter().flat_map(|result| addresses(result)).find(IpAddr::is_ipv4);
     let own = first.map_or(String::new(), |address| format!("{address} {hostname}\n"));
@@ -30,7 +30,7 @@ pub(super) fn files(results: &[&Value], hostname: &str) -> Vec<(&'static str, St
         resolv.extend(texts("options").map(|option| format!("options {option}\n")));
         resolv.extend(texts("nameservers").map(|server| format!("nameserver {server}\n")));
     }
-    // Without one from a plugin the container has that of the host.
+    // Fall back to the host's `resolv.conf` if no result has a name server.
     if resolv.contains("nameserver") {
         files.push(("resolv.conf", resolv));
     } else if let Ok(host) = std::fs::read_to_string("/etc/resolv.conf") {
@@ -41,8 +41,9 @@ pub(super) fn files(results: &[&Value], hostname: &str) -> Vec<(&'static str, St
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn all_versions_of_results_are_read() {

@@ -1,17 +1,17 @@
-//! Which container has which GPUs. Each GPU belongs to one container at most.
+//! Tracks the assignment of GPUs to containers. Each GPU belongs to at most one container.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::v1::ContainerId;
+use mesos_api::v1::ContainerId;
 
-/// GPUs by their minor numbers.
+/// The free and assigned GPUs, by minor number.
 pub(super) struct Assignments {
     free: BTreeSet<u32>,
     held: BTreeMap<ContainerId, BTreeSet<u32>>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Change {
+pub(super) struct AssignmentChange {
     pub(super) gained: Vec<u32>,
     pub(super) lost: Vec<u32>,
 }
@@ -21,8 +21,9 @@ impl Assignments {
         Assignments { free: gpus.into_iter().collect(), held: BTreeMap::new() }
     }
 
-    /// A container has `n` GPUs from now on. If not enough are free, nothing changes, and the error is their number.
-    pub(super) fn resize(&mut self, container: &ContainerId, n: usize) -> Result<Change, usize> {
+    /// Changes a container's GPU count to `n`. If too few are free, changes nothing and returns the number of
+    /// free GPUs as the error.
+    pub(super) fn resize(&mut self, container: &ContainerId, n: usize) -> Result<AssignmentChange, usize> {
         let has = self.held.get(container).map_or(0, BTreeSet::len);
         if n > has + self.free.len() {
             return Err(self.free.len());
@@ -38,16 +39,16 @@ impl Assignments {
             held.remove(gpu);
             self.free.insert(*gpu);
         }
-        Ok(Change { gained, lost })
+        Ok(AssignmentChange { gained, lost })
     }
 
-    /// A container of an earlier agent has these GPUs. Others than those of this agent are left out.
+    /// Restores a recovered container's GPUs. Ignores GPUs that this agent does not manage.
     pub(super) fn restore(&mut self, container: &ContainerId, gpus: impl Iterator<Item = u32>) {
         let ours = gpus.filter(|gpu| self.free.remove(gpu)).collect();
         self.held.insert(container.clone(), ours);
     }
 
-    /// A container has ended.
+    /// Frees the GPUs of a terminated container.
     pub(super) fn release(&mut self, container: &ContainerId) {
         self.free.extend(self.held.remove(container).unwrap_or_default());
     }

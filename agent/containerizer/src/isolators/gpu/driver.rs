@@ -1,4 +1,4 @@
-//! What NVIDIA's driver has put on this machine.
+//! Discovers the GPUs, device nodes and files of the NVIDIA driver.
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -7,9 +7,9 @@ use std::process::Command;
 use nvml_wrapper::Nvml;
 use nvml_wrapper::error::NvmlError;
 
-use super::Device;
+use super::{Device, GpuError};
 
-/// The beginnings of the names of libraries that come with the driver, and have to fit it.
+/// The name prefixes of the libraries that ship with the driver and must match its version.
 const LIBRARIES: [&str; 4] = ["libnvidia-", "libcuda.so", "libcudadebugger.so", "libnvcuvid.so"];
 const PROGRAMS: [&str; 5] = [
     "nvidia-smi",
@@ -19,35 +19,32 @@ const PROGRAMS: [&str; 5] = [
     "nvidia-cuda-mps-server",
 ];
 
-/// A machine with NVIDIA's driver, real or pretended.
+/// The NVIDIA driver of a host. Tests substitute a fake.
 pub(crate) trait Driver {
-    /// The minor numbers of all GPUs, in the order of `nvidia-smi`. The error says what is missing.
-    fn gpus(&self) -> Result<Vec<u32>, String>;
+    /// Returns the minor numbers of all GPUs, in `nvidia-smi` order. An error explains what is missing.
+    fn gpus(&self) -> Result<Vec<u32>, GpuError>;
 
-    /// The numbers of a device file; `None` if there is no such file.
+    /// Returns the major and minor number of a device node, or `None` if it does not exist.
     fn number(&self, path: &Path) -> Option<Device>;
 
-    /// Programs and libraries, and their paths below `/usr/local/nvidia` in a container.
+    /// Returns the driver's binaries and libraries, each with its path under `/usr/local/nvidia` in a
+    /// container.
     fn files(&self) -> Vec<(PathBuf, PathBuf)>;
 }
 
-/// The driver of this machine.
-pub(in crate::containers::isolators) struct Nvidia;
+/// The real driver, queried through NVML.
+pub(in crate::isolators) struct Nvidia;
 
 impl Driver for Nvidia {
-    fn gpus(&self) -> Result<Vec<u32>, String> {
+    fn gpus(&self) -> Result<Vec<u32>, GpuError> {
         let find = || -> Result<Vec<u32>, NvmlError> {
             let nvml = Nvml::init()?;
             let minor = |index| nvml.device_by_index(index)?.minor_number();
             (0..nvml.device_count()?).map(minor).collect()
         };
         find().map_err(|error| match error {
-            NvmlError::LibloadingError(error) => {
-                format!(
-                    "`gpu/nvidia` needs NVIDIA's driver, whose libnvidia-ml.so.1 cannot be loaded: {error}"
-                )
-            }
-            error => format!("`gpu/nvidia` found NVIDIA's driver, but it answers: {error}"),
+            NvmlError::LibloadingError(error) => GpuError::LoadLibrary(error.into()),
+            error => GpuError::Nvml(error),
         })
     }
 
@@ -67,7 +64,7 @@ impl Driver for Nvidia {
     }
 }
 
-/// The libraries of the driver in the output of `ldconfig -p`, with names and paths. Those for 32 bits are left out.
+/// Returns the names and paths of the driver's 64-bit libraries in the output of `ldconfig -p`.
 fn libraries(list: &str) -> impl Iterator<Item = (&str, &str)> {
     let is_ours = |name: &str| LIBRARIES.iter().any(|beginning| name.starts_with(beginning));
     let lines = list.lines().filter(|line| line.contains("x86-64") || line.contains("AArch64"));

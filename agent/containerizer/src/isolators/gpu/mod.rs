@@ -1,7 +1,7 @@
-//! `gpu/nvidia`: each container has the GPUs that are its own, and can open no others.
+//! `gpu/nvidia`: assigns GPUs to containers and denies access to all other GPUs.
 //!
-//! The control groups say who may open which device. So they also know, after a restart of the agent, which container has
-//! which GPU, and nothing else has to remember it.
+//! The devices cgroup enforces the access. It is also the only record of the assignments, which are recovered
+//! from it after an agent restart.
 
 mod assignments;
 mod driver;
@@ -10,72 +10,110 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use api::v1::{ContainerId, Resource};
+use mesos_api::v1::{ContainerId, Resource};
+use nvml_wrapper::error::NvmlError;
 
 use self::assignments::Assignments;
 use self::driver::Driver;
 pub(super) use self::driver::Nvidia;
 use super::filesystem_linux::has_image;
 use super::{Isolator, IsolatorError};
-use crate::containers::images::Image;
-use crate::containers::launch::{Mount, Preparation};
-use crate::containers::{Ceiling, ContainerConfig};
-use crate::resources::scalar_amount;
+use crate::images::Image;
+use crate::launch::{Mount, Preparation};
+use crate::machine::scalar_amount;
+use crate::{ContainerConfig, ResourceLimits};
 
 const NAME: &str = "gpu/nvidia";
-/// The kernel's major number of GPUs.
+/// The major device number of NVIDIA GPUs.
 const MAJOR: u32 = 195;
-/// Every program that uses a GPU opens these, too.
+/// The control devices that every GPU program also opens.
 const CONTROLS: [&str; 2] = ["/dev/nvidiactl", "/dev/nvidia-uvm"];
-/// The same, if it is there.
+/// An optional control device.
 const TOOLS: &str = "/dev/nvidia-uvm-tools";
-/// Where images expect the programs and libraries of the driver.
+/// Where images expect the driver's binaries and libraries.
 const VOLUME: &str = "/usr/local/nvidia";
 
 /// Major and minor number of a character device.
 pub(super) type Device = (u32, u32);
 
-/// Decides who may open which devices.
+/// Controls which devices a container may open.
 pub(crate) trait Devices: Send + Sync {
     fn allow(&self, container: &ContainerId, device: Device, is_allowed: bool) -> Result<(), IsolatorError>;
 
-    /// The devices that a container may open. Empty if it does not exist.
+    /// Returns the devices that a container may open. Empty if the container does not exist.
     fn allowed(&self, container: &ContainerId) -> Vec<Device>;
 }
 
-/// What the flags say.
+/// The GPU settings from the agent's flags.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Settings {
-    /// `--nvidia_gpu_devices`: positions in the list of `nvidia-smi`.
-    pub(crate) devices: Option<Vec<u32>>,
+pub struct Settings {
+    /// `--nvidia_gpu_devices`: indices into the `nvidia-smi` list.
+    pub devices: Option<Vec<u32>>,
     /// The `gpus` in `--resources`.
-    pub(crate) named: Option<usize>,
+    pub named: Option<usize>,
+}
+
+/// `gpu/nvidia` cannot be set up. Each message includes its cause.
+#[derive(Debug, thiserror::Error)]
+pub enum GpuError {
+    /// `--isolation` does not include the device controller.
+    #[error("`gpu/nvidia` needs `cgroups/devices`, too, to isolate the GPUs")]
+    NoDeviceCgroup,
+    /// dlopen(3) of NVML failed.
+    #[error("`gpu/nvidia` needs NVIDIA's driver, whose libnvidia-ml.so.1 cannot be loaded: {0}")]
+    LoadLibrary(Box<dyn std::error::Error + Send + Sync>),
+    /// NVML could not list the GPUs.
+    #[error("`gpu/nvidia` found NVIDIA's driver, but NVML failed: {0}")]
+    Nvml(NvmlError),
+    /// This device file does not exist.
+    #[error("`{NAME}` needs {0}, which `nvidia-modprobe -u -c=0` makes for GPU 0")]
+    NoDeviceFile(PathBuf),
+    /// Only one of `--nvidia_gpu_devices` and the `gpus` resource is set.
+    #[error("--nvidia_gpu_devices=0,1 needs --resources=gpus:2, and the reverse")]
+    IncompleteFlags,
+    /// A GPU index is out of range.
+    #[error("--nvidia_gpu_devices: there is no GPU {index}; `nvidia-smi -L` lists {n_found}")]
+    NoSuchGpu {
+        /// The index from `--nvidia_gpu_devices`.
+        index: u32,
+        /// The number of GPUs in the machine.
+        n_found: usize,
+    },
+    /// This GPU index is repeated.
+    #[error("--nvidia_gpu_devices names GPU {0} twice")]
+    Duplicate(u32),
+    /// The two flags disagree on the number of GPUs.
+    #[error("--nvidia_gpu_devices names {n_devices} GPUs, but --resources has gpus:{n_resources}")]
+    CountMismatch {
+        /// The length of `--nvidia_gpu_devices`.
+        n_devices: usize,
+        /// The `gpus` in `--resources`.
+        n_resources: usize,
+    },
 }
 
 impl Settings {
-    /// The GPUs to offer, by their minor numbers. `found` are all, in the order of `nvidia-smi`.
-    fn choose(&self, found: &[u32]) -> Result<Vec<u32>, String> {
+    /// Returns the minor numbers of the GPUs to offer. `found` lists all GPUs in `nvidia-smi` order.
+    fn choose(&self, found: &[u32]) -> Result<Vec<u32>, GpuError> {
         let (devices, n) = match (&self.devices, self.named) {
             (None, None) => return Ok(found.to_vec()),
             (None, Some(0)) => return Ok(Vec::new()),
             (Some(devices), Some(n)) => (devices, n),
             (Some(_), None) | (None, Some(_)) => {
-                return Err("--nvidia_gpu_devices=0,1 needs --resources=gpus:2, and the reverse".to_owned());
+                return Err(GpuError::IncompleteFlags);
             }
         };
         let mut chosen = Vec::new();
         for at in devices {
-            let minor = found.get(*at as usize).ok_or_else(|| {
-                format!("--nvidia_gpu_devices: there is no GPU {at}; `nvidia-smi -L` lists {}", found.len())
-            })?;
+            let minor =
+                found.get(*at as usize).ok_or(GpuError::NoSuchGpu { index: *at, n_found: found.len() })?;
             if chosen.contains(minor) {
-                return Err(format!("--nvidia_gpu_devices names GPU {at} twice"));
+                return Err(GpuError::Duplicate(*at));
             }
             chosen.push(*minor);
         }
         if chosen.len() != n {
-            let of_flag = chosen.len();
-            return Err(format!("--nvidia_gpu_devices names {of_flag} GPUs, but --resources has gpus:{n}"));
+            return Err(GpuError::CountMismatch { n_devices: chosen.len(), n_resources: n });
         }
         Ok(chosen)
     }
@@ -86,26 +124,26 @@ pub(super) struct Gpus {
     n: usize,
     assignments: Mutex<Assignments>,
     controls: Vec<Device>,
-    /// All device files of the driver. Containers with an image see them, and can open those that are their own.
+    /// All device nodes of the driver. Containers with an image see all of them, but can open only their own
+    /// GPUs.
     files: Vec<PathBuf>,
-    /// The driver's programs and libraries, and where images expect them.
+    /// The mounts of the driver's binaries and libraries.
     volume: Vec<Mount>,
 }
 
 impl Gpus {
-    /// Finds the GPUs. The error says what is missing.
+    /// Discovers the GPUs. An error explains what is missing.
     pub(super) fn new(
         driver: &dyn Driver,
         settings: &Settings,
         devices: Arc<dyn Devices>,
-    ) -> Result<Gpus, String> {
+    ) -> Result<Gpus, GpuError> {
         let gpus = settings.choose(&driver.gpus()?)?;
         let mut files: Vec<_> =
             gpus.iter().map(|minor| PathBuf::from(format!("/dev/nvidia{minor}"))).collect();
         files.extend(CONTROLS.map(PathBuf::from));
         if let Some(missing) = files.iter().find(|path| driver.number(path).is_none()) {
-            let missing = missing.display();
-            return Err(format!("`{NAME}` needs {missing}, which `nvidia-modprobe -u -c=0` makes for GPU 0"));
+            return Err(GpuError::NoDeviceFile(missing.clone()));
         }
         if driver.number(Path::new(TOOLS)).is_some() {
             files.push(TOOLS.into());
@@ -127,7 +165,7 @@ impl Gpus {
         })
     }
 
-    /// Gives a container as many GPUs as its resources say.
+    /// Assigns a container the number of GPUs in its resources.
     fn assign(&self, container: &ContainerId, resources: &[Resource]) -> Result<(), IsolatorError> {
         let n = scalar_amount(resources, "gpus") as usize;
         let mut assignments = self.assignments.lock().unwrap_or_else(PoisonError::into_inner);
@@ -144,7 +182,7 @@ impl Gpus {
     }
 }
 
-/// Whether an image wants the files of the driver. The label is that of older images.
+/// Returns whether an image needs the driver's files. Older images use the label instead of the variable.
 fn wants_driver(image: &Image) -> bool {
     let variable = image.runtime.env.iter().find_map(|it| it.strip_prefix("NVIDIA_VISIBLE_DEVICES="));
     match variable {
@@ -163,7 +201,7 @@ impl Isolator for Gpus {
     }
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
-        // What is inside another container shares its control group, and so its GPUs.
+        // A nested container gets its parent's GPUs through the cgroup.
         if config.id.parent.is_none() {
             self.controls.iter().try_for_each(|device| self.devices.allow(&config.id, *device, true))?;
             self.assign(&config.id, &config.resources)?;
@@ -184,7 +222,7 @@ impl Isolator for Gpus {
         &self,
         container: &ContainerId,
         resources: &[Resource],
-        _: Ceiling,
+        _: ResourceLimits,
     ) -> Result<(), IsolatorError> {
         if container.parent.is_none() { self.assign(container, resources) } else { Ok(()) }
     }

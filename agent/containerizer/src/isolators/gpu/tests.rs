@@ -1,18 +1,18 @@
-//! The rules for GPUs, on a machine that pretends to have three.
+//! Tests GPU assignment with a fake driver that has three GPUs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::v1::container_info::MesosInfo;
-use api::v1::{ContainerInfo, value};
+use mesos_api::v1::container_info::MesosInfo;
+use mesos_api::v1::{ContainerInfo, value};
 
 use super::*;
-use crate::containers::images::Runtime;
+use crate::images::Runtime;
 
-struct Pretended;
+struct FakeDriver;
 
-impl Driver for Pretended {
-    fn gpus(&self) -> Result<Vec<u32>, String> {
-        // `nvidia-smi` sorts by the bus, not by these numbers.
+impl Driver for FakeDriver {
+    fn gpus(&self) -> Result<Vec<u32>, GpuError> {
+        // `nvidia-smi` sorts by PCI bus, not by minor number.
         Ok(vec![2, 0, 1])
     }
 
@@ -31,11 +31,11 @@ impl Driver for Pretended {
     }
 }
 
-/// The control groups.
+/// A fake devices cgroup.
 #[derive(Default)]
-struct Groups(Mutex<BTreeMap<ContainerId, BTreeSet<Device>>>);
+struct FakeCgroups(Mutex<BTreeMap<ContainerId, BTreeSet<Device>>>);
 
-impl Devices for Groups {
+impl Devices for FakeCgroups {
     fn allow(&self, container: &ContainerId, device: Device, is_allowed: bool) -> Result<(), IsolatorError> {
         let mut groups = self.0.lock().unwrap();
         let group = groups.entry(container.clone()).or_default();
@@ -62,7 +62,7 @@ fn config(id: &str, n: f64) -> ContainerConfig {
         sandbox: PathBuf::new(),
         user: None,
         resources: gpus(n),
-        limits: Ceiling::default(),
+        limits: ResourceLimits::default(),
         stdio: None,
         image: None,
         volume_images: Vec::new(),
@@ -72,8 +72,8 @@ fn config(id: &str, n: f64) -> ContainerConfig {
 
 #[test]
 fn containers_have_gpus_of_their_own_also_after_a_restart_of_the_agent() {
-    let groups = Arc::<Groups>::default();
-    let agent = || Gpus::new(&Pretended, &Settings::default(), groups.clone()).unwrap();
+    let groups = Arc::<FakeCgroups>::default();
+    let agent = || Gpus::new(&FakeDriver, &Settings::default(), groups.clone()).unwrap();
     let has = |id: &str| -> Vec<u32> {
         let devices = groups.allowed(&id.into()).into_iter();
         devices.filter(|it| it.0 == MAJOR && it.1 != 255).map(|it| it.1).collect()
@@ -89,13 +89,13 @@ fn containers_have_gpus_of_their_own_also_after_a_restart_of_the_agent() {
         (refusal.to_string().as_str(), refusal.source.to_string().as_str()),
         ("isolator `gpu/nvidia` could not give c 2 GPUs", "free GPUs: 1")
     );
-    first.update(&"b".into(), &gpus(2.0), Ceiling::default()).unwrap();
+    first.update(&"b".into(), &gpus(2.0), ResourceLimits::default()).unwrap();
     assert_eq!(has("b"), [1, 2]);
     drop(first);
 
     let second = agent();
     second.recover(&["b".into()]).unwrap();
-    second.update(&"b".into(), &gpus(1.0), Ceiling::default()).unwrap();
+    second.update(&"b".into(), &gpus(1.0), ResourceLimits::default()).unwrap();
     assert_eq!(has("b"), [2]);
     second.prepare(&config("d", 2.0)).unwrap();
     assert_eq!(has("d"), [0, 1]);
@@ -106,7 +106,7 @@ fn containers_have_gpus_of_their_own_also_after_a_restart_of_the_agent() {
 
 #[test]
 fn containers_with_an_image_see_the_devices_and_what_the_image_needs_of_the_driver() {
-    let isolator = Gpus::new(&Pretended, &Settings::default(), Arc::<Groups>::default()).unwrap();
+    let isolator = Gpus::new(&FakeDriver, &Settings::default(), Arc::<FakeCgroups>::default()).unwrap();
     let mut n = 0;
     let mut mounts = |env: &[&str], label: Option<&str>| -> Vec<String> {
         n += 1;
@@ -138,16 +138,21 @@ fn containers_with_an_image_see_the_devices_and_what_the_image_needs_of_the_driv
 }
 
 #[test]
-fn the_operator_chooses_gpus_by_their_place_in_the_list_of_nvidia_smi() {
+fn gpus_are_selected_by_nvidia_smi_index() {
     let choose = |devices: Option<&[u32]>, named| {
         Settings { devices: devices.map(Into::into), named }.choose(&[2, 0, 1])
     };
     assert_eq!(choose(None, None).unwrap(), [2, 0, 1]);
     assert_eq!(choose(Some(&[0, 2]), Some(2)).unwrap(), [2, 1]);
     assert!(choose(None, Some(0)).unwrap().is_empty());
-    assert!(choose(None, Some(2)).unwrap_err().contains("needs --resources"));
-    assert!(choose(Some(&[0]), None).unwrap_err().contains("needs --resources"));
-    assert!(choose(Some(&[0]), Some(2)).unwrap_err().contains("names 1 GPUs, but --resources has gpus:2"));
-    assert!(choose(Some(&[0, 0]), Some(2)).unwrap_err().contains("twice"));
-    assert!(choose(Some(&[3]), Some(1)).unwrap_err().contains("no GPU 3"));
+    assert!(choose(None, Some(2)).unwrap_err().to_string().contains("needs --resources"));
+    assert!(choose(Some(&[0]), None).unwrap_err().to_string().contains("needs --resources"));
+    assert!(
+        choose(Some(&[0]), Some(2))
+            .unwrap_err()
+            .to_string()
+            .contains("names 1 GPUs, but --resources has gpus:2")
+    );
+    assert!(choose(Some(&[0, 0]), Some(2)).unwrap_err().to_string().contains("twice"));
+    assert!(choose(Some(&[3]), Some(1)).unwrap_err().to_string().contains("no GPU 3"));
 }
