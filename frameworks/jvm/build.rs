@@ -1,4 +1,4 @@
-//! Tells the linker that the library stays loaded: its threads go on after a class loader has dropped it.
+//! Links with `-z nodelete`, because the library's threads keep running after a class loader unloads it.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

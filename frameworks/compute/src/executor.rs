@@ -1,18 +1,21 @@
-//! The executor of computing frameworks: computes its tasks one after the other.
+//! The executor shared by the compute frameworks. It runs its tasks sequentially.
 
 use std::collections::VecDeque;
 
-use api::v1::{TaskId, TaskInfo, TaskState, TaskStatus};
-
-use crate::driver::{Executor, ExecutorCalls, ExecutorDriver, ExecutorError, Outcome};
+use mesos_api::v1::{TaskId, TaskInfo, TaskState, TaskStatus};
+use mesos_driver::{Executor, ExecutorCalls, ExecutorDriver, ExecutorError, Outcome};
 
 /// A task that computes in steps.
 pub trait Work: Sized + Send + 'static {
-    /// Reads a task from the data that the scheduler sent.
+    /// Why task data is invalid. Its message is sent in the `TASK_FAILED` update.
+    type Error: std::error::Error;
+
+    /// Decodes a task from the data that the scheduler sent.
     ///
     /// # Errors
-    /// A text for the user, if the data is no such task.
-    fn begin(data: &[u8]) -> Result<Self, String>;
+    ///
+    /// Returns a human-readable message if the data is not a valid task.
+    fn begin(data: &[u8]) -> Result<Self, Self::Error>;
 
     /// Computes for about 100 ms.
     fn step(&mut self) -> Step;
@@ -21,20 +24,25 @@ pub trait Work: Sized + Send + 'static {
 /// The result of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// The task goes on. The result from its start until now.
+    /// The task continues. Holds its cumulative result so far.
     Partial(Vec<u8>),
-    /// The task has finished. Its result.
+    /// The task has finished. Holds its final result.
     Done(Vec<u8>),
-    /// The task has failed. A text for the user, and data for the scheduler.
+    /// The task has failed. Holds a human-readable message and optional data for the scheduler.
     Failed(String, Option<Vec<u8>>),
 }
 
-/// Runs an executor for tasks of type `W` until the agent shuts it down. For programs that an agent has started.
+/// Runs an executor for tasks of type `W` until the agent shuts it down. Call this only in a process that an
+/// agent launched as an executor.
+///
+/// # Errors
+///
+/// Fails if the executor environment is missing or invalid, or the driver cannot start.
 pub fn run_executor<W: Work>() -> Result<Outcome, ExecutorError> {
     ExecutorDriver::run(WorkExecutor::<W>::default())
 }
 
-/// Computes one task, and keeps the others in a queue.
+/// Runs one task at a time and queues the rest.
 pub(crate) struct WorkExecutor<W> {
     queue: VecDeque<TaskInfo>,
     current: Option<Current>,
@@ -43,7 +51,7 @@ pub(crate) struct WorkExecutor<W> {
 
 struct Current {
     task: TaskId,
-    /// The task ends after the current step.
+    /// Whether to kill the task after the current step.
     killed: bool,
 }
 
@@ -71,7 +79,7 @@ impl<W: Work> Executor for WorkExecutor<W> {
     }
 
     fn shutdown(&mut self, _: &mut Calls<'_, W>) {
-        // The current step ends with the process.
+        // The current step is killed when the process exits.
         self.queue.clear();
     }
 }
@@ -86,7 +94,9 @@ impl<W: Work> WorkExecutor<W> {
                     self.current = Some(Current { task: task.task_id, killed: false });
                     self.step(work, calls);
                 }
-                Err(reason) => report(calls, task.task_id, TaskState::TaskFailed, Some(reason), None),
+                Err(reason) => {
+                    report(calls, task.task_id, TaskState::TaskFailed, Some(reason.to_string()), None)
+                }
             }
         }
     }

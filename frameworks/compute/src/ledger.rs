@@ -1,7 +1,7 @@
 //! Collects the results of a run and counts each unit of work once.
 //!
 //! The work of a run is numbered from 0: points, or bytes of a file. Each result is for a range: partial results come
-//! while a task runs, the final one when it ends. A range may have several results, because tasks run again after a
+//! while a task runs, the final one when it finishes. A range may have several results, because tasks run again after a
 //! message was lost.
 
 use std::collections::BTreeMap;
@@ -9,23 +9,23 @@ use std::ops::Range;
 
 /// Results by range of work.
 ///
-/// All partial results of a task start where its range starts, and each contains the one before. So a lost result does
-/// no harm, and the ledger keeps one entry for each task.
+/// All partial results of a task start where its range starts, and each contains the previous one. A lost
+/// partial result is therefore harmless, and the ledger keeps one entry per task.
 #[derive(Clone, Debug)]
-pub(crate) struct Ledger<T> {
+pub struct Ledger<T> {
     length: u64,
-    /// From the start of a range to its end and result. Ranges do not overlap and are not empty.
+    /// Maps each range's start to its end and result. Ranges are non-empty and disjoint.
     parts: BTreeMap<u64, (u64, T)>,
 }
 
 /// What [`Ledger::insert`] did with a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
-    /// The result counts, and replaces those that it contains.
+    /// The result was recorded, replacing any results within its range.
     Counted,
-    /// The whole range was known before.
+    /// The whole range was already covered.
     Known,
-    /// The range is empty, ends after the run, or contains only a part of a known result.
+    /// The range is empty, out of bounds, or partially overlaps a recorded range.
     Refused,
 }
 
@@ -78,12 +78,12 @@ impl<T> Ledger<T> {
         gaps
     }
 
-    /// Units with a result.
+    /// Returns the number of units that have a result.
     pub(crate) fn covered(&self) -> u64 {
         self.parts.iter().map(|(start, (end, _))| end - start).sum()
     }
 
-    /// All units of the run.
+    /// Returns the total number of units.
     pub(crate) fn length(&self) -> u64 {
         self.length
     }
@@ -94,14 +94,14 @@ impl<T> Ledger<T> {
     }
 
     /// All results with their ranges, in order.
-    pub(crate) fn parts(&self) -> impl Iterator<Item = (Range<u64>, &T)> {
+    pub fn parts(&self) -> impl Iterator<Item = (Range<u64>, &T)> {
         self.parts.iter().map(|(start, (end, result))| (*start..*end, result))
     }
 }
 
 /// Splits `length` units of work into `n_parts` ranges whose sizes differ by one at most. There are fewer ranges if there
 /// are fewer units.
-pub(crate) fn split(length: u64, n_parts: u64) -> Vec<Range<u64>> {
+pub fn split(length: u64, n_parts: u64) -> Vec<Range<u64>> {
     let n_parts = n_parts.min(length);
     // The product may need more than 64 bits.
     let cut = |i: u64| (u128::from(length) * u128::from(i) / u128::from(n_parts)) as u64;
@@ -110,8 +110,9 @@ pub(crate) fn split(length: u64, n_parts: u64) -> Vec<Range<u64>> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn a_result_counts_once() {

@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use api::v1::{AgentId, ExecutorId, OfferId, TaskId};
+use mesos_api::v1::{AgentId, ExecutorId, OfferId, TaskId};
 
-/// Thousandths of a cpu of one executor. The executor holds most of its core itself, and each of its tasks only
-/// [`TASK_CPUS`], so that many tasks fit into its queue.
+/// An executor's CPUs, in thousandths. The executor holds most of its core, and each of its tasks only
+/// [`TASK_CPUS`], so that many tasks fit in its queue.
 const EXECUTOR_CPUS: u64 = 900;
-/// Thousandths of a cpu of an executor on a small agent, at least.
+/// Minimum CPUs for an executor on a small agent, in thousandths.
 const EXECUTOR_CPUS_MIN: u64 = 50;
-/// Megabytes of one executor.
+/// An executor's memory, in megabytes.
 const EXECUTOR_MEM: u64 = 64;
-/// Thousandths of a cpu of one task.
+/// A task's CPUs, in thousandths.
 pub(super) const TASK_CPUS: u64 = 1;
-/// Megabytes of one task.
+/// A task's memory, in megabytes.
 pub(super) const TASK_MEM: u64 = 1;
 
 /// A range to compute, and its input if the executor cannot read it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Piece {
+pub(super) struct WorkItem {
     pub(super) range: Range<u64>,
     pub(super) payload: Option<Vec<u8>>,
 }
@@ -40,14 +40,14 @@ pub(super) struct UsableOffer {
 pub(super) struct Launch {
     pub(super) task: TaskId,
     pub(super) executor: ExecutorId,
-    /// Thousandths of a cpu and megabytes of the executor.
+    /// The executor's CPUs in thousandths, and memory in megabytes.
     pub(super) executor_size: (u64, u64),
-    pub(super) piece: Piece,
+    pub(super) piece: WorkItem,
 }
 
-/// A task that was launched and has not ended.
+/// A task that was launched and has not terminated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Running {
+pub(super) struct RunningTask {
     pub(super) range: Range<u64>,
     pub(super) agent: AgentId,
     pub(super) executor: ExecutorId,
@@ -69,8 +69,8 @@ struct Executor {
 pub(super) struct Plan {
     name: &'static str,
     tasks_at_once: usize,
-    waiting: VecDeque<Piece>,
-    running: BTreeMap<TaskId, Running>,
+    waiting: VecDeque<WorkItem>,
+    running: BTreeMap<TaskId, RunningTask>,
     agents: BTreeMap<AgentId, Agent>,
     n_tasks: u64,
     n_executors: u64,
@@ -80,7 +80,7 @@ pub(super) struct Plan {
 struct Candidate {
     /// The index of the offer.
     offer: usize,
-    /// `None` for an executor that does not run yet.
+    /// `None` for an executor that has not been launched yet.
     executor: Option<ExecutorId>,
     cpus: u64,
     n_queued: usize,
@@ -88,7 +88,7 @@ struct Candidate {
 
 impl Plan {
     pub(super) fn new(name: &'static str, tasks_at_once: usize, ranges: Vec<Range<u64>>) -> Plan {
-        let waiting = ranges.into_iter().map(|range| Piece { range, payload: None }).collect();
+        let waiting = ranges.into_iter().map(|range| WorkItem { range, payload: None }).collect();
         Plan {
             name,
             tasks_at_once: tasks_at_once.max(1),
@@ -163,25 +163,25 @@ impl Plan {
         candidates
     }
 
-    fn next_piece(&mut self, agent: &AgentId) -> Option<Piece> {
+    fn next_piece(&mut self, agent: &AgentId) -> Option<WorkItem> {
         let needs_payload = self.agents.get(agent).is_some_and(|agent| agent.needs_payload);
         let fitting = self.waiting.iter().position(|piece| !needs_payload || piece.payload.is_some())?;
         self.waiting.remove(fitting)
     }
 
-    fn launched(&mut self, agent: &AgentId, executor: ExecutorId, cpus: u64, piece: Piece) -> Launch {
+    fn launched(&mut self, agent: &AgentId, executor: ExecutorId, cpus: u64, piece: WorkItem) -> Launch {
         self.n_tasks += 1;
         let task: TaskId = format!("{}-{}", self.name, self.n_tasks).into();
         let executors = &mut self.agents.entry(agent.clone()).or_default().executors;
         executors.entry(executor.clone()).or_insert(Executor { cpus, n_queued: 0 }).n_queued += 1;
         let running =
-            Running { range: piece.range.clone(), agent: agent.clone(), executor: executor.clone() };
+            RunningTask { range: piece.range.clone(), agent: agent.clone(), executor: executor.clone() };
         self.running.insert(task.clone(), running);
         Launch { task, executor, executor_size: (cpus, EXECUTOR_MEM), piece }
     }
 
-    /// A task has ended. `None` if it was not running.
-    pub(super) fn ended(&mut self, task: &TaskId) -> Option<Running> {
+    /// Removes a terminated task. Returns `None` if it was not running.
+    pub(super) fn remove_task(&mut self, task: &TaskId) -> Option<RunningTask> {
         let running = self.running.remove(task)?;
         let executors = self.agents.get_mut(&running.agent).map(|agent| &mut agent.executors);
         if let Some(executor) = executors.and_then(|executors| executors.get_mut(&running.executor)) {
@@ -193,30 +193,31 @@ impl Plan {
     /// Puts ranges at the front of the queue.
     pub(super) fn requeue(&mut self, ranges: Vec<Range<u64>>) {
         for range in ranges.into_iter().rev() {
-            self.waiting.push_front(Piece { range, payload: None });
+            self.waiting.push_front(WorkItem { range, payload: None });
         }
     }
 
-    /// An executor has ended. False if that was known. Each of its tasks gets a status update of its own.
+    /// Removes a terminated executor. Returns false if it was already removed. Each of its tasks gets its own
+    /// status update.
     pub(super) fn executor_lost(&mut self, agent: &AgentId, executor: &ExecutorId) -> bool {
         self.agents.get_mut(agent).is_some_and(|agent| agent.executors.remove(executor).is_some())
     }
 
-    /// An agent is lost. Returns the tasks that ran there.
-    pub(super) fn agent_lost(&mut self, agent: &AgentId) -> Vec<Running> {
+    /// Removes a lost agent and returns the tasks that were running on it.
+    pub(super) fn agent_lost(&mut self, agent: &AgentId) -> Vec<RunningTask> {
         self.agents.remove(agent);
-        let was_there = |(_, running): &(&TaskId, &Running)| running.agent == *agent;
+        let was_there = |(_, running): &(&TaskId, &RunningTask)| running.agent == *agent;
         let lost: Vec<TaskId> = self.running.iter().filter(was_there).map(|(task, _)| task.clone()).collect();
         lost.iter().filter_map(|task| self.running.remove(task)).collect()
     }
 
-    /// The executors of an agent cannot read the input: tasks have to bring it.
+    /// Records that an agent's executors cannot read the input, so its tasks must carry it.
     pub(super) fn needs_payload(&mut self, agent: &AgentId) {
         self.agents.entry(agent.clone()).or_default().needs_payload = true;
     }
 
-    /// The next range whose input the scheduler should read, with `length_max` units at most. `None` if no agent needs
-    /// it, or `n_ready_max` inputs are read or being read, as `n_fetching` are.
+    /// Takes the next range whose input the scheduler should read, at most `length_max` units long. Returns
+    /// `None` if no agent needs input, or if the ready inputs plus `n_fetching` reach `n_ready_max`.
     pub(super) fn next_to_fetch(
         &mut self,
         length_max: u64,
@@ -232,14 +233,14 @@ impl Plan {
         let piece = self.waiting.remove(next)?;
         let middle = piece.range.end.min(piece.range.start.saturating_add(length_max));
         if middle < piece.range.end {
-            self.waiting.insert(next, Piece { range: middle..piece.range.end, payload: None });
+            self.waiting.insert(next, WorkItem { range: middle..piece.range.end, payload: None });
         }
         Some(piece.range.start..middle)
     }
 
-    /// The input of a range was read.
+    /// Requeues a range with its fetched input.
     pub(super) fn fetched(&mut self, range: Range<u64>, payload: Vec<u8>) {
-        self.waiting.push_front(Piece { range, payload: Some(payload) });
+        self.waiting.push_front(WorkItem { range, payload: Some(payload) });
     }
 
     /// Whether ranges wait for an executor.
@@ -257,7 +258,7 @@ impl Plan {
         self.agents.values().map(|agent| agent.executors.len()).sum()
     }
 
-    pub(super) fn running(&self) -> &BTreeMap<TaskId, Running> {
+    pub(super) fn running(&self) -> &BTreeMap<TaskId, RunningTask> {
         &self.running
     }
 }
@@ -309,8 +310,8 @@ mod tests {
         let second = plan.assign(vec![offer("o2", "b", 2000, 1024)]);
         assert_eq!(assigned(&second), [[executor(3, 1), executor(4, 1)]]);
         assert!(plan.wants_offers() && !plan.is_running_low());
-        // An executor that has finished its task gets the next one, on the small rest of its agent.
-        plan.ended(&first[0].1[0].task);
+        // An executor that has finished its task gets the next one, using the agent's small remainder.
+        plan.remove_task(&first[0].1[0].task);
         assert!(plan.is_running_low());
         assert_eq!(assigned(&plan.assign(vec![offer("o3", "a", 199, 500)])), [[executor(1, 1)]]);
         assert!(!plan.wants_offers());
@@ -358,7 +359,7 @@ mod tests {
         let answer = plan.assign(vec![offer("o1", "a", 1000, 100), offer("o2", "b", 1000, 100)]);
         let lost = plan.agent_lost(&"a".into());
         assert_eq!(lost.len(), 2);
-        assert_eq!(plan.ended(&answer[0].1[0].task), None, "the task is forgotten");
+        assert_eq!(plan.remove_task(&answer[0].1[0].task), None, "the task is forgotten");
         plan.requeue(lost.into_iter().map(|running| running.range).collect());
         assert!(plan.executor_lost(&"b".into(), &"pi-executor-2".into()));
         assert!(!plan.executor_lost(&"b".into(), &"pi-executor-2".into()));
@@ -376,7 +377,7 @@ mod tests {
         assert_eq!(plan.next_to_fetch(4, 1, 1), None, "enough inputs are being read");
         plan.fetched(0..4, b"data".to_vec());
         let answer = plan.assign(vec![offer("o2", "a", 1000, 100), offer("o3", "b", 1000, 100)]);
-        assert_eq!(answer[0].1[0].piece, Piece { range: 0..4, payload: Some(b"data".to_vec()) });
+        assert_eq!(answer[0].1[0].piece, WorkItem { range: 0..4, payload: Some(b"data".to_vec()) });
         let ranges: Vec<_> = answer[1].1.iter().map(|launch| launch.piece.range.clone()).collect();
         assert_eq!(ranges, [4..10, 10..20]);
     }

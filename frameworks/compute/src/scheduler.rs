@@ -1,50 +1,49 @@
-//! The scheduler of computing frameworks: launches the tasks of a job and collects their results.
+//! The scheduler shared by the compute frameworks. It launches a job's tasks and collects their results.
 
 use std::ops::Range;
 use std::time::Duration;
 
-use api::resources::Resources;
-use api::v1::{
+use libprocess::Promise;
+use mesos_api::v1::{
     AgentId, ExecutorId, ExecutorInfo, FrameworkId, MasterInfo, Offer, Resource, TaskId, TaskInfo, TaskState,
     TaskStatus, task_status,
 };
-use libprocess::Promise;
+use mesos_driver::run::{ExecutorCommand, NoMaster, ProgressCounters, ProgressObserver};
+use mesos_driver::{OfferRemainder, ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
 
-use super::plan::{Launch, Plan, Running, TASK_CPUS, TASK_MEM, UsableOffer};
-use super::run::{ExecutorCommand, Finished, NoMaster, WorkError};
-use super::{Answer, Job, Progress, RunState};
-use crate::driver::{Scheduler, SchedulerCalls, refuse_for};
+use super::plan::{Launch, Plan, RunningTask, TASK_CPUS, TASK_MEM, UsableOffer};
+use super::run::{Finished, WorkError};
+use super::{Job, TaskOutput};
 use crate::ledger::{Entry, Ledger};
 
-/// The run fails after so many failures of tasks or executors without a result between them.
+/// The run fails after this many task or executor failures with no result in between.
 const FAILURES_MAX: u32 = 20;
-/// The most bytes of input that a task brings with it.
+/// Maximum bytes of input sent with a task.
 const PAYLOAD_MAX: u64 = 512 * 1024;
-/// The most inputs that are read in advance.
+/// Maximum number of prefetched inputs.
 const PAYLOADS_READY_MAX: usize = 8;
-/// How often the scheduler asks for the states of its tasks. Only this finds out that a message was lost.
+/// Interval between task reconciliations, the only way to detect a lost message.
 const RECONCILIATION_INTERVAL: Duration = Duration::from_secs(15);
-/// How long declined resources are not offered again, unless the scheduler revives offers.
-const REFUSAL: Duration = Duration::from_secs(5);
+/// Offer filter duration for declined resources. Reviving offers clears it.
+const OFFER_FILTER: Duration = Duration::from_secs(5);
 
 pub(super) struct WorkScheduler<J: Job> {
     job: J,
     executor: ExecutorCommand,
     plan: Plan,
     ledger: Ledger<J::Result>,
-    progress: Box<dyn Progress>,
+    progress: Box<dyn ProgressObserver>,
     done: Option<Promise<Result<Finished<J>, WorkError>>>,
     tasks_finished: u64,
     tasks_failed: u64,
     failures_in_a_row: u32,
     n_fetching: usize,
-    suppressed: bool,
 }
 
-/// Whether to ask again for resources that were just declined.
+/// Whether to revive offers for resources that were just declined.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Revive {
-    /// A task has ended, so that an executor may have room.
+    /// A task has terminated, so an executor may have capacity.
     Yes,
     No,
 }
@@ -56,7 +55,7 @@ impl<J: Job> WorkScheduler<J> {
         job: J,
         ranges: Vec<Range<u64>>,
         executor: ExecutorCommand,
-        progress: Box<dyn Progress>,
+        progress: Box<dyn ProgressObserver>,
         done: Promise<Result<Finished<J>, WorkError>>,
     ) -> WorkScheduler<J> {
         WorkScheduler {
@@ -70,34 +69,38 @@ impl<J: Job> WorkScheduler<J> {
             tasks_failed: 0,
             failures_in_a_row: 0,
             n_fetching: 0,
-            suppressed: false,
         }
     }
 }
 
 impl<J: Job> Scheduler for WorkScheduler<J> {
+    const RECONCILIATION: Option<ReconciliationSchedule> =
+        Some(ReconciliationSchedule::every(RECONCILIATION_INTERVAL));
+
     fn registered(&mut self, calls: &mut Calls<'_, J>, id: &FrameworkId, _: &MasterInfo) {
         self.progress.note(&format!("registered as {id}"));
         self.finish_if_complete(calls);
-        calls.after(RECONCILIATION_INTERVAL, Self::reconcile_regularly);
     }
 
     fn reregistered(&mut self, calls: &mut Calls<'_, J>, _: &MasterInfo) {
         self.progress.note("reregistered with the master");
-        self.suppressed = false;
-        self.reconcile(calls);
         self.want_offers(Revive::No, calls);
     }
 
     fn disconnected(&mut self, _: &mut Calls<'_, J>) {
-        self.progress.note("the master is lost; waiting for it or the next one");
+        self.progress.note("lost the connection to the master; waiting for a leader");
     }
 
     fn no_master(&mut self, calls: &mut Calls<'_, J>, why: &str, since_start: Duration) {
         match NoMaster::after_timeout(why, since_start, calls.framework_id()) {
-            Some(no_master) => self.end(Err(no_master.into())),
-            None => self.progress.note(&format!("{why}; trying on")),
+            Some(no_master) => self.complete(Err(no_master.into())),
+            None => self.progress.note(&format!("{why}; retrying")),
         }
+    }
+
+    fn reconcile(&mut self, calls: &mut Calls<'_, J>) {
+        let running = self.plan.running().iter();
+        calls.reconcile_tasks(running.map(|(task, it)| (task.clone(), Some(it.agent.clone()))).collect());
     }
 
     fn resource_offers(&mut self, calls: &mut Calls<'_, J>, offers: Vec<Offer>) {
@@ -109,14 +112,14 @@ impl<J: Job> Scheduler for WorkScheduler<J> {
                 continue;
             }
             let tasks = launches.into_iter().map(|launch| self.task(&offer.agent, launch)).collect();
-            calls.launch(vec![offer.id], tasks, Some(refuse_for(REFUSAL)));
+            calls.launch(vec![offer.id], tasks, Some(refuse_for(OFFER_FILTER)));
         }
         if !declined.is_empty() {
-            calls.decline(declined, Some(refuse_for(REFUSAL)));
+            calls.decline(declined, Some(refuse_for(OFFER_FILTER)));
         }
-        // Without reviving: the declined offers would come back at once.
+        // Do not revive, or the declined offers would come back immediately.
         self.want_offers(Revive::No, calls);
-        self.tell_progress();
+        self.report_progress();
     }
 
     fn status_update(&mut self, calls: &mut Calls<'_, J>, status: TaskStatus) {
@@ -139,10 +142,10 @@ impl<J: Job> Scheduler for WorkScheduler<J> {
         data: &[u8],
     ) {
         match self.job.read_answer(data) {
-            Ok(Answer::Result(range, result)) => {
+            Ok(TaskOutput::Result(range, result)) => {
                 self.ledger.insert(range, result);
             }
-            Ok(Answer::NoInput) => {}
+            Ok(TaskOutput::NoInput) => {}
             Err(reason) => tracing::warn!(%executor, %reason, "ignoring an invalid partial result"),
         }
         self.proceed(Revive::No, calls);
@@ -165,7 +168,7 @@ impl<J: Job> Scheduler for WorkScheduler<J> {
     }
 
     fn error(&mut self, _: &mut Calls<'_, J>, message: &str) {
-        self.end(Err(WorkError::Refused(message.to_owned())));
+        self.complete(Err(WorkError::Refused(message.to_owned())));
     }
 }
 
@@ -192,16 +195,16 @@ impl<J: Job> WorkScheduler<J> {
     }
 
     fn task_finished(&mut self, status: &TaskStatus, calls: &mut Calls<'_, J>) {
-        let running = self.plan.ended(&status.task_id);
+        let running = self.plan.remove_task(&status.task_id);
         match self.job.read_answer(status.data()) {
-            // Also from a task that was taken for lost. The ledger counts each unit once.
-            Ok(Answer::Result(range, result)) => {
+            // Accept results even from a task presumed lost. The ledger counts each unit once.
+            Ok(TaskOutput::Result(range, result)) => {
                 if self.ledger.insert(range, result) == Entry::Counted {
                     self.failures_in_a_row = 0;
                 }
             }
-            Ok(Answer::NoInput) => {}
-            Err(reason) => self.failed(&status.task_id, &reason, calls),
+            Ok(TaskOutput::NoInput) => {}
+            Err(reason) => self.failed(&status.task_id, &reason.to_string(), calls),
         }
         if let Some(running) = running {
             self.tasks_finished += 1;
@@ -210,11 +213,13 @@ impl<J: Job> WorkScheduler<J> {
     }
 
     fn task_failed(&mut self, status: &TaskStatus, calls: &mut Calls<'_, J>) {
-        // The update is repeated, or the task was taken for lost before.
-        let Some(Running { range, agent, executor }) = self.plan.ended(&status.task_id) else { return };
+        // Ignore a duplicate update, or a task already presumed lost.
+        let Some(RunningTask { range, agent, executor }) = self.plan.remove_task(&status.task_id) else {
+            return;
+        };
         self.plan.requeue(self.ledger.missing(range));
         if status.source() == task_status::Source::Executor
-            && let Ok(Answer::NoInput) = self.job.read_answer(status.data())
+            && let Ok(TaskOutput::NoInput) = self.job.read_answer(status.data())
         {
             self.progress.note(&format!("agent {agent} cannot read the input; sending it with the tasks"));
             self.plan.needs_payload(&agent);
@@ -225,7 +230,7 @@ impl<J: Job> WorkScheduler<J> {
             message => message,
         };
         let why = format!("{}: {why}", status.state().as_str_name());
-        // An executor that ends takes all its tasks along. That counts as one failure.
+        // When an executor terminates, all its tasks fail. Count that as one failure.
         let is_new_failure =
             status.source() == task_status::Source::Executor || self.plan.executor_lost(&agent, &executor);
         match is_new_failure {
@@ -239,14 +244,14 @@ impl<J: Job> WorkScheduler<J> {
         self.failures_in_a_row += 1;
         self.progress.note(&format!("running {task} again: {why}"));
         if self.failures_in_a_row >= FAILURES_MAX {
-            self.end(Err(WorkError::Failing { n: self.failures_in_a_row, last: why.to_owned() }));
+            self.complete(Err(WorkError::Failing { n: self.failures_in_a_row, last: why.to_owned() }));
             calls.stop(false);
         }
     }
 
-    /// Runs after each event: reports progress, ends a complete run, asks for offers.
+    /// Runs after each event: reports progress, finishes a complete run, and revives or suppresses offers.
     fn proceed(&mut self, revive: Revive, calls: &mut Calls<'_, J>) {
-        self.tell_progress();
+        self.report_progress();
         self.finish_if_complete(calls);
         self.want_offers(revive, calls);
     }
@@ -254,12 +259,12 @@ impl<J: Job> WorkScheduler<J> {
     fn finish_if_complete(&mut self, calls: &mut Calls<'_, J>) {
         if self.ledger.is_complete() && self.done.is_some() {
             let ledger = std::mem::replace(&mut self.ledger, Ledger::new(0));
-            self.end(Ok(Finished { ledger, tasks_failed: self.tasks_failed }));
+            self.complete(Ok(Finished { ledger, tasks_failed: self.tasks_failed }));
             calls.stop(false);
         }
     }
 
-    fn end(&mut self, result: Result<Finished<J>, WorkError>) {
+    fn complete(&mut self, result: Result<Finished<J>, WorkError>) {
         if let Some(done) = self.done.take() {
             done.set(result);
         }
@@ -271,12 +276,10 @@ impl<J: Job> WorkScheduler<J> {
         }
         self.fetch(calls);
         let wants = self.plan.wants_offers();
-        if !wants && !self.suppressed && self.n_fetching == 0 {
-            self.suppressed = true;
-            calls.suppress(vec![]);
-        } else if wants && (self.suppressed || revive == Revive::Yes && self.plan.is_running_low()) {
-            self.suppressed = false;
+        if wants && revive == Revive::Yes && self.plan.is_running_low() {
             calls.revive(vec![]);
+        } else if wants || self.n_fetching == 0 {
+            calls.set_wants_offers(wants);
         }
     }
 
@@ -292,11 +295,10 @@ impl<J: Job> WorkScheduler<J> {
                 match payload {
                     Ok(payload) => {
                         scheduler.plan.fetched(range, payload);
-                        scheduler.suppressed = false;
                         calls.revive(vec![]);
                     }
                     Err(error) => {
-                        scheduler.end(Err(WorkError::Input(error)));
+                        scheduler.complete(Err(WorkError::Input(error)));
                         calls.stop(false);
                     }
                 }
@@ -304,22 +306,9 @@ impl<J: Job> WorkScheduler<J> {
         }
     }
 
-    fn reconcile_regularly(&mut self, calls: &mut Calls<'_, J>) {
-        self.reconcile(calls);
-        calls.after(RECONCILIATION_INTERVAL, Self::reconcile_regularly);
-    }
-
-    fn reconcile(&mut self, calls: &mut Calls<'_, J>) {
-        let running = self.plan.running().iter();
-        let tasks: Vec<_> = running.map(|(task, it)| (task.clone(), Some(it.agent.clone()))).collect();
-        if !tasks.is_empty() {
-            calls.reconcile(tasks);
-        }
-    }
-
-    fn tell_progress(&mut self) {
+    fn report_progress(&mut self) {
         if self.done.is_some() {
-            self.progress.changed(&RunState {
+            self.progress.changed(&ProgressCounters {
                 done: self.ledger.covered(),
                 total: self.ledger.length(),
                 executors: self.plan.n_executors(),
@@ -333,7 +322,7 @@ impl<J: Job> WorkScheduler<J> {
 
 /// Tasks of this framework use neither reserved nor revocable resources.
 fn usable(offer: &Offer) -> UsableOffer {
-    let resources = Resources::try_from(&offer.resources).unwrap_or_default().unreserved().non_revocable();
+    let resources = OfferRemainder::new(offer).resources().unreserved();
     UsableOffer {
         id: offer.id.clone(),
         agent: offer.agent_id.clone(),
@@ -345,8 +334,8 @@ fn usable(offer: &Offer) -> UsableOffer {
 fn scalars(cpus_thousandths: u64, mem_megabytes: u64) -> Vec<Resource> {
     let scalar = |name: &str, value: f64| Resource {
         name: name.to_owned(),
-        r#type: api::v1::value::Type::Scalar as i32,
-        scalar: Some(api::v1::value::Scalar { value }),
+        r#type: mesos_api::v1::value::Type::Scalar as i32,
+        scalar: Some(mesos_api::v1::value::Scalar { value }),
         ..Default::default()
     };
     vec![scalar("cpus", cpus_thousandths as f64 / 1000.0), scalar("mem", mem_megabytes as f64)]

@@ -5,38 +5,39 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 
-use api::internal::*;
-use api::resources::Resources;
-use api::v0::scheduler::{Call, call};
-use api::v1::{
+use libprocess::{Context, Id, Node, Pid, Process, Upid};
+use mesos_api::internal::*;
+use mesos_api::resources::Resources;
+use mesos_api::v0::scheduler::{Call, call};
+use mesos_api::v1::{
     AgentId, ExecutorId, ExecutorInfo, FrameworkInfo, MasterInfo, Offer, OfferId, TaskId, TaskInfo,
     TaskState, TaskStatus, task_status,
 };
-use libprocess::{Context, Id, Node, Pid, Process, Upid};
+use mesos_driver::run::ExecutorCommand;
+use mesos_driver::{ExecutorEnvironment, ExecutorProcess};
 
+use super::Work;
 use super::executor::WorkExecutor;
-use super::{ExecutorCommand, Work};
-use crate::driver::{ExecutorEnvironment, ExecutorProcess};
 
-/// The faults of a cluster. Tasks are numbered from 1 in the order of their launch.
+/// The faults to inject. Tasks are numbered from 1 in launch order.
 #[derive(Clone, Default)]
-pub(crate) struct Faults {
+pub struct Faults {
     /// These tasks never reach their executors.
-    pub(crate) lose_tasks: BTreeSet<usize>,
+    pub lose_tasks: BTreeSet<usize>,
     /// The launch of these tasks kills their executor and all its tasks.
-    pub(crate) kill_executor: BTreeSet<usize>,
+    pub kill_executor: BTreeSet<usize>,
     /// The launch of this task kills its agent. A new agent registers.
-    pub(crate) lose_agent: Option<usize>,
+    pub lose_agent: Option<usize>,
     /// Each status update arrives twice.
-    pub(crate) repeat_updates: bool,
+    pub repeat_updates: bool,
     /// Partial results are lost.
-    pub(crate) lose_partial_results: bool,
+    pub lose_partial_results: bool,
     /// Every task fails.
-    pub(crate) fail_all: bool,
+    pub fail_all: bool,
 }
 
 /// A master, and agents with two cpus each.
-pub(crate) struct FakeCluster<W> {
+pub struct FakeCluster<W> {
     faults: Faults,
     framework: Option<Upid>,
     suppressed: bool,
@@ -44,9 +45,12 @@ pub(crate) struct FakeCluster<W> {
     offers: BTreeMap<OfferId, AgentId>,
     n_offers: usize,
     n_agents: usize,
-    pub(crate) n_launched: usize,
-    pub(crate) torn_down: bool,
-    pub(crate) payloads: bool,
+    /// The number of tasks launched so far.
+    pub n_launched: usize,
+    /// Whether the framework has sent `TEARDOWN`.
+    pub torn_down: bool,
+    /// Whether any task carried more than 10,000 bytes of data.
+    pub payloads: bool,
     work: PhantomData<fn() -> W>,
 }
 
@@ -64,7 +68,11 @@ struct RunningExecutor {
     tasks: BTreeMap<TaskId, TaskInfo>,
 }
 
-pub(crate) fn start<W: Work>(n_agents: usize, faults: Faults) -> (Node, Pid<FakeCluster<W>>) {
+/// Starts a local node with a fake master and `n_agents` agents.
+///
+/// # Panics
+/// If the node or the process cannot start.
+pub fn start<W: Work>(n_agents: usize, faults: Faults) -> (Node, Pid<FakeCluster<W>>) {
     let node = Node::local().unwrap();
     let mut cluster = FakeCluster {
         faults,
@@ -84,7 +92,8 @@ pub(crate) fn start<W: Work>(n_agents: usize, faults: Faults) -> (Node, Pid<Fake
     (node, pid)
 }
 
-pub(crate) fn no_program() -> ExecutorCommand {
+/// Returns a placeholder command. The fake cluster runs executors in this process.
+pub fn no_program() -> ExecutorCommand {
     ExecutorCommand { program: "/bin/true".into(), arguments: vec![] }
 }
 
@@ -113,12 +122,12 @@ impl<W: Work> FakeCluster<W> {
             }
             call::Type::Accept => {
                 let accept = call.accept.unwrap();
-                self.take_back(&accept.offer_ids);
+                self.recover_offers(&accept.offer_ids);
                 let tasks = accept.operations.into_iter().flat_map(|it| it.launch.unwrap().task_infos);
                 tasks.for_each(|task| self.launch(task, ctx));
                 self.offer(ctx);
             }
-            call::Type::Decline => self.take_back(&call.decline.unwrap().offer_ids),
+            call::Type::Decline => self.recover_offers(&call.decline.unwrap().offer_ids),
             call::Type::Suppress => self.suppressed = true,
             call::Type::Revive => {
                 self.suppressed = false;
@@ -164,7 +173,7 @@ impl<W: Work> FakeCluster<W> {
         }
     }
 
-    fn take_back(&mut self, offers: &[OfferId]) {
+    fn recover_offers(&mut self, offers: &[OfferId]) {
         for offer in offers {
             let agent = self.offers.remove(offer).expect("the offer is outstanding");
             if let Some(agent) = self.agents.get_mut(&agent) {

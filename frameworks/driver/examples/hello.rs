@@ -1,17 +1,17 @@
-//! A complete framework: launches five tasks that say hello, and ends.
+//! A complete framework that launches five tasks, each of which says hello, and then exits.
 //!
 //! `hello m1:5050,m2:5050,m3:5050` starts the scheduler. Agents start the same program as the executor.
 
 use std::process::ExitCode;
 use std::time::Duration;
 
-use api::resources::Resources;
-use api::v1::{
+use mesos_api::resources::Resources;
+use mesos_api::v1::{
     CommandInfo, ExecutorInfo, FrameworkId, FrameworkInfo, MasterInfo, Offer, TaskInfo, TaskState, TaskStatus,
 };
-use frameworks::driver::{
-    Executor, ExecutorCalls, ExecutorDriver, Masters, Outcome, Scheduler, SchedulerCalls, SchedulerDriver,
-    node_facing,
+use mesos_driver::{
+    Executor, ExecutorCalls, ExecutorDriver, Masters, OfferRemainder, Outcome, Scheduler, SchedulerCalls,
+    SchedulerDriver, bind_node_for,
 };
 
 /// The resources of one task.
@@ -32,12 +32,10 @@ impl Scheduler for Hello {
     fn resource_offers(&mut self, calls: &mut SchedulerCalls<'_, Self>, offers: Vec<Offer>) {
         for offer in offers {
             let needed = Resources::parse(TASK, "*").unwrap_or_default();
-            let offered = Resources::try_from(&offer.resources).unwrap_or_default();
             if self.n_launched < self.n_tasks
-                && offered.cpus() >= needed.cpus()
-                && offered.mem() >= needed.mem()
+                && let Some(resources) = OfferRemainder::new(&offer).take(&needed)
             {
-                let task = self.next_task(&offer, &needed);
+                let task = self.next_task(&offer, &resources);
                 calls.launch(vec![offer.id], vec![task], None);
             } else {
                 calls.decline(vec![offer.id], None);
@@ -59,13 +57,13 @@ impl Scheduler for Hello {
 }
 
 impl Hello {
-    fn next_task(&mut self, offer: &Offer, needed: &Resources) -> TaskInfo {
+    fn next_task(&mut self, offer: &Offer, resources: &Resources) -> TaskInfo {
         self.n_launched += 1;
         TaskInfo {
             name: "hello".to_owned(),
             task_id: format!("hello-{}", self.n_launched).into(),
             agent_id: offer.agent_id.clone(),
-            resources: needed.to_messages(),
+            resources: resources.to_messages(),
             // On one agent, all tasks with this executor id run in one process.
             executor: Some(ExecutorInfo {
                 executor_id: "hello".into(),
@@ -119,9 +117,9 @@ fn run(arguments: &[String]) -> Result<Outcome, Box<dyn std::error::Error>> {
             let framework =
                 FrameworkInfo { user: "root".to_owned(), name: "hello".to_owned(), ..Default::default() };
             let masters: Masters = masters.parse()?;
-            let node = node_facing(&masters)?;
+            let node = bind_node_for(&masters)?;
             let outcome = SchedulerDriver::start(&node, scheduler, framework, masters)?.join();
-            // Sends the last messages to the master.
+            // Flush the last messages to the master.
             node.shutdown().wait(Duration::from_secs(1))?;
             Ok(outcome)
         }

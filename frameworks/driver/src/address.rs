@@ -2,24 +2,24 @@
 
 use std::net::{IpAddr, UdpSocket};
 
-use detector::{Masters, UnresolvedMasters};
 use libprocess::{Address, EnvironmentError, Node, NodeBuilder, Tls};
+use mesos_detector::{Masters, UnresolvedMasters};
 
-/// Why [`node_facing`] could not start a node.
+/// An error from [`bind_node_for`] and related functions.
 #[derive(Debug, thiserror::Error)]
-pub enum FacingError {
-    /// No master's address is known.
+pub enum BindError {
+    /// None of the masters' addresses could be resolved.
     #[error(transparent)]
     Masters(#[from] UnresolvedMasters),
-    /// The system has no route.
+    /// There is no route to the master.
     #[error("this machine has no route to the master at {master}")]
     NoRoute {
         /// The address of the master.
         master: Address,
-        /// The error of the system.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// A variable `LIBPROCESS_SSL_…` is invalid.
+    /// A `LIBPROCESS_*` environment variable is invalid.
     #[error(transparent)]
     Environment(#[from] EnvironmentError),
     /// See [`StartError`](libprocess::StartError).
@@ -27,43 +27,60 @@ pub enum FacingError {
     Start(#[from] libprocess::StartError),
 }
 
-/// Starts a node that the masters can reach. It listens on a free port of the network interface with a route to the
-/// first master that has an address, or at the address in `LIBPROCESS_IP`. Blocks while host names are looked up. It uses
-/// TLS if the variables `LIBPROCESS_SSL_…` say so.
-pub fn node_facing(masters: &Masters) -> Result<Node, FacingError> {
-    node_facing_with(masters, Node::builder().tls(Tls::from_env()?))
+/// Starts a node that the masters can reach. It listens on a free port at `LIBPROCESS_IP`, or else on the
+/// interface that routes to the first resolvable master. TLS is configured from the `LIBPROCESS_SSL_*`
+/// variables. Blocks on DNS lookups.
+///
+/// # Errors
+///
+/// Fails if no master resolves or is routable, a variable is invalid, or the node cannot start.
+pub fn bind_node_for(masters: &Masters) -> Result<Node, BindError> {
+    bind_node_with(masters, Node::builder().tls(Tls::from_env()?))
 }
 
-/// [`node_facing`], with a node that is configured except for its address.
-pub fn node_facing_with(masters: &Masters, node: NodeBuilder) -> Result<Node, FacingError> {
+/// Like [`bind_node_for`], but with a caller-supplied builder, of which only the listen address is set.
+///
+/// # Errors
+///
+/// Fails if no master resolves or is routable, or the node cannot start.
+pub fn bind_node_with(masters: &Masters, node: NodeBuilder) -> Result<Node, BindError> {
     Ok(node.listen(Address::new(address_for(masters)?, 0).to_string()).start()?)
 }
 
-/// The address at which the masters can reach this machine: that in `LIBPROCESS_IP`, or that of the network interface with the
-/// route to them. Blocks while host names are looked up.
-pub fn address_for(masters: &Masters) -> Result<IpAddr, FacingError> {
+/// Returns the local IP address that the masters can reach: `LIBPROCESS_IP`, or else the address of the
+/// interface that routes to them. Blocks on DNS lookups.
+///
+/// # Errors
+///
+/// Fails if no master resolves or is routable.
+pub fn address_for(masters: &Masters) -> Result<IpAddr, BindError> {
     let configured = std::env::var("LIBPROCESS_IP").ok().and_then(|ip| ip.parse().ok());
     if let Some(ip) = configured {
         return Ok(ip);
     }
     let master = masters.first_address()?;
-    address_facing(master).map_err(|source| FacingError::NoRoute { master, source })
+    address_facing(master).map_err(|source| BindError::NoRoute { master, source })
 }
 
-/// [`node_facing`], configured by all variables `LIBPROCESS_…`: also with a fixed port, and an address to advertise.
-pub fn node_from_env(masters: &Masters) -> Result<Node, FacingError> {
+/// Like [`bind_node_for`], but honors all `LIBPROCESS_*` variables, including a fixed port and an advertised
+/// address.
+///
+/// # Errors
+///
+/// See [`bind_node_for`].
+pub fn node_from_env(masters: &Masters) -> Result<Node, BindError> {
     let node = NodeBuilder::from_env()?;
     if std::env::var_os("LIBPROCESS_IP").is_some() {
         return Ok(node.start()?);
     }
-    // `from_env` has checked it.
+    // `from_env` has already validated the port.
     let port = std::env::var("LIBPROCESS_PORT").ok().and_then(|port| port.trim().parse().ok()).unwrap_or(0);
     let master = masters.first_address()?;
-    let ip = address_facing(master).map_err(|source| FacingError::NoRoute { master, source })?;
+    let ip = address_facing(master).map_err(|source| BindError::NoRoute { master, source })?;
     Ok(node.listen(Address::new(ip, port).to_string()).start()?)
 }
 
-/// The address of the network interface with the route to `peer`. Sends nothing.
+/// Returns the local address that routes to `peer`. Connecting a UDP socket sends no packets.
 pub(super) fn address_facing(peer: Address) -> std::io::Result<IpAddr> {
     let any: Address = match peer {
         Address::V4(_) => ([0, 0, 0, 0], 0).into(),

@@ -4,26 +4,36 @@
 //! registers, reregisters when the connection is lost, acknowledges status updates, and keeps an executor's updates
 //! until the agent has stored them.
 //!
+//! TLS needs the cargo feature `tls`, which is off by default. Without it, [`bind_node_for`] and [`node_from_env`] return an
+//! error if a `LIBPROCESS_SSL_*` variable asks for TLS.
+//!
 //! A complete framework, scheduler and executor in one program:
 //!
-//! ```ignore
-#![doc = include_str!("../../examples/hello.rs")]
+//! ```no_run
+#![doc = include_str!("../examples/hello.rs")]
 //! ```
 
 mod address;
 mod backoff;
 mod executor;
+mod fit;
 mod outcome;
+pub mod run;
 mod scheduler;
+pub mod state;
+pub mod store;
+mod user;
 
-pub use address::{FacingError, address_for, node_facing, node_facing_with, node_from_env};
-pub use detector::Masters;
+pub use address::{BindError, address_for, bind_node_for, bind_node_with, node_from_env};
 pub use executor::{
     EnvironmentError, Executor, ExecutorCalls, ExecutorDriver, ExecutorEnvironment, ExecutorError,
     ExecutorProcess, InvalidUpdate,
 };
+pub use fit::OfferRemainder;
+pub use mesos_detector::Masters;
 pub use outcome::Outcome;
 pub use scheduler::{
-    InvalidFramework, Scheduler, SchedulerCalls, SchedulerDriver, SchedulerOptions, SchedulerProcess, ids_of,
-    refuse_for,
+    InvalidFramework, ReconciliationSchedule, Scheduler, SchedulerCalls, SchedulerDriver, SchedulerOptions,
+    SchedulerProcess, ids_of, refuse_for,
 };
+pub use user::user;

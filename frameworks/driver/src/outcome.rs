@@ -6,47 +6,47 @@ use std::time::Duration;
 
 use libprocess::Future;
 
-/// Why a driver ended.
+/// How a driver terminated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The driver was stopped.
     Stopped,
-    /// The driver was aborted, or gave up for this reason.
+    /// The driver was aborted, by the caller or after an error, with an optional reason.
     Aborted(Option<String>),
 }
 
-/// Waits for the end of a driver.
-pub(super) struct Ending {
+/// Blocks threads until a driver terminates.
+pub(super) struct OutcomeReceiver {
     receiver: Mutex<Receiver<Outcome>>,
 }
 
-impl Ending {
-    pub(super) fn of(outcome: Future<Outcome>) -> Ending {
+impl OutcomeReceiver {
+    pub(super) fn of(outcome: Future<Outcome>) -> OutcomeReceiver {
         let (sender, receiver) = channel();
         outcome.settled(move |outcome| {
             // Fails only when the driver's handle was dropped.
-            let _ = sender.send(outcome.unwrap_or_else(|_| process_ended()));
+            let _ = sender.send(outcome.unwrap_or_else(|_| actor_terminated()));
         });
-        Ending { receiver: Mutex::new(receiver) }
+        OutcomeReceiver { receiver: Mutex::new(receiver) }
     }
 
-    /// Blocks until the end.
+    /// Blocks until the driver terminates.
     pub(super) fn wait(&self) -> Outcome {
         let receiver = self.receiver.lock().unwrap_or_else(PoisonError::into_inner);
-        receiver.recv().unwrap_or_else(|_| process_ended())
+        receiver.recv().unwrap_or_else(|_| actor_terminated())
     }
 
-    /// Blocks until the end or the timeout.
+    /// Blocks until the driver terminates or the timeout expires.
     pub(super) fn wait_for(&self, timeout: Duration) -> Option<Outcome> {
         let receiver = self.receiver.lock().unwrap_or_else(PoisonError::into_inner);
         match receiver.recv_timeout(timeout) {
             Ok(outcome) => Some(outcome),
             Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => Some(process_ended()),
+            Err(RecvTimeoutError::Disconnected) => Some(actor_terminated()),
         }
     }
 }
 
-fn process_ended() -> Outcome {
-    Outcome::Aborted(Some("the driver's process has ended".to_owned()))
+pub(super) fn actor_terminated() -> Outcome {
+    Outcome::Aborted(Some("the driver's actor terminated".to_owned()))
 }

@@ -1,26 +1,20 @@
-//! Runs a job on a cluster and waits for its result.
+//! Runs a scheduler to completion from a blocking program, with cancellation and progress reports.
 
 use std::io;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-use api::v1::{CommandInfo, FrameworkId, FrameworkInfo};
-use auth::Account;
-use detector::Masters;
-use libprocess::{Future, Node, Promise, SpawnError};
+use libprocess::Future;
+use mesos_api::v1::{CommandInfo, FrameworkId};
 
-use super::scheduler::WorkScheduler;
-use super::{Job, Progress};
-use crate::driver::{Scheduler, SchedulerDriver, SchedulerOptions};
-use crate::ledger::Ledger;
+use crate::{Scheduler, SchedulerDriver};
 
 /// How often a run checks whether it was cancelled.
 const CANCEL_POLL: Duration = Duration::from_millis(20);
-/// The time that a driver has to end.
+/// How long to wait for a driver to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The command with which agents start the executor.
@@ -33,12 +27,18 @@ pub struct ExecutorCommand {
 }
 
 impl ExecutorCommand {
-    /// This program, with an argument that makes it the executor.
+    /// Returns a command that runs the current executable with `argument`, which must select its executor
+    /// mode.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the path of the current executable cannot be determined.
     pub fn this_program(argument: &str) -> io::Result<ExecutorCommand> {
         Ok(ExecutorCommand { program: std::env::current_exe()?, arguments: vec![argument.to_owned()] })
     }
 
-    pub(crate) fn to_command_info(&self) -> CommandInfo {
+    /// Returns a `CommandInfo` that runs the program without a shell, with its path as `argv[0]`.
+    pub fn to_command_info(&self) -> CommandInfo {
         let program = path_text(&self.program);
         let mut arguments = vec![program.clone()];
         arguments.extend(self.arguments.iter().cloned());
@@ -50,12 +50,12 @@ fn path_text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
-/// Cancels a run from another thread.
+/// A cancellation token for stopping a run from another thread.
 #[derive(Clone, Debug, Default)]
 pub struct Cancel(Arc<AtomicBool>);
 
 impl Cancel {
-    /// A new one, not cancelled.
+    /// Creates a token that is not cancelled.
     pub fn new() -> Cancel {
         Cancel::default()
     }
@@ -71,18 +71,18 @@ impl Cancel {
     }
 }
 
-/// How long a run waits until a master has registered the framework.
+/// Timeout for the framework's first registration.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// No master has registered the framework, because none answers or leads.
+/// The framework could not register, because no master is reachable or leading.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct NoMaster(String);
 
 impl NoMaster {
-    /// The error of a run that has waited too long. `None` while it should wait on: always, once the framework was
-    /// registered, because it may have tasks.
-    pub(crate) fn after_timeout(
+    /// Returns the error once the registration timeout has expired. A framework that has been registered
+    /// never times out, because it may have running tasks.
+    pub fn after_timeout(
         why: &str,
         since_start: Duration,
         framework: Option<&FrameworkId>,
@@ -91,78 +91,45 @@ impl NoMaster {
     }
 }
 
-/// Why a run has no result.
-#[derive(Debug, thiserror::Error)]
-pub enum WorkError {
-    /// The run was cancelled.
-    #[error("cancelled")]
-    Cancelled,
-    /// See [`NoMaster`].
-    #[error("gave up waiting for a master")]
-    NoMaster(#[from] NoMaster),
-    /// The master refused the framework.
-    #[error("the master refuses the framework: {0}")]
-    Refused(String),
-    /// Too many tasks failed one after the other.
-    #[error("{n} tasks failed one after the other; the last one: {last}")]
-    Failing {
-        /// The number of tasks.
-        n: u32,
-        /// Why the last one failed.
-        last: String,
-    },
-    /// The input could not be read.
-    #[error("could not read the input")]
-    Input(#[source] io::Error),
-    /// See [`SpawnError`].
-    #[error(transparent)]
-    Spawn(#[from] SpawnError),
-    /// The scheduler ended without a result.
-    #[error("the scheduler ended unexpectedly")]
-    Ended,
+/// Why a master rejected a framework's identity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AuthFailure {
+    /// The principal is unknown, or the secret is wrong.
+    InvalidCredentials,
+    /// The master requires authentication, and the driver has no account.
+    NotAuthenticated,
 }
 
-/// The result of a run.
-pub(crate) struct Finished<J: Job> {
-    pub(crate) ledger: Ledger<J::Result>,
-    /// Tasks that were lost or failed, and ran again.
-    pub(crate) tasks_failed: u64,
+impl AuthFailure {
+    /// Classifies the message of [`Scheduler::error`]. Apache's `FrameworkErrorMessage` has no code, so its fixed text
+    /// (`Master::validateFrameworkAuthentication` in `src/master/master.cpp`) is recognized here, and nowhere else.
+    pub fn from_message(message: &str) -> Option<AuthFailure> {
+        if message == mesos_auth::cram_md5::AuthenticationError::Wrong.to_string() {
+            return Some(AuthFailure::InvalidCredentials);
+        }
+        message.contains("is not authenticated").then_some(AuthFailure::NotAuthenticated)
+    }
 }
 
-/// The cluster that runs a job.
-pub(crate) struct Cluster<'a> {
-    /// The masters must be able to reach it.
-    pub(crate) node: &'a Node,
-    pub(crate) masters: Masters,
-    /// The framework's account there.
-    pub(crate) account: Option<Account>,
+/// The errors that [`wait_for_result`] returns if the scheduler delivers no result.
+#[derive(Debug)]
+pub struct WaitErrors<E> {
+    /// Returned if the scheduler terminates without a result.
+    pub terminated: E,
+    /// Returned if the run is cancelled.
+    pub cancelled: E,
 }
 
-/// Computes `job` on a cluster, with a task for each of `ranges`. Blocks until the result is complete.
-pub(crate) fn run<J: Job>(
-    cluster: Cluster<'_>,
-    job: J,
-    ranges: Vec<Range<u64>>,
-    executor: ExecutorCommand,
-    progress: Box<dyn Progress>,
-    cancel: &Cancel,
-) -> Result<Finished<J>, WorkError> {
-    let framework = FrameworkInfo { user: crate::user(), name: job.name().to_owned(), ..Default::default() };
-    let (promise, future) = Promise::new();
-    let scheduler = WorkScheduler::new(job, ranges, executor, progress, promise);
-    let Cluster { node, masters, account } = cluster;
-    let options = SchedulerOptions { account, ..SchedulerOptions::default() };
-    let driver = SchedulerDriver::start_with(node, scheduler, framework, masters, options)?;
-    finish(driver, future, cancel, [WorkError::Ended, WorkError::Cancelled])
-}
-
-/// Waits for the result of a scheduler, and ends its driver. The errors are for a scheduler that ends without a result, and for a run that
-/// was cancelled.
-pub(crate) fn finish<S: Scheduler, T: Send + 'static, E: Send + 'static>(
+/// Waits for a scheduler's result, then stops its driver.
+///
+/// # Errors
+///
+/// Returns the scheduler's own error, or one of `errors`.
+pub fn wait_for_result<S: Scheduler, T: Send + 'static, E: Send + 'static>(
     driver: SchedulerDriver<S>,
     result: Future<Result<T, E>>,
     cancel: &Cancel,
-    [ended, cancelled]: [E; 2],
+    errors: WaitErrors<E>,
 ) -> Result<T, E> {
     let (sender, receiver) = channel();
     // Fails only when the run was cancelled.
@@ -170,14 +137,47 @@ pub(crate) fn finish<S: Scheduler, T: Send + 'static, E: Send + 'static>(
     let result = loop {
         match receiver.recv_timeout(CANCEL_POLL) {
             Ok(Ok(result)) => break result,
-            Ok(Err(_)) | Err(RecvTimeoutError::Disconnected) => break Err(ended),
-            Err(RecvTimeoutError::Timeout) if cancel.is_cancelled() => break Err(cancelled),
+            Ok(Err(_)) | Err(RecvTimeoutError::Disconnected) => break Err(errors.terminated),
+            Err(RecvTimeoutError::Timeout) if cancel.is_cancelled() => break Err(errors.cancelled),
             Err(RecvTimeoutError::Timeout) => {}
         }
     };
     driver.stop(false);
-    if driver.gone().wait(STOP_TIMEOUT).is_err() {
-        tracing::warn!("the driver did not end in time");
+    if driver.terminated().wait(STOP_TIMEOUT).is_err() {
+        tracing::warn!("the driver did not stop in time");
     }
     result
+}
+
+/// Receives progress reports from a run. The methods run on the scheduler's actor and must not block.
+pub trait ProgressObserver: Send + 'static {
+    /// Called with the latest progress counters.
+    fn changed(&mut self, state: &ProgressCounters);
+
+    /// Called with a message for the user.
+    fn note(&mut self, text: &str) {
+        let _ = text;
+    }
+}
+
+/// Ignores the progress.
+impl ProgressObserver for () {
+    fn changed(&mut self, _: &ProgressCounters) {}
+}
+
+/// The progress of a run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ProgressCounters {
+    /// Units with a result: points, or bytes of a file.
+    pub done: u64,
+    /// Total number of units.
+    pub total: u64,
+    /// Running executors.
+    pub executors: usize,
+    /// Tasks that were launched and have not terminated.
+    pub tasks_running: usize,
+    /// Tasks that have finished.
+    pub tasks_finished: u64,
+    /// Tasks that were lost or failed. Their ranges are retried.
+    pub tasks_failed: u64,
 }

@@ -1,20 +1,21 @@
-//! Keeps variables of a framework in ZooKeeper, as the `ZooKeeperState` of Apache Mesos does: a framework that moves here finds what it has
-//! stored.
+//! Stores framework variables in ZooKeeper, in the format of Apache Mesos's `ZooKeeperState`, so that a
+//! migrated framework finds its existing state.
 
 use std::time::Duration;
 
-use detector::zookeeper::{Address, Error, InvalidAddress, Session};
+use mesos_detector::zookeeper::{Address, Error, InvalidAddress, Session};
 use prost::Message;
 
-/// A server of ZooKeeper closes the connection of a client that sends more than 1 MiB.
+/// A ZooKeeper server closes the connection of a client that sends more than 1 MiB.
 const VALUE_MAX: usize = 1_000_000;
 
-/// A variable as it was read or stored. Of two programs that change the same one, the second fails to store it.
+/// A snapshot of a variable. Writes are compare-and-set: if two writers start from the same snapshot, the
+/// second one fails.
 #[derive(Clone, PartialEq, Message)]
 pub struct Variable {
     #[prost(string, required, tag = "1")]
     name: String,
-    /// Each change has another.
+    /// Regenerated on every write.
     #[prost(bytes = "vec", required, tag = "2")]
     uuid: Vec<u8>,
     #[prost(bytes = "vec", required, tag = "3")]
@@ -22,19 +23,19 @@ pub struct Variable {
 }
 
 impl Variable {
-    /// Empty if it was never stored.
+    /// Returns the value, which is empty if the variable has never been stored.
     pub fn value(&self) -> &[u8] {
         &self.value
     }
 
-    /// The same variable with another value, which is not stored yet.
+    /// Returns this variable with a new value, without storing it.
     pub fn with(self, value: Vec<u8>) -> Variable {
         Variable { value, ..self }
     }
 }
 
-/// Why a variable could not be read or stored.
-#[allow(missing_docs)] // The texts describe it.
+/// An error reading or writing a variable.
+#[allow(missing_docs)] // The error messages document the variants.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
     #[error(transparent)]
@@ -43,11 +44,11 @@ pub enum StateError {
     Name(String),
     #[error("the value of `{name}` has {size} bytes; ZooKeeper stores at most {VALUE_MAX}")]
     TooLarge { name: String, size: usize },
-    #[error("what ZooKeeper has at `{path}` is no variable")]
+    #[error("the znode `{path}` does not hold a variable")]
     Malformed { path: String, source: prost::DecodeError },
 }
 
-/// The variables below a path. Its methods block.
+/// The variables under a ZooKeeper path. All methods block.
 pub struct ZooKeeperState {
     address: Address,
     timeout: Duration,
@@ -55,10 +56,12 @@ pub struct ZooKeeperState {
 }
 
 impl ZooKeeperState {
-    /// `servers` is a list such as `z1:2181,z2:2181`. An account is `user:password`: only that may change the variables then.
+    /// Creates a client, which connects on first use. `servers` is a list such as `z1:2181,z2:2181`. If
+    /// `account` (`user:password`) is given, only that account may change the variables.
     ///
     /// # Errors
-    /// See [`InvalidAddress`].
+    ///
+    /// Returns [`InvalidAddress`] if the arguments do not form a valid `zk://` URL.
     pub fn new(
         servers: &str,
         path: &str,
@@ -70,13 +73,24 @@ impl ZooKeeperState {
         Ok(ZooKeeperState { address, timeout, session: None })
     }
 
-    /// Reads a variable. One that was never stored is empty.
+    /// Reads a variable. A variable that has never been stored has an empty value.
+    ///
+    /// # Errors
+    ///
+    /// `Name` if the name is invalid, `Malformed` if the znode does not hold a variable, and `ZooKeeper` if
+    /// the request fails.
     pub fn fetch(&mut self, name: &str) -> Result<Variable, StateError> {
         let found = self.find(name)?.map(|(variable, _)| variable);
         Ok(found.unwrap_or_else(|| Variable { name: name.to_owned(), uuid: new_uuid(), value: vec![] }))
     }
 
-    /// Stores a variable that was read before. `None` if it was changed since.
+    /// Compare-and-set: stores a previously fetched variable and returns its new snapshot, or `None` if it
+    /// has changed since.
+    ///
+    /// # Errors
+    ///
+    /// `TooLarge` if the value exceeds 1,000,000 bytes, or any error of `fetch`. After a `ZooKeeper` error
+    /// the write may have been applied.
     pub fn store(&mut self, variable: &Variable) -> Result<Option<Variable>, StateError> {
         let Variable { name, uuid, value } = variable;
         if value.len() > VALUE_MAX {
@@ -86,43 +100,53 @@ impl ZooKeeperState {
         let next = Variable { uuid: new_uuid(), ..variable.clone() };
         let bytes = next.encode_to_vec();
         let stored = match self.find(name)? {
-            None => self.ask(|session| session.create_with(&path, &bytes))?,
+            None => self.with_session(|session| session.create_with(&path, &bytes))?,
             Some((current, version)) if current.uuid == *uuid => {
-                self.ask(|session| session.replace(&path, &bytes, version))?
+                self.with_session(|session| session.replace(&path, &bytes, version))?
             }
             Some(_) => false,
         };
-        // If the connection was lost meanwhile, the first attempt may have stored it.
+        // If the connection was lost, the first attempt may have succeeded even though the retry failed.
         let stored = stored || self.find(name)?.is_some_and(|(current, _)| current.uuid == next.uuid);
         Ok(stored.then_some(next))
     }
 
-    /// Removes a variable that was read before. False if it was changed since, or is gone.
+    /// Deletes a previously fetched variable. Returns false if it has changed since or no longer exists.
+    ///
+    /// # Errors
+    ///
+    /// The same errors as `fetch`.
     pub fn expunge(&mut self, variable: &Variable) -> Result<bool, StateError> {
         let path = self.path(&variable.name)?;
         match self.find(&variable.name)? {
             Some((current, version)) if current.uuid == variable.uuid => {
-                Ok(self.ask(|session| session.delete_version(&path, version))?)
+                Ok(self.with_session(|session| session.delete_version(&path, version))?)
             }
             _ => Ok(false),
         }
     }
 
-    /// The names of all variables.
+    /// Returns the names of all variables.
+    ///
+    /// # Errors
+    ///
+    /// `ZooKeeper` if the request fails.
     pub fn names(&mut self) -> Result<Vec<String>, StateError> {
         let path = self.address.path().to_owned();
-        Ok(self.ask(|session| session.children(&path))?.unwrap_or_default())
+        Ok(self.with_session(|session| session.children(&path))?.unwrap_or_default())
     }
 
-    /// Ends the session. The next request opens another.
+    /// Closes the session. The next request opens a new one.
     pub fn disconnect(&mut self) {
         self.session = None;
     }
 
-    /// A variable, and how often its path was changed.
+    /// Returns a variable and its znode version.
     fn find(&mut self, name: &str) -> Result<Option<(Variable, i32)>, StateError> {
         let path = self.path(name)?;
-        let Some((bytes, version)) = self.ask(|session| session.versioned(&path))? else { return Ok(None) };
+        let Some((bytes, version)) = self.with_session(|session| session.versioned(&path))? else {
+            return Ok(None);
+        };
         match Variable::decode(&*bytes) {
             Ok(variable) => Ok(Some((variable, version))),
             Err(source) => Err(StateError::Malformed { path, source }),
@@ -136,8 +160,11 @@ impl ZooKeeperState {
         }
     }
 
-    /// Asks again on a new connection if the old one is lost.
-    fn ask<T>(&mut self, mut request: impl FnMut(&mut Session) -> Result<T, Error>) -> Result<T, Error> {
+    /// Runs `request`, and retries once on a new session if the existing connection was lost.
+    fn with_session<T>(
+        &mut self,
+        mut request: impl FnMut(&mut Session) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         if let Some(session) = &mut self.session {
             match request(session) {
                 Err(Error::Lost { .. }) => self.session = None,

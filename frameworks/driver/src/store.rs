@@ -1,28 +1,30 @@
-//! Keeps the state of a framework with the masters, over HTTP. See [`api::store`].
+//! An HTTP client for the masters' framework store. See [`mesos_api::store`].
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::store::{Change, Changed, List, Query, Store, StoreError, Version};
-use auth::Account;
-use detector::{Follower, Leader, Masters};
 use libprocess::http::{Body, HeaderValue, Method, Outgoing, Response, StatusCode, header};
 use libprocess::{Context, Future, Node, Pid, Process, SpawnError, Upid};
+use mesos_api::store::{List, Query, Store, StoreError, Transaction, TransactionResponse, Version};
+use mesos_auth::Account;
+use mesos_detector::{Follower, Leader, Masters};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 
-/// The longest list of entries.
+/// The maximum size of a list response, in bytes.
 const LIST_MAX: usize = 256 << 20;
-/// A connection ends when its answer takes longer than 30 s.
+/// The maximum long-poll duration. A connection is closed if its response takes longer than 30 s.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// The entries of an account, at the leading master.
+/// A principal's entries in the leading master's store.
 pub struct MastersStore(Pid<Connection>);
 
 impl MastersStore {
-    /// Starts a process on `node` that follows the leader.
+    /// Spawns a process on `node` that tracks the leading master.
     ///
     /// # Errors
-    /// If the node is ending.
+    ///
+    /// Fails if the node is shutting down.
     pub fn connect(
         node: &Node,
         masters: Masters,
@@ -33,31 +35,35 @@ impl MastersStore {
         Ok(Arc::new(MastersStore(node.spawn(id, connection)?)))
     }
 
-    fn ask<T: DeserializeOwned + Send + 'static>(&self, request: Outgoing) -> Future<Result<T, StoreError>> {
-        let answer = self.0.dispatch(move |connection, ctx| connection.ask(request, ctx)).flatten();
+    fn send_request<T: DeserializeOwned + Send + 'static>(
+        &self,
+        request: Outgoing,
+    ) -> Future<Result<T, StoreError>> {
+        let answer = self.0.dispatch(move |connection, ctx| connection.send_request(request, ctx)).flatten();
         answer.outcome().map(|answer| match answer {
             Ok(answer) => read(answer),
-            Err(_) => Err(StoreError::Unavailable("this program is ending".to_owned())),
+            Err(_) => Err(StoreError::Unavailable("this process is shutting down".to_owned())),
         })
     }
 }
 
 impl Store for MastersStore {
     fn list(&self, query: Query) -> Future<Result<List, StoreError>> {
-        let mut path = format!("/master/store?prefix={}", encoded(&query.prefix));
+        let mut path = format!("/master/store?prefix={}", percent_encode(&query.prefix));
         if let Some((version, wait)) = query.changed {
             path += &format!("&unless={version}&wait={}ms", wait.min(WAIT_MAX).as_millis());
         }
-        self.ask(Outgoing { whole_max: LIST_MAX, ..Outgoing::get(path) })
+        self.send_request(Outgoing { whole_max: LIST_MAX, ..Outgoing::get(path) })
     }
 
-    fn change(&self, change: Change) -> Future<Result<Version, StoreError>> {
-        // Texts can always be written.
+    fn change(&self, change: Transaction) -> Future<Result<Version, StoreError>> {
+        // Serializing strings cannot fail.
         let body = serde_json::to_vec(&change).unwrap_or_default();
         let mut request =
             Outgoing { method: Method::POST, body: body.into(), ..Outgoing::get("/master/store") };
         request.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        self.ask(request).map(|changed: Result<Changed, _>| changed.map(|changed| changed.version))
+        self.send_request(request)
+            .map(|changed: Result<TransactionResponse, _>| changed.map(|changed| changed.version))
     }
 }
 
@@ -67,37 +73,33 @@ fn read<T: DeserializeOwned>(answer: Response) -> Result<T, StoreError> {
         _ => Default::default(),
     };
     if answer.status == StatusCode::OK {
-        return serde_json::from_slice(&body).map_err(|error| {
-            StoreError::Refused(format!("the master has answered something else: {error}"))
-        });
+        return serde_json::from_slice(&body)
+            .map_err(|error| StoreError::Refused(format!("unexpected response from the master: {error}")));
     }
     let why = String::from_utf8_lossy(&body).into_owned();
     Err(match answer.status {
         StatusCode::CONFLICT => StoreError::Conflict(why),
         StatusCode::NOT_FOUND => StoreError::Refused("these masters keep no state of frameworks".to_owned()),
-        // Another master leads by now, or will soon.
+        // Leadership has changed or is about to.
         status if status.is_server_error() || status.is_redirection() => StoreError::Unavailable(why),
         _ => StoreError::Refused(why),
     })
 }
 
-/// Percent-encodes a path, or a text for a query.
-pub(crate) fn encoded(text: &str) -> String {
-    let byte = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'/' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(byte).collect()
+/// Percent-encodes a path or a query value.
+pub fn percent_encode(text: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'/');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
-/// The process that knows which master leads.
+/// The process that tracks the leading master and forwards requests to it.
 struct Connection {
     follower: Follower,
     account: Option<Account>,
 }
 
 impl Connection {
-    fn ask(&mut self, mut request: Outgoing, ctx: &mut Context<Self>) -> Future<Response> {
+    fn send_request(&mut self, mut request: Outgoing, ctx: &mut Context<Self>) -> Future<Response> {
         let Some(leader) = self.follower.leader() else {
             return Future::ready(Response::text(StatusCode::SERVICE_UNAVAILABLE, "no master leads"));
         };
@@ -119,7 +121,7 @@ impl Process for Connection {
             Ok(Some(appointed)) => self.leader_is(Some(appointed), Duration::ZERO, ctx),
             Ok(None) => {}
             Err(error) => {
-                tracing::error!(%error, "cannot start the detector of the store");
+                tracing::error!(%error, "cannot start the store's master detector");
                 ctx.terminate_self();
             }
         }

@@ -1,4 +1,4 @@
-//! The thread on which a driver calls its program.
+//! The callback thread, on which a driver invokes the Java scheduler or executor.
 
 use std::sync::Arc;
 use std::{io, thread};
@@ -11,40 +11,41 @@ use jni::{Env, errors};
 
 use crate::driver::{Actor, Driver};
 use crate::java::{Error, Object, Result};
-use crate::lifecycle::Next;
+use crate::lifecycle::NextAction;
 
-/// Code of the program runs on this stack. That of Java's own threads is not larger.
-const STACK: usize = 8 << 20;
-/// Local references that one callback may need.
+/// Stack size of the callback thread, in bytes. Java code runs on it, so it is at least as large as the stack
+/// of a Java thread.
+const STACK_BYTES: usize = 8 << 20;
+/// JNI local reference capacity for one callback.
 const REFERENCES: usize = 16;
 
-/// The program behind a driver, in Java.
-pub(crate) trait Program: Send + 'static {
+/// The Java scheduler or executor that receives a driver's callbacks.
+pub(crate) trait CallbackHandler: Send + 'static {
     type Callback: Send + 'static;
 
     fn call(&self, env: &mut Env<'_>, callback: Self::Callback) -> Result<()>;
 
-    /// The program learns why its driver has failed.
+    /// Invokes the `error` callback with the reason why the driver failed.
     fn error(&self, env: &mut Env<'_>, reason: &str) -> Result<()>;
 }
 
-/// The scheduler or executor of a driver in Java. Each of its methods gets the driver as its first argument.
-pub(crate) struct Receiver {
+/// The Java `Scheduler` or `Executor` object. Each of its methods takes the driver as its first argument.
+pub(crate) struct CallbackTarget {
     receiver: Object,
     /// The driver's Java object, which lives at least as long as the driver runs.
     driver: Object,
 }
 
-impl Receiver {
-    /// Reads it from a field of the driver.
+impl CallbackTarget {
+    /// Reads the callback target from `field` of the Java driver object.
     pub(crate) fn of(
         env: &mut Env<'_>,
         driver: &JObject<'_>,
         field: &'static JNIStr,
         signature: FieldSignature<'_>,
-    ) -> Result<Receiver> {
+    ) -> Result<CallbackTarget> {
         let receiver = env.get_field(driver, field, signature)?.into_object()?;
-        Ok(Receiver { receiver: env.new_global_ref(receiver)?, driver: env.new_global_ref(driver)? })
+        Ok(CallbackTarget { receiver: env.new_global_ref(receiver)?, driver: env.new_global_ref(driver)? })
     }
 
     pub(crate) fn call(
@@ -59,11 +60,11 @@ impl Receiver {
     }
 }
 
-/// Calls `program` on a new thread until its driver ends. `name` is that of the thread in Java.
+/// Spawns the thread that invokes `program` until the driver terminates. `name` is the Java thread name.
 ///
-/// The thread is attached to the JVM only while it calls: a waiting thread would keep the JVM from ending, and one in a callback has
-/// to, because the callback may end the driver and go on.
-pub(crate) fn start<A: Actor, P: Program>(
+/// The thread is attached to the JVM only during callbacks. An idle attached thread would block JVM shutdown.
+/// During a callback it must block shutdown, because the callback may stop the driver and keep running.
+pub(crate) fn start<A: Actor, P: CallbackHandler>(
     env: &mut Env<'_>,
     name: &'static JNIStr,
     driver: Arc<Driver<A, P::Callback>>,
@@ -79,46 +80,50 @@ pub(crate) fn start<A: Actor, P: Program>(
             let config = || AttachConfig::new().scoped(true).thread_name(name);
             let attached = vm.attach_current_thread_with_config(config, Some(REFERENCES), |env| {
                 JThread::current_thread(env)?.set_context_class_loader(env, &loader)?;
-                // Dropped here at the end, while the thread is attached.
-                Ok::<_, errors::Error>(call_all(env, &driver, &program).then_some((program, loader)))
+                // On termination, the global references are dropped here, while the thread is still attached.
+                Ok::<_, errors::Error>(drain_callbacks(env, &driver, &program).then_some((program, loader)))
             });
             match attached {
                 Ok(rest) => held = rest,
-                Err(error) => tracing::debug!(%error, "the JVM has ended"),
+                Err(error) => tracing::debug!(%error, "the JVM has shut down"),
             }
         }
     };
-    thread::Builder::new().name("callbacks".to_owned()).stack_size(STACK).spawn(run)?;
+    thread::Builder::new().name("callbacks".to_owned()).stack_size(STACK_BYTES).spawn(run)?;
     Ok(())
 }
 
-/// Calls the program until nothing waits. False if the driver has ended.
-fn call_all<A: Actor, P: Program>(env: &mut Env<'_>, driver: &Driver<A, P::Callback>, program: &P) -> bool {
+/// Drains the callback queue. Returns false if the driver has terminated.
+fn drain_callbacks<A: Actor, P: CallbackHandler>(
+    env: &mut Env<'_>,
+    driver: &Driver<A, P::Callback>,
+    program: &P,
+) -> bool {
     loop {
         match driver.lifecycle.next() {
-            Next::Call(callback) => {
-                if !returns(env, |env| program.call(env, callback)) {
+            NextAction::Call(callback) => {
+                if !try_invoke(env, |env| program.call(env, callback)) {
                     driver.abort();
                 }
             }
-            Next::Error(reason) => {
-                returns(env, |env| program.error(env, &reason));
-                driver.lifecycle.told();
+            NextAction::Error(reason) => {
+                try_invoke(env, |env| program.error(env, &reason));
+                driver.lifecycle.error_delivered();
             }
-            Next::Idle => return true,
-            Next::End => return false,
+            NextAction::Idle => return true,
+            NextAction::End => return false,
         }
     }
 }
 
-/// Calls the program. False if it throws an exception, which is printed.
-pub(crate) fn returns(env: &mut Env<'_>, call: impl FnOnce(&mut Env<'_>) -> Result<()>) -> bool {
+/// Invokes Java code. Returns false if it fails; a thrown exception is printed and cleared.
+pub(crate) fn try_invoke(env: &mut Env<'_>, call: impl FnOnce(&mut Env<'_>) -> Result<()>) -> bool {
     let outcome = env.with_local_frame(REFERENCES, call);
     if env.exception_check() {
         env.exception_describe();
         env.exception_clear();
     } else if let Err(error) = &outcome {
-        tracing::error!(%error, "cannot call the program");
+        tracing::error!(%error, "cannot invoke the Java callback");
     }
     outcome.is_ok()
 }
@@ -126,6 +131,6 @@ pub(crate) fn returns(env: &mut Env<'_>, call: impl FnOnce(&mut Env<'_>) -> Resu
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Error {
         tracing::error!(%error, "cannot start a thread");
-        Error::State("cannot start a thread; stderr has more")
+        Error::State("cannot start a thread; see stderr")
     }
 }

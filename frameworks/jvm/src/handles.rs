@@ -1,4 +1,4 @@
-//! Numbers with which Java objects refer to what this library keeps for them.
+//! Integer handles through which Java objects refer to their native state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use parking_lot::Mutex;
 
 use crate::java::Result;
 
-/// Values by their number. A number is safe where a pointer would not be: Java may call a native method at any time, also before the
-/// constructor has ended, or when it has failed.
-pub(crate) struct Table<T>(Mutex<(i64, BTreeMap<i64, Arc<T>>)>);
+/// Maps handles to values. A handle is safe where a raw pointer is not: Java may call a native method at any
+/// time, including before the constructor has returned or after it threw.
+pub(crate) struct HandleTable<T>(Mutex<(i64, BTreeMap<i64, Arc<T>>)>);
 
-impl<T> Table<T> {
-    pub(crate) const fn new() -> Table<T> {
-        Table(Mutex::new((0, BTreeMap::new())))
+impl<T> HandleTable<T> {
+    pub(crate) const fn new() -> HandleTable<T> {
+        HandleTable(Mutex::new((0, BTreeMap::new())))
     }
 
     pub(crate) fn add(&self, value: Arc<T>) -> i64 {
@@ -35,29 +35,29 @@ impl<T> Table<T> {
     }
 }
 
-/// The values of all Java objects of one class, which have the number in a field.
+/// The native state of all instances of one Java class. Each instance stores its handle in `field`.
 pub(crate) struct Handles<T> {
     field: &'static JNIStr,
-    values: Table<T>,
+    values: HandleTable<T>,
 }
 
 impl<T> Handles<T> {
     pub(crate) const fn new(field: &'static JNIStr) -> Handles<T> {
-        Handles { field, values: Table::new() }
+        Handles { field, values: HandleTable::new() }
     }
 
-    /// Makes `value` that of the object.
+    /// Stores `value` and writes its handle to `object`.
     pub(crate) fn attach(&self, env: &mut Env<'_>, object: &JObject<'_>, value: T) -> Result<()> {
         let handle = self.values.add(Arc::new(value));
         Ok(env.set_field(object, self.field, jni_sig!("J"), JValue::Long(handle))?)
     }
 
-    /// The value of the object. `None` if it has none, because its constructor has failed.
+    /// Returns the object's native state, or `None` if its constructor failed.
     pub(crate) fn get(&self, env: &mut Env<'_>, object: &JObject<'_>) -> Result<Option<Arc<T>>> {
         Ok(self.values.get(self.handle(env, object)?))
     }
 
-    /// Takes the value from the object.
+    /// Removes and returns the object's native state.
     pub(crate) fn detach(&self, env: &mut Env<'_>, object: &JObject<'_>) -> Result<Option<Arc<T>>> {
         Ok(self.values.remove(self.handle(env, object)?))
     }

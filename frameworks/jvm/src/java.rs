@@ -15,21 +15,21 @@ use crate::lifecycle::Status;
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
-/// An object that lives as long as this reference.
+/// A JNI global reference, which keeps its object alive.
 pub(crate) type Object = Global<JObject<'static>>;
 
-/// Local references that one callback or one element of a list may need.
+/// JNI local reference capacity for one callback or one list element.
 const REFERENCES: usize = 16;
 
-/// Why a native method fails. Its caller gets an exception.
+/// An error in a native method, thrown to the Java caller as an exception.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// Often a pending exception.
+    /// A JNI error, often a pending exception.
     #[error(transparent)]
     Java(#[from] jni::errors::Error),
     #[error("a null argument, or null in a collection")]
     Null,
-    #[error("cannot read a message of Java")]
+    #[error("cannot decode a protobuf message from Java")]
     Message(#[from] prost::DecodeError),
     #[error("{0}")]
     Argument(String),
@@ -37,12 +37,12 @@ pub(crate) enum Error {
     State(&'static str),
     #[error("{0}")]
     Unsupported(&'static str),
-    /// What a future reports: its request has failed, was cancelled, or is not done in time.
+    /// This and the next two variants are thrown by futures: the request failed, was cancelled, or timed out.
     #[error("{0}")]
     Execution(String),
     #[error("the request was cancelled")]
     Cancelled,
-    #[error("there is no answer yet")]
+    #[error("timed out waiting for the result")]
     Timeout,
 }
 
@@ -74,7 +74,7 @@ impl<T: Default> ErrorPolicy<T, Error> for Throw {
     ) -> jni::errors::Result<T> {
         if !env.exception_check() {
             let class = env.find_class(error.exception())?;
-            // Always an error: the exception that is pending then.
+            // Always returns an error, which stands for the exception that is now pending.
             let _ = env.throw_new(&class, JNIString::new(error.to_string()));
         }
         Ok(T::default())
@@ -85,13 +85,13 @@ impl<T: Default> ErrorPolicy<T, Error> for Throw {
         captures: &mut (),
         _: Box<dyn Any + Send>,
     ) -> jni::errors::Result<T> {
-        let panicked = Error::State("a bug in libmesos.so; stderr has more");
+        let panicked = Error::State("a bug in libmesos.so; see stderr");
         <Throw as ErrorPolicy<T, Error>>::on_error(env, captures, panicked)
     }
 }
 
-/// Defines the native methods of Java that return a `Protos.Status`. Each has the name that the JVM looks for, and fails with an
-/// exception.
+/// Defines JNI methods that return a `Protos.Status`. Each is exported under its JNI symbol and throws errors
+/// as exceptions.
 macro_rules! natives {
     ($($symbol:literal $name:ident($env:ident, $this:ident $(, $argument:ident: $type:ty)*) $body:block)*) => {$(
         #[unsafe(export_name = $symbol)]
@@ -106,7 +106,7 @@ macro_rules! natives {
 }
 pub(crate) use natives;
 
-/// Makes the constant of `Protos.Status` that a native method returns.
+/// Runs `method` and converts its result to the `Protos.Status` constant.
 pub(crate) fn answer<'l>(
     env: &mut Env<'l>,
     method: impl FnOnce(&mut Env<'l>) -> Result<Status>,
@@ -179,13 +179,13 @@ fn for_each<T>(
     Ok(all)
 }
 
-/// The class of a message, a class within `org.apache.mesos.Protos`.
+/// The Java class of a protobuf message, nested in `org.apache.mesos.Protos`.
 ///
-/// It is found while Java calls a native method. On other threads the JVM searches only the classes of the system, not those of a
-/// plugin or a Spark application.
+/// Must be looked up during a native method call. On other threads, `FindClass` uses only the system class
+/// loader, which misses the classes of a plugin or a Spark application.
 pub(crate) struct MessageClass<M> {
     class: Global<JClass<'static>>,
-    /// The type of its method `parseFrom`.
+    /// The signature of the class's `parseFrom` method.
     parse: RuntimeMethodSignature,
     message: PhantomData<fn(&M)>,
 }
@@ -198,7 +198,7 @@ impl<M: Message> MessageClass<M> {
         Ok(MessageClass { class: env.new_global_ref(class)?, parse, message: PhantomData })
     }
 
-    /// Makes the Java object of a message.
+    /// Converts a message to a Java object.
     pub(crate) fn write<'l>(&self, env: &mut Env<'l>, message: &M) -> Result<JObject<'l>> {
         let bytes = env.byte_array_from_slice(&message.encode_to_vec())?;
         let signature = self.parse.method_signature();
@@ -208,7 +208,7 @@ impl<M: Message> MessageClass<M> {
         Ok(object.into_object()?)
     }
 
-    /// Makes a `java.util.List` of messages.
+    /// Converts messages to a `java.util.List`.
     pub(crate) fn write_all<'l>(&self, env: &mut Env<'l>, messages: &[M]) -> Result<JObject<'l>> {
         let class = env.find_class(jni_str!("java/util/ArrayList"))?;
         let list = env.new_object(&class, jni_sig!("()V"), &[])?;

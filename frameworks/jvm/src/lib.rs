@@ -1,14 +1,15 @@
-//! `libmesos.so`: lets programs on a JVM use this project's drivers through the classes of Apache Mesos, unmodified.
+//! `libmesos.so`: lets JVM programs use this project's drivers through the unmodified Apache Mesos Java
+//! classes.
 //!
-//! Java loads this library instead of Apache's, and calls the functions named `Java_org_apache_mesos_…`:
+//! Java loads this library in place of Apache's and calls its `Java_org_apache_mesos_…` JNI functions:
 //!
-//! - [`scheduler`]: `MesosSchedulerDriver`, around the scheduler driver of `frameworks`.
-//! - [`executor`]: `MesosExecutorDriver`, likewise.
-//! - [`state`]: `ZooKeeperState`, around that of `frameworks`.
-//! - [`unsupported`]: the other classes, which throw an exception.
+//! - [`scheduler`]: `MesosSchedulerDriver`, which wraps the scheduler driver of `mesos_driver`.
+//! - [`executor`]: `MesosExecutorDriver`, which wraps the executor driver.
+//! - [`state`]: `ZooKeeperState`, which wraps the type of the same name in `mesos_driver`.
+//! - [`unsupported`]: the remaining classes, which throw an exception.
 //!
-//! A driver is an actor, whose handlers must not block; methods of a Java program may. So the actor only queues what happens
-//! ([`lifecycle`]), and a thread of the driver calls the program ([`callbacks`]).
+//! A driver is an actor, whose handlers must not block, but Java callbacks may. The actor therefore only
+//! queues events ([`lifecycle`]), and a dedicated thread per driver invokes the Java code ([`callbacks`]).
 
 mod callbacks;
 mod driver;
@@ -28,7 +29,7 @@ use jni::objects::{JClass, JObject, JValue};
 use jni::vm::JavaVM;
 use jni::{Env, EnvUnowned, JNIVersion, jni_sig, jni_str, sys};
 
-/// The version of Apache Mesos whose interface this is. Marathon needs at least 1.5.0.
+/// The Apache Mesos version whose interface this library implements. Marathon requires at least 1.5.0.
 const VERSION: [i64; 3] = [1, 11, 0];
 
 /// The JVM calls this when it has loaded the library.
@@ -43,7 +44,7 @@ extern "system" fn JNI_OnLoad(vm: *mut sys::JavaVM, _: *mut c_void) -> sys::jint
     JNIVersion::V1_6.into()
 }
 
-/// `MesosNativeLibrary.load` does nothing then, even if the program has loaded the library itself.
+/// Makes `MesosNativeLibrary.load` a no-op, even if the application loaded the library by other means.
 fn mark_as_loaded(env: &mut Env<'_>) -> jni::errors::Result<()> {
     let class = env.find_class(jni_str!("org/apache/mesos/MesosNativeLibrary"))?;
     env.set_static_field(&class, jni_str!("loaded"), jni_sig!("Z"), JValue::Bool(true))
@@ -57,10 +58,4 @@ extern "system" fn version<'l>(mut env: EnvUnowned<'l>, _: JClass<'l>) -> JObjec
         Ok::<_, java::Error>(env.new_object(&class, jni_sig!("(JJJ)V"), &version)?)
     })
     .resolve::<java::Throw>()
-}
-
-/// An error with its causes, on one line.
-fn causes(error: &dyn std::error::Error) -> String {
-    std::iter::successors(error.source(), |error| error.source())
-        .fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }

@@ -1,10 +1,10 @@
-//! The status of a driver, and the callbacks that wait for its program.
+//! A driver's status and its queue of pending callbacks.
 
 use std::collections::VecDeque;
 
 use parking_lot::{Condvar, Mutex};
 
-/// `org.apache.mesos.Protos.Status`, with its numbers.
+/// `org.apache.mesos.Protos.Status`, with the same numeric values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Status {
     NotStarted = 1,
@@ -13,19 +13,20 @@ pub(crate) enum Status {
     Stopped = 4,
 }
 
-/// What the thread of the callbacks does next.
+/// The next action of the callback thread.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Next<C> {
+pub(crate) enum NextAction<C> {
     Call(C),
-    /// Call `error` with this reason, then [`Lifecycle::told`].
+    /// Invoke the `error` callback with this reason, then call [`Lifecycle::error_delivered`].
     Error(String),
-    /// Nothing waits.
+    /// The queue is empty.
     Idle,
-    /// The driver has ended.
+    /// The driver has stopped or aborted.
     End,
 }
 
-/// The status of a driver, as Apache's changes it. Callbacks are handed out in order, and none after the end.
+/// The driver's state machine, with the same transitions as Apache's driver. Callbacks are delivered in
+/// order, and never after a stop or abort.
 pub(crate) struct Lifecycle<C> {
     state: Mutex<State<C>>,
     changed: Condvar,
@@ -34,7 +35,7 @@ pub(crate) struct Lifecycle<C> {
 struct State<C> {
     status: Status,
     callbacks: VecDeque<C>,
-    /// Why the driver was aborted, until the program was told.
+    /// Why the driver was aborted. Cleared once the `error` callback has run.
     error: Option<String>,
 }
 
@@ -56,7 +57,7 @@ impl<C> Lifecycle<C> {
         })
     }
 
-    /// Returns the status for the program, and whether the driver has to end now.
+    /// Returns the status to report to Java, and whether the caller must stop the actor.
     pub(crate) fn stop(&self) -> (Status, bool) {
         self.change(|state| match state.status {
             Status::Running => (Status::Stopped, (Status::Stopped, true)),
@@ -65,7 +66,7 @@ impl<C> Lifecycle<C> {
         })
     }
 
-    /// Returns the status for the program, and whether the driver was running.
+    /// Returns the status to report to Java, and whether the driver was running.
     pub(crate) fn abort(&self) -> (Status, bool) {
         self.change(|state| match state.status {
             Status::Running => (Status::Aborted, (Status::Aborted, true)),
@@ -73,7 +74,7 @@ impl<C> Lifecycle<C> {
         })
     }
 
-    /// Aborts a running driver. Its program is told why.
+    /// Aborts a running driver and schedules the `error` callback with `reason`.
     pub(crate) fn fail(&self, reason: String) {
         self.change(|state| match state.status {
             Status::Running => {
@@ -84,15 +85,15 @@ impl<C> Lifecycle<C> {
         });
     }
 
-    /// The program was told why the driver has failed.
-    pub(crate) fn told(&self) {
+    /// Records that the `error` callback has run.
+    pub(crate) fn error_delivered(&self) {
         self.change(|state| {
             state.error = None;
             (state.status, ())
         });
     }
 
-    /// Blocks while the driver runs, and until the program was told of a failure.
+    /// Blocks until the driver has terminated and any error has been delivered.
     pub(crate) fn join(&self) -> Status {
         let mut state = self.state.lock();
         self.changed.wait_while(&mut state, |state| state.status == Status::Running || state.error.is_some());
@@ -109,7 +110,7 @@ impl<C> Lifecycle<C> {
         });
     }
 
-    /// How many callbacks wait.
+    /// The number of queued callbacks.
     pub(crate) fn n_waiting(&self) -> usize {
         self.state.lock().callbacks.len()
     }
@@ -121,12 +122,12 @@ impl<C> Lifecycle<C> {
             .wait_while(&mut state, |state| state.status == Status::Running && state.callbacks.is_empty());
     }
 
-    pub(crate) fn next(&self) -> Next<C> {
+    pub(crate) fn next(&self) -> NextAction<C> {
         let mut state = self.state.lock();
         match (&state.error, state.status) {
-            (Some(reason), _) => Next::Error(reason.clone()),
-            (None, Status::Running) => state.callbacks.pop_front().map_or(Next::Idle, Next::Call),
-            (None, _) => Next::End,
+            (Some(reason), _) => NextAction::Error(reason.clone()),
+            (None, Status::Running) => state.callbacks.pop_front().map_or(NextAction::Idle, NextAction::Call),
+            (None, _) => NextAction::End,
         }
     }
 
@@ -170,20 +171,20 @@ mod tests {
     }
 
     #[test]
-    fn callbacks_keep_their_order_and_none_follows_the_end() {
+    fn callbacks_are_ordered_and_stop_at_termination() {
         let driver = running();
         driver.push("a");
         driver.push("b");
         driver.wait();
-        assert_eq!(driver.next(), Next::Call("a"));
+        assert_eq!(driver.next(), NextAction::Call("a"));
         driver.abort();
         driver.push("c");
         driver.wait();
-        assert_eq!(driver.next(), Next::End);
+        assert_eq!(driver.next(), NextAction::End);
     }
 
     #[test]
-    fn join_waits_until_the_program_was_told_of_a_failure() {
+    fn join_waits_until_the_error_is_delivered() {
         let driver = Arc::new(running());
         driver.push("a");
         driver.fail("refused".to_owned());
@@ -195,12 +196,12 @@ mod tests {
                 std::thread::spawn(move || driver.join())
             })
             .collect();
-        assert_eq!(driver.next(), Next::Error("refused".to_owned()));
+        assert_eq!(driver.next(), NextAction::Error("refused".to_owned()));
         assert!(joins.iter().all(|join| !join.is_finished()));
-        driver.told();
+        driver.error_delivered();
         for join in joins {
             assert_eq!(join.join().unwrap(), Status::Aborted);
         }
-        assert_eq!(driver.next(), Next::End);
+        assert_eq!(driver.next(), NextAction::End);
     }
 }

@@ -1,4 +1,4 @@
-//! The log of the drivers, on stderr.
+//! Driver logging to stderr.
 
 use std::io::IsTerminal;
 
@@ -6,7 +6,8 @@ use tracing::Level;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
-/// Starts the log, unless `MESOS_QUIET` is set. `MESOS_LOGGING_LEVEL` is `INFO`, `WARNING` or `ERROR`; `RUST_LOG` overrides it.
+/// Initializes logging, unless `MESOS_QUIET` is set. `MESOS_LOGGING_LEVEL` is `INFO`, `WARNING` or `ERROR`;
+/// `RUST_LOG` overrides it.
 pub(crate) fn start() {
     let variable = |name| std::env::var(name).unwrap_or_default().to_ascii_uppercase();
     if matches!(variable("MESOS_QUIET").as_str(), "1" | "TRUE") {
@@ -25,6 +26,6 @@ pub(crate) fn start() {
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())
         .with_target(false);
-    // Fails from the second driver on.
+    // Fails harmlessly if an earlier driver has installed the subscriber.
     let _ = tracing_subscriber::registry().with(filter).with(lines).try_init();
 }

@@ -1,12 +1,12 @@
-//! The node that all drivers of this JVM share, one after another or at once. So a fixed `LIBPROCESS_PORT` is enough for all.
+//! The node shared by all drivers in this JVM, so that one fixed `LIBPROCESS_PORT` serves them all.
 
 use std::time::Duration;
 
 use libprocess::Node;
 use parking_lot::Mutex;
 
-/// How long the JVM waits at its end until the last messages have left, such as the end of a framework.
-const LAST_MESSAGES: Duration = Duration::from_secs(1);
+/// How long JVM exit waits for outgoing messages, such as a framework's teardown, to be flushed.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 static NODE: Mutex<Option<Node>> = Mutex::new(None);
 
@@ -18,16 +18,16 @@ pub(crate) fn shared<E>(start: impl FnOnce() -> Result<Node, E>) -> Result<Node,
     }
     let node = start()?;
     // SAFETY: the function does not unwind, and the library is never unloaded.
-    let failed = unsafe { nix::libc::atexit(send_rest) } != 0;
+    let failed = unsafe { nix::libc::atexit(flush_at_exit) } != 0;
     if failed {
-        tracing::warn!("the last messages of this program may be lost");
+        tracing::warn!("cannot register an exit handler; unsent messages may be lost at exit");
     }
     Ok(shared.insert(node).clone())
 }
 
-extern "C" fn send_rest() {
-    // Another thread may hold the lock while the program ends.
+extern "C" fn flush_at_exit() {
+    // Another thread may hold the lock while the process exits.
     if let Some(node) = NODE.try_lock().and_then(|mut shared| shared.take()) {
-        let _ = node.shutdown().wait(LAST_MESSAGES);
+        let _ = node.shutdown().wait(FLUSH_TIMEOUT);
     }
 }

@@ -1,7 +1,8 @@
-//! Classes of Apache Mesos that this library does not have. Their constructors throw an exception which says what to use instead.
+//! Apache Mesos classes that this library does not implement. Their constructors throw an exception that
+//! names an alternative.
 //!
-//! The JVM passes more arguments to most of these functions. In its calling conventions the caller removes them, and a result of 0 is
-//! also `false` or null.
+//! The JVM passes more arguments than most of these functions declare. That is safe because the caller cleans
+//! up arguments in its calling conventions, and a return value of 0 also reads as `false` or null.
 
 use jni::objects::JObject;
 use jni::{EnvUnowned, sys};
@@ -27,7 +28,7 @@ macro_rules! unsupported {
     )*};
 }
 
-/// Finalizers run also if the constructor has failed.
+/// Defines no-op finalizers, which the JVM runs even if the constructor threw.
 macro_rules! finalizers {
     ($($symbol:literal)*) => {$(
         const _: () = {

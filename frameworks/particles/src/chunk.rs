@@ -14,6 +14,10 @@ pub const LINE_LENGTH_MAX: usize = 4096;
 const BUFFER_BYTES: usize = 256 * 1024;
 
 /// Tallies the lines of `file` that start inside `range`.
+///
+/// # Errors
+///
+/// Fails if seeking or reading fails.
 pub fn tally(file: impl Read + Seek, range: Range<u64>) -> io::Result<Tally> {
     let (mut reader, at) = lines_from(file, range.start)?;
     tally_lines(&mut reader, at, range.end)
@@ -26,7 +30,11 @@ pub fn tally_data(data: &[u8], offset: u64) -> Tally {
     tally_lines(&mut reader, offset, offset.saturating_add(data.len() as u64)).unwrap_or_default()
 }
 
-/// The bytes of all lines that start inside `range`, and the offset of the first one.
+/// Returns the offset of the first line that starts inside `range`, and the bytes of all such lines.
+///
+/// # Errors
+///
+/// Fails if seeking or reading fails.
 pub fn read_lines(file: impl Read + Seek, range: Range<u64>) -> io::Result<(u64, Vec<u8>)> {
     let (mut reader, first) = lines_from(file, range.start)?;
     let mut data = Vec::new();
@@ -73,11 +81,13 @@ fn tally_lines(reader: &mut impl BufRead, mut at: u64, end: u64) -> io::Result<T
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::ledger::split;
-    use crate::particles::tally::{Malformed, N_MALFORMED_MAX, N_SAMPLE_MAX};
-    use proptest::prelude::*;
     use std::io::Cursor;
+
+    use mesos_compute::ledger::split;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::tally::{Malformed, N_MALFORMED_MAX, N_SAMPLE_MAX};
 
     const FILE: &str = "1,-3,2\n1,3,2\r\n\n1,0,1\nsand\n0,2,-4\n1,2\n1,2,0";
 

@@ -5,10 +5,15 @@ use std::io::{self, BufWriter, Write};
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-/// Writes `count` lines `a,b,c`. The same seed gives the same lines; a smaller count gives the first of them.
+/// Writes `count` lines `a,b,c`. The output is deterministic for a seed, and a smaller count gives a prefix
+/// of it.
 ///
-/// Most parabolas open downwards, with the highest point near the origin; a sixth of these stay below the ground. A few
-/// open upwards, and one in a hundred is a straight line.
+/// Most parabolas open downwards, with the highest point near the origin; a sixth of these stay below the
+/// ground. A few open upwards, and one in a hundred is a straight line.
+///
+/// # Errors
+///
+/// Fails if writing to `out` fails.
 pub fn generate(count: u64, seed: u64, out: impl Write) -> io::Result<()> {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let mut out = BufWriter::with_capacity(1 << 16, out);
@@ -53,7 +58,7 @@ fn write_decimal(out: &mut impl Write, ten_thousandths: i64) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::particles::chunk::tally_data;
+    use crate::chunk::tally_data;
 
     fn generated(count: u64, seed: u64) -> Vec<u8> {
         let mut data = Vec::new();

@@ -5,13 +5,13 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use mesos_compute::{Fetch, Job, Step, TaskOutput, Work};
 use prost::Message;
 
 use super::chunk;
 use super::landings::Landings;
 use super::parabola::Parabola;
 use super::tally::{Malformed, N_MALFORMED_MAX, N_SAMPLE_MAX, Sample, Tally};
-use crate::work::{Answer, Fetch, Job, Step, Work};
 
 /// Bytes between two partial results: about 100 ms of computing.
 const BYTES_PER_STEP: u64 = 16 << 20;
@@ -55,7 +55,7 @@ impl Fingerprint {
             file.seek(SeekFrom::Start(start))?;
             let mut bytes = Vec::new();
             file.take(ENDS).read_to_end(&mut bytes)?;
-            // FNV-1a: protects against mistakes, not against attacks.
+            // FNV-1a: detects accidental mismatches, but is not cryptographic.
             hash =
                 bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3));
         }
@@ -122,30 +122,30 @@ impl Reply {
         }
     }
 
-    fn into_answer(self) -> Result<Answer<Tally>, String> {
+    fn into_answer(self) -> Result<TaskOutput<Tally>, AnswerError> {
         if self.no_input {
-            return Ok(Answer::NoInput);
+            return Ok(TaskOutput::NoInput);
         }
         let [lines, left, right, never, malformed] = self.counts[..] else {
-            return Err(format!("{} counts, not five", self.counts.len()));
+            return Err(AnswerError::CountsLength { found: self.counts.len() });
         };
         let outcomes = [left, right, never, malformed].into_iter().try_fold(0, u64::checked_add);
         if self.start > self.end || outcomes.is_none_or(|n| n > lines) || lines > self.end - self.start {
-            return Err(format!("{lines} lines in the bytes {} to {}", self.start, self.end));
+            return Err(AnswerError::ImpossibleCount { lines, start: self.start, end: self.end });
         }
         let mut landings = Landings::default();
         if self.bins.len() != self.bin_counts.len()
             || !self.bins.iter().zip(&self.bin_counts).all(|(bin, count)| landings.add(*bin, *count))
         {
-            return Err("a histogram with unknown bins".to_owned());
+            return Err(AnswerError::UnknownBins);
         }
         let (coefficients, odd) = self.sample_coefficients.as_chunks::<3>();
         let n_sample = self.sample_offsets.len();
         if !odd.is_empty() || coefficients.len() != n_sample || n_sample > N_SAMPLE_MAX {
-            return Err(format!("a sample of {n_sample} trajectories"));
+            return Err(AnswerError::SampleSize { n_sample });
         }
         if !self.sample_coefficients.iter().all(|it| it.is_finite()) {
-            return Err("a trajectory that is not finite".to_owned());
+            return Err(AnswerError::NotFinite);
         }
         let mut sample = Sample::default();
         for (offset, [a, b, c]) in self.sample_offsets.iter().zip(coefficients) {
@@ -155,7 +155,7 @@ impl Reply {
         let first_malformed =
             first_malformed.map(|it| Malformed { line: it.line, reason: it.reason }).collect();
         let tally = Tally { lines, left, right, never, malformed, first_malformed, landings, sample };
-        Ok(Answer::Result(self.start..self.end, tally))
+        Ok(TaskOutput::Result(self.start..self.end, tally))
     }
 }
 
@@ -165,8 +165,26 @@ pub(super) struct ParticlesJob {
     pub(super) n_tasks: u64,
 }
 
+/// Why an executor's result is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AnswerError {
+    #[error(transparent)]
+    Decode(#[from] prost::DecodeError),
+    #[error("{found} counts, not five")]
+    CountsLength { found: usize },
+    #[error("{lines} lines in the bytes {start} to {end}")]
+    ImpossibleCount { lines: u64, start: u64, end: u64 },
+    #[error("a histogram with unknown bins")]
+    UnknownBins,
+    #[error("a sample of {n_sample} trajectories")]
+    SampleSize { n_sample: usize },
+    #[error("a trajectory that is not finite")]
+    NotFinite,
+}
+
 impl Job for ParticlesJob {
     type Result = Tally;
+    type Error = AnswerError;
 
     fn name(&self) -> &'static str {
         "particles"
@@ -192,8 +210,8 @@ impl Job for ParticlesJob {
         Task { start: range.start, end: range.end, path, fingerprint, lines, first }.encode_to_vec()
     }
 
-    fn read_answer(&self, data: &[u8]) -> Result<Answer<Tally>, String> {
-        Reply::decode(data).map_err(|error| error.to_string())?.into_answer()
+    fn read_answer(&self, data: &[u8]) -> Result<TaskOutput<Tally>, AnswerError> {
+        Reply::decode(data)?.into_answer()
     }
 
     fn fetch(&self, range: Range<u64>) -> Option<Fetch> {
@@ -213,11 +231,22 @@ pub(super) struct ParticlesWork {
     tally: Tally,
 }
 
+/// Why the data of a task is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TaskError {
+    #[error("not a task of particles: {source}")]
+    Decode { source: prost::DecodeError },
+    #[error("not a task of particles: bytes {start} to {end}")]
+    ReversedRange { start: u64, end: u64 },
+}
+
 impl Work for ParticlesWork {
-    fn begin(data: &[u8]) -> Result<Self, String> {
-        let task = Task::decode(data).map_err(|error| format!("not a task of particles: {error}"))?;
+    type Error = TaskError;
+
+    fn begin(data: &[u8]) -> Result<Self, TaskError> {
+        let task = Task::decode(data).map_err(|source| TaskError::Decode { source })?;
         if task.start > task.end {
-            return Err(format!("not a task of particles: bytes {} to {}", task.start, task.end));
+            return Err(TaskError::ReversedRange { start: task.start, end: task.end });
         }
         Ok(ParticlesWork { at: task.start, file: None, tally: Tally::default(), task })
     }
@@ -271,8 +300,9 @@ impl ParticlesWork {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::io::Write;
+
+    use super::*;
 
     fn job(lines: &str) -> (tempfile::NamedTempFile, ParticlesJob) {
         let mut file = tempfile::NamedTempFile::new().unwrap();
@@ -284,8 +314,8 @@ mod tests {
 
     fn answer(job: &ParticlesJob, data: &[u8]) -> Tally {
         match job.read_answer(data) {
-            Ok(Answer::Result(_, tally)) => tally,
-            Ok(Answer::NoInput) => panic!("no input"),
+            Ok(TaskOutput::Result(_, tally)) => tally,
+            Ok(TaskOutput::NoInput) => panic!("no input"),
             Err(reason) => panic!("{reason}"),
         }
     }
@@ -315,7 +345,7 @@ mod tests {
                 panic!()
             };
             assert!(reason.starts_with("cannot read"), "{reason}");
-            assert!(matches!(job.read_answer(&data), Ok(Answer::NoInput)));
+            assert!(matches!(job.read_answer(&data), Ok(TaskOutput::NoInput)));
             let _ = std::fs::remove_file(file.path());
         }
     }

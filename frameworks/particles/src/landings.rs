@@ -1,4 +1,4 @@
-//! A histogram of the places where particles land. Its size does not grow with the file.
+//! A log-scale histogram of landing positions. Its size does not grow with the file.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ const OCTAVES: std::ops::Range<i32> = -20..40;
 /// The number of bins on each side of the origin.
 const BINS_PER_SIDE: i32 = (OCTAVES.end - OCTAVES.start) << PER_OCTAVE_LOG2;
 
-/// Landings by place. The width of a bin is proportional to its distance from the origin.
+/// A histogram of landing positions. The width of a bin is proportional to its distance from the origin.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Landings {
     /// Counts by bin: 0 is the origin, ±1 are the bins next to it.
@@ -45,12 +45,12 @@ impl Landings {
         self.bins.iter().map(|(bin, count)| (*bin, *count))
     }
 
-    /// All landings.
+    /// Returns the total number of landings.
     pub fn total(&self) -> u64 {
         self.bins.values().sum()
     }
 
-    /// The approximate place with the share `q` of all landings to its left. `None` without landings.
+    /// Returns the approximate `q`-quantile of the landing positions, or `None` if there are none.
     pub fn quantile(&self, q: f64) -> Option<f64> {
         let wanted = self.total() as f64 * q.clamp(0.0, 1.0);
         let mut seen = 0.0;
@@ -64,8 +64,8 @@ impl Landings {
         None
     }
 
-    /// Counts in `n_bins` bins of equal width between `from` and `to`. Where a bin of this histogram overlaps several of
-    /// these, its count is divided by length.
+    /// Resamples into `n_bins` equal-width bins between `from` and `to`. A source bin that overlaps several
+    /// of them is split in proportion to the overlap.
     pub fn resample(&self, from: f64, to: f64, n_bins: usize) -> Vec<f64> {
         let mut counts = vec![0.0; n_bins];
         let width = (to - from) / n_bins as f64;
@@ -90,7 +90,7 @@ impl Landings {
     }
 }
 
-/// The bin of `x`: the leading bits of a double, its exponent and four bits more, are the logarithmic scale.
+/// Returns the bin of `x`. A double's exponent and top four mantissa bits form the logarithmic scale.
 fn bin_of(x: f64) -> i32 {
     if x == 0.0 {
         return 0;
@@ -118,8 +118,9 @@ const fn first_bin() -> i32 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn quantiles_are_close_to_the_recorded_values() {

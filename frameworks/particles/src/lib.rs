@@ -13,20 +13,19 @@ mod tally;
 #[cfg(test)]
 mod tests;
 
-use std::fmt;
 use std::fs::File;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fmt, io};
 
-use auth::Account;
-use detector::Masters;
-use libprocess::Node;
-
-use crate::driver::{ExecutorError, Outcome};
-use crate::ledger::split;
-use crate::work::{Cancel, Cluster, ExecutorCommand, Progress, WorkError, run as run_job, run_executor};
 use job::{Fingerprint, ParticlesJob, ParticlesWork};
+use libprocess::Node;
+use mesos_auth::Account;
+use mesos_compute::ledger::split;
+use mesos_compute::{Cluster, WorkError, run as run_job, run_executor};
+use mesos_detector::Masters;
+use mesos_driver::run::{Cancel, ExecutorCommand, ProgressObserver};
+use mesos_driver::{ExecutorError, Outcome};
 use tally::Tally;
 
 /// The input, and how to split it.
@@ -36,15 +35,15 @@ pub struct Options {
     pub input: PathBuf,
     /// The number of tasks. There are fewer if the file has fewer bytes.
     pub tasks: u64,
-    /// A malformed line is an error.
+    /// Whether a malformed line is an error.
     pub strict: bool,
     /// The program that runs [`executor`].
     pub executor: ExecutorCommand,
-    /// The framework's account at the masters.
+    /// The credential for authenticating with the master.
     pub account: Option<Account>,
 }
 
-/// Why a run has no result.
+/// An error that aborts a run.
 #[derive(Debug, thiserror::Error)]
 pub enum ParticlesError {
     /// The file cannot be read.
@@ -52,7 +51,7 @@ pub enum ParticlesError {
     Input {
         /// The path of the file.
         path: PathBuf,
-        /// The error of the system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The file is empty.
@@ -78,22 +77,22 @@ pub enum ParticlesError {
     Work(#[from] WorkError),
 }
 
-/// The result. Its text is `left = 2, right = 3, never = 1 (20 tasks, 7 lines, 1 malformed, 1.2 s)`.
+/// The result of a run. Displays as `left = 2, right = 3, never = 1 (20 tasks, 7 lines, 1 malformed, 1.2 s)`.
 #[derive(Clone, Debug)]
 pub struct Summary {
-    /// The counts, the data for the picture, and the malformed lines.
+    /// The counts, the plot data and the malformed lines.
     pub tally: Tally,
     /// The number of ranges of the file that tasks computed.
     pub tasks: u64,
-    /// Tasks that were lost or failed, and ran again.
+    /// Number of tasks that were lost or failed, and were retried.
     pub tasks_failed: u64,
     /// The duration of the run.
     pub elapsed: Duration,
 }
 
 impl Summary {
-    /// A text for each of the first malformed lines, such as ``line 5: 1 fields instead of the three of `a,b,c` ``. The
-    /// last text gives the number of further ones.
+    /// Returns a message for each of the first malformed lines, such as ``line 5: 1 fields instead of the
+    /// three of `a,b,c` ``. If there are more, the last message gives their number.
     pub fn malformed_lines(&self) -> Vec<String> {
         let named = self.tally.first_malformed.iter();
         let mut lines: Vec<String> = named.map(|it| format!("line {}: {}", it.line + 1, it.reason)).collect();
@@ -114,13 +113,18 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Counts the particles of a file on the cluster of `masters`, which must be able to reach `node`. Blocks until the run
-/// has finished or was cancelled. No task or executor is left then.
+/// Counts the particles of a file on the cluster of `masters`, which must be able to reach `node`. Blocks
+/// until the run finishes or is cancelled, and leaves no task or executor behind.
+///
+/// # Errors
+///
+/// Fails if the file is unreadable or empty, a line is malformed in strict mode, or the run is cancelled or
+/// fails.
 pub fn run(
     node: &Node,
     masters: impl Into<Masters>,
     options: Options,
-    progress: impl Progress,
+    progress: impl ProgressObserver,
     cancel: &Cancel,
 ) -> Result<Summary, ParticlesError> {
     let started = node.clock().now();
@@ -147,7 +151,8 @@ pub fn run(
     Ok(Summary { tally, tasks, tasks_failed: finished.tasks_failed, elapsed })
 }
 
-/// The absolute path, because executors have another working directory, and the fingerprint of the file.
+/// Returns the file's absolute path, which executors need because their working directory differs, and its
+/// fingerprint.
 fn open(input: &Path) -> Result<(PathBuf, Fingerprint), ParticlesError> {
     let unreadable = |source| ParticlesError::Input { path: input.to_owned(), source };
     let path = input.canonicalize().map_err(unreadable)?;
@@ -159,7 +164,12 @@ fn open(input: &Path) -> Result<(PathBuf, Fingerprint), ParticlesError> {
     }
 }
 
-/// Runs the executor until the agent shuts it down. For programs that an agent has started.
+/// Runs the executor until the agent shuts it down. Call this only in a process that an agent launched as an
+/// executor.
+///
+/// # Errors
+///
+/// Fails if the executor environment is missing or invalid, or the driver cannot start.
 pub fn executor() -> Result<Outcome, ExecutorError> {
     run_executor::<ParticlesWork>()
 }

@@ -37,13 +37,13 @@ pub enum MalformedLine {
     /// A field that is not a number.
     #[error("`{field}` is not a number")]
     Number {
-        /// The field, cut short when it is long.
+        /// The field, truncated if long.
         field: String,
     },
     /// Infinity, not-a-number, or a number too large for a double.
     #[error("`{field}` is not finite")]
     Infinite {
-        /// The field, cut short when it is long.
+        /// The field, truncated if long.
         field: String,
     },
     /// Longer than any line of three numbers.
@@ -55,7 +55,11 @@ pub enum MalformedLine {
 }
 
 impl Parabola {
-    /// Reads `a,b,c`. Spaces around the numbers are allowed.
+    /// Parses `a,b,c`. Whitespace around the numbers is allowed.
+    ///
+    /// # Errors
+    ///
+    /// Returns `MalformedLine` unless the line is three finite numbers in UTF-8.
     pub fn parse(line: &[u8]) -> Result<Parabola, MalformedLine> {
         let line = std::str::from_utf8(line).map_err(|_| MalformedLine::NotText)?;
         let mut fields = line.split(',');
@@ -99,7 +103,7 @@ impl Parabola {
         Some(root)
     }
 
-    /// Both roots in order. A single root comes twice; `None` if there is no root.
+    /// Returns both roots in ascending order, or `None` if there is none. A single root is returned twice.
     pub fn roots(&self) -> Option<(f64, f64)> {
         let landing = self.landing()?;
         let other = match self.a == 0.0 {
@@ -120,10 +124,10 @@ impl Parabola {
         one.max(two)
     }
 
-    /// Computes one root from the sum of b and the root of the discriminant with the same sign, so that no digits cancel.
-    /// The other root follows from the product of the roots, c/a.
+    /// Computes one root by adding b and the square root of the discriminant with matching signs, which
+    /// avoids catastrophic cancellation. The other root follows from the product of the roots, c/a.
     fn quadratic_roots(&self) -> (f64, f64) {
-        // Scaling by a power of two changes no root, and prevents that squares overflow.
+        // Scaling by a power of two leaves the roots unchanged and keeps the squares from overflowing.
         let largest = self.a.abs().max(self.b.abs()).max(self.c.abs());
         let scale = power_of_two(-exponent(largest).clamp(-1000, 1000));
         let (a, b, c) = (self.a * scale, self.b * scale, self.c * scale);
@@ -170,7 +174,7 @@ fn square_reaches(b: f64, a: f64, c: f64) -> bool {
     let square_error = b.mul_add(b, -square);
     let product_error = a.mul_add(c, -product);
     let scale = power_of_two(ahead);
-    // Rounding keeps the order, so different products decide. For equal ones their rounding errors decide.
+    // Rounding is monotonic, so unequal products decide. If they are equal, compare their rounding errors.
     match (square * scale).total_cmp(&product) {
         std::cmp::Ordering::Equal => square_error * scale >= product_error,
         order => order.is_gt(),
@@ -201,8 +205,9 @@ fn power_of_two(e: i32) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn parabola(a: f64, b: f64, c: f64) -> Parabola {
         Parabola { a, b, c }

@@ -2,16 +2,16 @@
 
 use std::ops::Range;
 
+use mesos_plot::{
+    Area, BLUE as LEFT, FAINT, GRID, ORANGE as RIGHT, PlotError, Result, grouped, short, svg as picture,
+    write,
+};
 use plotters::coord::types::RangedCoordf64;
 use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use super::parabola::{Parabola, Side};
 use super::tally::Tally;
-pub use crate::picture::PlotError;
-use crate::picture::{
-    Area, BLUE as LEFT, FAINT, GRID, ORANGE as RIGHT, Result, grouped, short, svg as picture, write,
-};
 
 const LEFT_AXIS: u32 = 64;
 const N_BINS: usize = 120;
@@ -23,7 +23,11 @@ const HEIGHT_MAX: f64 = 1e12;
 
 type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<RangedCoordf64, RangedCoordf64>>;
 
-/// The picture as the text of an SVG file.
+/// Renders the plot as an SVG document.
+///
+/// # Errors
+///
+/// Returns `PlotError` if drawing fails.
 pub fn svg(tally: &Tally) -> std::result::Result<String, PlotError> {
     picture(|head, body| {
         heading(head, tally)?;
@@ -132,7 +136,7 @@ fn chart<'a, 'b>(
     Ok(chart)
 }
 
-/// The x range of the picture: nearly all landings, and always both sides of the origin.
+/// Returns the plot's x range: nearly all landings, and always both sides of the origin.
 fn horizontal_extent(tally: &Tally) -> Range<f64> {
     let (low, high) = match (tally.landings.quantile(0.004), tally.landings.quantile(0.996)) {
         (Some(low), Some(high)) => (low, high),
@@ -142,8 +146,8 @@ fn horizontal_extent(tally: &Tally) -> Range<f64> {
     low.min(-0.08 * span) - 0.04 * span..high.max(0.08 * span) + 0.04 * span
 }
 
-/// The y range of the picture: the heights of nine of ten trajectories. It goes below the ground only as far as
-/// trajectories do, and never further than above it.
+/// Returns the plot's y range, which covers about 90% of the trajectories. It extends below the ground only
+/// as far as trajectories do, and never further than above it.
 fn vertical_extent(tally: &Tally, xs: &Range<f64>) -> Range<f64> {
     let reached = |it: Parabola| match it.a == 0.0 {
         true => it.c,
@@ -194,8 +198,8 @@ fn color_of(side: Side) -> RGBColor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::particles::chunk::tally_data;
-    use crate::particles::generate::generate;
+    use crate::chunk::tally_data;
+    use crate::generate::generate;
 
     #[test]
     fn the_picture_shows_counts_flights_and_landings() {

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use super::landings::Landings;
 use super::parabola::{MalformedLine, Parabola, Side};
 
-/// Malformed lines that are reported one by one. The others are only counted.
+/// Maximum number of malformed lines reported individually. The rest are only counted.
 pub(super) const N_MALFORMED_MAX: usize = 20;
-/// Trajectories that are kept for the picture.
+/// Maximum number of trajectories sampled for the plot.
 pub(super) const N_SAMPLE_MAX: usize = 96;
 
 /// The result for a range of lines. The tallies of consecutive ranges add up to exactly the tally of the whole file, with
@@ -26,9 +26,9 @@ pub struct Tally {
     pub malformed: u64,
     /// The first malformed lines.
     pub first_malformed: Vec<Malformed>,
-    /// The places where particles land.
+    /// The histogram of landing positions.
     pub landings: Landings,
-    /// Some of the particles that land.
+    /// A sample of the particles that land.
     pub sample: Sample,
 }
 
@@ -99,14 +99,14 @@ impl Tally {
         self.sample.merge(&next.sample);
     }
 
-    /// All particles: the lines that are a parabola.
+    /// Returns the number of particles, that is, of lines that are a parabola.
     pub fn particles(&self) -> u64 {
         self.left.saturating_add(self.right).saturating_add(self.never)
     }
 }
 
-/// Some trajectories, chosen by a hash of the offsets of their lines. The choice looks random, but does not depend on how
-/// the file was split.
+/// A sample of trajectories, selected by the hash of each line's offset. It is pseudorandom, but independent
+/// of how the file was split.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sample {
     /// The trajectories with the smallest hashes, by hash and offset.

@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::time::Duration;
 
+use mesos_compute::testing::{Faults, no_program, start};
+
 use super::generate::generate;
 use super::job::ParticlesWork;
 use super::*;
-use crate::work::testing::{Faults, no_program, start};
 
 fn file_of(lines: &[u8]) -> tempfile::NamedTempFile {
     let mut file = tempfile::NamedTempFile::new().unwrap();

@@ -2,23 +2,23 @@
 
 use std::fmt;
 
-/// An estimate of π: the share of random points inside the quarter circle.
+/// An estimate of π from the fraction of random points inside the quarter circle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Estimate {
     /// Points inside the quarter circle.
     pub inside: u64,
-    /// All points.
+    /// Total number of points.
     pub points: u64,
 }
 
 impl Estimate {
-    /// Four times the share of points inside. NaN without points.
+    /// Returns four times the fraction of points inside, or NaN if there are no points.
     pub fn pi(&self) -> f64 {
         4.0 * self.share()
     }
 
-    /// The standard error of [`pi`](Self::pi). The number of points inside has a binomial distribution, so the variance
-    /// of the share is p(1 − p)/n.
+    /// Returns the standard error of [`pi`](Self::pi). The number of points inside is binomially distributed,
+    /// so the variance of the fraction is p(1 − p)/n.
     pub fn standard_error(&self) -> f64 {
         let share = self.share();
         4.0 * (share * (1.0 - share) / self.points as f64).sqrt()

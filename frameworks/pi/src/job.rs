@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
+use mesos_compute::{Job, Step, TaskOutput, Work};
 use prost::Message;
 
 use super::kernel::count_inside;
-use crate::work::{Answer, Job, Step, Work};
 
 /// Points between two partial results: about 100 ms of computing.
 const POINTS_PER_STEP: u64 = 50_000_000;
@@ -38,9 +38,19 @@ pub(super) struct PiJob {
     pub(super) points_per_task: u64,
 }
 
+/// Why an executor's result is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AnswerError {
+    #[error(transparent)]
+    Decode(#[from] prost::DecodeError),
+    #[error("{inside} of the points {start} to {end} inside the circle")]
+    ImpossibleCount { inside: u64, start: u64, end: u64 },
+}
+
 impl Job for PiJob {
     /// Points inside the quarter circle.
     type Result = u64;
+    type Error = AnswerError;
 
     fn name(&self) -> &'static str {
         "pi"
@@ -58,11 +68,11 @@ impl Job for PiJob {
         Task { seed: self.seed, start: range.start, end: range.end }.encode_to_vec()
     }
 
-    fn read_answer(&self, data: &[u8]) -> Result<Answer<u64>, String> {
-        let Counted { start, end, inside } = Counted::decode(data).map_err(|error| error.to_string())?;
+    fn read_answer(&self, data: &[u8]) -> Result<TaskOutput<u64>, AnswerError> {
+        let Counted { start, end, inside } = Counted::decode(data)?;
         match end.checked_sub(start) {
-            Some(points) if inside <= points => Ok(Answer::Result(start..end, inside)),
-            _ => Err(format!("{inside} of the points {start} to {end} inside the circle")),
+            Some(points) if inside <= points => Ok(TaskOutput::Result(start..end, inside)),
+            _ => Err(AnswerError::ImpossibleCount { inside, start, end }),
         }
     }
 }
@@ -74,11 +84,22 @@ pub(super) struct PiWork {
     inside: u64,
 }
 
+/// Why the data of a task is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TaskError {
+    #[error("not a task of pi: {source}")]
+    Decode { source: prost::DecodeError },
+    #[error("not a task of pi: points {start} to {end}")]
+    ReversedRange { start: u64, end: u64 },
+}
+
 impl Work for PiWork {
-    fn begin(data: &[u8]) -> Result<Self, String> {
-        let task = Task::decode(data).map_err(|error| format!("not a task of pi: {error}"))?;
+    type Error = TaskError;
+
+    fn begin(data: &[u8]) -> Result<Self, TaskError> {
+        let task = Task::decode(data).map_err(|source| TaskError::Decode { source })?;
         if task.start > task.end {
-            return Err(format!("not a task of pi: points {} to {}", task.start, task.end));
+            return Err(TaskError::ReversedRange { start: task.start, end: task.end });
         }
         Ok(PiWork { at: task.start, inside: 0, task })
     }
@@ -101,7 +122,7 @@ mod tests {
         let job = PiJob { seed: 3, points: 1_000, points_per_task: 1_000 };
         let mut work = PiWork::begin(&job.task_data(&(100..900), None)).unwrap();
         let Step::Done(data) = work.step() else { panic!("a short task is one step") };
-        let Ok(Answer::Result(range, inside)) = job.read_answer(&data) else { panic!("a result") };
+        let Ok(TaskOutput::Result(range, inside)) = job.read_answer(&data) else { panic!("a result") };
         assert_eq!((range, inside), (100..900, count_inside(3, 100..900)));
     }
 

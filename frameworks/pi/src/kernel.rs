@@ -28,19 +28,19 @@ pub fn count_inside(seed: u64, points: Range<u64>) -> u64 {
     Kernel::detect().count_inside(seed, points)
 }
 
-/// An implementation of the count that this machine can run. All give the same result.
+/// A counting implementation that this CPU supports. All kernels give the same result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Kernel(InstructionSet);
 
-/// Private, so that a [`Kernel`] exists only for instructions that the processor has.
+/// Private, so that a [`Kernel`] can exist only for instruction sets that the CPU supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InstructionSet {
-    /// The instructions that every processor of the target has; SSE2 on x86-64.
+    /// The target's baseline instruction set: SSE2 on x86-64.
     Baseline,
-    /// Four 64-bit lanes a register.
+    /// Four 64-bit lanes per register.
     #[cfg(target_arch = "x86_64")]
     Avx2,
-    /// Eight 64-bit lanes a register, and a rotate instruction.
+    /// Eight 64-bit lanes per register, and a rotate instruction.
     #[cfg(target_arch = "x86_64")]
     Avx512,
 }
@@ -98,7 +98,7 @@ impl Kernel {
     fn outside_in_block(self, seed: u64, block: u64) -> u64 {
         match self.0 {
             InstructionSet::Baseline => outside::<2>(seed, block),
-            // SAFETY: only `supported` makes these values, after it has checked the processor.
+            // SAFETY: only `supported` constructs this variant, after detecting the CPU feature.
             #[cfg(target_arch = "x86_64")]
             InstructionSet::Avx2 => unsafe { outside_avx2(seed, block) },
             // SAFETY: as above.
@@ -211,8 +211,9 @@ fn is_outside(draw: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn every_instruction_set_counts_what_the_plain_loop_counts() {
@@ -258,7 +259,7 @@ mod tests {
     fn an_empty_range_counts_nothing() {
         assert_eq!(count_inside(1, 5..5), 0);
         assert_eq!(count_inside(1, Range { start: 9, end: 5 }), 0);
-        // The last block is shorter: the numbers end there.
+        // The last block is shorter, because it ends at `u64::MAX`.
         assert!(count_inside(1, u64::MAX - 100..u64::MAX) <= 100);
     }
 

@@ -1,7 +1,7 @@
-//! The example framework `pi`: computes π with random points (Monte Carlo) on a cluster.
+//! The example framework `pi`: a distributed Monte Carlo estimate of π.
 //!
-//! A point follows from the seed of the run and its own number. So the result does not depend on the number of tasks, on
-//! their agents, or on tasks that ran twice.
+//! Each point is determined by the run's seed and its own index. The result therefore does not depend on the
+//! number of tasks, their placement, or retries.
 
 mod estimate;
 mod job;
@@ -13,16 +13,15 @@ mod tests;
 use std::fmt;
 use std::time::Duration;
 
-use auth::Account;
-use detector::Masters;
-use libprocess::Node;
-
 pub use estimate::Estimate;
-
-use crate::driver::{ExecutorError, Outcome};
-use crate::ledger::split;
-use crate::work::{Cancel, Cluster, ExecutorCommand, Progress, WorkError, run as run_job, run_executor};
 use job::{PiJob, PiWork};
+use libprocess::Node;
+use mesos_auth::Account;
+use mesos_compute::ledger::split;
+use mesos_compute::{Cluster, WorkError, run as run_job, run_executor};
+use mesos_detector::Masters;
+use mesos_driver::run::{Cancel, ExecutorCommand, ProgressObserver};
+use mesos_driver::{ExecutorError, Outcome};
 
 /// The size of a run.
 #[derive(Clone, Debug)]
@@ -31,11 +30,11 @@ pub struct Options {
     pub tasks: u64,
     /// The average number of points of a task.
     pub points_per_task: u64,
-    /// The same seed gives the same points.
+    /// The random seed. The same seed gives the same points.
     pub seed: u64,
     /// The program that runs [`executor`].
     pub executor: ExecutorCommand,
-    /// The framework's account at the masters.
+    /// The credential for authenticating with the master.
     pub account: Option<Account>,
 }
 
@@ -47,7 +46,7 @@ pub struct WrongSize {
     points_per_task: u64,
 }
 
-/// Why a run has no result.
+/// An error that aborts a run.
 #[derive(Debug, thiserror::Error)]
 pub enum PiError {
     /// See [`WrongSize`].
@@ -58,16 +57,16 @@ pub enum PiError {
     Work(#[from] WorkError),
 }
 
-/// The result. Its text is `pi = 3.14159 ± 0.00026 (20 tasks, 40000000 points, 1.2 s)`.
+/// The result of a run. Displays as `pi = 3.14159 ± 0.00026 (20 tasks, 40000000 points, 1.2 s)`.
 #[derive(Clone, Debug)]
 pub struct Summary {
     /// π and its standard error.
     pub estimate: Estimate,
-    /// The estimates from the first points up to the end of each range of points that a task computed.
+    /// The cumulative estimate at the end of each task's range.
     pub steps: Vec<Estimate>,
     /// The number of ranges of points that tasks computed.
     pub tasks: u64,
-    /// Tasks that were lost or failed, and ran again.
+    /// Number of tasks that were lost or failed, and were retried.
     pub tasks_failed: u64,
     /// The duration of the run.
     pub elapsed: Duration,
@@ -81,13 +80,18 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Computes π on the cluster of `masters`, which must be able to reach `node`. Blocks until the run has finished or was
-/// cancelled. No task or executor is left then.
+/// Computes π on the cluster of `masters`, which must be able to reach `node`. Blocks until the run finishes
+/// or is cancelled, and leaves no task or executor behind.
+///
+/// # Errors
+///
+/// Returns `PiError::WrongSize` if the number of points is out of range, and `PiError::Work` if the run is
+/// cancelled or fails.
 pub fn run(
     node: &Node,
     masters: impl Into<Masters>,
     options: Options,
-    progress: impl Progress,
+    progress: impl ProgressObserver,
     cancel: &Cancel,
 ) -> Result<Summary, PiError> {
     let started = node.clock().now();
@@ -114,7 +118,12 @@ pub fn run(
     })
 }
 
-/// Runs the executor until the agent shuts it down. For programs that an agent has started.
+/// Runs the executor until the agent shuts it down. Call this only in a process that an agent launched as an
+/// executor.
+///
+/// # Errors
+///
+/// Fails if the executor environment is missing or invalid, or the driver cannot start.
 pub fn executor() -> Result<Outcome, ExecutorError> {
     run_executor::<PiWork>()
 }

@@ -1,26 +1,33 @@
-//! Draws how the estimate approaches π, as SVG: the estimate after more and more points, and below it its error.
+//! Plots the convergence of the estimate as SVG: the estimate against the number of points, and below it the
+//! error.
 
 use std::f64::consts::PI;
 use std::ops::Range;
 
+use mesos_plot::{
+    Area, BLUE, FAINT, GRID, INK, ORANGE, PlotError, Result, grouped, short, svg as picture, write,
+};
 use plotters::coord::types::RangedCoordf64;
 use plotters::prelude::*;
 
 use super::kernel::count_inside;
 use super::{Estimate, Summary};
-pub use crate::picture::PlotError;
-use crate::picture::{Area, BLUE, FAINT, GRID, INK, ORANGE, Result, grouped, short, svg as picture, write};
 
-/// Estimates for each tenfold number of points.
+/// Plotted estimates per decade of points.
 const PER_DECADE: f64 = 60.0;
-/// The most points that are counted again to draw the beginning, which the first task did not report.
+/// Maximum number of points to recompute locally for the start of the curve, which the first task did not
+/// report.
 const COUNTED_MAX: u64 = 4_000_000;
 /// The standard error of the estimate after one point. It falls with the square root of the number of points.
 const ERROR_OF_ONE: f64 = 1.642;
 
 type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<RangedCoordf64, RangedCoordf64>>;
 
-/// The picture as the text of an SVG file. `seed` is that of the run.
+/// Renders the plot as an SVG document. `seed` must be the run's seed.
+///
+/// # Errors
+///
+/// Returns `PlotError` if drawing fails.
 pub fn svg(seed: u64, summary: &Summary) -> std::result::Result<String, PlotError> {
     let curve = curve(seed, &summary.steps);
     let log = |points: u64| (points as f64).log10();
@@ -36,8 +43,8 @@ pub fn svg(seed: u64, summary: &Summary) -> std::result::Result<String, PlotErro
     })
 }
 
-/// Estimates after more and more points, evenly on a logarithmic scale. Each point follows from the seed, so the first ones can be
-/// counted here.
+/// Returns cumulative estimates, evenly spaced on a log scale. Points are determined by the seed, so the
+/// first ones can be recomputed here.
 fn curve(seed: u64, steps: &[Estimate]) -> Vec<Estimate> {
     let first = steps.first().map_or(0, |first| first.points);
     let mut counted = Estimate { inside: 0, points: 0 };
@@ -82,7 +89,7 @@ fn draw_estimates(area: &Area<'_>, curve: &[Estimate], xs: Range<f64>) -> Result
 }
 
 fn draw_errors(area: &Area<'_>, curve: &[Estimate], xs: Range<f64>) -> Result {
-    // An estimate may be right by chance, which has no logarithm.
+    // Clamp the error: an estimate may be exact by chance, and zero has no logarithm.
     let (most, least) = (expected(xs.start).log10() + 0.5, expected(xs.end).log10() - 1.5);
     let caption = "distance from π, and its expected size";
     let mut chart = chart(area, xs.clone(), least..most, caption, &power_of_ten)?;
@@ -94,7 +101,7 @@ fn draw_errors(area: &Area<'_>, curve: &[Estimate], xs: Range<f64>) -> Result {
     Ok(())
 }
 
-/// `0.01` for -2. Between two powers nothing.
+/// Formats an axis label: `0.01` for -2, and nothing for non-integer powers.
 fn power_of_ten(power: &f64) -> String {
     let decimals = (-power.round()).max(0.0) as usize;
     if is_whole(*power) { format!("{:.decimals$}", 10f64.powf(power.round())) } else { String::new() }

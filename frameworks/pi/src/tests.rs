@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use mesos_compute::testing::{Faults, no_program, start};
+use mesos_driver::run::ProgressCounters;
+
 use super::job::PiWork;
 use super::kernel::count_inside;
 use super::*;
-use crate::work::RunState;
-use crate::work::testing::{Faults, no_program, start};
 
 fn options(tasks: u64, points_per_task: u64) -> Options {
     Options { tasks, points_per_task, seed: 7, executor: no_program(), account: None }
@@ -73,7 +74,7 @@ fn an_executor_that_dies_with_many_tasks_counts_as_one_failure() {
 fn a_run_fails_after_many_failures_in_a_row() {
     let (summary, _) = run_with(1, options(5, 10), Faults { fail_all: true, ..Default::default() });
     let text = summary.unwrap_err().to_string();
-    assert!(text.starts_with("20 tasks failed one after the other; the last one: TASK_FAILED"), "{text}");
+    assert!(text.starts_with("20 tasks failed in a row; last error: TASK_FAILED"), "{text}");
 }
 
 #[test]
@@ -81,8 +82,8 @@ fn a_cancelled_run_removes_its_framework() {
     let (node, cluster) = start::<PiWork>(1, Faults::default());
     let cancel = Cancel::new();
     struct CancelAtFirst(Cancel);
-    impl Progress for CancelAtFirst {
-        fn changed(&mut self, _: &RunState) {
+    impl ProgressObserver for CancelAtFirst {
+        fn changed(&mut self, _: &ProgressCounters) {
             self.0.cancel();
         }
     }
@@ -96,9 +97,9 @@ fn a_cancelled_run_removes_its_framework() {
 fn progress_is_reported() {
     let (node, cluster) = start::<PiWork>(1, Faults::default());
     #[derive(Clone, Default)]
-    struct Last(Arc<Mutex<RunState>>);
-    impl Progress for Last {
-        fn changed(&mut self, state: &RunState) {
+    struct Last(Arc<Mutex<ProgressCounters>>);
+    impl ProgressObserver for Last {
+        fn changed(&mut self, state: &ProgressCounters) {
             let mut last = self.0.lock().unwrap();
             assert!(state.done >= last.done, "progress never decreases");
             *last = *state;

@@ -1,19 +1,20 @@
-//! Shares the threads for health checks fairly among services.
+//! Shares the health check threads fairly among services.
 //!
-//! A check holds a thread until it is answered or times out. The next thread goes to the service that holds the fewest, and some
-//! are kept for services that hold almost none. So a service with many checks, or with checks that hang, delays only itself.
+//! A check occupies a thread until it completes or times out. The next free thread goes to the service with
+//! the fewest running checks, and some threads are reserved for services with almost none. A service with
+//! many checks, or with hanging checks, therefore delays only itself.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::definition::PathId;
 
-/// The most checks at the same time: half of the blocking threads of the program.
+/// The maximum number of concurrent checks: half of the process's blocking threads.
 const RUNNING_MAX: usize = 256;
-/// Beyond this number, only services with fewer than [`GUARANTEED`] running checks start more.
+/// Above this many running checks, only services with fewer than [`GUARANTEED`] may start more.
 const SHARED_MAX: usize = 128;
 const GUARANTEED: usize = 2;
 
-/// Checks that are due.
+/// A fair queue of due checks.
 pub(super) struct CheckQueue<T> {
     services: BTreeMap<PathId, ServiceQueue<T>>,
     n_running: usize,
@@ -21,7 +22,7 @@ pub(super) struct CheckQueue<T> {
 }
 
 struct ServiceQueue<T> {
-    /// With their number of arrival.
+    /// Each check with its arrival sequence number.
     waiting: VecDeque<(u64, T)>,
     n_running: usize,
 }
@@ -40,7 +41,8 @@ impl<T> CheckQueue<T> {
         queue.waiting.push_back((self.n_pushed, check));
     }
 
-    /// The next check to start, if there is a thread for it. It counts as running until [`finish`](Self::finish).
+    /// Returns the next check to start, if a thread is available. It counts as running until
+    /// [`finish`](Self::finish).
     pub(super) fn start(&mut self) -> Option<(PathId, T)> {
         if self.n_running >= RUNNING_MAX {
             return None;
@@ -63,7 +65,7 @@ impl<T> CheckQueue<T> {
         Some((service, check))
     }
 
-    /// A check of this service has ended.
+    /// Records that one of the service's checks has completed.
     pub(super) fn finish(&mut self, service: &PathId) {
         let Some(queue) = self.services.get_mut(service) else { return };
         queue.n_running -= 1;
@@ -73,7 +75,7 @@ impl<T> CheckQueue<T> {
         }
     }
 
-    /// Drops the waiting checks that are not needed any more.
+    /// Drops the queued checks that are no longer needed.
     pub(super) fn retain(&mut self, is_needed: impl Fn(&T) -> bool) {
         self.services.retain(|_, queue| {
             queue.waiting.retain(|(_, check)| is_needed(check));
@@ -105,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn every_service_gets_its_turn_when_there_are_more_than_threads() {
+    fn no_service_starves_when_services_outnumber_threads() {
         let mut queue = CheckQueue::default();
         (0..1000).for_each(|n| queue.push(id(&format!("/a{n:04}")), n));
         let mut started = Vec::new();
@@ -115,7 +117,7 @@ mod tests {
             for (service, n) in running {
                 started.push(n);
                 queue.finish(&service);
-                // It is due again at once.
+                // The check is due again immediately.
                 queue.push(service, n);
             }
         }

@@ -1,24 +1,44 @@
-//! Reads apps from files: in any form in which people and Marathon write them.
+//! Parses app definition files, whether handwritten or exported from Marathon.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-use super::api::{Failure, GroupReader};
-use super::core::{Moment, Request};
-use super::definition::{self, PathId, Service};
+use super::api::{ApiError, GroupReader};
+use super::core::{Request, Timestamp};
+use super::definition::{self, Invalid, PathId, PathIdError, Service};
 
-/// The apps and pods of a document by their ids, with all defaults set. It may be one, a list, a group, or what `/v2/apps`, `/v2/pods`
-/// and `/v2/groups` answer. Only pods have `containers`.
+/// Why a document does not define valid apps and pods.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum DocumentError {
+    #[error("{id} is defined twice")]
+    Duplicate { id: PathId },
+    #[error("pod {name}: {}", ApiError::from(.why.clone()).text())]
+    Pod { name: String, why: Invalid },
+    #[error("app {name}: {}", ApiError::from(.why.clone()).text())]
+    App { name: String, why: Invalid },
+    #[error("group {id}: {why}")]
+    GroupId { id: String, why: PathIdError },
+    #[error("group {id}: {reason}")]
+    Group { id: PathId, reason: String },
+    #[error("expected an app, a group, or a list of apps, but found `{other}`")]
+    UnexpectedValue { other: Value },
+}
+
+/// Returns the apps and pods in `document` by ID, with all defaults filled in. The document may be one
+/// definition, a list, a group, or a response from `/v2/apps`, `/v2/pods` or `/v2/groups`. A definition with
+/// `containers` is a pod.
 ///
 /// # Errors
-/// For people: what is wrong, and with which field.
-pub fn apps_in(document: Value) -> Result<BTreeMap<String, Value>, String> {
+///
+/// Returns a user-facing message that names the invalid definition and field.
+pub fn apps_in(document: Value) -> Result<BTreeMap<String, Value>, DocumentError> {
     let mut request = Request::default();
     read(document, &mut request)?;
     let written = |(id, app): (PathId, Option<Service>)| {
         let mut app = serde_json::to_value(app?).ok()?;
-        // Both are of the scheduler that has answered.
+        // These two fields are assigned by the scheduler that the document came from.
         let fields = app.as_object_mut()?;
         fields.remove("version");
         fields.remove("versionInfo");
@@ -27,8 +47,8 @@ pub fn apps_in(document: Value) -> Result<BTreeMap<String, Value>, String> {
     Ok(request.services.into_iter().filter_map(written).collect())
 }
 
-/// The settings of the groups in a document, by their ids. Only those that the document names, so that others can stay as they are.
-/// [`apps_in`] says what is wrong with a document.
+/// Returns the group settings in `document` by group ID. Only settings that the document specifies are
+/// included, so that the others can stay unchanged. Use [`apps_in`] to validate the document.
 pub fn groups_in(document: &Value) -> BTreeMap<String, Value> {
     let mut found = BTreeMap::new();
     match document {
@@ -59,19 +79,20 @@ fn add_settings(group: &Value, parent: &PathId, found: &mut BTreeMap<String, Val
     group["groups"].as_array().into_iter().flatten().for_each(|inner| add_settings(inner, &id, found));
 }
 
-/// A time such as `2015-09-25T15:13:48.343Z`, in seconds since 1970.
+/// Parses a time such as `2015-09-25T15:13:48.343Z` into seconds since the Unix epoch. Returns `None` if it
+/// is malformed.
 pub fn seconds_of(time: &str) -> Option<f64> {
-    Moment::parse(time).map(|moment| moment.0 as f64 / 1000.0)
+    Timestamp::parse(time).map(|moment| moment.0 as f64 / 1000.0)
 }
 
-fn add(id: PathId, service: Service, request: &mut Request) -> Result<(), String> {
+fn add(id: PathId, service: Service, request: &mut Request) -> Result<(), DocumentError> {
     match request.services.insert(id.clone(), Some(service)) {
-        Some(_) => Err(format!("{id} is defined twice")),
+        Some(_) => Err(DocumentError::Duplicate { id }),
         None => Ok(()),
     }
 }
 
-fn read(document: Value, request: &mut Request) -> Result<(), String> {
+fn read(document: Value, request: &mut Request) -> Result<(), DocumentError> {
     match document {
         Value::Array(list) => list.into_iter().try_for_each(|document| read(document, request)),
         Value::Object(mut object) => {
@@ -84,23 +105,24 @@ fn read(document: Value, request: &mut Request) -> Result<(), String> {
             let name = object.get("id").and_then(Value::as_str).unwrap_or("without an id").to_owned();
             if object.contains_key("containers") {
                 let (id, pod) = definition::read_pod(object, &PathId::root())
-                    .map_err(|why| format!("pod {name}: {}", Failure::from(why).text()))?;
+                    .map_err(|why| DocumentError::Pod { name: name.clone(), why })?;
                 return add(id, Service::Pod(Box::new(pod)), request);
             }
             let (id, app) = definition::read(object, &PathId::root())
-                .map_err(|why| format!("app {name}: {}", Failure::from(why).text()))?;
+                .map_err(|why| DocumentError::App { name: name.clone(), why })?;
             add(id, Service::App(Box::new(app)), request)
         }
-        other => Err(format!("expected an app, a group, or a list of apps, but found `{other}`")),
+        other => Err(DocumentError::UnexpectedValue { other }),
     }
 }
 
-fn read_root(group: &Map<String, Value>, request: &mut Request) -> Result<(), String> {
+fn read_root(group: &Map<String, Value>, request: &mut Request) -> Result<(), DocumentError> {
     let id = group.get("id").and_then(Value::as_str).unwrap_or("/");
-    let id = PathId::resolve(id, &PathId::root()).map_err(|why| format!("group {id}: {why}"))?;
+    let id = PathId::resolve(id, &PathId::root())
+        .map_err(|why| DocumentError::GroupId { id: id.to_owned(), why })?;
     let (no_groups, allow_all) = (BTreeMap::new(), |_: &PathId| Ok(()));
     let mut reader = GroupReader::new(&no_groups, &allow_all);
-    reader.read(group, &id).map_err(|why| format!("group {id}: {}", why.text()))?;
+    reader.read(group, &id).map_err(|why| DocumentError::Group { id: id.clone(), reason: why.text() })?;
     request.services.extend(reader.into_request().services);
     Ok(())
 }
@@ -111,7 +133,7 @@ mod tests {
 
     use super::*;
 
-    fn ids(document: Value) -> Result<Vec<String>, String> {
+    fn ids(document: Value) -> Result<Vec<String>, DocumentError> {
         apps_in(document).map(|apps| apps.into_keys().collect())
     }
 
@@ -126,17 +148,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn errors_name_the_invalid_field() {
         let wrong = json!([{"id": "web", "cmd": "x", "instances": "many"}]);
-        let why = ids(wrong).unwrap_err();
+        let why = ids(wrong).unwrap_err().to_string();
         assert!(why.starts_with("app web: /instances: invalid type"), "{why}");
         let inner = json!({"id": "shop", "apps": [{"id": "web"}]});
-        assert!(ids(inner).unwrap_err().starts_with("group /shop: /apps/0/: AppDefinition must"));
+        assert!(ids(inner).unwrap_err().to_string().starts_with("group /shop: /apps/0/: AppDefinition must"));
         assert!(ids(json!(7)).is_err());
     }
 
     #[test]
-    fn an_answer_of_the_scheduler_equals_its_definition() {
+    fn a_scheduler_response_equals_its_definition() {
         let written = json!({"id": "/web", "cmd": "x", "instances": 3});
         let mut answered = apps_in(written.clone()).unwrap().remove("/web").unwrap();
         answered["version"] = "2015-09-25T15:13:48.343Z".into();

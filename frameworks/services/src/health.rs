@@ -1,4 +1,4 @@
-//! The checks that the scheduler does itself: over HTTP and TCP, from the machine it runs on.
+//! Scheduler-side health and readiness checks, run over HTTP or TCP from the scheduler's host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -11,48 +11,49 @@ use ureq::config::IpFamily;
 use ureq::tls::TlsConfig;
 
 use super::check_queue::CheckQueue;
-use super::core::{Instance, Managed, Moment, check_address, readiness_address};
+use super::core::{Instance, ManagedService, Timestamp, check_address, readiness_address};
 use super::definition::CHECK_TIMEOUT_MAX;
 use super::scheduler::{Calls, Marathon};
 use crate::host::Hosted;
 
-/// The beginning of a body that results show.
+/// The maximum number of response body bytes to read for a result.
 const BODY_MAX: u64 = 10 << 10;
 
-/// When the next checks are due: by the task, and the number of its health check; `None` for the readiness check.
+/// Tracks when each check is next due, keyed by task ID and health check index. The index is `None` for the
+/// readiness check.
 #[derive(Default)]
 pub(super) struct Checks {
     next: BTreeMap<Key, Time>,
-    /// Those that are queued or running. A check never overlaps with itself.
+    /// Checks that are queued or running. A check never overlaps with itself.
     pending: BTreeSet<Key>,
-    queue: CheckQueue<(Key, Probe, Purpose)>,
+    queue: CheckQueue<(Key, Probe, CheckKind)>,
 }
 
 type Key = (String, Option<usize>);
 
-/// What to ask.
+/// The target and timeout of a check.
 struct Probe {
     host: String,
     port: u16,
-    /// For HTTP and HTTPS, with the scheme.
+    /// The scheme and path of an HTTP(S) probe. `None` for a TCP probe.
     path: Option<(&'static str, String)>,
     is_ipv6: bool,
     timeout: Duration,
 }
 
-struct Answer {
+struct ProbeResponse {
     status: u16,
     content_type: String,
     body: String,
 }
 
-/// What an answer means.
-enum Purpose {
+/// How a probe's result is interpreted.
+enum CheckKind {
     Health { ignores_1xx: bool },
     Readiness { name: String, codes: Vec<u16>, shows_answer: bool },
 }
 
-/// Queues the checks that are due. To be called every second.
+/// Queues the checks that are due. Call this every second.
 pub(super) fn due(marathon: &mut Marathon, calls: &mut Calls<'_>) {
     let now = calls.now();
     let Checks { next, pending, queue } = &mut marathon.checks;
@@ -74,18 +75,18 @@ pub(super) fn due(marathon: &mut Marathon, calls: &mut Calls<'_>) {
     start_queued(marathon, calls);
 }
 
-/// Starts checks while there are threads for them. Each that ends makes room for the next.
+/// Starts queued checks while threads are available. Each completed check starts the next.
 fn start_queued(marathon: &mut Marathon, calls: &mut Calls<'_>) {
     while let Some((service, (key, probe, purpose))) = marathon.checks.queue.start() {
         let stalls = calls.stalls();
         calls.blocking(
-            move || ask(&probe),
+            move || run_probe(&probe),
             move |marathon: &mut Marathon, answer, calls| {
                 marathon.checks.queue.finish(&service);
                 marathon.checks.pending.remove(&key);
                 // A probe that timed out while this process was stalled says nothing about the task.
                 if answer.is_ok() || calls.stalls() == stalls {
-                    marathon.answered(&key.0, key.1, answer, purpose, Moment::of(calls.now()));
+                    marathon.record_result(&key.0, key.1, answer, purpose, Timestamp::of(calls.now()));
                 }
                 marathon.after_change(calls);
                 start_queued(marathon, calls);
@@ -94,8 +95,8 @@ fn start_queued(marathon: &mut Marathon, calls: &mut Calls<'_>) {
     }
 }
 
-/// The checks of an instance, with their intervals in seconds.
-fn checks(managed: &Managed, instance: &Instance) -> Vec<(Key, u32, Probe, Purpose)> {
+/// Returns an instance's scheduler-side checks, with their intervals in seconds.
+fn checks(managed: &ManagedService, instance: &Instance) -> Vec<(Key, u32, Probe, CheckKind)> {
     let service = managed.of(instance);
     let (Some(app), Some(task)) = (service.as_app(), instance.tasks.first()) else { return Vec::new() };
     let task_id = instance.task_id(task);
@@ -115,7 +116,7 @@ fn checks(managed: &Managed, instance: &Instance) -> Vec<(Key, u32, Probe, Purpo
             (task_id.clone(), Some(n)),
             check.interval_seconds,
             probe,
-            Purpose::Health { ignores_1xx: check.ignore_http_1xx },
+            CheckKind::Health { ignores_1xx: check.ignore_http_1xx },
         ))
     });
     let readiness = app.readiness_checks.first().filter(|_| !instance.is_ready).and_then(|check| {
@@ -127,7 +128,7 @@ fn checks(managed: &Managed, instance: &Instance) -> Vec<(Key, u32, Probe, Purpo
             is_ipv6: false,
             timeout: Duration::from_secs(check.timeout_seconds.clamp(1, CHECK_TIMEOUT_MAX).into()),
         };
-        let purpose = Purpose::Readiness {
+        let purpose = CheckKind::Readiness {
             name: check.name.clone(),
             codes: check.http_status_codes_for_ready.clone(),
             shows_answer: check.preserve_last_response,
@@ -138,59 +139,69 @@ fn checks(managed: &Managed, instance: &Instance) -> Vec<(Key, u32, Probe, Purpo
 }
 
 impl Marathon {
-    fn answered(
+    fn record_result(
         &mut self,
         task: &str,
         n: Option<usize>,
-        answer: Result<Option<Answer>, String>,
-        purpose: Purpose,
-        now: Moment,
+        answer: Result<Option<ProbeResponse>, ProbeError>,
+        purpose: CheckKind,
+        now: Timestamp,
     ) {
         match purpose {
-            Purpose::Health { ignores_1xx } => {
+            CheckKind::Health { ignores_1xx } => {
                 let failure = match answer {
                     Ok(Some(answer)) if ignores_1xx && answer.status < 200 => return,
                     Ok(Some(answer)) if !(200..400).contains(&answer.status) => {
                         Some(format!("HTTP status {}", answer.status))
                     }
                     Ok(_) => None,
-                    Err(error) => Some(error),
+                    Err(error) => Some(error.to_string()),
                 };
-                self.services.note_health(task, n.unwrap_or(0), failure, now);
+                self.services.record_health(task, n.unwrap_or(0), failure, now);
             }
-            Purpose::Readiness { name, codes, shows_answer } => {
+            CheckKind::Readiness { name, codes, shows_answer } => {
                 let answer = answer.ok().flatten();
                 let is_ready = answer.as_ref().is_some_and(|answer| codes.contains(&answer.status));
                 let mut result = json!({"name": name, "taskId": task, "ready": is_ready});
                 if let Some(answer) = answer.filter(|_| shows_answer) {
-                    result["lastResponse"] = shown(answer);
+                    result["lastResponse"] = render_response(answer);
                 }
-                self.services.note_readiness(task, is_ready, result, now);
+                self.services.record_readiness(task, is_ready, result, now);
             }
         }
     }
 }
 
-fn shown(answer: Answer) -> Value {
+fn render_response(answer: ProbeResponse) -> Value {
     json!({"status": answer.status, "contentType": answer.content_type, "body": answer.body})
 }
 
-/// Connects, and returns the answer if it is asked over HTTP. Blocks.
-fn ask(probe: &Probe) -> Result<Option<Answer>, String> {
-    let text = |error: std::io::Error| error.to_string();
+/// Why a health or readiness probe got no response.
+#[derive(Debug, thiserror::Error)]
+enum ProbeError {
+    #[error("{host} has no address")]
+    NoAddress { host: String },
+    #[error(transparent)]
+    Connect(#[from] std::io::Error),
+    #[error(transparent)]
+    Http(#[from] ureq::Error),
+}
+
+/// Runs a probe. Returns the response for HTTP(S), and `None` for a successful TCP connection. Blocks.
+fn run_probe(probe: &Probe) -> Result<Option<ProbeResponse>, ProbeError> {
     let Some((scheme, path)) = &probe.path else {
-        let mut failed = format!("{} has no address", probe.host);
-        for address in (&*probe.host, probe.port).to_socket_addrs().map_err(text)? {
+        let mut failed = ProbeError::NoAddress { host: probe.host.clone() };
+        for address in (&*probe.host, probe.port).to_socket_addrs()? {
             match TcpStream::connect_timeout(&address, probe.timeout) {
                 Ok(_) => return Ok(None),
-                Err(error) => failed = text(error),
+                Err(error) => failed = ProbeError::Connect(error),
             }
         }
         return Err(failed);
     };
     #[expect(deprecated, reason = "the provider with post-quantum algorithms takes minutes to compile")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    // Instances have certificates for the names that their users know, not for those of agents.
+    // Skip verification: instances have certificates for their public names, not for the agents' hostnames.
     let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider).disable_verification(true);
     let config = ureq::Agent::config_builder()
         .tls_config(tls.build())
@@ -203,13 +214,12 @@ fn ask(probe: &Probe) -> Result<Option<Answer>, String> {
         .build();
     let host = if probe.host.contains(':') { format!("[{}]", probe.host) } else { probe.host.clone() };
     let url = format!("{scheme}://{host}:{}/{}", probe.port, path.trim_start_matches('/'));
-    let mut response =
-        ureq::Agent::new_with_config(config).get(url).call().map_err(|error| error.to_string())?;
+    let mut response = ureq::Agent::new_with_config(config).get(url).call()?;
     let content_type = response.headers().get("Content-Type").and_then(|it| it.to_str().ok());
     let content_type = content_type.unwrap_or_default().to_owned();
     let status = response.status().as_u16();
     let body = response.body_mut().with_config().limit(BODY_MAX).lossy_utf8(true).read_to_string();
-    Ok(Some(Answer { status, content_type, body: body.unwrap_or_default() }))
+    Ok(Some(ProbeResponse { status, content_type, body: body.unwrap_or_default() }))
 }
 
 #[cfg(test)]
@@ -243,10 +253,10 @@ mod tests {
                 }
             }
         });
-        assert!(ask(&probe(None)).unwrap().is_none());
-        let answer = ask(&probe(Some("up"))).unwrap().unwrap();
+        assert!(run_probe(&probe(None)).unwrap().is_none());
+        let answer = run_probe(&probe(Some("up"))).unwrap().unwrap();
         assert_eq!((answer.status, answer.body.as_str()), (302, "hi"));
         server.join().unwrap();
-        assert!(ask(&probe(None)).is_err() && ask(&probe(Some("/"))).is_err());
+        assert!(run_probe(&probe(None)).is_err() && run_probe(&probe(Some("/"))).is_err());
     }
 }

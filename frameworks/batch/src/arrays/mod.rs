@@ -1,131 +1,132 @@
-//! Runs a command many times, with another number each time: an array of steps. The framework behind `mesos submit`.
+//! Job arrays: runs a command once per index. This is the framework behind `mesos submit`.
 //!
-//! A step is no task of Mesos: that would cost a container each. An agent gets a *worker* for each core, an executor that runs many
-//! steps one after the other. The scheduler sends it numbers, and it sends back results. These messages may be lost, so both sides
-//! repeat them.
+//! An array task is not a Mesos task, which would cost a container each. Instead, an
+//! agent gets one *worker* per core: an executor that runs many array tasks in sequence. The scheduler sends
+//! it indices, and it sends back results. Framework messages may be lost, so both sides retry.
 //!
 //! | file | |
 //! | --- | --- |
-//! | `steps` | the numbers: `1-100,200` |
-//! | `plan` | which worker gets which steps: a state machine |
-//! | `scheduler` | the actor between that and the cluster |
-//! | `worker`, `runner` | the executor, and how it runs a step |
-//! | `results` | what is on the disk of the user: outcomes and output |
+//! | `indices` | index ranges such as `1-100,200` |
+//! | `plan` | the state machine that assigns array tasks to workers |
+//! | `scheduler` | the scheduler that connects the plan to the cluster |
+//! | `worker`, `runner` | the executor, and how it runs an array task |
+//! | `results` | the results directory on the submitter's disk |
 
+mod indices;
 mod messages;
 mod plan;
 mod results;
 mod runner;
 mod scheduler;
-mod steps;
 mod worker;
 
-use api::resources::{ParseError, Resources};
-use api::v1::FrameworkInfo;
-use auth::Account;
-use detector::Masters;
+pub use indices::{ArrayIndices, ArrayIndicesError};
 use libprocess::{Node, Promise, SpawnError};
+use mesos_api::resources::{ParseError, Resources};
+use mesos_api::v1::FrameworkInfo;
+use mesos_auth::Account;
+use mesos_detector::Masters;
+use mesos_driver::run::{Cancel, ExecutorCommand, NoMaster, ProgressObserver, WaitErrors, wait_for_result};
+use mesos_driver::{ExecutorDriver, ExecutorError, Outcome, SchedulerDriver, SchedulerOptions};
+pub use results::{Outcome as ArrayTaskOutcome, Results, ResultsError, State, Summary, state};
 
-pub use results::{Outcome as StepOutcome, Results, ResultsError, State, Summary, state};
-pub use steps::Steps;
-
-use crate::driver::{ExecutorDriver, ExecutorError, Outcome, SchedulerDriver, SchedulerOptions};
-use crate::work::{Cancel, ExecutorCommand, NoMaster, Progress, finish};
-
-/// How to run the steps.
+/// Options for running a job array.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The name of the framework, and of its tasks.
     pub name: String,
-    /// The program and its arguments. `{}` stands for the number of the step.
+    /// The program and its arguments. `{}` is replaced with the array task's index.
     pub command: Vec<String>,
-    /// Where it runs. Agents without this directory get no steps.
+    /// The working directory. Agents that lack it get no array tasks.
     pub directory: String,
-    /// Whether `directory` has to be the one that holds the results. Otherwise any directory with that path will do.
+    /// Whether `directory` must be the same shared directory that holds the results, rather than any
+    /// directory with that path.
     pub is_shared: bool,
-    /// How many agents the cluster has, if that is known. The run fails when so many lack the directory; otherwise it waits.
+    /// The number of agents in the cluster, if known. The run fails once that many lack the directory. If
+    /// unknown, it keeps waiting.
     pub n_agents: Option<usize>,
-    /// What each step has while it runs: `cpus:1;mem:128`.
+    /// Resources per array task, such as `cpus:1;mem:128`.
     pub resources: String,
-    /// How many steps run at once, at most.
+    /// Maximum number of concurrent array tasks.
     pub at_once_max: Option<usize>,
-    /// The role that gets the resources.
+    /// The role to which resources are allocated.
     pub role: String,
-    /// The command of the workers.
+    /// The command that starts a worker.
     pub executor: ExecutorCommand,
-    /// The framework's account at the masters.
+    /// The credential for authenticating with the master.
     pub account: Option<Account>,
 }
 
-/// Why a run has no result. What was finished until then stays on the disk.
+/// An error that aborts a run. Results written before it stay on disk.
 #[derive(Debug, thiserror::Error)]
 pub enum ArrayError {
-    /// The text of the resources is not valid.
-    #[error("`{text}` is not a list of resources; write for example cpus:1;mem:128")]
+    /// `Options::resources` is invalid.
+    #[error("`{text}` is not a list of resources; expected for example cpus:1;mem:128")]
     Resources {
-        /// The text.
+        /// The invalid value.
         text: String,
-        /// The error of the parser.
+        /// The parse error.
         source: ParseError,
     },
-    /// A worker needs some itself.
-    #[error("`{0}` is too little: a step needs at least {min}", min = scheduler::LEAST)]
-    TooLittle(String),
+    /// The resources per array task do not cover the worker's overhead.
+    #[error("insufficient resources `{0}`: an array task needs at least {min}", min = scheduler::RESOURCES_MIN)]
+    InsufficientResources(String),
     /// The run was cancelled.
     #[error("cancelled")]
     Cancelled,
     /// See [`NoMaster`].
     #[error("gave up waiting for a master")]
     NoMaster(#[from] NoMaster),
-    /// The master refused the framework.
-    #[error("the master refuses the framework: {0}")]
+    /// The master rejected the framework.
+    #[error("the master rejected the framework: {0}")]
     Refused(String),
-    /// Too many workers ended one after the other.
-    #[error("{n} executors have ended one after the other; the last one: {last}")]
+    /// Too many workers failed in a row.
+    #[error("{n} executors failed in a row; last error: {last}")]
     Failing {
-        /// The number of executors.
+        /// The number of consecutive failures.
         n: u32,
-        /// Why the last one has ended.
+        /// The reason for the last failure.
         last: String,
     },
-    /// No agent has the directory of the steps.
+    /// No agent has the working directory.
     #[error(
-        "no agent has the directory `{0}`; submit from a file system that agents share, or name a directory of theirs with --chdir"
+        "no agent has the directory `{0}`; submit from a file system that agents share, or pass a directory on the agents with --chdir"
     )]
     NoDirectory(String),
-    /// The results cannot be kept.
+    /// The results could not be written.
     #[error(transparent)]
     Results(#[from] ResultsError),
     /// See [`SpawnError`].
     #[error(transparent)]
     Spawn(#[from] SpawnError),
-    /// The scheduler ended without a result.
-    #[error("the scheduler ended unexpectedly")]
-    Ended,
+    /// The scheduler terminated without a result.
+    #[error("the scheduler terminated unexpectedly")]
+    SchedulerTerminated,
 }
 
-/// Runs those of `steps` on the cluster of `masters` that have not succeeded by these results. Blocks until all have ended. The
-/// masters must be able to reach `node`.
+/// Runs every index in `indices` that has not already succeeded according to `results`. Blocks until all have
+/// finished. The masters must be able to reach `node`.
 ///
 /// # Errors
-/// See [`ArrayError`].
+///
+/// See [`ArrayError`]. Failed array tasks are not errors; they are listed in the summary.
 pub fn run(
     node: &Node,
     masters: Masters,
-    steps: Steps,
+    indices: ArrayIndices,
     results: Results,
     options: Options,
-    progress: impl Progress,
+    progress: impl ProgressObserver,
     cancel: &Cancel,
 ) -> Result<Summary, ArrayError> {
     let framework = FrameworkInfo {
-        user: crate::user(),
+        user: mesos_driver::user(),
         name: options.name.clone(),
         roles: vec![options.role.clone()],
-        capabilities: vec![api::v1::framework_info::Capability {
-            r#type: Some(api::v1::framework_info::capability::Type::MultiRole as i32),
+        capabilities: vec![mesos_api::v1::framework_info::Capability {
+            r#type: Some(mesos_api::v1::framework_info::capability::Type::MultiRole as i32),
         }],
-        // The workers go on if their agents restart. If this program ends, the master ends them.
+        // Workers survive agent restarts. If this program exits, the master shuts them down.
         checkpoint: Some(true),
         ..FrameworkInfo::default()
     };
@@ -134,15 +135,18 @@ pub fn run(
     let (promise, future) = Promise::new();
     let account = options.account.clone();
     let scheduler =
-        scheduler::ArrayScheduler::new(options, needed, steps, results, Box::new(progress), promise)?;
+        scheduler::ArrayScheduler::new(options, needed, indices, results, Box::new(progress), promise)?;
     let options = SchedulerOptions { account, ..SchedulerOptions::default() };
     let driver = SchedulerDriver::start_with(node, scheduler, framework, masters, options)?;
-    finish(driver, future, cancel, [ArrayError::Ended, ArrayError::Cancelled])
+    let errors = WaitErrors { terminated: ArrayError::SchedulerTerminated, cancelled: ArrayError::Cancelled };
+    wait_for_result(driver, future, cancel, errors)
 }
 
-/// Runs a worker until the agent shuts it down. For programs that an agent has started.
+/// Runs a worker until the agent shuts it down. Call this only in a process that an agent launched as an
+/// executor.
 ///
 /// # Errors
+///
 /// See [`ExecutorError`].
 pub fn executor() -> Result<Outcome, ExecutorError> {
     ExecutorDriver::run(worker::Worker::default())

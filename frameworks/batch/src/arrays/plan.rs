@@ -1,28 +1,30 @@
-//! Decides which worker gets which steps: a state machine.
+//! The state machine that assigns array tasks to workers.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::time::Duration;
 
-use api::v1::{AgentId, ExecutorId, TaskId};
+use mesos_api::v1::{AgentId, ExecutorId, TaskId};
 
-/// A worker gets steps for about this time. Longer steps go one by one, so that none waits while another worker is idle.
-const AHEAD: Duration = Duration::from_millis(250);
-/// The most steps that a worker has.
+/// Target duration of a worker's queue. Longer array tasks are assigned one at a time, so that none is queued
+/// while another worker is idle.
+const PREFETCH_TIME: Duration = Duration::from_millis(250);
+/// Maximum number of array tasks assigned to one worker.
 const ASSIGNED_MAX: usize = 2000;
-/// A step whose worker ends so often while it runs is given up: it needs more memory than it has, or kills its parent.
+/// An array task is abandoned after its worker has died this many times while running it. It probably exceeds
+/// its memory limit or kills its parent.
 const LOSSES_MAX: u32 = 3;
 
-/// An executor that runs steps.
+/// An executor that runs array tasks.
 pub(super) struct Worker {
     pub(super) agent: AgentId,
     pub(super) executor: ExecutorId,
     pub(super) host: String,
     pub(super) is_running: bool,
-    /// The steps that it has, the current one first.
+    /// The assigned indices, the running one first.
     assigned: VecDeque<u64>,
-    /// How long its steps take. `None` before the first result.
-    pace: Option<Duration>,
-    /// It was asked for steps back, and has not answered.
+    /// Moving average of the array task duration. `None` before the first result.
+    average_duration: Option<Duration>,
+    /// Whether a request to return array tasks is outstanding.
     is_recalled: bool,
 }
 
@@ -30,7 +32,7 @@ pub(super) struct Plan {
     waiting: VecDeque<u64>,
     workers: BTreeMap<TaskId, Worker>,
     at_once_max: usize,
-    /// Steps with a result.
+    /// Indices that have a result.
     received: HashSet<u64>,
     losses: BTreeMap<u64, u32>,
     n_workers: u64,
@@ -52,14 +54,14 @@ impl Plan {
         &self.workers
     }
 
-    /// How many more workers would have something to do.
+    /// Returns how many more workers could be kept busy.
     pub(super) fn n_wanted(&self) -> usize {
         let n_starting = self.workers.values().filter(|worker| !worker.is_running).count();
         let useful = self.waiting.len().saturating_sub(n_starting);
         useful.min(self.at_once_max.saturating_sub(self.workers.len()))
     }
 
-    /// Adds a worker that is launched now.
+    /// Adds a worker that is being launched.
     pub(super) fn add_worker(&mut self, agent: AgentId, host: String) -> TaskId {
         self.n_workers += 1;
         let id: TaskId = format!("worker-{}", self.n_workers).into();
@@ -69,72 +71,77 @@ impl Plan {
             host,
             is_running: false,
             assigned: VecDeque::new(),
-            pace: None,
+            average_duration: None,
             is_recalled: false,
         };
         self.workers.insert(id.clone(), worker);
         id
     }
 
-    /// A worker runs. False if that was known.
-    pub(super) fn is_running(&mut self, id: &TaskId) -> bool {
+    /// Marks a worker as running. Returns false if it already was, or is unknown.
+    pub(super) fn mark_running(&mut self, id: &TaskId) -> bool {
         self.workers.get_mut(id).is_some_and(|worker| !std::mem::replace(&mut worker.is_running, true))
     }
 
-    /// The next steps for a worker, if it has too few.
+    /// Assigns more array tasks to a worker whose queue is running low.
     pub(super) fn next_for(&mut self, id: &TaskId) -> Vec<u64> {
         let Some(worker) = self.workers.get_mut(id).filter(|worker| worker.is_running) else {
             return Vec::new();
         };
-        let n_ahead = worker.pace.map_or(1, |pace| AHEAD.as_nanos() / pace.as_nanos().max(1));
+        let n_ahead = worker
+            .average_duration
+            .map_or(1, |average_duration| PREFETCH_TIME.as_nanos() / average_duration.as_nanos().max(1));
         let n_ahead = usize::try_from(n_ahead).unwrap_or(ASSIGNED_MAX).clamp(1, ASSIGNED_MAX);
-        // Not for every single one that it has finished.
+        // Refill in batches, not after every result.
         if worker.assigned.len() > n_ahead / 2 {
             return Vec::new();
         }
         let n = (n_ahead - worker.assigned.len()).min(self.waiting.len());
-        let steps: Vec<u64> = self.waiting.drain(..n).collect();
-        worker.assigned.extend(&steps);
-        steps
+        let indices: Vec<u64> = self.waiting.drain(..n).collect();
+        worker.assigned.extend(&indices);
+        indices
     }
 
-    /// A step has a result. False if it had one.
-    pub(super) fn finished(&mut self, id: &TaskId, step: u64, took: Duration) -> bool {
+    /// Records an array task's result. Returns false for a duplicate.
+    pub(super) fn finished(&mut self, id: &TaskId, index: u64, took: Duration) -> bool {
         if let Some(worker) = self.workers.get_mut(id) {
-            if let Some(at) = worker.assigned.iter().position(|it| *it == step) {
+            if let Some(at) = worker.assigned.iter().position(|it| *it == index) {
                 worker.assigned.remove(at);
             }
-            // The last ones count most.
-            worker.pace = Some(worker.pace.map_or(took, |pace| (pace * 7 + took) / 8));
+            // Exponentially weighted moving average.
+            worker.average_duration = Some(
+                worker.average_duration.map_or(took, |average_duration| (average_duration * 7 + took) / 8),
+            );
         }
-        let is_new = self.received.insert(step);
-        // It may run a second time, because its worker was taken for lost.
-        if is_new && !self.waiting.is_empty() && self.losses.contains_key(&step) {
-            self.waiting.retain(|it| *it != step);
+        let is_new = self.received.insert(index);
+        // It may have been requeued because its worker was presumed lost.
+        if is_new && !self.waiting.is_empty() && self.losses.contains_key(&index) {
+            self.waiting.retain(|it| *it != index);
         }
         is_new
     }
 
-    /// A worker gives back steps that it has not begun.
-    pub(super) fn returned(&mut self, id: &TaskId, steps: &[u64]) {
+    /// Requeues array tasks that a worker returned unstarted.
+    pub(super) fn returned(&mut self, id: &TaskId, indices: &[u64]) {
         let Some(worker) = self.workers.get_mut(id) else { return };
         worker.is_recalled = false;
-        for step in steps.iter().rev() {
-            if let Some(at) = worker.assigned.iter().rposition(|it| it == step) {
+        for index in indices.iter().rev() {
+            if let Some(at) = worker.assigned.iter().rposition(|it| it == index) {
                 worker.assigned.remove(at);
-                self.waiting.push_front(*step);
+                self.waiting.push_front(*index);
             }
         }
     }
 
-    /// The steps that a worker should have, if it has fewer: a message to it was lost.
+    /// Returns a worker's assigned indices if it reports fewer, which means that a message to it was lost.
     pub(super) fn missing(&self, id: &TaskId, n_left: u64) -> Vec<u64> {
         let assigned = self.workers.get(id).map(|worker| &worker.assigned);
         let assigned = assigned.filter(|assigned| assigned.len() as u64 > n_left);
         assigned.into_iter().flatten().copied().collect()
     }
 
-    /// While a worker is idle and nothing waits: who should give back steps, and how many.
+    /// Work stealing: if a worker is idle and the queue is empty, picks the busiest worker and how many array
+    /// tasks it should return.
     pub(super) fn next_to_recall(&mut self) -> Option<(TaskId, u64)> {
         let is_idle = |worker: &Worker| worker.is_running && worker.assigned.is_empty();
         if !self.waiting.is_empty() || !self.workers.values().any(is_idle) {
@@ -146,14 +153,14 @@ impl Plan {
         Some((id.clone(), worker.assigned.len() as u64 / 2))
     }
 
-    /// Running workers without steps, while some wait.
+    /// Returns the idle running workers, if any array tasks are waiting.
     pub(super) fn idle(&self) -> Vec<TaskId> {
         let idle = self.workers.iter().filter(|(_, worker)| worker.is_running && worker.assigned.is_empty());
         idle.filter(|_| !self.waiting.is_empty()).map(|(id, _)| id.clone()).collect()
     }
 
-    /// Workers that have nothing to do any more.
-    pub(super) fn take_superfluous(&mut self) -> Vec<(TaskId, AgentId)> {
+    /// Removes and returns the workers that are no longer needed.
+    pub(super) fn take_unneeded(&mut self) -> Vec<(TaskId, AgentId)> {
         let is_over =
             self.waiting.is_empty() && self.workers.values().all(|worker| worker.assigned.len() <= 1);
         let idle = self.workers.iter().filter(|(_, worker)| is_over && worker.assigned.is_empty());
@@ -162,18 +169,18 @@ impl Plan {
         idle
     }
 
-    /// A worker has ended. Its steps run again. Returns the step that is given up.
+    /// Removes a lost worker and requeues its array tasks. Returns the index that is abandoned, if any.
     pub(super) fn lost(&mut self, id: &TaskId) -> Option<u64> {
-        let mut steps = self.workers.remove(id)?.assigned;
+        let mut indices = self.workers.remove(id)?.assigned;
         let mut given_up = None;
-        if let Some(current) = steps.front().copied() {
+        if let Some(current) = indices.front().copied() {
             let losses = self.losses.entry(current).or_default();
             *losses += 1;
             if *losses >= LOSSES_MAX {
-                given_up = steps.pop_front();
+                given_up = indices.pop_front();
             }
         }
-        steps.into_iter().rev().for_each(|step| self.waiting.push_front(step));
+        indices.into_iter().rev().for_each(|index| self.waiting.push_front(index));
         given_up
     }
 
@@ -187,27 +194,27 @@ impl Plan {
 mod tests {
     use super::*;
 
-    fn plan(n_steps: u64, n_workers: usize) -> (Plan, Vec<TaskId>) {
-        let mut plan = Plan::new((0..n_steps).collect(), None);
+    fn plan(n_indices: u64, n_workers: usize) -> (Plan, Vec<TaskId>) {
+        let mut plan = Plan::new((0..n_indices).collect(), None);
         let workers: Vec<_> = (0..n_workers).map(|n| plan.add_worker("a".into(), format!("h{n}"))).collect();
-        workers.iter().for_each(|id| assert!(plan.is_running(id) && !plan.is_running(id)));
+        workers.iter().for_each(|id| assert!(plan.mark_running(id) && !plan.mark_running(id)));
         (plan, workers)
     }
 
     #[test]
-    fn short_steps_come_in_numbers_and_long_ones_one_by_one() {
+    fn short_tasks_are_batched_and_long_ones_assigned_singly() {
         let (mut plan, workers) = plan(1000, 1);
         assert_eq!(plan.next_for(&workers[0]), [0]);
         assert!(plan.finished(&workers[0], 0, Duration::from_millis(1)));
         assert_eq!(plan.next_for(&workers[0]).len(), 250);
         assert_eq!(plan.next_for(&workers[0]), [0u64; 0]);
-        (1..=250).for_each(|step| assert!(plan.finished(&workers[0], step, Duration::from_secs(1))));
+        (1..=250).for_each(|index| assert!(plan.finished(&workers[0], index, Duration::from_secs(1))));
         assert_eq!(plan.next_for(&workers[0]), [251]);
         assert!(!plan.finished(&workers[0], 7, Duration::ZERO), "it had a result");
     }
 
     #[test]
-    fn an_idle_worker_gets_steps_of_a_busy_one() {
+    fn an_idle_worker_steals_tasks_from_a_busy_one() {
         let (mut plan, workers) = plan(101, 2);
         plan.next_for(&workers[0]);
         plan.finished(&workers[0], 0, Duration::from_millis(1));
@@ -222,23 +229,23 @@ mod tests {
     }
 
     #[test]
-    fn the_steps_of_a_lost_worker_run_again_but_not_for_ever() {
+    fn tasks_of_a_lost_worker_are_retried_up_to_a_limit() {
         let (mut plan, workers) = plan(3, 1);
         plan.next_for(&workers[0]);
         assert_eq!((plan.lost(&workers[0]), plan.n_wanted()), (None, 3));
         for given_up in [None, Some(0)] {
             let next = plan.add_worker("a".into(), "h".to_owned());
-            plan.is_running(&next);
+            plan.mark_running(&next);
             assert_eq!(plan.next_for(&next), [0]);
             assert_eq!(plan.lost(&next), given_up);
         }
         let last = plan.add_worker("a".into(), "h".to_owned());
-        plan.is_running(&last);
-        for step in 1..3 {
-            assert_eq!(plan.next_for(&last), [step]);
-            assert_eq!(plan.take_superfluous(), []);
-            plan.finished(&last, step, Duration::from_secs(1));
+        plan.mark_running(&last);
+        for index in 1..3 {
+            assert_eq!(plan.next_for(&last), [index]);
+            assert_eq!(plan.take_unneeded(), []);
+            plan.finished(&last, index, Duration::from_secs(1));
         }
-        assert_eq!(plan.take_superfluous(), [(last, "a".into())]);
+        assert_eq!(plan.take_unneeded(), [(last, "a".into())]);
     }
 }

@@ -1,6 +1,6 @@
-//! What stays with the user: a directory with the outcome of each step, and with what it has written.
+//! The results directory on the submitter's machine, with the outcome and output of each array task.
 //!
-//! `results.jsonl` has a line for each step that has ended. So a run goes on where an earlier one was interrupted.
+//! `results.jsonl` has one line per finished array task, so an interrupted run can be resumed.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{self, File, OpenOptions};
@@ -11,22 +11,22 @@ use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
-use super::Steps;
-use super::messages::{Marker, StepResult};
+use super::ArrayIndices;
+use super::messages::{ArrayTaskResult, Marker};
 
-/// Why results cannot be kept or read.
+/// An error reading or writing the results directory.
 #[derive(Debug, thiserror::Error)]
 pub enum ResultsError {
-    /// The disk has failed.
+    /// An I/O error.
     #[error("cannot use `{path}`")]
     Disk {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Another run writes to the directory.
-    #[error("another run writes its results to `{0}`")]
+    /// Another run has locked the directory.
+    #[error("another run is writing its results to `{0}`")]
     Used(PathBuf),
     /// The directory belongs to another command.
     #[error("`{directory}` has the results of `{command}`; choose another --name, or remove it")]
@@ -36,21 +36,21 @@ pub enum ResultsError {
         /// The command that it belongs to.
         command: String,
     },
-    /// The directory was not made by a run, or is damaged.
-    #[error("`{0}` has no results of an array in it")]
+    /// The directory was not created by a run, or is corrupt.
+    #[error("`{0}` does not contain array results")]
     Unreadable(PathBuf),
 }
 
-/// How a step has ended.
+/// The outcome of an array task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// The exit status, unless a signal has ended it.
+    /// The exit code, unless the process was killed by a signal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit: Option<i32>,
-    /// The signal.
+    /// The signal that killed the process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signal: Option<i32>,
-    /// Why it did not start or was given up.
+    /// Why the array task failed to start or was abandoned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -62,20 +62,22 @@ impl Outcome {
     }
 }
 
-/// The first line: what runs.
+/// The header line, which describes the run.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
-struct Head {
+struct Header {
     command: Vec<String>,
     /// The value of `--chdir`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     chdir: Option<String>,
-    /// The steps of the last run.
-    steps: String,
+    /// The index ranges of the latest run.
+    #[serde(rename = "steps")]
+    indices: String,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Line {
-    step: u64,
+    #[serde(rename = "step")]
+    index: u64,
     #[serde(flatten)]
     outcome: Outcome,
     #[serde(default)]
@@ -84,14 +86,15 @@ struct Line {
     agent: String,
 }
 
-/// The open directory.
+/// An open results directory, locked against other runs.
 pub struct Results {
     directory: PathBuf,
     journal: Flock<File>,
     outcomes: Outcomes,
+    n_truncated: u64,
 }
 
-/// The last outcome of each step that has ended, also in earlier runs.
+/// The latest outcome of each finished array task, including earlier runs.
 #[derive(Default)]
 struct Outcomes {
     succeeded: HashSet<u64>,
@@ -99,37 +102,41 @@ struct Outcomes {
 }
 
 impl Outcomes {
-    /// Returns whether the step had an outcome before.
-    fn insert(&mut self, step: u64, outcome: Outcome) -> bool {
+    /// Records an outcome. Returns whether the array task already had one.
+    fn insert(&mut self, index: u64, outcome: Outcome) -> bool {
         if outcome.has_succeeded() {
-            let had_failed = self.failed.remove(&step).is_some();
-            !self.succeeded.insert(step) || had_failed
+            let had_failed = self.failed.remove(&index).is_some();
+            !self.succeeded.insert(index) || had_failed
         } else {
-            let had_succeeded = self.succeeded.remove(&step);
-            self.failed.insert(step, outcome).is_some() || had_succeeded
+            let had_succeeded = self.succeeded.remove(&index);
+            self.failed.insert(index, outcome).is_some() || had_succeeded
         }
     }
 }
 
-/// What all steps came to.
+/// The overall outcome of a job array.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// How many steps have succeeded, also in earlier runs.
+    /// Number of array tasks that have succeeded, including in earlier runs.
     pub n_succeeded: u64,
-    /// Those that have not.
+    /// The index and outcome of each failed array task.
     pub failed: Vec<(u64, Outcome)>,
+    /// Number of array tasks in this run whose stdout or stderr exceeded 1 MiB and was truncated.
+    pub n_truncated: u64,
 }
 
 impl Results {
-    /// Opens the directory, or makes it.
+    /// Opens and locks the results directory, creating it if needed.
     ///
     /// # Errors
-    /// If it belongs to another command, has successes from another `chdir`, or another run uses it.
+    ///
+    /// Returns `ResultsError::Other` if it belongs to another command or has successes from another `chdir`,
+    /// `Used` if another run has locked it, and `Disk` or `Unreadable` if it cannot be read.
     pub fn open(
         directory: &Path,
         command: &[String],
         chdir: Option<&str>,
-        steps: &Steps,
+        indices: &ArrayIndices,
     ) -> Result<Results, ResultsError> {
         let path = directory.join("results.jsonl");
         let failed = |source| ResultsError::Disk { path: path.clone(), source };
@@ -152,33 +159,38 @@ impl Results {
                 command: chdir + &head.command.join(" "),
             });
         }
-        // An incomplete line at the end: the program or the machine has died while it was written.
+        // Truncate a partial last line left by a crash.
         journal.set_len(length).and_then(|()| journal.seek(SeekFrom::End(0))).map_err(failed)?;
-        let mut results = Results { directory: directory.to_owned(), journal, outcomes };
-        let next =
-            Head { command: command.to_vec(), chdir: chdir.map(str::to_owned), steps: steps.to_string() };
+        let mut results = Results { directory: directory.to_owned(), journal, outcomes, n_truncated: 0 };
+        let next = Header {
+            command: command.to_vec(),
+            chdir: chdir.map(str::to_owned),
+            indices: indices.to_string(),
+        };
         if head.as_ref() != Some(&next) {
             results.append(&line(&next)).map_err(failed)?;
         }
         Ok(results)
     }
 
-    /// Whether the step has finished with status 0.
-    pub fn has_succeeded(&self, step: u64) -> bool {
-        self.outcomes.succeeded.contains(&step)
+    /// Returns whether the array task has exited with code 0.
+    pub fn has_succeeded(&self, index: u64) -> bool {
+        self.outcomes.succeeded.contains(&index)
     }
 
-    /// What these steps came to.
-    pub fn summary(&self, steps: &Steps) -> Summary {
-        let failed = steps.iter().filter_map(|step| Some((step, self.outcomes.failed.get(&step)?.clone())));
+    /// Summarizes the outcomes of the given indices.
+    pub fn summary(&self, indices: &ArrayIndices) -> Summary {
+        let failed =
+            indices.iter().filter_map(|index| Some((index, self.outcomes.failed.get(&index)?.clone())));
         Summary {
             failed: failed.collect(),
-            n_succeeded: steps.iter().filter(|step| self.has_succeeded(*step)).count() as u64,
+            n_truncated: self.n_truncated,
+            n_succeeded: indices.iter().filter(|index| self.has_succeeded(*index)).count() as u64,
         }
     }
 
-    /// Writes a file by which workers recognize this directory. Its content is new for each run, so a copy of the directory
-    /// does not pass.
+    /// Writes the marker file by which workers recognize this directory. Its content is unique to the run, so
+    /// a copy of the directory does not match.
     #[expect(clippy::disallowed_methods, reason = "it runs before there is an actor")]
     pub(super) fn write_marker(&self) -> Result<Marker, ResultsError> {
         let path = self.directory.join(".run");
@@ -190,29 +202,33 @@ impl Results {
         Ok(marker)
     }
 
-    /// Keeps results, with the agents they come from. Blocks.
-    pub(super) fn write(&mut self, results: &[(&str, &StepResult)]) -> Result<(), ResultsError> {
+    /// Writes results, each with the host that produced it. Blocks on I/O.
+    pub(super) fn write(&mut self, results: &[(&str, &ArrayTaskResult)]) -> Result<(), ResultsError> {
         let mut lines = Vec::new();
         for (agent, result) in results {
             let outcome = Outcome { exit: result.exit, signal: result.signal, error: result.error.clone() };
-            let had_result = self.outcomes.insert(result.step, outcome.clone());
-            self.write_output(result.step, "out", &result.stdout, had_result)?;
-            self.write_output(result.step, "err", &result.stderr, had_result)?;
+            let had_result = self.outcomes.insert(result.index, outcome.clone());
+            // Only the note about the truncation makes an output longer than the limit.
+            self.n_truncated +=
+                u64::from(result.stdout.len().max(result.stderr.len()) > super::runner::OUTPUT_MAX);
+            self.write_output(result.index, "out", &result.stdout, had_result)?;
+            self.write_output(result.index, "err", &result.stderr, had_result)?;
             let (secs, agent) = (result.micros as f64 / 1e6, (*agent).to_owned());
-            lines.extend(line(&Line { step: result.step, outcome, secs, agent }));
+            lines.extend(line(&Line { index: result.index, outcome, secs, agent }));
         }
         let path = self.directory.join("results.jsonl");
-        // A step with a line never runs again, so a power cut must not leave the line without the output.
+        // Sync the output first. A recorded success never runs again, so power loss must not keep the line
+        // and lose the output.
         let has_output = results.iter().any(|(_, result)| result.size() > 0);
         let synced = if has_output { nix::unistd::syncfs(&*self.journal) } else { Ok(()) };
         let appended = synced.map_err(io::Error::from).and_then(|()| self.append(&lines));
         appended.map_err(|source| ResultsError::Disk { path, source })
     }
 
-    /// `17.out`, if the step has written something.
+    /// Writes an output file such as `17.out`, unless the output is empty.
     fn write_output(
         &self,
-        step: u64,
+        index: u64,
         kind: &str,
         output: &[u8],
         had_result: bool,
@@ -220,10 +236,10 @@ impl Results {
         if output.is_empty() && !had_result {
             return Ok(());
         }
-        let path = self.directory.join(format!("{step}.{kind}"));
+        let path = self.directory.join(format!("{index}.{kind}"));
         let written = match output.is_empty() {
             false => fs::write(&path, output),
-            // That of an earlier attempt.
+            // Remove the output of an earlier attempt.
             true => fs::remove_file(&path).or_else(|error| match error.kind() {
                 io::ErrorKind::NotFound => Ok(()),
                 _ => Err(error),
@@ -237,24 +253,25 @@ impl Results {
     }
 }
 
-/// The state of another array, for those that wait for it.
+/// The state of a job array, as seen by runs that depend on it.
 #[derive(Debug)]
 pub enum State {
-    /// A run is at work on it.
+    /// A run is in progress.
     Running,
-    /// No run is at work on it.
+    /// No run is in progress.
     Idle {
-        /// How many of its steps have succeeded.
+        /// Number of array tasks that have succeeded.
         n_succeeded: u64,
-        /// All of its steps.
+        /// Total number of array tasks.
         n: u64,
     },
 }
 
-/// Looks at the results of an array.
+/// Reads the state of a job array from its results directory.
 ///
 /// # Errors
-/// If there are none.
+///
+/// Returns `ResultsError::Disk` or `ResultsError::Unreadable` if the directory has no valid results.
 pub fn state(directory: &Path) -> Result<State, ResultsError> {
     let path = directory.join("results.jsonl");
     let file = File::open(&path).map_err(|source| ResultsError::Disk { path, source })?;
@@ -266,15 +283,16 @@ pub fn state(directory: &Path) -> Result<State, ResultsError> {
         }
     };
     let (head, outcomes, _) = read(&mut journal, directory)?;
-    let steps = head.and_then(|head| head.steps.parse::<Steps>().ok());
-    let steps = steps.ok_or_else(|| ResultsError::Unreadable(directory.to_owned()))?;
-    let n_succeeded = steps.iter().filter(|step| outcomes.succeeded.contains(step)).count() as u64;
-    // A later run with fewer steps does not make up for steps that have failed.
-    let n_failed_in_run = steps.iter().filter(|step| outcomes.failed.contains_key(step)).count();
-    Ok(State::Idle { n_succeeded, n: steps.n() + (outcomes.failed.len() - n_failed_in_run) as u64 })
+    let indices = head.and_then(|head| head.indices.parse::<ArrayIndices>().ok());
+    let indices = indices.ok_or_else(|| ResultsError::Unreadable(directory.to_owned()))?;
+    let n_succeeded = indices.iter().filter(|index| outcomes.succeeded.contains(index)).count() as u64;
+    // A later run with fewer indices does not hide earlier failures.
+    let n_failed_in_run = indices.iter().filter(|index| outcomes.failed.contains_key(index)).count();
+    Ok(State::Idle { n_succeeded, n: indices.n() + (outcomes.failed.len() - n_failed_in_run) as u64 })
 }
 
-/// Those that wait for an array look into its results for a moment. A run keeps them.
+/// Takes the exclusive lock, with retries: dependent runs hold a shared lock briefly, whereas another run
+/// holds its lock throughout.
 #[expect(clippy::disallowed_methods, reason = "not on an actor")]
 fn lock(mut file: File) -> Option<Flock<File>> {
     for _ in 0..10 {
@@ -287,8 +305,8 @@ fn lock(mut file: File) -> Option<Flock<File>> {
     None
 }
 
-/// The last head, the outcomes, and the length of all complete lines.
-fn read(journal: &mut File, directory: &Path) -> Result<(Option<Head>, Outcomes, u64), ResultsError> {
+/// Returns the latest header, the outcomes and the total length of the complete lines.
+fn read(journal: &mut File, directory: &Path) -> Result<(Option<Header>, Outcomes, u64), ResultsError> {
     let (mut head, mut outcomes, mut length) = (None, Outcomes::default(), 0);
     let mut reader = BufReader::new(journal);
     let mut text = Vec::new();
@@ -301,8 +319,8 @@ fn read(journal: &mut File, directory: &Path) -> Result<(Option<Head>, Outcomes,
         }
         length += n as u64;
         if let Ok(line) = serde_json::from_slice::<Line>(&text) {
-            outcomes.insert(line.step, line.outcome);
-        } else if let Ok(next) = serde_json::from_slice::<Head>(&text) {
+            outcomes.insert(line.index, line.outcome);
+        } else if let Ok(next) = serde_json::from_slice::<Header>(&text) {
             head = Some(next);
         } else {
             return Err(ResultsError::Unreadable(directory.to_owned()));
@@ -311,7 +329,7 @@ fn read(journal: &mut File, directory: &Path) -> Result<(Option<Head>, Outcomes,
 }
 
 fn line(value: &impl Serialize) -> Vec<u8> {
-    // Texts and numbers can always be written.
+    // Serializing strings and numbers cannot fail.
     let mut line = serde_json::to_vec(value).unwrap_or_default();
     line.push(b'\n');
     line
@@ -321,15 +339,15 @@ fn line(value: &impl Serialize) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    fn result(step: u64, exit: i32, stdout: &str) -> StepResult {
-        StepResult { step, exit: Some(exit), stdout: stdout.into(), ..StepResult::default() }
+    fn result(index: u64, exit: i32, stdout: &str) -> ArrayTaskResult {
+        ArrayTaskResult { index, exit: Some(exit), stdout: stdout.into(), ..ArrayTaskResult::default() }
     }
 
     #[test]
-    fn a_second_run_goes_on_where_the_first_was_interrupted() {
+    fn second_run_resumes_an_interrupted_run() {
         let directory = tempfile::tempdir().unwrap();
-        let (command, steps) = (["x".to_owned(), "{}".to_owned()], "1-4".parse::<Steps>().unwrap());
-        let open = || Results::open(directory.path(), &command, None, &steps);
+        let (command, indices) = (["x".to_owned(), "{}".to_owned()], "1-4".parse::<ArrayIndices>().unwrap());
+        let open = || Results::open(directory.path(), &command, None, &indices);
         let mut results = open().unwrap();
         assert!(matches!(open(), Err(ResultsError::Used(_))));
         assert!(matches!(state(directory.path()), Ok(State::Running)));
@@ -341,25 +359,26 @@ mod tests {
         fs::write(&journal, text).unwrap();
         assert!(matches!(state(directory.path()), Ok(State::Idle { n_succeeded: 1, n: 4 })));
         let mut results = open().unwrap();
-        assert_eq!([1, 2, 3].map(|step| results.has_succeeded(step)), [true, false, false]);
-        let failed = results.summary(&steps).failed;
+        assert_eq!([1, 2, 3].map(|index| results.has_succeeded(index)), [true, false, false]);
+        let failed = results.summary(&indices).failed;
         assert_eq!((failed[0].0, failed[0].1.exit), (2, Some(3)));
-        (2..5).for_each(|step| results.write(&[("h", &result(step, 0, ""))]).unwrap());
+        (2..5).for_each(|index| results.write(&[("h", &result(index, 0, ""))]).unwrap());
         drop(results);
         assert!(!directory.path().join("2.out").exists(), "the output of a failed attempt");
         assert_eq!(fs::read(directory.path().join("1.out")).unwrap(), b"a");
         assert!(matches!(state(directory.path()), Ok(State::Idle { n_succeeded: 4, n: 4 })));
-        let other = Results::open(directory.path(), &["y".to_owned()], None, &steps);
+        let other = Results::open(directory.path(), &["y".to_owned()], None, &indices);
         assert!(matches!(other, Err(ResultsError::Other { .. })));
-        let elsewhere = Results::open(directory.path(), &command, Some("/usr"), &steps);
+        let elsewhere = Results::open(directory.path(), &command, Some("/usr"), &indices);
         assert!(matches!(elsewhere, Err(ResultsError::Other { .. })));
     }
 
     #[test]
-    fn a_narrower_run_does_not_hide_a_failed_step() {
+    fn a_narrower_run_does_not_hide_a_failed_task() {
         let directory = tempfile::tempdir().unwrap();
-        let open =
-            |steps: &str| Results::open(directory.path(), &["x".to_owned()], None, &steps.parse().unwrap());
+        let open = |indices: &str| {
+            Results::open(directory.path(), &["x".to_owned()], None, &indices.parse().unwrap())
+        };
         open("1-2").unwrap().write(&[("h", &result(1, 0, "")), ("h", &result(2, 1, ""))]).unwrap();
         drop(open("1").unwrap());
         assert!(matches!(state(directory.path()), Ok(State::Idle { n_succeeded: 1, n: 2 })));

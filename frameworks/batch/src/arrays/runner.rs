@@ -1,4 +1,4 @@
-//! Runs steps one after the other, on a thread of its own.
+//! Runs array tasks sequentially on a dedicated thread.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -14,21 +14,22 @@ use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
-use super::messages::{Program, StepResult};
+use super::messages::{ArrayTaskResult, Program};
 
-/// After this time the results are reported, before further steps.
-const TURN: Duration = Duration::from_millis(50);
-/// The output of a step that is kept, of each kind.
-const OUTPUT_MAX: usize = 1 << 20;
-/// The output after which results are reported.
-const TURN_OUTPUT_MAX: usize = 4 << 20;
+/// Time after which a batch stops so that its results can be reported.
+const BATCH_TIME: Duration = Duration::from_millis(50);
+/// Maximum bytes captured from each of stdout and stderr.
+pub(super) const OUTPUT_MAX: usize = 1 << 20;
+/// Output size after which a batch stops.
+const BATCH_OUTPUT_MAX: usize = 4 << 20;
 
-/// How often, in milliseconds, a silent step is checked for its exit. A process in its background may keep the pipes open.
+/// Interval in milliseconds for polling a silent process for exit. A background child may keep the pipes
+/// open.
 const EXIT_CHECK_MILLIS: u8 = 50;
 /// The default capacity of a pipe.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Why the steps cannot run on this agent.
+/// The reason array tasks cannot run on this agent.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DirectoryError {
     #[error("it cannot use the directory `{0}`: {1}")]
@@ -37,7 +38,7 @@ pub(super) enum DirectoryError {
     Other(String),
 }
 
-/// Runs the steps of one program.
+/// Runs the array tasks of one program.
 pub(super) struct Runner {
     program: Program,
     buffer: Vec<u8>,
@@ -57,35 +58,35 @@ impl Runner {
         Ok(Runner { program, buffer: vec![0; CHUNK_BYTES] })
     }
 
-    /// Runs some of these steps, at least one, and takes them out. Blocks.
+    /// Pops and runs a batch of at least one array task from `indices`. Blocks.
     #[expect(clippy::disallowed_methods, reason = "measures processes, on a thread that is no actor's")]
-    pub(super) fn run(&mut self, steps: &mut VecDeque<u64>) -> Vec<StepResult> {
+    pub(super) fn run(&mut self, indices: &mut VecDeque<u64>) -> Vec<ArrayTaskResult> {
         let (begin, mut size, mut results) = (Instant::now(), 0, Vec::new());
-        while let Some(step) = steps.pop_front() {
+        while let Some(index) = indices.pop_front() {
             let started = Instant::now();
-            let mut result = self.step(step).unwrap_or_else(|error| StepResult {
+            let mut result = self.run_one(index).unwrap_or_else(|error| ArrayTaskResult {
                 error: Some(format!("could not start `{}`: {error}", self.program.command[0])),
-                ..StepResult::default()
+                ..ArrayTaskResult::default()
             });
-            result.step = step;
+            result.index = index;
             result.micros = started.elapsed().as_micros() as u64;
             size += result.size();
             results.push(result);
-            if begin.elapsed() >= TURN || size >= TURN_OUTPUT_MAX {
+            if begin.elapsed() >= BATCH_TIME || size >= BATCH_OUTPUT_MAX {
                 break;
             }
         }
         results
     }
 
-    fn step(&mut self, step: u64) -> io::Result<StepResult> {
-        let number = step.to_string();
+    fn run_one(&mut self, index: u64) -> io::Result<ArrayTaskResult> {
+        let number = index.to_string();
         let mut words = self.program.command.iter().map(|word| word.replace("{}", &number));
         let mut command = Command::new(words.next().unwrap_or_default());
         command.args(words).stdin(Stdio::null());
         // Not files: `echo > /dev/stderr` would truncate them.
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        // Programs written for arrays of Slurm read the second one.
+        // Programs written for Slurm job arrays read `SLURM_ARRAY_TASK_ID`.
         command.env("MESOS_STEP", &number).env("SLURM_ARRAY_TASK_ID", &number);
         let mut child = command.current_dir(&self.program.directory).process_group(0).spawn()?;
         let group = Pid::from_raw(child.id().cast_signed());
@@ -100,7 +101,7 @@ impl Runner {
                 break;
             }
         }
-        // What it has left in the background ends with it. Until `wait`, no other process can have the same id.
+        // Kill any background processes. The process group ID cannot be reused until `wait` reaps the leader.
         let _ = killpg(group, Signal::SIGKILL);
         let status = child.wait()?;
         // Bounded, because a process that has left the group may still write.
@@ -110,12 +111,12 @@ impl Runner {
             }
         }
         let [stdout, stderr] = outputs.map(Output::finish);
-        Ok(StepResult {
+        Ok(ArrayTaskResult {
             exit: status.code(),
             signal: status.signal(),
             stdout,
             stderr,
-            ..StepResult::default()
+            ..ArrayTaskResult::default()
         })
     }
 
@@ -135,12 +136,12 @@ impl Runner {
     }
 }
 
-/// The standard output or error of a step.
+/// The captured stdout or stderr of an array task.
 struct Output {
-    /// `None` after its end.
+    /// `None` after EOF.
     pipe: Option<File>,
     kept: Vec<u8>,
-    /// The bytes beyond [`OUTPUT_MAX`].
+    /// Number of bytes discarded beyond [`OUTPUT_MAX`].
     n_cut: usize,
 }
 
@@ -159,7 +160,7 @@ impl Output {
 
     fn finish(mut self) -> Vec<u8> {
         if self.n_cut > 0 {
-            self.kept.extend(format!("\n[{} more bytes were cut off]\n", self.n_cut).into_bytes());
+            self.kept.extend(format!("\n[{} bytes truncated]\n", self.n_cut).into_bytes());
         }
         self.kept
     }
@@ -170,12 +171,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_have_their_number_and_their_own_output() {
-        let run = |command: &[&str], steps: &[u64]| {
+    fn tasks_get_their_index_and_have_separate_output() {
+        let run = |command: &[&str], indices: &[u64]| {
             let command = command.iter().map(|word| (*word).to_owned()).collect();
             let mut runner =
                 Runner::new(Program { command, directory: "/tmp".to_owned(), marker: None }).unwrap();
-            let (mut left, mut results): (VecDeque<u64>, _) = (steps.iter().copied().collect(), Vec::new());
+            let (mut left, mut results): (VecDeque<u64>, _) = (indices.iter().copied().collect(), Vec::new());
             while !left.is_empty() {
                 results.extend(runner.run(&mut left));
             }
@@ -187,7 +188,7 @@ mod tests {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let seen: Vec<_> = results
             .iter()
-            .map(|it| (it.step, it.exit, it.signal, text(&it.stdout), text(&it.stderr)))
+            .map(|it| (it.index, it.exit, it.signal, text(&it.stdout), text(&it.stderr)))
             .collect();
         let pwd = || "/tmp\n".to_owned();
         assert_eq!(
@@ -201,12 +202,12 @@ mod tests {
         let reopened = run(&["sh", "-c", "echo a >&2; echo b > /dev/stderr; sleep 1000 &"], &[1]);
         assert_eq!(text(&reopened[0].stderr), "a\nb\n");
         let long = run(&["head", "-c", "2000000", "/dev/zero"], &[1]);
-        assert!(long[0].stdout.ends_with(b"\n[951424 more bytes were cut off]\n"));
+        assert!(long[0].stdout.ends_with(b"\n[951424 bytes truncated]\n"));
         assert!(run(&["/does/not/exist"], &[1])[0].error.as_ref().unwrap().contains("/does/not/exist"));
     }
 
     #[test]
-    fn steps_run_in_no_other_directory_than_that_of_the_user() {
+    fn tasks_run_only_in_the_submitters_directory() {
         let directory = tempfile::tempdir().unwrap();
         let runner = |path: &Path| {
             let marker = Some(crate::arrays::messages::Marker { path: "m".into(), content: "new".into() });

@@ -1,104 +1,108 @@
-//! The scheduler: gives workers to agents with room, and steps to workers. A result counts when it is on the disk.
+//! The job array scheduler: launches workers on offers and assigns array tasks to them. A result counts once
+//! it is written to disk.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use api::resources::Resources;
-use api::v1::{
+use libprocess::Promise;
+use mesos_api::resources::Resources;
+use mesos_api::v1::{
     AgentId, ExecutorId, ExecutorInfo, FrameworkId, MasterInfo, Offer, TaskId, TaskInfo, TaskState,
     TaskStatus,
 };
-use libprocess::Promise;
+use mesos_driver::run::{NoMaster, ProgressCounters, ProgressObserver};
+use mesos_driver::{OfferRemainder, ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
 use prost::Message;
 
-use super::messages::{Marker, Orders, Program, Report, StepResult};
+use super::messages::{ArrayTaskResult, Marker, Program, Report, WorkerCommand};
 use super::plan::Plan;
 use super::results::Results;
-use super::{ArrayError, Options, Steps, Summary};
-use crate::driver::{Scheduler, SchedulerCalls, refuse_for};
-use crate::execute::take;
-use crate::work::{NoMaster, Progress, RunState};
+use super::{ArrayError, ArrayIndices, Options, Summary};
 
-/// What a step has to have. The executor takes [`OF_EXECUTOR`] of it.
-pub(super) const LEAST: &str = "cpus:0.02;mem:32";
-/// The part of a step's resources that belongs to the executor. The rest belongs to its task.
-const OF_EXECUTOR: &str = "cpus:0.01;mem:16";
-/// How long declined resources are not offered again.
-const REFUSAL: Duration = Duration::from_secs(5);
-/// The same for an agent that lacks the directory of the steps.
-const LONG_REFUSAL: Duration = Duration::from_secs(3600);
-/// How often the scheduler asks for the states of its workers.
+/// Minimum resources per array task, of which the executor takes [`EXECUTOR_RESOURCES`].
+pub(super) const RESOURCES_MIN: &str = "cpus:0.02;mem:32";
+/// The executor's share of an array task's resources. The worker's Mesos task gets the rest.
+const EXECUTOR_RESOURCES: &str = "cpus:0.01;mem:16";
+/// Offer filter duration for declined resources.
+const OFFER_FILTER: Duration = Duration::from_secs(5);
+/// Offer filter duration for an agent that lacks the working directory.
+const EXCLUDED_OFFER_FILTER: Duration = Duration::from_secs(3600);
+/// Interval between task reconciliations.
 const RECONCILIATION_INTERVAL: Duration = Duration::from_secs(15);
-/// The run fails after so many workers that ended without a result between them.
+/// The run fails after this many workers have died with no result in between.
 const FAILURES_MAX: u32 = 20;
 
 type Done = Promise<Result<Summary, ArrayError>>;
 /// A result, and the worker and host that it comes from.
-type Received = (TaskId, String, StepResult);
+type Received = (TaskId, String, ArrayTaskResult);
 
 pub(super) struct ArrayScheduler {
     options: Options,
     needed: Resources,
     plan: Plan,
     marker: Option<Marker>,
-    /// The agents that lack the directory of the steps.
+    /// Agents that lack the working directory.
     excluded: BTreeSet<AgentId>,
-    n_steps: u64,
-    /// `None` while it is written to.
+    n_indices: u64,
+    /// `None` while a write is in progress.
     results: Option<Results>,
     unwritten: Vec<Received>,
     n_written: u64,
     n_failed: u64,
     failures_in_a_row: u32,
-    is_suppressed: bool,
-    progress: Box<dyn Progress>,
+    progress: Box<dyn ProgressObserver>,
     done: Option<Done>,
-    steps: Steps,
+    indices: ArrayIndices,
 }
 
 type Calls<'a> = SchedulerCalls<'a, ArrayScheduler>;
 
 impl Scheduler for ArrayScheduler {
+    const RECONCILIATION: Option<ReconciliationSchedule> =
+        Some(ReconciliationSchedule::every(RECONCILIATION_INTERVAL));
+
     fn registered(&mut self, calls: &mut Calls<'_>, _: &FrameworkId, _: &MasterInfo) {
         self.proceed(calls);
-        calls.after(RECONCILIATION_INTERVAL, Self::reconcile_regularly);
     }
 
     fn reregistered(&mut self, calls: &mut Calls<'_>, _: &MasterInfo) {
         self.progress.note("reregistered with the master");
-        self.is_suppressed = false;
-        self.reconcile(calls);
         self.proceed(calls);
     }
 
     fn disconnected(&mut self, _: &mut Calls<'_>) {
-        self.progress.note("the master is lost; waiting for it or the next one");
+        self.progress.note("lost the connection to the master; reconnecting");
     }
 
     fn no_master(&mut self, calls: &mut Calls<'_>, why: &str, since_start: Duration) {
         match NoMaster::after_timeout(why, since_start, calls.framework_id()) {
-            Some(no_master) => self.end(Err(no_master.into())),
-            None => self.progress.note(&format!("{why}; trying on")),
+            Some(no_master) => self.complete(Err(no_master.into())),
+            None => self.progress.note(&format!("{why}; retrying")),
         }
+    }
+
+    fn reconcile(&mut self, calls: &mut Calls<'_>) {
+        let workers = self.plan.workers().iter();
+        calls.reconcile_tasks(workers.map(|(id, worker)| (id.clone(), Some(worker.agent.clone()))).collect());
     }
 
     fn resource_offers(&mut self, calls: &mut Calls<'_>, offers: Vec<Offer>) {
         for offer in offers {
             if self.excluded.contains(&offer.agent_id) {
-                calls.decline(vec![offer.id], Some(refuse_for(LONG_REFUSAL)));
+                calls.decline(vec![offer.id], Some(refuse_for(EXCLUDED_OFFER_FILTER)));
                 continue;
             }
-            let mut offered = Resources::from_checked(&offer.resources).unallocated().non_revocable();
+            let mut offered = OfferRemainder::new(&offer);
             let mut tasks = Vec::new();
             while self.plan.n_wanted() > 0
-                && let Some(taken) = take(&mut offered, &self.needed)
+                && let Some(taken) = offered.take(&self.needed)
             {
                 let id = self.plan.add_worker(offer.agent_id.clone(), offer.hostname.clone());
                 tasks.push(self.task(id, &offer, taken));
             }
             match tasks.is_empty() {
-                true => calls.decline(vec![offer.id], Some(refuse_for(REFUSAL))),
-                false => calls.launch(vec![offer.id], tasks, Some(refuse_for(REFUSAL))),
+                true => calls.decline(vec![offer.id], Some(refuse_for(OFFER_FILTER))),
+                false => calls.launch(vec![offer.id], tasks, Some(refuse_for(OFFER_FILTER))),
             }
         }
         self.proceed(calls);
@@ -107,14 +111,14 @@ impl Scheduler for ArrayScheduler {
     fn status_update(&mut self, calls: &mut Calls<'_>, status: TaskStatus) {
         match status.state() {
             TaskState::TaskRunning => {
-                if self.plan.is_running(&status.task_id) {
-                    self.order(&status.task_id, Vec::new(), calls);
+                if self.plan.mark_running(&status.task_id) {
+                    self.send_command(&status.task_id, Vec::new(), calls);
                 } else if !self.plan.workers().contains_key(&status.task_id) {
-                    // It was taken for lost, and its steps run elsewhere.
+                    // This worker was presumed lost, and its array tasks were reassigned.
                     calls.kill(status.task_id, status.agent_id, None);
                 }
             }
-            state if state.is_terminal() => self.worker_ended(&status, calls),
+            state if state.is_terminal() => self.worker_terminated(&status, calls),
             _ => {}
         }
         self.proceed(calls);
@@ -126,15 +130,15 @@ impl Scheduler for ArrayScheduler {
         let (Ok(report), Some(worker)) = (Report::decode(data), self.plan.workers().get(&id)) else { return };
         let (host, agent) = (worker.host.clone(), worker.agent.clone());
         if let Some(why) = report.wrong_directory {
-            return self.exclude(agent, &format!("no steps run on {host}: {why}"), calls);
+            return self.exclude(agent, &format!("not running tasks on {host}: {why}"), calls);
         }
         let mut known = Vec::new();
         for result in report.results {
-            let step = result.step;
-            if self.plan.finished(&id, step, Duration::from_micros(result.micros)) {
+            let index = result.index;
+            if self.plan.finished(&id, index, Duration::from_micros(result.micros)) {
                 self.unwritten.push((id.clone(), host.clone(), result));
-            } else if !self.unwritten.iter().any(|(_, _, it)| it.step == step) {
-                known.push(step);
+            } else if !self.unwritten.iter().any(|(_, _, it)| it.index == index) {
+                known.push(index);
             }
             self.failures_in_a_row = 0;
         }
@@ -142,16 +146,21 @@ impl Scheduler for ArrayScheduler {
         if let Some(n_left) = report.n_left {
             let missing = self.plan.missing(&id, n_left);
             if !missing.is_empty() {
-                send(calls, self.plan.workers(), &id, &Orders { steps: missing, ..Orders::default() });
+                send(
+                    calls,
+                    self.plan.workers(),
+                    &id,
+                    &WorkerCommand { indices: missing, ..WorkerCommand::default() },
+                );
             }
         }
-        self.order(&id, known, calls);
+        self.send_command(&id, known, calls);
         self.write(calls);
         self.proceed(calls);
     }
 
     fn agent_lost(&mut self, calls: &mut Calls<'_>, agent: &AgentId) {
-        self.progress.note(&format!("agent {agent} is lost; its steps run again"));
+        self.progress.note(&format!("agent {agent} is lost; rescheduling its tasks"));
         for worker in self.plan.workers_of(agent) {
             self.lost(&worker);
         }
@@ -159,7 +168,7 @@ impl Scheduler for ArrayScheduler {
     }
 
     fn error(&mut self, _: &mut Calls<'_>, message: &str) {
-        self.end(Err(ArrayError::Refused(message.to_owned())));
+        self.complete(Err(ArrayError::Refused(message.to_owned())));
     }
 }
 
@@ -167,18 +176,18 @@ impl ArrayScheduler {
     pub(super) fn new(
         options: Options,
         needed: Resources,
-        steps: Steps,
+        indices: ArrayIndices,
         results: Results,
-        progress: Box<dyn Progress>,
+        progress: Box<dyn ProgressObserver>,
         done: Done,
     ) -> Result<ArrayScheduler, ArrayError> {
-        let least = Resources::parse(LEAST, "*").unwrap_or_default();
+        let least = Resources::parse(RESOURCES_MIN, "*").unwrap_or_default();
         if needed.cpus() < least.cpus() || needed.mem() < least.mem() {
-            return Err(ArrayError::TooLittle(options.resources));
+            return Err(ArrayError::InsufficientResources(options.resources));
         }
-        let waiting: VecDeque<u64> = steps.iter().filter(|step| !results.has_succeeded(*step)).collect();
+        let waiting: VecDeque<u64> = indices.iter().filter(|index| !results.has_succeeded(*index)).collect();
         Ok(ArrayScheduler {
-            n_steps: waiting.len() as u64,
+            n_indices: waiting.len() as u64,
             plan: Plan::new(waiting, options.at_once_max),
             marker: options.is_shared.then(|| results.write_marker()).transpose()?,
             excluded: BTreeSet::new(),
@@ -189,16 +198,16 @@ impl ArrayScheduler {
             n_written: 0,
             n_failed: 0,
             failures_in_a_row: 0,
-            is_suppressed: false,
             progress,
             done: Some(done),
-            steps,
+            indices,
         })
     }
 
-    fn task(&self, id: TaskId, offer: &Offer, mut resources: Resources) -> TaskInfo {
-        let of_executor = Resources::parse(OF_EXECUTOR, "*").unwrap_or_default();
-        let of_executor = take(&mut resources, &of_executor).unwrap_or_default();
+    fn task(&self, id: TaskId, offer: &Offer, resources: Resources) -> TaskInfo {
+        let mut remainder = OfferRemainder::from(resources);
+        let of_executor = Resources::parse(EXECUTOR_RESOURCES, "*").unwrap_or_default();
+        let of_executor = remainder.take(&of_executor).unwrap_or_default();
         let program = Program {
             command: self.options.command.clone(),
             directory: self.options.directory.clone(),
@@ -216,14 +225,14 @@ impl ArrayScheduler {
             name: self.options.name.clone(),
             task_id: id,
             agent_id: offer.agent_id.clone(),
-            resources: resources.to_messages(),
+            resources: remainder.resources().to_messages(),
             executor: Some(executor),
             data: Some(program.encode_to_vec()),
             ..TaskInfo::default()
         }
     }
 
-    /// Stops using an agent that lacks the directory of the steps.
+    /// Stops using an agent that lacks the working directory.
     fn exclude(&mut self, agent: AgentId, why: &str, calls: &mut Calls<'_>) {
         for worker in self.plan.workers_of(&agent) {
             self.lost(&worker);
@@ -233,22 +242,22 @@ impl ArrayScheduler {
             self.progress.note(why);
         }
         if self.options.n_agents.is_some_and(|n| self.excluded.len() >= n) && self.plan.workers().is_empty() {
-            self.end(Err(ArrayError::NoDirectory(self.options.directory.clone())));
+            self.complete(Err(ArrayError::NoDirectory(self.options.directory.clone())));
             return calls.stop(false);
         }
         self.write(calls);
         self.proceed(calls);
     }
 
-    /// Tells a worker what is stored, and gives it further steps.
-    fn order(&mut self, id: &TaskId, stored: Vec<u64>, calls: &mut Calls<'_>) {
-        let steps = self.plan.next_for(id);
-        if !steps.is_empty() || !stored.is_empty() {
-            send(calls, self.plan.workers(), id, &Orders { steps, stored, n_to_return: 0 });
+    /// Acknowledges a worker's stored results and assigns it more array tasks.
+    fn send_command(&mut self, id: &TaskId, stored: Vec<u64>, calls: &mut Calls<'_>) {
+        let indices = self.plan.next_for(id);
+        if !indices.is_empty() || !stored.is_empty() {
+            send(calls, self.plan.workers(), id, &WorkerCommand { indices, stored, n_to_return: 0 });
         }
     }
 
-    fn worker_ended(&mut self, status: &TaskStatus, calls: &mut Calls<'_>) {
+    fn worker_terminated(&mut self, status: &TaskStatus, calls: &mut Calls<'_>) {
         if !self.plan.workers().contains_key(&status.task_id) {
             return;
         }
@@ -256,11 +265,11 @@ impl ArrayScheduler {
             "" => status.reason().as_str_name(),
             message => message,
         };
-        self.progress.note(&format!("{} has ended, its steps run again: {why}", status.task_id));
+        self.progress.note(&format!("{} terminated, rescheduling its tasks: {why}", status.task_id));
         self.lost(&status.task_id);
         self.failures_in_a_row += 1;
         if self.failures_in_a_row >= FAILURES_MAX {
-            self.end(Err(ArrayError::Failing { n: self.failures_in_a_row, last: why.to_owned() }));
+            self.complete(Err(ArrayError::Failing { n: self.failures_in_a_row, last: why.to_owned() }));
             calls.stop(false);
         }
         self.write(calls);
@@ -268,15 +277,19 @@ impl ArrayScheduler {
 
     fn lost(&mut self, id: &TaskId) {
         let host = self.plan.workers().get(id).map(|worker| worker.host.clone()).unwrap_or_default();
-        if let Some(step) = self.plan.lost(id)
-            && self.plan.finished(id, step, Duration::ZERO)
+        if let Some(index) = self.plan.lost(id)
+            && self.plan.finished(id, index, Duration::ZERO)
         {
-            let error = Some("its executor has ended each time".to_owned());
-            self.unwritten.push((id.clone(), host, StepResult { step, error, ..StepResult::default() }));
+            let error = Some("its executor terminated on every attempt".to_owned());
+            self.unwritten.push((
+                id.clone(),
+                host,
+                ArrayTaskResult { index, error, ..ArrayTaskResult::default() },
+            ));
         }
     }
 
-    /// Writes the results that have come. Then their workers can forget them.
+    /// Writes the received results, then acknowledges them to their workers.
     fn write(&mut self, calls: &mut Calls<'_>) {
         if self.unwritten.is_empty() {
             return;
@@ -291,7 +304,7 @@ impl ArrayScheduler {
         calls.blocking(write, |scheduler, (results, received, written), calls| {
             scheduler.results = Some(results);
             if let Err(error) = written {
-                scheduler.end(Err(error.into()));
+                scheduler.complete(Err(error.into()));
                 return calls.stop(false);
             }
             scheduler.n_written += received.len() as u64;
@@ -300,7 +313,11 @@ impl ArrayScheduler {
             while let Some((id, ..)) = rest.first() {
                 let (of_worker, others) =
                     rest.split_at(rest.iter().take_while(|(other, ..)| other == id).count());
-                scheduler.order(id, of_worker.iter().map(|(_, _, result)| result.step).collect(), calls);
+                scheduler.send_command(
+                    id,
+                    of_worker.iter().map(|(_, _, result)| result.index).collect(),
+                    calls,
+                );
                 rest = others;
             }
             scheduler.write(calls);
@@ -308,57 +325,41 @@ impl ArrayScheduler {
         });
     }
 
-    /// Runs after each event: reports progress, ends a complete run, asks for offers, and keeps all workers busy.
+    /// Runs after each event: reports progress, finishes a complete run, rebalances work, and revives or
+    /// suppresses offers.
     fn proceed(&mut self, calls: &mut Calls<'_>) {
         if self.done.is_none() {
             return;
         }
-        self.progress.changed(&RunState {
+        self.progress.changed(&ProgressCounters {
             done: self.n_written,
-            total: self.n_steps,
+            total: self.n_indices,
             executors: self.plan.workers().len(),
             tasks_running: self.plan.workers().len(),
             tasks_finished: self.n_written - self.n_failed,
             tasks_failed: self.n_failed,
         });
-        if self.n_written == self.n_steps
+        if self.n_written == self.n_indices
             && let Some(results) = &self.results
         {
-            let summary = results.summary(&self.steps);
-            self.end(Ok(summary));
+            let summary = results.summary(&self.indices);
+            self.complete(Ok(summary));
             return calls.stop(false);
         }
         if let Some((id, n_to_return)) = self.plan.next_to_recall() {
-            send(calls, self.plan.workers(), &id, &Orders { n_to_return, ..Orders::default() });
+            send(calls, self.plan.workers(), &id, &WorkerCommand { n_to_return, ..WorkerCommand::default() });
         }
         let idle: Vec<TaskId> = self.plan.idle();
-        idle.iter().for_each(|id| self.order(id, Vec::new(), calls));
-        for (id, agent) in self.plan.take_superfluous() {
+        idle.iter().for_each(|id| self.send_command(id, Vec::new(), calls));
+        for (id, agent) in self.plan.take_unneeded() {
             calls.kill(id, Some(agent), None);
         }
-        let wants = self.plan.n_wanted() > 0;
-        if wants == self.is_suppressed {
-            self.is_suppressed = !wants;
-            if wants { calls.revive(vec![]) } else { calls.suppress(vec![]) }
-        }
+        calls.set_wants_offers(self.plan.n_wanted() > 0);
     }
 
-    fn end(&mut self, result: Result<Summary, ArrayError>) {
+    fn complete(&mut self, result: Result<Summary, ArrayError>) {
         if let Some(done) = self.done.take() {
             done.set(result);
-        }
-    }
-
-    fn reconcile_regularly(&mut self, calls: &mut Calls<'_>) {
-        self.reconcile(calls);
-        calls.after(RECONCILIATION_INTERVAL, Self::reconcile_regularly);
-    }
-
-    fn reconcile(&mut self, calls: &mut Calls<'_>) {
-        let workers = self.plan.workers().iter();
-        let workers: Vec<_> = workers.map(|(id, worker)| (id.clone(), Some(worker.agent.clone()))).collect();
-        if !workers.is_empty() {
-            calls.reconcile(workers);
         }
     }
 }
@@ -367,9 +368,9 @@ fn send(
     calls: &mut Calls<'_>,
     workers: &std::collections::BTreeMap<TaskId, super::plan::Worker>,
     id: &TaskId,
-    orders: &Orders,
+    command: &WorkerCommand,
 ) {
     if let Some(worker) = workers.get(id) {
-        calls.send_framework_message(worker.executor.clone(), worker.agent.clone(), orders.encode_to_vec());
+        calls.send_framework_message(worker.executor.clone(), worker.agent.clone(), command.encode_to_vec());
     }
 }

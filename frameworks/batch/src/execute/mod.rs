@@ -1,47 +1,51 @@
-//! Runs tasks until they end: the framework behind `mesos execute`.
+//! The framework behind `mesos execute`: runs tasks to completion.
 
 mod scheduler;
 
 use std::time::Duration;
 
-use api::resources::{ParseError, ResourceError, Resources};
-use api::v1::framework_info::{Capability, capability};
-use api::v1::{AgentId, CommandInfo, ExecutorId, FrameworkId, FrameworkInfo, TaskId, TaskInfo, TaskStatus};
-use auth::Account;
-use detector::Masters;
 use libprocess::{Node, Promise, SpawnError};
-
-use crate::driver::{SchedulerDriver, SchedulerOptions};
-use crate::work::{Cancel, NoMaster, finish};
+use mesos_api::resources::{ParseError, ResourceError, Resources};
+use mesos_api::v1::framework_info::{Capability, capability};
+use mesos_api::v1::{
+    AgentId, CommandInfo, ExecutorId, FrameworkId, FrameworkInfo, TaskId, TaskInfo, TaskStatus,
+};
+use mesos_auth::Account;
+use mesos_detector::Masters;
+use mesos_driver::run::{Cancel, NoMaster, WaitErrors, wait_for_result};
+use mesos_driver::{SchedulerDriver, SchedulerOptions};
 use scheduler::ExecuteScheduler;
-pub use scheduler::take;
 
 /// The tasks to run, and how.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The name of the framework.
     pub name: String,
-    /// The tasks, without agents: offers decide about those.
+    /// The tasks to run. Their agent IDs are filled in from offers.
     pub tasks: Vec<TaskInfo>,
-    /// Run them together on one agent, as a task group. If one fails, the others end, too.
+    /// Run the tasks on one agent as a task group. If one fails, the others are killed.
     pub is_group: bool,
     /// How long each task may run before it is killed.
     pub kill_after: Option<Duration>,
     /// The framework's role.
     pub role: String,
-    /// The framework's account at the masters.
+    /// The credential for authenticating with the master.
     pub account: Option<Account>,
 }
 
 impl Options {
-    /// Runs these tasks independently, in the role `*`.
+    /// Returns options that run `tasks` independently, in the role `*`.
     pub fn new(name: &str, tasks: Vec<TaskInfo>) -> Options {
         let (name, role) = (name.to_owned(), "*".to_owned());
         Options { name, tasks, is_group: false, kill_after: None, role, account: None }
     }
 }
 
-/// A task with a shell command. `resources` are such as `cpus:1;mem:128`.
+/// Builds a task that runs a shell command, with `resources` such as `cpus:1;mem:128`.
+///
+/// # Errors
+///
+/// Returns `ExecuteError::Resources` if `resources` is invalid.
 pub fn shell_task(id: &str, command: &str, resources: &str) -> Result<TaskInfo, ExecuteError> {
     let needed = Resources::parse(resources, "*")
         .map_err(|source| ExecuteError::Resources { text: resources.to_owned(), source })?;
@@ -54,15 +58,15 @@ pub fn shell_task(id: &str, command: &str, resources: &str) -> Result<TaskInfo, 
     })
 }
 
-/// Why a run has no result.
+/// An error that aborts a run.
 #[derive(Debug, thiserror::Error)]
 pub enum ExecuteError {
-    /// The text of the resources is not valid.
-    #[error("`{text}` is not a list of resources; write for example cpus:1;mem:128")]
+    /// A resource string is invalid.
+    #[error("`{text}` is not a list of resources; expected for example cpus:1;mem:128")]
     Resources {
-        /// The text.
+        /// The invalid value.
         text: String,
-        /// The error of the parser.
+        /// The parse error.
         source: ParseError,
     },
     /// The resources of a task are not valid.
@@ -70,7 +74,7 @@ pub enum ExecuteError {
     Task {
         /// The id of the task.
         task: String,
-        /// What is wrong with them.
+        /// The validation error.
         source: ResourceError,
     },
     /// The run was cancelled, and the tasks are killed.
@@ -79,18 +83,18 @@ pub enum ExecuteError {
     /// See [`NoMaster`].
     #[error("gave up waiting for a master")]
     NoMaster(#[from] NoMaster),
-    /// The master refused the framework.
-    #[error("the master refuses the framework: {0}")]
+    /// The master rejected the framework.
+    #[error("the master rejected the framework: {0}")]
     Refused(String),
     /// See [`SpawnError`].
     #[error(transparent)]
     Spawn(#[from] SpawnError),
-    /// The scheduler ended without a result.
-    #[error("the scheduler ended unexpectedly")]
-    Ended,
+    /// The scheduler terminated without a result.
+    #[error("the scheduler terminated unexpectedly")]
+    SchedulerTerminated,
 }
 
-/// Something to show to the user.
+/// A progress event to show to the user.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// The framework is registered.
@@ -103,19 +107,24 @@ pub enum Event {
         agent: AgentId,
         /// The host of the agent.
         hostname: String,
-        /// The executor of the task. That of a command has the id of the task.
+        /// The task's executor. A command executor has the same ID as its task.
         executor: ExecutorId,
     },
     /// The state of a task has changed.
     Update(Box<TaskStatus>),
-    /// The connection to the master is back, or lost.
+    /// The connection to the master was restored (`true`) or lost (`false`).
     Connected(bool),
     /// The framework has no master yet, for this reason.
     NoMaster(String),
 }
 
-/// Runs tasks on the cluster of `masters`, and returns the last status of each. Blocks until all have ended. `follow` gets
-/// all events. The masters must be able to reach `node`.
+/// Runs tasks on the cluster of `masters` and returns the terminal status of each. Blocks until all have
+/// terminated. `follow` receives every event. The masters must be able to reach `node`.
+///
+/// # Errors
+///
+/// Returns an `ExecuteError` if the run is cancelled, a task's resources are invalid, or the framework cannot
+/// register. A failed task is not an error.
 pub fn run(
     node: &Node,
     masters: impl Into<Masters>,
@@ -128,11 +137,11 @@ pub fn run(
         capabilities.push(capability::Type::GpuResources);
     }
     let framework = FrameworkInfo {
-        user: crate::user(),
+        user: mesos_driver::user(),
         name: options.name.clone(),
         roles: vec![options.role.clone()],
         capabilities: capabilities.into_iter().map(|it| Capability { r#type: Some(it as i32) }).collect(),
-        // The tasks go on if their agents restart.
+        // Tasks survive agent restarts.
         checkpoint: Some(true),
         ..Default::default()
     };
@@ -141,5 +150,7 @@ pub fn run(
     let scheduler = ExecuteScheduler::new(options, Box::new(follow), promise)?;
     let options = SchedulerOptions { account, ..SchedulerOptions::default() };
     let driver = SchedulerDriver::start_with(node, scheduler, framework, masters, options)?;
-    finish(driver, future, cancel, [ExecuteError::Ended, ExecuteError::Cancelled])
+    let errors =
+        WaitErrors { terminated: ExecuteError::SchedulerTerminated, cancelled: ExecuteError::Cancelled };
+    wait_for_result(driver, future, cancel, errors)
 }

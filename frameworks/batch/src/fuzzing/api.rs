@@ -1,20 +1,21 @@
-//! The schedulers of services and jobs in a simulation, with a store in memory and without a master.
+//! Runs the services and jobs schedulers in a simulation, with an in-memory store and no master.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 use std::time::Duration;
 
-use api::store::{CHANGE_MAX, Change, Entry, List, NAME_MAX, Query, Store, StoreError, Version};
-use auth::{Acls, Rights};
 use libprocess::Future;
 use libprocess::http::{Body, Method};
 use libprocess::sim::{Seed, SimNode, Simulation};
+use mesos_api::store::{CHANGE_MAX, Entry, List, NAME_MAX, Query, Store, StoreError, Transaction, Version};
+use mesos_auth::{Acls, Permissions};
+use mesos_services as services;
+use mesos_services::definition::length_of;
+use mesos_services::host::{HaMode, Options};
 
-use crate::host::{Options, Seat};
-use crate::services::definition::length_of;
-use crate::{jobs, services};
+use crate::jobs;
 
-/// Refuses what the store of the masters refuses.
+/// An in-memory store that enforces the same name and write size limits as the masters' store.
 #[derive(Default)]
 pub(super) struct MemoryStore(Mutex<BTreeMap<String, String>>);
 
@@ -34,7 +35,7 @@ impl Store for MemoryStore {
         Future::ready(Ok(List { version: Version(1), entries, room: None }))
     }
 
-    fn change(&self, change: Change) -> Future<Result<Version, StoreError>> {
+    fn change(&self, change: Transaction) -> Future<Result<Version, StoreError>> {
         if change.set.keys().any(|name| name.len() > NAME_MAX) || length_of(&change) > CHANGE_MAX {
             return Future::ready(Err(StoreError::Refused("the change is too large".to_owned())));
         }
@@ -47,7 +48,7 @@ impl Store for MemoryStore {
 
 pub(super) struct Api {
     pub(super) store: Arc<MemoryStore>,
-    /// Applies to the anonymous client, from the next restart on.
+    /// ACLs for the anonymous client. They take effect at the next restart.
     pub(super) acls: Option<Arc<Acls>>,
     simulation: Simulation,
     node: SimNode,
@@ -65,13 +66,13 @@ impl Api {
         let options = || {
             let acls = acls.clone();
             Options {
-                seat: Seat::Alone("master@10.0.0.2:5050".parse().expect("it names a master"), None),
+                ha_mode: HaMode::Standalone("master@10.0.0.2:5050".parse().expect("it names a master"), None),
                 store: store.clone(),
                 url: String::new(),
                 admit: Box::new(move |request| {
-                    Future::ready(Ok((request, Rights::named(acls.clone(), None))))
+                    Future::ready(Ok((request, Permissions::named(acls.clone(), None))))
                 }),
-                told: Box::new(|_| {}),
+                on_event: Box::new(|_| {}),
             }
         };
         simulation.spawn(node, services::ID, services::Host::new(options(), None)).expect("the id is free");
@@ -80,7 +81,7 @@ impl Api {
         Api { store, acls, simulation, node }
     }
 
-    /// New schedulers load what is stored.
+    /// Restarts the schedulers, which reload their state from the store.
     pub(super) fn restart(&mut self) {
         *self = Api::start(self.store.clone(), self.acls.clone());
     }
@@ -89,7 +90,8 @@ impl Api {
         self.store.entries().values().map(String::len).sum()
     }
 
-    /// The status and the body of the answer. Paths below `/v2` are those of services, all others those of jobs.
+    /// Sends a request and returns the response's status and body. Paths under `/v2` go to the services
+    /// scheduler, all others to the jobs scheduler.
     pub(super) fn send(&mut self, method: Method, path: &str, body: String) -> (u16, String) {
         let host = if path.starts_with("/v2") { services::ID } else { jobs::ID };
         let (sender, answers) = mpsc::channel();

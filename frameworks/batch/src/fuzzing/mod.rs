@@ -1,7 +1,8 @@
-//! Sends generated requests to the APIs of services and jobs, for the fuzz target `services`. Not a public API.
+//! Sends generated requests to the services and jobs APIs, for the `services` fuzz target. Not a public API.
 //!
-//! Each request has to be answered within limits of time, stack and memory that are linear in its length and in the stored
-//! state. Afterwards a new scheduler has to load that state, and answer with JSON that a common parser can read.
+//! Each request must complete within a fixed stack size, and within CPU time and memory limits that are
+//! linear in the size of the request and the stored state. Afterwards a restarted scheduler must load that
+//! state and respond with JSON that a standard parser accepts.
 
 mod api;
 mod requests;
@@ -21,45 +22,47 @@ use self::requests::{Generator, READS};
 
 /// Half the stack of the thread that runs a scheduler.
 const STACK_BYTES: usize = 1 << 20;
-/// Processor time for a request, and for each byte of it and of the state. Enough for a build without optimization.
+/// The CPU time budget per request, and per byte of request and state. Sufficient for an unoptimized build.
 const TIME: Duration = Duration::from_secs(1);
 const TIME_PER_BYTE: Duration = Duration::from_micros(20);
-/// The same for the peak of allocated bytes.
+/// The peak memory budget in bytes, per request and per byte of request and state.
 const MEMORY: usize = 16 << 20;
 const MEMORY_PER_BYTE: usize = 300;
-/// The most requests for one input.
+/// The maximum number of requests per input.
 const REQUESTS_MAX: usize = 12;
 
 thread_local! {
-    /// The bytes that this thread has allocated since the request began: now, and at the peak.
+    /// Current and peak bytes allocated by this thread since the request started.
     static ALLOCATED: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
 }
 
-/// Memory is measured if this is the `#[global_allocator]`.
+/// Install this as the `#[global_allocator]` to enforce the memory limit.
 pub struct CountingAllocator;
 
-// SAFETY: every call is passed on to `System` unchanged. The counter neither allocates nor has a destructor.
+// SAFETY: every call is forwarded to `System` unchanged. The counter neither allocates nor has a destructor.
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let (now, peak) = ALLOCATED.get();
         let now = now.saturating_add(layout.size());
         ALLOCATED.set((now, peak.max(now)));
-        // SAFETY: the caller keeps the contract of `GlobalAlloc::alloc`.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         let (now, peak) = ALLOCATED.get();
         ALLOCATED.set((now.saturating_sub(layout.size()), peak));
-        // SAFETY: `System` has allocated it with this layout.
+        // SAFETY: `System` allocated `pointer` with this layout.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
 
-/// Runs the requests that `input` describes.
+/// Runs the requests that `input` encodes.
 ///
 /// # Panics
-/// If a request exceeds a limit or gets no proper answer. A stack overflow aborts the program.
+///
+/// Panics if a request exceeds a limit, or gets a 5xx or malformed response. A stack overflow aborts the
+/// process.
 pub fn services_and_jobs(input: &[u8]) {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
@@ -79,7 +82,7 @@ fn run(input: &[u8]) {
     }
 }
 
-/// Returns the status of the answer.
+/// Sends a request, asserts that it stays within the limits, and returns the status code.
 fn measure(api: &mut Api, method: Method, path: &str, body: String) -> u16 {
     let cpu_time =
         || Duration::from(clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).expect("the clock exists"));

@@ -1,11 +1,10 @@
-//! Makes requests from a fuzzer's bytes: a valid request, in which some values are replaced or multiplied.
+//! Generates requests from fuzzer input: takes a valid request and replaces or duplicates some of its values.
 
 use libprocess::http::Method;
+use mesos_services::definition::length_of;
 use serde_json::{Value, json};
 
-use crate::services::definition::length_of;
-
-/// Paths that show everything that is stored.
+/// Paths that together return all stored state.
 pub(super) const READS: [&str; 9] = [
     "/v2/groups?embed=group.groups&embed=group.apps.tasks&embed=group.pods",
     "/v2/apps?embed=apps.taskStats",
@@ -18,7 +17,7 @@ pub(super) const READS: [&str; 9] = [
     "/v1/scheduler/graph/csv",
 ];
 
-/// One mutation adds at most about so many bytes.
+/// The approximate maximum number of bytes that one mutation adds.
 const GROWTH_MAX: usize = 1 << 17;
 const COUNTS: [usize; 10] = [1, 2, 3, 16, 31, 65, 101, 400, 1001, 5000];
 /// Strings are made of a prefix and a repeated piece.
@@ -75,7 +74,7 @@ impl<'a> Generator<'a> {
         Generator(input.iter())
     }
 
-    /// A number below `n`. 0 when the input is used up.
+    /// Returns a number below `n`, or 0 once the input is exhausted.
     fn below(&mut self, n: usize) -> usize {
         self.0.next().map_or(0, |byte| usize::from(*byte) % n)
     }
@@ -84,7 +83,7 @@ impl<'a> Generator<'a> {
         from[self.below(from.len())]
     }
 
-    /// Method, path and body. `None` when the input is used up.
+    /// Returns the method, path and body of the next request, or `None` once the input is exhausted.
     pub(super) fn request(&mut self) -> Option<(Method, String, String)> {
         self.0.as_slice().first()?;
         let (method, path, mut body) = self.valid_request();
@@ -93,8 +92,12 @@ impl<'a> Generator<'a> {
         }
         let path = match self.below(8) {
             0..=3 => format!("{path}?force={}", path.starts_with("/v2") && method != Method::GET),
-            4 => format!("{path}?{}={}", self.pick(&PARAMETERS), crate::store::encoded(&self.text())),
-            5 => format!("{path}/{}", crate::store::encoded(&self.text())),
+            4 => format!(
+                "{path}?{}={}",
+                self.pick(&PARAMETERS),
+                mesos_driver::store::percent_encode(&self.text())
+            ),
+            5 => format!("{path}/{}", mesos_driver::store::percent_encode(&self.text())),
             _ => path.to_owned(),
         };
         Some((method, path, body.to_string()))
@@ -161,7 +164,7 @@ impl<'a> Generator<'a> {
         format!("{}{}", self.pick(&PREFIXES), self.pick(&PIECES).repeat(self.pick(&COUNTS)))
     }
 
-    /// Changes this value, or one within it.
+    /// Mutates `value` or one of its descendants.
     fn mutate(&mut self, value: &mut Value) {
         let descends = self.below(4) > 0;
         match value {
@@ -200,7 +203,7 @@ impl<'a> Generator<'a> {
     }
 }
 
-/// A copy with an id or name of its own. In a chain it depends on the copy before it.
+/// Returns a copy with a unique ID or name. If `is_chain`, the copy depends on the previous copy.
 fn numbered(original: &Value, n: usize, is_chain: bool) -> Value {
     let mut copy = original.clone();
     for key in ["id", "name"] {

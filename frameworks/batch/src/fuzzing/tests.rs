@@ -1,4 +1,5 @@
-//! A short run of the fuzz target, and what the two APIs do with requests that are too large, unknown or destructive.
+//! A short run of the fuzz target, and tests of how both APIs handle oversized, unknown and destructive
+//! requests.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use super::*;
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// `FUZZ_INPUTS` sets the number of inputs, for a longer run without a nightly compiler.
+/// Set `FUZZ_INPUTS` to the number of inputs for a longer run without a nightly compiler.
 #[test]
 fn generated_requests_stay_within_the_limits() {
     for seed in 0..std::env::var("FUZZ_INPUTS").map_or(100, |n| n.parse().unwrap()) {
@@ -22,7 +23,7 @@ fn generated_requests_stay_within_the_limits() {
 }
 
 impl Api {
-    /// `request` is the method and the path. Returns the body of the answer.
+    /// Sends `request`, given as `METHOD PATH`, asserts the status code, and returns the response body.
     #[track_caller]
     fn check(&mut self, request: &str, body: Value, expected: u16) -> String {
         let (method, path) = request.split_once(' ').unwrap();
@@ -35,7 +36,7 @@ impl Api {
         serde_json::from_str(&self.check(&format!("GET {path}"), Value::Null, 200)).unwrap()
     }
 
-    /// The ids of all apps, and then of all pods.
+    /// Returns the IDs of all apps, followed by the IDs of all pods.
     fn ids(&mut self) -> String {
         let lists = [self.get("/v2/apps")["apps"].take(), self.get("/v2/pods")];
         let ids = lists.iter().flat_map(|list| list.as_array().unwrap()).map(|it| it["id"].as_str().unwrap());
@@ -65,7 +66,7 @@ fn costly_constraints() -> Value {
 }
 
 #[test]
-fn what_is_too_large_is_refused_and_not_stored() {
+fn oversized_requests_are_rejected_and_not_stored() {
     let chain =
         (0..300).map(|n| with(app(&format!("/a{}", n + 1)), json!({"dependencies": [format!("/a{n}")]})));
     let pattern = |n| with(app(&format!("/a{n}")), json!({"constraints": [["a", "LIKE", format!("r{n}")]]}));
@@ -135,11 +136,11 @@ fn a_deep_group_that_an_older_release_stored_is_dropped() {
 }
 
 #[test]
-fn a_deployment_may_be_longer_than_a_change_of_the_store() {
+fn a_deployment_may_exceed_the_store_write_limit() {
     let mut api = Api::new();
     let apps = (0..40).map(|n| with(app(&format!("/g/a{n}")), json!({"cmd": "\"".repeat(30_000)})));
     api.check("PUT /v2/apps", apps.collect(), 200);
-    // It keeps the old definitions, and does not end without agents.
+    // The deployment holds the old definitions, and cannot finish without agents.
     api.check(
         "PUT /v2/apps",
         (0..40).map(|n| json!({"id": format!("/g/a{n}"), "instances": 1})).collect(),
@@ -173,7 +174,7 @@ fn a_put_of_a_group_deletes_only_apps_that_its_lists_leave_out() {
 }
 
 #[test]
-fn nothing_is_deleted_by_the_way() {
+fn nothing_is_deleted_as_a_side_effect() {
     let mut api = Api::new();
     api.check("POST /v2/apps", app("/s/busy"), 201);
     let then = json!({"version": serde_json::from_str::<Value>(&api.check("POST /v2/apps", app("/s/web"), 201)).unwrap()["version"]});
@@ -247,7 +248,7 @@ fn fields_and_parameters_are_honoured_or_refused_by_name() {
         let answer = api.check(request, body, status);
         assert!(answer.contains(name), "{request}: {answer}");
     }
-    // Clients send back what they got.
+    // Clients round-trip the responses they get.
     let answered = api.get("/v2/apps/a")["app"].take();
     api.check("PUT /v2/apps/a", answered, 200);
     let answered = api.get("/v2/groups");

@@ -1,21 +1,24 @@
 //! Runs jobs: by schedule, after other jobs, or when a user starts them. With the APIs of Metronome and Chronos.
 //!
-//! | part | |
+//! | module | contents |
 //! | --- | --- |
-//! | `core` | decides what to launch and kill: one value, without network, disk or clock |
-//! | `scheduler` | the actor between that value and the cluster |
+//! | `core` | the sans-I/O state machine that decides what to launch and kill |
+//! | `scheduler` | the actor that connects the state machine to the cluster |
 //! | `api` | the HTTP APIs |
+//! | `responses` | response bodies of the Metronome API, shared with the CLI |
 
 mod api;
 mod core;
+pub mod responses;
 mod scheduler;
 
-/// The id of the process that runs the scheduler. Its APIs are below this path.
+/// The ID of the process that hosts the scheduler, and the path prefix of its APIs.
 pub const ID: &str = "jobs";
-/// The name of the framework. Clients of Metronome look for it in the state of a master.
+/// The framework name. Metronome clients look for it in the master's state.
 pub const FRAMEWORK: &str = "metronome";
-/// The first parts of the paths that clients of Metronome use. They can be processes on a node with other APIs.
+/// The first path segments that Metronome clients use. Each can be spawned as a process ID on a node that
+/// serves other APIs.
 pub const VERSIONS: [&str; 2] = ["v0", "v1"];
 
-/// The process that runs the scheduler of jobs.
-pub type Host = crate::host::Host<scheduler::JobScheduler>;
+/// The process that hosts the jobs scheduler.
+pub type Host = mesos_services::host::Host<scheduler::JobScheduler>;

@@ -1,15 +1,15 @@
-//! The calls of an executor: report task states, send messages to the scheduler.
+//! The calls available to an executor: status updates and framework messages.
 
 use std::time::Duration;
 
-use api::internal::{ExecutorToFrameworkMessage, StatusUpdate, StatusUpdateMessage};
-use api::v1::{TaskId, TaskState, TaskStatus, task_status};
-use libprocess::{Context, Time};
+use libprocess::{Context, Deferred, Future, FutureError, Message, Time, Timer};
+use mesos_api::internal::{ExecutorToFrameworkMessage, StatusUpdate, StatusUpdateMessage};
+use mesos_api::v1::{TaskId, TaskState, TaskStatus, task_status};
 
 use super::process::{AgentLink, ExecutorProcess};
 use super::{Executor, ExecutorEnvironment};
 
-/// A status update that an executor cannot send.
+/// The error for a status update that an executor may not send.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "an executor cannot report `{task}` as {state}: that is the state of a task before it reaches the executor"
@@ -21,9 +21,9 @@ pub struct InvalidUpdate {
     pub state: &'static str,
 }
 
-/// The calls of an executor. Each of its methods gets them.
+/// The driver interface passed to every `Executor` callback.
 pub struct ExecutorCalls<'a, E: Executor> {
-    link: &'a mut AgentLink,
+    pub(super) link: &'a mut AgentLink,
     ctx: &'a mut Context<ExecutorProcess<E>>,
 }
 
@@ -32,11 +32,12 @@ impl<'a, E: Executor> ExecutorCalls<'a, E> {
         ExecutorCalls { link, ctx }
     }
 
-    /// Reports the state of a task. Adds uuid, source and time to the update. The driver keeps it until the agent has
-    /// stored it.
+    /// Sends a status update, filling in its UUID, source and timestamp. The driver keeps the update until
+    /// the agent acknowledges it.
     ///
     /// # Errors
-    /// For `TASK_STAGING`.
+    ///
+    /// Returns `InvalidUpdate` if the state is `TASK_STAGING`.
     pub fn send_status_update(&mut self, mut status: TaskStatus) -> Result<(), InvalidUpdate> {
         if status.state() == TaskState::TaskStaging {
             let state = TaskState::TaskStaging.as_str_name();
@@ -62,14 +63,15 @@ impl<'a, E: Executor> ExecutorCalls<'a, E> {
         self.link.unacknowledged.sent(uuid, update.clone());
         let pid = Some(self.ctx.upid().to_string());
         let agent = self.link.environment.agent.clone();
-        // Also while the agent does not run: after its restart it gets all unacknowledged updates again.
+        // Send even while disconnected. A restarted agent gets all unacknowledged updates again.
         self.ctx.send(agent, StatusUpdateMessage { update, pid });
         Ok(())
     }
 
-    /// Reports the state of a task, with a text for users.
+    /// Sends a status update with the given state and human-readable message.
     ///
     /// # Errors
+    ///
     /// See [`send_status_update`](Self::send_status_update).
     pub fn report(
         &mut self,
@@ -80,7 +82,7 @@ impl<'a, E: Executor> ExecutorCalls<'a, E> {
         self.send_status_update(TaskStatus { task_id, state: state as i32, message, ..Default::default() })
     }
 
-    /// Sends a message to the framework's scheduler. It may be lost.
+    /// Sends a message to the framework's scheduler. Delivery is best-effort.
     pub fn send_framework_message(&mut self, data: Vec<u8>) {
         if !self.link.connected {
             return;
@@ -95,50 +97,122 @@ impl<'a, E: Executor> ExecutorCalls<'a, E> {
         self.ctx.send(environment.agent.clone(), message);
     }
 
-    /// Runs `work`, which may block or compute for long, on another thread, then calls `f` with its result.
+    /// Runs blocking or CPU-intensive `work` on another thread, then calls `f` with its result. If `work` panics,
+    /// the driver aborts, so that the agent reports the executor's tasks as failed.
     pub fn blocking<T: Send + 'static>(
         &mut self,
         work: impl FnOnce() -> T + Send + 'static,
         f: impl FnOnce(&mut E, T, &mut ExecutorCalls<'_, E>) + Send + 'static,
     ) {
         let done = self.ctx.blocking(work);
-        self.ctx.then(done, move |process, result, ctx| {
-            if let (Ok(result), false) = (result, process.link.stopped) {
-                process.with(ctx, |executor, calls| f(executor, result, calls));
-            }
+        self.then(done, move |executor, result, calls| match result {
+            Ok(result) => f(executor, result, calls),
+            Err(error) => calls.abort(Some(format!("blocking work failed: {error}"))),
         });
     }
 
-    /// Calls `f` after `wait`, unless the driver has ended.
+    /// Calls `f` with the result of `future`, unless the driver has stopped by then.
+    pub fn then<T: Send + 'static>(
+        &mut self,
+        future: Future<T>,
+        f: impl FnOnce(&mut E, Result<T, FutureError>, &mut ExecutorCalls<'_, E>) + Send + 'static,
+    ) {
+        self.ctx.then(future, move |process, result, ctx| {
+            process.unless_stopped(ctx, |executor, calls| f(executor, result, calls));
+        });
+    }
+
+    /// Returns a callback for other threads and actors. Each call runs `f` on the driver's actor, unless the driver has stopped.
+    pub fn defer<A: Send + 'static>(
+        &self,
+        f: impl Fn(&mut E, A, &mut ExecutorCalls<'_, E>) + Send + Sync + 'static,
+    ) -> Deferred<A> {
+        self.ctx.defer(move |process, argument, ctx| {
+            process.unless_stopped(ctx, |executor, calls| f(executor, argument, calls));
+        })
+    }
+
+    /// Calls `f` after `wait`, unless the driver has stopped or aborted.
     pub fn after(
         &mut self,
         wait: Duration,
         f: impl FnOnce(&mut E, &mut ExecutorCalls<'_, E>) + Send + 'static,
     ) {
-        self.ctx.delay(wait, move |process, ctx| {
-            if !process.link.stopped {
-                process.with(ctx, f);
-            }
-        });
+        self.ctx.delay(wait, move |process, ctx| process.unless_stopped(ctx, f));
     }
 
-    /// For [`Executor::shutdown`]: the executor still has to end its tasks. The driver ends when it calls
-    /// [`stop`](Self::stop), and goes on sending its updates until then.
-    pub fn stay(&mut self) {
+    /// Like [`after`](Self::after), for a deadline that a task or the agent has to meet. Time in which the executor was
+    /// stalled does not count, and the timer can be cancelled. See [`Context::timeout`].
+    pub fn timeout(
+        &mut self,
+        wait: Duration,
+        f: impl FnOnce(&mut E, &mut ExecutorCalls<'_, E>) + Send + 'static,
+    ) -> Timer {
+        self.ctx.timeout(wait, move |process, ctx| process.unless_stopped(ctx, f))
+    }
+
+    /// Sends a libprocess message of any type to the agent. The message is not retried.
+    pub fn send_to_agent(&mut self, message: impl Message) {
+        self.ctx.send(&self.link.environment.agent, message);
+    }
+
+    /// Calls `handler` with each message of type `M` from the agent. `M` must not be a message that the driver handles.
+    pub fn install<M: Message>(
+        &mut self,
+        handler: impl Fn(&mut E, M, &mut ExecutorCalls<'_, E>) + Send + 'static,
+    ) {
+        self.ctx.install(
+            move |process: &mut ExecutorProcess<E>, message: M, ctx: &mut Context<ExecutorProcess<E>>| {
+                process.unless_stopped(ctx, |executor, calls| handler(executor, message, calls));
+            },
+        );
+    }
+
+    /// The context of the driver's actor: reaps child processes, spawns actors, generates UUIDs.
+    pub fn context(&mut self) -> &mut Context<ExecutorProcess<E>> {
+        self.ctx
+    }
+
+    /// Whether the agent has yet to acknowledge a status update.
+    pub fn has_unacknowledged_updates(&self) -> bool {
+        self.link.unacknowledged.has_updates()
+    }
+
+    /// Whether the agent is disconnected or unresponsive, and may still come back.
+    pub fn is_waiting_for_agent(&self) -> bool {
+        self.link.is_unresponsive || self.link.recovery_timer.is_some()
+    }
+
+    /// A counter that increases whenever the agent disconnects or becomes unresponsive; `None` while it is. If the value is
+    /// the same before and after a request, the agent was responsive throughout.
+    pub fn connection_epoch(&self) -> Option<u64> {
+        (!self.is_waiting_for_agent()).then_some(self.link.n_interruptions)
+    }
+
+    /// Call from [`Executor::shutdown`] to keep the driver running while the executor kills its tasks. The
+    /// driver keeps sending updates until [`stop`](Self::stop) is called.
+    pub fn defer_stop(&mut self) {
         self.link.stays = true;
     }
 
-    /// Ends the driver after the current method.
+    /// Like [`defer_stop`](Self::defer_stop), but the driver also keeps reconnecting to the agent and calling the executor's methods.
+    /// For executors that need the agent to stop their tasks, or that wait for acknowledgements.
+    pub fn defer_stop_connected(&mut self) {
+        (self.link.stays, self.link.stays_connected) = (true, true);
+    }
+
+    /// Stops the driver after the current callback returns.
     pub fn stop(&mut self) {
+        self.link.stopped = true;
         self.ctx.pid().call(|process, ctx| process.stop(ctx));
     }
 
-    /// Ends all calls of the executor, for `reason`.
+    /// Aborts the driver with `reason`. No further callbacks are invoked.
     pub fn abort(&mut self, reason: Option<String>) {
         self.ctx.pid().call(move |process, _| process.abort(reason));
     }
 
-    /// The time of the node's clock.
+    /// Returns the current time on the node's clock.
     pub fn now(&self) -> Time {
         self.ctx.now()
     }

@@ -4,11 +4,12 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::v1::{AgentId, ExecutorId, FrameworkId};
-use auth::token::{self, Token};
 use libprocess::{Address, Node, StartError, Upid};
+use mesos_api::v1::{AgentId, ExecutorId, FrameworkId};
+use mesos_auth::token;
+use mesos_auth::token::Token;
 
-use crate::driver::address::address_facing;
+use crate::address::address_facing;
 
 /// The environment variables that an agent sets for an executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,49 +20,57 @@ pub struct ExecutorEnvironment {
     pub executor_id: ExecutorId,
     /// `MESOS_SLAVE_ID`
     pub agent_id: AgentId,
-    /// `MESOS_SLAVE_PID`, the agent's process.
+    /// `MESOS_SLAVE_PID`: the agent's libprocess address.
     pub agent: Upid,
     /// `MESOS_DIRECTORY`, the sandbox.
     pub directory: PathBuf,
-    /// `MESOS_CHECKPOINT`: the executor goes on running while its agent restarts.
+    /// `MESOS_CHECKPOINT`: whether the executor keeps running while its agent restarts.
     pub checkpoint: bool,
     /// `MESOS_RECOVERY_TIMEOUT`: how long the executor waits for a restarted agent.
     pub recovery_timeout: Duration,
     /// `MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD`: the time from a shutdown until the agent kills the executor.
     pub shutdown_grace_period: Duration,
-    /// `LIBPROCESS_IP`: the address to listen at. Without it, that of the route to the agent.
+    /// `LIBPROCESS_IP`: the address to bind. Defaults to the local address that routes to the agent.
     pub ip: Option<IpAddr>,
     /// `LIBPROCESS_PORT`; 0 means any free port.
     pub port: u16,
-    /// `MESOS_EXECUTOR_AUTHENTICATION_TOKEN`, with which the executor proves to the agent who it is.
+    /// `MESOS_EXECUTOR_AUTHENTICATION_TOKEN`: the token for authenticating with the agent.
     pub token: Option<Token>,
 }
 
-/// Why the environment does not fit an executor.
+/// An error reading the executor's environment variables.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnvironmentError {
     /// A variable is not set.
     #[error("`{0}` is not set; executors are started by an agent")]
     Missing(&'static str),
-    /// A variable has a value of the wrong kind.
+    /// A variable has an invalid value.
     #[error("`{name}` is `{value}`, which is not {expected}")]
     Invalid {
-        /// The variable.
+        /// The variable's name.
         name: &'static str,
-        /// Its value.
+        /// The invalid value.
         value: String,
-        /// What it should be.
+        /// A description of the expected format.
         expected: &'static str,
     },
 }
 
 impl ExecutorEnvironment {
-    /// Reads this program's environment.
-    pub fn of_this_program() -> Result<ExecutorEnvironment, EnvironmentError> {
+    /// Reads the environment of the current process.
+    ///
+    /// # Errors
+    ///
+    /// Returns `EnvironmentError` if a required variable is missing or a value is invalid.
+    pub fn from_env() -> Result<ExecutorEnvironment, EnvironmentError> {
         ExecutorEnvironment::read(|name| std::env::var(name).ok())
     }
 
-    /// Reads an environment. `variable` gives the value of a variable.
+    /// Reads the environment through the lookup function `variable`.
+    ///
+    /// # Errors
+    ///
+    /// Returns `EnvironmentError` if a required variable is missing or a value is invalid.
     pub fn read(variable: impl Fn(&str) -> Option<String>) -> Result<ExecutorEnvironment, EnvironmentError> {
         let text = |name: &'static str| variable(name).ok_or(EnvironmentError::Missing(name));
         let invalid = |name, value: &str, expected| EnvironmentError::Invalid {
@@ -71,9 +80,8 @@ impl ExecutorEnvironment {
         };
         let duration = |name, otherwise| match variable(name) {
             None => Ok(otherwise),
-            Some(value) => {
-                api::duration::parse(&value).map_err(|_| invalid(name, &value, "a duration such as `5secs`"))
-            }
+            Some(value) => mesos_api::duration::parse(&value)
+                .map_err(|_| invalid(name, &value, "a duration such as `5secs`")),
         };
         let agent = text("MESOS_SLAVE_PID")?;
         let ip = variable("LIBPROCESS_IP")
@@ -98,12 +106,20 @@ impl ExecutorEnvironment {
     }
 
     /// Starts a node that the agent can reach.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is no route to the agent or the address cannot be bound.
     pub fn start_node(&self) -> Result<Node, StartError> {
+        Node::builder().listen(self.listen_address()?.to_string()).start()
+    }
+
+    pub(super) fn listen_address(&self) -> Result<Address, StartError> {
         let ip = match self.ip {
             Some(ip) => ip,
             None => address_facing(self.agent.address()).map_err(StartError::NoAddress)?,
         };
-        Node::builder().listen(Address::new(ip, self.port).to_string()).start()
+        Ok(Address::new(ip, self.port))
     }
 }
 

@@ -1,22 +1,22 @@
-//! The handle with which a program starts and stops an executor's driver.
+//! The handle for starting and stopping an executor driver.
 
 use std::time::Duration;
 
-use libprocess::{Future, Node, Pid, SpawnError, StartError, Upid};
+use libprocess::{Future, Node, Pid, Runtime, SpawnError, StartError, Upid};
 
 use super::process::ExecutorProcess;
 use super::{EnvironmentError, Executor, ExecutorCalls, ExecutorEnvironment};
-use crate::driver::Outcome;
-use crate::driver::outcome::Ending;
+use crate::Outcome;
+use crate::outcome::{OutcomeReceiver, actor_terminated};
 
-/// A running executor. It goes on running when the handle is dropped; see [`stop`](Self::stop).
+/// A handle to a running executor driver. Dropping it does not stop the driver; see [`stop`](Self::stop).
 pub struct ExecutorDriver<E: Executor> {
     node: Node,
     pid: Pid<ExecutorProcess<E>>,
-    ending: Ending,
+    ending: OutcomeReceiver,
 }
 
-/// Why an executor did not start.
+/// An error starting an executor.
 #[derive(Debug, thiserror::Error)]
 pub enum ExecutorError {
     /// See [`EnvironmentError`].
@@ -31,17 +31,47 @@ pub enum ExecutorError {
 }
 
 impl<E: Executor> ExecutorDriver<E> {
-    /// Runs `executor` until the agent shuts it down. For programs that an agent has started.
+    /// Runs `executor` until the agent shuts it down. Call this only in a process that an agent launched as
+    /// an executor.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the executor environment is missing or invalid, or the node or driver cannot start.
     pub fn run(executor: E) -> Result<Outcome, ExecutorError> {
-        let environment = ExecutorEnvironment::of_this_program()?;
+        let environment = ExecutorEnvironment::from_env()?;
         let node = environment.start_node()?;
         let outcome = ExecutorDriver::start(&node, executor, environment)?.join();
-        // Sends the last messages to the agent.
+        // Flush the last messages to the agent.
         let _ = node.shutdown().wait(Duration::from_secs(1));
         Ok(outcome)
     }
 
+    /// Like [`run`](Self::run), but starts no worker threads, which saves memory and startup time.
+    ///
+    /// Returns as soon as the driver stops, without flushing messages. Wait for [`Executor::update_acknowledged`] before
+    /// calling [`ExecutorCalls::stop`].
+    ///
+    /// # Errors
+    /// [`ExecutorError::Node`] if the address cannot be bound, [`ExecutorError::Spawn`] if the actor cannot start.
+    pub fn run_on_this_thread(
+        executor: E,
+        environment: ExecutorEnvironment,
+    ) -> Result<Outcome, ExecutorError> {
+        let listen = environment.listen_address()?;
+        let outcome = Runtime::on_this_thread(|runtime| {
+            let node = Node::builder().listen(listen.to_string()).runtime(runtime).start()?;
+            let (process, outcome) = ExecutorProcess::new(executor, environment);
+            node.spawn(libprocess::Id::prefix("executor"), process)?;
+            Ok::<_, ExecutorError>(outcome)
+        })?;
+        Ok(outcome.unwrap_or_else(|_| actor_terminated()))
+    }
+
     /// Starts an executor on `node`, which the agent must be able to reach.
+    ///
+    /// # Errors
+    ///
+    /// Returns `SpawnError` if the node cannot spawn the driver.
     pub fn start(
         node: &Node,
         executor: E,
@@ -49,15 +79,15 @@ impl<E: Executor> ExecutorDriver<E> {
     ) -> Result<ExecutorDriver<E>, SpawnError> {
         let (process, outcome) = ExecutorProcess::new(executor, environment);
         let pid = node.spawn(libprocess::Id::prefix("executor"), process)?;
-        Ok(ExecutorDriver { node: node.clone(), pid, ending: Ending::of(outcome) })
+        Ok(ExecutorDriver { node: node.clone(), pid, ending: OutcomeReceiver::of(outcome) })
     }
 
-    /// The process of the driver.
+    /// Returns the driver's libprocess address.
     pub fn upid(&self) -> &Upid {
         self.pid.upid()
     }
 
-    /// Runs `f` on the driver's actor, to make calls from outside.
+    /// Runs `f` on the driver's actor. Use this to make calls from outside a callback.
     pub fn with<R: Send + 'static>(
         &self,
         f: impl FnOnce(&mut E, &mut ExecutorCalls<'_, E>) -> R + Send + 'static,
@@ -65,12 +95,12 @@ impl<E: Executor> ExecutorDriver<E> {
         self.pid.dispatch(|process, ctx| process.with(ctx, f))
     }
 
-    /// Ends the driver.
+    /// Stops the driver.
     pub fn stop(&self) {
         self.pid.call(|process, ctx| process.stop(ctx));
     }
 
-    /// Ends all calls of the executor.
+    /// Aborts the driver. No further callbacks are invoked.
     pub fn abort(&self) {
         self.pid.call(|process, _| process.abort(None));
     }
@@ -80,13 +110,13 @@ impl<E: Executor> ExecutorDriver<E> {
         self.ending.wait()
     }
 
-    /// [`join`](Self::join) with a timeout; `None` if the driver still runs then.
-    pub fn join_for(&self, timeout: Duration) -> Option<Outcome> {
+    /// Like [`join`](Self::join), but returns `None` if the driver is still running after `timeout`.
+    pub fn join_timeout(&self, timeout: Duration) -> Option<Outcome> {
         self.ending.wait_for(timeout)
     }
 
-    /// Completes when the driver's process has ended and the executor is dropped.
-    pub fn gone(&self) -> Future<()> {
+    /// Returns a future that resolves once the driver's actor has terminated and the executor is dropped.
+    pub fn terminated(&self) -> Future<()> {
         self.node.wait(&self.pid)
     }
 }

@@ -1,21 +1,22 @@
-//! The actor of an executor's driver: registers with the agent and handles its messages.
+//! The executor driver's actor: registers with the agent and handles its messages.
 
 use std::time::Duration;
 
-use api::internal::{
-    ExecutorRegisteredMessage, ExecutorReregisteredMessage, FrameworkToExecutorMessage, KillTaskMessage,
-    ReconnectExecutorMessage, RegisterExecutorMessage, ReregisterExecutorMessage, RunTaskMessage,
-    ShutdownExecutorMessage, StatusUpdateAcknowledgementMessage,
-};
 use libprocess::{Context, Future, Process, Promise, Timer, Upid};
+use mesos_api::internal::{
+    ExecutorRegisteredMessage, ExecutorReregisteredMessage, FrameworkToExecutorMessage, KillTaskMessage,
+    ReconnectExecutorMessage, RegisterExecutorMessage, ReregisterExecutorMessage, RunTaskGroupMessage,
+    RunTaskMessage, ShutdownExecutorMessage, StatusUpdateAcknowledgementMessage,
+};
 
 use super::unacknowledged::Unacknowledged;
 use super::{Executor, ExecutorCalls, ExecutorEnvironment};
-use crate::driver::Outcome;
+use crate::Outcome;
 
-/// How long an executor without checkpointing tries to reach an agent that may still run. A master waits as long by default.
+/// How long a non-checkpointing executor retries an agent that may still be running. Matches the master's
+/// default ping timeout.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(75);
-/// The pause before an attempt to reconnect. After failed attempts libprocess adds a backoff.
+/// Delay before a reconnect attempt. libprocess adds its own backoff after failures.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The actor behind an [`ExecutorDriver`](super::ExecutorDriver). Spawn it directly only in a simulation, which has no
@@ -24,8 +25,7 @@ pub struct ExecutorProcess<E: Executor> {
     executor: E,
     pub(super) link: AgentLink,
     has_registered: bool,
-    /// Runs while the executor is disconnected from its agent.
-    recovery_timer: Option<Timer>,
+    is_agent_lost: bool,
     retry: Option<Timer>,
     ended: Option<Promise<Outcome>>,
 }
@@ -36,16 +36,23 @@ pub(super) struct AgentLink {
     pub(super) connected: bool,
     pub(super) unacknowledged: Unacknowledged,
     pub(super) stopped: bool,
-    /// The executor was told to shut down. It gets no more messages.
+    /// Whether the executor is shutting down. It then receives no more messages.
     leaving: bool,
-    /// See [`ExecutorCalls::stay`].
+    /// See [`ExecutorCalls::defer_stop`].
     pub(super) stays: bool,
+    /// See [`ExecutorCalls::defer_stop_connected`].
+    pub(super) stays_connected: bool,
+    /// Pending while the executor is disconnected from its agent.
+    pub(super) recovery_timer: Option<Timer>,
+    pub(super) is_unresponsive: bool,
+    /// The number of times that the agent became unresponsive or the connection was lost.
+    pub(super) n_interruptions: u64,
 }
 
 impl AgentLink {
-    /// Whether the executor gets what the agent sends.
+    /// Returns whether messages from the agent are delivered to the executor.
     fn is_open(&self) -> bool {
-        !self.stopped && !self.leaving
+        !self.stopped && (!self.leaving || self.stays_connected)
     }
 }
 
@@ -55,11 +62,13 @@ impl<E: Executor> Process for ExecutorProcess<E> {
         ctx.install(Self::executor_reregistered);
         ctx.install(Self::reconnect_executor);
         ctx.install(Self::run_task);
+        ctx.install(Self::run_task_group);
         ctx.install(Self::kill_task);
         ctx.install(Self::acknowledgement);
         ctx.install(Self::framework_message);
         ctx.install(Self::shutdown_executor);
         ctx.accept_only_from(&self.link.environment.agent);
+        self.with(ctx, |executor, calls| executor.initialize(calls));
         self.connect(ctx);
     }
 
@@ -68,13 +77,13 @@ impl<E: Executor> Process for ExecutorProcess<E> {
             return;
         }
         self.disconnected(ctx);
-        // Otherwise the next agent reconnects this executor.
-        if !(self.has_registered && self.link.environment.checkpoint) {
-            self.shut_down("the agent has ended", ctx);
+        // A checkpointing executor instead waits for the restarted agent to reconnect.
+        if !(self.can_reregister() && self.link.environment.checkpoint) {
+            self.agent_lost("the agent exited", ctx);
         }
     }
 
-    /// The agent may still run, so the driver connects again. If the agent has exited, that is refused.
+    /// Reconnects, because the agent may still be running. If it has exited, the connection is refused.
     fn connection_lost(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         if *pid != self.link.environment.agent || !self.link.is_open() {
             return;
@@ -84,10 +93,23 @@ impl<E: Executor> Process for ExecutorProcess<E> {
             earlier.cancel();
         }
     }
+
+    fn unresponsive(&mut self, pid: &Upid, _: &mut Context<Self>) {
+        if *pid == self.link.environment.agent {
+            self.link.is_unresponsive = true;
+            self.link.n_interruptions += 1;
+        }
+    }
+
+    fn responsive(&mut self, pid: &Upid, _: &mut Context<Self>) {
+        if *pid == self.link.environment.agent {
+            self.link.is_unresponsive = false;
+        }
+    }
 }
 
 impl<E: Executor> ExecutorProcess<E> {
-    /// The actor, and a future with its outcome.
+    /// Creates the actor and a future that resolves with its outcome.
     pub fn new(executor: E, environment: ExecutorEnvironment) -> (ExecutorProcess<E>, Future<Outcome>) {
         let (promise, future) = Promise::new();
         let link = AgentLink {
@@ -97,13 +119,17 @@ impl<E: Executor> ExecutorProcess<E> {
             stopped: false,
             leaving: false,
             stays: false,
+            stays_connected: false,
+            recovery_timer: None,
+            is_unresponsive: false,
+            n_interruptions: 0,
         };
         (
             ExecutorProcess {
                 executor,
                 link,
                 has_registered: false,
-                recovery_timer: None,
+                is_agent_lost: false,
                 retry: None,
                 ended: Some(promise),
             },
@@ -121,8 +147,22 @@ impl<E: Executor> ExecutorProcess<E> {
         f(&mut self.executor, &mut calls)
     }
 
-    /// Registers, or asks to be reconnected. Only once for each connection: an agent shuts down an executor that registers
-    /// twice.
+    pub(super) fn unless_stopped(
+        &mut self,
+        ctx: &mut Context<Self>,
+        f: impl FnOnce(&mut E, &mut ExecutorCalls<'_, E>),
+    ) {
+        if !self.link.stopped {
+            self.with(ctx, f);
+        }
+    }
+
+    fn can_reregister(&self) -> bool {
+        self.has_registered || !E::NEEDS_REGISTRATION_INFO
+    }
+
+    /// Registers, or asks to reconnect. Call only once per connection: an agent shuts down an executor that
+    /// registers twice.
     fn connect(&mut self, ctx: &mut Context<Self>) {
         let environment = &self.link.environment;
         ctx.link(&environment.agent);
@@ -140,23 +180,24 @@ impl<E: Executor> ExecutorProcess<E> {
 
     fn connected(&mut self) {
         (self.link.connected, self.has_registered) = (true, true);
-        for timer in [self.recovery_timer.take(), self.retry.take()].into_iter().flatten() {
+        for timer in [self.link.recovery_timer.take(), self.retry.take()].into_iter().flatten() {
             timer.cancel();
         }
     }
 
-    /// Tells the executor, and starts the time in which the agent has to come back. Does nothing if that time runs already.
+    /// Notifies the executor and starts the recovery timeout, unless it is already running.
     fn disconnected(&mut self, ctx: &mut Context<Self>) {
-        self.link.connected = false;
-        if self.recovery_timer.is_some() {
+        (self.link.connected, self.link.is_unresponsive) = (false, false);
+        self.link.n_interruptions += 1;
+        if self.link.recovery_timer.is_some() {
             return;
         }
         let environment = &self.link.environment;
         let wait = if environment.checkpoint { environment.recovery_timeout } else { RECONNECT_TIMEOUT };
         tracing::info!(?wait, "disconnected from the agent");
-        self.recovery_timer = Some(
-            ctx.timeout(wait, |process, ctx| process.shut_down("the agent did not come back in time", ctx)),
-        );
+        self.link.recovery_timer = Some(ctx.timeout(wait, |process, ctx| {
+            process.agent_lost("timed out waiting for the agent to reconnect", ctx)
+        }));
         self.with(ctx, |executor, calls| executor.disconnected(calls));
     }
 
@@ -171,7 +212,7 @@ impl<E: Executor> ExecutorProcess<E> {
         });
     }
 
-    /// The agent asks the executor to reregister: it has restarted, or answers a request to reconnect.
+    /// Handles the agent's request to reregister, sent after a restart or in response to a reconnect request.
     fn reconnect_executor(
         &mut self,
         from: &Upid,
@@ -181,8 +222,8 @@ impl<E: Executor> ExecutorProcess<E> {
         if self.link.stopped {
             return;
         }
-        if !self.has_registered {
-            // The executor cannot work without what the answer to its registration would have told it.
+        if !self.can_reregister() {
+            // The executor cannot work without the information in the registration response.
             return self.shut_down("the agent has restarted before it confirmed the registration", ctx);
         }
         self.link.environment.agent = from.clone();
@@ -218,14 +259,30 @@ impl<E: Executor> ExecutorProcess<E> {
         self.with(ctx, |executor, calls| executor.launch_task(calls, message.task));
     }
 
+    fn run_task_group(&mut self, message: RunTaskGroupMessage, ctx: &mut Context<Self>) {
+        if !self.link.is_open() {
+            return;
+        }
+        let tasks = message.task_group.tasks;
+        for task in &tasks {
+            self.link.unacknowledged.launched(task.clone());
+        }
+        self.with(ctx, |executor, calls| executor.launch_task_group(calls, tasks));
+    }
+
     fn kill_task(&mut self, message: KillTaskMessage, ctx: &mut Context<Self>) {
         if self.link.is_open() {
-            self.with(ctx, |executor, calls| executor.kill_task(calls, &message.task_id));
+            self.with(ctx, |executor, calls| {
+                executor.kill_task_with_policy(calls, &message.task_id, message.kill_policy);
+            });
         }
     }
 
-    fn acknowledgement(&mut self, message: StatusUpdateAcknowledgementMessage, _: &mut Context<Self>) {
-        self.link.unacknowledged.acknowledged(&message.task_id, &message.uuid);
+    fn acknowledgement(&mut self, message: StatusUpdateAcknowledgementMessage, ctx: &mut Context<Self>) {
+        let update = self.link.unacknowledged.acknowledged(&message.task_id, &message.uuid);
+        if let Some(update) = update.filter(|_| self.link.is_open()) {
+            self.with(ctx, |executor, calls| executor.update_acknowledged(calls, &update.status));
+        }
     }
 
     fn framework_message(&mut self, message: FrameworkToExecutorMessage, ctx: &mut Context<Self>) {
@@ -238,8 +295,16 @@ impl<E: Executor> ExecutorProcess<E> {
         self.shut_down("the agent has sent a shutdown", ctx);
     }
 
+    fn agent_lost(&mut self, reason: &str, ctx: &mut Context<Self>) {
+        if self.link.is_open() && !self.is_agent_lost {
+            self.is_agent_lost = true;
+            self.with(ctx, |executor, calls| executor.agent_lost(calls));
+        }
+        self.shut_down(reason, ctx);
+    }
+
     fn shut_down(&mut self, reason: &str, ctx: &mut Context<Self>) {
-        if self.link.is_open() {
+        if !self.link.stopped && !self.link.leaving {
             tracing::info!(reason, "shutting down");
             self.link.leaving = true;
             self.with(ctx, |executor, calls| executor.shutdown(calls));

@@ -1,10 +1,10 @@
-//! Status updates and tasks that an agent may not have stored yet.
+//! Status updates and tasks that the agent has not acknowledged.
 
-use api::internal::StatusUpdate;
-use api::v1::{TaskId, TaskInfo};
 use indexmap::IndexMap;
+use mesos_api::internal::StatusUpdate;
+use mesos_api::v1::{TaskId, TaskInfo};
 
-/// Updates that the agent has not stored yet, and tasks without a stored update. A restarted agent gets them again.
+/// Unacknowledged updates, and tasks with no acknowledged update. Both are resent on reregistration.
 #[derive(Default)]
 pub(super) struct Unacknowledged {
     /// By uuid, oldest first.
@@ -13,28 +13,37 @@ pub(super) struct Unacknowledged {
 }
 
 impl Unacknowledged {
-    /// A task has arrived. It is kept until the agent has stored its first update.
+    /// Tracks a new task until its first update is acknowledged.
     pub(super) fn launched(&mut self, task: TaskInfo) {
         self.tasks.insert(task.task_id.clone(), task);
     }
 
-    /// An update was sent.
+    /// Tracks an update until it is acknowledged.
     pub(super) fn sent(&mut self, uuid: Vec<u8>, update: StatusUpdate) {
         self.updates.insert(uuid, update);
     }
 
-    /// The agent has stored an update.
-    pub(super) fn acknowledged(&mut self, task: &TaskId, uuid: &[u8]) {
-        self.updates.shift_remove(uuid);
+    /// Drops an acknowledged update and its task.
+    pub(super) fn acknowledged(&mut self, task: &TaskId, uuid: &[u8]) -> Option<StatusUpdate> {
+        self.forget_task(task);
+        self.updates.shift_remove(uuid)
+    }
+
+    /// Omits a task from later reregistrations.
+    pub(super) fn forget_task(&mut self, task: &TaskId) {
         self.tasks.shift_remove(task);
     }
 
-    /// Updates that are not stored, oldest first.
+    pub(super) fn has_updates(&self) -> bool {
+        !self.updates.is_empty()
+    }
+
+    /// Returns the unacknowledged updates, oldest first.
     pub(super) fn updates(&self) -> Vec<StatusUpdate> {
         self.updates.values().cloned().collect()
     }
 
-    /// Tasks without a stored update, oldest first.
+    /// Returns the tasks with no acknowledged update, oldest first.
     pub(super) fn tasks(&self) -> Vec<TaskInfo> {
         self.tasks.values().cloned().collect()
     }

@@ -1,30 +1,31 @@
-//! The calls of a scheduler: accept or decline offers, kill tasks, reconcile.
+//! The calls available to a scheduler: accept or decline offers, kill tasks, reconcile.
 
 use std::time::Duration;
 
-use api::internal::FrameworkToExecutorMessage;
-use api::v0::scheduler::call;
-use api::v1::scheduler::{OfferConstraints, call as v1_call};
-use api::v1::{
+use libprocess::{Context, Future, Promise, Time};
+use mesos_api::internal::FrameworkToExecutorMessage;
+use mesos_api::v0::scheduler::call;
+use mesos_api::v1::scheduler::{OfferConstraints, call as v1_call};
+use mesos_api::v1::{
     AgentId, ExecutorId, Filters, FrameworkId, FrameworkInfo, KillPolicy, Offer, OfferId, Request, TaskId,
     TaskInfo, TaskState, TaskStatus, framework_info, offer, task_status,
 };
-use libprocess::{Context, Future, Promise, Time};
 
 use super::Scheduler;
 use super::process::SchedulerProcess;
 use super::session::Session;
-use crate::driver::Outcome;
+use crate::Outcome;
 
-/// A framework cannot be updated.
+/// The error for updating a framework that is unregistered or has a different ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a framework is updated after its registration, and with the id that it got then")]
+#[error("a framework can be updated only after registration, and only with its assigned ID")]
 pub struct InvalidFramework;
 
-/// The calls of a scheduler. Each of its methods gets them.
+/// The driver interface passed to every `Scheduler` callback.
 ///
-/// Calls have no result: the driver reports the effects through the methods of [`Scheduler`]. While no master is
-/// connected, calls are dropped, and tasks to launch are reported as lost.
+/// Calls are asynchronous and return no result: their effects are reported through [`Scheduler`] callbacks.
+/// While disconnected from the master, calls are dropped, and tasks that were to be launched are reported as
+/// lost.
 pub struct SchedulerCalls<'a, S: Scheduler> {
     session: &'a mut Session,
     ended: &'a mut Option<Promise<Outcome>>,
@@ -66,43 +67,76 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         self.call(call::Type::Accept, |call| call.accept = Some(accept));
     }
 
-    /// Declines offers. `filters` says for how long the same resources are not offered again: without them, 5 s.
+    /// Declines offers. `filters` sets how long the same resources are withheld from this framework; the
+    /// default is 5 s.
     pub fn decline(&mut self, offers: Vec<OfferId>, filters: Option<Filters>) {
         let decline = v1_call::Decline { offer_ids: offers, filters };
         self.call(call::Type::Decline, |call| call.decline = Some(decline));
     }
 
-    /// Kills a task. Its agent and the time for a graceful end are optional.
+    /// Kills a task. `kill_policy` optionally overrides its grace period.
     pub fn kill(&mut self, task_id: TaskId, agent_id: Option<AgentId>, kill_policy: Option<KillPolicy>) {
         let kill = v1_call::Kill { task_id, agent_id, kill_policy };
         self.call(call::Type::Kill, |call| call.kill = Some(kill));
     }
 
-    /// Ends an executor and its tasks.
+    /// Shuts down an executor and its tasks.
     pub fn shutdown_executor(&mut self, executor_id: ExecutorId, agent_id: AgentId) {
         let shutdown = v1_call::Shutdown { executor_id, agent_id };
         self.call(call::Type::Shutdown, |call| call.shutdown = Some(shutdown));
     }
 
-    /// Asks for offers again: removes all filters, and undoes [`suppress`](Self::suppress). No roles stand for all roles
-    /// of the framework. The driver remembers it for the next master.
+    /// Revives offers: clears all filters and undoes [`suppress`](Self::suppress). An empty `roles` means all
+    /// of the framework's roles. The driver restores this state after a master failover.
     pub fn revive(&mut self, roles: Vec<String>) {
         self.session.revive(&roles);
         self.call(call::Type::Revive, |call| call.revive = Some(v1_call::Revive { roles }));
     }
 
-    /// Asks for no more offers. No roles stand for all roles of the framework. The driver remembers it for the next
-    /// master.
+    /// Suppresses offers. An empty `roles` means all of the framework's roles. The driver restores this state
+    /// after a master failover.
     pub fn suppress(&mut self, roles: Vec<String>) {
         self.session.suppress(&roles);
         self.call(call::Type::Suppress, |call| call.suppress = Some(v1_call::Suppress { roles }));
     }
 
-    /// Replaces the description of this framework, the roles for which it wants no offers, and the constraints for
-    /// agents that it wants to be offered. The driver remembers them for the next master.
+    /// Revives or suppresses offers for all roles of the framework. Sends a call only if that changes something, so a
+    /// scheduler can call this after every event and needs no flag of its own. The setting survives a master failover.
+    ///
+    /// To clear offer filters while offers are not suppressed, call [`revive`](Self::revive).
+    pub fn set_wants_offers(&mut self, wants_offers: bool) {
+        let change = self.session.suppression_change(|_| wants_offers);
+        if !change.revive.is_empty() {
+            self.revive(Vec::new());
+        }
+        if !change.suppress.is_empty() {
+            self.suppress(Vec::new());
+        }
+    }
+
+    /// Like [`set_wants_offers`](Self::set_wants_offers), per role: revives the framework's roles that match
+    /// `is_wanted`, and suppresses its other roles.
+    pub fn set_wanted_roles(&mut self, is_wanted: impl Fn(&str) -> bool) {
+        let change = self.session.suppression_change(is_wanted);
+        if !change.revive.is_empty() {
+            self.revive(change.revive);
+        }
+        if !change.suppress.is_empty() {
+            self.suppress(change.suppress);
+        }
+    }
+
+    /// The roles of the framework for which offers are not suppressed.
+    pub fn offered_roles(&self) -> Vec<String> {
+        self.session.offered_roles()
+    }
+
+    /// Replaces the `FrameworkInfo`, the suppressed roles and the offer constraints. The driver restores them
+    /// after a master failover.
     ///
     /// # Errors
-    /// If the framework has another id, or was never registered.
+    ///
+    /// Returns `InvalidFramework` if the framework has no ID yet, or `framework.id` differs from it.
     pub fn update_framework(
         &mut self,
         framework: FrameworkInfo,
@@ -122,8 +156,8 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         Ok(())
     }
 
-    /// Acknowledges an update, so that the agent sends the next one of the task. Does nothing for updates that the
-    /// master made itself.
+    /// Acknowledges a status update, so that the agent sends the task's next one. Does nothing for
+    /// master-generated updates.
     pub fn acknowledge(&mut self, status: &TaskStatus) {
         if let Some(acknowledgement) = acknowledgement(status) {
             self.send_acknowledgement(acknowledgement);
@@ -134,7 +168,8 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         self.call(call::Type::Acknowledge, |call| call.acknowledge = Some(acknowledgement));
     }
 
-    /// Asks for the states of these tasks, or of all tasks if there are none. They arrive as status updates.
+    /// Requests reconciliation of `tasks`, or of all tasks if it is empty. The results arrive as status
+    /// updates.
     pub fn reconcile(&mut self, tasks: Vec<(TaskId, Option<AgentId>)>) {
         let tasks = tasks
             .into_iter()
@@ -143,7 +178,7 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         self.call(call::Type::Reconcile, |call| call.reconcile = Some(v1_call::Reconcile { tasks }));
     }
 
-    /// Sends a message to an executor. It may be lost.
+    /// Sends a message to an executor. Delivery is best-effort.
     pub fn send_framework_message(&mut self, executor_id: ExecutorId, agent_id: AgentId, data: Vec<u8>) {
         let (Some(framework_id), true) = (self.session.framework_id().cloned(), self.session.is_connected())
         else {
@@ -167,27 +202,32 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         self.call(call::Type::Request, |call| call.request = Some(v1_call::Request { requests }));
     }
 
-    /// Registers the framework, if the driver [waits](super::SchedulerOptions::registers_later) for that.
+    /// Registers the framework. Needed only with
+    /// [`manual_registration`](super::SchedulerOptions::manual_registration).
     pub fn register(&mut self) {
         self.ctx.pid().call(|process, ctx| process.register(ctx));
     }
 
-    /// Ends the driver after the current method. See [`SchedulerDriver::stop`](super::SchedulerDriver::stop).
+    /// Stops the driver after the current callback returns. See
+    /// [`SchedulerDriver::stop`](super::SchedulerDriver::stop).
     pub fn stop(&mut self, failover: bool) {
         self.ctx.pid().call(move |process, ctx| process.stop(failover, ctx));
     }
 
-    /// Ends all calls of the scheduler after the current method. Tasks go on running.
+    /// Aborts the driver. No further callbacks are invoked, and tasks keep running. If called from
+    /// [`Scheduler::status_update`], the update is not acknowledged, so the agent sends it again.
     pub fn abort(&mut self, reason: Option<String>) {
+        self.session.abort();
         self.ctx.pid().call(move |process, ctx| process.abort(reason, ctx));
     }
 
-    /// The periods in which this program did not run. A check that timed out during one says nothing about its target.
+    /// Returns the periods during which this process was stalled. A check that timed out during a stall says
+    /// nothing about its target.
     pub fn stalls(&self) -> libprocess::Stalls {
         self.ctx.stalls()
     }
 
-    /// Calls `f` after `wait`, unless the driver has ended.
+    /// Calls `f` after `wait`, unless the driver has stopped or aborted.
     pub fn after(
         &mut self,
         wait: Duration,
@@ -200,7 +240,8 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         });
     }
 
-    /// Runs `work`, which may block, on another thread, then calls `f` with its result.
+    /// Runs `work`, which may block, on another thread, then calls `f` with its result. If `work` panics, the driver
+    /// aborts.
     pub fn blocking<T: Send + 'static>(
         &mut self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -210,25 +251,28 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         self.then(done, f);
     }
 
-    /// Calls `f` with the value of `future`. If that is abandoned, `f` is dropped.
+    /// Calls `f` with the value of `future`. If the future fails, `f` is dropped; after a panic, the driver also aborts.
     pub fn then<T: Send + 'static>(
         &mut self,
         future: Future<T>,
         f: impl FnOnce(&mut S, T, &mut SchedulerCalls<'_, S>) + Send + 'static,
     ) {
-        self.ctx.then(future, move |process, value, ctx| {
-            if let (Ok(value), false) = (value, process.session.is_aborted()) {
-                process.with(ctx, |scheduler, calls| f(scheduler, value, calls));
+        self.ctx.then(future, move |process, value, ctx| match value {
+            _ if process.session.is_aborted() => {}
+            Ok(value) => process.with(ctx, |scheduler, calls| f(scheduler, value, calls)),
+            Err(panic @ libprocess::FutureError::Panicked(_)) => {
+                process.abort(Some(format!("the scheduler's background work {panic}")), ctx);
             }
+            Err(_) => {}
         });
     }
 
-    /// The time of the node's clock.
+    /// Returns the current time on the node's clock.
     pub fn now(&self) -> Time {
         self.ctx.now()
     }
 
-    /// A random UUID. A simulation repeats it from its seed.
+    /// Returns a random UUID. In a simulation it is derived from the seed.
     pub fn uuid(&mut self) -> uuid::Uuid {
         self.ctx.uuid()
     }
@@ -243,7 +287,7 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         self.session.is_connected()
     }
 
-    fn call(&mut self, kind: call::Type, complete: impl FnOnce(&mut api::v0::scheduler::Call)) {
+    fn call(&mut self, kind: call::Type, complete: impl FnOnce(&mut mesos_api::v0::scheduler::Call)) {
         // `ended` is `None` after the driver was stopped.
         let Some(master) = self.session.connected_to().filter(|_| self.ended.is_some()).cloned() else {
             tracing::debug!(?kind, "no master is connected; the call is dropped");
@@ -291,17 +335,17 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
     }
 }
 
-/// Filters that keep declined resources away for `wait`.
+/// Returns an offer filter that withholds declined resources for `wait`.
 pub fn refuse_for(wait: Duration) -> Filters {
     Filters { refuse_seconds: Some(wait.as_secs_f64()) }
 }
 
-/// The ids of offers.
+/// Returns the IDs of `offers`.
 pub fn ids_of(offers: &[Offer]) -> Vec<OfferId> {
     offers.iter().map(|offer| offer.id.clone()).collect()
 }
 
-/// `None` for a status that needs none.
+/// Builds the acknowledgement for a status, or returns `None` if it needs none.
 pub(super) fn acknowledgement(status: &TaskStatus) -> Option<v1_call::Acknowledge> {
     let (uuid, agent_id) = (status.uuid.clone()?, status.agent_id.clone()?);
     Some(v1_call::Acknowledge { agent_id, task_id: status.task_id.clone(), uuid })

@@ -1,28 +1,32 @@
-//! The handle with which a program starts and stops a scheduler's driver.
+//! The handle for starting and stopping a scheduler driver.
 
 use std::time::Duration;
 
-use api::v1::FrameworkInfo;
-use detector::Masters;
 use libprocess::{Future, Node, Pid, SpawnError, Upid};
+use mesos_api::v1::FrameworkInfo;
+use mesos_detector::Masters;
 
 use super::process::SchedulerProcess;
 use super::{Scheduler, SchedulerCalls, SchedulerOptions};
-use crate::driver::Outcome;
-use crate::driver::outcome::Ending;
+use crate::Outcome;
+use crate::outcome::OutcomeReceiver;
 
-/// A running scheduler. It goes on running when the handle is dropped; see [`stop`](Self::stop).
+/// A handle to a running scheduler driver. Dropping it does not stop the driver; see [`stop`](Self::stop).
 pub struct SchedulerDriver<S: Scheduler> {
     node: Node,
     pid: Pid<SchedulerProcess<S>>,
-    ending: Ending,
+    ending: OutcomeReceiver,
 }
 
 impl<S: Scheduler> SchedulerDriver<S> {
-    /// Starts a scheduler on `node`, which the masters must be able to reach. Registers `framework` with the leader of
-    /// `masters`, and with each later leader. A single [`Upid`] stands for an appointed master.
+    /// Starts a scheduler on `node`, which the masters must be able to reach. Registers `framework` with the
+    /// leader of `masters`, and again after each failover. Passing a single [`Upid`] skips leader detection.
     ///
-    /// If `framework` has an id, this scheduler replaces the one that has used it.
+    /// If `framework` has an ID, this scheduler fails over from the scheduler that last used it.
+    ///
+    /// # Errors
+    ///
+    /// Returns `SpawnError` if the node cannot spawn the driver.
     pub fn start(
         node: &Node,
         scheduler: S,
@@ -32,7 +36,11 @@ impl<S: Scheduler> SchedulerDriver<S> {
         SchedulerDriver::start_with(node, scheduler, framework, masters, SchedulerOptions::default())
     }
 
-    /// [`start`](Self::start), with options.
+    /// Like [`start`](Self::start), with options.
+    ///
+    /// # Errors
+    ///
+    /// Returns `SpawnError` if the node cannot spawn the driver.
     pub fn start_with(
         node: &Node,
         scheduler: S,
@@ -41,18 +49,19 @@ impl<S: Scheduler> SchedulerDriver<S> {
         options: SchedulerOptions,
     ) -> Result<SchedulerDriver<S>, SpawnError> {
         let (process, outcome) = SchedulerProcess::new(scheduler, framework, masters, options);
-        // A new id each time: otherwise the master takes a scheduler that restarted on the same port for the old one.
+        // Use a unique ID. Otherwise the master would mistake a scheduler restarted on the same port for the
+        // old one.
         let id = format!("scheduler-{}", uuid::Uuid::new_v4());
         let pid = node.spawn(id, process)?;
-        Ok(SchedulerDriver { node: node.clone(), pid, ending: Ending::of(outcome) })
+        Ok(SchedulerDriver { node: node.clone(), pid, ending: OutcomeReceiver::of(outcome) })
     }
 
-    /// The process of the driver.
+    /// Returns the driver's libprocess address.
     pub fn upid(&self) -> &Upid {
         self.pid.upid()
     }
 
-    /// Runs `f` on the driver's actor, to make calls from outside.
+    /// Runs `f` on the driver's actor. Use this to make calls from outside a callback.
     pub fn with<R: Send + 'static>(
         &self,
         f: impl FnOnce(&mut S, &mut SchedulerCalls<'_, S>) -> R + Send + 'static,
@@ -60,19 +69,21 @@ impl<S: Scheduler> SchedulerDriver<S> {
         self.pid.dispatch(|process, ctx| process.with(ctx, f))
     }
 
-    /// Tells the driver which master leads now. For programs that find the leader themselves and appointed a master at
-    /// the start.
-    pub fn detected(&self, master: Upid) {
-        self.pid.call(move |process, ctx| process.detected(master, ctx));
+    /// Tells the driver about a new leading master. For programs that started the driver with a fixed master
+    /// and do their own leader detection.
+    pub fn set_master(&self, master: Upid) {
+        self.pid.call(move |process, ctx| process.set_master(master, ctx));
     }
 
-    /// Ends the driver. Without `failover` the master also removes the framework and ends its executors. With it,
-    /// another scheduler can take over.
+    /// Stops the driver. Without `failover`, the master also tears down the framework and shuts down its
+    /// executors. With it, another scheduler can take over.
+    ///
+    /// While the driver is disconnected, no teardown is sent, and tasks run until the failover timeout.
     pub fn stop(&self, failover: bool) {
         self.pid.call(move |process, ctx| process.stop(failover, ctx));
     }
 
-    /// Ends all calls of the scheduler. Tasks go on running.
+    /// Aborts the driver. No further callbacks are invoked, and tasks keep running.
     pub fn abort(&self) {
         self.pid.call(|process, ctx| process.abort(None, ctx));
     }
@@ -82,13 +93,14 @@ impl<S: Scheduler> SchedulerDriver<S> {
         self.ending.wait()
     }
 
-    /// [`join`](Self::join) with a timeout; `None` if the driver still runs then.
-    pub fn join_for(&self, timeout: Duration) -> Option<Outcome> {
+    /// Like [`join`](Self::join), but returns `None` if the driver is still running after `timeout`. Do not
+    /// call it while another thread is in `join`: it would wait for that thread.
+    pub fn join_timeout(&self, timeout: Duration) -> Option<Outcome> {
         self.ending.wait_for(timeout)
     }
 
-    /// Completes when the driver's process has ended and the scheduler is dropped.
-    pub fn gone(&self) -> Future<()> {
+    /// Returns a future that resolves once the driver's actor has terminated and the scheduler is dropped.
+    pub fn terminated(&self) -> Future<()> {
         self.node.wait(&self.pid)
     }
 }

@@ -3,64 +3,109 @@
 mod calls;
 mod handle;
 mod process;
+mod reconciliation;
 mod session;
-
-pub use calls::{InvalidFramework, SchedulerCalls, ids_of, refuse_for};
-pub use handle::SchedulerDriver;
-pub use process::SchedulerProcess;
 
 use std::time::Duration;
 
-use api::v1::{AgentId, ExecutorId, FrameworkId, MasterInfo, Offer, OfferId, TaskStatus};
-use auth::Account;
+pub use calls::{InvalidFramework, SchedulerCalls, ids_of, refuse_for};
+pub use handle::SchedulerDriver;
+use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, MasterInfo, Offer, OfferId, TaskStatus};
+use mesos_auth::Account;
+pub use process::SchedulerProcess;
+pub use reconciliation::ReconciliationSchedule;
 
 /// A framework's scheduler. The driver calls its methods; it answers through [`SchedulerCalls`].
 ///
 /// One actor calls all methods, one at a time. They must not block. By default offers are declined, and the other
 /// methods do nothing.
+///
+/// # Examples
+///
+/// A scheduler that launches each task of a queue on the first offer with enough resources:
+///
+/// ```
+/// use mesos_api::resources::Resources;
+/// use mesos_api::v1::{Offer, TaskInfo};
+/// use mesos_driver::{OfferRemainder, Scheduler, SchedulerCalls};
+///
+/// struct Queue {
+///     waiting: Vec<TaskInfo>,
+///     per_task: Resources,
+/// }
+///
+/// impl Scheduler for Queue {
+///     fn resource_offers(&mut self, calls: &mut SchedulerCalls<'_, Self>, offers: Vec<Offer>) {
+///         for offer in offers {
+///             let mut remainder = OfferRemainder::new(&offer);
+///             let mut tasks = Vec::new();
+///             while let Some(resources) = remainder.take(&self.per_task)
+///                 && let Some(task) = self.waiting.pop()
+///             {
+///                 let (agent_id, resources) = (offer.agent_id.clone(), resources.to_messages());
+///                 tasks.push(TaskInfo { agent_id, resources, ..task });
+///             }
+///             // Declines what the tasks do not use.
+///             calls.launch(vec![offer.id], tasks, None);
+///         }
+///         calls.set_wants_offers(!self.waiting.is_empty());
+///     }
+/// }
+/// ```
 pub trait Scheduler: Sized + Send + 'static {
-    /// The master has registered the framework, with this id.
+    /// When the driver calls [`reconcile`](Self::reconcile). By default it never does.
+    const RECONCILIATION: Option<ReconciliationSchedule> = None;
+
+    /// Called when the master has registered the framework under `id`.
     fn registered(&mut self, calls: &mut SchedulerCalls<'_, Self>, id: &FrameworkId, master: &MasterInfo) {
         let _ = (calls, id, master);
     }
 
-    /// After a disconnection a master, perhaps another one, has reregistered the framework.
+    /// Called when the framework has reregistered after a disconnection, possibly with a new master.
     ///
-    /// Messages may have been lost meanwhile. A scheduler with tasks should ask for their state with
+    /// Messages may have been lost in between. A scheduler with tasks should call
     /// [`reconcile`](SchedulerCalls::reconcile).
     fn reregistered(&mut self, calls: &mut SchedulerCalls<'_, Self>, master: &MasterInfo) {
         let _ = (calls, master);
     }
 
-    /// The connection to the master is lost; the driver registers again. Offers are void; tasks go on running.
+    /// A reconciliation round is due; see [`RECONCILIATION`](Self::RECONCILIATION). Pass the tasks that are not yet
+    /// terminal to [`SchedulerCalls::reconcile_tasks`] or [`SchedulerCalls::reconcile_all`].
+    fn reconcile(&mut self, calls: &mut SchedulerCalls<'_, Self>) {
+        let _ = calls;
+    }
+
+    /// Called when the connection to the master is lost. The driver reregisters automatically. Outstanding
+    /// offers are invalid; tasks keep running.
     fn disconnected(&mut self, calls: &mut SchedulerCalls<'_, Self>) {
         let _ = calls;
     }
 
-    /// The framework is not registered, because no master answers or leads. `why` is a text for users. The driver goes
-    /// on trying. Called within a second of the driver's start and then once a minute.
+    /// Called while the framework is unregistered because no master is reachable or leading: within a second
+    /// of startup, then once a minute. `why` is a human-readable reason. The driver keeps retrying.
     fn no_master(&mut self, calls: &mut SchedulerCalls<'_, Self>, why: &str, since_start: Duration) {
         let _ = (calls, why, since_start);
     }
 
-    /// Resources to use or to decline. The master holds them for this framework until it answers.
+    /// Called with resource offers. The master holds the resources for this framework until it accepts or
+    /// declines them.
     fn resource_offers(&mut self, calls: &mut SchedulerCalls<'_, Self>, offers: Vec<Offer>) {
         let unused = offers.into_iter().map(|offer| offer.id).collect();
         calls.decline(unused, None);
     }
 
-    /// The master has rescinded an offer.
+    /// Called when the master has rescinded an offer.
     fn offer_rescinded(&mut self, calls: &mut SchedulerCalls<'_, Self>, offer: &OfferId) {
         let _ = (calls, offer);
     }
 
-    /// The state of a task. The same update may arrive more than once. The driver acknowledges it when this method
-    /// returns; see [`SchedulerOptions::implicit_acknowledgements`].
+    /// Called with a task status update. Delivery is at-least-once. The driver acknowledges the update when
+    /// this returns; see [`SchedulerOptions::implicit_acknowledgements`].
     fn status_update(&mut self, calls: &mut SchedulerCalls<'_, Self>, status: TaskStatus) {
         let _ = (calls, status);
     }
 
-    /// A message from one of the framework's executors. Such messages may be lost.
+    /// Called with a message from one of the framework's executors. Delivery is best-effort.
     fn framework_message(
         &mut self,
         calls: &mut SchedulerCalls<'_, Self>,
@@ -71,12 +116,12 @@ pub trait Scheduler: Sized + Send + 'static {
         let _ = (calls, executor, agent, data);
     }
 
-    /// An agent is lost. The states of its tasks arrive as [status updates](Self::status_update).
+    /// Called when an agent is lost. Its tasks are reported through [status updates](Self::status_update).
     fn agent_lost(&mut self, calls: &mut SchedulerCalls<'_, Self>, agent: &AgentId) {
         let _ = (calls, agent);
     }
 
-    /// An executor has ended. `status` is its raw wait status, or −1 if that is unknown.
+    /// Called when an executor has terminated. `status` is its raw wait status, or −1 if unknown.
     fn executor_lost(
         &mut self,
         calls: &mut SchedulerCalls<'_, Self>,
@@ -87,26 +132,28 @@ pub trait Scheduler: Sized + Send + 'static {
         let _ = (calls, executor, agent, status);
     }
 
-    /// The driver cannot go on, for example because the master refuses the framework. It aborts after this.
+    /// Called on an unrecoverable error, such as the master rejecting the framework. The driver aborts
+    /// afterwards.
     fn error(&mut self, calls: &mut SchedulerCalls<'_, Self>, message: &str) {
         let _ = (calls, message);
     }
 }
 
-/// Options of a scheduler's driver.
+/// Options for a scheduler driver.
 #[derive(Clone, Debug)]
 pub struct SchedulerOptions {
-    /// The driver acknowledges each status update when [`Scheduler::status_update`] returns. Otherwise the scheduler
-    /// calls [`SchedulerCalls::acknowledge`] after it has stored the update.
+    /// Whether the driver acknowledges each status update when [`Scheduler::status_update`] returns. If
+    /// false, the scheduler must call [`SchedulerCalls::acknowledge`] once it has persisted the update.
     pub implicit_acknowledgements: bool,
-    /// The longest wait between the first and the second attempt to register. It doubles with each further attempt.
+    /// Maximum delay between the first and second registration attempts. It doubles with each further
+    /// attempt.
     pub registration_backoff: Duration,
-    /// With which the driver proves to masters who it is, if they want to know.
+    /// The credential for authenticating with the master.
     pub account: Option<Account>,
     /// The framework gets no offers for these roles until it calls [`SchedulerCalls::revive`].
     pub suppressed_roles: Vec<String>,
-    /// The driver waits for [`SchedulerCalls::register`]. By default it registers the framework when it starts.
-    pub registers_later: bool,
+    /// If true, the driver waits for [`SchedulerCalls::register`] instead of registering at startup.
+    pub manual_registration: bool,
 }
 
 impl Default for SchedulerOptions {
@@ -116,7 +163,7 @@ impl Default for SchedulerOptions {
             registration_backoff: Duration::from_millis(250),
             account: None,
             suppressed_roles: Vec::new(),
-            registers_later: false,
+            manual_registration: false,
         }
     }
 }

@@ -1,25 +1,25 @@
-//! The actor of a scheduler's driver: registers with the leading master and handles its messages.
+//! The scheduler driver's actor: registers with the leading master and handles its messages.
 
 use std::time::Duration;
 
-use api::internal::{
+use libprocess::{Backoff, Context, Future, Process, Promise, Timer, Upid};
+use mesos_api::internal::{
     DeactivateFrameworkMessage, ExecutorToFrameworkMessage, ExitedExecutorMessage, FrameworkErrorMessage,
     FrameworkRegisteredMessage, FrameworkReregisteredMessage, LostSlaveMessage, RescindResourceOfferMessage,
     ResourceOffersMessage, StatusUpdateMessage,
 };
-use api::v0::scheduler::call;
-use api::v1::{FrameworkId, FrameworkInfo, MasterInfo};
-use auth::Account;
-use auth::cram_md5::{self, Refused};
-use detector::{ComeBack, Follower, Leader, Masters};
-use libprocess::{Context, Future, Process, Promise, Timer, Upid};
+use mesos_api::v0::scheduler::call;
+use mesos_api::v1::{FrameworkId, FrameworkInfo, MasterInfo};
+use mesos_auth::cram_md5::AuthenticationError;
+use mesos_auth::{Account, cram_md5};
+use mesos_detector::{Follower, Leader, Masters, RetryAfter};
 
 use super::session::{Registration, Session};
 use super::{Scheduler, SchedulerCalls, SchedulerOptions};
-use crate::driver::Outcome;
-use crate::driver::backoff::Backoff;
+use crate::Outcome;
+use crate::backoff::{REGISTRATION_BACKOFF_MAX, spread_over};
 
-/// The time from the start of a driver to its first check that a master has answered.
+/// Delay from startup to the first check that a master has responded.
 const FIRST_CHECK: Duration = Duration::from_millis(800);
 /// The time between later checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -36,9 +36,11 @@ pub struct SchedulerProcess<S: Scheduler> {
     options: SchedulerOptions,
     backoff: Backoff,
     retry: Option<Timer>,
-    /// The master to which it has proved who it is.
-    proved_to: Option<Upid>,
+    /// The master that the driver has authenticated with.
+    authenticated_with: Option<Upid>,
     has_begun: bool,
+    /// Identifies the current registration, so that reconciliation timers of earlier registrations are ignored.
+    n_registrations: u64,
     ended: Option<Promise<Outcome>>,
 }
 
@@ -54,7 +56,7 @@ impl<S: Scheduler> Process for SchedulerProcess<S> {
         ctx.install(Self::executor_message);
         ctx.install(Self::framework_error);
         ctx.install(Self::come_back);
-        if !self.options.registers_later {
+        if !self.options.manual_registration {
             self.register(ctx);
         }
     }
@@ -64,7 +66,7 @@ impl<S: Scheduler> Process for SchedulerProcess<S> {
             return;
         }
         if self.follower.detector() == Some(pid) {
-            return self.give_up("the detector of the driver has ended".to_owned(), ctx);
+            return self.fail("the driver's leader detector terminated".to_owned(), ctx);
         }
         if self.session.master() == Some(pid) && self.disconnected(ctx) {
             self.register_soon(ctx);
@@ -79,7 +81,7 @@ impl<S: Scheduler> Process for SchedulerProcess<S> {
 }
 
 impl<S: Scheduler> SchedulerProcess<S> {
-    /// The actor, and a future with its outcome.
+    /// Creates the actor and a future that resolves with its outcome.
     pub fn new(
         scheduler: S,
         framework: FrameworkInfo,
@@ -91,11 +93,12 @@ impl<S: Scheduler> SchedulerProcess<S> {
             scheduler,
             session: Session::new(framework, options.suppressed_roles.clone()),
             follower: Follower::new(masters),
-            backoff: Backoff::new(options.registration_backoff),
+            backoff: Backoff::new(options.registration_backoff, REGISTRATION_BACKOFF_MAX),
             options,
             retry: None,
-            proved_to: None,
+            authenticated_with: None,
             has_begun: false,
+            n_registrations: 0,
             ended: Some(promise),
         };
         (process, future)
@@ -111,12 +114,12 @@ impl<S: Scheduler> SchedulerProcess<S> {
         f(&mut self.scheduler, &mut calls)
     }
 
-    /// The scheduler, without its calls.
+    /// Returns the scheduler.
     pub fn scheduler(&mut self) -> &mut S {
         &mut self.scheduler
     }
 
-    /// Finds the leading master, and registers with it and with each later one.
+    /// Starts leader detection, and registers with each leader in turn.
     pub(super) fn register(&mut self, ctx: &mut Context<Self>) {
         if std::mem::replace(&mut self.has_begun, true) {
             return;
@@ -126,14 +129,14 @@ impl<S: Scheduler> SchedulerProcess<S> {
     }
 
     fn follow(&mut self, ctx: &mut Context<Self>) {
-        match self.follower.start(ctx, Self::leader_is) {
-            Ok(Some(appointed)) => self.leader_is(Some(appointed), Duration::MAX, ctx),
+        match self.follower.start(ctx, Self::leader_changed) {
+            Ok(Some(appointed)) => self.leader_changed(Some(appointed), Duration::MAX, ctx),
             Ok(None) => {}
-            Err(error) => self.give_up(format!("cannot start the detector of the driver: {error}"), ctx),
+            Err(error) => self.fail(format!("cannot start the driver's leader detector: {error}"), ctx),
         }
     }
 
-    /// Tells the scheduler if no master has registered the framework yet.
+    /// Calls `Scheduler::no_master` if the framework is not registered, and schedules the next check.
     fn check_for_master(&mut self, since_start: Duration, ctx: &mut Context<Self>) {
         let next = since_start + CHECK_INTERVAL;
         ctx.delay(CHECK_INTERVAL, move |process, ctx| process.check_for_master(next, ctx));
@@ -145,16 +148,16 @@ impl<S: Scheduler> SchedulerProcess<S> {
         });
     }
 
-    /// The program that runs this driver has found the leader itself. Registers with that one.
-    pub fn detected(&mut self, master: Upid, ctx: &mut Context<Self>) {
+    /// Registers with a leader that the embedding program has detected.
+    pub fn set_master(&mut self, master: Upid, ctx: &mut Context<Self>) {
         let leader = Masters::from(master).appointed();
         if self.follower.leader() != leader.as_ref() {
-            self.leader_is(leader, Duration::MAX, ctx);
+            self.leader_changed(leader, Duration::MAX, ctx);
         }
     }
 
-    /// Another master leads, none leads, or the same leader can be reached again.
-    fn leader_is(&mut self, leader: Option<Leader>, spread: Duration, ctx: &mut Context<Self>) {
+    /// Handles a new leader, the loss of the leader, or the same leader becoming reachable again.
+    fn leader_changed(&mut self, leader: Option<Leader>, spread: Duration, ctx: &mut Context<Self>) {
         if self.session.is_aborted() {
             return;
         }
@@ -162,29 +165,30 @@ impl<S: Scheduler> SchedulerProcess<S> {
         if is_same && self.session.is_connected() {
             return;
         }
-        // Before the session gets the new master: calls that the scheduler makes in `disconnected` are dropped.
+        // Disconnect before switching masters, so that calls made from the `disconnected` callback are
+        // dropped.
         self.disconnected(ctx);
         self.session.follow(self.follower.leader().map(|leader| &leader.pid));
         self.cancel_retry();
         if self.follower.leader().is_some() {
-            // The waits have grown while no master answered; this one runs.
+            // The backoff grew while no master was responding, but this one is up.
             self.backoff.reset();
-            // Only those that come back after a failover all come at once.
+            // Jitter is needed only after a failover, when all frameworks reregister at once.
             let spread = if self.session.framework_id().is_some() { spread } else { Duration::ZERO };
-            let wait = self.backoff.spread_over(spread, ctx.rng()).max(self.follower.wait_min(ctx.now()));
+            let wait = spread_over(self.backoff, spread, ctx.rng()).max(self.follower.wait_min(ctx.now()));
             self.retry_after(wait, ctx);
         }
     }
 
-    /// The master may answer from another address than the driver asked. Expects messages from that one then.
+    /// Switches to the address that the master responded from, which may differ from the one the driver used.
     fn answered(&mut self, from: &Upid, ctx: &Context<Self>) {
         if self.session.master().is_some_and(|master| ctx.is_same_process(from, master)) {
             self.session.answered_by(from);
         }
     }
 
-    /// The master has too much to do.
-    fn come_back(&mut self, from: &Upid, message: ComeBack, ctx: &mut Context<Self>) {
+    /// Handles an overloaded master's request to retry later.
+    fn come_back(&mut self, from: &Upid, message: RetryAfter, ctx: &mut Context<Self>) {
         self.answered(from, ctx);
         let waiting = !self.session.is_connected() && !self.session.is_aborted();
         if waiting && self.session.master() == Some(from) {
@@ -193,27 +197,27 @@ impl<S: Scheduler> SchedulerProcess<S> {
         }
     }
 
-    /// Asks the master to register the framework, and repeats that until it answers.
+    /// Sends `SUBSCRIBE`, and retries with backoff until the master responds.
     fn subscribe(&mut self, ctx: &mut Context<Self>) {
         if self.session.is_connected() || self.session.is_aborted() {
             return;
         }
         let Some(master) = self.session.master().cloned() else { return };
         self.follower.attempted(ctx.now());
-        // At each attempt: a broken link does not come back by itself.
+        // Link on every attempt, because a broken link is not restored automatically.
         ctx.link(&master);
         if let Some(account) = self.options.account.clone()
-            && self.proved_to.as_ref() != Some(&master)
+            && self.authenticated_with.as_ref() != Some(&master)
         {
-            return self.prove(account, master, ctx);
+            return self.authenticate_and_subscribe(account, master, ctx);
         }
         ctx.send(&master, self.session.subscribe());
-        let wait = self.backoff.next(ctx.rng());
+        let wait = self.backoff.next_equal_jitter(ctx.rng());
         self.retry_after(wait, ctx);
     }
 
-    /// Proves to the master who this is, and registers then.
-    fn prove(&mut self, account: Account, master: Upid, ctx: &mut Context<Self>) {
+    /// Authenticates with the master using CRAM-MD5 (RFC 2195), then subscribes.
+    fn authenticate_and_subscribe(&mut self, account: Account, master: Upid, ctx: &mut Context<Self>) {
         let process = ctx.upid().clone();
         let proved = cram_md5::authenticate(account, &master, &process, ctx);
         ctx.then(proved, move |this, proved, ctx| {
@@ -222,18 +226,18 @@ impl<S: Scheduler> SchedulerProcess<S> {
             }
             match proved {
                 Ok(Ok(())) => {
-                    this.proved_to = Some(master);
+                    this.authenticated_with = Some(master);
                     this.subscribe(ctx);
                 }
-                Ok(Err(Refused::NoAccounts)) => {
-                    tracing::warn!(%master, "the master authenticates nobody; registering without the account");
-                    this.proved_to = Some(master);
+                Ok(Err(AuthenticationError::NoAccounts)) => {
+                    tracing::warn!(%master, "the master does not support authentication; registering without a credential");
+                    this.authenticated_with = Some(master);
                     this.subscribe(ctx);
                 }
-                Ok(Err(why @ Refused::Wrong)) => this.give_up(why.to_string(), ctx),
-                Ok(Err(Refused::Failed(why))) => {
-                    tracing::warn!(%master, why, "could not authenticate; still trying");
-                    let wait = this.backoff.next(ctx.rng());
+                Ok(Err(why @ AuthenticationError::Wrong)) => this.fail(why.to_string(), ctx),
+                Ok(Err(AuthenticationError::Failed(why))) => {
+                    tracing::warn!(%master, why, "could not authenticate; retrying");
+                    let wait = this.backoff.next_equal_jitter(ctx.rng());
                     this.retry_after(wait, ctx);
                 }
                 Err(_) => {}
@@ -252,23 +256,23 @@ impl<S: Scheduler> SchedulerProcess<S> {
         }
     }
 
-    /// The master is lost. True if the framework was registered with it.
+    /// Handles the loss of the master. Returns true if the framework was registered with it.
     fn disconnected(&mut self, ctx: &mut Context<Self>) -> bool {
-        // The master forgets it with the link.
-        self.proved_to = None;
+        // The master drops the authentication along with the link.
+        self.authenticated_with = None;
         let was_connected = self.session.lost();
         if was_connected {
             let master = self.session.master().map(Upid::to_string).unwrap_or_default();
-            tracing::warn!(master, "the master is lost");
+            tracing::warn!(master, "lost the connection to the master");
             self.with(ctx, |scheduler, calls| scheduler.disconnected(calls));
         }
         was_connected
     }
 
-    /// Registers again after a short wait: a master that has just ended needs time to restart.
+    /// Reregisters after a short delay, since a master that has just exited needs time to restart.
     fn register_soon(&mut self, ctx: &mut Context<Self>) {
         self.backoff.reset();
-        let wait = self.backoff.next(ctx.rng());
+        let wait = self.backoff.next_equal_jitter(ctx.rng());
         self.retry_after(wait, ctx);
     }
 
@@ -298,7 +302,7 @@ impl<S: Scheduler> SchedulerProcess<S> {
         }
         tracing::debug!(%from, "registered");
         if let Some(master) = self.session.master().cloned() {
-            // To the address of its answer: `exited` names that one.
+            // Link to the address that the master responded from, because `exited` reports that one.
             ctx.link(&master);
             if let Some(update) = self.session.missed_update() {
                 ctx.send(&master, update);
@@ -310,6 +314,20 @@ impl<S: Scheduler> SchedulerProcess<S> {
             Registration::First(id) => scheduler.registered(calls, &id, &master),
             Registration::Again => scheduler.reregistered(calls, &master),
             Registration::Ignored => {}
+        });
+        self.n_registrations += 1;
+        self.reconcile(self.n_registrations, 0, ctx);
+    }
+
+    /// Runs a reconciliation round and schedules the next round, for as long as this registration lasts.
+    fn reconcile(&mut self, registration: u64, round: u32, ctx: &mut Context<Self>) {
+        let Some(schedule) = S::RECONCILIATION else { return };
+        if registration != self.n_registrations || !self.session.is_connected() {
+            return;
+        }
+        self.with(ctx, |scheduler, calls| scheduler.reconcile(calls));
+        ctx.delay(schedule.interval_after(round), move |process, ctx| {
+            process.reconcile(registration, round.saturating_add(1), ctx);
         });
     }
 
@@ -333,7 +351,7 @@ impl<S: Scheduler> SchedulerProcess<S> {
         }
         let update = message.update;
         if let (Some(agent), Some(pid)) = (&update.slave_id, message.pid) {
-            self.session.agent_is_at(agent, pid);
+            self.session.set_agent_address(agent, pid);
         }
         let mut status = update.status;
         // An update without a uuid comes from the master itself and needs no acknowledgement.
@@ -389,24 +407,24 @@ impl<S: Scheduler> SchedulerProcess<S> {
         if self.session.is_aborted() || self.session.master() != Some(from) {
             return;
         }
-        // The master has lost its connection to this driver. That is no error of the framework.
+        // The master lost its connection to this driver. That is not a framework error, so reregister.
         if message.message == FRAMEWORK_DISCONNECTED {
             if self.disconnected(ctx) {
                 self.register_soon(ctx);
             }
             return;
         }
-        self.give_up(message.message, ctx);
+        self.fail(message.message, ctx);
     }
 
-    /// Tells the scheduler why the driver cannot go on, and aborts.
-    fn give_up(&mut self, reason: String, ctx: &mut Context<Self>) {
-        tracing::error!(reason, "the driver gives up");
+    /// Reports an unrecoverable error to the scheduler and aborts.
+    fn fail(&mut self, reason: String, ctx: &mut Context<Self>) {
+        tracing::error!(reason, "aborting the driver");
         self.with(ctx, |scheduler, calls| scheduler.error(calls, &reason));
         self.abort(Some(reason), ctx);
     }
 
-    /// Ends this driver. Without `failover` the master also removes the framework and ends its tasks.
+    /// Stops the driver. Without `failover`, the master also tears down the framework and kills its tasks.
     pub(super) fn stop(&mut self, failover: bool, ctx: &mut Context<Self>) {
         if let Some(master) = self.session.registered_at().filter(|_| !failover) {
             ctx.send(master, self.session.call(call::Type::Teardown));
@@ -415,9 +433,12 @@ impl<S: Scheduler> SchedulerProcess<S> {
         ctx.terminate_self();
     }
 
-    /// Ends the connection and all calls of the scheduler. Tasks go on running; the framework gets no offers.
+    /// Deactivates the framework and stops all callbacks. Tasks keep running, but the framework gets no
+    /// offers.
     pub(super) fn abort(&mut self, reason: Option<String>, ctx: &mut Context<Self>) {
-        if let (Some(master), Some(id)) = (self.session.connected_to(), self.session.framework_id()) {
+        // A callback may have aborted the session already. Only the first abort deactivates the framework.
+        let master = self.session.registered_at().filter(|_| self.ended.is_some());
+        if let (Some(master), Some(id)) = (master, self.session.framework_id()) {
             ctx.send(master, DeactivateFrameworkMessage { framework_id: id.clone() });
         }
         self.cancel_retry();

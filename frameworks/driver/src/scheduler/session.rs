@@ -2,30 +2,30 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use api::v0::scheduler::{Call, call};
-use api::v1::scheduler::{OfferConstraints, call as v1_call};
-use api::v1::{AgentId, FrameworkId, FrameworkInfo, Offer, framework_info};
 use libprocess::Upid;
+use mesos_api::v0::scheduler::{Call, call};
+use mesos_api::v1::scheduler::{OfferConstraints, call as v1_call};
+use mesos_api::v1::{AgentId, FrameworkId, FrameworkInfo, Offer, framework_info};
 
 /// The connection and the identity of one framework.
 pub(super) struct Session {
     /// The leader.
     master: Option<Upid>,
     framework: FrameworkInfo,
-    /// The framework got its id from an earlier scheduler, which this one replaces.
+    /// Whether this scheduler is failing over from an earlier one with the same framework ID.
     takes_over: bool,
     state: State,
-    /// A master has registered this scheduler before.
+    /// Whether this scheduler has ever been registered.
     was_registered: bool,
     /// The master with which the framework was registered when it was aborted.
     aborted_at: Option<Upid>,
-    /// Gets no offers for these roles.
+    /// Roles for which offers are suppressed.
     suppressed: BTreeSet<String>,
     constraints: Option<OfferConstraints>,
     /// The framework, its suppressed roles or its constraints have changed while no master was connected.
     has_changed: bool,
-    /// The addresses of agents: messages to executors go directly to them. Each offer and update has one, and few are
-    /// used, so they stay text until then.
+    /// Agent addresses, for sending framework messages directly. Every offer and update carries one and few
+    /// are used, so they are parsed lazily.
     agents: HashMap<AgentId, String>,
 }
 
@@ -36,13 +36,20 @@ enum State {
     Aborted,
 }
 
-/// The meaning of the master's answer to the scheduler.
+/// How to interpret the master's registration response.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Registration {
     First(FrameworkId),
     Again,
-    /// From another master, or repeated.
+    /// A duplicate, or from a different master.
     Ignored,
+}
+
+/// Roles to revive and to suppress. Here an empty list means no roles; in a call it would mean all roles.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct SuppressionChange {
+    pub(super) revive: Vec<String>,
+    pub(super) suppress: Vec<String>,
 }
 
 impl Session {
@@ -93,14 +100,14 @@ impl Session {
         self.connected_to() == Some(from)
     }
 
-    /// The master has answered from this address. Its later messages come from there, too.
+    /// Records the address that the master responded from. Its later messages come from there too.
     pub(super) fn answered_by(&mut self, from: &Upid) {
         if self.state == State::Disconnected && self.master() != Some(from) {
             self.master = Some(from.clone());
         }
     }
 
-    /// The call that asks for a registration.
+    /// Builds the `SUBSCRIBE` call.
     pub(super) fn subscribe(&self) -> Call {
         let subscribe = call::Subscribe {
             framework_info: self.framework.clone(),
@@ -111,13 +118,13 @@ impl Session {
         Call { subscribe: Some(subscribe), ..self.call(call::Type::Subscribe) }
     }
 
-    /// A call with this framework's id and without content.
+    /// Builds a call with only the type and framework ID set.
     pub(super) fn call(&self, kind: call::Type) -> Call {
         let framework_id = self.framework_id().cloned();
         Call { framework_id, r#type: Some(kind as i32), ..Default::default() }
     }
 
-    /// The master has answered that the framework is registered.
+    /// Handles the master's registration response.
     pub(super) fn registered(&mut self, from: &Upid, id: FrameworkId) -> Registration {
         if self.state != State::Disconnected || self.master() != Some(from) {
             return Registration::Ignored;
@@ -131,7 +138,7 @@ impl Session {
         }
     }
 
-    /// The master is lost. True if the framework was registered with it.
+    /// Marks the session as disconnected. Returns true if it was connected.
     pub(super) fn lost(&mut self) -> bool {
         let was_connected = self.is_connected();
         if was_connected {
@@ -140,7 +147,7 @@ impl Session {
         was_connected
     }
 
-    /// Another master leads, or none does.
+    /// Sets the current leader, if any.
     pub(super) fn follow(&mut self, master: Option<&Upid>) {
         self.master = master.map(by_name);
     }
@@ -155,19 +162,37 @@ impl Session {
         self.connected_to().or(self.aborted_at.as_ref())
     }
 
-    /// No offers for these roles, or for all roles of the framework if there are none.
+    /// Suppresses `roles`, or all of the framework's roles if it is empty.
     pub(super) fn suppress(&mut self, roles: &[String]) {
         self.suppressed.extend(if roles.is_empty() { self.roles() } else { roles.to_vec() });
         self.has_changed |= !self.is_connected();
     }
 
-    /// Offers again for these roles, or for all.
+    /// Revives `roles`, or all roles if it is empty.
     pub(super) fn revive(&mut self, roles: &[String]) {
         self.suppressed.retain(|role| !roles.is_empty() && !roles.contains(role));
         self.has_changed |= !self.is_connected();
     }
 
-    /// Replaces the description of the framework, and what it wants to be offered.
+    /// The roles of the framework that are not suppressed.
+    pub(super) fn offered_roles(&self) -> Vec<String> {
+        self.roles().into_iter().filter(|role| !self.suppressed.contains(role)).collect()
+    }
+
+    /// The calls needed to receive offers for exactly the roles that match `is_wanted`.
+    pub(super) fn suppression_change(&self, is_wanted: impl Fn(&str) -> bool) -> SuppressionChange {
+        let mut change = SuppressionChange::default();
+        for role in self.roles() {
+            match (is_wanted(&role), self.suppressed.contains(&role)) {
+                (true, true) => change.revive.push(role),
+                (false, false) => change.suppress.push(role),
+                _ => {}
+            }
+        }
+        change
+    }
+
+    /// Replaces the `FrameworkInfo`, suppressed roles and offer constraints.
     pub(super) fn update(&mut self, update: v1_call::UpdateFramework) {
         self.framework = update.framework_info;
         self.suppressed = update.suppressed_roles.into_iter().collect();
@@ -175,7 +200,7 @@ impl Session {
         self.has_changed |= !self.is_connected();
     }
 
-    /// The call that tells a master what has changed before it registered the framework.
+    /// Returns an `UPDATE_FRAMEWORK` call if anything changed while disconnected.
     pub(super) fn missed_update(&mut self) -> Option<Call> {
         let update = v1_call::UpdateFramework {
             framework_info: self.framework.clone(),
@@ -186,7 +211,7 @@ impl Session {
             .then(|| Call { update_framework: Some(update), ..self.call(call::Type::UpdateFramework) })
     }
 
-    /// Without unknown roles, for which a master would refuse the framework.
+    /// Returns the suppressed roles that the framework has. The master would reject it for any others.
     fn suppressed_roles(&self) -> Vec<String> {
         self.roles().into_iter().filter(|role| self.suppressed.contains(role)).collect()
     }
@@ -200,15 +225,15 @@ impl Session {
         }
     }
 
-    /// Offers have arrived, with the addresses of their agents.
+    /// Records the agent addresses that came with offers.
     pub(super) fn offered(&mut self, offers: &[Offer], pids: Vec<String>) {
         for (offer, pid) in offers.iter().zip(pids) {
-            self.agent_is_at(&offer.agent_id, pid);
+            self.set_agent_address(&offer.agent_id, pid);
         }
     }
 
-    /// The master has sent the address of an agent.
-    pub(super) fn agent_is_at(&mut self, agent: &AgentId, pid: String) {
+    /// Records an agent's address.
+    pub(super) fn set_agent_address(&mut self, agent: &AgentId, pid: String) {
         self.agents.insert(agent.clone(), pid);
     }
 
@@ -222,8 +247,8 @@ impl Session {
     }
 }
 
-/// The process with this id and address. A `Upid` of this node can refer to one process, and would still do so after
-/// another process with the same id has taken its place.
+/// Returns a `Upid` that refers by ID and address only. A local `Upid` can be bound to one actor instance,
+/// and would not follow a replacement with the same ID.
 fn by_name(master: &Upid) -> Upid {
     Upid::new(master.id(), master.address())
 }
@@ -266,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_hears_what_changed_before_it_registered_the_framework() {
+    fn changes_while_disconnected_are_sent_after_registration() {
         let mut session = session(FrameworkInfo::default());
         session.suppress(&["unknown".to_owned()]);
         session.suppress(&[]);
@@ -279,6 +304,32 @@ mod tests {
         assert_eq!(session.missed_update(), None);
         session.lost();
         assert!(session.subscribe().subscribe.unwrap().suppressed_roles.is_empty());
+    }
+
+    #[test]
+    fn only_roles_whose_demand_changed_are_revived_or_suppressed() {
+        let multi_role = Some(framework_info::capability::Type::MultiRole as i32);
+        let mut session = session(FrameworkInfo {
+            roles: ["a", "b", "c", "d"].map(str::to_owned).into(),
+            capabilities: vec![framework_info::Capability { r#type: multi_role }],
+            ..Default::default()
+        });
+        session.suppress(&["a".to_owned(), "b".to_owned()]);
+        assert_eq!(session.offered_roles(), ["c", "d"]);
+        let change = session.suppression_change(|role| ["a", "c", "unknown"].contains(&role));
+        assert_eq!(change.revive, ["a"]);
+        assert_eq!(change.suppress, ["d"]);
+    }
+
+    #[test]
+    fn a_role_that_was_suppressed_before_a_failover_needs_a_revive() {
+        let mut session = session(FrameworkInfo::default());
+        session.registered(&upid("master"), "f".into());
+        session.suppress(&[]);
+        session.lost();
+        session.registered(&upid("master"), "f".into());
+        assert_eq!(session.suppression_change(|_| false), SuppressionChange::default());
+        assert_eq!(session.suppression_change(|_| true).revive, ["*"]);
     }
 
     #[test]

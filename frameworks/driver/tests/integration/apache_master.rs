@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use api::internal::FrameworkRegisteredMessage;
-use api::v1::{FrameworkId, FrameworkInfo, MasterInfo, Offer};
-use frameworks::driver::{Scheduler, SchedulerCalls, SchedulerDriver};
 use libprocess::{Message, Node, Upid};
+use mesos_api::internal::FrameworkRegisteredMessage;
+use mesos_api::v1::{FrameworkId, FrameworkInfo, MasterInfo, Offer};
+use mesos_driver::{Scheduler, SchedulerCalls, SchedulerDriver};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -53,7 +53,9 @@ fn register(listener: &TcpListener, master: &str) -> TcpStream {
         let from = request.lines().find_map(|line| line.strip_prefix("Libprocess-From: ")).unwrap();
         let driver: Upid = from.parse().unwrap();
         let mut body = Vec::new();
-        FrameworkRegisteredMessage { framework_id: "f".into(), ..Default::default() }.encode(&mut body);
+        FrameworkRegisteredMessage { framework_id: "f".into(), ..Default::default() }
+            .encode(&mut body)
+            .unwrap();
         let name = FrameworkRegisteredMessage::name();
         let answer = format!(
             "POST /{}/{name} HTTP/1.1\r\nHost: x\r\nLibprocess-From: {master}\r\nContent-Length: {}\r\n\r\n",

@@ -4,13 +4,15 @@ use std::sync::mpsc::channel;
 use std::thread::{JoinHandle, spawn};
 use std::time::Duration;
 
-use crate::common::{FakeMaster, ask, eventually, offer, update};
-use api::internal::*;
-use api::v0::scheduler::call::Type;
-use api::v1::{TaskState, TaskStatus};
-use frameworks::execute::{Event, ExecuteError, Options, run, shell_task};
-use frameworks::work::Cancel;
 use libprocess::{Node, Pid, Upid};
+use mesos_api::internal::*;
+use mesos_api::v0::scheduler::call::Type;
+use mesos_api::v1::{TaskState, TaskStatus, task_status};
+use mesos_batch::execute::{Event, ExecuteError, Options, run, shell_task};
+use mesos_driver::run::Cancel;
+use mesos_testkit::eventually_some;
+
+use crate::common::{DEADLINE, FakeMaster, ask, offer, update};
 
 fn options() -> Options {
     Options::new("t", vec![shell_task("t", "true", "cpus:1").unwrap()])
@@ -22,10 +24,10 @@ fn launched(node: &Node) -> (Pid<FakeMaster>, JoinHandle<TaskStatus>) {
     let (its_node, its_master) = (node.clone(), master.upid().clone());
     let running =
         spawn(move || run(&its_node, its_master, options(), |_| {}, &Cancel::new()).unwrap().remove(0));
-    eventually("registered", || ask(&master, |it, _| it.framework.clone()));
+    eventually_some(DEADLINE, "registered", || ask(&master, |it, _| it.framework.clone()));
     let offers = vec![offer("o1", "a", "cpus:2")];
-    ask(&master, |it, ctx| it.tell(ResourceOffersMessage { offers, pids: vec![] }, ctx));
-    eventually("launched", || ask(&master, |it, _| it.calls_of(Type::Accept).pop()));
+    ask(&master, |it, ctx| it.send(ResourceOffersMessage { offers, pids: vec![] }, ctx));
+    eventually_some(DEADLINE, "launched", || ask(&master, |it, _| it.calls_of(Type::Accept).pop()));
     (master, running)
 }
 
@@ -38,13 +40,37 @@ fn a_lost_launch_is_reconciled_until_the_master_answers() {
     for asked in 1..=2 {
         clock.advance(Duration::from_secs(15));
         clock.settle();
-        eventually("a reconciliation", || {
+        eventually_some(DEADLINE, "a reconciliation", || {
             ask(&master, move |it, _| (it.calls_of(Type::Reconcile).len() == asked).then_some(()))
         });
     }
-    ask(&master, |it, ctx| it.tell(update("t", "a", TaskState::TaskLost, None, None), ctx));
+    ask(&master, |it, ctx| it.send(update("t", "a", TaskState::TaskLost, None, None), ctx));
     assert_eq!(running.join().unwrap().state(), TaskState::TaskLost);
     clock.resume();
+}
+
+#[test]
+fn a_reconciled_terminal_state_counts_only_if_the_agent_does_not_resend_its_update() {
+    for is_resent in [true, false] {
+        let node = Node::local().unwrap();
+        let clock = node.clock();
+        clock.pause();
+        let (master, running) = launched(&node);
+        let mut reconciled = update("t", "a", TaskState::TaskFailed, None, None);
+        reconciled.update.status.reason = Some(task_status::Reason::Reconciliation as i32);
+        ask(&master, |it, ctx| it.send(reconciled, ctx));
+        clock.settle();
+        if is_resent {
+            ask(&master, |it, ctx| {
+                it.send(update("t", "a", TaskState::TaskFailed, Some(&[1; 16]), None), ctx)
+            });
+        } else {
+            clock.advance(Duration::from_secs(15));
+        }
+        let status = running.join().unwrap();
+        assert_eq!((status.state(), status.uuid.is_some()), (TaskState::TaskFailed, is_resent));
+        clock.resume();
+    }
 }
 
 #[test]
@@ -52,11 +78,11 @@ fn each_update_is_acknowledged_once() {
     let node = Node::local().unwrap();
     let (master, running) = launched(&node);
     for (n, state) in [(1, TaskState::TaskRunning), (2, TaskState::TaskFinished)] {
-        ask(&master, move |it, ctx| it.tell(update("t", "a", state, Some(&[n; 16]), None), ctx));
+        ask(&master, move |it, ctx| it.send(update("t", "a", state, Some(&[n; 16]), None), ctx));
     }
     assert_eq!(running.join().unwrap().state(), TaskState::TaskFinished);
-    // The last call.
-    eventually("torn down", || ask(&master, |it, _| it.calls_of(Type::Teardown).pop()));
+    // Teardown is the last call.
+    eventually_some(DEADLINE, "torn down", || ask(&master, |it, _| it.calls_of(Type::Teardown).pop()));
     let acknowledged = ask(&master, |it, _| it.calls_of(Type::Acknowledge));
     let uuids: Vec<_> = acknowledged.into_iter().map(|call| call.acknowledge.unwrap().uuid).collect();
     assert_eq!(uuids, [vec![1; 16], vec![2; 16]]);
@@ -71,7 +97,7 @@ fn a_run_without_a_master_fails_after_a_minute() {
     let (sender, events) = channel();
     let follow = move |event: &Event| sender.send(format!("{event:?}")).unwrap();
     let running = spawn(move || run(&its_node, no_master, options(), follow, &Cancel::new()));
-    let event = eventually("an event", || {
+    let event = eventually_some(DEADLINE, "an event", || {
         clock.advance(Duration::from_millis(10));
         clock.settle();
         events.try_recv().ok()

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use crate::common::{DEADLINE, FakeAgent, ask, eventually};
-use api::internal::*;
-use api::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, TaskId, TaskInfo, TaskState};
-use frameworks::driver::{Executor, ExecutorCalls, ExecutorDriver, ExecutorEnvironment, Outcome};
 use libprocess::{Node, Pid};
+use mesos_api::internal::*;
+use mesos_api::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, TaskId, TaskInfo, TaskState, TaskStatus};
+use mesos_driver::{Executor, ExecutorCalls, ExecutorDriver, ExecutorEnvironment, Outcome};
+use mesos_testkit::eventually_some;
+
+use crate::common::{DEADLINE, FakeAgent, ask};
 
 /// Runs tasks until they are killed, and records the calls of its methods.
 #[derive(Default)]
@@ -34,6 +36,12 @@ impl Executor for Waiter {
     }
     fn framework_message(&mut self, calls: &mut Calls<'_>, data: &[u8]) {
         calls.send_framework_message(data.to_ascii_uppercase());
+    }
+    fn update_acknowledged(&mut self, _: &mut Calls<'_>, status: &TaskStatus) {
+        self.0.push(format!("acknowledged {}", status.task_id));
+    }
+    fn agent_lost(&mut self, _: &mut Calls<'_>) {
+        self.0.push("agent lost".to_owned());
     }
     fn shutdown(&mut self, _: &mut Calls<'_>) {
         self.0.push("shutdown".to_owned());
@@ -74,7 +82,7 @@ impl Setup {
     }
 
     fn waits_for(&self, entry: &str) {
-        eventually(entry, || self.events().iter().any(|it| it == entry).then_some(()));
+        eventually_some(DEADLINE, entry, || self.events().iter().any(|it| it == entry).then_some(()));
     }
 
     fn runs(&self, task: &'static str) {
@@ -83,7 +91,9 @@ impl Setup {
     }
 
     fn reports(&self, task: &'static str, states: &[TaskState]) {
-        eventually(task, || (ask(&self.agent, move |it, _| it.states_of(task)) == states).then_some(()));
+        eventually_some(DEADLINE, task, || {
+            (ask(&self.agent, move |it, _| it.states_of(task)) == states).then_some(())
+        });
     }
 }
 
@@ -92,7 +102,7 @@ fn tasks_run_and_are_killed() {
     let setup = Setup::new(false);
     setup.runs("t");
     ask(&setup.agent, |it, ctx| {
-        it.tell(KillTaskMessage { framework_id: "f".into(), task_id: "t".into(), kill_policy: None }, ctx);
+        it.send(KillTaskMessage { framework_id: "f".into(), task_id: "t".into(), kill_policy: None }, ctx);
     });
     setup.reports("t", &[TaskState::TaskRunning, TaskState::TaskKilled]);
     let update = ask(&setup.agent, |it, _| it.updates[0].clone());
@@ -111,9 +121,12 @@ fn an_executor_exchanges_messages_with_its_scheduler() {
             executor_id: "e".into(),
             data: b"hi".to_vec(),
         };
-        it.tell(message, ctx);
+        it.send(message, ctx);
     });
-    assert_eq!(eventually("an answer", || ask(&setup.agent, |it, _| it.messages.pop())), b"HI");
+    assert_eq!(
+        eventually_some(DEADLINE, "an answer", || ask(&setup.agent, |it, _| it.messages.pop())),
+        b"HI"
+    );
 }
 
 #[test]
@@ -125,46 +138,51 @@ fn a_restarted_agent_gets_unacknowledged_updates_and_tasks() {
         let update = it.updates[0].clone();
         it.acknowledge(&update, ctx);
         // Messages keep their order: the answer to this one shows that the acknowledgement has arrived.
-        it.tell(FrameworkToExecutorMessage { data: b"x".to_vec(), ..Default::default() }, ctx);
+        it.send(FrameworkToExecutorMessage { data: b"x".to_vec(), ..Default::default() }, ctx);
     });
-    eventually("an answer", || ask(&setup.agent, |it, _| it.messages.pop()));
+    eventually_some(DEADLINE, "an answer", || ask(&setup.agent, |it, _| it.messages.pop()));
     setup.node.terminate(&setup.agent);
     setup.waits_for("disconnected");
 
-    // An agent may end again before it has reregistered the executor.
-    let hasty = eventually("the id is free", || setup.node.spawn("slave(1)", FakeAgent::default()).ok());
+    // An agent may exit again before it has reregistered the executor.
+    let hasty = eventually_some(DEADLINE, "the id is free", || {
+        setup.node.spawn("slave(1)", FakeAgent::default()).ok()
+    });
     let executor = setup.driver.upid().clone();
     ask(&hasty, move |_, ctx| ctx.send(executor, ReconnectExecutorMessage { slave_id: "a".into() }));
-    eventually("a reregistration", || ask(&hasty, |it, _| it.reregistration.take()));
+    eventually_some(DEADLINE, "a reregistration", || ask(&hasty, |it, _| it.reregistration.take()));
     setup.node.terminate(&hasty);
 
-    let agent = eventually("the id is free", || setup.node.spawn("slave(1)", FakeAgent::default()).ok());
+    let agent = eventually_some(DEADLINE, "the id is free", || {
+        setup.node.spawn("slave(1)", FakeAgent::default()).ok()
+    });
     let executor = setup.driver.upid().clone();
     ask(&agent, move |_, ctx| ctx.send(executor, ReconnectExecutorMessage { slave_id: "a".into() }));
-    let reregistration = eventually("a reregistration", || ask(&agent, |it, _| it.reregistration.take()));
+    let reregistration =
+        eventually_some(DEADLINE, "a reregistration", || ask(&agent, |it, _| it.reregistration.take()));
     assert_eq!(reregistration.tasks.iter().map(|it| it.task_id.as_str()).collect::<Vec<_>>(), ["unknown"]);
     assert_eq!(
         reregistration.updates.iter().map(|it| it.status.task_id.as_str()).collect::<Vec<_>>(),
         ["unknown"]
     );
     ask(&agent, |it, ctx| {
-        it.tell(ExecutorReregisteredMessage { slave_id: "a".into(), slave_info: Default::default() }, ctx);
+        it.send(ExecutorReregisteredMessage { slave_id: "a".into(), slave_info: Default::default() }, ctx);
     });
     setup.waits_for("reregistered");
 }
 
 #[test]
-fn without_checkpoints_the_executor_ends_with_its_agent() {
+fn without_checkpoints_the_executor_exits_with_its_agent() {
     let setup = Setup::new(false);
     setup.node.terminate(&setup.agent);
-    assert_eq!(setup.driver.join_for(DEADLINE), Some(Outcome::Stopped));
+    assert_eq!(setup.driver.join_timeout(DEADLINE), Some(Outcome::Stopped));
 }
 
 #[test]
-fn an_executor_may_end_its_tasks_after_the_shutdown() {
+fn executor_may_kill_its_tasks_after_shutdown() {
     let setup = Setup::new(false);
-    setup.driver.with(|_, calls| calls.stay()).wait(DEADLINE).unwrap();
-    ask(&setup.agent, |it, ctx| it.tell(ShutdownExecutorMessage::default(), ctx));
+    setup.driver.with(|_, calls| calls.defer_stop()).wait(DEADLINE).unwrap();
+    ask(&setup.agent, |it, ctx| it.send(ShutdownExecutorMessage::default(), ctx));
     setup.waits_for("shutdown");
     setup
         .driver
@@ -172,14 +190,37 @@ fn an_executor_may_end_its_tasks_after_the_shutdown() {
         .wait(DEADLINE)
         .unwrap()
         .unwrap();
-    eventually("the update", || ask(&setup.agent, |it, _| it.updates.pop()));
+    eventually_some(DEADLINE, "the update", || ask(&setup.agent, |it, _| it.updates.pop()));
     setup.driver.stop();
-    assert_eq!(setup.driver.join_for(DEADLINE), Some(Outcome::Stopped));
+    assert_eq!(setup.driver.join_timeout(DEADLINE), Some(Outcome::Stopped));
 }
 
 #[test]
 fn the_agent_shuts_down_the_executor() {
     let setup = Setup::new(false);
-    ask(&setup.agent, |it, ctx| it.tell(ShutdownExecutorMessage::default(), ctx));
-    assert_eq!(setup.driver.join_for(DEADLINE), Some(Outcome::Stopped));
+    ask(&setup.agent, |it, ctx| it.send(ShutdownExecutorMessage::default(), ctx));
+    assert_eq!(setup.driver.join_timeout(DEADLINE), Some(Outcome::Stopped));
+}
+
+#[test]
+fn an_executor_that_stays_connected_gets_events_after_the_shutdown() {
+    let setup = Setup::new(false);
+    setup.runs("t");
+    let state = || {
+        let state =
+            setup.driver.with(|_, calls| (calls.has_unacknowledged_updates(), calls.connection_epoch()));
+        state.wait(DEADLINE).unwrap()
+    };
+    assert_eq!(state(), (true, Some(0)));
+    setup.driver.with(|_, calls| calls.defer_stop_connected()).wait(DEADLINE).unwrap();
+    ask(&setup.agent, |it, ctx| {
+        it.send(ShutdownExecutorMessage::default(), ctx);
+        let update = it.updates[0].clone();
+        it.acknowledge(&update, ctx);
+        it.acknowledge(&update, ctx);
+    });
+    setup.node.terminate(&setup.agent);
+    setup.waits_for("agent lost");
+    assert_eq!(setup.events()[2..], ["shutdown", "acknowledged t", "disconnected", "agent lost"]);
+    assert_eq!(state(), (false, None));
 }

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use crate::common::{DEADLINE, FakeMaster, ask, eventually};
-use crate::contenders::{FakeContender, leader};
-use api::v0::scheduler::call::Type;
-use api::v1::{FrameworkId, FrameworkInfo, MasterInfo};
-use detector::{ComeBack, Masters};
-use frameworks::driver::{Scheduler, SchedulerCalls, SchedulerDriver, SchedulerOptions};
 use libprocess::{Node, Pid};
+use mesos_api::v0::scheduler::call::Type;
+use mesos_api::v1::{FrameworkId, FrameworkInfo, MasterInfo};
+use mesos_detector::{Masters, RetryAfter};
+use mesos_driver::{Scheduler, SchedulerCalls, SchedulerDriver, SchedulerOptions};
+use mesos_testkit::eventually_some;
+
+use crate::common::{DEADLINE, FakeMaster, ask};
+use crate::contenders::{FakeContender, leader};
 
 /// Records the calls of its methods.
 #[derive(Default)]
@@ -38,14 +40,14 @@ impl Master {
     fn new() -> Master {
         let node = Node::builder().listen("127.0.0.1:0").start().unwrap();
         let master = node.spawn("master", FakeMaster::registering()).unwrap();
-        let contender = node.spawn("contender", FakeContender::saying(0, None)).unwrap();
+        let contender = node.spawn("contender", FakeContender::new(0, None)).unwrap();
         Master { node, master, contender }
     }
 
     /// Makes the contender of this master announce `other` as the leader.
     fn names(&self, term: u64, other: Option<&Master>) {
         let leader = other.and_then(|other| leader(other.node.address(), &format!("reign-{term}")));
-        self.contender.call(move |it, ctx| it.says(term, leader, ctx));
+        self.contender.call(move |it, ctx| it.report_leader(term, leader, ctx));
     }
 
     fn attempts(&self) -> usize {
@@ -60,7 +62,7 @@ struct Setup {
 }
 
 impl Setup {
-    /// The backoff is long: a second attempt to register needs a reason.
+    /// Uses a long backoff, so that only a leader change triggers a second registration attempt.
     fn new() -> Setup {
         let masters = [Master::new(), Master::new()];
         let list = format!("{},{}", masters[0].node.address(), masters[1].node.address());
@@ -78,7 +80,7 @@ impl Setup {
     }
 
     fn wrote(&self, events: &[&'static str]) {
-        eventually(&events.join(", "), || (self.events() == events).then_some(()));
+        eventually_some(DEADLINE, &events.join(", "), || (self.events() == events).then_some(()));
     }
 }
 
@@ -92,7 +94,7 @@ fn the_driver_registers_with_each_new_leader_at_once() {
     setup.wrote(&["registered", "disconnected"]);
     two.names(2, Some(two));
     setup.wrote(&["registered", "disconnected", "reregistered"]);
-    // The former leader still names itself.
+    // The former leader still announces itself as the leader.
     one.names(1, Some(one));
     two.names(3, Some(two));
     setup.wrote(&["registered", "disconnected", "reregistered", "disconnected", "reregistered"]);
@@ -115,29 +117,29 @@ fn the_driver_registers_with_the_next_leader_when_a_node_dies() {
 }
 
 #[test]
-fn a_busy_master_puts_off_the_registration() {
+fn busy_master_defers_the_registration() {
     let setup = Setup::new();
     let [one, _] = &setup.masters;
     ask(&one.master, |it, _| it.registers = false);
     one.names(1, Some(one));
-    eventually("an attempt", || (one.attempts() == 1).then_some(()));
+    eventually_some(DEADLINE, "an attempt", || (one.attempts() == 1).then_some(()));
     let driver = setup.driver.upid().clone();
     ask(&one.master, move |it, ctx| {
         it.registers = true;
-        ctx.send(driver, ComeBack { after_ms: 10 });
+        ctx.send(driver, RetryAfter { after_ms: 10 });
     });
     setup.wrote(&["registered"]);
     assert_eq!(one.attempts(), 2);
 }
 
 #[test]
-fn the_detector_ends_with_its_driver() {
+fn detector_terminates_with_its_driver() {
     let setup = Setup::new();
     let [one, _] = &setup.masters;
     one.names(1, Some(one));
     setup.wrote(&["registered"]);
     setup.driver.stop(true);
-    setup.driver.gone().wait(DEADLINE).unwrap();
+    setup.driver.terminated().wait(DEADLINE).unwrap();
     let watched = || ask(&one.contender, |it, _| it.watchers.len());
-    eventually("the detector has ended", || (watched() == 0).then_some(()));
+    eventually_some(DEADLINE, "the detector has ended", || (watched() == 0).then_some(()));
 }

@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::common::FakeMaster;
-use crate::contenders::{FakeContender, leader};
-use api::v0::scheduler::call::Type;
-use api::v1::{FrameworkId, FrameworkInfo, MasterInfo};
-use detector::Masters;
-use frameworks::driver::{Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess};
 use libprocess::Pid;
 use libprocess::sim::{Seed, SimNode, Simulation};
+use mesos_api::v0::scheduler::call::Type;
+use mesos_api::v1::{FrameworkId, FrameworkInfo, MasterInfo};
+use mesos_detector::Masters;
+use mesos_driver::{Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess};
+
+use crate::common::FakeMaster;
+use crate::contenders::{FakeContender, leader};
 
 /// Shows whether the scheduler is connected to a master.
 #[derive(Default)]
@@ -48,7 +49,7 @@ impl Setup {
         let one = leader(sim.address(nodes[0]), "1");
         let masters =
             nodes.iter().map(|node| sim.spawn(*node, "master", FakeMaster::registering()).unwrap()).collect();
-        let contender = || FakeContender::saying(1, one.clone());
+        let contender = || FakeContender::new(1, one.clone());
         let contenders =
             nodes.iter().map(|node| sim.spawn(*node, "contender", contender()).unwrap()).collect();
         let home = sim.node("10.0.1.1:6000".parse().unwrap());
@@ -71,7 +72,7 @@ impl Setup {
 
     fn announce(&mut self, n: usize, term: u64, led_by: usize) {
         let leader = leader(self.sim.address(self.nodes[led_by]), &term.to_string());
-        self.contenders[n].call(move |it, ctx| it.says(term, leader, ctx));
+        self.contenders[n].call(move |it, ctx| it.report_leader(term, leader, ctx));
     }
 
     fn attempts(&mut self, n: usize) -> usize {
@@ -125,7 +126,7 @@ fn a_leader_that_appears_and_disappears_is_asked_once_a_second() {
         let says = if n % 2 == 0 { None } else { one.clone() };
         for contender in &setup.contenders {
             let says = says.clone();
-            contender.call(move |it, ctx| it.says(2 + n, says, ctx));
+            contender.call(move |it, ctx| it.report_leader(2 + n, says, ctx));
         }
         setup.sim.run_for(SECOND / 50);
     }

@@ -3,15 +3,17 @@
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use crate::common::{DEADLINE, ask, eventually, offer};
-use api::internal::*;
-use api::v0::scheduler::{Call, call};
-use api::v1::{ExecutorInfo, FrameworkInfo, MasterInfo, TaskInfo};
 use libprocess::{Context, Node, Process, Upid};
+use mesos_api::internal::*;
+use mesos_api::v0::scheduler::{Call, call};
+use mesos_api::v1::{ExecutorInfo, FrameworkInfo, MasterInfo, TaskInfo};
+use mesos_testkit::eventually_some;
+
+use crate::common::{DEADLINE, ask, offer};
 
 /// An emulated master and its only agent.
 #[derive(Default)]
-struct Cluster {
+struct FakeCluster {
     framework: Option<Upid>,
     executor: Option<Upid>,
     program: Option<Child>,
@@ -20,7 +22,7 @@ struct Cluster {
     torn_down: bool,
 }
 
-impl Process for Cluster {
+impl Process for FakeCluster {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install(Self::call);
         ctx.install(Self::register);
@@ -28,7 +30,7 @@ impl Process for Cluster {
     }
 }
 
-impl Cluster {
+impl FakeCluster {
     fn call(&mut self, from: &Upid, call: Call, ctx: &mut Context<Self>) {
         match call.r#type() {
             call::Type::Subscribe => {
@@ -85,7 +87,7 @@ impl Cluster {
             framework_id: message.framework_id,
             framework_info: FrameworkInfo { user: "u".into(), name: "hello".into(), ..Default::default() },
             slave_id: "a".into(),
-            slave_info: api::v1::AgentInfo { hostname: "h".into(), ..Default::default() },
+            slave_info: mesos_api::v1::AgentInfo { hostname: "h".into(), ..Default::default() },
         });
         for task in std::mem::take(&mut self.waiting) {
             ctx.reply(run(task));
@@ -111,17 +113,19 @@ fn hello() -> PathBuf {
 #[test]
 fn hello_runs_its_tasks_and_leaves_no_process() {
     let node = Node::builder().listen("127.0.0.1:0").start().unwrap();
-    let cluster = node.spawn("master", Cluster::default()).unwrap();
+    let cluster = node.spawn("master", FakeCluster::default()).unwrap();
     let mut scheduler =
         Command::new(hello()).arg(node.address().to_string()).stdout(Stdio::piped()).spawn().unwrap();
-    let finished = eventually("the scheduler ends", || scheduler.try_wait().unwrap());
+    let finished = eventually_some(DEADLINE, "the scheduler ends", || scheduler.try_wait().unwrap());
     let mut output = String::new();
     std::io::Read::read_to_string(&mut scheduler.stdout.take().unwrap(), &mut output).unwrap();
     assert!(finished.success(), "{output}");
     assert!(output.starts_with("registered as f\n"), "{output}");
     assert!(output.contains("hello-5 is TASK_FINISHED: hello from number 5"), "{output}");
-    eventually("the framework is torn down", || ask(&cluster, |it, _| it.torn_down.then_some(())));
+    eventually_some(DEADLINE, "the framework is torn down", || {
+        ask(&cluster, |it, _| it.torn_down.then_some(()))
+    });
     let mut executor = ask(&cluster, |it, _| it.program.take()).unwrap();
-    assert!(eventually("the executor ends", || executor.try_wait().unwrap()).success());
+    assert!(eventually_some(DEADLINE, "the executor ends", || executor.try_wait().unwrap()).success());
     node.shutdown().wait(DEADLINE).unwrap();
 }

@@ -5,11 +5,12 @@
 
 mod apache_master;
 mod common;
-#[path = "../../../detector/tests/common/mod.rs"]
+#[path = "../../../../common/detector/tests/common/mod.rs"]
 mod contenders;
 mod execute;
 mod executor_driver;
 mod failover;
 mod failover_simulated;
 mod hello_example;
+mod panics;
 mod scheduler_driver;

@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use crate::common::{DEADLINE, FakeMaster, ask, eventually, offer, update};
-use api::internal::*;
-use api::v0::scheduler::call::Type;
-use api::v1::{
+use libprocess::{Node, Pid, Upid};
+use mesos_api::internal::*;
+use mesos_api::v0::scheduler::call::Type;
+use mesos_api::v1::{
     AgentId, ExecutorId, FrameworkId, FrameworkInfo, MasterInfo, Offer, OfferId, TaskInfo, TaskState,
     TaskStatus,
 };
-use frameworks::driver::{Outcome, Scheduler, SchedulerCalls, SchedulerDriver, SchedulerOptions};
-use libprocess::{Node, Pid, Upid};
+use mesos_driver::{Outcome, Scheduler, SchedulerCalls, SchedulerDriver, SchedulerOptions};
+use mesos_testkit::eventually_some;
+
+use crate::common::{DEADLINE, FakeMaster, ask, offer, update};
 
 /// Records the calls of its methods.
 #[derive(Default)]
@@ -34,7 +36,10 @@ impl Scheduler for Recorder {
     fn offer_rescinded(&mut self, _: &mut Calls<'_>, offer: &OfferId) {
         self.0.push(format!("rescinded {}", offer.value));
     }
-    fn status_update(&mut self, _: &mut Calls<'_>, status: TaskStatus) {
+    fn status_update(&mut self, calls: &mut Calls<'_>, status: TaskStatus) {
+        if status.task_id == mesos_api::v1::TaskId::from("abort") {
+            calls.abort(None);
+        }
         self.0.push(format!("{} {}", status.task_id, status.state().as_str_name()));
     }
     fn framework_message(&mut self, _: &mut Calls<'_>, executor: &ExecutorId, _: &AgentId, data: &[u8]) {
@@ -89,26 +94,28 @@ impl Setup {
     }
 
     fn waits_for(&self, entry: &str) {
-        eventually(entry, || self.events().iter().any(|it| it == entry).then_some(()));
+        eventually_some(DEADLINE, entry, || self.events().iter().any(|it| it == entry).then_some(()));
     }
 
     fn does(&self, f: impl FnOnce(&mut Calls<'_>) + Send + 'static) {
         self.driver.with(|_, calls| f(calls)).wait(DEADLINE).unwrap();
     }
 
-    fn tells(&self, message: impl libprocess::Message) {
-        ask(&self.master, |master, ctx| master.tell(message, ctx));
+    fn master_sends(&self, message: impl libprocess::Message) {
+        ask(&self.master, |master, ctx| master.send(message, ctx));
     }
 
-    fn call(&self, kind: Type) -> api::v0::scheduler::Call {
-        eventually(kind.as_str_name(), || ask(&self.master, move |it, _| it.calls_of(kind).pop()))
+    fn call(&self, kind: Type) -> mesos_api::v0::scheduler::Call {
+        eventually_some(DEADLINE, kind.as_str_name(), || {
+            ask(&self.master, move |it, _| it.calls_of(kind).pop())
+        })
     }
 }
 
 #[test]
 fn the_driver_asks_until_it_is_registered() {
     let setup = Setup::new(FakeMaster::default());
-    eventually("three attempts", || {
+    eventually_some(DEADLINE, "three attempts", || {
         ask(&setup.master, |it, _| (it.calls_of(Type::Subscribe).len() >= 3).then_some(()))
     });
     assert_eq!(setup.events(), Vec::<String>::new());
@@ -119,16 +126,16 @@ fn the_driver_asks_until_it_is_registered() {
 #[test]
 fn messages_of_the_master_reach_the_scheduler() {
     let setup = Setup::registered();
-    setup.tells(ResourceOffersMessage { offers: vec![offer("o1", "a", "cpus:1")], pids: vec![] });
-    setup.tells(RescindResourceOfferMessage { offer_id: "o1".into() });
-    setup.tells(LostSlaveMessage { slave_id: "a".into() });
-    setup.tells(ExitedExecutorMessage {
+    setup.master_sends(ResourceOffersMessage { offers: vec![offer("o1", "a", "cpus:1")], pids: vec![] });
+    setup.master_sends(RescindResourceOfferMessage { offer_id: "o1".into() });
+    setup.master_sends(LostSlaveMessage { slave_id: "a".into() });
+    setup.master_sends(ExitedExecutorMessage {
         slave_id: "a".into(),
         framework_id: "f-0000".into(),
         executor_id: "e".into(),
         status: 9,
     });
-    setup.tells(ExecutorToFrameworkMessage {
+    setup.master_sends(ExecutorToFrameworkMessage {
         slave_id: "a".into(),
         framework_id: "f-0000".into(),
         executor_id: "e".into(),
@@ -149,11 +156,11 @@ fn messages_of_the_master_reach_the_scheduler() {
 #[test]
 fn the_driver_reregisters_after_framework_disconnected() {
     let setup = Setup::registered();
-    setup.tells(FrameworkErrorMessage { message: "Framework disconnected".to_owned() });
+    setup.master_sends(FrameworkErrorMessage { message: "Framework disconnected".to_owned() });
     setup.waits_for("reregistered with m");
     let events = setup.events();
     assert!(!events.iter().any(|it| it.starts_with("error")), "{events:?}");
-    // It asks again if an answer is late.
+    // The driver retries if the response is late.
     assert!(ask(&setup.master, |it, _| it.calls_of(Type::Subscribe).len()) >= 2);
 }
 
@@ -165,7 +172,7 @@ fn messages_of_other_processes_are_ignored() {
         ResourceOffersMessage { offers: vec![offer("o1", "a", "cpus:1")], pids: vec![] },
     );
     setup.node.send(setup.driver.upid(), FrameworkErrorMessage { message: "no".to_owned() });
-    setup.tells(RescindResourceOfferMessage { offer_id: "o1".into() });
+    setup.master_sends(RescindResourceOfferMessage { offer_id: "o1".into() });
     setup.waits_for("rescinded o1");
     assert_eq!(setup.events(), ["registered f-0000 with m", "rescinded o1"]);
 }
@@ -175,7 +182,7 @@ fn each_call_becomes_a_message_with_the_framework_id() {
     let setup = Setup::registered();
     setup.does(|calls| {
         calls.launch(vec!["o1".into()], vec![TaskInfo { task_id: "t".into(), ..Default::default() }], None);
-        calls.decline(vec!["o2".into()], Some(frameworks::driver::refuse_for(Duration::from_secs(2))));
+        calls.decline(vec!["o2".into()], Some(mesos_driver::refuse_for(Duration::from_secs(2))));
         calls.kill("t".into(), None, None);
         calls.revive(vec![]);
         calls.suppress(vec![]);
@@ -214,10 +221,10 @@ fn a_message_goes_directly_to_an_agent_with_a_known_address() {
     let setup = Setup::registered();
     let agent = setup.node.spawn("slave(1)", Agent(Vec::new())).unwrap();
     let pids = vec![agent.upid().to_string()];
-    setup.tells(ResourceOffersMessage { offers: vec![offer("o1", "a", "cpus:1")], pids });
+    setup.master_sends(ResourceOffersMessage { offers: vec![offer("o1", "a", "cpus:1")], pids });
     setup.waits_for("offered o1");
     setup.does(|calls| calls.send_framework_message("e".into(), "a".into(), b"hi".to_vec()));
-    let message = eventually("the message", || ask(&agent, |agent, _| agent.0.pop()));
+    let message = eventually_some(DEADLINE, "the message", || ask(&agent, |agent, _| agent.0.pop()));
     assert_eq!(
         (message.framework_id, message.executor_id, message.data),
         ("f-0000".into(), "e".into(), b"hi".to_vec())
@@ -227,8 +234,8 @@ fn a_message_goes_directly_to_an_agent_with_a_known_address() {
 #[test]
 fn updates_with_a_uuid_are_acknowledged() {
     let setup = Setup::registered();
-    setup.tells(update("t", "a", TaskState::TaskRunning, None, None));
-    setup.tells(update("t", "a", TaskState::TaskFinished, Some(&[7; 16]), None));
+    setup.master_sends(update("t", "a", TaskState::TaskRunning, None, None));
+    setup.master_sends(update("t", "a", TaskState::TaskFinished, Some(&[7; 16]), None));
     let acknowledge = setup.call(Type::Acknowledge).acknowledge.unwrap();
     assert_eq!(
         (acknowledge.task_id, acknowledge.agent_id, acknowledge.uuid),
@@ -243,7 +250,7 @@ fn explicit_acknowledgement_is_left_to_the_scheduler() {
     let options = SchedulerOptions { implicit_acknowledgements: false, ..Default::default() };
     let setup = Setup::with(FakeMaster::registering(), options);
     setup.waits_for("registered f-0000 with m");
-    setup.tells(update("t", "a", TaskState::TaskFinished, Some(&[7; 16]), None));
+    setup.master_sends(update("t", "a", TaskState::TaskFinished, Some(&[7; 16]), None));
     setup.waits_for("t TASK_FINISHED");
     setup.does(|calls| calls.revive(vec![]));
     setup.call(Type::Revive);
@@ -265,12 +272,14 @@ fn the_driver_reregisters_with_a_restarted_master() {
     let setup = Setup::registered();
     setup.node.terminate(&setup.master);
     setup.waits_for("disconnected");
-    // Until then a launched task is reported as lost.
+    // While disconnected, a launched task is reported as lost.
     setup.does(|calls| {
         calls.launch(vec!["o1".into()], vec![TaskInfo { task_id: "t".into(), ..Default::default() }], None);
     });
     setup.waits_for("t TASK_LOST");
-    let master = eventually("the id is free", || setup.node.spawn("master", FakeMaster::registering()).ok());
+    let master = eventually_some(DEADLINE, "the id is free", || {
+        setup.node.spawn("master", FakeMaster::registering()).ok()
+    });
     setup.waits_for("reregistered with m");
     let subscribe = ask(&master, |it, _| it.calls_of(Type::Subscribe).remove(0));
     assert_eq!(subscribe.framework_id, Some("f-0000".into()));
@@ -281,7 +290,7 @@ fn the_driver_reregisters_with_a_restarted_master() {
 fn the_driver_follows_a_detected_master() {
     let setup = Setup::registered();
     let other = setup.node.spawn("master(2)", FakeMaster::registering()).unwrap();
-    setup.driver.detected(other.upid().clone());
+    setup.driver.set_master(other.upid().clone());
     setup.waits_for("reregistered with m");
     assert!(!ask(&other, |it, _| it.calls_of(Type::Subscribe).is_empty()));
 }
@@ -296,7 +305,7 @@ fn a_detected_master_is_asked_without_the_old_backoff() {
         clock.settle();
     }
     let other = setup.node.spawn("master(2)", FakeMaster::registering()).unwrap();
-    setup.driver.detected(other.upid().clone());
+    setup.driver.set_master(other.upid().clone());
     clock.settle();
     clock.advance(Duration::from_millis(20));
     setup.waits_for("registered f-0000 with m");
@@ -314,7 +323,7 @@ fn a_restarted_master_gets_the_updated_framework() {
     let update = setup.call(Type::UpdateFramework).update_framework.unwrap();
     assert_eq!((update.framework_info.name.as_str(), update.suppressed_roles.len()), ("new", 1));
     let other = setup.node.spawn("master(2)", FakeMaster::registering()).unwrap();
-    setup.driver.detected(other.upid().clone());
+    setup.driver.set_master(other.upid().clone());
     setup.waits_for("reregistered with m");
     let subscribe = ask(&other, |it, _| it.calls_of(Type::Subscribe).remove(0)).subscribe.unwrap();
     assert_eq!((subscribe.framework_info.name.as_str(), subscribe.suppressed_roles.len()), ("new", 1));
@@ -324,14 +333,26 @@ fn a_restarted_master_gets_the_updated_framework() {
 fn stop_removes_the_framework_only_without_failover() {
     let setup = Setup::registered();
     setup.driver.stop(false);
-    assert_eq!(setup.driver.join_for(DEADLINE), Some(Outcome::Stopped));
+    assert_eq!(setup.driver.join_timeout(DEADLINE), Some(Outcome::Stopped));
     setup.call(Type::Teardown);
 
     let setup = Setup::registered();
     setup.driver.stop(true);
     assert_eq!(setup.driver.join(), Outcome::Stopped);
-    setup.driver.gone().wait(DEADLINE).unwrap();
+    setup.driver.terminated().wait(DEADLINE).unwrap();
     assert_eq!(ask(&setup.master, |it, _| it.calls_of(Type::Teardown).len()), 0);
+}
+
+#[test]
+fn an_update_is_not_acknowledged_if_its_callback_aborts() {
+    let setup = Setup::registered();
+    setup.master_sends(update("abort", "a", TaskState::TaskFinished, Some(&[7; 16]), None));
+    assert_eq!(setup.driver.join(), Outcome::Aborted(None));
+    // An acknowledgement would arrive before the deactivation.
+    eventually_some(DEADLINE, "deactivated", || {
+        ask(&setup.master, |it, _| (it.deactivated == 1).then_some(()))
+    });
+    assert_eq!(ask(&setup.master, |it, _| it.calls_of(Type::Acknowledge).len()), 0);
 }
 
 #[test]
@@ -339,9 +360,11 @@ fn an_aborted_driver_does_not_call_its_scheduler() {
     let setup = Setup::registered();
     setup.driver.abort();
     assert_eq!(setup.driver.join(), Outcome::Aborted(None));
-    setup.tells(ResourceOffersMessage { offers: vec![offer("o1", "a", "cpus:1")], pids: vec![] });
-    eventually("deactivated", || ask(&setup.master, |it, _| (it.deactivated == 1).then_some(())));
-    // Nor after a late call.
+    setup.master_sends(ResourceOffersMessage { offers: vec![offer("o1", "a", "cpus:1")], pids: vec![] });
+    eventually_some(DEADLINE, "deactivated", || {
+        ask(&setup.master, |it, _| (it.deactivated == 1).then_some(()))
+    });
+    // A call after the abort triggers no callback either.
     setup.does(|calls| {
         calls.launch(vec!["o1".into()], vec![TaskInfo { task_id: "t".into(), ..Default::default() }], None);
     });
@@ -379,8 +402,10 @@ fn a_missing_master_is_reported_within_a_second_and_every_minute() {
         clock.advance(Duration::from_secs(wait));
         clock.settle();
         let reasons = driver.with(|alone, _| alone.0.clone()).wait(DEADLINE).unwrap();
-        let expected =
-            format!("no master answers at master@{}: start one there, or name another", node.address());
+        let expected = format!(
+            "no master answers at master@{}: start a master there, or use another address",
+            node.address()
+        );
         assert_eq!(reasons, vec![expected; n]);
     }
     clock.resume();

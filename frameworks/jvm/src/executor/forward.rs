@@ -1,15 +1,15 @@
-//! The half of a Java executor that runs on the driver's actor: it queues what happens.
+//! The actor side of a Java executor: queues events for the callback thread.
 
 use std::sync::Arc;
 
-use api::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, TaskId, TaskInfo};
-use frameworks::driver::{Executor, ExecutorCalls};
+use mesos_api::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, TaskId, TaskInfo};
+use mesos_driver::{Executor, ExecutorCalls};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::getpgrp;
 
 use crate::lifecycle::Lifecycle;
 
-/// A call of `org.apache.mesos.Executor`. Apache's driver never calls `disconnected`.
+/// A pending `org.apache.mesos.Executor` callback. Apache's driver never calls `disconnected`.
 pub(super) enum Callback {
     Registered(Box<(ExecutorInfo, FrameworkInfo, AgentInfo)>),
     Reregistered(Box<AgentInfo>),
@@ -51,12 +51,13 @@ impl Executor for Forward {
         self.0.push(Callback::FrameworkMessage(data.to_vec()));
     }
 
-    /// The program has some time to end its tasks and to stop the driver. The agent kills it after that, but it may have ended itself.
+    /// Gives the executor its grace period to kill its tasks and stop the driver, then kills the process
+    /// group. The agent would do so too, but it may have exited.
     fn shutdown(&mut self, calls: &mut Calls<'_>) {
-        calls.stay();
+        calls.defer_stop();
         self.0.push(Callback::Shutdown);
         calls.after(calls.environment().shutdown_grace_period, |_, _| {
-            tracing::warn!("the executor has not ended in time; killing it");
+            tracing::warn!("the executor did not exit within its grace period; killing it");
             let _ = killpg(getpgrp(), Signal::SIGKILL);
         });
     }

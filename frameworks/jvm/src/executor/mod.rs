@@ -1,4 +1,4 @@
-//! `MesosExecutorDriver`: the driver of an executor in Java.
+//! `MesosExecutorDriver`: the driver for Java executors.
 
 mod forward;
 mod natives;
@@ -6,25 +6,25 @@ mod program;
 
 use std::sync::Arc;
 
-use frameworks::driver::{ExecutorCalls, ExecutorDriver, ExecutorEnvironment};
+use forward::{Callback, Forward};
 use jni::objects::JObject;
 use jni::{Env, jni_sig, jni_str};
 use libprocess::Future;
+use mesos_driver::{ExecutorCalls, ExecutorDriver, ExecutorEnvironment};
+use program::{Classes, JavaExecutor};
 
-use crate::callbacks::Receiver;
-use crate::driver::Actor;
+use crate::callbacks::CallbackTarget;
+use crate::driver::{Actor, ConnectError};
 use crate::handles::Handles;
 use crate::java::Result;
 use crate::lifecycle::Status;
 use crate::node;
-use forward::{Callback, Forward};
-use program::{Classes, JavaExecutor};
 
 static DRIVERS: Handles<Driver> = Handles::new(jni_str!("__driver"));
 
 type Core = crate::driver::Driver<ExecutorDriver<Forward>, Callback>;
 
-/// The native half of a `MesosExecutorDriver`.
+/// The native peer of a `MesosExecutorDriver`.
 struct Driver {
     classes: Arc<Classes>,
     core: Arc<Core>,
@@ -38,21 +38,21 @@ impl Driver {
     fn start(&self, env: &mut Env<'_>, object: &JObject<'_>) -> Result<Status> {
         let signature = jni_sig!("Lorg/apache/mesos/Executor;");
         let program = JavaExecutor {
-            executor: Receiver::of(env, object, jni_str!("executor"), signature)?,
+            executor: CallbackTarget::of(env, object, jni_str!("executor"), signature)?,
             classes: self.classes.clone(),
         };
         self.core.start(env, jni_str!("mesos-executor"), program, || self.connect())
     }
 
-    /// Starts the driver's actor, or says why that is impossible.
-    fn connect(&self) -> std::result::Result<ExecutorDriver<Forward>, String> {
-        let environment = ExecutorEnvironment::of_this_program().map_err(|error| error.to_string())?;
-        let node = node::shared(|| environment.start_node()).map_err(|error| crate::causes(&error))?;
+    /// Starts the driver's actor. The error is the message for the `error` callback.
+    fn connect(&self) -> std::result::Result<ExecutorDriver<Forward>, ConnectError> {
+        let environment = ExecutorEnvironment::from_env()?;
+        let node = node::shared(|| environment.start_node()).map_err(ConnectError::ExecutorNode)?;
         ExecutorDriver::start(&node, Forward(self.core.lifecycle.clone()), environment)
-            .map_err(|error| error.to_string())
+            .map_err(ConnectError::from)
     }
 
-    /// Makes a call if the driver runs. Does not wait for it.
+    /// Queues a call on the actor if the driver is running. Does not block.
     fn call(&self, f: impl FnOnce(&mut ExecutorCalls<'_, Forward>) + Send + 'static) -> Status {
         self.core.with(|actor| drop(actor.with(|_, calls| f(calls))))
     }
@@ -67,7 +67,7 @@ impl Actor for ExecutorDriver<Forward> {
         ExecutorDriver::abort(self);
     }
 
-    fn gone(&self) -> Future<()> {
-        ExecutorDriver::gone(self)
+    fn terminated(&self) -> Future<()> {
+        ExecutorDriver::terminated(self)
     }
 }

@@ -1,15 +1,15 @@
 //! The native methods of `MesosExecutorDriver`.
 
-use api::v1::{TaskState, TaskStatus};
 use jni::EnvUnowned;
 use jni::objects::{JByteArray, JObject};
+use mesos_api::v1::{TaskState, TaskStatus};
 
 use super::{DRIVERS, Driver};
 use crate::java::{Error, Throw, natives, read, read_bytes};
 use crate::lifecycle::Status;
 use crate::log;
 
-/// The constructor calls this at its end.
+/// Called at the end of the Java constructor.
 #[unsafe(export_name = "Java_org_apache_mesos_MesosExecutorDriver_initialize")]
 extern "system" fn initialize<'l>(mut env: EnvUnowned<'l>, this: JObject<'l>) {
     env.with_env(|env| {
@@ -20,7 +20,7 @@ extern "system" fn initialize<'l>(mut env: EnvUnowned<'l>, this: JObject<'l>) {
     .resolve::<Throw>()
 }
 
-/// The JVM calls this when nothing refers to the object, also if its constructor has failed.
+/// The Java finalizer. Also runs if the constructor threw.
 #[unsafe(export_name = "Java_org_apache_mesos_MesosExecutorDriver_finalize")]
 extern "system" fn finalize<'l>(mut env: EnvUnowned<'l>, this: JObject<'l>) {
     env.with_env(|env| DRIVERS.detach(env, &this).map(drop)).resolve::<Throw>()

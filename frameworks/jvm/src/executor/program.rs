@@ -1,15 +1,15 @@
-//! The half of a Java executor that runs on the thread of the callbacks: it calls `org.apache.mesos.Executor`.
+//! The callback-thread side of a Java executor: invokes `org.apache.mesos.Executor`.
 
 use std::sync::Arc;
 
-use api::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, TaskId, TaskInfo};
 use jni::{Env, jni_sig, jni_str};
+use mesos_api::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, TaskId, TaskInfo};
 
 use super::forward::Callback;
-use crate::callbacks::{Program, Receiver};
+use crate::callbacks::{CallbackHandler, CallbackTarget};
 use crate::java::{MessageClass, Result};
 
-/// The classes of the messages that an executor gets.
+/// The Java classes of the protobuf messages passed to an executor.
 pub(super) struct Classes {
     executor_info: MessageClass<ExecutorInfo>,
     framework_info: MessageClass<FrameworkInfo>,
@@ -30,13 +30,13 @@ impl Classes {
     }
 }
 
-/// A program that implements `org.apache.mesos.Executor`.
+/// A Java object that implements `org.apache.mesos.Executor`.
 pub(super) struct JavaExecutor {
-    pub(super) executor: Receiver,
+    pub(super) executor: CallbackTarget,
     pub(super) classes: Arc<Classes>,
 }
 
-impl Program for JavaExecutor {
+impl CallbackHandler for JavaExecutor {
     type Callback = Callback;
 
     fn call(&self, env: &mut Env<'_>, callback: Callback) -> Result<()> {

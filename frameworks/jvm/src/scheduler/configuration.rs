@@ -1,15 +1,16 @@
-//! What a program gave to the constructor of its `MesosSchedulerDriver`.
+//! The constructor arguments of a `MesosSchedulerDriver`.
 
-use api::v1::{Credential, FrameworkInfo};
-use auth::Account;
-use frameworks::driver::{Masters, SchedulerOptions};
 use jni::errors::Error as JavaError;
 use jni::objects::JObject;
 use jni::{Env, jni_sig, jni_str};
+use mesos_api::v1::{Credential, FrameworkInfo};
+use mesos_auth::Account;
+use mesos_driver::{Masters, SchedulerOptions};
 
+use crate::driver::ConnectError;
 use crate::java::{self, Result};
 
-/// The longest wait between the first two attempts to register, as in Apache's driver.
+/// The environment variable for the maximum initial registration backoff, as in Apache's driver.
 const BACKOFF: &str = "MESOS_REGISTRATION_BACKOFF_FACTOR";
 
 pub(super) struct Configuration {
@@ -32,7 +33,7 @@ impl Configuration {
         let master = env.get_field(driver, jni_str!("master"), jni_sig!("Ljava/lang/String;"))?;
         let master = java::read_string(env, master.into_object()?)?;
 
-        // Jars of Mesos before 0.22, 0.15 and 1.9 do not have these.
+        // These fields were added in Mesos 0.22, 0.15 and 1.9, so older jars lack them.
         let field = env.get_field(driver, jni_str!("implicitAcknowledgements"), jni_sig!("Z"));
         let implicit_acknowledgements = if_present(field)?.map_or(Ok(true), |value| value.into_bool())?;
         let field =
@@ -45,37 +46,40 @@ impl Configuration {
         let roles = if_present(field)?.map_or(Ok(JObject::null()), |roles| roles.into_object())?;
         let suppressed_roles = if roles.is_null() { vec![] } else { java::read_strings(env, &roles)? };
 
-        let framework = complete(framework);
+        let framework = with_defaults(framework);
         Ok(Configuration { framework, master, implicit_acknowledgements, credential, suppressed_roles })
     }
 
-    /// The masters to follow, or why the text names none.
-    pub(super) fn masters(&self) -> std::result::Result<Masters, String> {
-        let failed = |why: String| format!("Failed to create a master detector for '{}': {why}", self.master);
+    /// Parses the master address. The error is the message for the `error` callback.
+    pub(super) fn masters(&self) -> std::result::Result<Masters, ConnectError> {
         let master = self.master.trim();
         if master == "local" {
-            return Err(failed("start a cluster with `mesos local`, and name it: 127.0.0.1:5050".to_owned()));
+            return Err(ConnectError::LocalMaster { master: self.master.clone() });
         }
         // Marathon may be configured with a URL.
         let address = master.strip_prefix("http://").or_else(|| master.strip_prefix("https://"));
         let master = address.map_or(master, |address| address.trim_end_matches('/'));
-        master.parse::<Masters>().map_err(|error| failed(error.to_string()))
+        master
+            .parse::<Masters>()
+            .map_err(|source| ConnectError::InvalidMaster { master: self.master.clone(), source })
     }
 
-    pub(super) fn options(&self) -> std::result::Result<SchedulerOptions, String> {
+    pub(super) fn options(&self) -> std::result::Result<SchedulerOptions, ConnectError> {
         let mut options = SchedulerOptions {
-            // The thread of the callbacks does that: a method of the program has not returned when the actor's has.
+            // The callback thread acknowledges instead, because the actor's handler returns before the Java
+            // callback does.
             implicit_acknowledgements: false,
             suppressed_roles: self.suppressed_roles.clone(),
             ..SchedulerOptions::default()
         };
         if let Ok(backoff) = std::env::var(BACKOFF) {
-            options.registration_backoff = api::duration::parse(&backoff)
-                .map_err(|_| format!("{BACKOFF} is `{backoff}`; it must be a duration such as `2secs`"))?;
+            options.registration_backoff = mesos_api::duration::parse(&backoff)
+                .map_err(|_| ConnectError::InvalidBackoff { variable: BACKOFF, backoff: backoff.clone() })?;
         }
         if let Some(Credential { principal, secret }) = &self.credential {
             let secret = secret.as_deref().filter(|secret| !secret.is_empty());
-            let secret = secret.ok_or_else(|| format!("the credential of `{principal}` has no secret"))?;
+            let secret =
+                secret.ok_or_else(|| ConnectError::MissingSecret { principal: principal.clone() })?;
             options.account = Some(Account::new(principal, secret));
         }
         Ok(options)
@@ -91,10 +95,10 @@ fn if_present<T>(field: std::result::Result<T, JavaError>) -> Result<Option<T>> 
     }
 }
 
-/// An empty user means the one of this program, and an empty host name that of this machine.
-pub(super) fn complete(mut framework: FrameworkInfo) -> FrameworkInfo {
+/// Defaults an empty user to the current user, and an empty hostname to the local hostname.
+pub(super) fn with_defaults(mut framework: FrameworkInfo) -> FrameworkInfo {
     if framework.user.is_empty() {
-        framework.user = frameworks::user();
+        framework.user = mesos_driver::user();
     }
     if framework.hostname().is_empty() {
         framework.hostname = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
@@ -127,7 +131,7 @@ mod tests {
             assert_eq!(of(text).masters().unwrap().to_string(), masters);
         }
         for text in ["", "local", "file://relative"] {
-            let why = of(text).masters().unwrap_err();
+            let why = of(text).masters().unwrap_err().to_string();
             assert!(why.starts_with(&format!("Failed to create a master detector for '{text}': ")), "{why}");
         }
     }
@@ -136,7 +140,7 @@ mod tests {
     fn a_credential_needs_a_secret() {
         let mut configuration = of("m1");
         configuration.credential = Some(Credential { principal: "p".into(), secret: None });
-        assert_eq!(configuration.options().unwrap_err(), "the credential of `p` has no secret");
+        assert!(configuration.options().unwrap_err().to_string().contains("`p`"));
         configuration.credential = Some(Credential { principal: "p".into(), secret: Some("s".into()) });
         assert_eq!(configuration.options().unwrap().account, Some(Account::new("p", "s")));
     }

@@ -1,17 +1,17 @@
-//! The half of a Java scheduler that runs on the driver's actor: it queues what happens.
+//! The actor side of a Java scheduler: queues events for the callback thread.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::v1::{AgentId, ExecutorId, FrameworkId, MasterInfo, Offer, OfferId, TaskStatus};
-use frameworks::driver::{Scheduler, SchedulerCalls};
+use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, MasterInfo, Offer, OfferId, TaskStatus};
+use mesos_driver::{Scheduler, SchedulerCalls};
 
 use crate::lifecycle::Lifecycle;
 
-/// The most callbacks that wait before messages that may be lost are dropped. The agent repeats status updates.
+/// The queue length at which best-effort messages are dropped. Agents retry unacknowledged status updates.
 const MAX_WAITING: usize = 100_000;
 
-/// A call of `org.apache.mesos.Scheduler`.
+/// A pending `org.apache.mesos.Scheduler` callback.
 pub(super) enum Callback {
     Registered(FrameworkId, MasterInfo),
     Reregistered(MasterInfo),
@@ -29,7 +29,7 @@ type Calls<'a> = SchedulerCalls<'a, Forward>;
 pub(super) struct Forward(pub(super) Arc<Lifecycle<Callback>>);
 
 impl Forward {
-    /// Queues a callback whose message may be lost, unless the program is far behind.
+    /// Queues a best-effort callback, or drops it if the queue is full.
     fn push_if_possible(&self, callback: Callback) {
         if self.0.n_waiting() < MAX_WAITING {
             self.0.push(callback);

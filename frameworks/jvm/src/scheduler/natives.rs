@@ -1,20 +1,22 @@
 //! The native methods of `MesosSchedulerDriver`.
 
-use api::v1::offer::Operation;
-use api::v1::scheduler::OfferConstraints;
-use api::v1::{AgentId, ExecutorId, Filters, FrameworkInfo, OfferId, Request, TaskId, TaskInfo, TaskStatus};
-use frameworks::driver::SchedulerCalls;
 use jni::objects::{JByteArray, JObject};
 use jni::{Env, EnvUnowned, sys};
+use mesos_api::v1::offer::Operation;
+use mesos_api::v1::scheduler::OfferConstraints;
+use mesos_api::v1::{
+    AgentId, ExecutorId, Filters, FrameworkInfo, OfferId, Request, TaskId, TaskInfo, TaskStatus,
+};
+use mesos_driver::SchedulerCalls;
 
-use super::configuration::complete;
+use super::configuration::with_defaults;
 use super::forward::Forward;
 use super::{DRIVERS, Driver};
 use crate::java::{Error, Result, Throw, natives, read, read_all, read_bytes, read_strings};
 use crate::lifecycle::Status;
 use crate::log;
 
-/// The constructor calls this at its end.
+/// Called at the end of the Java constructor.
 #[unsafe(export_name = "Java_org_apache_mesos_MesosSchedulerDriver_initialize")]
 extern "system" fn initialize<'l>(mut env: EnvUnowned<'l>, this: JObject<'l>) {
     env.with_env(|env| {
@@ -25,13 +27,13 @@ extern "system" fn initialize<'l>(mut env: EnvUnowned<'l>, this: JObject<'l>) {
     .resolve::<Throw>()
 }
 
-/// The JVM calls this when nothing refers to the object, also if its constructor has failed.
+/// The Java finalizer. Also runs if the constructor threw.
 #[unsafe(export_name = "Java_org_apache_mesos_MesosSchedulerDriver_finalize")]
 extern "system" fn finalize<'l>(mut env: EnvUnowned<'l>, this: JObject<'l>) {
     env.with_env(|env| DRIVERS.detach(env, &this).map(drop)).resolve::<Throw>()
 }
 
-/// Makes a call if the driver runs. Otherwise nothing happens, and the program sees the status.
+/// Queues a call if the driver is running, and returns the driver's status either way.
 fn call(
     env: &mut Env<'_>,
     this: &JObject<'_>,
@@ -47,8 +49,8 @@ fn update_framework(
     suppressed_roles: &JObject<'_>,
     constraints: Option<OfferConstraints>,
 ) -> Result<Status> {
-    // The same user and host name as in its registration.
-    let framework: FrameworkInfo = complete(read(env, framework)?);
+    // Apply the same user and hostname defaults as at registration.
+    let framework: FrameworkInfo = with_defaults(read(env, framework)?);
     let suppressed_roles = read_strings(env, suppressed_roles)?;
     let Some(driver) = DRIVERS.get(env, this)? else { return Ok(Status::NotStarted) };
     let lifecycle = driver.core.lifecycle.clone();
@@ -106,7 +108,7 @@ natives! {
         let (offers, operations): (_, Vec<Operation>) = (read_all(env, &offers)?, read_all(env, &operations)?);
         let filters: Filters = read(env, &filters)?;
         if operations.iter().any(|operation| operation.id.is_some()) {
-            let why = "an operation has an id, but a driver gets no feedback of operations; leave the id out";
+            let why = "an operation has an id, but a driver does not support operation feedback; omit the id";
             return Err(Error::Argument(why.to_owned()));
         }
         call(env, &this, move |calls| calls.accept(offers, operations, Some(filters)))
@@ -132,7 +134,7 @@ natives! {
         env, this, roles: JObject<'l>
     ) {
         let roles = read_strings(env, &roles)?;
-        // No roles would stand for all.
+        // An empty list would mean all roles.
         call(env, &this, move |calls| if !roles.is_empty() { calls.revive(roles) })
     }
 

@@ -1,17 +1,17 @@
-//! The half of a Java scheduler that runs on the thread of the callbacks: it calls `org.apache.mesos.Scheduler`.
+//! The callback-thread side of a Java scheduler: invokes `org.apache.mesos.Scheduler`.
 
 use std::sync::Arc;
 
-use api::v1::{AgentId, ExecutorId, FrameworkId, MasterInfo, Offer, OfferId, TaskStatus};
 use jni::objects::JValue;
 use jni::{Env, jni_sig, jni_str};
+use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, MasterInfo, Offer, OfferId, TaskStatus};
 
 use super::forward::Callback;
 use super::{Core, call};
-use crate::callbacks::{Program, Receiver};
+use crate::callbacks::{CallbackHandler, CallbackTarget};
 use crate::java::{MessageClass, Result};
 
-/// The classes of the messages that a scheduler gets.
+/// The Java classes of the protobuf messages passed to a scheduler.
 pub(super) struct Classes {
     framework_id: MessageClass<FrameworkId>,
     master_info: MessageClass<MasterInfo>,
@@ -36,15 +36,15 @@ impl Classes {
     }
 }
 
-/// A program that implements `org.apache.mesos.Scheduler`.
+/// A Java object that implements `org.apache.mesos.Scheduler`.
 pub(super) struct JavaScheduler {
-    pub(super) scheduler: Receiver,
+    pub(super) scheduler: CallbackTarget,
     pub(super) classes: Arc<Classes>,
-    /// Acknowledges each status update when the scheduler has returned.
+    /// Set for implicit acknowledgements: each status update is acknowledged after `statusUpdate` returns.
     pub(super) acknowledger: Option<Arc<Core>>,
 }
 
-impl Program for JavaScheduler {
+impl CallbackHandler for JavaScheduler {
     type Callback = Callback;
 
     fn call(&self, env: &mut Env<'_>, callback: Callback) -> Result<()> {

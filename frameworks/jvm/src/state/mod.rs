@@ -1,6 +1,7 @@
-//! `org.apache.mesos.state`: variables of a framework in ZooKeeper.
+//! `org.apache.mesos.state`: framework state stored in ZooKeeper.
 //!
-//! Every method of `AbstractState` returns a `java.util.concurrent.Future`, whose methods call this library with a number.
+//! Every method of `AbstractState` returns a `java.util.concurrent.Future`, whose methods call this library
+//! with a handle.
 
 mod natives;
 mod pending;
@@ -10,23 +11,23 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
-use frameworks::state::{StateError, Variable, ZooKeeperState};
 use jni::jni_str;
+use mesos_driver::state::{StateError, Variable, ZooKeeperState};
+use pending::{PendingRequest, StateResponse};
 
-use crate::handles::{Handles, Table};
+use crate::handles::{HandleTable, Handles};
 use crate::java::{Error, Result};
-use pending::{Answer, Pending};
 
-/// A silent session would need pings. After this time without a request it ends.
-const IDLE: Duration = Duration::from_secs(1);
+/// The ZooKeeper session is closed after this idle time, because keeping it open would require pings.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 static STATES: Handles<State> = Handles::new(jni_str!("__state"));
 static VARIABLES: Handles<Variable> = Handles::new(jni_str!("__variable"));
-static FUTURES: Table<Pending> = Table::new();
+static FUTURES: HandleTable<PendingRequest> = HandleTable::new();
 
 type Request = Box<dyn FnOnce(&mut ZooKeeperState) + Send>;
 
-/// The native half of a `ZooKeeperState`. Its thread makes one request after the other.
+/// The native peer of a `ZooKeeperState`. Its worker thread executes requests sequentially.
 struct State(Sender<Request>);
 
 impl State {
@@ -36,19 +37,23 @@ impl State {
         Ok(State(requests))
     }
 
-    /// Queues a request. Returns the number of its future.
-    fn ask(
+    /// Queues a request and returns the handle of its future.
+    fn submit(
         &self,
-        request: impl FnOnce(&mut ZooKeeperState) -> std::result::Result<Answer, StateError> + Send + 'static,
+        request: impl FnOnce(&mut ZooKeeperState) -> std::result::Result<StateResponse, StateError>
+        + Send
+        + 'static,
     ) -> Result<i64> {
-        let pending = Arc::new(Pending::default());
+        let pending = Arc::new(PendingRequest::default());
         let settled = pending.clone();
         let request = move |state: &mut ZooKeeperState| {
             if !settled.is_cancelled() {
-                settled.settle(request(state).map_err(|error| crate::causes(&error)));
+                settled.settle(request(state));
             }
         };
-        self.0.send(Box::new(request)).map_err(|_| Error::State("the thread of this state has ended"))?;
+        self.0
+            .send(Box::new(request))
+            .map_err(|_| Error::State("the worker thread of this state has exited"))?;
         Ok(FUTURES.add(pending))
     }
 }
@@ -58,7 +63,7 @@ fn serve(mut state: ZooKeeperState, requests: &Receiver<Request>) {
         let mut next = Some(request);
         while let Some(request) = next.take() {
             request(&mut state);
-            next = requests.recv_timeout(IDLE).ok();
+            next = requests.recv_timeout(IDLE_TIMEOUT).ok();
         }
         state.disconnect();
     }

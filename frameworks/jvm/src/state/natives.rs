@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use frameworks::state::{Variable, ZooKeeperState};
 use jni::objects::{JByteArray, JObject, JValue};
 use jni::{Env, EnvUnowned, jni_sig, jni_str, sys};
+use mesos_driver::state::{Variable, ZooKeeperState};
 
-use super::pending::{Answer, Pending};
+use super::pending::{PendingRequest, StateResponse};
 use super::{FUTURES, STATES, State, VARIABLES};
 use crate::java::{Error, Result, Throw, read_bytes, read_string};
 
@@ -22,19 +22,19 @@ fn duration(env: &mut Env<'_>, amount: i64, unit: &JObject<'_>) -> Result<Durati
     Ok(Duration::from_millis(u64::try_from(millis.into_long()?).unwrap_or(0)))
 }
 
-/// Makes the result of a future.
-fn write<'l>(env: &mut Env<'l>, answer: Answer) -> Result<JObject<'l>> {
+/// Converts the result of a future to a Java object.
+fn write<'l>(env: &mut Env<'l>, answer: StateResponse) -> Result<JObject<'l>> {
     match answer {
-        Answer::Variable(None) => Ok(JObject::null()),
-        Answer::Variable(Some(variable)) => write_variable(env, variable),
-        Answer::Expunged(is_gone) => {
+        StateResponse::Variable(None) => Ok(JObject::null()),
+        StateResponse::Variable(Some(variable)) => write_variable(env, variable),
+        StateResponse::Expunged(is_gone) => {
             let class = env.find_class(jni_str!("java/lang/Boolean"))?;
             let signature = jni_sig!("(Z)Ljava/lang/Boolean;");
             let value =
                 env.call_static_method(&class, jni_str!("valueOf"), signature, &[JValue::Bool(is_gone)])?;
             Ok(value.into_object()?)
         }
-        Answer::Names(names) => {
+        StateResponse::Names(names) => {
             let class = env.find_class(jni_str!("java/util/ArrayList"))?;
             let list = env.new_object(&class, jni_sig!("()V"), &[])?;
             for name in names {
@@ -61,7 +61,7 @@ fn write_variable<'l>(env: &mut Env<'l>, variable: Variable) -> Result<JObject<'
     Ok(object)
 }
 
-/// Defines native methods, each with the name that the JVM looks for.
+/// Defines JNI methods, each exported under its JNI symbol.
 macro_rules! methods {
     ($($symbol:literal $name:ident($env:ident, $this:ident $(, $argument:ident: $type:ty)*) -> $result:ty $body:block)*) => {$(
         #[unsafe(export_name = $symbol)]
@@ -98,21 +98,21 @@ methods! {
 
     "Java_org_apache_mesos_state_AbstractState__1_1fetch" fetch(env, this, name: JObject<'l>) -> sys::jlong {
         let name = read_string(env, name)?;
-        state(env, &this)?.ask(move |state| state.fetch(&name).map(|variable| Answer::Variable(Some(variable))))
+        state(env, &this)?.submit(move |state| state.fetch(&name).map(|variable| StateResponse::Variable(Some(variable))))
     }
 
     "Java_org_apache_mesos_state_AbstractState__1_1store" store(env, this, variable: JObject<'l>) -> sys::jlong {
         let variable = read_variable(env, &variable)?;
-        state(env, &this)?.ask(move |state| state.store(&variable).map(Answer::Variable))
+        state(env, &this)?.submit(move |state| state.store(&variable).map(StateResponse::Variable))
     }
 
     "Java_org_apache_mesos_state_AbstractState__1_1expunge" expunge(env, this, variable: JObject<'l>) -> sys::jlong {
         let variable = read_variable(env, &variable)?;
-        state(env, &this)?.ask(move |state| state.expunge(&variable).map(Answer::Expunged))
+        state(env, &this)?.submit(move |state| state.expunge(&variable).map(StateResponse::Expunged))
     }
 
     "Java_org_apache_mesos_state_AbstractState__1_1names" names(env, this) -> sys::jlong {
-        state(env, &this)?.ask(|state| state.names().map(Answer::Names))
+        state(env, &this)?.submit(|state| state.names().map(StateResponse::Names))
     }
 
     "Java_org_apache_mesos_state_Variable_value" value(env, this) -> JByteArray<'l> {
@@ -157,11 +157,11 @@ fn read_variable(env: &mut Env<'_>, object: &JObject<'_>) -> Result<Variable> {
     VARIABLES.get(env, object)?.map(|variable| (*variable).clone()).ok_or(FAILED)
 }
 
-/// Defines native methods that all four kinds of futures have, each under a name of its own. `AbstractState` passes the number of the
-/// future. The classes of futures, which jars use since Mesos 0.22.1, have it in a field.
-macro_rules! of_futures {
+/// Defines the JNI methods shared by the four future types, under one symbol per type. `AbstractState` passes
+/// the future's handle as an argument. The future classes, used since Mesos 0.22.1, store it in a field.
+macro_rules! future_methods {
     ($($function:ident $arguments:tt -> $result:ty: $($symbol:literal)*;)*) => {
-        $($(of_futures! { $symbol $function $arguments $result })*)*
+        $($(future_methods! { $symbol $function $arguments $result })*)*
     };
     ($symbol:literal $function:ident (number $(, $argument:ident: $type:ty)*) $result:ty) => {
         const _: () = {
@@ -189,7 +189,7 @@ macro_rules! of_futures {
     };
 }
 
-of_futures! {
+future_methods! {
     cancel(number) -> sys::jboolean:
         "Java_org_apache_mesos_state_AbstractState__1_1fetch_1cancel"
         "Java_org_apache_mesos_state_AbstractState__1_1store_1cancel"
@@ -252,7 +252,7 @@ of_futures! {
         "Java_org_apache_mesos_state_AbstractState_00024NamesFuture_finalize";
 }
 
-fn future(handle: i64) -> Result<Arc<Pending>> {
+fn future(handle: i64) -> Result<Arc<PendingRequest>> {
     FUTURES.get(handle).ok_or(FAILED)
 }
 

@@ -1,15 +1,16 @@
-//! The answer to a request, for which Java may wait.
+//! The native side of a `java.util.concurrent.Future` for a state request.
 
 use std::time::Duration;
 
-use frameworks::state::Variable;
+use mesos_api::error::with_causes;
+use mesos_driver::state::{StateError, Variable};
 use parking_lot::{Condvar, Mutex};
 
 use crate::java::{Error, Result};
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Answer {
-    /// `None` if it was not stored.
+pub(super) enum StateResponse {
+    /// `None` if the store failed because of a version conflict.
     Variable(Option<Variable>),
     Expunged(bool),
     Names(Vec<String>),
@@ -20,23 +21,23 @@ enum Outcome {
     #[default]
     Waiting,
     Cancelled,
-    Settled(std::result::Result<Answer, String>),
+    Settled(std::result::Result<StateResponse, StateError>),
 }
 
 #[derive(Default)]
-pub(super) struct Pending {
+pub(super) struct PendingRequest {
     outcome: Mutex<Outcome>,
     changed: Condvar,
 }
 
-impl Pending {
-    pub(super) fn settle(&self, answer: std::result::Result<Answer, String>) {
-        self.end(Outcome::Settled(answer));
+impl PendingRequest {
+    pub(super) fn settle(&self, answer: std::result::Result<StateResponse, StateError>) {
+        self.finish(Outcome::Settled(answer));
     }
 
-    /// False if the answer is there already.
+    /// Returns false if the request has already completed or been cancelled.
     pub(super) fn cancel(&self) -> bool {
-        self.end(Outcome::Cancelled)
+        self.finish(Outcome::Cancelled)
     }
 
     pub(super) fn is_cancelled(&self) -> bool {
@@ -47,23 +48,23 @@ impl Pending {
         !matches!(*self.outcome.lock(), Outcome::Waiting)
     }
 
-    /// Blocks, for `most` at most.
-    pub(super) fn wait(&self, most: Option<Duration>) -> Result<Answer> {
+    /// Blocks until the request completes, or until `timeout` expires.
+    pub(super) fn wait(&self, timeout: Option<Duration>) -> Result<StateResponse> {
         let mut outcome = self.outcome.lock();
         let is_waiting = |outcome: &mut Outcome| matches!(outcome, Outcome::Waiting);
-        match most {
-            Some(most) => drop(self.changed.wait_while_for(&mut outcome, is_waiting, most)),
+        match timeout {
+            Some(timeout) => drop(self.changed.wait_while_for(&mut outcome, is_waiting, timeout)),
             None => self.changed.wait_while(&mut outcome, is_waiting),
         }
         match &*outcome {
             Outcome::Waiting => Err(Error::Timeout),
             Outcome::Cancelled => Err(Error::Cancelled),
             Outcome::Settled(Ok(answer)) => Ok(answer.clone()),
-            Outcome::Settled(Err(why)) => Err(Error::Execution(why.clone())),
+            Outcome::Settled(Err(error)) => Err(Error::Execution(with_causes(error))),
         }
     }
 
-    fn end(&self, end: Outcome) -> bool {
+    fn finish(&self, end: Outcome) -> bool {
         let mut outcome = self.outcome.lock();
         let is_waiting = matches!(*outcome, Outcome::Waiting);
         if is_waiting {
@@ -79,21 +80,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_given_once() {
-        let pending = Pending::default();
+    fn a_request_completes_once() {
+        let pending = PendingRequest::default();
         assert!(matches!(pending.wait(Some(Duration::ZERO)), Err(Error::Timeout)));
         assert!(!pending.is_done());
-        pending.settle(Ok(Answer::Expunged(true)));
+        pending.settle(Ok(StateResponse::Expunged(true)));
         assert!(!pending.cancel() && pending.is_done() && !pending.is_cancelled());
-        pending.settle(Err("later".to_owned()));
-        assert_eq!(pending.wait(None).unwrap(), Answer::Expunged(true));
+        pending.settle(Err(StateError::Name("later".to_owned())));
+        assert_eq!(pending.wait(None).unwrap(), StateResponse::Expunged(true));
     }
 
     #[test]
-    fn a_cancelled_request_has_no_answer() {
-        let pending = Pending::default();
+    fn a_cancelled_request_has_no_result() {
+        let pending = PendingRequest::default();
         assert!(pending.cancel() && !pending.cancel());
-        pending.settle(Ok(Answer::Expunged(true)));
+        pending.settle(Ok(StateResponse::Expunged(true)));
         assert!(matches!(pending.wait(None), Err(Error::Cancelled)));
     }
 }

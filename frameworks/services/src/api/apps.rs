@@ -1,30 +1,31 @@
-//! `/v2/apps`.
+//! Handlers for `/v2/apps`.
 
 use std::collections::BTreeMap;
 
-use api::store::Size;
 use libprocess::http::Method;
+use mesos_api::store::Size;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
-use super::shapes::{self, Embedded};
-use super::{Answered, Call, Failure, created, created_by_change, deployed, id_in, labels, ok};
+use super::render::{self, Embedded};
+use super::{ApiError, ApiResult, Call, created, created_by_change, deployed, id_in, labels, ok};
+use crate::core::{Group, ManagedService, Request, StartedDeployment, Timestamp};
+use crate::definition;
+use crate::definition::{App, Invalid, PathId, RequestBudget, Service, length_of};
 use crate::host::{FULL, Hosted as _};
-use crate::services::core::{Group, Managed, Moment, Request, Started};
-use crate::services::definition::{self, App, Invalid, PathId, RequestBudget, Service, length_of};
 
-/// A list whose items are made while it is written. As values, ten thousand apps would take a hundred megabytes.
-pub(super) struct OneByOne<I>(pub(super) I);
+/// Serializes a sequence lazily. As `Value`s, 10,000 apps would take 100 MB.
+pub(super) struct LazySeq<I>(pub(super) I);
 
-impl<I: Iterator<Item = Value> + Clone> Serialize for OneByOne<I> {
+impl<I: Iterator<Item = Value> + Clone> Serialize for LazySeq<I> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.0.clone())
     }
 }
 
 impl Call<'_, '_> {
-    /// Paths are matched by their last parts, because an id has any number of them.
-    pub(super) fn apps(&mut self, path: &[&str]) -> Answered {
+    /// Routes by the trailing path segments, because an app ID can have any number of segments.
+    pub(super) fn apps(&mut self, path: &[&str]) -> ApiResult {
         match (path, &self.request.method) {
             ([], &Method::GET) => self.list_apps(),
             ([], &Method::POST) => {
@@ -34,8 +35,9 @@ impl Call<'_, '_> {
             ([], &Method::PUT | &Method::PATCH) => self.change_several(),
             ([id @ .., "restart"], &Method::POST) => self.restart(&path_id(id)?),
             ([id @ .., "versions"], &Method::GET) => {
-                let versions = self.app(&path_id(id)?)?.0.versions.keys().rev().collect::<Vec<_>>();
-                ok(&json!({"versions": versions}))
+                let versions =
+                    self.app(&path_id(id)?)?.0.versions.keys().rev().map(ToString::to_string).collect();
+                ok(&crate::responses::Versions { versions })
             }
             ([id @ .., "versions", version], &Method::GET) => {
                 let id = path_id(id)?;
@@ -44,7 +46,7 @@ impl Call<'_, '_> {
             }
             ([id @ .., "tasks"], _) if !id.is_empty() => self.tasks_of(&path_id(id)?, None),
             ([id @ .., "tasks", task], _) if !id.is_empty() => {
-                // Some clients derive the app from the id of the task, and get it wrong.
+                // Some clients derive the app ID from the task ID and get it wrong.
                 let owner = self.marathon.services.instance(task).map(|(owner, _)| owner.clone());
                 let id = owner.map_or_else(|| path_id(id), Ok)?;
                 self.tasks_of(&id, Some(task))
@@ -54,7 +56,7 @@ impl Call<'_, '_> {
                 let embedded = Embedded::read(&self.request.query_string).with(&["tasks", "lastTaskFailure"]);
                 let (managed, app) = self.app(&id)?;
                 ok(
-                    &json!({"app": shapes::app(&self.marathon.services, &id, managed, app, &embedded, self.now)}),
+                    &json!({"app": render::app(&self.marathon.services, &id, managed, app, &embedded, self.now)}),
                 )
             }
             (id, &Method::PUT | &Method::PATCH) => self.change(&path_id(id)?),
@@ -64,43 +66,43 @@ impl Call<'_, '_> {
                 let started = self.update_services([(id, None)].into())?;
                 deployed(&started)
             }
-            _ => self.other_method(),
+            _ => self.method_not_allowed(),
         }
     }
 
-    pub(super) fn app(&self, id: &PathId) -> Result<(&Managed, &App), Failure> {
+    pub(super) fn app(&self, id: &PathId) -> Result<(&ManagedService, &App), ApiError> {
         let managed = self.marathon.services.all.get(id);
         let found = managed.and_then(|managed| Some((managed, managed.app()?)));
-        found.ok_or_else(|| Failure::no_app(id.as_str()))
+        found.ok_or_else(|| ApiError::no_app(id.as_str()))
     }
 
     pub(super) fn exists(&self, id: &PathId) -> bool {
-        self.marathon.services.all.get(id).is_some_and(|managed| !managed.is_leaving)
+        self.marathon.services.all.get(id).is_some_and(|managed| !managed.is_being_deleted)
     }
 
     pub(super) fn update_services(
         &mut self,
         services: BTreeMap<PathId, Option<Service>>,
-    ) -> Result<Started, Failure> {
+    ) -> Result<StartedDeployment, ApiError> {
         self.update(Request { services, ..Request::default() })
     }
 
-    /// Whether the client may make a change, and the store has room for it.
-    pub(super) fn check(&mut self, request: &Request) -> Result<(), Failure> {
-        // Force cancels whole deployments, also for their other services.
+    /// Checks that the client is authorized for a change and that the store has room for it.
+    pub(super) fn check(&mut self, request: &Request) -> Result<(), ApiError> {
+        // `force` cancels whole deployments, including their other services.
         let deployments = self.marathon.services.deployments.iter();
         let cancelled =
             deployments.filter(|it| request.force && request.services.keys().any(|id| it.affects(id)));
         for id in request.groups.keys().chain(cancelled.flat_map(|it| it.before.keys())) {
             self.check_change(id)?;
         }
-        // The settings of a group decide the role and the start of every service in it.
+        // A group's settings determine the role and the start order of every service in it.
         let services = &self.marathon.services;
         let effect = |group: Option<&Group>| {
             group.map_or((false, Vec::new()), |it| (it.enforce_role, it.dependencies.clone()))
         };
         for (id, new) in &request.groups {
-            if self.rights.are_limited() && effect(new.as_ref()) != effect(services.groups.get(id)) {
+            if self.permissions.are_limited() && effect(new.as_ref()) != effect(services.groups.get(id)) {
                 services.within(id).try_for_each(|(_, managed)| self.check_users(managed.service()))?;
             }
         }
@@ -110,19 +112,23 @@ impl Call<'_, '_> {
             let Some(service) = service else { continue };
             self.check_users(service)?;
             let length = length_of(service);
-            // A large change is written beside the old entries at first, and its deployment keeps the old definitions.
+            // A large change is staged next to the old entries, and its deployment keeps the old definitions.
             let old =
                 self.marathon.services.all.get(id).map_or(0, |it| length_of(it) + length_of(&**it.service()));
             needed = Size { entries: needed.entries + 1, bytes: needed.bytes + (length + old) as u64 };
         }
-        if needed.entries > 0 && !self.marathon.unstored().has_room_for(needed) {
-            return Err(Failure::new(507, FULL));
+        if needed.entries > 0 && !self.marathon.pending_writes().has_room_for(needed) {
+            return Err(ApiError::new(507, FULL));
         }
         Ok(())
     }
 
-    /// Refuses a rollback that would delete data. Its client names a version or a deployment, and may not know of the volumes.
-    pub(super) fn check_rollback(&self, services: &BTreeMap<PathId, Option<Service>>) -> Result<(), Failure> {
+    /// Rejects a rollback that would delete persistent volumes. The client only names a version or a
+    /// deployment, and may not know about the volumes.
+    pub(super) fn check_rollback(
+        &self,
+        services: &BTreeMap<PathId, Option<Service>>,
+    ) -> Result<(), ApiError> {
         let has_data = |id: &PathId| {
             let mut instances =
                 self.marathon.services.all.get(id).into_iter().flat_map(|it| it.instances.values());
@@ -134,11 +140,11 @@ impl Call<'_, '_> {
         let why = format!(
             "The rollback would delete {id} with the data in its persistent volumes. If you want that, delete {id} first."
         );
-        Err(Failure::new(409, why))
+        Err(ApiError::new(409, why))
     }
 
-    /// Replaces definitions, as a deployment.
-    pub(super) fn update(&mut self, request: Request) -> Result<Started, Failure> {
+    /// Starts a deployment that applies `request`.
+    pub(super) fn update(&mut self, request: Request) -> Result<StartedDeployment, ApiError> {
         let request = Request { force: request.force || self.has("force"), ..request };
         self.check(&request)?;
         let id = self.calls.uuid().to_string();
@@ -152,12 +158,12 @@ impl Call<'_, '_> {
         };
         let started = self.marathon.services.update(request, id, self.now)?;
         if let Some(event) = event {
-            self.marathon.when_stored(move |marathon, _| marathon.tell(&event));
+            self.marathon.publish_when_stored(event);
         }
         Ok(started)
     }
 
-    /// An event that tells who has changed something.
+    /// Builds an API event with the request's URI and client IP.
     pub(super) fn event(&self, kind: &str) -> Value {
         let uri = self.request.path.split_once("/v2/").map_or("", |(_, rest)| rest);
         json!({
@@ -166,11 +172,11 @@ impl Call<'_, '_> {
         })
     }
 
-    fn list_apps(&self) -> Answered {
+    fn list_apps(&self) -> ApiResult {
         let query = &self.request.query;
         let embedded = Embedded::read(&self.request.query_string);
         let selector = query.get("label").map(|text| labels::Selector::parse(text)).transpose();
-        let selector = selector.map_err(|error| Failure::new(400, error.to_string()))?;
+        let selector = selector.map_err(|error| ApiError::new(400, error.to_string()))?;
         let mut apps = Vec::new();
         for (id, managed) in &self.marathon.services.all {
             let Some(app) = managed.app() else { continue };
@@ -184,21 +190,21 @@ impl Call<'_, '_> {
             }
         }
         let shown = apps.iter().map(|(id, managed, app)| {
-            shapes::app(&self.marathon.services, id, managed, app, &embedded, self.now)
+            render::app(&self.marathon.services, id, managed, app, &embedded, self.now)
         });
-        ok(&BTreeMap::from([("apps", OneByOne(shown))]))
+        ok(&BTreeMap::from([("apps", LazySeq(shown))]))
     }
 
-    fn create(&mut self, definition: Map<String, Value>, group: &PathId) -> Answered {
+    fn create(&mut self, definition: Map<String, Value>, group: &PathId) -> ApiResult {
         self.check_change(&id_in(&definition, group)?)?;
         let (id, app) = definition::read(definition, group)?;
         if self.exists(&id) {
-            return Err(Failure::new(409, format!("An app with id [{id}] already exists.")));
+            return Err(ApiError::already_exists(format!("An app with id [{id}] already exists.")));
         }
         let started = self.update_services([(id.clone(), Some(Service::App(Box::new(app))))].into())?;
         let (managed, app) = self.app(&id)?;
         let embedded = Embedded::default().with(&["tasks"]);
-        let body = shapes::app(&self.marathon.services, &id, managed, app, &embedded, self.now);
+        let body = render::app(&self.marathon.services, &id, managed, app, &embedded, self.now);
         if self.request.method == Method::PUT {
             created_by_change(&started, body)
         } else {
@@ -206,8 +212,8 @@ impl Call<'_, '_> {
         }
     }
 
-    /// Changes an app, or creates it. Fields that are not named stay as they are, unless `partialUpdate=false`.
-    fn change(&mut self, id: &PathId) -> Answered {
+    /// Updates or creates an app. Omitted fields keep their values unless `partialUpdate=false`.
+    fn change(&mut self, id: &PathId) -> ApiResult {
         self.check_change(id)?;
         let mut definition = self.object()?;
         let is_same = |base: PathId| id_in(&definition, &base).is_ok_and(|named| named == *id);
@@ -222,7 +228,7 @@ impl Call<'_, '_> {
         definition.insert("id".to_owned(), id.as_str().into());
         if self.app(id).is_err() {
             if self.request.method == Method::PATCH {
-                return Err(Failure::no_app(id.as_str()));
+                return Err(ApiError::no_app(id.as_str()));
             }
             return self.create(definition, &PathId::root());
         }
@@ -231,13 +237,13 @@ impl Call<'_, '_> {
         deployed(&started)
     }
 
-    /// The definition after a change.
+    /// Returns the definition that results from an update.
     fn changed(
         &self,
         id: &PathId,
         mut definition: Map<String, Value>,
         budget: &mut RequestBudget,
-    ) -> Result<Service, Failure> {
+    ) -> Result<Service, ApiError> {
         if let Some(version) = definition.get("version").and_then(Value::as_str)
             && definition.keys().all(|key| key == "version" || key == "id")
         {
@@ -253,14 +259,14 @@ impl Call<'_, '_> {
         Ok(Service::App(Box::new(definition::read_within(definition, &PathId::root(), budget)?.1)))
     }
 
-    fn change_several(&mut self) -> Answered {
+    fn change_several(&mut self) -> ApiResult {
         let (mut changes, mut budget) = (BTreeMap::new(), RequestBudget::default());
         for (n, definition) in self.list()?.into_iter().enumerate() {
             let within = |invalid: Invalid| invalid.within(&format!("/{n}"));
             let id = id_in(&definition, &PathId::root()).map_err(within)?;
             self.check_change(&id)?;
             if changes.contains_key(&id) {
-                return Err(within(Invalid::value("/id", format!("`{id}` is there twice"))).into());
+                return Err(within(Invalid::value("/id", format!("`{id}` is listed twice"))).into());
             }
             if self.request.method == Method::PATCH {
                 self.app(&id)?;
@@ -274,23 +280,23 @@ impl Call<'_, '_> {
         deployed(&started)
     }
 
-    fn restart(&mut self, id: &PathId) -> Answered {
+    fn restart(&mut self, id: &PathId) -> ApiResult {
         let service = Service::clone(self.app(id)?.0.service());
         let services = [(id.clone(), Some(service))].into();
         let started = self.update(Request { services, restarts: true, ..Request::default() })?;
         deployed(&started)
     }
 
-    fn version(&self, id: &PathId, version: &str) -> Result<Service, Failure> {
+    fn version(&self, id: &PathId, version: &str) -> Result<Service, ApiError> {
         let versions = &self.app(id)?.0.versions;
-        let service = Moment::parse(version).and_then(|version| versions.get(&version));
+        let service = Timestamp::parse(version).and_then(|version| versions.get(&version));
         service
             .map(|service| Service::clone(service))
-            .ok_or_else(|| Failure::new(404, format!("App '{id}' has no version {version}")))
+            .ok_or_else(|| ApiError::new(404, format!("App '{id}' has no version {version}")))
     }
 }
 
-pub(super) fn path_id(parts: &[&str]) -> Result<PathId, Failure> {
+pub(super) fn path_id(parts: &[&str]) -> Result<PathId, ApiError> {
     let id = PathId::resolve(&format!("/{}", parts.join("/")), &PathId::root());
-    id.map_err(|_| Failure::no_app(&format!("/{}", parts.join("/"))))
+    id.map_err(|_| ApiError::no_app(&format!("/{}", parts.join("/"))))
 }

@@ -1,14 +1,17 @@
-//! `/v2/deployments` and `/v2/queue`.
+//! Handlers for `/v2/deployments` and `/v2/queue`.
 
 use libprocess::http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 
 use super::apps::path_id;
-use super::{Answered, Call, Failure, deployed, ok, shapes};
-use crate::services::core::{Action, Deployment, Managed, Mismatch, Request};
+use super::{ApiError, ApiResult, Call, deployed, ok, render};
+use crate::core::{Action, Deployment, ManagedService, Mismatch, Request};
+use crate::responses::{
+    self, DeploymentAction, LaunchDelay, Offer, OfferResource, Queue, QueueItem, UnusedOffer, fields,
+};
 
 impl Call<'_, '_> {
-    pub(super) fn deployments(&mut self, path: &[&str]) -> Answered {
+    pub(super) fn deployments(&mut self, path: &[&str]) -> ApiResult {
         match (path, &self.request.method) {
             ([], &Method::GET) => ok(&self
                 .marathon
@@ -23,66 +26,74 @@ impl Call<'_, '_> {
                     self.check_change(id)?;
                 }
                 let deployment = deployment
-                    .ok_or_else(|| Failure::new(404, format!("DeploymentPlan {id} does not exist")))?;
+                    .ok_or_else(|| ApiError::new(404, format!("DeploymentPlan {id} does not exist")))?;
                 if self.has("force") {
-                    self.marathon.services.give_up(id, self.now);
+                    self.marathon.services.cancel_deployment(id, self.now);
                     return Ok(Response::new(StatusCode::ACCEPTED));
                 }
-                // The change back takes the place of the deployment.
+                // The rollback replaces the deployment.
                 let services = deployment.before.clone();
                 self.check_rollback(&services)?;
                 let started = self.update(Request { services, force: true, ..Request::default() })?;
                 deployed(&started)
             }
-            _ => self.other_method(),
+            _ => self.method_not_allowed(),
         }
     }
 
     fn deployment(&self, deployment: &Deployment) -> Value {
         let current = |action: &Action| {
-            let mut shown = json!(action);
             let managed = self.marathon.services.all.get(&action.id);
-            shown["readinessCheckResults"] = managed.map_or_else(|| json!([]), shapes::readiness);
-            shown
+            let id = |is_pod: bool| (action.is_pod == is_pod).then(|| action.id.as_str().to_owned());
+            DeploymentAction {
+                action: action.name().to_owned(),
+                app: id(false),
+                pod: id(true),
+                readiness_check_results: managed.map_or_else(|| json!([]), render::readiness),
+            }
         };
         let actions = || deployment.steps.iter().flat_map(|step| &step.actions);
         let affected = |is_pod: bool| {
             let mut ids: Vec<_> = actions().filter(|it| it.is_pod == is_pod).map(|it| &it.id).collect();
             ids.sort();
             ids.dedup();
-            json!(ids)
+            ids.into_iter().map(|id| id.as_str().to_owned()).collect()
         };
-        json!({
-            "id": deployment.id, "version": deployment.version, "affectedApps": affected(false),
-            "affectedPods": affected(true), "steps": deployment.steps,
-            "currentActions": deployment.actions().iter().map(current).collect::<Vec<_>>(),
-            "currentStep": deployment.current + 1, "totalSteps": deployment.steps.len(),
+        json!(responses::Deployment {
+            id: deployment.id.clone(),
+            affected_apps: affected(false),
+            affected_pods: affected(true),
+            current_actions: deployment.actions().iter().map(current).collect(),
+            other: fields(json!({
+                "version": deployment.version, "steps": deployment.steps,
+                "currentStep": deployment.current + 1, "totalSteps": deployment.steps.len(),
+            })),
         })
     }
 
-    pub(super) fn queue(&mut self, path: &[&str]) -> Answered {
+    pub(super) fn queue(&mut self, path: &[&str]) -> ApiResult {
         match (path, &self.request.method) {
             ([], &Method::GET) => {
                 let with_offers = self.request.query.get("embed").is_some_and(|it| it == "lastUnusedOffers");
                 let waiting = self.marathon.services.all.iter().filter(|(_, managed)| managed.to_launch > 0);
                 let items = waiting.map(|(_, managed)| self.item(managed, with_offers));
-                ok(&json!({"queue": items.collect::<Vec<_>>()}))
+                ok(&json!(Queue { queue: items.collect() }))
             }
             ([id @ .., "delay"], &Method::DELETE) => {
                 let id = path_id(id)?;
                 self.check_change(&id)?;
                 let managed = self.marathon.services.all.get_mut(&id).filter(|managed| managed.to_launch > 0);
                 let managed = managed.ok_or_else(|| {
-                    Failure::new(404, format!("Application {id} not found in tasks queue."))
+                    ApiError::new(404, format!("Application {id} not found in tasks queue."))
                 })?;
                 managed.delay = Default::default();
                 Ok(Response::new(StatusCode::NO_CONTENT))
             }
-            _ => self.other_method(),
+            _ => self.method_not_allowed(),
         }
     }
 
-    fn item(&self, managed: &Managed, with_offers: bool) -> Value {
+    fn item(&self, managed: &ManagedService, with_offers: bool) -> QueueItem {
         let queue = &managed.queue;
         let left = managed.delay.until.0.saturating_sub(self.now.0).div_ceil(1000);
         let last = |mismatch| queue.rejected.values().filter(|(_, why, _)| *why == mismatch).count();
@@ -100,27 +111,32 @@ impl Call<'_, '_> {
             }
         }
         let service = managed.service();
-        let kind = if service.is_pod() { "pod" } else { "app" };
-        let mut item = json!({
-            kind: &**service, "count": managed.to_launch, "delay": {"timeLeftSeconds": left, "overdue": left == 0},
-            "since": queue.since, "processedOffersSummary": offers,
-        });
-        // Some clients do not know this field.
+        let mut other = json!({"processedOffersSummary": offers});
+        if let Some(pod) = service.as_pod() {
+            other["pod"] = json!(pod);
+        }
+        // Some clients fail on this field.
         if let Some(role) = service.role().filter(|role| *role != "*") {
-            item["role"] = role.into();
+            other["role"] = role.into();
         }
-        if with_offers {
-            let unused = queue
-                .rejected
-                .values()
-                .map(|(it, why, at)| json!({"offer": offer(it), "reason": [why.name()], "timestamp": at}));
-            item["lastUnusedOffers"] = unused.collect();
+        let unused = queue.rejected.values().map(|(it, why, at)| UnusedOffer {
+            offer: offer(it),
+            reason: vec![why.name()],
+            timestamp: at.to_string(),
+        });
+        QueueItem {
+            app: service.as_app().cloned(),
+            count: managed.to_launch,
+            delay: LaunchDelay { time_left_seconds: left, overdue: left == 0 },
+            since: queue.since.map(|at| at.to_string()),
+            last_unused_offers: with_offers.then(|| unused.collect()),
+            other: fields(other),
         }
-        item
     }
 }
 
-/// Each reason is tried on what has passed those before.
+/// Builds Marathon's rejection summary, in which each reason applies only to the offers that passed the
+/// earlier ones.
 fn funnel(mut processed: usize, declined: impl Fn(Mismatch) -> usize) -> Vec<Value> {
     let step = |reason: Mismatch| {
         let declined = declined(reason);
@@ -131,24 +147,26 @@ fn funnel(mut processed: usize, declined: impl Fn(Mismatch) -> usize) -> Vec<Val
     Mismatch::ALL.into_iter().map(step).collect()
 }
 
-fn offer(offer: &api::v1::Offer) -> Value {
-    let resource = |it: &api::v1::Resource| {
+fn offer(offer: &mesos_api::v1::Offer) -> Offer {
+    let resource = |it: &mesos_api::v1::Resource| {
         let role = it.reservations.last().map_or("*", |reservation| reservation.role());
-        let value = amount(it.scalar.as_ref(), it.ranges.as_ref(), it.set.as_ref());
-        with(json!({"name": it.name, "role": role}), value)
+        let scalar = it.scalar.as_ref().map(|scalar| scalar.value);
+        let other = scalar.is_none().then(|| amount(None, it.ranges.as_ref(), it.set.as_ref()));
+        let other = other.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+        OfferResource { name: it.name.clone(), role: role.to_owned(), scalar, other }
     };
-    let attribute = |it: &api::v1::Attribute| {
+    let attribute = |it: &mesos_api::v1::Attribute| {
         let value = match &it.text {
             Some(text) => ("text", json!(text.value)),
             None => amount(it.scalar.as_ref(), it.ranges.as_ref(), it.set.as_ref()),
         };
         with(json!({"name": it.name}), value)
     };
-    json!({
+    let other = fields(json!({
         "id": offer.id.to_string(), "hostname": offer.hostname, "agentId": offer.agent_id.to_string(),
-        "resources": offer.resources.iter().map(resource).collect::<Vec<_>>(),
         "attributes": offer.attributes.iter().map(attribute).collect::<Vec<_>>(),
-    })
+    }));
+    Offer { resources: offer.resources.iter().map(resource).collect(), other }
 }
 
 fn with(mut object: Value, (name, value): (&str, Value)) -> Value {
@@ -157,9 +175,9 @@ fn with(mut object: Value, (name, value): (&str, Value)) -> Value {
 }
 
 fn amount(
-    scalar: Option<&api::v1::value::Scalar>,
-    ranges: Option<&api::v1::value::Ranges>,
-    set: Option<&api::v1::value::Set>,
+    scalar: Option<&mesos_api::v1::value::Scalar>,
+    ranges: Option<&mesos_api::v1::value::Ranges>,
+    set: Option<&mesos_api::v1::value::Set>,
 ) -> (&'static str, Value) {
     if let Some(scalar) = scalar {
         return ("scalar", json!(scalar.value));

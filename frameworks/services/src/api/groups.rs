@@ -1,4 +1,5 @@
-//! `/v2/groups`: apps and pods by the parts of their paths. A group exists while something is in it, or it has settings.
+//! Handlers for `/v2/groups`, the tree of apps and pods by ID path. A group exists while it has members or
+//! settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,20 +8,20 @@ use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
-use super::apps::{OneByOne, path_id};
-use super::shapes::{self, Embedded};
-use super::{Answered, Call, Failure, deployed, id_in, ok, response};
-use crate::services::core::{Group, Moment, Request, Services, Started};
-use crate::services::definition::{
-    self, INSTANCES_MAX, Invalid, LONG_LIST_MAX, PathId, RequestBudget, Service, check_count,
-    refuse_other_fields,
+use super::apps::{LazySeq, path_id};
+use super::render::{self, Embedded};
+use super::{ApiError, ApiResult, Call, deployed, id_in, ok, response};
+use crate::core::{Group, Request, Services, StartedDeployment, Timestamp};
+use crate::definition;
+use crate::definition::{
+    INSTANCES_MAX, Invalid, LONG_LIST_MAX, PathId, RequestBudget, Service, check_count, refuse_other_fields,
 };
 
-/// The fields of a group. Clients send back the `version` that they got.
+/// The accepted fields of a group. `version` is included because clients round-trip responses.
 const FIELDS: [&str; 7] = ["id", "apps", "pods", "groups", "dependencies", "enforceRole", "version"];
 
 impl Call<'_, '_> {
-    pub(super) fn groups(&mut self, path: &[&str]) -> Answered {
+    pub(super) fn groups(&mut self, path: &[&str]) -> ApiResult {
         if let [id @ .., "versions"] = path
             && self.request.method == Method::GET
         {
@@ -28,7 +29,7 @@ impl Call<'_, '_> {
             return ok(&versions.into_iter().rev().collect::<Vec<_>>());
         }
         let group = path_id(path)?;
-        let missing = || Failure::new(404, format!("Group '{group}' does not exist"));
+        let missing = || ApiError::new(404, format!("Group '{group}' does not exist"));
         let exists = self.marathon.services.has_group(&group);
         match self.request.method {
             Method::POST => self.put_group(&group, true),
@@ -37,15 +38,15 @@ impl Call<'_, '_> {
             Method::GET => ok(&GroupView { tree: &self.tree(), id: &group, deployment: None }),
             Method::PATCH => self.patch_group(&group),
             Method::DELETE => {
-                let started = self.update_group(&group, self.nothing_in(&group))?;
+                let started = self.update_group(&group, self.delete_all_in(&group))?;
                 deployed(&started)
             }
-            _ => self.other_method(),
+            _ => self.method_not_allowed(),
         }
     }
 
-    /// The request that deletes everything in a group.
-    fn nothing_in(&self, group: &PathId) -> Request {
+    /// Builds a request that deletes everything in `group`.
+    fn delete_all_in(&self, group: &PathId) -> Request {
         let services = &self.marathon.services;
         Request {
             services: services.within(group).map(|(id, _)| (id.clone(), None)).collect(),
@@ -54,7 +55,7 @@ impl Call<'_, '_> {
         }
     }
 
-    fn update_group(&mut self, group: &PathId, request: Request) -> Result<Started, Failure> {
+    fn update_group(&mut self, group: &PathId, request: Request) -> Result<StartedDeployment, ApiError> {
         let started = self.update(request);
         let mut event = match &started {
             Ok(started) => json!({"eventType": "group_change_success", "version": started.version}),
@@ -63,7 +64,7 @@ impl Call<'_, '_> {
             }),
         };
         (event["groupId"], event["timestamp"]) = (json!(group), json!(self.now));
-        self.marathon.when_stored(move |marathon, _| marathon.tell(&event));
+        self.marathon.publish_when_stored(event);
         started
     }
 
@@ -81,8 +82,8 @@ impl Call<'_, '_> {
         }
     }
 
-    /// Says whether new services get the name of the group as their role.
-    fn patch_group(&mut self, group: &PathId) -> Answered {
+    /// Sets `enforceRole`, which makes the group's name the role of its new services.
+    fn patch_group(&mut self, group: &PathId) -> ApiResult {
         self.check_change(group)?;
         let definition = self.object()?;
         refuse_other_fields(&definition, &["enforceRole"])?;
@@ -97,10 +98,10 @@ impl Call<'_, '_> {
         Ok(Response::new(StatusCode::OK))
     }
 
-    /// Changes a group. A list `apps` or `groups` replaces what is there, unless `partialUpdate=true`; a list that is absent
-    /// changes nothing, and no pod is deleted. Two bodies are special: one scales all instances, the other goes back to an
-    /// earlier version.
-    fn put_group(&mut self, group: &PathId, is_new: bool) -> Answered {
+    /// Creates or updates a group. An `apps` or `groups` list replaces the current members unless
+    /// `partialUpdate=true`. An absent list changes nothing, and pods are never deleted. Two bodies are
+    /// special: `scaleBy` scales every service, and `version` rolls back to an earlier version.
+    fn put_group(&mut self, group: &PathId, is_new: bool) -> ApiResult {
         let definition = self.object()?;
         let services = &self.marathon.services;
         if let Some(factor) = definition.get("scaleBy").filter(|it| !it.is_null()) {
@@ -111,12 +112,13 @@ impl Call<'_, '_> {
         if let Some(version) = definition.get("version").and_then(Value::as_str)
             && definition.keys().all(|key| key == "version" || key == "id")
         {
-            let at = Moment::parse(version).ok_or_else(|| Invalid::value("/version", "is no time"))?;
+            let at = Timestamp::parse(version)
+                .ok_or_else(|| Invalid::value("/version", "is not a valid timestamp"))?;
             if services.versions_of_group(group).first().is_none_or(|first| at < *first) {
-                return Err(Failure::new(404, format!("Group '{group}' has no version {version}")));
+                return Err(ApiError::new(404, format!("Group '{group}' has no version {version}")));
             }
-            let changes = services.back_to(group, at).map_err(|app| {
-                Failure::new(
+            let changes = services.rollback_to(group, at).map_err(|app| {
+                ApiError::new(
                     404,
                     format!("App '{app}' has changed too often since {version}: that version is not kept"),
                 )
@@ -135,10 +137,10 @@ impl Call<'_, '_> {
         let group = named;
         if is_new && group != PathId::root() && services.has_group(&group) {
             let why = format!("Group {group} is already created. Use PUT to change this group.");
-            return Err(Failure::new(409, why));
+            return Err(ApiError::new(409, why));
         }
         if self.exists(&group) {
-            return Err(Failure::new(409, format!("{group} is an app or a pod, not a group.")));
+            return Err(ApiError::new(409, format!("{group} is an app or a pod, not a group.")));
         }
         let authorize = |id: &PathId| self.check_change(id);
         let mut reader = GroupReader::new(&services.groups, &authorize);
@@ -148,19 +150,18 @@ impl Call<'_, '_> {
         }
         let mut request = reader.into_request();
         if self.has("partialUpdate") && !definition.contains_key("dependencies") {
-            // The root group stays as it is, so this needs no right to change it.
+            // The root group is unchanged, so the client needs no permission for it.
             request.groups.remove(&PathId::root());
         }
         self.put(&group, request, is_new)
     }
 
-    /// The request that multiplies all instances in a group.
-    fn scaled(&self, group: &PathId, factor: &Value) -> Result<Request, Failure> {
+    /// Builds a request that multiplies the instance count of every service in `group` by `factor`.
+    fn scaled(&self, group: &PathId, factor: &Value) -> Result<Request, ApiError> {
         let factor = factor.as_f64().filter(|it| *it >= 0.0);
-        let factor =
-            factor.ok_or_else(|| Invalid::value("/scaleBy", "must be a number that is not less than 0"))?;
+        let factor = factor.ok_or_else(|| Invalid::value("/scaleBy", "must be a non-negative number"))?;
         if !self.marathon.services.has_group(group) {
-            return Err(Failure::new(404, format!("Group '{group}' does not exist")));
+            return Err(ApiError::new(404, format!("Group '{group}' does not exist")));
         }
         let mut request = Request::default();
         for (id, managed) in self.marathon.services.within(group) {
@@ -175,7 +176,7 @@ impl Call<'_, '_> {
         Ok(request)
     }
 
-    fn put(&mut self, group: &PathId, request: Request, is_new: bool) -> Answered {
+    fn put(&mut self, group: &PathId, request: Request, is_new: bool) -> ApiResult {
         if self.has("dryRun") {
             let request = Request { force: self.has("force"), ..request };
             self.check(&request)?;
@@ -190,22 +191,23 @@ impl Call<'_, '_> {
     }
 }
 
-/// The groups, and which of their parts a client wants.
+/// The group tree, and which parts of it the client requested.
 struct Tree<'a> {
     services: &'a Services,
     embedded: Embedded,
     has_apps: bool,
     has_pods: bool,
     has_groups: bool,
-    now: Moment,
+    now: Timestamp,
 }
 
-/// A group as clients read it. It is serialized directly: as a value, the tree would take many times the memory of its text.
+/// The JSON representation of a group. It is serialized directly, because a `Value` tree would take many
+/// times the size of its text.
 struct GroupView<'a> {
     tree: &'a Tree<'a>,
     id: &'a PathId,
-    /// The change that has just created it.
-    deployment: Option<&'a Started>,
+    /// The deployment that just created the group.
+    deployment: Option<&'a StartedDeployment>,
 }
 
 impl Serialize for GroupView<'_> {
@@ -213,7 +215,7 @@ impl Serialize for GroupView<'_> {
         let (tree, group, services) = (self.tree, self.id, self.tree.services);
         let own: Vec<_> = services.within(group).filter(|(id, _)| id.parent() == *group).collect();
         let apps = own.iter().filter(|_| tree.has_apps).filter_map(|(id, managed)| {
-            Some(shapes::app(services, id, managed, managed.app()?, &tree.embedded, tree.now))
+            Some(render::app(services, id, managed, managed.app()?, &tree.embedded, tree.now))
         });
         let pods = own.iter().filter(|_| tree.has_pods).filter_map(|(_, it)| it.service().as_pod());
         let groups = if tree.has_groups { services.groups_in(group) } else { BTreeSet::new() };
@@ -228,7 +230,7 @@ impl Serialize for GroupView<'_> {
         if let Some(started) = self.deployment {
             map.serialize_entry("deploymentId", &started.id)?;
         }
-        map.serialize_entry("apps", &OneByOne(apps))?;
+        map.serialize_entry("apps", &LazySeq(apps))?;
         map.serialize_entry("pods", &pods.collect::<Vec<_>>())?;
         map.serialize_entry("groups", &groups.collect::<Vec<_>>())?;
         map.end()
@@ -237,27 +239,27 @@ impl Serialize for GroupView<'_> {
 
 fn check_role(group: &PathId, enforce_role: bool) -> Result<(), Invalid> {
     if enforce_role && group.parts().count() != 1 {
-        return Err(Invalid::value("/enforceRole", "is only for groups that are in no other one"));
+        return Err(Invalid::value("/enforceRole", "is only allowed on top-level groups"));
     }
     Ok(())
 }
 
-/// Reads the body of a group into a request.
-pub(in crate::services) struct GroupReader<'a> {
+/// Parses a group's JSON body into a change request.
+pub(crate) struct GroupReader<'a> {
     old: &'a BTreeMap<PathId, Group>,
-    /// Called with the id of each app and pod before its definition is read.
-    authorize: &'a dyn Fn(&PathId) -> Result<(), Failure>,
+    /// Called with the ID of each app and pod before its definition is parsed.
+    authorize: &'a dyn Fn(&PathId) -> Result<(), ApiError>,
     budget: RequestBudget,
     request: Request,
-    /// The groups whose body has the list `apps`, and the list `groups`.
+    /// The groups whose body has an `apps` list, and those with a `groups` list.
     with_apps: BTreeSet<PathId>,
     with_groups: BTreeSet<PathId>,
 }
 
 impl<'a> GroupReader<'a> {
-    pub(in crate::services) fn new(
+    pub(crate) fn new(
         old: &'a BTreeMap<PathId, Group>,
-        authorize: &'a dyn Fn(&PathId) -> Result<(), Failure>,
+        authorize: &'a dyn Fn(&PathId) -> Result<(), ApiError>,
     ) -> GroupReader<'a> {
         GroupReader {
             old,
@@ -269,22 +271,19 @@ impl<'a> GroupReader<'a> {
         }
     }
 
-    pub(in crate::services) fn into_request(self) -> Request {
+    pub(crate) fn into_request(self) -> Request {
         self.request
     }
 
-    /// Reads a group with everything in it. The size of ids limits the recursion, because each inner group has a longer id.
-    pub(in crate::services) fn read(
-        &mut self,
-        definition: &Map<String, Value>,
-        group: &PathId,
-    ) -> Result<(), Failure> {
+    /// Parses a group and its members. The ID length limit bounds the recursion, because each subgroup has a
+    /// longer ID.
+    pub(crate) fn read(&mut self, definition: &Map<String, Value>, group: &PathId) -> Result<(), ApiError> {
         group.check_size()?;
         refuse_other_fields(definition, &FIELDS)?;
         let settings = self.settings(definition, group)?;
         self.budget.charge(&settings)?;
         if self.request.groups.insert(group.clone(), Some(settings)).is_some() {
-            return Err(Invalid::value("/id", format!("`{group}` is there twice")).into());
+            return Err(Invalid::value("/id", format!("`{group}` is listed twice")).into());
         }
         for kind in ["apps", "pods", "groups"] {
             let Some(list) = list(definition, kind)? else { continue };
@@ -304,13 +303,13 @@ impl<'a> GroupReader<'a> {
         Ok(())
     }
 
-    /// Reads an element of the list `kind`.
+    /// Parses one element of the list named `kind`.
     fn read_member(
         &mut self,
         kind: &str,
         definition: &Map<String, Value>,
         group: &PathId,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ApiError> {
         let id = id_in(definition, group)?;
         id.check_size()?;
         if !id.is_within(group) || id == *group {
@@ -328,19 +327,20 @@ impl<'a> GroupReader<'a> {
             ))
         };
         if self.request.services.insert(id.clone(), Some(service)).is_some() {
-            return Err(Invalid::value("/id", format!("`{id}` is there twice")).into());
+            return Err(Invalid::value("/id", format!("`{id}` is listed twice")).into());
         }
         Ok(())
     }
 
-    /// The settings of a group. Those that the body does not name stay as they are.
+    /// Returns the group's new settings. Omitted settings keep their values.
     fn settings(&self, definition: &Map<String, Value>, group: &PathId) -> Result<Group, Invalid> {
         let mut settings = self.old.get(group).cloned().unwrap_or_default();
         if let Some(dependencies) = list(definition, "dependencies")? {
             check_count(dependencies.len(), LONG_LIST_MAX, "/dependencies")?;
             let resolve = |need: &Value| {
-                let need = need.as_str().ok_or_else(|| Invalid::json("/dependencies", "expected texts"))?;
-                PathId::resolve(need, &group.parent()).map_err(|why| Invalid::value("/dependencies", why))
+                let need = need.as_str().ok_or_else(|| Invalid::json("/dependencies", "expected strings"))?;
+                PathId::resolve(need, &group.parent())
+                    .map_err(|why| Invalid::value("/dependencies", why.to_string()))
             };
             settings.dependencies = dependencies.iter().map(resolve).collect::<Result<_, _>>()?;
         }
@@ -353,11 +353,12 @@ impl<'a> GroupReader<'a> {
         Ok(settings)
     }
 
-    /// Deletes the apps and subgroups that are missing from a list in the body. Pods stay, and so do the groups around them.
+    /// Deletes the apps and subgroups that a list in the body omits. Pods and their enclosing groups are
+    /// kept.
     fn delete_unlisted(&mut self, services: &Services, group: &PathId) {
         let mut named: BTreeSet<PathId> = self.request.groups.keys().cloned().collect();
         for id in self.request.services.keys().chain(self.request.groups.keys()) {
-            // The id `data/db` also names the group `data`.
+            // The ID `data/db` implies the group `data`.
             let _ = id.ancestors().find(|ancestor| !named.insert(ancestor.clone()));
         }
         let is_unlisted =
@@ -377,7 +378,7 @@ impl<'a> GroupReader<'a> {
     }
 }
 
-/// A list in the body of a group. `None` if it is absent.
+/// Returns the list `name` of a group's body, or `None` if it is absent.
 fn list<'a>(definition: &'a Map<String, Value>, name: &str) -> Result<Option<&'a [Value]>, Invalid> {
     match definition.get(name) {
         None | Some(Value::Null) => Ok(None),

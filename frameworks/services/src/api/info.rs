@@ -1,14 +1,15 @@
-//! `/v2/info`, `/v2/leader` and `/v2/events`.
+//! Handlers for `/v2/info`, `/v2/leader`, `/v2/endpoints` and `/v2/events`.
 
 use std::time::Duration;
 
 use libprocess::http::{Method, Response};
 use serde_json::json;
 
-use super::{Answered, Call, Failure, ok};
-use crate::services::definition::PathId;
+use super::{ApiError, ApiResult, Call, ok};
+use crate::definition::PathId;
+use crate::responses::{Info, SchedulerConfig, fields};
 
-/// The version of Marathon whose API this is. Clients compare it.
+/// The Marathon version that this API reports. Clients check it.
 const VERSION: &str = "1.10.0";
 
 impl Call<'_, '_> {
@@ -16,44 +17,48 @@ impl Call<'_, '_> {
         self.request.header("Host").unwrap_or("localhost:8080").to_owned()
     }
 
-    pub(super) fn info(&self) -> Answered {
+    pub(super) fn info(&self) -> ApiResult {
         let address = self.address();
         let port = address.rsplit(':').next().and_then(|port| port.parse::<u16>().ok()).unwrap_or(80);
         let master = self.marathon.leader.as_ref();
         let master = master.map(|it| format!("{}:{}", it.hostname(), it.port)).unwrap_or_default();
-        // Some clients fail without the three objects.
-        ok(&json!({
-            "name": "marathon", "version": VERSION, "buildref": "mesos", "elected": true, "leader": address,
-            "frameworkId": self.calls.framework_id().map(ToString::to_string),
-            "marathon_config": {
+        let marathon_config = SchedulerConfig {
+            mesos_role: self.marathon.services.settings.role.clone(),
+            other: fields(json!({
                 "master": master, "failover_timeout": 604_800, "framework_name": "marathon", "ha": true,
                 "checkpoint": true, "local_port_min": 10_000, "local_port_max": 20_000, "executor": "//cmd",
                 "hostname": address.split(':').next(), "webui_url": self.marathon.framework.webui_url,
-                "mesos_role": self.marathon.services.settings.role, "mesos_user": self.marathon.framework.user,
+                "mesos_user": self.marathon.framework.user,
                 "leader_proxy_connection_timeout_ms": 5000, "leader_proxy_read_timeout_ms": 10_000,
                 "mesos_leader_ui_url": format!("http://{master}"), "reconciliation_initial_delay": 0,
                 "reconciliation_interval": 600_000, "task_launch_timeout": 300_000,
-            },
+            })),
+        };
+        // Some clients fail unless all three config objects are present.
+        let other = fields(json!({
+            "name": "marathon", "version": VERSION, "buildref": "mesos", "elected": true, "leader": address,
             "zookeeper_config": {},
             "http_config": {"http_port": port, "https_port": 0},
-        }))
+        }));
+        let framework_id = self.calls.framework_id().map(ToString::to_string);
+        ok(&json!(Info { framework_id, marathon_config, other }))
     }
 
-    pub(super) fn leader(&mut self) -> Answered {
+    pub(super) fn leader(&mut self) -> ApiResult {
         match self.request.method {
             Method::GET => ok(&json!({"leader": self.address()})),
             Method::DELETE => self.abdicate(),
-            _ => self.other_method(),
+            _ => self.method_not_allowed(),
         }
     }
 
-    /// Ends the scheduler, so that another one, or its next start, goes on.
-    fn abdicate(&mut self) -> Answered {
+    /// Stops the scheduler, so that a standby takes over or this one restarts.
+    fn abdicate(&mut self) -> ApiResult {
         self.check_change(&PathId::root())?;
         if ["backup", "restore"].iter().any(|name| self.request.query.contains_key(*name)) {
-            return Err(Failure::new(
+            return Err(ApiError::new(
                 400,
-                "there is no `backup` or `restore` here: the masters keep the apps",
+                "`backup` and `restore` are not supported: the masters store the apps",
             ));
         }
         self.calls.after(Duration::from_millis(500), |_, calls| {
@@ -62,8 +67,8 @@ impl Call<'_, '_> {
         ok(&json!({"message": "Leadership abdicated"}))
     }
 
-    /// Where apps are reached: once, or as a stream that goes on with each change.
-    pub(super) fn endpoints(&mut self) -> Answered {
+    /// Returns the service endpoints, either once or as an event stream of changes.
+    pub(super) fn endpoints(&mut self) -> ApiResult {
         if !self.request.header("Accept").is_some_and(|it| it.contains("text/event-stream")) {
             return ok(&self.marathon.directory.document());
         }
@@ -72,12 +77,9 @@ impl Call<'_, '_> {
         Ok(response.header("Cache-Control", "no-cache"))
     }
 
-    pub(super) fn events(&mut self) -> Answered {
+    pub(super) fn events(&mut self) -> ApiResult {
         if !self.request.header("Accept").is_some_and(|it| it.contains("text/event-stream")) {
-            return Err(Failure::new(
-                405,
-                "events are sent as a stream: ask with `Accept: text/event-stream`",
-            ));
+            return Err(ApiError::new(405, "events are sent as a stream: set `Accept: text/event-stream`"));
         }
         let (response, writer) = Response::stream("text/event-stream");
         let kinds = self.request.query_string.split('&').filter_map(|pair| pair.strip_prefix("event_type="));

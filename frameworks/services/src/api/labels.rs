@@ -1,16 +1,16 @@
-//! Selectors of labels: `env==prod,tier in (web,api),team`.
+//! Label selectors, such as `env==prod,tier in (web,api),team`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use libprocess::quoted;
 
-/// The most terms of a selector. Each is evaluated for every app.
+/// The maximum number of terms in a selector. Each is evaluated for every app.
 const TERMS_MAX: usize = 64;
 
-/// Terms that all have to hold.
+/// A conjunction of terms.
 pub(super) struct Selector(Vec<Term>);
 
-/// The label exists, and its value is among `values`, or is not.
+/// Matches if the label exists and its membership in `values` equals `is_among`.
 struct Term {
     key: String,
     values: BTreeSet<String>,
@@ -19,7 +19,7 @@ struct Term {
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SelectorError {
-    #[error("`{}` selects no labels; write key, key==value, key!=value or key in (a, b)", quoted(.0))]
+    #[error("`{}` is not a valid label selector; use key, key==value, key!=value or key in (a, b)", quoted(.0))]
     Syntax(String),
     #[error("a selector has at most {TERMS_MAX} terms")]
     TooManyTerms,
@@ -66,7 +66,7 @@ impl Term {
     }
 }
 
-/// Splits at commas that are not in brackets, nor after a backslash.
+/// Splits at commas that are neither inside parentheses nor escaped with a backslash.
 fn parts(text: &str) -> Vec<&str> {
     let (mut parts, mut begin, mut depth, mut is_escaped) = (Vec::new(), 0, 0, false);
     for (at, c) in text.char_indices() {

@@ -1,16 +1,16 @@
 //! Marathon's HTTP API.
 //!
-//! | file | paths below `/v2` |
+//! | module | paths under `/v2` |
 //! | --- | --- |
 //! | `apps` | `apps`: definitions, versions, restarts |
-//! | `groups` | `groups`: apps by the parts of their paths |
+//! | `groups` | `groups`: the tree of apps by ID path |
 //! | `tasks` | `tasks`, `apps/…/tasks` |
 //! | `deployments` | `deployments`, `queue` |
 //! | `pods`, `pod_status` | `pods` |
-//! | `info` | `info`, `leader`, `events`, `plugins`, and `endpoints`, which Marathon does not have |
-//! | `monitoring` | none, but `/metrics` and `/logging` beside it |
-//! | `views` | `views/apps`: a list for people, which Marathon does not have either |
-//! | `parameters` | the query parameters of all of them |
+//! | `info` | `info`, `leader`, `events`, `plugins`, and `endpoints` (not in Marathon) |
+//! | `monitoring` | none; serves the top-level `/metrics` and `/logging` |
+//! | `views` | `views/apps`: a summary list for display (not in Marathon) |
+//! | `parameters` | the query parameters of every path |
 
 mod apps;
 mod deployments;
@@ -21,49 +21,55 @@ mod monitoring;
 mod parameters;
 mod pod_status;
 mod pods;
-mod shapes;
+mod render;
 mod tasks;
 mod views;
 
-use auth::{Action, Rights};
+pub(super) use groups::GroupReader;
 use libprocess::http::{Method, Request, Response, StatusCode};
 use libprocess::quoted;
+use mesos_api::error::ErrorCode;
+use mesos_auth::{Action, Permissions};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-pub(super) use groups::GroupReader;
-
-use super::core::{Moment, Refusal, Started};
+use super::core::{ChangeError, StartedDeployment, Timestamp};
 use super::definition::{Invalid, PathId, Service};
 use super::scheduler::{Calls, Marathon};
 use crate::host::{BodyError, check_query, has_flag, parse_body, response};
 
-/// The longest body of a request.
+/// The maximum request body size in bytes.
 const BODY_MAX: usize = 8 << 20;
 
-/// An answer that is not what the client wants.
-pub(in crate::services) struct Failure {
+/// An error response.
+pub(crate) struct ApiError {
     status: u16,
     body: Value,
+    /// Set if the status alone is ambiguous.
+    code: Option<ErrorCode>,
 }
 
-type Answered = Result<Response, Failure>;
+type ApiResult = Result<Response, ApiError>;
 
-/// What a handler needs: the apps, the request, and the time.
+/// The context of a request handler.
 pub(super) struct Call<'a, 'b> {
     marathon: &'a mut Marathon,
     calls: &'a mut Calls<'b>,
     request: Request,
-    rights: Rights,
-    now: Moment,
+    permissions: Permissions,
+    now: Timestamp,
 }
 
-impl Failure {
-    fn new(status: u16, message: impl Into<String>) -> Failure {
-        Failure { status, body: json!({"message": message.into()}) }
+impl ApiError {
+    fn new(status: u16, message: impl Into<String>) -> ApiError {
+        ApiError { status, body: json!({"message": message.into()}), code: None }
     }
 
-    /// For people.
+    fn already_exists(message: String) -> ApiError {
+        ApiError { code: Some(ErrorCode::AlreadyExists), ..ApiError::new(409, message) }
+    }
+
+    /// Returns a one-line, user-facing description.
     pub(super) fn text(&self) -> String {
         let problems = self.body["details"].as_array().into_iter().flatten();
         let problems = problems.map(|it| {
@@ -77,12 +83,12 @@ impl Failure {
         problems.join("; ")
     }
 
-    fn no_app(id: &str) -> Failure {
-        Failure::new(404, format!("App '{id}' does not exist"))
+    fn no_app(id: &str) -> ApiError {
+        ApiError::new(404, format!("App '{id}' does not exist"))
     }
 
-    /// The same for a definition within another one.
-    fn within(mut self, outer: &str) -> Failure {
+    /// Prefixes the paths of all validation errors with `outer`, for a nested definition.
+    fn within(mut self, outer: &str) -> ApiError {
         for detail in self.body["details"].as_array_mut().into_iter().flatten() {
             detail["path"] = format!("{outer}{}", detail["path"].as_str().unwrap_or_default()).into();
         }
@@ -90,30 +96,40 @@ impl Failure {
     }
 }
 
-impl From<Invalid> for Failure {
-    fn from(invalid: Invalid) -> Failure {
-        Failure { status: invalid.status, body: serde_json::to_value(&invalid).unwrap_or_default() }
+impl From<Invalid> for ApiError {
+    fn from(invalid: Invalid) -> ApiError {
+        ApiError {
+            status: invalid.status,
+            body: serde_json::to_value(&invalid).unwrap_or_default(),
+            code: None,
+        }
     }
 }
 
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Failure {
+impl From<ChangeError> for ApiError {
+    fn from(refusal: ChangeError) -> ApiError {
         match refusal {
-            Refusal::Locked(deployments) => {
+            ChangeError::Locked(deployments) => {
                 let first = deployments.first().cloned().unwrap_or_default();
                 let message = format!(
                     "App is locked by one or more deployments. Override with the option '?force=true'. View details at \
                      '/v2/deployments/{first}'."
                 );
                 let deployments: Vec<_> = deployments.iter().map(|id| json!({"id": id})).collect();
-                Failure { status: 409, body: json!({"message": message, "deployments": deployments}) }
+                ApiError {
+                    status: 409,
+                    body: json!({"message": message, "deployments": deployments}),
+                    code: None,
+                }
             }
-            Refusal::Order(error) => Invalid::value("/dependencies", error.to_string()).into(),
-            Refusal::TooManyDeployments => {
-                Failure::new(403, "Max deployments are running; wait for one of them")
+            ChangeError::Order(error) => Invalid::value("/dependencies", error.to_string()).into(),
+            ChangeError::TooManyDeployments => {
+                ApiError::new(403, "Max deployments are running; wait for one of them")
             }
-            Refusal::NoServicePort => Failure::new(422, "No service port is free between 10000 and 20000"),
-            Refusal::Invalid(invalid) => invalid.into(),
+            ChangeError::NoServicePort => {
+                ApiError::new(422, "No service port is free between 10000 and 20000")
+            }
+            ChangeError::Invalid(invalid) => invalid.into(),
         }
     }
 }
@@ -123,50 +139,58 @@ pub(super) fn answer(
     calls: &mut Calls<'_>,
     route: &str,
     request: Request,
-    rights: Rights,
+    permissions: Permissions,
 ) -> Response {
-    let now = Moment::of(calls.now());
-    Call { marathon, calls, request, rights, now }.route(route).unwrap_or_else(|failure| {
-        response(StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST), &failure.body)
+    let now = Timestamp::of(calls.now());
+    Call { marathon, calls, request, permissions, now }.route(route).unwrap_or_else(|failure| {
+        let response =
+            response(StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST), &failure.body);
+        match failure.code {
+            Some(code) => response.header(ErrorCode::HEADER, &code.name()),
+            None => response,
+        }
     })
 }
 
-/// The id that a definition names, so that the client can be authorized before the rest is read.
+/// Extracts a definition's ID, so that the client can be authorized before the rest is parsed.
 fn id_in(definition: &Map<String, Value>, group: &PathId) -> Result<PathId, Invalid> {
     let id = match definition.get("id") {
         Some(Value::String(id)) => id,
         None | Some(Value::Null) => return Err(Invalid::value("/id", "must not be empty")),
         Some(_) => return Err(Invalid::json("/id", "expected a string")),
     };
-    PathId::resolve(id, group).map_err(|why| Invalid::value("/id", why))
+    PathId::resolve(id, group).map_err(|why| Invalid::value("/id", why.to_string()))
 }
 
-fn ok(body: &impl Serialize) -> Answered {
+fn ok(body: &impl Serialize) -> ApiResult {
     Ok(response(StatusCode::OK, body))
 }
 
-/// The answer to a change: the client waits until the deployment is not listed any more.
-fn deployed(started: &Started) -> Answered {
-    let body = json!({"version": started.version, "deploymentId": started.id});
+/// Builds the response to an update. Clients poll until the deployment is no longer listed.
+fn deployed(started: &StartedDeployment) -> ApiResult {
+    let body = json!(crate::responses::DeploymentStarted {
+        deployment_id: started.id.clone(),
+        version: started.version.to_string()
+    });
     Ok(response(StatusCode::OK, &body).header("Marathon-Deployment-Id", &started.id))
 }
 
-/// The answer to a creation by a call that may also change: clients expect the deployment from it, too.
-fn created_by_change(started: &Started, mut body: Value) -> Answered {
+/// Builds the response to an upsert that created the object. Clients expect the deployment fields here too.
+fn created_by_change(started: &StartedDeployment, mut body: Value) -> ApiResult {
     body["deploymentId"] = json!(started.id);
     body["version"] = json!(started.version);
     created(started, &body)
 }
 
-/// The answer to a creation: the new object.
-fn created(started: &Started, body: &Value) -> Answered {
+/// Builds the response to a create request, which contains the new object.
+fn created(started: &StartedDeployment, body: &Value) -> ApiResult {
     Ok(response(StatusCode::CREATED, body).header("Marathon-Deployment-Id", &started.id))
 }
 
 impl Call<'_, '_> {
-    fn route(&mut self, route: &str) -> Answered {
-        if !self.rights.allow(Action::ViewFramework, Some(&self.marathon.user)) {
-            return Err(Failure::new(403, "you may not see this framework"));
+    fn route(&mut self, route: &str) -> ApiResult {
+        if !self.permissions.allow(Action::ViewFramework, Some(&self.marathon.user)) {
+            return Err(ApiError::new(403, "not authorized to view this framework"));
         }
         let path = std::mem::take(&mut self.request.rest);
         let path: Vec<&str> = path.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
@@ -175,7 +199,7 @@ impl Call<'_, '_> {
             self.check_any_change()?;
         }
         check_query(&self.request, parameters::of(&path, &self.request.method))
-            .map_err(|error| Failure::new(400, error.to_string()))?;
+            .map_err(|error| ApiError::new(400, error.to_string()))?;
         match path[..] {
             _ if route == "/logging" => self.logging(),
             _ if route.starts_with("/metrics") => self.metrics(route == "/metrics/prometheus"),
@@ -184,7 +208,7 @@ impl Call<'_, '_> {
             ["tasks", ref path @ ..] => self.tasks(path),
             ["deployments", ref path @ ..] => self.deployments(path),
             ["queue", ref path @ ..] => self.queue(path),
-            ["info" | "events" | "endpoints" | "plugins"] if !is_read => self.other_method(),
+            ["info" | "events" | "endpoints" | "plugins"] if !is_read => self.method_not_allowed(),
             ["info"] => self.info(),
             ["leader"] => self.leader(),
             ["events"] => self.events(),
@@ -192,41 +216,45 @@ impl Call<'_, '_> {
             ["views", ref path @ ..] => self.views(path),
             ["plugins"] => ok(&json!({"plugins": []})),
             ["pods", ref path @ ..] => self.pods(path),
-            _ => Err(Failure::new(404, format!("`{}` is not a path of this API", self.request.path))),
+            _ => Err(ApiError::new(404, format!("`{}` is not a path of this API", self.request.path))),
         }
     }
 
-    /// Whether the client may run tasks as the users of this service. Only then may it change or end them.
-    fn check_users(&self, service: &Service) -> Result<(), Failure> {
+    /// Checks that the client may run tasks as the service's users, which is required to change or kill its
+    /// tasks.
+    fn check_users(&self, service: &Service) -> Result<(), ApiError> {
         let users = service.users().into_iter().map(|user| user.unwrap_or(&self.marathon.user));
         for user in users {
-            if !self.rights.allow(Action::RunTask, Some(user)) {
-                return Err(Failure::new(
+            if !self.permissions.allow(Action::RunTask, Some(user)) {
+                return Err(ApiError::new(
                     403,
-                    format!("you may not run tasks as the user '{}'", quoted(user)),
+                    format!("not authorized to run tasks as the user '{}'", quoted(user)),
                 ));
             }
         }
         Ok(())
     }
 
-    /// Whether the client may change anything. Checked before the body is parsed.
-    fn check_any_change(&self) -> Result<(), Failure> {
-        if !self.rights.allow_some(Action::DeployService) {
-            return Err(Failure::new(403, "you may not change services; see `deploy_services` in --acls"));
+    /// Checks that the client may change at least something. Runs before the body is parsed.
+    fn check_any_change(&self) -> Result<(), ApiError> {
+        if !self.permissions.allow_some(Action::DeployService) {
+            return Err(ApiError::new(
+                403,
+                "not authorized to change services; see `deploy_services` in --acls",
+            ));
         }
-        if !self.rights.allow_some(Action::RunTask) {
-            return Err(Failure::new(403, "you may not run tasks; see `run_tasks` in --acls"));
+        if !self.permissions.allow_some(Action::RunTask) {
+            return Err(ApiError::new(403, "not authorized to run tasks; see `run_tasks` in --acls"));
         }
         Ok(())
     }
 
-    /// Whether the client may change the service or group with this id, which need not exist yet.
-    fn check_change(&self, id: &PathId) -> Result<(), Failure> {
-        if !self.rights.allow(Action::DeployService, Some(id.as_str())) {
-            return Err(Failure::new(
+    /// Checks that the client may change the service or group `id`, which need not exist yet.
+    fn check_change(&self, id: &PathId) -> Result<(), ApiError> {
+        if !self.permissions.allow(Action::DeployService, Some(id.as_str())) {
+            return Err(ApiError::new(
                 403,
-                format!("you may not change {}; see `deploy_services` in --acls", quoted(id)),
+                format!("not authorized to change {}; see `deploy_services` in --acls", quoted(id)),
             ));
         }
         self.marathon.services.all.get(id).map_or(Ok(()), |managed| self.check_users(managed.service()))
@@ -236,25 +264,25 @@ impl Call<'_, '_> {
         has_flag(&self.request, flag)
     }
 
-    fn other_method<T>(&self) -> Result<T, Failure> {
-        Err(Failure::new(405, format!("{} is not possible at `{}`", self.request.method, self.request.path)))
+    fn method_not_allowed<T>(&self) -> Result<T, ApiError> {
+        Err(ApiError::new(405, format!("{} is not allowed on `{}`", self.request.method, self.request.path)))
     }
 
-    fn body(&self) -> Result<Value, Failure> {
+    fn body(&self) -> Result<Value, ApiError> {
         parse_body(&self.request.body, BODY_MAX).map_err(|error| match error {
             BodyError::Syntax(error) => Invalid::json("/", error.to_string()).into(),
-            too_large => Failure::new(413, too_large.to_string()),
+            too_large => ApiError::new(413, too_large.to_string()),
         })
     }
 
-    fn object(&self) -> Result<Map<String, Value>, Failure> {
+    fn object(&self) -> Result<Map<String, Value>, ApiError> {
         match self.body()? {
             Value::Object(object) => Ok(object),
             _ => Err(Invalid::json("/", "expected an object").into()),
         }
     }
 
-    fn list(&self) -> Result<Vec<Map<String, Value>>, Failure> {
+    fn list(&self) -> Result<Vec<Map<String, Value>>, ApiError> {
         let Value::Array(list) = self.body()? else {
             return Err(Invalid::json("/", "expected a list").into());
         };

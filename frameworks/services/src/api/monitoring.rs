@@ -1,37 +1,37 @@
-//! `/metrics` and `/logging`, in the shapes of Marathon.
+//! Handlers for `/metrics` and `/logging`, in Marathon's formats.
 
 use std::time::Duration;
 
-use auth::Action;
 use libprocess::LogChange;
 use libprocess::http::{Method, Response, StatusCode};
+use mesos_auth::Action;
 use serde_json::{Map, json};
 
-use super::{Answered, Call, Failure, ok};
-use crate::services::definition::Invalid;
+use super::{ApiError, ApiResult, Call, ok};
+use crate::definition::Invalid;
 
-/// Marathon's names for the verbosities of the log.
+/// Marathon's names for the log levels.
 const LEVELS: [&str; 3] = ["INFO", "DEBUG", "TRACE"];
 
-/// Takes a change of the log back: after its time, or when the scheduler ends before that.
-struct Temporary(LogChange);
+/// Reverts a log level change when dropped: when its duration expires, or earlier if the scheduler stops.
+struct LogLevelGuard(LogChange);
 
-impl Drop for Temporary {
+impl Drop for LogLevelGuard {
     fn drop(&mut self) {
         self.0.undo();
     }
 }
 
 impl Call<'_, '_> {
-    pub(super) fn metrics(&self, is_for_prometheus: bool) -> Answered {
+    pub(super) fn metrics(&self, is_for_prometheus: bool) -> ApiResult {
         if self.request.method != Method::GET {
-            return self.other_method();
+            return self.method_not_allowed();
         }
-        if !self.rights.allow(Action::GetEndpoint, Some("/metrics/snapshot")) {
-            return Err(Failure::new(403, "you may not read metrics"));
+        if !self.permissions.allow(Action::GetEndpoint, Some("/metrics/snapshot")) {
+            return Err(ApiError::new(403, "not authorized to read metrics"));
         }
         let services = &self.marathon.services;
-        let active = || services.all.values().filter(|it| !it.is_leaving);
+        let active = || services.all.values().filter(|it| !it.is_being_deleted);
         let instances = || services.all.values().flat_map(|it| it.instances.values());
         let staged = instances().filter(|it| !it.is_waiting() && it.started_at().is_none());
         let counts = [
@@ -52,21 +52,21 @@ impl Call<'_, '_> {
         )
     }
 
-    /// The program has one logger, whatever a request names.
-    pub(super) fn logging(&mut self) -> Answered {
+    /// Gets or sets the log level. There is a single logger, whichever one the request names.
+    pub(super) fn logging(&mut self) -> ApiResult {
         match self.request.method {
             Method::GET => {}
             Method::POST => self.set_level()?,
-            _ => return self.other_method(),
+            _ => return self.method_not_allowed(),
         }
         ok(&json!({"ROOT": LEVELS[libprocess::log_level().min(2) as usize]}))
     }
 
-    fn set_level(&mut self) -> Result<(), Failure> {
-        if !self.rights.allow(Action::SetLogLevel, None)
-            || !self.rights.allow(Action::GetEndpoint, Some("/logging/toggle"))
+    fn set_level(&mut self) -> Result<(), ApiError> {
+        if !self.permissions.allow(Action::SetLogLevel, None)
+            || !self.permissions.allow(Action::GetEndpoint, Some("/logging/toggle"))
         {
-            return Err(Failure::new(403, "you may not change the log"));
+            return Err(ApiError::new(403, "not authorized to change the log level"));
         }
         let body = self.body()?;
         let level = match body["level"].as_str().unwrap_or_default().to_ascii_lowercase().as_str() {
@@ -79,10 +79,11 @@ impl Call<'_, '_> {
         };
         let secs: Option<u32> = serde_json::from_value(body["durationSeconds"].clone())
             .map_err(|_| Invalid::json("/durationSeconds", "expected a whole number of seconds"))?;
-        let change = libprocess::set_log_level(level)
-            .ok_or_else(|| Failure::new(501, "the log of this program cannot be changed while it runs"))?;
+        let change = libprocess::set_log_level(level).ok_or_else(|| {
+            ApiError::new(501, "the log level of this process cannot be changed at runtime")
+        })?;
         if let Some(secs) = secs {
-            let change = Temporary(change);
+            let change = LogLevelGuard(change);
             self.calls.after(Duration::from_secs(secs.into()), move |_, _| drop(change));
         }
         Ok(())

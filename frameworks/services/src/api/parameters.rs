@@ -4,7 +4,7 @@ use libprocess::http::Method;
 
 use crate::host::Parameter::{self, Flag, Number, Text, Word};
 
-/// Overrides deployments. Accepted with every change: where no deployment is in the way, there is nothing to override.
+/// Overrides running deployments. Accepted on every write, and a no-op if no deployment conflicts.
 const FORCE: Parameter = Flag("force");
 const EMBED: Parameter = Word(
     "embed",
@@ -25,7 +25,7 @@ const EMBED: Parameter = Word(
 const STATES: &[&str] = &["running", "staging"];
 const NETWORKS: Parameter = Text("containerNetworks");
 
-/// `path` is below `/v2`.
+/// Returns the parameters that `path`, relative to `/v2`, supports.
 pub(super) fn of(path: &[&str], method: &Method) -> &'static [Parameter] {
     match (path, method) {
         (["apps"], &Method::GET) => &[Text("id"), Text("cmd"), Text("label"), EMBED],
@@ -44,7 +44,7 @@ pub(super) fn of(path: &[&str], method: &Method) -> &'static [Parameter] {
         (["queue"], _) => &[Word("embed", &["lastUnusedOffers"])],
         // Plans are always in the light format.
         (["events"], _) => &[Text("event_type"), Word("plan-format", &["light"])],
-        // `abdicate` says why these are refused.
+        // Listed so that `abdicate` can reject them with an explanation.
         (["leader"], &Method::DELETE) => &[Text("backup"), Text("restore")],
         (["views", ..], _) => &[Text("filter"), Text("sort"), Number("from"), Number("rows")],
         (_, &Method::GET | &Method::HEAD) => &[],

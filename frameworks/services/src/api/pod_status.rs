@@ -1,58 +1,64 @@
-//! How a pod is: its instances, their containers, and the last ones that have ended.
+//! Renders a pod's status: its instances, their containers, and its termination history.
 
 use std::collections::BTreeMap;
 
-use api::v1::TaskState;
+use mesos_api::v1::TaskState;
 use serde_json::{Value, json};
 
-use super::shapes;
-use crate::services::core::{Instance, Managed, Moment, Numbered, Task, numbered};
-use crate::services::definition::{PathId, Pod, PodContainer};
+use super::render;
+use crate::core::{AssignedPort, Instance, ManagedService, Task, Timestamp, assigned_ports};
+use crate::definition::{PathId, Pod, PodContainer};
+use crate::responses::{PodInstance, PodState, PodStatus, fields};
 
-pub(super) fn of(managed: &Managed, pod: &Pod) -> Value {
+pub(super) fn of(managed: &ManagedService, pod: &Pod) -> Value {
     let instances: Vec<_> = managed.instances.values().filter(|it| !it.is_waiting()).collect();
-    let n_stable = instances.iter().filter(|it| state(it) == "STABLE").count();
-    let status = match managed.is_leaving {
-        true => "TERMINAL",
-        false if n_stable >= pod.scaling.instances => "STABLE",
-        false => "DEGRADED",
+    let n_stable = instances.iter().filter(|it| state(it) == PodState::Stable).count();
+    let status = match managed.is_being_deleted {
+        true => PodState::Terminal,
+        false if n_stable >= pod.scaling.instances => PodState::Stable,
+        false => PodState::Degraded,
     };
     let ended = managed.terminated.iter().map(|(_, at)| *at);
     let changed =
         instances.iter().map(|it| since(it)).chain(ended).max().unwrap_or_default().max(managed.latest());
-    let mut shown = json!({
-        "id": pod.id, "spec": pod, "status": status, "statusSince": changed, "lastUpdated": changed,
-        "lastChanged": changed,
-        "instances": instances.iter().map(|it| of_instance(managed, pod, it)).collect::<Vec<_>>(),
-        "terminationHistory": managed.terminated.iter().map(|(it, at)| termination(it, *at)).collect::<Vec<_>>(),
-    });
-    if let Some(failure) = managed.last_failure.as_ref().filter(|_| status == "DEGRADED") {
-        shown["message"] = format!("{} on {}: {}", failure.state, failure.host, failure.message).into();
-    }
-    shown
+    let failure = managed.last_failure.as_ref().filter(|_| status == PodState::Degraded);
+    json!(PodStatus {
+        spec: pod.clone(),
+        status,
+        message: failure.map(|failure| format!("{} on {}: {}", failure.state, failure.host, failure.message)),
+        instances: instances.iter().map(|it| pod_instance(managed, pod, it)).collect(),
+        other: fields(json!({
+            "id": pod.id, "statusSince": changed, "lastUpdated": changed, "lastChanged": changed,
+            "terminationHistory": managed.terminated.iter().map(|(it, at)| termination(it, *at)).collect::<Vec<_>>(),
+        })),
+    })
 }
 
-/// When something has changed last.
-fn since(instance: &Instance) -> Moment {
+/// Returns the time of the instance's last state change.
+fn since(instance: &Instance) -> Timestamp {
     instance.tasks.iter().map(|task| task.since).max().unwrap_or(instance.staged_at)
 }
 
-fn state(instance: &Instance) -> &'static str {
+fn state(instance: &Instance) -> PodState {
     let is_staging =
         |task: &Task| matches!(task.state, None | Some(TaskState::TaskStaging | TaskState::TaskStarting));
-    if instance.is_leaving() {
-        "TERMINAL"
+    if instance.is_being_killed() {
+        PodState::Terminal
     } else if instance.tasks.iter().any(is_staging) {
-        "STAGING"
+        PodState::Staging
     } else if instance.is_healthy() {
-        "STABLE"
+        PodState::Stable
     } else {
-        "DEGRADED"
+        PodState::Degraded
     }
 }
 
-pub(super) fn of_instance(managed: &Managed, pod: &Pod, instance: &Instance) -> Value {
-    // It may have an older definition than the pod.
+pub(super) fn of_instance(managed: &ManagedService, pod: &Pod, instance: &Instance) -> Value {
+    json!(pod_instance(managed, pod, instance))
+}
+
+fn pod_instance(managed: &ManagedService, pod: &Pod, instance: &Instance) -> PodInstance {
+    // The instance may run an older version of the pod.
     let pod = managed.of(instance).as_pod().unwrap_or(pod);
     let changed = since(instance);
     let containers = pod.containers.iter().zip(&instance.tasks);
@@ -68,7 +74,7 @@ pub(super) fn of_instance(managed: &Managed, pod: &Pod, instance: &Instance) -> 
         None => json!({"addresses": addresses}),
     };
     let mut shown = json!({
-        "id": instance.id, "status": state(instance), "statusSince": changed, "lastUpdated": changed,
+        "id": instance.id, "statusSince": changed, "lastUpdated": changed,
         "lastChanged": changed, "agentHostname": instance.host, "agentId": instance.agent_id, "role": instance.role,
         "resources": resources(pod), "networks": networks.into_iter().map(network).collect::<Vec<_>>(),
         "containers": containers.map(|(it, task)| container(pod, it, instance, task)).collect::<Vec<_>>(),
@@ -80,16 +86,16 @@ pub(super) fn of_instance(managed: &Managed, pod: &Pod, instance: &Instance) -> 
         }
     }
     if let (false, Ok(id)) = (instance.volumes.is_empty(), PathId::resolve(&pod.id, &PathId::root())) {
-        shown["localVolumes"] = shapes::volumes(&id, instance);
+        shown["localVolumes"] = render::volumes(&id, instance);
     }
-    shown
+    PodInstance { status: state(instance), other: fields(shown) }
 }
 
-/// What an instance uses, with its executor.
+/// Returns the resources of one instance, including its executor.
 fn resources(pod: &Pod) -> Value {
     let sum = |own: f64, of: fn(&PodContainer) -> f64| {
         let all = own + pod.containers.iter().map(of).sum::<f64>();
-        // Amounts have three digits.
+        // Scalar resources have three decimal places.
         (all * 1000.0).round() / 1000.0
     };
     let executor = pod.executor_resources;
@@ -101,10 +107,10 @@ fn resources(pod: &Pod) -> Value {
 }
 
 fn container(pod: &Pod, container: &PodContainer, instance: &Instance, task: &Task) -> Value {
-    let ports = numbered(container.ports(&pod.networks), &task.ports);
+    let ports = assigned_ports(container.ports(&pod.networks), &task.ports);
     let checked = container.health_check.as_ref();
     let checked = checked.and_then(|it| it.http.as_ref().or(it.tcp.as_ref())?.endpoint.as_deref());
-    let endpoint = |port: &Numbered<'_>| {
+    let endpoint = |port: &AssignedPort<'_>| {
         let mut shown = json!({"name": port.port.name});
         if let Some(host) = port.host {
             shown["allocatedHostPort"] = host.into();
@@ -122,7 +128,7 @@ fn container(pod: &Pod, container: &PodContainer, instance: &Instance, task: &Ta
     if !task.message.is_empty() {
         shown["message"] = task.message.as_str().into();
     }
-    if task.has_ended() {
+    if task.has_terminated() {
         shown["termination"] = json!({"message": task.message});
     }
     if let Some(is_alive) = task.is_alive() {
@@ -139,7 +145,7 @@ fn state_name(task: &Task) -> &'static str {
     task.state.map_or("TASK_STAGING", |state| state.as_str_name())
 }
 
-fn termination(instance: &Instance, at: Moment) -> Value {
+fn termination(instance: &Instance, at: Timestamp) -> Value {
     let container = |task: &Task| {
         json!({
             "containerId": instance.task_id(task), "lastKnownState": state_name(task),

@@ -1,23 +1,24 @@
-//! `/v2/pods`. What is asked about a pod follows its id after `::`.
+//! Handlers for `/v2/pods`. A subresource follows the pod ID after `::`.
 
 use std::collections::BTreeSet;
 
 use libprocess::http::{Method, Response, StatusCode};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{Answered, Call, Failure, id_in, ok, pod_status, response};
-use crate::services::core::{Managed, Moment, Started};
-use crate::services::definition::{self, Invalid, PathId, Pod, Service};
+use super::{ApiError, ApiResult, Call, id_in, ok, pod_status, response};
+use crate::core::{ManagedService, StartedDeployment, Timestamp};
+use crate::definition;
+use crate::definition::{Invalid, PathId, Pod, Service};
 
 impl Call<'_, '_> {
-    pub(super) fn pods(&mut self, path: &[&str]) -> Answered {
+    pub(super) fn pods(&mut self, path: &[&str]) -> ApiResult {
         let path = path.join("/");
-        let (id, question) = path.split_once("::").unwrap_or((&path, ""));
-        let question: Vec<_> = question.split('/').filter(|part| !part.is_empty()).collect();
+        let (id, subresource) = path.split_once("::").unwrap_or((&path, ""));
+        let subresource: Vec<_> = subresource.split('/').filter(|part| !part.is_empty()).collect();
         let method = self.request.method.clone();
         if id.is_empty() {
-            return match (&question[..], method) {
-                // Clients ask whether there are pods at all.
+            return match (&subresource[..], method) {
+                // Clients use this to detect pod support.
                 ([], Method::HEAD) => Ok(Response::new(StatusCode::OK)),
                 ([], Method::GET) => ok(&self.all_pods().map(|(_, pod)| pod).collect::<Vec<_>>()),
                 ([], Method::POST) => self.create_pod(),
@@ -25,18 +26,18 @@ impl Call<'_, '_> {
                     .all_pods()
                     .map(|(managed, pod)| pod_status::of(managed, pod))
                     .collect::<Vec<_>>()),
-                _ => self.other_method(),
+                _ => self.method_not_allowed(),
             };
         }
         let id = PathId::resolve(&format!("/{id}"), &PathId::root()).map_err(|_| no_pod(id))?;
-        match (&question[..], method) {
+        match (&subresource[..], method) {
             ([], Method::GET) => ok(self.pod(&id)?.1),
             ([], Method::PUT) => self.change_pod(&id),
             ([], Method::DELETE) => {
                 self.pod(&id)?;
                 let event = self.event("pod_deleted_event");
                 let started = self.update_services([(id, None)].into())?;
-                self.marathon.when_stored(move |marathon, _| marathon.tell(&event));
+                self.marathon.publish_when_stored(event);
                 Ok(Response::new(StatusCode::ACCEPTED).header("Marathon-Deployment-Id", &started.id))
             }
             (["status"], Method::GET) => {
@@ -46,8 +47,8 @@ impl Call<'_, '_> {
             (["versions"], Method::GET) => ok(&self.pod(&id)?.0.versions.keys().rev().collect::<Vec<_>>()),
             (["versions", version], Method::GET) => {
                 let versions = &self.pod(&id)?.0.versions;
-                let found = Moment::parse(version).and_then(|version| versions.get(&version));
-                let missing = || Failure::new(404, format!("Pod '{id}' has no version {version}"));
+                let found = Timestamp::parse(version).and_then(|version| versions.get(&version));
+                let missing = || ApiError::new(404, format!("Pod '{id}' has no version {version}"));
                 ok(&**found.ok_or_else(missing)?)
             }
             (["instances"], Method::DELETE) => {
@@ -61,63 +62,63 @@ impl Call<'_, '_> {
                 let killed = self.kill_instances(&id, &[(*instance).to_owned()])?;
                 ok(&killed.first())
             }
-            _ => self.other_method(),
+            _ => self.method_not_allowed(),
         }
     }
 
-    fn all_pods(&self) -> impl Iterator<Item = (&Managed, &Pod)> {
-        let services = self.marathon.services.all.values().filter(|managed| !managed.is_leaving);
+    fn all_pods(&self) -> impl Iterator<Item = (&ManagedService, &Pod)> {
+        let services = self.marathon.services.all.values().filter(|managed| !managed.is_being_deleted);
         services.filter_map(|managed| Some((managed, managed.service().as_pod()?)))
     }
 
-    fn pod(&self, id: &PathId) -> Result<(&Managed, &Pod), Failure> {
+    fn pod(&self, id: &PathId) -> Result<(&ManagedService, &Pod), ApiError> {
         let managed = self.marathon.services.all.get(id);
-        // One that is deleted has a status until its last instance has ended.
+        // A deleted pod has a status until its last instance has terminated.
         let found = managed.and_then(|managed| Some((managed, managed.service().as_pod()?)));
         found.ok_or_else(|| no_pod(id.as_str()))
     }
 
-    fn create_pod(&mut self) -> Answered {
+    fn create_pod(&mut self) -> ApiResult {
         let definition = self.object()?;
         self.check_change(&id_in(&definition, &PathId::root())?)?;
         let (id, pod) = definition::read_pod(definition, &PathId::root())?;
         if self.exists(&id) {
-            return Err(Failure::new(409, format!("An app or pod with id [{id}] already exists.")));
+            return Err(ApiError::already_exists(format!("An app or pod with id [{id}] already exists.")));
         }
         let event = self.event("pod_created_event");
         let started = self.update_services([(id.clone(), Some(Service::Pod(Box::new(pod))))].into())?;
-        self.marathon.when_stored(move |marathon, _| marathon.tell(&event));
+        self.marathon.publish_when_stored(event);
         self.changed_pod(&id, &started, StatusCode::CREATED)
     }
 
-    fn change_pod(&mut self, id: &PathId) -> Answered {
+    fn change_pod(&mut self, id: &PathId) -> ApiResult {
         self.check_change(id)?;
         self.pod(id)?;
         let mut definition = self.object()?;
         definition.entry("id").or_insert_with(|| id.as_str().into());
         let (own, pod) = definition::read_pod(definition, &PathId::root())?;
         if own != *id {
-            return Err(Failure::new(400, format!("'{id}' does not match definition's id ('{own}')")));
+            return Err(ApiError::new(400, format!("'{id}' does not match definition's id ('{own}')")));
         }
         let event = self.event("pod_updated_event");
         let started = self.update_services([(id.clone(), Some(Service::Pod(Box::new(pod))))].into())?;
-        self.marathon.when_stored(move |marathon, _| marathon.tell(&event));
+        self.marathon.publish_when_stored(event);
         self.changed_pod(id, &started, StatusCode::OK)
     }
 
-    /// The answer to a change is the new definition.
-    fn changed_pod(&self, id: &PathId, started: &Started, status: StatusCode) -> Answered {
+    /// Builds the response to a change, which contains the new definition.
+    fn changed_pod(&self, id: &PathId, started: &StartedDeployment, status: StatusCode) -> ApiResult {
         let (_, pod) = self.pod(id)?;
         Ok(response(status, pod).header("Marathon-Deployment-Id", &started.id))
     }
 
-    /// Ends instances; others take their place. Returns their last status.
-    fn kill_instances(&mut self, id: &PathId, ids: &[String]) -> Result<Vec<Value>, Failure> {
+    /// Kills instances, which are then replaced. Returns their last status.
+    fn kill_instances(&mut self, id: &PathId, ids: &[String]) -> Result<Vec<Value>, ApiError> {
         self.check_change(id)?;
         let (managed, pod) = self.pod(id)?;
         let status = |instance: &String| {
             let found = managed.instances.get(instance).map(|it| pod_status::of_instance(managed, pod, it));
-            found.ok_or_else(|| Failure::new(404, format!("Instance '{instance}' does not exist")))
+            found.ok_or_else(|| ApiError::new(404, format!("Instance '{instance}' does not exist")))
         };
         let killed = ids.iter().map(status).collect::<Result<_, _>>()?;
         for instance in ids {
@@ -131,6 +132,6 @@ impl Call<'_, '_> {
     }
 }
 
-fn no_pod(id: &str) -> Failure {
-    Failure { status: 404, body: json!({"message": format!("Pod '{id}' does not exist")}) }
+fn no_pod(id: &str) -> ApiError {
+    ApiError::new(404, format!("Pod '{id}' does not exist"))
 }

@@ -1,16 +1,18 @@
-//! Apps and their tasks as JSON. Some clients fail on fields that they do not know, so optional ones are left out.
+//! Renders apps and tasks as JSON. Optional fields are omitted, because some clients fail on unknown fields.
 
 use serde_json::{Value, json};
 
-use crate::services::core::{Instance, Managed, Moment, Services, addresses_of};
-use crate::services::definition::{App, PathId};
+use crate::core::{Instance, ManagedService, Services, Timestamp, addresses_of};
+use crate::definition::{App, PathId};
+use crate::responses::{AppStatus, DeploymentRef, HealthCheckResult, Task, TaskFailure, fields};
 
-/// Which parts are added: `tasks`, `deployments`, `lastTaskFailure`, `readiness`, `taskStats`.
+/// The extra fields requested with `embed`: `tasks`, `deployments`, `lastTaskFailure`, `readiness`,
+/// `taskStats`.
 #[derive(Default)]
 pub(super) struct Embedded(Vec<String>);
 
 impl Embedded {
-    /// Reads `embed` parameters, such as `apps.tasks`. Counts and deployments are always there.
+    /// Parses `embed` parameters such as `apps.tasks`. Counts and deployments are always included.
     pub(super) fn read(query: &str) -> Embedded {
         let values = query.split('&').filter_map(|pair| pair.strip_prefix("embed="));
         let parts = Embedded(values.map(|it| it.rsplit('.').next().unwrap_or(it).to_owned()).collect());
@@ -27,30 +29,37 @@ impl Embedded {
     }
 }
 
-/// An app with what runs of it.
+/// Renders an app with its runtime status.
 pub(super) fn app(
     services: &Services,
     id: &PathId,
-    managed: &Managed,
+    managed: &ManagedService,
     app: &App,
     embedded: &Embedded,
-    now: Moment,
+    now: Timestamp,
 ) -> Value {
-    let mut shown = serde_json::to_value(app).unwrap_or_default();
     let instances = || managed.instances.values().filter(|it| !it.is_waiting());
     let counts = Counts::of(instances());
-    shown["tasksStaged"] = counts.staged.into();
-    shown["tasksRunning"] = counts.running.into();
-    shown["tasksHealthy"] = counts.healthy.into();
-    shown["tasksUnhealthy"] = counts.unhealthy.into();
     let deployments = services.deployments.iter().filter(|it| it.affects(id));
-    shown["deployments"] = deployments.map(|it| json!({"id": it.id})).collect();
-    if embedded.has("tasks") {
-        shown["tasks"] = managed.instances.values().map(|it| task(id, app, it)).collect();
-    }
-    if let Some(failure) = managed.last_failure.as_ref().filter(|_| embedded.has("lastTaskFailure")) {
-        shown["lastTaskFailure"] = serde_json::to_value(failure).unwrap_or_default();
-    }
+    let failure = managed.last_failure.as_ref().filter(|_| embedded.has("lastTaskFailure"));
+    let status = AppStatus {
+        tasks_staged: counts.staged,
+        tasks_running: counts.running,
+        tasks_healthy: counts.healthy,
+        tasks_unhealthy: counts.unhealthy,
+        deployments: deployments.map(|it| DeploymentRef { id: it.id.clone() }).collect(),
+        tasks: embedded.has("tasks").then(|| managed.instances.values().filter_map(|it| task_of(id, app, it)).collect()),
+        last_task_failure: failure.map(|it| TaskFailure {
+            host: it.host.clone(),
+            state: it.state.clone(),
+            message: it.message.clone(),
+            timestamp: it.timestamp.to_string(),
+            other: fields(json!({"appId": it.app_id, "taskId": it.task_id, "slaveId": it.slave_id, "version": it.version})),
+        }),
+    };
+    let mut shown = fields(serde_json::to_value(app).unwrap_or_default());
+    shown.extend(fields(json!(status)));
+    let mut shown = Value::Object(shown);
     if embedded.has("readiness") {
         shown["readinessCheckResults"] = readiness(managed);
     }
@@ -60,8 +69,8 @@ pub(super) fn app(
     shown
 }
 
-/// The last answers to readiness checks.
-pub(super) fn readiness(managed: &Managed) -> Value {
+/// Returns the latest readiness check results.
+pub(super) fn readiness(managed: &ManagedService) -> Value {
     managed.instances.values().filter_map(|it| it.readiness.clone()).collect()
 }
 
@@ -89,10 +98,10 @@ impl Counts {
     }
 }
 
-/// How many tasks there are and how long they live, also for parts of them.
-fn statistics(app: &App, managed: &Managed, now: Moment) -> Value {
+/// Renders `taskStats`: task counts and lifetimes, in total and by version.
+fn statistics(app: &App, managed: &ManagedService, now: Timestamp) -> Value {
     let info = app.version_info.clone().unwrap_or_default();
-    let time = |text: &str| Moment::parse(text).unwrap_or_default();
+    let time = |text: &str| Timestamp::parse(text).unwrap_or_default();
     let (scaled, changed) = (time(&info.last_scaling_at), time(&info.last_config_change_at));
     let of = |is_in: &dyn Fn(&Instance) -> bool| {
         let instances = || managed.instances.values().filter(|it| !it.is_waiting() && is_in(it));
@@ -117,45 +126,45 @@ fn statistics(app: &App, managed: &Managed, now: Moment) -> Value {
     })
 }
 
-/// An instance.
+/// Renders an app instance as a Marathon task.
 pub(super) fn task(id: &PathId, app: &App, instance: &Instance) -> Value {
-    let Some(task) = instance.tasks.first() else { return Value::Null };
+    json!(task_of(id, app, instance))
+}
+
+fn task_of(id: &PathId, app: &App, instance: &Instance) -> Option<Task> {
+    let task = instance.tasks.first()?;
     let service_ports: Vec<_> = app.ports().iter().map(|port| port.service).collect();
-    let state = task.state.map_or("TASK_STAGING", |state| state.as_str_name());
-    let mut shown = json!({
-        "id": instance.task_id(task), "appId": id, "host": instance.host, "ports": task.ports,
-        "servicePorts": service_ports, "slaveId": instance.agent_id, "state": state, "role": instance.role,
-        "ipAddresses": addresses_of(&task.addresses),
-    });
-    if instance.is_waiting() {
-        // Only its volumes are there.
-        shown["ports"] = json!([]);
-    } else {
-        (shown["stagedAt"], shown["version"]) = (json!(instance.staged_at), json!(instance.version));
-        if let Some(started_at) = task.started_at {
-            shown["startedAt"] = json!(started_at);
-        }
-    }
-    for (name, value) in [("region", &instance.region), ("zone", &instance.zone)] {
-        if let Some(value) = value {
-            shown[name] = value.as_str().into();
-        }
-    }
-    if !task.health.is_empty() {
-        let result = |health| {
-            let mut result = serde_json::to_value(health).unwrap_or_default();
-            result["instanceId"] = instance.id.as_str().into();
-            result
-        };
-        shown["healthCheckResults"] = task.health.values().map(result).collect();
-    }
+    let mut other = json!({"servicePorts": service_ports, "ipAddresses": addresses_of(&task.addresses)});
     if let Some(result) = &task.check {
-        shown["checkResult"] = result.clone();
+        other["checkResult"] = result.clone();
     }
     if !instance.volumes.is_empty() {
-        shown["localVolumes"] = volumes(id, instance);
+        other["localVolumes"] = volumes(id, instance);
     }
-    shown
+    let results = task.health.values().map(|health| {
+        let mut other = fields(json!(health));
+        other.remove("alive");
+        HealthCheckResult { instance_id: instance.id.clone(), alive: health.alive, other }
+    });
+    // The instance has only its volumes, and no task.
+    let is_waiting = instance.is_waiting();
+    let if_launched = |at: Timestamp| (!is_waiting).then(|| at.to_string());
+    Some(Task {
+        id: instance.task_id(task),
+        app_id: id.as_str().to_owned(),
+        host: instance.host.clone(),
+        slave_id: instance.agent_id.clone(),
+        region: instance.region.clone(),
+        zone: instance.zone.clone(),
+        role: instance.role.clone(),
+        state: task.state.map_or("TASK_STAGING", |state| state.as_str_name()).to_owned(),
+        ports: if is_waiting { Vec::new() } else { task.ports.clone() },
+        version: if_launched(instance.version),
+        staged_at: if_launched(instance.staged_at),
+        started_at: task.started_at.and_then(if_launched),
+        health_check_results: results.collect(),
+        other: fields(other),
+    })
 }
 
 pub(super) fn volumes(id: &PathId, instance: &Instance) -> Value {

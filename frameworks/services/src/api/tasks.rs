@@ -1,29 +1,29 @@
-//! `/v2/tasks`, and `/v2/apps/…/tasks`.
+//! Handlers for `/v2/tasks` and `/v2/apps/…/tasks`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use libprocess::http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 
-use super::{Answered, Call, Failure, deployed, ok, shapes};
-use crate::services::core::{Instance, Managed, Request, numbered};
-use crate::services::definition::{Invalid, PathId, refuse_other_fields};
+use super::{ApiError, ApiResult, Call, deployed, ok, render};
+use crate::core::{Instance, ManagedService, Request, assigned_ports};
+use crate::definition::{Invalid, PathId, refuse_other_fields};
 
 impl Call<'_, '_> {
-    pub(super) fn tasks(&mut self, path: &[&str]) -> Answered {
+    pub(super) fn tasks(&mut self, path: &[&str]) -> ApiResult {
         match (path, &self.request.method) {
             ([], &Method::GET) => self.list_tasks(),
             (["delete"], &Method::POST) => {
                 let mut body = self.object()?;
                 refuse_other_fields(&body, &["ids"])?;
                 let ids: Vec<String> = serde_json::from_value(body.remove("ids").unwrap_or_default())
-                    .map_err(|_| Invalid::json("/ids", "expected a list of texts"))?;
+                    .map_err(|_| Invalid::json("/ids", "expected a list of strings"))?;
                 if let Some(unknown) = ids.iter().find(|id| self.marathon.services.instance(id).is_none()) {
-                    return Err(Failure::new(400, format!("Invalid task id {unknown}")));
+                    return Err(ApiError::new(400, format!("Invalid task id {unknown}")));
                 }
                 self.kill(&ids, false)
             }
-            _ => self.other_method(),
+            _ => self.method_not_allowed(),
         }
     }
 
@@ -31,8 +31,8 @@ impl Call<'_, '_> {
         self.request.header("Accept").is_some_and(|it| it.contains("text/plain") && !it.contains("json"))
     }
 
-    /// What load balancers of the first versions read: a line for each port of each app.
-    fn as_text<'a>(&self, apps: impl Iterator<Item = (&'a PathId, &'a Managed)>) -> Answered {
+    /// Renders the plain-text format that early load balancer scripts read: one line per app port.
+    fn as_text<'a>(&self, apps: impl Iterator<Item = (&'a PathId, &'a ManagedService)>) -> ApiResult {
         let pairs = self.request.query_string.split('&');
         let networks: Vec<_> = pairs.filter_map(|pair| pair.strip_prefix("containerNetworks=")).collect();
         let mut text = String::new();
@@ -41,7 +41,7 @@ impl Call<'_, '_> {
             let running = managed.instances.values().filter(|it| it.is_running());
             let running = running.filter_map(|it| Some((it, it.tasks.first()?)));
             let running: Vec<_> =
-                running.map(|(it, task)| (it, task, numbered(app.ports(), &task.ports))).collect();
+                running.map(|(it, task)| (it, task, assigned_ports(app.ports(), &task.ports))).collect();
             for (n, port) in app.ports().iter().enumerate() {
                 text += &format!("{}\t{}\t", id.joined("_"), port.service);
                 for (instance, task, ports) in &running {
@@ -51,7 +51,7 @@ impl Call<'_, '_> {
                     };
                     let inside = task.addresses.iter().find(|it| is_wanted(&it.network));
                     let reached = match (inside, port.host) {
-                        (Some(address), _) => port.inside().map(|port| (&*address.ip, port)),
+                        (Some(address), _) => port.internal_port().map(|port| (&*address.ip, port)),
                         (None, host) => host.map(|port| (&*instance.host, port)),
                     };
                     text += &reached.map(|(host, port)| format!("{host}:{port}\t")).unwrap_or_default();
@@ -62,7 +62,7 @@ impl Call<'_, '_> {
         Ok(Response::text(StatusCode::OK, text))
     }
 
-    fn list_tasks(&self) -> Answered {
+    fn list_tasks(&self) -> ApiResult {
         if self.wants_text() {
             return self.as_text(self.marathon.services.all.iter());
         }
@@ -80,13 +80,13 @@ impl Call<'_, '_> {
         let tasks = apps.flat_map(|(id, managed, app)| {
             let instances =
                 managed.instances.values().filter(|it| !it.is_waiting() && is_wanted(it.is_running()));
-            instances.map(move |it| shapes::task(id, app, it))
+            instances.map(move |it| render::task(id, app, it))
         });
         ok(&json!({"tasks": tasks.collect::<Vec<_>>()}))
     }
 
-    /// The instances of an app, or one of them.
-    pub(super) fn tasks_of(&mut self, id: &PathId, task: Option<&str>) -> Answered {
+    /// Lists or kills an app's instances, or the single instance `task`.
+    pub(super) fn tasks_of(&mut self, id: &PathId, task: Option<&str>) -> ApiResult {
         let (managed, app) = self.app(id)?;
         let host = self.request.query.get("host");
         let is_meant = |it: &Instance| {
@@ -95,23 +95,23 @@ impl Call<'_, '_> {
         };
         let instances: Vec<_> = managed.instances.values().filter(|it| is_meant(it)).collect();
         if task.is_some() && instances.is_empty() {
-            return Err(Failure::new(404, format!("Task '{}' does not exist", task.unwrap_or_default())));
+            return Err(ApiError::new(404, format!("Task '{}' does not exist", task.unwrap_or_default())));
         }
         match self.request.method {
             Method::GET if self.wants_text() => self.as_text([(id, managed)].into_iter()),
             Method::GET => ok(
-                &json!({"tasks": instances.iter().map(|it| shapes::task(id, app, it)).collect::<Vec<_>>()}),
+                &json!({"tasks": instances.iter().map(|it| render::task(id, app, it)).collect::<Vec<_>>()}),
             ),
             Method::DELETE => {
                 let ids: Vec<_> = instances.iter().map(|it| it.id.clone()).collect();
                 self.kill(&ids, task.is_some())
             }
-            _ => self.other_method(),
+            _ => self.method_not_allowed(),
         }
     }
 
-    /// Ends instances. Others take their place, unless `scale=true`. With `wipe=true` their volumes are deleted.
-    fn kill(&mut self, ids: &[String], is_single: bool) -> Answered {
+    /// Kills instances. They are replaced unless `scale=true`. With `wipe=true`, their volumes are destroyed.
+    fn kill(&mut self, ids: &[String], is_single: bool) -> ApiResult {
         let services = &self.marathon.services;
         let mut seen = BTreeSet::new();
         let found = ids.iter().filter_map(|id| services.instance(id));
@@ -120,7 +120,7 @@ impl Call<'_, '_> {
             self.check_change(id)?;
         }
         let shown = |(id, instance): &(&PathId, &Instance)| {
-            Some(shapes::task(id, services.all.get(*id)?.app()?, instance))
+            Some(render::task(id, services.all.get(*id)?.app()?, instance))
         };
         let killed: Vec<Value> = found.iter().filter_map(shown).collect();
         let owners: BTreeSet<_> = found.iter().map(|(owner, _)| (*owner).clone()).collect();
@@ -135,7 +135,7 @@ impl Call<'_, '_> {
         let scales = self.has("scale");
         let changes: BTreeMap<_, _> = owners.iter().filter(|_| scales).filter_map(fewer).collect();
         let request = Request { services: changes, force: self.has("force"), ..Request::default() };
-        // Nothing may end if the change is refused.
+        // Validate first: nothing may be killed if the change is rejected.
         if scales {
             self.check(&request)?;
             self.marathon.services.dry_run(&request)?;

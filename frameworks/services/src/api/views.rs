@@ -1,55 +1,39 @@
-//! `/v2/views/apps`: a part of the apps, filtered and sorted, in the form of the masters' lists. Marathon does not have it.
+//! Handler for `/v2/views/apps`: a filtered, sorted page of apps in the format of the master's views. Not
+//! part of Marathon's API.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use libprocess::http::Method;
-use serde::Serialize;
+use mesos_api::views::{Facet, Page};
 use serde_json::{Map, Value, json};
 
-use super::{Answered, Call, Failure, ok};
-use crate::services::core::{Managed, Moment, Services, Task};
-use crate::services::definition::{App, PathId};
+use super::{ApiError, ApiResult, Call, ok};
+use crate::core::{ManagedService, Services, Task, Timestamp};
+use crate::definition::{App, PathId};
+use crate::responses::AppRow;
 
 const ROWS: usize = 100;
 const ROWS_MAX: usize = 1000;
-/// The most terms of a filter.
+/// The maximum number of terms in a filter.
 const TERMS_MAX: usize = 64;
 const COLUMNS: [&str; 9] = ["id", "state", "instances", "running", "healthy", "cpus", "mem", "runs", "since"];
 
-/// An app as people see it. Amounts are those of each instance.
-#[derive(Serialize)]
-struct Row<'a> {
-    id: &'a PathId,
-    state: &'static str,
-    instances: usize,
-    running: usize,
-    /// Absent if it has no checks.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    healthy: Option<usize>,
-    cpus: f64,
-    mem: f64,
-    /// Its image or command.
-    runs: String,
-    /// Seconds since 1970.
-    since: f64,
-}
-
 impl Call<'_, '_> {
-    pub(super) fn views(&self, path: &[&str]) -> Answered {
+    pub(super) fn views(&self, path: &[&str]) -> ApiResult {
         if *path != ["apps"] || self.request.method != Method::GET {
-            return self.other_method();
+            return self.method_not_allowed();
         }
         let of = |name: &str| self.request.query.get(name).map(String::as_str).unwrap_or_default();
         let filter: Vec<_> = of("filter").split_whitespace().collect();
         if filter.len() > TERMS_MAX {
-            return Err(Failure::new(400, format!("a filter has at most {TERMS_MAX} terms")));
+            return Err(ApiError::new(400, format!("a filter has at most {TERMS_MAX} terms")));
         }
-        // Also if there is no app.
-        matches(&Map::new(), &filter).map_err(|why| Failure::new(400, why))?;
+        // Validate the filter even if there are no apps.
+        matches(&Map::new(), &filter).map_err(|why| ApiError::new(400, why.to_string()))?;
         let column = of("sort").trim_start_matches('-');
         if !column.is_empty() && !COLUMNS.contains(&column) {
-            return Err(Failure::new(
+            return Err(ApiError::new(
                 400,
                 format!("the parameter `sort` must be one of {}", COLUMNS.join(", ")),
             ));
@@ -61,12 +45,12 @@ impl Call<'_, '_> {
             total += 1;
             let row = serde_json::to_value(row(&self.marathon.services, id, managed, app, self.now));
             let Ok(Value::Object(row)) = row else { continue };
-            if matches(&row, &filter).map_err(|why| Failure::new(400, why))? {
+            if matches(&row, &filter).map_err(|why| ApiError::new(400, why.to_string()))? {
                 rows.push(row);
             }
         }
         if !column.is_empty() {
-            // Stable, so that rows with the same value stay in the order of their ids.
+            // The sort is stable, so equal rows stay in ID order.
             let is_descending = of("sort").starts_with('-');
             rows.sort_by(|one, other| {
                 let order = compare(one.get(column), other.get(column));
@@ -78,19 +62,19 @@ impl Call<'_, '_> {
         for state in rows.iter().filter_map(|row| row["state"].as_str()) {
             *facets.entry(state).or_default() += 1;
         }
-        // One alone would narrow nothing.
+        // A facet that matches every row would not narrow the result.
         let facets: Vec<_> = facets.into_iter().filter(|(_, rows)| *rows < matching).collect();
         let facets: Vec<_> = facets
             .iter()
-            .map(|(state, rows)| json!({"term": format!("state:{state}"), "rows": rows}))
+            .map(|(state, rows)| Facet { term: format!("state:{state}"), rows: *rows })
             .collect();
         let (from, n) = (of("from").parse().unwrap_or(0), of("rows").parse().unwrap_or(ROWS).min(ROWS_MAX));
         let rows: Vec<_> = rows.iter().skip(from).take(n).collect();
-        ok(&json!({"total": total, "matching": matching, "facets": facets, "rows": rows}))
+        ok(&json!(Page { version: None, total, matching, facets, rows }))
     }
 }
 
-fn row<'a>(services: &Services, id: &'a PathId, managed: &Managed, app: &App, now: Moment) -> Row<'a> {
+fn row(services: &Services, id: &PathId, managed: &ManagedService, app: &App, now: Timestamp) -> AppRow {
     let running = || managed.instances.values().filter(|it| it.is_running());
     let is_alive =
         |alive: bool| running().filter(|it| it.tasks.first().and_then(Task::is_alive) == Some(alive)).count();
@@ -109,9 +93,9 @@ fn row<'a>(services: &Services, id: &'a PathId, managed: &Managed, app: &App, no
     };
     let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());
     let args = || app.args.as_ref().map(|args| args.join(" "));
-    Row {
-        id,
-        state,
+    AppRow {
+        id: id.as_str().to_owned(),
+        state: state.to_owned(),
         instances: app.instances,
         running: running().count(),
         healthy: (!app.health_checks.is_empty()).then(|| is_alive(true)),
@@ -122,8 +106,16 @@ fn row<'a>(services: &Services, id: &'a PathId, managed: &Managed, app: &App, no
     }
 }
 
-/// Whether a row fulfils all terms: words of its id, and `state:waiting,delayed`, each perhaps after `not:`.
-fn matches(row: &Map<String, Value>, filter: &[&str]) -> Result<bool, String> {
+/// Why the `filter` of a list of apps is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+enum FilterError {
+    #[error("`{name}:` is unknown; apps have `state:`, `id:` and words of their ids")]
+    UnknownKey { name: String },
+}
+
+/// Returns whether a row matches every term. A term is a substring of the ID or a field filter such as
+/// `state:waiting,delayed`, optionally prefixed with `not:`.
+fn matches(row: &Map<String, Value>, filter: &[&str]) -> Result<bool, FilterError> {
     let text = |name: &str| row.get(name).and_then(Value::as_str).unwrap_or_default();
     let mut all = true;
     for term in filter {
@@ -137,9 +129,7 @@ fn matches(row: &Map<String, Value>, filter: &[&str]) -> Result<bool, String> {
             },
             Some(("state", states)) => states.split(',').any(|state| state == text("state")),
             Some((name, _)) => {
-                return Err(format!(
-                    "`{name}:` is unknown; apps have `state:`, `id:` and words of their ids"
-                ));
+                return Err(FilterError::UnknownKey { name: name.to_owned() });
             }
         };
         all &= is_fulfilled == is_wanted;
@@ -177,6 +167,6 @@ mod tests {
             let terms: Vec<_> = filter.split_whitespace().collect();
             assert_eq!(matches(&row, &terms), Ok(expected), "{filter}");
         }
-        assert!(matches(&row, &["rack:r1"]).unwrap_err().starts_with("`rack:` is unknown"));
+        assert!(matches(&row, &["rack:r1"]).unwrap_err().to_string().starts_with("`rack:` is unknown"));
     }
 }

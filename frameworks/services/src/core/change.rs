@@ -1,27 +1,28 @@
-//! Changes of definitions, each as a deployment.
+//! Validates definition changes and turns them into deployments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::dependencies::{OrderError, levels};
-use super::deployment::{Change, Kind, Step, steps};
-use super::{Deployment, Group, Managed, Moment, Services};
-use crate::services::definition::{Invalid, PathId, Service, VersionInfo};
+use super::deployment::{ActionKind, ServiceChange, Step, steps};
+use super::{Deployment, Group, ManagedService, Services, Timestamp};
+use crate::definition::{Invalid, PathId, Service, VersionInfo};
 
-/// Ports that load balancers know apps by.
+/// The range from which service ports are assigned. Load balancers identify apps by these ports.
 const SERVICE_PORTS: std::ops::RangeInclusive<u16> = 10_000..=20_000;
-/// The most deployments at once in one top-level group, so that one team's stuck deployments do not block the others.
+/// The maximum number of concurrent deployments per top-level group, so that one team's stuck deployments do
+/// not block the others.
 const DEPLOYMENTS_OF_GROUP_MAX: usize = 100;
-/// The most deployments at once. Deletions are accepted beyond both limits.
+/// The maximum number of concurrent deployments. Deletions are exempt from both limits.
 const DEPLOYMENTS_MAX: usize = 1_000;
-/// The most groups with settings, plus their dependencies. All of them are stored as one entry.
+/// The maximum number of groups with settings plus their dependencies. They are all stored in one entry.
 const GROUPS_MAX: usize = 20_000;
-/// Unreserved disk has the role `*`, but a volume needs another one.
+/// The default role of services with persistent volumes, which cannot be reserved for `*`.
 const ROLE_OF_VOLUMES: &str = "marathon";
 
-/// Why a change is refused. Nothing was changed.
+/// The reason a change was rejected. A rejected change has no effect.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::services) enum Refusal {
-    /// These deployments change the same services.
+pub(crate) enum ChangeError {
+    /// The services are locked by these deployments.
     Locked(Vec<String>),
     Order(OrderError),
     TooManyDeployments,
@@ -29,17 +30,17 @@ pub(in crate::services) enum Refusal {
     Invalid(Invalid),
 }
 
-/// What a user wants to change.
+/// A requested change to services and groups.
 #[derive(Debug, Clone, Default)]
-pub(in crate::services) struct Request {
-    /// New definitions; `None` deletes one.
-    pub(in crate::services) services: BTreeMap<PathId, Option<Service>>,
-    /// New settings of groups; `None` deletes them.
-    pub(in crate::services) groups: BTreeMap<PathId, Option<Group>>,
-    /// Replaces instances even if nothing else changes.
-    pub(in crate::services) restarts: bool,
-    /// Gives up deployments of the same services.
-    pub(in crate::services) force: bool,
+pub(crate) struct Request {
+    /// New definitions. `None` deletes the service.
+    pub(crate) services: BTreeMap<PathId, Option<Service>>,
+    /// New group settings. `None` deletes the settings.
+    pub(crate) groups: BTreeMap<PathId, Option<Group>>,
+    /// Restarts the instances even if the definition is unchanged.
+    pub(crate) restarts: bool,
+    /// Cancels conflicting deployments.
+    pub(crate) force: bool,
 }
 
 impl Request {
@@ -48,37 +49,37 @@ impl Request {
     }
 }
 
-/// A change that has begun.
+/// The ID and version of a started deployment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::services) struct Started {
-    pub(in crate::services) id: String,
-    pub(in crate::services) version: Moment,
+pub(crate) struct StartedDeployment {
+    pub(crate) id: String,
+    pub(crate) version: Timestamp,
 }
 
-/// A change that nothing speaks against.
+/// A validated change.
 struct Plan {
-    /// The definitions, complete.
+    /// The definitions, with roles and service ports assigned.
     services: BTreeMap<PathId, Option<Service>>,
-    changes: BTreeMap<PathId, (Change, bool)>,
+    changes: BTreeMap<PathId, (ServiceChange, bool)>,
     steps: Vec<Step>,
     locked: Vec<String>,
 }
 
 impl Services {
-    /// Carries out a request, as a deployment. `id` is a new one, for the deployment.
-    pub(in crate::services) fn update(
+    /// Applies a request as a deployment with the new ID `id`.
+    pub(crate) fn update(
         &mut self,
         request: Request,
         id: String,
-        now: Moment,
-    ) -> Result<Started, Refusal> {
+        now: Timestamp,
+    ) -> Result<StartedDeployment, ChangeError> {
         let plan = self.plan(&request)?;
         let version = self.next_version(now);
         for other in &plan.locked {
-            self.give_up(other, now);
+            self.cancel_deployment(other, now);
         }
         for (group, settings) in &request.groups {
-            self.unstored.groups = true;
+            self.dirty.groups = true;
             match settings {
                 Some(settings) => {
                     _ = self.groups.insert(group.clone(), Group { version, ..settings.clone() })
@@ -86,8 +87,9 @@ impl Services {
                 None => _ = self.groups.remove(group),
             }
         }
-        let old =
-            |id: &PathId| self.all.get(id).filter(|it| !it.is_leaving).map(|it| Service::clone(it.service()));
+        let old = |id: &PathId| {
+            self.all.get(id).filter(|it| !it.is_being_deleted).map(|it| Service::clone(it.service()))
+        };
         let before = plan.changes.keys().map(|id| (id.clone(), old(id))).collect();
         for (id, new) in plan.services {
             match (plan.changes.get(&id), new) {
@@ -95,11 +97,11 @@ impl Services {
                     let restarts = request.restarts(&id);
                     self.define(id, service, *change, restarts, version);
                 }
-                (Some(_), None) => self.note_removed(&id, version),
+                (Some(_), None) => self.record_deletion(&id, version),
                 (None, _) => {}
             }
         }
-        if self.unstored.groups {
+        if self.dirty.groups {
             self.trim_removed();
         }
         if !plan.steps.is_empty() {
@@ -118,71 +120,74 @@ impl Services {
             }
             self.advance_deployments(version);
         }
-        Ok(Started { id, version })
+        Ok(StartedDeployment { id, version })
     }
 
-    /// The steps that a request would have.
-    pub(in crate::services) fn dry_run(&self, request: &Request) -> Result<Vec<Step>, Refusal> {
+    /// Returns the deployment steps for a request without applying it.
+    pub(crate) fn dry_run(&self, request: &Request) -> Result<Vec<Step>, ChangeError> {
         self.plan(request).map(|plan| plan.steps)
     }
 
-    fn plan(&self, request: &Request) -> Result<Plan, Refusal> {
+    fn plan(&self, request: &Request) -> Result<Plan, ChangeError> {
         let locks = |it: &&Deployment| request.services.keys().any(|service| it.affects(service));
         let locked: Vec<_> = self.deployments.iter().filter(locks).map(|it| it.id.clone()).collect();
         if !request.force && !locked.is_empty() {
-            return Err(Refusal::Locked(locked));
+            return Err(ChangeError::Locked(locked));
         }
         let only_deletes =
             request.services.values().all(Option::is_none) && request.groups.values().all(Option::is_none);
         if !only_deletes {
             self.check_deployments(request, &locked)?;
-            self.check_groups(request).map_err(Refusal::Invalid)?;
+            self.check_groups(request).map_err(ChangeError::Invalid)?;
         }
         let mut services = request.services.clone();
         for (id, service) in &mut services {
             if let Some(service) = service {
-                self.check_kind(id, service).map_err(Refusal::Invalid)?;
-                self.assign_role(id, service, request).map_err(Refusal::Invalid)?;
-                self.check_volumes(id, service).map_err(Refusal::Invalid)?;
+                self.check_kind(id, service).map_err(ChangeError::Invalid)?;
+                self.assign_role(id, service, request).map_err(ChangeError::Invalid)?;
+                self.check_volumes(id, service).map_err(ChangeError::Invalid)?;
             }
         }
         self.assign_ports(&mut services)?;
-        for (id, service) in self.deployments.iter().filter(locks).flat_map(|it| self.left_of(it)) {
+        for (id, service) in self.deployments.iter().filter(locks).flat_map(|it| self.unfinished_changes(it))
+        {
             services.entry(id).or_insert(service);
         }
         let change = |(id, new): (&PathId, &Option<Service>)| {
-            // What was taken over may have begun already, and others still have to wait for it.
-            let waiting = (!request.services.contains_key(id)).then_some(Change::Scale);
+            // An action inherited from a cancelled deployment may have started already, but its dependents
+            // must still wait for it.
+            let waiting = (!request.services.contains_key(id)).then_some(ServiceChange::Scale);
             let change = self.change(id, new.as_ref(), request.restarts(id)).or(waiting)?;
             let service = new.as_ref().or_else(|| self.all.get(id).map(|it| &**it.service()))?;
             Some((id.clone(), (change, service.is_pod())))
         };
         let changes: BTreeMap<_, _> = services.iter().filter_map(change).collect();
         let steps = match self.order(&services, &changes, request) {
-            // Otherwise a graph that is too large could never be made smaller.
+            // Always allow deletions, or an oversized dependency graph could never shrink.
             Err(OrderError::TooManyEdges) if only_deletes => steps(&changes, |_| 0),
             ordered => ordered,
         };
-        Ok(Plan { steps: steps.map_err(Refusal::Order)?, services, changes, locked })
+        Ok(Plan { steps: steps.map_err(ChangeError::Order)?, services, changes, locked })
     }
 
-    /// Divides changes into steps. `services` has the definitions that differ from the present ones.
+    /// Orders changes into steps by dependency. `services` holds the definitions that differ from the current
+    /// ones.
     fn order(
         &self,
         services: &BTreeMap<PathId, Option<Service>>,
-        changes: &BTreeMap<PathId, (Change, bool)>,
+        changes: &BTreeMap<PathId, (ServiceChange, bool)>,
         request: &Request,
     ) -> Result<Vec<Step>, OrderError> {
         let ids: BTreeSet<_> = self.all.keys().chain(changes.keys()).collect();
         let ids: Vec<_> = ids.into_iter().collect();
         let dependencies_of = |id: &PathId| match (services.get(id), self.all.get(id)) {
-            (Some(Some(new)), _) => self.needs(id, new, request),
-            // A deleted service stops in the order that held while it ran.
-            (Some(None), Some(old)) => self.needs(id, old.service(), &Request::default()),
-            (None, Some(old)) => self.needs(id, old.service(), request),
+            (Some(Some(new)), _) => self.effective_dependencies(id, new, request),
+            // A deleted service stops in the dependency order that applied while it ran.
+            (Some(None), Some(old)) => self.effective_dependencies(id, old.service(), &Request::default()),
+            (None, Some(old)) => self.effective_dependencies(id, old.service(), request),
             (_, None) => Vec::new(),
         };
-        // A new cycle goes through a service that changes, or whose group gets dependencies.
+        // Any new cycle passes through a service that changes or whose group gains dependencies.
         let groups =
             request.groups.iter().filter(|(_, it)| it.as_ref().is_some_and(|it| !it.dependencies.is_empty()));
         let in_groups = groups.flat_map(|(group, _)| self.within(group)).map(|(id, _)| id);
@@ -190,8 +195,9 @@ impl Services {
         steps(changes, |id| ids.binary_search(&id).map_or(0, |n| levels[n]))
     }
 
-    /// `cancelled` has the ids of the deployments that the request replaces.
-    fn check_deployments(&self, request: &Request, cancelled: &[String]) -> Result<(), Refusal> {
+    /// Enforces the limits on concurrent deployments. `cancelled` holds the IDs of the deployments that the
+    /// request replaces.
+    fn check_deployments(&self, request: &Request, cancelled: &[String]) -> Result<(), ChangeError> {
         let top_level_group = |id: &PathId| id.parent().first(1);
         let groups: BTreeSet<_> = request.services.keys().map(top_level_group).collect();
         let others = self.deployments.iter().filter(|it| !cancelled.contains(&it.id));
@@ -200,7 +206,7 @@ impl Services {
         if n_in_groups >= DEPLOYMENTS_OF_GROUP_MAX
             || self.deployments.len() - cancelled.len() >= DEPLOYMENTS_MAX
         {
-            return Err(Refusal::TooManyDeployments);
+            return Err(ChangeError::TooManyDeployments);
         }
         Ok(())
     }
@@ -217,7 +223,8 @@ impl Services {
         self.check_implied_groups(request)
     }
 
-    /// Each part of an id is a group that `GET /v2/groups` lists, even if it has no settings.
+    /// Enforces the group limit on implicit groups: each ID segment is a group that `GET /v2/groups` lists,
+    /// even without settings.
     fn check_implied_groups(&self, request: &Request) -> Result<(), Invalid> {
         let of_services = request.services.iter().filter(|(_, it)| it.is_some()).map(|(id, _)| id.parent());
         let named = request.groups.iter().filter(|(_, it)| it.is_some()).map(|(id, _)| id.clone());
@@ -243,9 +250,10 @@ impl Services {
         Ok(())
     }
 
-    /// An app does not replace a pod, nor a pod an app: that would delete a definition that the request does not name.
+    /// Rejects replacing a pod with an app or vice versa, which would delete a definition that the request
+    /// does not mention.
     fn check_kind(&self, id: &PathId, service: &Service) -> Result<(), Invalid> {
-        match self.all.get(id).filter(|it| !it.is_leaving).map(|it| it.service().is_pod()) {
+        match self.all.get(id).filter(|it| !it.is_being_deleted).map(|it| it.service().is_pod()) {
             Some(is_pod) if is_pod != service.is_pod() => {
                 let kind = if is_pod { "a pod" } else { "an app" };
                 Err(Invalid::value("/id", format!("{id} is {kind}; delete it first, or choose another id")))
@@ -254,38 +262,45 @@ impl Services {
         }
     }
 
-    /// What a deployment has not done yet. The change that cancels it takes that over.
-    fn left_of(&self, deployment: &Deployment) -> Vec<(PathId, Option<Service>)> {
+    /// Returns a deployment's unfinished changes, which the change that cancels it inherits.
+    fn unfinished_changes(&self, deployment: &Deployment) -> Vec<(PathId, Option<Service>)> {
         let actions = deployment.steps.iter().skip(deployment.current).flat_map(|step| &step.actions);
         let left = actions.filter_map(|action| {
             let service = self.all.get(&action.id)?.service();
-            Some((action.id.clone(), (action.kind != Kind::Stop).then(|| Service::clone(service))))
+            Some((action.id.clone(), (action.kind != ActionKind::Stop).then(|| Service::clone(service))))
         });
         left.collect()
     }
 
-    /// What a new definition means for a service. `None` if nothing has to happen.
-    fn change(&self, id: &PathId, new: Option<&Service>, restarts: bool) -> Option<Change> {
+    /// Classifies the change that a new definition causes. Returns `None` if there is nothing to do.
+    fn change(&self, id: &PathId, new: Option<&Service>, restarts: bool) -> Option<ServiceChange> {
         match (self.all.get(id), new) {
-            (None, Some(new)) => Some(Change::Start { instances: new.instances() }),
+            (None, Some(new)) => Some(ServiceChange::Start { instances: new.instances() }),
             (Some(managed), Some(new)) if !restarts && managed.config_of(new) == Some(managed.config) => {
-                let is_same = !managed.is_leaving && managed.service().instances() == new.instances();
+                let is_same = !managed.is_being_deleted && managed.service().instances() == new.instances();
                 let is_done = managed.wanted == new.instances() && managed.enforced == managed.latest();
-                (!is_same || !is_done).then_some(Change::Scale)
+                (!is_same || !is_done).then_some(ServiceChange::Scale)
             }
-            (Some(_), Some(_)) => Some(Change::Restart),
-            (Some(_), None) => Some(Change::Stop),
+            (Some(_), Some(_)) => Some(ServiceChange::Restart),
+            (Some(_), None) => Some(ServiceChange::Stop),
             (None, None) => None,
         }
     }
 
-    /// Makes a definition the last one of its service.
-    fn define(&mut self, id: PathId, mut service: Service, change: Change, restarts: bool, version: Moment) {
+    /// Records a definition as the service's latest version.
+    fn define(
+        &mut self,
+        id: PathId,
+        mut service: Service,
+        change: ServiceChange,
+        restarts: bool,
+        version: Timestamp,
+    ) {
         let managed = self.all.get(&id);
         let last = managed.map(|managed| managed.service().version_info()).unwrap_or_default();
         let config = managed.and_then(|it| it.config_of(&service)).filter(|_| !restarts).unwrap_or(version);
         let now = version.to_string();
-        let is_config = !matches!(change, Change::Scale) && !restarts;
+        let is_config = !matches!(change, ServiceChange::Scale) && !restarts;
         let last_config_change_at = if is_config || last.last_config_change_at.is_empty() {
             now.clone()
         } else {
@@ -294,24 +309,24 @@ impl Services {
         service.set_version(now.clone(), Some(VersionInfo { last_scaling_at: now, last_config_change_at }));
         match self.all.get_mut(&id) {
             Some(managed) => {
-                // The data of a deleted service must not be mounted as other volumes of its successor.
-                if managed.is_leaving
+                // A deleted service's data must not be mounted into different volumes of its successor.
+                if managed.is_being_deleted
                     && managed.service().persistent_volumes() != service.persistent_volumes()
                 {
                     for instance in managed.instances.values_mut() {
                         instance.is_wiped = true;
-                        self.unstored.instances.insert(instance.id.clone());
+                        self.dirty.instances.insert(instance.id.clone());
                     }
                 }
                 managed.add_version(service, version, config);
-                managed.is_leaving = false;
+                managed.is_being_deleted = false;
             }
-            None => _ = self.all.insert(id.clone(), Managed::new(service, version)),
+            None => _ = self.all.insert(id.clone(), ManagedService::new(service, version)),
         }
-        self.unstored.services.insert(id);
+        self.dirty.services.insert(id);
     }
 
-    /// Sets the role of a service that names none.
+    /// Assigns the default role to a service without one, and validates the role.
     fn assign_role(&self, id: &PathId, service: &mut Service, request: &Request) -> Result<(), Invalid> {
         let group = id.first(1).filter(|group| group != id);
         let settings = group.as_ref().and_then(|group| {
@@ -360,9 +375,11 @@ impl Services {
         Ok(())
     }
 
-    /// Volumes are made once, with their instances.
+    /// Rejects changes to persistent volumes, which are created once with their instances.
     fn check_volumes(&self, id: &PathId, service: &Service) -> Result<(), Invalid> {
-        let Some(managed) = self.all.get(id).filter(|managed| !managed.is_leaving) else { return Ok(()) };
+        let Some(managed) = self.all.get(id).filter(|managed| !managed.is_being_deleted) else {
+            return Ok(());
+        };
         let old = managed.service().persistent_volumes();
         if old.is_empty() {
             return Ok(());
@@ -383,8 +400,8 @@ impl Services {
         Ok(())
     }
 
-    /// Sets the service ports that are 0.
-    fn assign_ports(&self, changes: &mut BTreeMap<PathId, Option<Service>>) -> Result<(), Refusal> {
+    /// Assigns a port to every service port that is 0.
+    fn assign_ports(&self, changes: &mut BTreeMap<PathId, Option<Service>>) -> Result<(), ChangeError> {
         let ports = |service: &Service| -> Vec<u16> {
             service
                 .as_app()
@@ -394,17 +411,17 @@ impl Services {
         let others = self.all.iter().filter(|(id, _)| !changes.contains_key(*id));
         let others = others.flat_map(|(_, managed)| ports(managed.service()));
         let mut taken: BTreeSet<u16> = others.chain(changes.values().flatten().flat_map(ports)).collect();
-        // Also those of services in this change, which keep theirs.
+        // Includes the ports of the services being changed, which keep them.
         let in_use: BTreeSet<u16> = self.all.values().flat_map(|it| ports(it.service())).collect();
         let mut unused = SERVICE_PORTS.filter(|port| !in_use.contains(port));
         for (id, service) in changes.iter_mut() {
             let Some(Service::App(app)) = service else { continue };
-            // A new definition keeps the ports of the old one.
+            // A new definition keeps the previous version's ports.
             let old = self.all.get(id).map(|it| ports(it.service())).unwrap_or_default();
             for (n, port) in app.service_ports_mut().into_iter().enumerate().filter(|(_, port)| **port == 0) {
                 let kept = old.get(n).copied().filter(|port| *port > 0 && !taken.contains(port));
                 let free = || unused.find(|port| !taken.contains(port));
-                *port = kept.or_else(free).ok_or(Refusal::NoServicePort)?;
+                *port = kept.or_else(free).ok_or(ChangeError::NoServicePort)?;
                 taken.insert(*port);
             }
         }

@@ -1,18 +1,18 @@
-//! On which agents instances of an app may run.
+//! Evaluates Marathon placement constraints.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use api::pattern::Pattern;
-use api::v1::Offer;
+use mesos_api::pattern::Pattern;
+use mesos_api::v1::Offer;
 
 use super::Instance;
-use crate::services::definition::{Constraint, Service, compile_pattern};
+use crate::definition::{Constraint, Service, compile_pattern};
 
-/// How many compiled regular expressions are cached.
+/// The capacity of the compiled regular expression cache.
 const CACHED_MAX: usize = 512;
 
-/// The value of a field on the agent of an offer: `hostname`, `@region`, `@zone`, or an attribute.
+/// Returns a field of the offer's agent: `hostname`, `@region`, `@zone`, or an attribute.
 fn value(offer: &Offer, field: &str) -> Option<String> {
     let domain = offer.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref());
     match field {
@@ -35,21 +35,22 @@ fn value(offer: &Offer, field: &str) -> Option<String> {
     Some(format!("[{}]", ranges.map(|it| format!("{}-{}", it.begin, it.end)).collect::<Vec<_>>().join(",")))
 }
 
-/// The values of all fields that constraints name.
+/// Returns the agent's value for each field that the service's constraints refer to.
 pub(super) fn fields(service: &Service, offer: &Offer) -> BTreeMap<String, String> {
     let names = service.constraints().iter().map(|constraint| &constraint.field_name);
     names.filter_map(|name| Some((name.clone(), value(offer, name)?))).collect()
 }
 
-/// Whether the agent of this offer may get another instance beside these. `home` is the region of the masters.
-pub(super) fn hold<'a>(
+/// Returns whether the offer's agent satisfies `constraints`, given the existing `instances`. `home` is the
+/// masters' region.
+pub(super) fn are_satisfied<'a>(
     constraints: &[Constraint],
     offer: &Offer,
     instances: impl Iterator<Item = &'a Instance> + Clone,
     home: Option<&str>,
 ) -> bool {
-    let is_abroad = home.is_some() && value(offer, "@region").is_some_and(|region| Some(&*region) != home);
-    if is_abroad && !constraints.iter().any(|it| it.field_name == "@region") {
+    let is_remote = home.is_some() && value(offer, "@region").is_some_and(|region| Some(&*region) != home);
+    if is_remote && !constraints.iter().any(|it| it.field_name == "@region") {
         return false;
     }
     constraints.iter().all(|constraint| {
@@ -74,7 +75,7 @@ pub(super) fn hold<'a>(
                     *groups.entry(other).or_default() += 1;
                 }
                 let expected = wanted.and_then(|n| n.parse().ok()).unwrap_or(0);
-                // Groups that are not seen yet have none.
+                // An expected group that has not been seen yet has zero instances.
                 let least = if groups.len() < expected { Some(0) } else { groups.values().copied().min() };
                 Some(groups[here.as_str()]) <= least
             }
@@ -83,16 +84,17 @@ pub(super) fn hold<'a>(
     })
 }
 
-/// `2` and `2.0` are the same number.
+/// Compares as strings or as numbers, so that `2` equals `2.0`.
 fn is_equal(wanted: &str, here: &str) -> bool {
     let number = |text: &str| text.parse::<f64>().ok();
     wanted == here || number(wanted).is_some_and(|wanted| Some(wanted) == number(here))
 }
 
-/// Whether the whole value matches the expression. `None` if an older release stored an expression that is refused today.
+/// Returns whether the expression matches the whole value. Returns `None` for an expression that an older
+/// release stored but that is now rejected.
 pub(super) fn matches(expression: Option<&str>, value: &str) -> Option<bool> {
     thread_local! {
-        // Every offer is compared with the constraints of everything that waits.
+        // Cached because every offer is matched against the constraints of every waiting service.
         static CACHE: RefCell<BTreeMap<String, Option<Pattern>>> = RefCell::default();
     }
     let text = expression?;
@@ -114,8 +116,8 @@ pub(super) fn matches(expression: Option<&str>, value: &str) -> Option<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::core::tests::{instance, offer};
-    use crate::services::definition::App;
+    use crate::core::tests::{instance, offer};
+    use crate::definition::App;
 
     fn app(constraint: &[&str]) -> Service {
         let constraint = Constraint {
@@ -126,7 +128,7 @@ mod tests {
         Service::App(Box::new(App { constraints: vec![constraint], ..App::default() }))
     }
 
-    /// Whether an instance may start in this rack while others run in those.
+    /// Returns whether an instance may start in `rack` while instances run in the racks `others`.
     fn may(constraint: &[&str], rack: &str, others: &[&str]) -> bool {
         let app = app(constraint);
         let offer = |rack: &str| offer("h", &format!("rack:{rack}"), "cpus:1");
@@ -134,7 +136,7 @@ mod tests {
             .iter()
             .map(|rack| Instance { fields: fields(&app, &offer(rack)), ..instance("t") })
             .collect();
-        hold(app.constraints(), &offer(rack), others.iter(), None)
+        are_satisfied(app.constraints(), &offer(rack), others.iter(), None)
     }
 
     #[test]

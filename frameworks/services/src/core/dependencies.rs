@@ -1,20 +1,21 @@
-//! Orders services by their dependencies, in time linear in the dependencies that a change reaches.
+//! Sorts services topologically, in time linear in the dependencies that a change reaches.
 
 use std::collections::BTreeMap;
 
-use crate::services::definition::PathId;
+use crate::definition::PathId;
 
-/// The most edges of the dependency graph that one change may reach.
+/// The maximum number of dependency edges that one change may reach.
 const EDGES_MAX: usize = 500_000;
-/// The most steps of a deployment that start, scale or restart something. Each step repeats the plan in its events.
+/// The maximum number of start, scale and restart steps in a deployment. Each step's events repeat the whole
+/// plan.
 pub(super) const STEPS_MAX: usize = 200;
-/// The most services that an error names.
+/// The maximum number of services listed in an error.
 const NAMED_MAX: usize = 20;
 
-/// Why a change cannot be divided into steps.
+/// The reason a change cannot be ordered into steps.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OrderError {
-    /// Some of the services that are in a cycle or depend on one.
+    /// Lists some of the services that are in a cycle or depend on one.
     #[error("has cyclic dependencies: {}", .0.iter().map(PathId::as_str).collect::<Vec<_>>().join(", "))]
     Cycle(Vec<PathId>),
     #[error("the change reaches more than {EDGES_MAX} dependencies; depend on groups instead of single apps")]
@@ -25,7 +26,7 @@ pub(crate) enum OrderError {
     TooManySteps,
 }
 
-/// A service, or all services within a path.
+/// A graph node: either one service, or all services under a path.
 #[derive(Clone, Default)]
 struct Node {
     dependents: Vec<usize>,
@@ -34,17 +35,21 @@ struct Node {
     is_visited: bool,
 }
 
-/// For each of `ids`, the length of the longest chain of services that it depends on. Only `roots` and what they depend on are
-/// computed; the others get 0. `ids` is sorted. A dependency on a group stands for all other services in the group.
+/// Returns, for each of `ids`, the length of its longest dependency chain. Only `roots` and their transitive
+/// dependencies are computed; the rest get 0. `ids` must be sorted. A dependency on a group means all other
+/// services in that group.
 ///
 /// # Errors
-/// `Cycle` and `TooManyEdges`.
+///
+/// - `Cycle` if the dependencies are cyclic.
+/// - `TooManyEdges` if the search reaches more than `EDGES_MAX` edges.
 pub(super) fn levels<'a>(
     ids: &[&PathId],
     roots: impl Iterator<Item = &'a PathId>,
     dependencies_of: impl Fn(&PathId) -> Vec<PathId>,
 ) -> Result<Vec<usize>, OrderError> {
-    // The nodes after those of `ids` stand for paths. With them, n services that depend on m others need n + m edges.
+    // Nodes from `ids.len()` on represent paths, so that n services that depend on m others need n + m edges
+    // instead of n × m.
     let mut nodes = vec![Node::default(); ids.len()];
     let mut node_of_path: BTreeMap<PathId, usize> = BTreeMap::new();
     let link = |nodes: &mut [Node], dependent: usize, dependency: usize| {
@@ -58,7 +63,7 @@ pub(super) fn levels<'a>(
             continue;
         }
         for path in dependencies_of(ids[service]) {
-            // A service does not wait for itself, so it cannot share the node of a path that it is in.
+            // A service does not depend on itself, so it cannot share the node of a path that contains it.
             let is_shared = !ids[service].is_within(&path);
             let shared = node_of_path.get(&path).copied().filter(|_| is_shared);
             let node = shared.unwrap_or(nodes.len());

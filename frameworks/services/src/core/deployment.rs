@@ -1,4 +1,4 @@
-//! Deployments: a change of some apps and pods, in steps.
+//! Deployments, which apply a change to apps and pods in ordered steps.
 
 use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
@@ -9,63 +9,70 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use super::dependencies::{OrderError, STEPS_MAX};
-use super::{Effect, Moment, Services, event, managed};
-use crate::services::definition::{PathId, Service};
+use super::{Effect, Services, Timestamp, event, managed};
+use crate::definition::{PathId, Service};
 
-/// A change that is not complete yet.
+/// A change in progress.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Deployment {
     pub(crate) id: String,
-    pub(crate) version: Moment,
+    pub(crate) version: Timestamp,
     pub(crate) steps: Vec<Step>,
-    /// The index of the step that is being carried out.
+    /// The index of the current step.
     pub(crate) current: usize,
-    /// The index of the action that was last found incomplete. The next search begins there: a step may have thousands.
+    /// The index of the action that was last found incomplete. The next check starts there, because a step
+    /// may have thousands of actions.
     #[serde(skip)]
     pub(super) waits_at: Cell<usize>,
-    /// The plan as events show it.
+    /// The cached JSON plan for events.
     #[serde(skip)]
     pub(super) shown_plan: OnceCell<Arc<Value>>,
-    /// The services before the change, to revert it. `None` if there was none.
+    /// The definitions before the change, for rollback. `None` if the service did not exist.
     pub(crate) before: BTreeMap<PathId, Option<Service>>,
 }
 
-/// Actions that are carried out together.
+/// Actions that run in parallel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Step {
     pub(crate) actions: Vec<Action>,
 }
 
-/// Written as clients read it: `{"action": "StartPod", "pod": "/shop"}`.
+/// One action on one service. Serialized in Marathon's format: `{"action": "StartPod", "pod": "/shop"}`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Action {
-    pub(crate) kind: Kind,
+    pub(crate) kind: ActionKind,
     pub(crate) is_pod: bool,
     pub(crate) id: PathId,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ActionKind {
     Start,
     Stop,
     Scale,
     Restart,
 }
 
-const KINDS: [(Kind, &str, &str); 4] = [
-    (Kind::Start, "StartApplication", "StartPod"),
-    (Kind::Stop, "StopApplication", "StopPod"),
-    (Kind::Scale, "ScaleApplication", "ScalePod"),
-    (Kind::Restart, "RestartApplication", "RestartPod"),
+const KINDS: [(ActionKind, &str, &str); 4] = [
+    (ActionKind::Start, "StartApplication", "StartPod"),
+    (ActionKind::Stop, "StopApplication", "StopPod"),
+    (ActionKind::Scale, "ScaleApplication", "ScalePod"),
+    (ActionKind::Restart, "RestartApplication", "RestartPod"),
 ];
+
+impl Action {
+    /// Marathon's name for the action, such as `StartPod`.
+    pub(crate) fn name(&self) -> &'static str {
+        let names = KINDS.iter().find(|(kind, ..)| *kind == self.kind);
+        names.map_or("", |&(_, app, pod)| if self.is_pod { pod } else { app })
+    }
+}
 
 impl Serialize for Action {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let names = KINDS.iter().find(|(kind, ..)| *kind == self.kind);
-        let name = names.map(|(_, app, pod)| if self.is_pod { pod } else { app });
         let what = if self.is_pod { "pod" } else { "app" };
-        json!({"action": name, what: self.id}).serialize(serializer)
+        json!({"action": self.name(), what: self.id}).serialize(serializer)
     }
 }
 
@@ -76,7 +83,7 @@ impl<'de> Deserialize<'de> for Action {
         let is_pod = action.contains_key("pod");
         let id = PathId::resolve(text(if is_pod { "pod" } else { "app" }), &PathId::root());
         let kind = KINDS.iter().find(|(_, app, pod)| [app, pod].contains(&&text("action")));
-        let (kind, ..) = kind.ok_or_else(|| D::Error::custom("an action that does not exist"))?;
+        let (kind, ..) = kind.ok_or_else(|| D::Error::custom("unknown action"))?;
         Ok(Action { kind: *kind, is_pod, id: id.map_err(D::Error::custom)? })
     }
 }
@@ -90,15 +97,15 @@ impl Deployment {
         self.steps.get(self.current).map_or(&[], |step| &step.actions)
     }
 
-    fn event(&self, kind: &str, now: Moment, fields: Value) -> Effect {
-        // Some clients need the two empty objects.
+    fn event(&self, kind: &str, now: Timestamp, fields: Value) -> Effect {
+        // Some clients require `original` and `target`, even if empty.
         let plan = || json!({"id": self.id, "version": self.version, "original": {}, "target": {}, "steps": self.steps});
         let plan = self.shown_plan.get_or_init(|| Arc::new(plan())).clone();
         Effect::DeploymentEvent { event: event(kind, now, fields), plan }
     }
 
-    /// An event about the current step.
-    fn step_event(&self, kind: &str, now: Moment) -> Effect {
+    /// Builds an event about the current step.
+    fn step_event(&self, kind: &str, now: Timestamp) -> Effect {
         self.event(kind, now, json!({"currentStep": {"actions": self.actions()}}))
     }
 }
@@ -106,18 +113,18 @@ impl Deployment {
 impl Services {
     pub(super) fn is_step_done(&self, deployment: &Deployment) -> bool {
         let is_done = |action: &Action| match (action.kind, self.all.get(&action.id)) {
-            (Kind::Stop, managed) => managed.is_none(),
-            (Kind::Start, _) | (_, None) => true,
-            (Kind::Scale | Kind::Restart, Some(managed)) => managed.is_settled(),
+            (ActionKind::Stop, managed) => managed.is_none(),
+            (ActionKind::Start, _) | (_, None) => true,
+            (ActionKind::Scale | ActionKind::Restart, Some(managed)) => managed.is_settled(),
         };
         let actions = deployment.actions();
         let mut order = (0..actions.len()).map(|n| (deployment.waits_at.get() + n) % actions.len());
         order.find(|n| !is_done(&actions[*n])).inspect(|n| deployment.waits_at.set(*n)).is_none()
     }
 
-    /// The step of the deployment at this index is done.
-    pub(super) fn next_step(&mut self, n: usize, now: Moment) {
-        self.unstored.deployments = true;
+    /// Completes the current step of deployment `n`, then starts the next step or finishes the deployment.
+    pub(super) fn next_step(&mut self, n: usize, now: Timestamp) {
+        self.dirty.deployments = true;
         let deployment = &mut self.deployments[n];
         self.effects.push(deployment.step_event("deployment_step_success", now));
         deployment.current += 1;
@@ -128,8 +135,8 @@ impl Services {
         self.effects.push(deployment.event("deployment_success", now, json!({"id": deployment.id})));
     }
 
-    /// Begins the current step of the deployment at this index.
-    pub(super) fn begin_step(&mut self, n: usize, now: Moment) {
+    /// Starts the current step of deployment `n`.
+    pub(super) fn begin_step(&mut self, n: usize, now: Timestamp) {
         self.effects.push(self.deployments[n].step_event("deployment_info", now));
         let actions = self.deployments[n].actions().to_vec();
         for action in actions {
@@ -138,33 +145,33 @@ impl Services {
             managed.enforced = managed.latest();
             let new = managed.enforced().clone();
             match action.kind {
-                Kind::Start => managed.wanted = 0,
-                Kind::Stop => (managed.is_leaving, managed.wanted) = (true, 0),
-                Kind::Scale => managed.wanted = new.instances(),
-                Kind::Restart => {
+                ActionKind::Start => managed.wanted = 0,
+                ActionKind::Stop => (managed.is_being_deleted, managed.wanted) = (true, 0),
+                ActionKind::Scale => managed.wanted = new.instances(),
+                ActionKind::Restart => {
                     managed.config = managed.latest_config();
                     managed.wanted = new.instances();
-                    managed.delay = managed::Delay::default();
+                    managed.delay = managed::LaunchBackoff::default();
                 }
             }
             let n_more = managed.wanted.saturating_sub(wanted_before);
             self.recall_spares(&action.id, n_more);
-            self.unstored.services.insert(action.id.clone());
+            self.dirty.services.insert(action.id.clone());
             match action.kind {
-                Kind::Start => self.tell_checks(None, Some(&new), now),
-                Kind::Stop => self.tell_checks(Some(&old), None, now),
-                Kind::Restart => self.tell_checks(Some(&old), Some(&new), now),
-                Kind::Scale => {}
+                ActionKind::Start => self.emit_check_events(None, Some(&new), now),
+                ActionKind::Stop => self.emit_check_events(Some(&old), None, now),
+                ActionKind::Restart => self.emit_check_events(Some(&old), Some(&new), now),
+                ActionKind::Scale => {}
             }
             self.settle(&action.id, now);
         }
     }
 
-    /// Ends a deployment where it is.
-    pub(in crate::services) fn give_up(&mut self, id: &str, now: Moment) -> Option<Deployment> {
+    /// Cancels a deployment without rolling it back.
+    pub(crate) fn cancel_deployment(&mut self, id: &str, now: Timestamp) -> Option<Deployment> {
         let n = self.deployments.iter().position(|it| it.id == id)?;
         let deployment = self.deployments.remove(n);
-        self.unstored.deployments = true;
+        self.dirty.deployments = true;
         self.effects.push(deployment.step_event("deployment_step_failure", now));
         self.effects.push(deployment.event("deployment_failed", now, json!({"id": id})));
         Some(deployment)
@@ -173,19 +180,22 @@ impl Services {
 
 /// What a change does to one service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum ServiceChange {
     Start { instances: usize },
     Scale,
     Restart,
     Stop,
 }
 
-/// The steps of a change: what others need comes first, and ends last. `level` is the depth of a service's dependencies.
+/// Orders changes into steps: dependencies start first and stop last. `level` returns a service's depth in
+/// the dependency graph.
 ///
 /// # Errors
-/// `TooManySteps`. Steps that only stop services are not limited, so that everything can be deleted.
+///
+/// `TooManySteps` if there are more than `STEPS_MAX` steps. Stop steps do not count, so that everything can
+/// always be deleted.
 pub(crate) fn steps(
-    changes: &BTreeMap<PathId, (Change, bool)>,
+    changes: &BTreeMap<PathId, (ServiceChange, bool)>,
     level: impl Fn(&PathId) -> usize,
 ) -> Result<Vec<Step>, OrderError> {
     let mut begins: BTreeMap<(usize, bool), Vec<Action>> = BTreeMap::new();
@@ -195,15 +205,15 @@ pub(crate) fn steps(
         let mut begin =
             |is_second, kind| begins.entry((level(app), is_second)).or_default().push(action(kind));
         match change {
-            Change::Start { instances } => {
-                begin(false, Kind::Start);
+            ServiceChange::Start { instances } => {
+                begin(false, ActionKind::Start);
                 if *instances > 0 {
-                    begin(true, Kind::Scale);
+                    begin(true, ActionKind::Scale);
                 }
             }
-            Change::Scale => begin(true, Kind::Scale),
-            Change::Restart => begin(true, Kind::Restart),
-            Change::Stop => ends.entry(level(app)).or_default().push(action(Kind::Stop)),
+            ServiceChange::Scale => begin(true, ActionKind::Scale),
+            ServiceChange::Restart => begin(true, ActionKind::Restart),
+            ServiceChange::Stop => ends.entry(level(app)).or_default().push(action(ActionKind::Stop)),
         }
     }
     if begins.len() > STEPS_MAX {
@@ -221,12 +231,12 @@ mod tests {
     }
 
     #[test]
-    fn what_others_need_is_started_first_and_stopped_last() {
+    fn dependencies_start_first_and_stop_last() {
         let changes = [
-            (id("/db"), (Change::Restart, false)),
-            (id("/web"), (Change::Start { instances: 1 }, true)),
-            (id("/old/a"), (Change::Stop, false)),
-            (id("/old/b"), (Change::Stop, false)),
+            (id("/db"), (ServiceChange::Restart, false)),
+            (id("/web"), (ServiceChange::Start { instances: 1 }, true)),
+            (id("/old/a"), (ServiceChange::Stop, false)),
+            (id("/old/b"), (ServiceChange::Stop, false)),
         ];
         let level = |id: &PathId| usize::from(matches!(id.as_str(), "/web" | "/old/b"));
         let steps = steps(&changes.into(), level).unwrap();

@@ -1,13 +1,14 @@
-//! Groups: services by the parts of their paths, with settings that hold for all of them.
+//! Groups: the tree of services by ID path, with settings that apply to all members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Managed, Moment, Request, Services};
-use crate::services::definition::{PathId, Service, length_of};
+use super::{ManagedService, Request, Services, Timestamp};
+use crate::definition::{PathId, Service, length_of};
 
-/// How many deleted definitions are kept, and their bytes. Every change of a group writes all of them again.
+/// Limits on the count and total size of retained deleted definitions. Every group change rewrites all of
+/// them.
 const REMOVED_MAX: usize = 100;
 const REMOVED_BYTES_MAX: usize = 512 << 10;
 
@@ -15,36 +16,36 @@ const REMOVED_BYTES_MAX: usize = 512 << 10;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Group {
-    /// Services and groups that have to run before those in this one.
+    /// Services and groups that must be running before this group's services start.
     pub(crate) dependencies: Vec<PathId>,
-    /// New services get the name of the group as their role. Only for groups that are in no other one.
+    /// Whether new services get the group's name as their role. Top-level groups only.
     pub(crate) enforce_role: bool,
-    pub(crate) version: Moment,
+    pub(crate) version: Timestamp,
 }
 
 /// The last definition of a deleted service.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Removed {
+pub(super) struct DeletedService {
     pub(super) id: PathId,
     pub(super) service: Service,
-    /// When this definition was new, and when it was deleted.
-    pub(super) since: Moment,
-    pub(super) until: Moment,
+    /// When this definition was created, and when it was deleted.
+    pub(super) since: Timestamp,
+    pub(super) until: Timestamp,
 }
 
 impl Services {
-    /// The services in a group and in the groups within it. A service with the id of the group is not in it.
-    pub(in crate::services) fn within<'a>(
+    /// Returns the services in a group and its subgroups, excluding a service whose ID equals the group's.
+    pub(crate) fn within<'a>(
         &'a self,
         group: &'a PathId,
-    ) -> impl Iterator<Item = (&'a PathId, &'a Managed)> {
+    ) -> impl Iterator<Item = (&'a PathId, &'a ManagedService)> {
         let from = self.all.range::<PathId, _>(group..);
         from.take_while(|(id, _)| id.as_str().starts_with(group.as_str()))
-            .filter(move |(id, managed)| !managed.is_leaving && id.is_within(group) && **id != *group)
+            .filter(move |(id, managed)| !managed.is_being_deleted && id.is_within(group) && **id != *group)
     }
 
-    /// The settings of a group and of the groups within it.
-    pub(in crate::services) fn settings_within<'a>(
+    /// Returns the settings of a group and its subgroups.
+    pub(crate) fn settings_within<'a>(
         &'a self,
         group: &'a PathId,
     ) -> impl Iterator<Item = (&'a PathId, &'a Group)> {
@@ -53,37 +54,39 @@ impl Services {
             .filter(|(id, _)| id.is_within(group))
     }
 
-    pub(in crate::services) fn has_group(&self, group: &PathId) -> bool {
+    pub(crate) fn has_group(&self, group: &PathId) -> bool {
         let has_settings = self.settings_within(group).next().is_some();
         *group == PathId::root() || has_settings || self.within(group).next().is_some()
     }
 
-    /// The groups directly in this one.
-    pub(in crate::services) fn groups_in(&self, group: &PathId) -> BTreeSet<PathId> {
+    /// Returns a group's direct subgroups.
+    pub(crate) fn groups_in(&self, group: &PathId) -> BTreeSet<PathId> {
         let depth = group.parts().count();
         let of_services = self.within(group).map(|(id, _)| id.parent());
         let groups = of_services.chain(self.settings_within(group).map(|(id, _)| id.clone()));
         groups.filter_map(|it| it.first(depth + 1)).collect()
     }
 
-    /// All times at which something in a group has changed.
-    pub(in crate::services) fn versions_of_group(&self, group: &PathId) -> BTreeSet<Moment> {
+    /// Returns every time at which something in the group changed.
+    pub(crate) fn versions_of_group(&self, group: &PathId) -> BTreeSet<Timestamp> {
         let services = self.within(group).flat_map(|(_, managed)| managed.versions.keys().copied());
         let groups = self.settings_within(group).map(|(_, it)| it.version);
         let removed = self.removed.iter().filter(|it| it.id.is_within(group)).map(|it| it.until);
-        services.chain(groups).chain(removed).filter(|it| *it > Moment::default()).collect()
+        services.chain(groups).chain(removed).filter(|it| *it > Timestamp::default()).collect()
     }
 
-    /// The changes that bring the apps of a group back to how they were at that time. Pods stay as they are.
+    /// Returns the changes that roll a group's apps back to `time`. Pods are left unchanged.
     ///
     /// # Errors
-    /// An app that may have existed then, but whose definition of that time is not kept.
-    pub(in crate::services) fn back_to(
+    ///
+    /// Returns the ID of an app that may have existed at `time` but whose definition from then is no longer
+    /// retained.
+    pub(crate) fn rollback_to(
         &self,
         group: &PathId,
-        time: Moment,
+        time: Timestamp,
     ) -> Result<BTreeMap<PathId, Option<Service>>, PathId> {
-        let was_there = |it: &&Removed| {
+        let was_there = |it: &&DeletedService| {
             it.id.is_within(group) && !it.service.is_pod() && it.since <= time && time < it.until
         };
         let removed = self.removed.iter().filter(was_there);
@@ -92,7 +95,7 @@ impl Services {
         for (id, managed) in self.within(group).filter(|(_, it)| !it.service().is_pod()) {
             match managed.at(time) {
                 Some(service) => _ = changes.insert(id.clone(), Some(Service::clone(service))),
-                // If it was deleted and created again since then, it gets the deleted definition.
+                // An app that was deleted and recreated since then gets its deleted definition back.
                 None if managed.is_younger_than(time) => _ = changes.entry(id.clone()).or_insert(None),
                 None => return Err(id.clone()),
             }
@@ -100,17 +103,17 @@ impl Services {
         Ok(changes)
     }
 
-    pub(super) fn note_removed(&mut self, id: &PathId, until: Moment) {
-        let Some(managed) = self.all.get(id).filter(|managed| !managed.is_leaving) else { return };
+    pub(super) fn record_deletion(&mut self, id: &PathId, until: Timestamp) {
+        let Some(managed) = self.all.get(id).filter(|managed| !managed.is_being_deleted) else { return };
         let (since, service) = (managed.latest(), Service::clone(managed.service()));
-        self.removed.push(Removed { id: id.clone(), service, since, until });
-        self.unstored.groups = true;
+        self.removed.push(DeletedService { id: id.clone(), service, since, until });
+        self.dirty.groups = true;
     }
 
-    /// Forgets the oldest deleted definitions beyond the limits.
+    /// Evicts the oldest deleted definitions that exceed the limits.
     pub(super) fn trim_removed(&mut self) {
         let mut n_bytes = 0;
-        let fits = |removed: &&Removed| {
+        let fits = |removed: &&DeletedService| {
             n_bytes += length_of(removed);
             n_bytes <= REMOVED_BYTES_MAX
         };
@@ -118,8 +121,13 @@ impl Services {
         self.removed.drain(..self.removed.len() - n_kept);
     }
 
-    /// What a service has to wait for, with the dependencies of its groups.
-    pub(super) fn needs(&self, id: &PathId, service: &Service, request: &Request) -> Vec<PathId> {
+    /// Returns a service's dependencies, including those inherited from its groups.
+    pub(super) fn effective_dependencies(
+        &self,
+        id: &PathId,
+        service: &Service,
+        request: &Request,
+    ) -> Vec<PathId> {
         let own = service.dependencies().iter().filter_map(|it| PathId::resolve(it, &PathId::root()).ok());
         let settings = |group: PathId| {
             request.groups.get(&group).map_or_else(|| self.groups.get(&group), Option::as_ref)

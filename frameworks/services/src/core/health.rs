@@ -1,29 +1,29 @@
-//! What checks find out about instances.
+//! Applies health and readiness check results to instances.
 
 use serde_json::{Value, json};
 
 use super::instance::instance_of;
-use super::{Moment, Services};
-use crate::services::definition::Service;
+use super::{Services, Timestamp};
+use crate::definition::Service;
 
-/// What a health check means.
-struct Policy {
-    /// The agent counts the failures, and kills.
+/// How the results of a health check are interpreted.
+struct HealthPolicy {
+    /// Whether the agent counts the failures and kills the task.
     is_on_agent: bool,
-    /// Until the first success, failures do not count for so long.
+    /// Failures are ignored for this long after the task starts, until the first success.
     grace_secs: u64,
     failures_max: u32,
-    /// As it is defined.
+    /// The check's definition, for events.
     check: Value,
 }
 
-/// The policy of a task's health check with this number.
-fn policy(service: &Service, task: &str, n: usize) -> Option<Policy> {
+/// Returns the policy of a task's `n`th health check.
+fn policy(service: &Service, task: &str, n: usize) -> Option<HealthPolicy> {
     match service {
         Service::App(app) => {
             let check = app.health_checks.get(n)?;
             let is_on_agent = check.is_on_agent();
-            Some(Policy {
+            Some(HealthPolicy {
                 is_on_agent,
                 grace_secs: if is_on_agent { 0 } else { check.grace_period_seconds.into() },
                 failures_max: check.max_consecutive_failures,
@@ -33,20 +33,14 @@ fn policy(service: &Service, task: &str, n: usize) -> Option<Policy> {
         Service::Pod(pod) => {
             let container = pod.containers.iter().find(|it| it.name == task)?;
             let check = json!(container.health_check.as_ref()?);
-            Some(Policy { is_on_agent: true, grace_secs: 0, failures_max: 0, check })
+            Some(HealthPolicy { is_on_agent: true, grace_secs: 0, failures_max: 0, check })
         }
     }
 }
 
 impl Services {
-    /// The result of a health check: `failure` says what was wrong.
-    pub(in crate::services) fn note_health(
-        &mut self,
-        task_id: &str,
-        n: usize,
-        failure: Option<String>,
-        now: Moment,
-    ) {
+    /// Records the result of health check `n`. `failure` is the reason, or `None` on success.
+    pub(crate) fn record_health(&mut self, task_id: &str, n: usize, failure: Option<String>, now: Timestamp) {
         let instance_id = instance_of(task_id);
         let Some(id) = self.owners.get(instance_id).cloned() else { return };
         let Some(managed) = self.all.get_mut(&id) else { return };
@@ -59,8 +53,8 @@ impl Services {
         let Some(policy) = policy(&service, &task.name, n) else { return };
         let started = task.started_at.unwrap_or(now);
         let health = task.health.entry(n).or_default();
-        let is_early = health.first_success.is_none() && now.secs_since(started) < policy.grace_secs;
-        if failure.is_some() && is_early {
+        let in_grace_period = health.first_success.is_none() && now.secs_since(started) < policy.grace_secs;
+        if failure.is_some() && in_grace_period {
             instance.awaits_check = false;
             return;
         }
@@ -90,22 +84,16 @@ impl Services {
             self.event("unhealthy_task_kill_event", now, fields.clone());
             self.event("unhealthy_instance_kill_event", now, fields);
             if let Some(managed) = self.all.get_mut(&id) {
-                managed.note_failure(now);
+                managed.record_failure(now);
             }
             self.kill(instance_id, now);
         }
-        self.tell_change(&id, instance_id, condition, was_healthy, now);
+        self.emit_instance_events(&id, instance_id, condition, was_healthy, now);
         self.drive(&id, now);
     }
 
-    /// The answer to a readiness check. A new instance that is ready may take over from an old one.
-    pub(in crate::services) fn note_readiness(
-        &mut self,
-        task_id: &str,
-        is_ready: bool,
-        result: Value,
-        now: Moment,
-    ) {
+    /// Records a readiness check result. Once ready, a new instance may replace an old one.
+    pub(crate) fn record_readiness(&mut self, task_id: &str, is_ready: bool, result: Value, now: Timestamp) {
         let instance_id = instance_of(task_id);
         let Some(id) = self.owners.get(instance_id).cloned() else { return };
         if let Some(instance) = self.all.get_mut(&id).and_then(|it| it.instances.get_mut(instance_id)) {
@@ -115,8 +103,8 @@ impl Services {
         self.drive(&id, now);
     }
 
-    /// Tells which health checks begin and end with a new definition.
-    pub(super) fn tell_checks(&mut self, old: Option<&Service>, new: Option<&Service>, now: Moment) {
+    /// Emits events for the health checks that a new definition adds and removes.
+    pub(super) fn emit_check_events(&mut self, old: Option<&Service>, new: Option<&Service>, now: Timestamp) {
         let checks = |service: Option<&Service>| {
             service.and_then(Service::as_app).map(|app| app.health_checks.clone()).unwrap_or_default()
         };

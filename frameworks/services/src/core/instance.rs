@@ -1,26 +1,27 @@
-//! One running copy of an app or pod.
+//! An instance: one running copy of an app or pod.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use api::v1::TaskState;
+use mesos_api::v1::TaskState;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
-use super::Moment;
-use crate::services::definition::PathId;
+use super::Timestamp;
+use crate::definition::PathId;
 
-/// An instance and its tasks, one for an app. Stored before the tasks are launched, so that none is forgotten.
+/// An instance and its tasks; an app instance has exactly one. It is persisted before launch, so that no task
+/// is orphaned.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Instance {
-    /// `shop_web.instance-<uuid>`. It stays the same when its tasks are launched again.
+    /// `shop_web.instance-<uuid>`. Stable across relaunches.
     pub(crate) id: String,
-    /// How often it was launched.
+    /// The number of times the instance has been launched.
     pub(crate) launches: u32,
     pub(crate) agent_id: String,
     pub(crate) host: String,
-    /// The address of the agent.
+    /// The agent's IP address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) agent_address: Option<IpAddr>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -28,52 +29,55 @@ pub(crate) struct Instance {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) zone: Option<String>,
     pub(crate) role: String,
-    /// The version of the definition it was launched with.
-    pub(crate) version: Moment,
-    /// See [`Managed::config`](super::Managed::config).
-    pub(crate) config: Moment,
-    pub(crate) staged_at: Moment,
-    /// The values of the fields that constraints name.
+    /// The definition version that the instance was launched with.
+    pub(crate) version: Timestamp,
+    /// See [`ManagedService::config`](super::Managed::config).
+    pub(crate) config: Timestamp,
+    pub(crate) staged_at: Timestamp,
+    /// The agent's values for the fields that the service's constraints refer to.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) fields: BTreeMap<String, String>,
     pub(crate) tasks: Vec<Task>,
-    /// Its persistent volumes, which outlive its tasks.
+    /// Persistent volumes, which outlive the instance's tasks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) volumes: Vec<LocalVolume>,
     #[serde(default)]
     pub(crate) phase: Phase,
-    /// Its volumes are deleted when it ends.
+    /// Whether the volumes are destroyed when the instance terminates.
     #[serde(default)]
     pub(crate) is_wiped: bool,
-    /// When it was scaled away. Its volumes are kept, and used again only when the service is scaled up.
+    /// When a scale-down made the instance a spare. Its volumes are kept, and reused only on scale-up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) spare_since: Option<Moment>,
-    /// Whether it has passed its health checks since its launch. Assumed for instances that ran before the scheduler started.
+    pub(crate) spare_since: Option<Timestamp>,
+    /// Whether the instance has passed its health checks since launch. Assumed for instances that were
+    /// running before the scheduler started.
     #[serde(skip)]
     pub(crate) has_been_healthy: bool,
-    /// Set when the scheduler has started again, until it hears of a check.
+    /// Set after a scheduler restart, until the first health check result arrives.
     #[serde(skip)]
     pub(crate) awaits_check: bool,
-    /// Whether it may take over from an old one.
+    /// Whether the instance has passed its readiness check and may replace an old one.
     #[serde(skip)]
     pub(crate) is_ready: bool,
-    /// The last answer to its readiness check.
+    /// The latest readiness check result.
     #[serde(skip)]
     pub(crate) readiness: Option<Value>,
 }
 
-/// What the scheduler does with an instance.
+/// The scheduler's lifecycle state of an instance. The serialized variant names are persisted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Phase {
     #[default]
     Active,
-    /// It was told to end, last at this time.
-    Leaving(Moment),
-    /// Its agent is away since then.
-    Away(Moment),
-    /// Away for so long that another one takes its place.
-    Inactive(Moment),
-    /// It has ended, and its volumes wait for the next tasks.
+    /// Being killed. Holds the time of the latest kill request.
+    #[serde(rename = "Leaving")]
+    Killing(Timestamp),
+    /// Unreachable since the given time.
+    #[serde(rename = "Away")]
+    Unreachable(Timestamp),
+    /// Unreachable since the given time, for long enough that a replacement is launched.
+    Inactive(Timestamp),
+    /// Terminated, with its volumes kept for the next launch.
     Waiting,
 }
 
@@ -89,32 +93,32 @@ pub(crate) struct LocalVolume {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Task {
-    /// `_app`, or the name of a container of a pod.
+    /// `_app`, or the name of a pod container.
     pub(crate) name: String,
-    /// Its ports on the machine.
+    /// The task's host ports.
     pub(crate) ports: Vec<u16>,
-    /// Whether its definition has health checks.
+    /// Whether the task has health checks.
     pub(crate) is_checked: bool,
-    /// What agents say about it. After a restart they say it again; until then, the last known state counts.
+    /// The last reported state. After a scheduler restart it applies until reconciliation updates it.
     #[serde(default, serialize_with = "write_state", deserialize_with = "read_state")]
     pub(crate) state: Option<TaskState>,
-    /// When it came into this state.
-    pub(crate) since: Moment,
+    /// When the task entered this state.
+    pub(crate) since: Timestamp,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) started_at: Option<Moment>,
+    pub(crate) started_at: Option<Timestamp>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) addresses: Vec<Address>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) message: String,
-    /// The result of each health check, from the first one on.
+    /// The results of each health check, by index. A check is absent until its first result.
     #[serde(skip)]
     pub(crate) health: BTreeMap<usize, Health>,
-    /// The result of its other check.
+    /// The latest result of the task's general `check`.
     #[serde(skip)]
     pub(crate) check: Option<Value>,
 }
 
-/// An address of a container, with the name of its network.
+/// A container's IP address and the name of its network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Address {
     pub(crate) network: Option<String>,
@@ -137,17 +141,17 @@ pub(crate) struct Health {
     pub(crate) alive: bool,
     pub(crate) consecutive_failures: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) first_success: Option<Moment>,
+    pub(crate) first_success: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) last_success: Option<Moment>,
+    pub(crate) last_success: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) last_failure: Option<Moment>,
+    pub(crate) last_failure: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) last_failure_cause: Option<String>,
 }
 
 impl Health {
-    pub(crate) fn note(&mut self, failure: Option<String>, now: Moment) {
+    pub(crate) fn note(&mut self, failure: Option<String>, now: Timestamp) {
         self.alive = failure.is_none();
         match failure {
             None => {
@@ -165,7 +169,7 @@ impl Health {
 }
 
 impl Task {
-    pub(crate) fn new(name: &str, ports: Vec<u16>, is_checked: bool, now: Moment) -> Task {
+    pub(crate) fn new(name: &str, ports: Vec<u16>, is_checked: bool, now: Timestamp) -> Task {
         Task {
             name: name.to_owned(),
             ports,
@@ -184,18 +188,18 @@ impl Task {
         self.state == Some(TaskState::TaskRunning)
     }
 
-    pub(crate) fn has_ended(&self) -> bool {
-        self.state.is_some_and(has_ended)
+    pub(crate) fn has_terminated(&self) -> bool {
+        self.state.is_some_and(has_terminated)
     }
 
-    /// `None` before the first result.
+    /// Returns whether all health checks pass, or `None` before the first result.
     pub(crate) fn is_alive(&self) -> Option<bool> {
         (!self.health.is_empty()).then(|| self.health.values().all(|it| it.alive))
     }
 }
 
-/// Whether a task in this state does not come back.
-pub(crate) fn has_ended(state: TaskState) -> bool {
+/// Returns whether `state` is final. TASK_LOST and TASK_UNKNOWN count as final here.
+pub(crate) fn has_terminated(state: TaskState) -> bool {
     state.is_terminal() || matches!(state, TaskState::TaskLost | TaskState::TaskUnknown)
 }
 
@@ -204,39 +208,39 @@ impl Instance {
         format!("{}.{}.{}", self.id, task.name, self.launches)
     }
 
-    /// The task with this id, unless it is one of an earlier launch.
+    /// Returns the task with this ID, or `None` if the ID is from an earlier launch.
     pub(crate) fn task_mut(&mut self, task_id: &str) -> Option<&mut Task> {
         let n = self.tasks.iter().position(|task| self.task_id(task) == task_id)?;
         self.tasks.get_mut(n)
     }
 
-    /// Whether all its tasks run. Those of a pod may also have finished, but one.
+    /// Returns whether at least one task is running and all others are running or have finished.
     pub(crate) fn is_running(&self) -> bool {
         let is_fine = |it: &Task| it.is_running() || it.state == Some(TaskState::TaskFinished);
         self.is_active() && self.tasks.iter().all(is_fine) && self.tasks.iter().any(Task::is_running)
     }
 
-    /// Whether it is neither ending nor away.
+    /// Returns whether the instance is launched, reachable and not being killed.
     pub(crate) fn is_active(&self) -> bool {
         self.phase == Phase::Active
     }
 
-    pub(crate) fn is_leaving(&self) -> bool {
-        matches!(self.phase, Phase::Leaving(_))
+    pub(crate) fn is_being_killed(&self) -> bool {
+        matches!(self.phase, Phase::Killing(_))
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
         self.phase == Phase::Waiting
     }
 
-    /// Whether it serves: it runs, and its checks do not say otherwise.
+    /// Returns whether the instance is running and passes all its health checks.
     pub(crate) fn is_healthy(&self) -> bool {
         let is_fine = |it: &Task| !it.is_checked || !it.is_running() || it.is_alive() == Some(true);
         self.is_running() && self.tasks.iter().all(is_fine)
     }
 
-    /// Whether an upgrade treats it as capacity. Failed checks do not change that: after `maxConsecutiveFailures` of them the
-    /// instance is killed, as it is outside of upgrades.
+    /// Returns whether a rolling upgrade counts the instance as capacity. Failed checks do not change that:
+    /// the instance is killed after `maxConsecutiveFailures`, as it is outside an upgrade.
     pub(crate) fn counts_as_healthy(&self) -> bool {
         self.is_healthy() || (self.has_been_healthy && self.is_running() && !self.awaits_check)
     }
@@ -245,16 +249,16 @@ impl Instance {
         self.tasks.iter().any(|task| task.is_checked)
     }
 
-    /// Whether it may have written to its volumes.
+    /// Returns whether the instance may have written to its volumes.
     pub(crate) fn has_run(&self) -> bool {
         self.launches > 1 || self.started_at().is_some()
     }
 
-    pub(crate) fn started_at(&self) -> Option<Moment> {
+    pub(crate) fn started_at(&self) -> Option<Timestamp> {
         self.tasks.iter().filter_map(|task| task.started_at).max()
     }
 
-    /// Its state as events name it: that of its worst task.
+    /// Returns the instance's condition for events, which is its worst task's condition.
     pub(crate) fn condition(&self) -> &'static str {
         use TaskState::*;
         const FROM_WORST: [(TaskState, &str); 13] = [
@@ -280,12 +284,12 @@ impl Instance {
     }
 }
 
-/// A new id: `shop_web.instance-<uuid>`.
+/// Generates an instance ID: `shop_web.instance-<uuid>`.
 pub(crate) fn new_id(service: &PathId, uuid: uuid::Uuid) -> String {
     format!("{}.instance-{uuid}", service.joined("_"))
 }
 
-/// The instance that a task belongs to: its id without the name of the task and the number of the launch.
+/// Returns the instance ID within a task ID, by stripping the task name and the launch number.
 pub(crate) fn instance_of(task_id: &str) -> &str {
     task_id.rsplitn(3, '.').nth(2).unwrap_or(task_id)
 }

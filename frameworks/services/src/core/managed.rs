@@ -6,155 +6,157 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::replace::Counts;
-use super::{Instance, Moment};
-use crate::services::definition::{App, Service};
+use super::{Instance, Timestamp};
+use crate::definition::{App, Service};
 
-/// How many versions of a definition are kept.
+/// The number of definition versions retained.
 const VERSIONS: usize = 25;
-/// How many ended instances of a pod are remembered.
+/// The number of terminated instances retained per pod.
 const TERMINATIONS: usize = 10;
 
-/// An app or pod, as it is stored.
+/// An app or pod: its persisted versions and its runtime state.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Managed {
-    /// By time. The last one is what the user wants.
+pub(crate) struct ManagedService {
+    /// Definitions by version time. The last one is the desired definition.
     #[serde(serialize_with = "write_versions", deserialize_with = "read_versions")]
     pub(crate) versions: Versions,
-    /// The version that its instances are kept to. While a deployment has not come to this service yet, that is an earlier one.
-    pub(crate) enforced: Moment,
-    /// How many instances are kept now.
+    /// The version that instances currently converge to. It lags behind the latest until a deployment reaches
+    /// this service.
+    pub(crate) enforced: Timestamp,
+    /// The current target instance count.
     pub(crate) wanted: usize,
-    /// The configuration that instances should have; all others are replaced. It is named by the version that had it first, or
-    /// by a restart.
-    pub(crate) config: Moment,
+    /// The configuration that instances must have; all others are replaced. It is identified by the version
+    /// that introduced it, or by the version of a restart.
+    pub(crate) config: Timestamp,
     /// The configuration of each version.
-    configs: BTreeMap<Moment, Moment>,
-    /// Its first version, which may have been dropped from `versions`. Older releases did not store it.
+    configs: BTreeMap<Timestamp, Timestamp>,
+    /// The first version, which may have been evicted from `versions`. Older releases did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    created: Option<Moment>,
-    /// Set when the service is deleted, and its instances end.
-    #[serde(default)]
-    pub(crate) is_leaving: bool,
-    /// By their ids. Stored one by one.
+    created: Option<Timestamp>,
+    /// Set when the service is deleted, while its instances are being killed.
+    #[serde(default, rename = "isLeaving")]
+    pub(crate) is_being_deleted: bool,
+    /// Instances by ID. Each is persisted as a separate entry.
     #[serde(skip)]
     pub(crate) instances: BTreeMap<String, Instance>,
     #[serde(skip)]
-    pub(crate) delay: Delay,
+    pub(crate) delay: LaunchBackoff,
     #[serde(skip)]
-    pub(crate) last_failure: Option<Failure>,
-    /// The last instances that have ended, for the status of pods.
+    pub(crate) last_failure: Option<TaskFailure>,
+    /// The most recently terminated instances, for a pod's termination history.
     #[serde(skip)]
-    pub(crate) terminated: VecDeque<(Instance, Moment)>,
-    /// How many instances to launch as soon as offers come.
+    pub(crate) terminated: VecDeque<(Instance, Timestamp)>,
+    /// The number of instances waiting for offers.
     #[serde(skip)]
     pub(crate) to_launch: usize,
     #[serde(skip)]
-    pub(crate) queue: Queue,
+    pub(crate) queue: OfferStats,
 }
 
-type Versions = BTreeMap<Moment, Arc<Service>>;
+type Versions = BTreeMap<Timestamp, Arc<Service>>;
 
 fn write_versions<S: Serializer>(versions: &Versions, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_map(versions.iter().map(|(version, service)| (version, &**service)))
 }
 
 fn read_versions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Versions, D::Error> {
-    let versions: BTreeMap<Moment, Service> = Deserialize::deserialize(deserializer)?;
+    let versions: BTreeMap<Timestamp, Service> = Deserialize::deserialize(deserializer)?;
     Ok(versions.into_iter().map(|(version, service)| (version, Arc::new(service))).collect())
 }
 
-/// After failures the next launch waits.
+/// The launch backoff after failures.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Delay {
-    pub(crate) until: Moment,
-    /// In milliseconds.
+pub(crate) struct LaunchBackoff {
+    pub(crate) until: Timestamp,
+    /// The current backoff in milliseconds.
     pub(crate) length: u64,
 }
 
-/// The last instance that failed.
+/// The most recent task failure, reported as `lastTaskFailure`.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Failure {
+pub(crate) struct TaskFailure {
     pub(crate) app_id: String,
     pub(crate) host: String,
     pub(crate) message: String,
     pub(crate) state: String,
     pub(crate) task_id: String,
-    pub(crate) timestamp: Moment,
-    pub(crate) version: Moment,
+    pub(crate) timestamp: Timestamp,
+    pub(crate) version: Timestamp,
     pub(crate) slave_id: String,
 }
 
-/// What happened to offers while instances wait for them.
+/// Offer statistics for a service that is in the launch queue.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Queue {
-    pub(crate) since: Option<Moment>,
+pub(crate) struct OfferStats {
+    pub(crate) since: Option<Timestamp>,
     pub(crate) processed: usize,
     pub(crate) unused: usize,
-    /// How many were unused for which reason.
+    /// The number of unused offers per reason.
     pub(crate) reasons: BTreeMap<super::Mismatch, usize>,
-    pub(crate) last_unused_at: Option<Moment>,
-    pub(crate) last_used_at: Option<Moment>,
-    /// The last offer of each agent that did not fit, and why.
-    pub(crate) rejected: BTreeMap<String, (Arc<api::v1::Offer>, super::Mismatch, Moment)>,
+    pub(crate) last_unused_at: Option<Timestamp>,
+    pub(crate) last_used_at: Option<Timestamp>,
+    /// The last rejected offer from each agent, with the reason and the time.
+    pub(crate) rejected: BTreeMap<String, (Arc<mesos_api::v1::Offer>, super::Mismatch, Timestamp)>,
 }
 
-impl Managed {
-    pub(crate) fn new(service: Service, version: Moment) -> Managed {
-        Managed {
+impl ManagedService {
+    pub(crate) fn new(service: Service, version: Timestamp) -> ManagedService {
+        ManagedService {
             versions: [(version, Arc::new(service))].into(),
             enforced: version,
             wanted: 0,
             config: version,
             configs: [(version, version)].into(),
             created: Some(version),
-            is_leaving: false,
+            is_being_deleted: false,
             instances: BTreeMap::new(),
-            delay: Delay::default(),
+            delay: LaunchBackoff::default(),
             last_failure: None,
             terminated: VecDeque::new(),
             to_launch: 0,
-            queue: Queue::default(),
+            queue: OfferStats::default(),
         }
     }
 
-    pub(crate) fn latest(&self) -> Moment {
+    pub(crate) fn latest(&self) -> Timestamp {
         self.versions.last_key_value().map_or(self.enforced, |(version, _)| *version)
     }
 
-    /// What the user wants.
+    /// Returns the latest definition.
     pub(crate) fn service(&self) -> &Arc<Service> {
         self.versions.last_key_value().map(|(_, service)| service).expect("a service has a version")
     }
 
-    /// The same, if it is an app that is not deleted.
+    /// Returns the latest definition if it is an app that is not being deleted.
     pub(crate) fn app(&self) -> Option<&App> {
-        self.service().as_app().filter(|_| !self.is_leaving)
+        self.service().as_app().filter(|_| !self.is_being_deleted)
     }
 
-    /// What its instances are kept to.
+    /// Returns the definition that instances currently converge to.
     pub(crate) fn enforced(&self) -> &Arc<Service> {
         self.versions.get(&self.enforced).unwrap_or_else(|| self.service())
     }
 
-    /// What an instance was launched with.
+    /// Returns the definition that `instance` was launched with.
     pub(crate) fn of(&self, instance: &Instance) -> &Arc<Service> {
         self.versions.get(&instance.version).unwrap_or_else(|| self.enforced())
     }
 
-    /// The configuration of a definition, if an earlier version had the same: going back to that one keeps its instances.
-    pub(crate) fn config_of(&self, service: &Service) -> Option<Moment> {
+    /// Returns the configuration of an earlier version that differs from `service` only in instance count.
+    /// Rolling back to it keeps its instances.
+    pub(crate) fn config_of(&self, service: &Service) -> Option<Timestamp> {
         let same = self.versions.iter().rev().find(|(_, other)| other.differs_only_in_instances(service));
         same.and_then(|(version, _)| self.configs.get(version).copied())
     }
 
-    /// The configuration of the last version.
-    pub(crate) fn latest_config(&self) -> Moment {
+    /// Returns the configuration of the latest version.
+    pub(crate) fn latest_config(&self) -> Timestamp {
         self.configs.get(&self.latest()).copied().unwrap_or(self.config)
     }
 
-    pub(crate) fn add_version(&mut self, service: Service, version: Moment, config: Moment) {
+    pub(crate) fn add_version(&mut self, service: Service, version: Timestamp, config: Timestamp) {
         self.configs.insert(version, config);
         self.versions.insert(version, Arc::new(service));
         while self.versions.len() > VERSIONS {
@@ -164,14 +166,15 @@ impl Managed {
         }
     }
 
-    /// Whether it is certain that the service was created after this time.
-    pub(crate) fn is_younger_than(&self, time: Moment) -> bool {
+    /// Returns whether the service is known to have been created after `time`.
+    pub(crate) fn is_younger_than(&self, time: Timestamp) -> bool {
         let first_kept = self.versions.keys().next().copied().filter(|_| self.versions.len() < VERSIONS);
         self.created.or(first_kept).is_some_and(|created| created > time)
     }
 
-    /// The last version that was there at this time. `None` if the service is younger, or that version was dropped.
-    pub(crate) fn at(&self, time: Moment) -> Option<&Arc<Service>> {
+    /// Returns the version that was current at `time`, or `None` if the service is younger or that version
+    /// was evicted.
+    pub(crate) fn at(&self, time: Timestamp) -> Option<&Arc<Service>> {
         self.versions.range(..=time).next_back().map(|(_, service)| service)
     }
 
@@ -181,7 +184,7 @@ impl Managed {
         for instance in self.instances.values() {
             let is_healthy = instance.is_healthy();
             let count = match instance.phase {
-                super::Phase::Leaving(_) => &mut counts.leaving,
+                super::Phase::Killing(_) => &mut counts.killing,
                 super::Phase::Inactive(_) | super::Phase::Waiting => continue,
                 _ if instance.config != self.config => match instance.counts_as_healthy() {
                     true => &mut counts.old,
@@ -196,18 +199,19 @@ impl Managed {
         counts
     }
 
-    /// Whether it is as it should be.
+    /// Returns whether exactly the target number of instances is up to date, healthy and ready.
     pub(crate) fn is_settled(&self) -> bool {
         let counts = self.counts();
         counts.are_done(self.wanted) && counts.new == self.wanted
     }
 
-    /// Up to so many instances for which `may` is true, in the order in which they should end.
+    /// Selects up to `n` instances that satisfy `may`, in kill order: unhealthy first, then by
+    /// `killSelection`.
     pub(crate) fn select(&self, n: usize, may: impl Fn(&Instance) -> bool) -> Vec<String> {
         if n == 0 {
             return Vec::new();
         }
-        let may_end = |it: &&Instance| !it.is_leaving() && !it.is_waiting() && may(it);
+        let may_end = |it: &&Instance| !it.is_being_killed() && !it.is_waiting() && may(it);
         let mut instances: Vec<_> = self.instances.values().filter(may_end).collect();
         let is_youngest_first = self.enforced().is_youngest_first();
         instances.sort_by_key(|it| {
@@ -217,21 +221,21 @@ impl Managed {
         instances.into_iter().take(n).map(|it| it.id.clone()).collect()
     }
 
-    /// An instance has failed or finished: the next launch waits longer.
-    pub(crate) fn note_failure(&mut self, now: Moment) {
-        let delays = self.enforced().delays();
-        // When nothing failed for long enough, it begins anew.
-        let since = self.delay.until.0.saturating_add(self.delay.length).saturating_add(delays.most_ms);
+    /// Increases the launch backoff after an instance has failed or finished.
+    pub(crate) fn record_failure(&mut self, now: Timestamp) {
+        let delays = self.enforced().backoff_policy();
+        // Reset the backoff if nothing has failed for long enough.
+        let since = self.delay.until.0.saturating_add(self.delay.length).saturating_add(delays.max_ms);
         let next = if self.delay.length == 0 || now.0 > since {
-            delays.first_ms
+            delays.initial_ms
         } else {
             (self.delay.length as f64 * delays.factor) as u64
         };
-        self.delay.length = next.min(delays.most_ms.max(delays.first_ms));
-        self.delay.until = Moment(now.0.saturating_add(self.delay.length));
+        self.delay.length = next.min(delays.max_ms.max(delays.initial_ms));
+        self.delay.until = Timestamp(now.0.saturating_add(self.delay.length));
     }
 
-    pub(crate) fn note_end(&mut self, instance: Instance, now: Moment) {
+    pub(crate) fn record_termination(&mut self, instance: Instance, now: Timestamp) {
         if self.service().is_pod() {
             self.terminated.push_front((instance, now));
             self.terminated.truncate(TERMINATIONS);

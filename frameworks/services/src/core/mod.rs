@@ -1,16 +1,16 @@
-//! The apps and pods of a cluster as one value: it takes definitions, states of tasks and offers, and says what to launch and
-//! kill. Nothing here waits, asks for the time, or talks to anybody.
+//! The services state machine. It takes definitions, status updates and offers, and decides what to launch
+//! and kill. It does no I/O and never reads the clock.
 //!
-//! | file | contents |
+//! | module | contents |
 //! | --- | --- |
-//! | `change`, `groups` | new definitions, and what they mean for what runs |
-//! | `deployment`, `dependencies` | a change in steps, in the order of the dependencies |
-//! | `managed`, `instance` | an app or pod, and a running copy of it |
-//! | `replace` | how new instances take the place of old ones |
-//! | `tasks`, `health` | what agents tell, what checks find, and what time brings |
-//! | `offers`, `constraints`, `pool`, `volumes`, `launch` | from an offer to the tasks of an instance |
-//! | `once` | tasks of jobs |
-//! | `stored` | what outlives the program |
+//! | `change`, `groups` | validating and applying new definitions |
+//! | `deployment`, `dependencies` | running a change as steps in dependency order |
+//! | `managed`, `instance` | an app or pod, and one running copy of it |
+//! | `replace` | rolling upgrades |
+//! | `tasks`, `health` | status updates, check results and timeouts |
+//! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
+//! | `once` | one-off tasks for jobs |
+//! | `stored` | persistence |
 
 mod change;
 mod constraints;
@@ -21,7 +21,6 @@ mod health;
 mod instance;
 mod launch;
 mod managed;
-pub(super) mod moment;
 mod offers;
 pub(super) mod once;
 mod pool;
@@ -36,53 +35,53 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use serde_json::{Value, json};
-
-use super::definition::PathId;
-
-pub(super) use change::{Refusal, Request, Started};
+pub(super) use change::{ChangeError, Request, StartedDeployment};
 pub(super) use deployment::{Action, Deployment};
 pub(super) use groups::Group;
 pub(super) use instance::{Instance, Phase, Task};
-pub(super) use managed::Managed;
-pub(super) use moment::Moment;
+pub(super) use managed::ManagedService;
+pub(super) use mesos_api::Timestamp;
+pub use offers::is_in_maintenance;
 pub(super) use pool::Mismatch;
-pub(super) use ports::{Numbered, check_address, numbered, readiness_address};
+pub(super) use ports::{AssignedPort, assigned_ports, check_address, readiness_address};
+use serde_json::{Value, json};
 pub(super) use tasks::addresses_of;
 
-/// The apps and pods, and the changes that are not complete.
+use super::definition::PathId;
+
+/// All apps and pods, and the deployments in progress.
 #[derive(Default)]
 pub(super) struct Services {
     pub(super) settings: Settings,
-    pub(super) all: BTreeMap<PathId, Managed>,
-    /// Groups with settings of their own. Others exist while something is in them.
+    pub(super) all: BTreeMap<PathId, ManagedService>,
+    /// Groups that have explicit settings. Other groups exist implicitly while they have members.
     pub(super) groups: BTreeMap<PathId, Group>,
     pub(super) deployments: Vec<Deployment>,
-    /// Deleted definitions, to go back to an earlier version of a group.
-    removed: Vec<groups::Removed>,
-    /// The services of the instances, by the ids of these.
+    /// Deleted definitions, retained for group rollbacks.
+    removed: Vec<groups::DeletedService>,
+    /// Maps each instance ID to its service.
     owners: HashMap<String, PathId>,
-    /// Includes all services that have instances to launch.
+    /// A superset of the services that have instances to launch.
     queued: BTreeSet<PathId>,
-    /// The roles of all services, as they were last stored.
+    /// The roles of all services, as of the last write to the store.
     roles: BTreeSet<String>,
-    /// Volumes that nobody needs any more, by the instances that had them.
-    unneeded: BTreeMap<String, volumes::Unneeded>,
-    last_version: Moment,
+    /// Volumes that await destruction, by the ID of their former instance.
+    unneeded: BTreeMap<String, volumes::UnneededVolumes>,
+    last_version: Timestamp,
     effects: Vec<Effect>,
-    unstored: stored::Unstored,
-    /// Services that may have other instances than before.
+    dirty: stored::DirtyKeys,
+    /// Services whose instances or definitions may have changed.
     changed: BTreeSet<PathId>,
 }
 
-/// What an operator sets.
+/// Scheduler-wide settings.
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
-    /// The role of services that name none.
+    /// The default role for services.
     pub(super) role: String,
-    /// That of the framework. Masters refuse reservations and volumes without it.
+    /// The framework's principal. The master rejects reservations and volumes without it.
     pub(super) principal: Option<String>,
-    /// The region of the masters. Services stay there unless a constraint names another.
+    /// The masters' region. Services stay in it unless a constraint selects another.
     pub(super) region: Option<String>,
 }
 
@@ -92,22 +91,22 @@ impl Default for Settings {
     }
 }
 
-/// What has to happen outside.
+/// A side effect for the scheduler to perform.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Effect {
+pub enum Effect {
     Kill {
         task_id: String,
         agent_id: String,
-        /// In seconds.
+        /// The kill grace period in seconds.
         grace: Option<f64>,
     },
-    /// Tell those who listen.
+    /// Publish an event to subscribers.
     Event(Value),
-    /// An event with the field `plan`. All events of a deployment share the plan, which can be large.
+    /// Publish an event with a `plan` field. The plan can be large, so all events of a deployment share it.
     DeploymentEvent { event: Value, plan: Arc<Value> },
 }
 
-fn event(kind: &str, now: Moment, fields: Value) -> Value {
+fn event(kind: &str, now: Timestamp, fields: Value) -> Value {
     let mut event = json!({"eventType": kind, "timestamp": now});
     if let (Value::Object(event), Value::Object(fields)) = (&mut event, fields) {
         event.extend(fields);
@@ -116,30 +115,30 @@ fn event(kind: &str, now: Moment, fields: Value) -> Value {
 }
 
 impl Services {
-    /// Goes on after [`load`](Self::load). What agents say about the instances follows.
-    pub(super) fn resume(&mut self, now: Moment) {
+    /// Resumes work after [`load`](Self::load). Task reconciliation follows.
+    pub(super) fn resume(&mut self, now: Timestamp) {
         for id in self.all.keys().cloned().collect::<Vec<_>>() {
             self.settle(&id, now);
         }
         self.advance_deployments(now);
     }
 
-    /// The same for one service, after some of its instances were killed.
-    pub(super) fn resume_one(&mut self, id: &PathId, now: Moment) {
+    /// Resumes one service after some of its instances were killed.
+    pub(super) fn resume_one(&mut self, id: &PathId, now: Timestamp) {
         self.drive(id, now);
     }
 
-    /// What has to happen since the last call. What was changed for it is stored first.
+    /// Returns the effects queued since the last call. The caller must persist the related changes first.
     pub(super) fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
     }
 
-    /// The services whose instances or definitions may have changed since the last call.
+    /// Returns the services whose instances or definitions may have changed since the last call.
     pub(super) fn take_changed(&mut self) -> BTreeSet<PathId> {
         std::mem::take(&mut self.changed)
     }
 
-    /// The service and the instance of a task, or of the instance itself.
+    /// Looks up an instance and its service by instance ID or task ID.
     pub(super) fn instance(&self, id: &str) -> Option<(&PathId, &Instance)> {
         let find = |id: &str| {
             let owner = self.owners.get(id)?;
@@ -148,39 +147,39 @@ impl Services {
         find(id).or_else(|| find(instance::instance_of(id)))
     }
 
-    /// The ids of the tasks that should exist, with their agents.
+    /// Returns the task ID and agent ID of every task that should exist.
     pub(super) fn tasks(&self) -> impl Iterator<Item = (String, &str)> {
         let instances = self.all.values().flat_map(|managed| managed.instances.values());
         instances.filter(|it| !it.is_waiting()).flat_map(|instance| {
-            let tasks = instance.tasks.iter().filter(|task| !task.has_ended());
+            let tasks = instance.tasks.iter().filter(|task| !task.has_terminated());
             tasks.map(|task| (instance.task_id(task), &*instance.agent_id))
         })
     }
 
-    fn event(&mut self, kind: &str, now: Moment, fields: Value) {
+    fn event(&mut self, kind: &str, now: Timestamp, fields: Value) {
         self.effects.push(Effect::Event(event(kind, now, fields)));
     }
 
-    /// A new version: a time that no other version has.
-    fn next_version(&mut self, now: Moment) -> Moment {
-        self.last_version = Moment(now.0.max(self.last_version.0 + 1));
-        self.unstored.deployments = true;
+    /// Returns a new version: a strictly increasing timestamp.
+    fn next_version(&mut self, now: Timestamp) -> Timestamp {
+        self.last_version = Timestamp(now.0.max(self.last_version.0 + 1));
+        self.dirty.deployments = true;
         self.last_version
     }
 
-    /// Brings a service closer to what is wanted, and goes on with the deployments that wait for it.
-    fn drive(&mut self, id: &PathId, now: Moment) {
+    /// Moves a service toward its desired state, and advances the deployments that wait for it.
+    fn drive(&mut self, id: &PathId, now: Timestamp) {
         self.settle(id, now);
         self.advance_deployments(now);
     }
 
-    fn advance_deployments(&mut self, now: Moment) {
+    fn advance_deployments(&mut self, now: Timestamp) {
         while let Some(n) = self.deployments.iter().position(|it| self.is_step_done(it)) {
             self.next_step(n, now);
         }
     }
 
-    fn settle(&mut self, id: &PathId, now: Moment) {
+    fn settle(&mut self, id: &PathId, now: Timestamp) {
         self.changed.insert(id.clone());
         self.queued.remove(id);
         let Some(managed) = self.all.get_mut(id) else { return };
@@ -188,7 +187,7 @@ impl Services {
         let is_old = |it: &Instance| it.config != config;
         let mut kills = Vec::new();
         managed.to_launch = 0;
-        if managed.is_leaving {
+        if managed.is_being_deleted {
             kills = managed.select(usize::MAX, |_| true);
         } else {
             let counts = managed.counts();
@@ -205,7 +204,7 @@ impl Services {
             managed.to_launch = next.launch;
             managed.queue.since = (next.launch > 0).then(|| managed.queue.since.unwrap_or(now));
             if next.launch == 0 {
-                managed.queue = managed::Queue::default();
+                managed.queue = managed::OfferStats::default();
             } else {
                 self.queued.insert(id.clone());
             }
@@ -213,42 +212,43 @@ impl Services {
         for instance in kills {
             self.kill(&instance, now);
         }
-        self.set_spares_aside(id, now);
+        self.mark_spares(id, now);
         self.remove_if_empty(id, now);
     }
 
-    /// The end of a deleted service.
-    fn remove_if_empty(&mut self, id: &PathId, now: Moment) {
-        let Some(managed) = self.all.get_mut(id).filter(|it| it.is_leaving) else { return };
+    /// Removes a deleted service once it has no instances left.
+    fn remove_if_empty(&mut self, id: &PathId, now: Timestamp) {
+        let Some(managed) = self.all.get_mut(id).filter(|it| it.is_being_deleted) else { return };
         let waiting = managed.instances.values().filter(|it| it.is_waiting());
         for instance in waiting.map(|it| it.id.clone()).collect::<Vec<_>>() {
             self.retire(id, &instance, now);
         }
         if self.all.get(id).is_some_and(|managed| managed.instances.is_empty()) {
             self.all.remove(id);
-            self.unstored.services.insert(id.clone());
+            self.dirty.services.insert(id.clone());
             self.event("app_terminated_event", now, json!({"appId": id}));
         }
     }
 
-    /// Tells the tasks of an instance to end.
-    pub(super) fn kill(&mut self, id: &str, now: Moment) {
+    /// Kills an instance's tasks.
+    pub(super) fn kill(&mut self, id: &str, now: Timestamp) {
         let Some(owner) = self.owners.get(id).cloned() else { return };
         let Some(managed) = self.all.get_mut(&owner) else { return };
         let Some(service) = managed.instances.get(id).map(|it| managed.of(it).clone()) else { return };
         let Some(instance) = managed.instances.get_mut(id).filter(|it| !it.is_waiting()) else { return };
-        for task in instance.tasks.iter().filter(|task| !task.has_ended()) {
+        for task in instance.tasks.iter().filter(|task| !task.has_terminated()) {
             self.effects.push(Effect::Kill {
                 task_id: instance.task_id(task),
                 agent_id: instance.agent_id.clone(),
                 grace: service.tasks().iter().find(|it| it.name == task.name).and_then(|it| it.grace),
             });
         }
-        let was_away = matches!(instance.phase, Phase::Away(_) | Phase::Inactive(_));
-        instance.phase = Phase::Leaving(now);
-        self.unstored.instances.insert(id.to_owned());
-        if was_away {
-            // Nobody can say that it ends. If it comes back, it is unknown, and killed.
+        let was_unreachable = matches!(instance.phase, Phase::Unreachable(_) | Phase::Inactive(_));
+        instance.phase = Phase::Killing(now);
+        self.dirty.instances.insert(id.to_owned());
+        if was_unreachable {
+            // An unreachable agent cannot confirm the kill. If the task comes back, it is killed as an
+            // orphan.
             self.retire(&owner, id, now);
         }
     }

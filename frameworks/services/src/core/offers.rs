@@ -3,32 +3,34 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::v1::offer::{Operation, operation};
-use api::v1::{Offer, Resource};
+use mesos_api::v1::offer::{Operation, operation};
+use mesos_api::v1::{Offer, Resource};
+use mesos_driver::OfferRemainder;
 use prost::Message as _;
 use uuid::Uuid;
 
 use super::instance::{LocalVolume, Task, new_id};
-use super::launch::Taken;
-use super::pool::{Access, Mismatch, Pool};
-use super::{Instance, Managed, Moment, Phase, Services, Settings, constraints, launch, volumes};
-use crate::services::definition::{PathId, Service};
+use super::launch::InstanceResources;
+use super::pool::{Access, Mismatch, remainder_of};
+use super::{Instance, ManagedService, Phase, Services, Settings, Timestamp, constraints, launch, volumes};
+use crate::definition::{PathId, Service};
 
-/// How many rejected offers are remembered for each service.
+/// The number of rejected offers retained per service.
 const REJECTED_MAX: usize = 50;
-/// The most tasks that are launched on one offer, and their bytes. The rest of the offer comes back a few seconds later.
+/// Limits on the count and encoded size of the tasks launched on one offer. The remaining resources are
+/// offered again a few seconds later.
 const TASKS_MAX: usize = 2_000;
 const TASK_BYTES_MAX: usize = 8 << 20;
 
 impl Services {
-    /// The roles for which offers are needed now.
-    pub(in crate::services) fn wanted_roles(&self, now: Moment) -> BTreeSet<String> {
+    /// Returns the roles that need offers now.
+    pub(crate) fn wanted_roles(&self, now: Timestamp) -> BTreeSet<String> {
         let roles = self.waiting(now).filter_map(|(_, managed)| managed.enforced().role());
         roles.chain(self.roles_to_free()).map(str::to_owned).collect()
     }
 
-    /// All roles that the framework has.
-    pub(in crate::services) fn roles(&self) -> BTreeSet<&str> {
+    /// Returns all roles that the framework subscribes to.
+    pub(crate) fn roles(&self) -> BTreeSet<&str> {
         self.roles
             .iter()
             .map(String::as_str)
@@ -43,17 +45,17 @@ impl Services {
         self.roles = roles.into_iter().map(str::to_owned).collect();
     }
 
-    /// The services that may launch instances now.
-    fn waiting(&self, now: Moment) -> impl Iterator<Item = (&PathId, &Managed)> {
+    /// Returns the services that have instances to launch and are not in backoff.
+    fn waiting(&self, now: Timestamp) -> impl Iterator<Item = (&PathId, &ManagedService)> {
         let queued = self.queued.iter().filter_map(|id| self.all.get_key_value(id));
         queued.filter(move |(_, managed)| managed.to_launch > 0 && managed.delay.until <= now)
     }
 
-    /// Uses an offer: returns what to do with it, nothing if it does not fit. The instances have to be stored first.
-    pub(in crate::services) fn offer(
+    /// Returns the operations to perform on `offer`, if any. The caller must persist the instances first.
+    pub(crate) fn offer(
         &mut self,
         offer: &Offer,
-        now: Moment,
+        now: Timestamp,
         mut uuid: impl FnMut() -> Uuid,
     ) -> Vec<Operation> {
         let mut operations = self.clean(offer, now);
@@ -61,7 +63,7 @@ impl Services {
             self.waiting(now).map(|(id, managed)| (managed.queue.since, id.clone())).collect();
         waiting.sort();
         let (mut tasks, mut shared) = (Vec::new(), None);
-        let mut pool = Pool::new(offer);
+        let mut pool = remainder_of(offer);
         let (mut n_tasks, mut n_bytes) = (0, 0);
         'services: for (_, id) in waiting {
             let Some(managed) = self.all.get_mut(&id) else { continue };
@@ -69,7 +71,7 @@ impl Services {
             let (mut mismatch, mut has_launched) = (None, false);
             while managed.to_launch > 0 {
                 if n_tasks >= TASKS_MAX || n_bytes >= TASK_BYTES_MAX {
-                    // To the back of the queue, or one large service would use up every offer.
+                    // Move to the back of the queue, or one large service would consume every offer.
                     if has_launched {
                         managed.queue.since = Some(now);
                     }
@@ -83,7 +85,8 @@ impl Services {
                         let is_new = instance.launches == 1;
                         if is_new && !taken.volumes.is_empty() {
                             let (all, made) = (taken.reserved(), taken.volumes.clone());
-                            operations.extend([volumes::reserving(all), volumes::creating(made)]);
+                            operations
+                                .extend([volumes::reserve_operation(all), volumes::create_operation(made)]);
                         }
                         match &*service {
                             Service::App(app) => {
@@ -99,7 +102,7 @@ impl Services {
                         }
                         n_tasks += instance.tasks.len();
                         self.owners.insert(instance.id.clone(), id.clone());
-                        self.unstored.instances.insert(instance.id.clone());
+                        self.dirty.instances.insert(instance.id.clone());
                         managed.instances.insert(instance.id.clone(), instance);
                     }
                     Err(why) => {
@@ -134,16 +137,16 @@ impl Services {
     }
 }
 
-/// Makes an instance on this offer, if it fits.
+/// Places an instance on `offer`, or returns why it does not fit.
 fn fit(
     id: &PathId,
-    managed: &Managed,
+    managed: &ManagedService,
     offer: &Offer,
-    pool: &mut Pool,
+    pool: &mut OfferRemainder,
     settings: &Settings,
-    now: Moment,
+    now: Timestamp,
     uuid: &mut impl FnMut() -> Uuid,
-) -> Result<(Instance, Taken), Mismatch> {
+) -> Result<(Instance, InstanceResources), Mismatch> {
     let service = managed.enforced().clone();
     let config = managed.config;
     let offered_to = offer.allocation_info.as_ref().and_then(|it| it.role.as_deref());
@@ -158,12 +161,12 @@ fn fit(
     let again =
         waiting.into_iter().find(|it| it.agent_id == offer.agent_id.as_str() && has_volumes(pool, it));
     if again.is_none() {
-        // Old instances will go.
-        let others = managed.instances.values().filter(|it| it.config == config && !it.is_leaving());
-        if !constraints::hold(service.constraints(), offer, others, settings.region.as_deref()) {
+        // Ignore outdated instances, which are about to be replaced.
+        let others = managed.instances.values().filter(|it| it.config == config && !it.is_being_killed());
+        if !constraints::are_satisfied(service.constraints(), offer, others, settings.region.as_deref()) {
             return Err(Mismatch::UnfulfilledConstraint);
         }
-        // Volumes that wait for their agent are used before there are new ones.
+        // Relaunch on existing volumes before creating new ones.
         if n_waiting >= managed.to_launch {
             return Err(Mismatch::NoCorrespondingReservationFound);
         }
@@ -196,9 +199,9 @@ fn fit(
         readiness: None,
     });
     let mut left = pool.clone();
-    let taken = take(&service, &mut instance, &mut left, settings.principal.as_deref(), now)?;
+    let taken = take(&service, &mut instance, offer, &mut left, settings.principal.as_deref(), now)?;
     *pool = left;
-    // A growing vector has room for four, and most instances have one.
+    // A `Vec` grows to a capacity of four, but most instances have one task.
     instance.tasks.shrink_to_fit();
     instance.launches += 1;
     (instance.version, instance.config, instance.staged_at) = (managed.enforced, config, now);
@@ -207,15 +210,15 @@ fn fit(
     Ok((instance, taken))
 }
 
-/// Whether the agent's maintenance window has begun and is not over. A window without a duration never ends.
-pub(super) fn is_in_maintenance(offer: &Offer, now: Moment) -> bool {
+/// Returns whether the agent is inside its maintenance window. A window without a duration never expires.
+pub fn is_in_maintenance(offer: &Offer, now: Timestamp) -> bool {
     offer.unavailability.as_ref().is_some_and(|window| {
         let elapsed = i128::from(now.0) * 1_000_000 - i128::from(window.start.nanoseconds);
         elapsed >= 0 && window.duration.as_ref().is_none_or(|it| elapsed < i128::from(it.nanoseconds))
     })
 }
 
-fn has_volumes(pool: &Pool, instance: &Instance) -> bool {
+fn has_volumes(pool: &OfferRemainder, instance: &Instance) -> bool {
     instance.volumes.iter().all(|volume| volumes::find(&mut pool.clone(), volume).is_some())
 }
 
@@ -224,7 +227,7 @@ fn new_volumes(id: &PathId, service: &Service, uuid: &mut impl FnMut() -> Uuid) 
     volumes
         .map(|(path, _)| {
             let uuid = uuid().to_string();
-            // It becomes the name of a directory.
+            // The ID is used as a directory name.
             let mut name = format!("{}#{}", id.joined("_"), path.replace(['/', '\\'], "_"));
             name.truncate((0..=200).rev().find(|at| name.is_char_boundary(*at)).unwrap_or(0));
             let persistence_id = format!("{name}#{uuid}");
@@ -233,23 +236,24 @@ fn new_volumes(id: &PathId, service: &Service, uuid: &mut impl FnMut() -> Uuid) 
         .collect()
 }
 
-/// Takes what the tasks of an instance need, and sets them.
+/// Takes an instance's resources from the offer, and sets `instance.tasks`.
 pub(super) fn take(
     service: &Service,
     instance: &mut Instance,
-    pool: &mut Pool,
+    offer: &Offer,
+    pool: &mut OfferRemainder,
     principal: Option<&str>,
-    now: Moment,
-) -> Result<Taken, Mismatch> {
+    now: Timestamp,
+) -> Result<InstanceResources, Mismatch> {
     let is_reserving = instance.launches == 0 && !instance.volumes.is_empty();
     let (id, role) = (instance.id.clone(), instance.role.clone());
     let access =
         Access { roles: service.accepted_roles(), instance: Some(&id), is_unreserved_only: is_reserving };
-    let has_gpus = pool.0.iter().any(|it| it.name == "gpus");
+    let has_gpus = offer.resources.iter().any(|it| it.name == "gpus" && it.revocable.is_none());
     let mut amounts = |list: [(&str, f64, Mismatch); 4]| -> Result<Vec<Resource>, Mismatch> {
         let mut taken = Vec::new();
         for (name, amount, mismatch) in list {
-            taken.extend(pool.take(name, amount, access).ok_or(mismatch)?);
+            taken.extend(pool.take_scalar(name, amount, |it| access.allows(it)).ok_or(mismatch)?);
         }
         Ok(taken)
     };
@@ -283,13 +287,14 @@ pub(super) fn take(
     for (needs, resources) in service.tasks().into_iter().zip(&mut resources) {
         let mut ports = Vec::new();
         for wanted in needs.ports.iter().filter_map(|port| port.host) {
-            let (port, resource) = pool.take_port(wanted, access).ok_or(Mismatch::InsufficientPorts)?;
+            let (port, resource) =
+                pool.take_port(wanted, |it| access.allows(it)).ok_or(Mismatch::InsufficientPorts)?;
             ports.push(port);
             resources.push(resource);
         }
         tasks.push(Task::new(needs.name, ports, needs.has_health_check, now));
     }
-    // Agents with GPUs are for those who need some.
+    // Leave GPU agents to workloads that need GPUs.
     if has_gpus && n_gpus == 0 {
         return Err(Mismatch::DeclinedScarceResources);
     }
@@ -304,11 +309,11 @@ pub(super) fn take(
     }
     tasks.shrink_to_fit();
     instance.tasks = tasks;
-    Ok(Taken { tasks: resources, executor, volumes: made })
+    Ok(InstanceResources { tasks: resources, executor, volumes: made })
 }
 
-impl Taken {
-    /// What has to be reserved for a new instance: everything, the volumes as plain disk.
+impl InstanceResources {
+    /// Returns the resources to reserve for a new instance: all of them, with volumes as plain disk.
     fn reserved(&self) -> Vec<Resource> {
         let disks = self.volumes.iter().map(volumes::plain);
         self.tasks.iter().flatten().chain(&self.executor).cloned().chain(disks).collect()

@@ -1,26 +1,27 @@
-//! How instances of a new definition take the place of the old ones: what to kill and to launch next.
+//! Rolling upgrades: decides how many instances to kill and launch next.
 
-use crate::services::definition::UpgradeStrategy;
+use crate::definition::UpgradeStrategy;
 
-/// The instances of an app. Those that are being killed count as `leaving` only.
+/// Instance counts of a service. Instances that are being killed count only as `killing`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
-    /// Of the old definition, healthy.
+    /// Outdated and healthy.
     pub(crate) old: usize,
-    /// Of the old definition, not healthy.
+    /// Outdated and unhealthy.
     pub(crate) old_unhealthy: usize,
-    /// Of the old definition, and nobody knows yet whether they are healthy.
+    /// Outdated, with unknown health.
     pub(crate) old_unknown: usize,
-    /// Of the new definition, healthy and ready.
+    /// Up to date, healthy and ready.
     pub(crate) new: usize,
-    /// Of the new definition, not healthy or ready yet.
+    /// Up to date, but not yet healthy or ready.
     pub(crate) new_waiting: usize,
-    pub(crate) leaving: usize,
+    pub(crate) killing: usize,
 }
 
-/// What to do next. Nothing, if something that was begun is not finished, or if all is done.
+/// The next upgrade step. All zero while earlier kills or launches are pending, or when the upgrade is
+/// complete.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Next {
+pub(crate) struct UpgradeStep {
     pub(crate) kill_old: usize,
     pub(crate) kill_old_unhealthy: usize,
     pub(crate) launch: usize,
@@ -28,35 +29,41 @@ pub(crate) struct Next {
 
 impl Counts {
     fn all(self) -> usize {
-        self.old + self.old_unhealthy + self.old_unknown + self.new + self.new_waiting + self.leaving
+        self.old + self.old_unhealthy + self.old_unknown + self.new + self.new_waiting + self.killing
     }
 
-    /// Whether `wanted` new instances run, and no old one.
+    /// Returns whether `wanted` up-to-date instances are ready and no other instance exists.
     pub(crate) fn are_done(self, wanted: usize) -> bool {
         self.new >= wanted && self.all() == self.new
     }
 }
 
-/// The next step towards `wanted` instances of the new definition. A part of them stays healthy all the time, and a part may
-/// exist beyond them. With persistent volumes there are never more instances than volumes.
-pub(crate) fn next(wanted: usize, counts: Counts, strategy: UpgradeStrategy, has_volumes: bool) -> Next {
+/// Returns the next step toward `wanted` up-to-date instances, within `minimumHealthCapacity` and
+/// `maximumOverCapacity`. With persistent volumes there are never more instances than volumes.
+pub(crate) fn next(
+    wanted: usize,
+    counts: Counts,
+    strategy: UpgradeStrategy,
+    has_volumes: bool,
+) -> UpgradeStep {
     let part = |of: f64| wanted as f64 * of;
-    // Without the small number, 10 × 0.7 would be more than 7.
+    // Without the epsilon, floating-point error could round an exact product up to the next integer.
     let keep = (part(strategy.minimum_health_capacity) - 1e-9).ceil().max(0.0) as usize;
     let most = wanted + (part(strategy.maximum_over_capacity) + 1e-9).floor().max(0.0) as usize;
     let spare = (counts.old + counts.new).saturating_sub(keep);
     let kill_old = counts.old.min(spare);
     let missing = wanted.saturating_sub(counts.new + counts.new_waiting);
-    // What is killed counts until it is gone.
+    // Instances that are being killed count until they have terminated.
     let launch = missing.min(most.saturating_sub(counts.all()));
-    let next = Next { kill_old, kill_old_unhealthy: counts.old_unhealthy, launch };
-    let is_stuck = next == Next::default()
-        && counts.leaving + counts.new_waiting + counts.old_unknown == 0
+    let next = UpgradeStep { kill_old, kill_old_unhealthy: counts.old_unhealthy, launch };
+    let is_stuck = next == UpgradeStep::default()
+        && counts.killing + counts.new_waiting + counts.old_unknown == 0
         && missing > 0;
     match is_stuck {
-        // Neither is allowed, so one more instance than allowed makes room for the next step, or one less.
-        true if has_volumes && counts.old > 0 => Next { kill_old: 1, ..next },
-        true => Next { launch: 1, ..next },
+        // The strategy allows neither a kill nor a launch, so exceed one of its limits by one instance to
+        // make progress.
+        true if has_volumes && counts.old > 0 => UpgradeStep { kill_old: 1, ..next },
+        true => UpgradeStep { launch: 1, ..next },
         false => next,
     }
 }
@@ -89,54 +96,60 @@ mod tests {
     #[test]
     fn fewer_instances_than_before_need_no_extra_one() {
         let counts = Counts { old: 4, ..Counts::default() };
-        assert_eq!(next(2, counts, strategy(1.0, 0.0), false), Next { kill_old: 2, ..Next::default() });
+        assert_eq!(
+            next(2, counts, strategy(1.0, 0.0), false),
+            UpgradeStep { kill_old: 2, ..UpgradeStep::default() }
+        );
     }
 
     #[test]
-    fn an_instance_with_volumes_ends_before_the_next_one_starts() {
+    fn an_instance_with_volumes_stops_before_its_replacement_starts() {
         let counts = Counts { old: 3, ..Counts::default() };
-        assert_eq!(next(3, counts, strategy(1.0, 0.0), true), Next { kill_old: 1, ..Next::default() });
+        assert_eq!(
+            next(3, counts, strategy(1.0, 0.0), true),
+            UpgradeStep { kill_old: 1, ..UpgradeStep::default() }
+        );
     }
 
-    /// What happens between two steps.
+    /// An event between two steps.
     #[derive(Debug, Clone, Copy)]
     enum Event {
-        /// What was told to end ends, one after the other.
-        Ends,
+        /// One killed instance terminates.
+        Terminates,
         /// A new instance becomes healthy.
-        Heals,
+        BecomesHealthy,
         DiesOld,
         DiesNew,
         DiesWaiting,
-        /// An instance stops to be healthy, or is healthy again.
-        Sickens,
+        /// An instance becomes unhealthy, or recovers.
+        OldBecomesUnhealthy,
         Recovers,
-        SickensNew,
-        /// The scheduler has started again, and does not know the old ones.
-        Forgets,
-        Learns,
+        NewBecomesUnhealthy,
+        /// The scheduler restarts and no longer knows the old instances' health.
+        SchedulerRestarts,
+        HealthReported,
     }
 
     fn event() -> impl Strategy<Value = Event> {
         use Event::*;
         proptest::sample::select(vec![
-            Ends,
-            Ends,
-            Heals,
-            Heals,
+            Terminates,
+            Terminates,
+            BecomesHealthy,
+            BecomesHealthy,
             DiesOld,
             DiesNew,
             DiesWaiting,
-            Sickens,
+            OldBecomesUnhealthy,
             Recovers,
-            SickensNew,
-            Forgets,
-            Learns,
+            NewBecomesUnhealthy,
+            SchedulerRestarts,
+            HealthReported,
         ])
     }
 
-    fn happen(counts: &mut Counts, event: Event) {
-        let Counts { old, old_unhealthy, old_unknown, new, new_waiting, leaving } = counts;
+    fn apply(counts: &mut Counts, event: Event) {
+        let Counts { old, old_unhealthy, old_unknown, new, new_waiting, killing } = counts;
         let pass = |from: &mut usize, to: Option<&mut usize>| {
             if *from > 0 {
                 *from -= 1;
@@ -144,24 +157,24 @@ mod tests {
             }
         };
         match event {
-            Event::Ends => pass(leaving, None),
-            Event::Heals => pass(new_waiting, Some(new)),
+            Event::Terminates => pass(killing, None),
+            Event::BecomesHealthy => pass(new_waiting, Some(new)),
             Event::DiesOld => pass(old, None),
             Event::DiesNew => pass(new, None),
             Event::DiesWaiting => pass(new_waiting, None),
-            Event::Sickens => pass(old, Some(old_unhealthy)),
+            Event::OldBecomesUnhealthy => pass(old, Some(old_unhealthy)),
             Event::Recovers => pass(old_unhealthy, Some(old)),
-            Event::SickensNew => pass(new, Some(new_waiting)),
-            Event::Forgets => *old_unknown += std::mem::take(old),
-            Event::Learns => *old += std::mem::take(old_unknown),
+            Event::NewBecomesUnhealthy => pass(new, Some(new_waiting)),
+            Event::SchedulerRestarts => *old_unknown += std::mem::take(old),
+            Event::HealthReported => *old += std::mem::take(old_unknown),
         }
     }
 
     proptest! {
-        /// Whatever happens meanwhile: no step leaves too few healthy instances, or makes too many in all. When nothing
-        /// happens any more but what was begun, every replacement ends.
+        /// Under any sequence of events, no step leaves too few healthy instances or too many in total. Once
+        /// the failures stop, every upgrade completes.
         #[test]
-        fn a_replacement_always_ends_within_its_limits(
+        fn a_rolling_upgrade_always_completes_within_its_limits(
             wanted in 0usize..12,
             old in 0usize..12,
             minimum in 0.0..=1.0f64,
@@ -181,7 +194,7 @@ mod tests {
                 prop_assert!(step.kill_old <= counts.old && step.kill_old_unhealthy <= counts.old_unhealthy);
                 counts.old -= step.kill_old;
                 counts.old_unhealthy -= step.kill_old_unhealthy;
-                counts.leaving += step.kill_old + step.kill_old_unhealthy;
+                counts.killing += step.kill_old + step.kill_old_unhealthy;
                 counts.new_waiting += step.launch;
                 if step.kill_old > 0 {
                     let fewer = usize::from(keep == most && has_volumes);
@@ -192,11 +205,11 @@ mod tests {
                     prop_assert!(before.all() + step.launch <= most + more, "{before:?} {step:?}");
                 }
                 match events.next() {
-                    Some(event) => happen(&mut counts, event),
+                    Some(event) => apply(&mut counts, event),
                     None => {
                         n_quiet += 1;
                         prop_assert!(n_quiet < 100, "it does not end: {counts:?}");
-                        [Event::Learns, Event::Ends, Event::Heals].into_iter().for_each(|it| happen(&mut counts, it));
+                        [Event::HealthReported, Event::Terminates, Event::BecomesHealthy].into_iter().for_each(|it| apply(&mut counts, it));
                     }
                 }
             }

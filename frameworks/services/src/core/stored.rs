@@ -1,21 +1,21 @@
-//! What outlives the program: an entry for each service and instance, and some for everything else.
+//! Persistence: one store entry per service and per instance, plus one each for deployments and groups.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Deployment, Group, Instance, Managed, Moment, Services, groups, volumes};
-use crate::host::Entry;
-use crate::services::definition::PathId;
+use super::{Deployment, Group, Instance, ManagedService, Services, Timestamp, groups, volumes};
+use crate::definition::PathId;
+use crate::host::{Entry, LoadError};
 
-/// The entries for everything else. Those of services have their path, those of instances their id.
+/// The keys of the two shared entries. Services are keyed by their path, instances by their ID.
 const DEPLOYMENTS: &str = "deployments";
 const GROUPS: &str = "groups";
 
-/// What has changed and is not stored yet.
+/// The keys that have changed since the last write.
 #[derive(Default)]
-pub(super) struct Unstored {
+pub(super) struct DirtyKeys {
     pub(super) services: BTreeSet<PathId>,
     pub(super) instances: BTreeSet<String>,
     pub(super) deployments: bool,
@@ -30,29 +30,28 @@ struct StoredInstance<T> {
 
 #[derive(Serialize, Deserialize)]
 struct StoredDeployments<'a> {
-    last_version: Moment,
+    last_version: Timestamp,
     deployments: Cow<'a, [Deployment]>,
-    unneeded: BTreeMap<String, volumes::Unneeded>,
+    unneeded: BTreeMap<String, volumes::UnneededVolumes>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
 struct StoredGroups {
     groups: BTreeMap<PathId, Group>,
-    removed: Vec<groups::Removed>,
+    removed: Vec<groups::DeletedService>,
 }
 
 impl Services {
-    /// What was stored.
+    /// Restores the state from stored entries.
     ///
     /// # Errors
-    /// The entry that cannot be read, and why.
-    pub(in crate::services) fn load(
-        entries: impl IntoIterator<Item = (String, String)>,
-    ) -> Result<Services, String> {
+    ///
+    /// Returns a message that names the corrupt entry.
+    pub(crate) fn load(entries: impl IntoIterator<Item = (String, String)>) -> Result<Services, LoadError> {
         let mut services = Services::default();
         let mut instances = Vec::new();
         for (key, value) in entries {
-            let wrong = |error: serde_json::Error| format!("the entry `{key}` is damaged: {error}");
+            let wrong = |source| LoadError::Corrupt { key: key.clone(), source };
             if key == DEPLOYMENTS {
                 let stored: StoredDeployments<'_> = serde_json::from_str(&value).map_err(wrong)?;
                 (services.last_version, services.deployments) =
@@ -65,9 +64,9 @@ impl Services {
             } else if !key.starts_with('/') {
                 instances.push(serde_json::from_str::<StoredInstance<Instance>>(&value).map_err(wrong)?);
             } else if let Ok(id) = PathId::resolve(&key, &PathId::root()) {
-                let managed: Managed = serde_json::from_str(&value).map_err(wrong)?;
+                let managed: ManagedService = serde_json::from_str(&value).map_err(wrong)?;
                 if managed.versions.is_empty() {
-                    return Err(format!("the entry `{key}` has no definition"));
+                    return Err(LoadError::MissingDefinition { key });
                 }
                 services.all.insert(id, managed);
             }
@@ -76,7 +75,7 @@ impl Services {
             instance.awaits_check = true;
             instance.has_been_healthy = instance.is_running();
             instance.tasks.shrink_to_fit();
-            // One without a service is ended when its agent tells of it.
+            // An instance without a service is dropped, and killed as an orphan on its next status update.
             if let Some(managed) = services.all.get_mut(&service) {
                 services.owners.insert(instance.id.clone(), service);
                 managed.instances.insert(instance.id.clone(), instance);
@@ -86,30 +85,30 @@ impl Services {
         Ok(services)
     }
 
-    /// Older releases stored groups with ids of any length, and reading them overflowed the stack. No service can be in such a
-    /// group, so nothing but its settings is lost.
+    /// Drops groups with overlong IDs, which older releases stored and which overflowed the stack when read.
+    /// No service can be in such a group, so only its settings are lost.
     fn drop_overlong_groups(&mut self) {
         self.groups.retain(|id, _| {
             let is_overlong = id.as_str().len() > PathId::BYTES_MAX;
             if is_overlong {
                 tracing::warn!(id = %libprocess::quoted(id), "dropping a stored group: its id is too long");
             }
-            self.unstored.groups |= is_overlong;
+            self.dirty.groups |= is_overlong;
             !is_overlong
         });
     }
 
-    /// What has changed since the last call.
-    pub(in crate::services) fn take_unstored(&mut self) -> Vec<Entry> {
-        let unstored = std::mem::take(&mut self.unstored);
-        if !unstored.services.is_empty() {
+    /// Returns the entries that have changed since the last call.
+    pub(crate) fn take_dirty(&mut self) -> Vec<Entry> {
+        let dirty = std::mem::take(&mut self.dirty);
+        if !dirty.services.is_empty() {
             self.collect_roles();
         }
         let service = |id: PathId| {
             (id.to_string(), self.all.get(&id).and_then(|managed| serde_json::to_string(managed).ok()))
         };
-        let mut entries: Vec<Entry> = unstored.services.into_iter().map(service).collect();
-        for id in unstored.instances {
+        let mut entries: Vec<Entry> = dirty.services.into_iter().map(service).collect();
+        for id in dirty.instances {
             let owner = self.owners.get(&id);
             let stored = owner.and_then(|service| {
                 let instance = self.all.get(service)?.instances.get(&id)?;
@@ -117,7 +116,7 @@ impl Services {
             });
             entries.push((id, stored));
         }
-        if unstored.deployments {
+        if dirty.deployments {
             let stored = StoredDeployments {
                 last_version: self.last_version,
                 deployments: Cow::Borrowed(&self.deployments),
@@ -125,7 +124,7 @@ impl Services {
             };
             entries.push((DEPLOYMENTS.to_owned(), serde_json::to_string(&stored).ok()));
         }
-        if unstored.groups {
+        if dirty.groups {
             let stored = StoredGroups { groups: self.groups.clone(), removed: self.removed.clone() };
             entries.push((GROUPS.to_owned(), serde_json::to_string(&stored).ok()));
         }

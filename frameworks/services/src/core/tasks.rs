@@ -1,42 +1,42 @@
-//! What agents tell about instances, and what time brings.
+//! Handles status updates and timeouts of instances.
 
 use std::collections::BTreeSet;
 
-use api::v1::{TaskState, TaskStatus, task_status};
+use mesos_api::v1::{TaskState, TaskStatus, task_status};
 use serde_json::{Value, json};
 
-use super::instance::{Address, has_ended, instance_of};
-use super::managed::Failure;
-use super::{Effect, Instance, Moment, Phase, Services};
-use crate::services::definition::{PathId, Unreachable};
+use super::instance::{Address, has_terminated, instance_of};
+use super::managed::TaskFailure;
+use super::{Effect, Instance, Phase, Services, Timestamp};
+use crate::definition::{PathId, Unreachable};
 
-/// An instance that does not even stage for so long is launched anew.
+/// An instance that is still staging after this many seconds is killed and relaunched.
 const LAUNCH_TIMEOUT: u64 = 5 * 60;
-/// How often a kill is repeated.
-const KILL_AGAIN: u64 = 30;
+/// The kill retry interval, in seconds.
+const KILL_RETRY_SECS: u64 = 30;
 
 impl Services {
-    /// The state of a task.
-    pub(in crate::services) fn status(&mut self, status: &TaskStatus, now: Moment) {
+    /// Handles a status update.
+    pub(crate) fn status(&mut self, status: &TaskStatus, now: Timestamp) {
         let task_id = status.task_id.as_str();
         let instance_id = instance_of(task_id).to_owned();
-        let Some(id) = self.owners.get(&instance_id).cloned() else { return self.unknown(status, now) };
+        let Some(id) = self.owners.get(&instance_id).cloned() else { return self.handle_orphan(status, now) };
         let Some(managed) = self.all.get_mut(&id) else { return };
         let Some(instance) = managed.instances.get_mut(&instance_id) else { return };
         let (condition, was_healthy) = (instance.condition(), instance.is_healthy());
         let was_waiting = instance.is_waiting();
         let Some(task) = instance.task_mut(task_id).filter(|_| !was_waiting) else {
-            // One of an earlier launch, whose agent was away.
-            return self.unknown(status, now);
+            // A task from an earlier launch, whose agent was unreachable.
+            return self.handle_orphan(status, now);
         };
         let state = status.state();
         let is_new = task.state != Some(state);
         if is_new {
             (task.state, task.since) = (Some(state), now);
-            self.unstored.instances.insert(instance_id.clone());
+            self.dirty.instances.insert(instance_id.clone());
         }
-        // After a failover, reconciliation can report the end of a task before its TASK_RUNNING is resent. Such a task may
-        // have written to its volumes, which `retire` deletes if the task never started.
+        // After a failover, reconciliation can report a terminal state before TASK_RUNNING is resent. Such a
+        // task may have written to its volumes, which `retire` destroys if the task never started.
         let is_reconciled_end = status.reason() == task_status::Reason::Reconciliation
             && matches!(state, TaskState::TaskFailed | TaskState::TaskKilled);
         if matches!(state, TaskState::TaskRunning | TaskState::TaskFinished) || is_reconciled_end {
@@ -61,55 +61,56 @@ impl Services {
         }
         if let Some(is_healthy) = status.healthy {
             let failure = (!is_healthy).then(|| "the check on the agent failed".to_owned());
-            self.note_health(task_id, 0, failure, now);
+            self.record_health(task_id, 0, failure, now);
         }
         self.advance(&id, &instance_id, state, status, now);
-        self.tell_change(&id, &instance_id, condition, was_healthy, now);
+        self.emit_instance_events(&id, &instance_id, condition, was_healthy, now);
         self.drive(&id, now);
     }
 
-    /// What the new state of a task means for its instance.
+    /// Updates an instance's phase after one of its tasks has changed state.
     fn advance(
         &mut self,
         id: &PathId,
         instance_id: &str,
         state: TaskState,
         status: &TaskStatus,
-        now: Moment,
+        now: Timestamp,
     ) {
         let Some(instance) = self.all.get_mut(id).and_then(|it| it.instances.get_mut(instance_id)) else {
             return;
         };
         if state == TaskState::TaskUnreachable {
             match instance.phase {
-                Phase::Leaving(_) => self.retire(id, instance_id, now),
+                Phase::Killing(_) => self.retire(id, instance_id, now),
                 _ => self.unreachable(id, instance_id, now),
             }
-        } else if has_ended(state) {
-            if instance.tasks.iter().all(|task| task.has_ended()) {
-                self.ended(id, instance_id, state, status, now);
-            } else if state != TaskState::TaskFinished && !instance.is_leaving() {
-                // The others of a pod do not go on without it.
-                self.note_failure(id, instance_id, state, status, now);
+        } else if has_terminated(state) {
+            if instance.tasks.iter().all(|task| task.has_terminated()) {
+                self.instance_terminated(id, instance_id, state, status, now);
+            } else if state != TaskState::TaskFinished && !instance.is_being_killed() {
+                // If one container of a pod fails, the others are killed.
+                self.record_failure(id, instance_id, state, status, now);
                 self.kill(instance_id, now);
             }
-        } else if instance.is_leaving()
+        } else if instance.is_being_killed()
             && state == TaskState::TaskRunning
             && status.reason() == task_status::Reason::Reconciliation
         {
-            // A kill is lost while no master is connected.
+            // Resend the kill, which is lost if it was sent while disconnected from the master.
             self.kill(instance_id, now);
-        } else if matches!(instance.phase, Phase::Away(_) | Phase::Inactive(_)) {
+        } else if matches!(instance.phase, Phase::Unreachable(_) | Phase::Inactive(_)) {
             instance.phase = Phase::Active;
-            self.unstored.instances.insert(instance_id.to_owned());
+            self.dirty.instances.insert(instance_id.to_owned());
         }
     }
 
-    /// A task that nobody knows: forgotten while its agent was away, or of a deleted service.
-    fn unknown(&mut self, status: &TaskStatus, now: Moment) {
+    /// Handles an update for an orphan: a task that was expunged while unreachable, or whose service was
+    /// deleted.
+    fn handle_orphan(&mut self, status: &TaskStatus, now: Timestamp) {
         let task_id = status.task_id.to_string();
         let state = status.state();
-        if has_ended(state) {
+        if has_terminated(state) {
             let instance = instance_of(&task_id).to_owned();
             let service = instance.split(".instance-").next().unwrap_or_default().replace('_', "/");
             let condition = state.as_str_name().trim_start_matches("TASK_").to_lowercase();
@@ -124,14 +125,14 @@ impl Services {
         }
     }
 
-    /// Tells those who listen what has changed of an instance.
-    pub(super) fn tell_change(
+    /// Emits events for changes in an instance's condition or health.
+    pub(super) fn emit_instance_events(
         &mut self,
         id: &PathId,
         instance_id: &str,
         condition: &'static str,
         was_healthy: bool,
-        now: Moment,
+        now: Timestamp,
     ) {
         let Some(instance) = self.all.get(id).and_then(|it| it.instances.get(instance_id)) else { return };
         let (is_healthy, is_checked) = (instance.is_healthy(), instance.is_checked());
@@ -148,16 +149,16 @@ impl Services {
         }
     }
 
-    fn unreachable(&mut self, id: &PathId, instance_id: &str, now: Moment) {
+    fn unreachable(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
         let strategy = managed.enforced().unreachable_strategy().clone();
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         let before = instance.phase;
         let since = match before {
-            Phase::Away(since) | Phase::Inactive(since) => since,
+            Phase::Unreachable(since) | Phase::Inactive(since) => since,
             _ => now,
         };
-        instance.phase = Phase::Away(since);
+        instance.phase = Phase::Unreachable(since);
         if let Unreachable::Replace { inactive_after_seconds, expunge_after_seconds } = strategy {
             let away = now.secs_since(since);
             if away >= inactive_after_seconds {
@@ -168,21 +169,21 @@ impl Services {
             }
         }
         if instance.phase != before {
-            self.unstored.instances.insert(instance_id.to_owned());
+            self.dirty.instances.insert(instance_id.to_owned());
         }
     }
 
-    fn note_failure(
+    fn record_failure(
         &mut self,
         id: &PathId,
         instance_id: &str,
         state: TaskState,
         status: &TaskStatus,
-        now: Moment,
+        now: Timestamp,
     ) {
         let Some(managed) = self.all.get_mut(id) else { return };
         let Some(instance) = managed.instances.get(instance_id) else { return };
-        managed.last_failure = Some(Failure {
+        managed.last_failure = Some(TaskFailure {
             app_id: id.to_string(),
             host: instance.host.clone(),
             message: status.message().to_owned(),
@@ -192,35 +193,42 @@ impl Services {
             version: instance.version,
             slave_id: instance.agent_id.clone(),
         });
-        managed.note_failure(now);
+        managed.record_failure(now);
     }
 
-    /// All tasks of an instance have ended.
-    fn ended(&mut self, id: &PathId, instance_id: &str, state: TaskState, status: &TaskStatus, now: Moment) {
+    /// Handles an instance whose tasks have all terminated.
+    fn instance_terminated(
+        &mut self,
+        id: &PathId,
+        instance_id: &str,
+        state: TaskState,
+        status: &TaskStatus,
+        now: Timestamp,
+    ) {
         let Some(instance) = self.all.get(id).and_then(|it| it.instances.get(instance_id)) else { return };
-        // An agent that checks the health of a task kills it, too.
+        // TASK_KILLED is also a failure if the agent killed the task for failing its health check.
         let is_drained = status.reason() == task_status::Reason::AgentDraining;
         let has_failed = !is_drained && (state != TaskState::TaskKilled || status.healthy == Some(false));
         let fields = changed(id, instance);
-        if !instance.is_leaving() && has_failed {
-            self.note_failure(id, instance_id, state, status, now);
+        if !instance.is_being_killed() && has_failed {
+            self.record_failure(id, instance_id, state, status, now);
         }
         self.event("instance_changed_event", now, fields);
         self.retire(id, instance_id, now);
     }
 
-    /// Forgets an instance that has ended. One with volumes waits for its next launch.
-    pub(super) fn retire(&mut self, id: &PathId, instance_id: &str, now: Moment) {
+    /// Removes a terminated instance. An instance with volumes is kept for its next launch.
+    pub(super) fn retire(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
-        let is_leaving = managed.is_leaving;
+        let is_being_deleted = managed.is_being_deleted;
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
-        self.unstored.instances.insert(instance_id.to_owned());
-        // If it never ran, there may be no volumes.
+        self.dirty.instances.insert(instance_id.to_owned());
+        // If the instance never ran, its volumes may not exist.
         let has_run = instance.has_run();
         let has_volumes = !instance.volumes.is_empty();
-        if has_volumes && has_run && !instance.is_wiped && !is_leaving {
+        if has_volumes && has_run && !instance.is_wiped && !is_being_deleted {
             if !instance.is_waiting() {
-                managed.note_end(managed.instances[instance_id].clone(), now);
+                managed.record_termination(managed.instances[instance_id].clone(), now);
             }
             if let Some(instance) = managed.instances.get_mut(instance_id) {
                 instance.phase = Phase::Waiting;
@@ -229,15 +237,15 @@ impl Services {
         }
         if let Some(instance) = managed.instances.remove(instance_id) {
             self.owners.remove(instance_id);
-            managed.note_end(instance.clone(), now);
+            managed.record_termination(instance.clone(), now);
             if has_volumes {
                 self.free(&instance, now);
             }
         }
     }
 
-    /// To be called about once a second.
-    pub(in crate::services) fn tick(&mut self, now: Moment) {
+    /// Retries kills and enforces timeouts. Call this about once per second.
+    pub(crate) fn tick(&mut self, now: Timestamp) {
         let mut affected = BTreeSet::new();
         let mut kill = Vec::new();
         let mut away = Vec::new();
@@ -246,10 +254,12 @@ impl Services {
                 let is_staging =
                     |state: Option<TaskState>| state.is_none_or(|it| it == TaskState::TaskStaging);
                 match instance.phase {
-                    Phase::Leaving(since) if now.secs_since(since) >= KILL_AGAIN => {
+                    Phase::Killing(since) if now.secs_since(since) >= KILL_RETRY_SECS => {
                         kill.push(instance.id.clone())
                     }
-                    Phase::Away(_) | Phase::Inactive(_) => away.push((id.clone(), instance.id.clone())),
+                    Phase::Unreachable(_) | Phase::Inactive(_) => {
+                        away.push((id.clone(), instance.id.clone()))
+                    }
                     Phase::Active
                         if instance.tasks.iter().any(|task| is_staging(task.state))
                             && now.secs_since(instance.staged_at) >= LAUNCH_TIMEOUT =>
@@ -281,8 +291,8 @@ fn changed(id: &PathId, instance: &Instance) -> Value {
     })
 }
 
-/// The result of a check on the agent, as clients see it.
-fn check_result(status: &api::v1::CheckStatusInfo) -> Value {
+/// Renders the result of an agent-side check for the API.
+fn check_result(status: &mesos_api::v1::CheckStatusInfo) -> Value {
     if let Some(http) = &status.http {
         return json!({"http": {"statusCode": http.status_code}});
     }
@@ -292,8 +302,8 @@ fn check_result(status: &api::v1::CheckStatusInfo) -> Value {
     json!({"command": {"exitCode": status.command.and_then(|it| it.exit_code)}})
 }
 
-/// Addresses as clients see them.
-pub(in crate::services) fn addresses_of(addresses: &[Address]) -> Vec<Value> {
+/// Renders IP addresses for the API.
+pub(crate) fn addresses_of(addresses: &[Address]) -> Vec<Value> {
     let protocol = |ip: &str| if ip.contains(':') { "IPv6" } else { "IPv4" };
     addresses.iter().map(|it| json!({"ipAddress": it.ip, "protocol": protocol(&it.ip)})).collect()
 }

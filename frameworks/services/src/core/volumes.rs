@@ -1,62 +1,57 @@
-//! Persistent volumes: disk that is reserved for one instance, with everything else that the instance uses.
+//! Persistent volumes. An instance that has volumes also reserves all its other resources.
 
 use std::cmp::Reverse;
 
-use api::v1::offer::{Operation, operation};
-use api::v1::resource::disk_info::{Persistence, Source, source};
-use api::v1::resource::{DiskInfo, ReservationInfo, reservation_info};
-use api::v1::{Label, Labels, Offer, Resource, Volume, volume};
+use mesos_api::resources::{Entry, Scalar};
+use mesos_api::v1::offer::{Operation, operation};
+use mesos_api::v1::resource::disk_info::{Persistence, Source, source};
+use mesos_api::v1::resource::{DiskInfo, ReservationInfo, reservation_info};
+use mesos_api::v1::{Label, Labels, Offer, Resource, Volume, volume};
+use mesos_driver::OfferRemainder;
 use serde::{Deserialize, Serialize};
 
 use super::instance::LocalVolume;
-use super::pool::{Access, OWNER, Pool, owner_of};
-use super::{Instance, Moment, Phase, Services};
-use crate::services::definition::{PathId, Persistent};
+use super::pool::{Access, OWNER, owner_of};
+use super::{Instance, Phase, Services, Timestamp};
+use crate::definition::{PathId, Persistent};
 
-/// An agent that does not offer the volumes for so long has them no more.
+/// Volumes that are missing from their agent's offers for this many seconds are considered destroyed.
 const FREED_AFTER: u64 = 60;
-/// An agent that is away for so long does not come back.
+/// Stop waiting for an agent that has made no matching offer for this many seconds.
 const GIVEN_UP_AFTER: u64 = 7 * 24 * 60 * 60;
 
-/// The volumes of an instance that nobody needs any more.
+/// The volumes of a removed instance, which await destruction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Unneeded {
+pub(super) struct UnneededVolumes {
     agent_id: String,
     role: String,
-    since: Moment,
-    /// When its agent has last offered something else only.
-    missing_since: Option<Moment>,
+    since: Timestamp,
+    /// Since when the agent's offers have not contained these resources.
+    missing_since: Option<Timestamp>,
 }
 
 /// Takes the disk for a new volume.
-pub(super) fn take_disk(pool: &mut Pool, volume: &Persistent, access: Access<'_>) -> Option<Resource> {
+pub(super) fn take_disk(
+    pool: &mut OfferRemainder,
+    volume: &Persistent,
+    access: Access<'_>,
+) -> Option<Resource> {
     if volume.kind() == "root" {
-        let mut taken = pool.take("disk", volume.size as f64, access)?;
-        // A volume is on one disk, with one reservation.
+        let mut taken = pool.take_scalar("disk", volume.size as f64, |it| access.allows(it))?;
+        // A volume must come from a single disk resource with a single reservation.
         return (taken.len() == 1).then(|| taken.remove(0));
     }
     let kind = if volume.kind() == "path" { source::Type::Path } else { source::Type::Mount };
-    let fits = |resource: &Resource| {
-        let source = resource
-            .disk
-            .as_ref()
-            .filter(|disk| disk.persistence.is_none())
-            .and_then(|it| it.source.as_ref());
-        let size = api::resources::amount(resource);
+    let fits = |resource: &Entry| {
+        let source =
+            resource.disk().filter(|disk| disk.persistence.is_none()).and_then(|it| it.source.as_ref());
+        let size = resource.scalar().map_or(0.0, Scalar::to_f64);
         access.allows(resource)
             && source.is_some_and(|source| source.r#type() == kind && is_wanted(source, volume))
             && size >= volume.size as f64
             && volume.max_size.is_none_or(|most| size <= most as f64)
     };
-    let at = pool.0.iter().position(fits)?;
-    if kind == source::Type::Mount {
-        return Some(pool.0.remove(at));
-    }
-    let mut taken = pool.0[at].clone();
-    let size = volume.size as f64;
-    pool.0[at].scalar.as_mut()?.value -= size;
-    taken.scalar.as_mut()?.value = size;
-    Some(taken)
+    pool.take_one(Some(Scalar::from_f64(volume.size as f64).ok()?), fits)
 }
 
 fn is_wanted(source: &Source, volume: &Persistent) -> bool {
@@ -72,7 +67,7 @@ fn is_wanted(source: &Source, volume: &Persistent) -> bool {
         })
 }
 
-/// The reservation of an instance.
+/// Adds a dynamic reservation for `instance` to `resource`.
 pub(super) fn reserve(resource: &mut Resource, role: &str, principal: Option<&str>, instance: &str) {
     let label = Label { key: OWNER.to_owned(), value: Some(instance.to_owned()) };
     resource.reservations.push(ReservationInfo {
@@ -83,7 +78,7 @@ pub(super) fn reserve(resource: &mut Resource, role: &str, principal: Option<&st
     });
 }
 
-/// Makes a volume of reserved disk.
+/// Converts reserved disk into a persistent volume.
 pub(super) fn make(disk: &Resource, volume: &LocalVolume, principal: Option<&str>) -> Resource {
     let info = DiskInfo {
         persistence: Some(Persistence {
@@ -100,24 +95,23 @@ pub(super) fn make(disk: &Resource, volume: &LocalVolume, principal: Option<&str
     Resource { disk: Some(Box::new(info)), ..disk.clone() }
 }
 
-/// The disk of a volume.
+/// Returns a volume's underlying disk resource.
 pub(super) fn plain(volume: &Resource) -> Resource {
     let source = volume.disk.as_ref().and_then(|it| it.source.clone());
     let disk = source.map(|source| Box::new(DiskInfo { source: Some(source), ..DiskInfo::default() }));
     Resource { disk, ..volume.clone() }
 }
 
-/// The volume with this id in an offer.
-pub(super) fn find(pool: &mut Pool, volume: &LocalVolume) -> Option<Resource> {
-    let at = pool.0.iter().position(|it| persistence_id(it) == Some(volume.persistence_id.as_str()))?;
-    Some(pool.0.remove(at))
+/// Takes an existing volume from the offer by its persistence ID.
+pub(super) fn find(pool: &mut OfferRemainder, volume: &LocalVolume) -> Option<Resource> {
+    pool.take_one(None, |it| it.persistence().is_some_and(|it| it.id == volume.persistence_id))
 }
 
 fn persistence_id(resource: &Resource) -> Option<&str> {
     Some(resource.disk.as_ref()?.persistence.as_ref()?.id.as_str())
 }
 
-pub(super) fn reserving(resources: Vec<Resource>) -> Operation {
+pub(super) fn reserve_operation(resources: Vec<Resource>) -> Operation {
     Operation {
         r#type: Some(operation::Type::Reserve as i32),
         reserve: Some(operation::Reserve { resources, ..operation::Reserve::default() }),
@@ -125,7 +119,7 @@ pub(super) fn reserving(resources: Vec<Resource>) -> Operation {
     }
 }
 
-pub(super) fn creating(volumes: Vec<Resource>) -> Operation {
+pub(super) fn create_operation(volumes: Vec<Resource>) -> Operation {
     Operation {
         r#type: Some(operation::Type::Create as i32),
         create: Some(operation::Create { volumes }),
@@ -133,35 +127,36 @@ pub(super) fn creating(volumes: Vec<Resource>) -> Operation {
     }
 }
 
-/// Whether an instance holds volumes that belong to one of the wanted instances of its service.
+/// Returns whether an instance has volumes and counts toward its service's target instance count.
 fn is_member(instance: &Instance) -> bool {
     let is_replaced = instance.is_wiped || matches!(instance.phase, Phase::Inactive(_));
     !instance.volumes.is_empty() && instance.spare_since.is_none() && !is_replaced
 }
 
-fn last_change(instance: &Instance) -> Option<Moment> {
+fn last_change(instance: &Instance) -> Option<Timestamp> {
     instance.tasks.iter().map(|task| task.since).max()
 }
 
 impl Services {
-    /// Marks instances as spare while more have volumes than are wanted, so that each of the others restarts on its own data.
-    /// First those that were killed last, which is what scaling down does; then those that have not run for longest.
-    pub(super) fn set_spares_aside(&mut self, id: &PathId, now: Moment) {
+    /// Marks instances as spare while more have volumes than the target count, so that each remaining
+    /// instance restarts on its own data. Picks the most recently killed first, which is what a scale-down
+    /// produces, then those that have been stopped longest.
+    pub(super) fn mark_spares(&mut self, id: &PathId, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
         let mut members: Vec<_> = managed.instances.values_mut().filter(|it| is_member(it)).collect();
         let n_too_many = members.len().saturating_sub(managed.wanted);
-        members.retain(|it| n_too_many > 0 && (it.is_leaving() || it.is_waiting()));
+        members.retain(|it| n_too_many > 0 && (it.is_being_killed() || it.is_waiting()));
         members.sort_by_key(|it| match it.phase {
-            Phase::Leaving(killed_at) => (Reverse(Some(killed_at)), None),
+            Phase::Killing(killed_at) => (Reverse(Some(killed_at)), None),
             _ => (Reverse(None), last_change(it)),
         });
         for instance in members.into_iter().take(n_too_many) {
             instance.spare_since = Some(now);
-            self.unstored.instances.insert(instance.id.clone());
+            self.dirty.instances.insert(instance.id.clone());
         }
     }
 
-    /// A service was scaled up by `n`: takes back the spare instances with the most recent data.
+    /// After a scale-up by `n`, reactivates the spare instances with the most recent data.
     pub(super) fn recall_spares(&mut self, id: &PathId, n: usize) {
         let Some(managed) = self.all.get_mut(id) else { return };
         let n_members = managed.instances.values().filter(|it| is_member(it)).count();
@@ -171,39 +166,42 @@ impl Services {
         spares.sort_by_key(|it| Reverse((it.spare_since, last_change(it))));
         for instance in spares.into_iter().take(n) {
             instance.spare_since = None;
-            self.unstored.instances.insert(instance.id.clone());
+            self.dirty.instances.insert(instance.id.clone());
         }
     }
 
-    /// The volumes of this instance are deleted with the next offer of its agent.
-    pub(super) fn free(&mut self, instance: &Instance, now: Moment) {
+    /// Schedules an instance's volumes for destruction on its agent's next offer.
+    pub(super) fn free(&mut self, instance: &Instance, now: Timestamp) {
         let Instance { agent_id, role, .. } = instance.clone();
-        let unneeded = Unneeded { agent_id, role, since: now, missing_since: None };
+        let unneeded = UnneededVolumes { agent_id, role, since: now, missing_since: None };
         self.unneeded.insert(instance.id.clone(), unneeded);
-        self.unstored.deployments = true;
+        self.dirty.deployments = true;
     }
 
-    /// The roles whose offers may have volumes to delete.
+    /// Returns the roles whose offers may contain volumes to destroy.
     pub(super) fn roles_to_free(&self) -> impl Iterator<Item = &str> {
         self.unneeded.values().map(|it| &*it.role)
     }
 
-    /// Deletes volumes in this offer that nobody needs, and gives their resources back.
-    pub(super) fn clean(&mut self, offer: &Offer, now: Moment) -> Vec<Operation> {
+    /// Returns the operations that destroy the unneeded volumes in `offer` and unreserve their resources.
+    pub(super) fn clean(&mut self, offer: &Offer, now: Timestamp) -> Vec<Operation> {
         let mut operations = Vec::new();
         let role = offer.allocation_info.as_ref().and_then(|it| it.role.as_deref());
-        let is_here =
-            |it: &Unneeded| offer.agent_id.as_str() == it.agent_id && role.is_none_or(|role| role == it.role);
+        let is_here = |it: &UnneededVolumes| {
+            offer.agent_id.as_str() == it.agent_id && role.is_none_or(|role| role == it.role)
+        };
         let before = self.unneeded.len();
         self.unneeded.retain(|instance, unneeded| {
             if !is_here(unneeded) {
                 return now.secs_since(unneeded.since) < GIVEN_UP_AFTER;
             }
-            let own = offer.resources.iter().filter(|it| owner_of(it) == Some(instance.as_str()));
+            let own =
+                offer.resources.iter().filter(|it| owner_of(&it.reservations) == Some(instance.as_str()));
             let (volumes, mut rest): (Vec<_>, Vec<_>) =
                 own.cloned().partition(|it| persistence_id(it).is_some());
             if volumes.is_empty() && rest.is_empty() {
-                // The master may not have heard yet that the tasks have ended, or that the volumes were deleted.
+                // The master may not know yet that the tasks have terminated, or that the volumes were
+                // destroyed.
                 return now.secs_since(*unneeded.missing_since.get_or_insert(now)) < FREED_AFTER;
             }
             unneeded.missing_since = None;
@@ -222,12 +220,12 @@ impl Services {
             });
             true
         });
-        self.unstored.deployments |= before != self.unneeded.len();
+        self.dirty.deployments |= before != self.unneeded.len();
         operations
     }
 
-    /// Ends an instance and deletes its volumes.
-    pub(in crate::services) fn wipe(&mut self, id: &str, now: Moment) {
+    /// Kills an instance and destroys its volumes.
+    pub(crate) fn wipe(&mut self, id: &str, now: Timestamp) {
         let Some(owner) = self.owners.get(id).cloned() else { return };
         let Some(instance) = self.all.get_mut(&owner).and_then(|it| it.instances.get_mut(id)) else { return };
         instance.is_wiped = true;

@@ -1,4 +1,4 @@
-//! An app: what runs, how often, and where.
+//! App definitions: what to run, how many instances, and where.
 
 use std::collections::BTreeMap;
 
@@ -15,98 +15,114 @@ use super::parts::{
 };
 use super::{Invalid, PathId, legacy, validate};
 
-/// The definition of an app, as Marathon's clients write and read it. Unset fields are left out.
+/// An app definition in Marathon's JSON format. Unset fields are omitted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct App {
-    /// Its path.
-    pub(crate) id: String,
-    /// A shell command ...
+pub struct App {
+    /// The app's path, such as `/shop/web`.
+    pub id: String,
+    /// A shell command. Mutually exclusive with `args`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) cmd: Option<String>,
-    /// ... or arguments.
+    pub cmd: Option<String>,
+    /// A program and its arguments. Mutually exclusive with `cmd`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) args: Option<Vec<String>>,
-    /// What each instance gets; memory and disk in MB.
+    pub args: Option<Vec<String>>,
+    /// Resources per instance. Memory and disk are in MB.
     #[serde(serialize_with = "number")]
-    pub(crate) cpus: f64,
+    pub cpus: f64,
+    /// Memory per instance, in MB.
     #[serde(serialize_with = "number")]
-    pub(crate) mem: f64,
+    pub mem: f64,
+    /// Sandbox disk space per instance, in MB.
     #[serde(serialize_with = "number")]
-    pub(crate) disk: f64,
-    pub(crate) gpus: u32,
+    pub disk: f64,
+    /// GPUs per instance.
+    pub gpus: u32,
+    /// How far an instance may burst above `cpus` and `mem`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) resource_limits: Option<ResourceLimits>,
-    /// How many instances run; 0 suspends it.
-    pub(crate) instances: usize,
-    pub(crate) env: Env,
+    pub resource_limits: Option<ResourceLimits>,
+    /// The desired number of instances. 0 suspends the app.
+    pub instances: usize,
+    /// Environment variables of each task.
+    pub env: Env,
+    /// The secrets that `env`, volumes and `pullConfig` refer to by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) secrets: Secrets,
-    /// For load balancers and people. Tasks have them, too.
-    pub(crate) labels: Labels,
-    /// Who runs it.
+    pub secrets: Secrets,
+    /// Metadata for load balancers and other tools. Copied to the tasks.
+    pub labels: Labels,
+    /// The Unix user that the tasks run as.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) user: Option<String>,
-    /// Empty or `//cmd`, or the path of a custom executor.
-    pub(crate) executor: String,
+    pub user: Option<String>,
+    /// The path of a custom executor. Empty or `//cmd` selects the command executor.
+    pub executor: String,
+    /// Resources for the executor, in addition to the task's resources.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) executor_resources: Option<ExecutorResources>,
-    /// On which agents instances run.
+    pub executor_resources: Option<ExecutorResources>,
+    /// Placement constraints.
     #[serde(with = "lists")]
-    pub(crate) constraints: Vec<Constraint>,
+    pub constraints: Vec<Constraint>,
+    /// The reservation roles whose resources the app may use; `*` means unreserved.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) accepted_resource_roles: Option<Vec<String>>,
-    /// Whose resources it uses.
+    pub accepted_resource_roles: Option<Vec<String>>,
+    /// The role that the app's resources are allocated to.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) role: Option<String>,
-    /// What is downloaded.
-    pub(crate) fetch: Vec<Fetch>,
-    /// The networks of its instances.
-    pub(crate) networks: Vec<Network>,
-    /// Its ports on the network of the machine.
+    pub role: Option<String>,
+    /// URIs to download into the sandbox.
+    pub fetch: Vec<Fetch>,
+    /// The networks that the instances join.
+    pub networks: Vec<Network>,
+    /// The app's ports when it uses the host network.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) port_definitions: Option<Vec<PortDefinition>>,
-    /// Whether the ports of the machine are those in the definitions.
-    pub(crate) require_ports: bool,
-    /// What it runs in.
+    pub port_definitions: Option<Vec<PortDefinition>>,
+    /// Whether the host ports must equal the declared ports instead of being assigned dynamically.
+    pub require_ports: bool,
+    /// The container image, volumes and port mappings.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) container: Option<Container>,
-    pub(crate) health_checks: Vec<HealthCheck>,
+    pub container: Option<Container>,
+    /// Checks that get an instance killed and replaced when they keep failing.
+    pub health_checks: Vec<HealthCheck>,
+    /// A Mesos check whose result is reported but never kills the task.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) check: Option<Check>,
+    pub check: Option<Check>,
+    /// Checks that a new instance must pass before a deployment continues.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) readiness_checks: Vec<ReadinessCheck>,
-    /// Apps and groups that have to run before it.
-    pub(crate) dependencies: Vec<String>,
-    pub(crate) upgrade_strategy: UpgradeStrategy,
-    /// After a failure the next launch waits so long, and longer with each further one.
-    pub(crate) backoff_seconds: u64,
+    pub readiness_checks: Vec<ReadinessCheck>,
+    /// Apps and groups that must be running before this app starts.
+    pub dependencies: Vec<String>,
+    /// How many instances a rolling upgrade keeps healthy, and how many extra it may start.
+    pub upgrade_strategy: UpgradeStrategy,
+    /// The initial launch backoff after a failure. It grows by `backoff_factor` with each further failure.
+    pub backoff_seconds: u64,
+    /// The factor by which the launch delay grows after each failure.
     #[serde(serialize_with = "number")]
-    pub(crate) backoff_factor: f64,
-    pub(crate) max_launch_delay_seconds: u64,
-    /// Which instances end first when there are fewer: `YOUNGEST_FIRST` or `OLDEST_FIRST`.
-    pub(crate) kill_selection: String,
-    /// From SIGTERM to SIGKILL.
+    pub backoff_factor: f64,
+    /// The upper limit of the launch delay.
+    pub max_launch_delay_seconds: u64,
+    /// Which instances are killed first on scale-down: `YOUNGEST_FIRST` or `OLDEST_FIRST`.
+    pub kill_selection: String,
+    /// The time between SIGTERM and SIGKILL.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) task_kill_grace_period_seconds: Option<u32>,
-    pub(crate) unreachable_strategy: Unreachable,
-    /// Whether it has a terminal.
+    pub task_kill_grace_period_seconds: Option<u32>,
+    /// When an unreachable instance is replaced, and when it is expunged.
+    pub unreachable_strategy: Unreachable,
+    /// Whether to allocate a TTY.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) tty: Option<bool>,
+    pub tty: Option<bool>,
     /// The time of the last change.
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) version: String,
+    pub version: String,
+    /// When the app was last scaled and last reconfigured. Set by the scheduler.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) version_info: Option<VersionInfo>,
+    pub version_info: Option<VersionInfo>,
 }
 
-/// When an app has changed.
+/// When an app last changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct VersionInfo {
-    /// The last change of `instances`, restart, or other change.
+pub struct VersionInfo {
+    /// The time of the last change of any kind, including scaling and restarts.
     pub(crate) last_scaling_at: String,
-    /// The last other change.
+    /// The time of the last change other than scaling or a restart.
     pub(crate) last_config_change_at: String,
 }
 
@@ -154,7 +170,7 @@ impl Default for App {
     }
 }
 
-/// Fields that answers have and definitions do not. Clients send back what they got.
+/// Response-only fields. They are ignored in requests, because clients round-trip responses.
 const READ_ONLY: [&str; 13] = [
     "version",
     "versionInfo",
@@ -171,13 +187,14 @@ const READ_ONLY: [&str; 13] = [
     "residency",
 ];
 
-/// Reads a definition of a user, in the form of any version of Marathon. An id without `/` is below `group`.
-pub(crate) fn read(definition: Map<String, Value>, group: &PathId) -> Result<(PathId, App), Invalid> {
+/// Parses and validates an app definition in the format of any Marathon version. A relative ID is resolved
+/// against `group`.
+pub fn read(definition: Map<String, Value>, group: &PathId) -> Result<(PathId, App), Invalid> {
     read_within(definition, group, &mut RequestBudget::default())
 }
 
-/// [`read`], for one of several definitions in a request.
-pub(crate) fn read_within(
+/// Like [`read`], for one of several definitions that share a request's `budget`.
+pub fn read_within(
     mut definition: Map<String, Value>,
     group: &PathId,
     budget: &mut RequestBudget,
@@ -201,7 +218,7 @@ pub(crate) fn read_within(
     if has_volumes && !has_unreachable {
         app.unreachable_strategy = Unreachable::disabled();
     }
-    let id = PathId::resolve(&app.id, group).map_err(|why| Invalid::value("/id", why))?;
+    let id = PathId::resolve(&app.id, group).map_err(|why| Invalid::value("/id", why.to_string()))?;
     id.check_size()?;
     app.id = id.to_string();
     check_count(app.dependencies.len(), LONG_LIST_MAX, "/dependencies")?;
@@ -210,7 +227,7 @@ pub(crate) fn read_within(
         .iter()
         .map(|it| PathId::resolve(it, &id.parent()).map(|it| it.to_string()))
         .collect::<Result<_, _>>()
-        .map_err(|why| Invalid::value("/dependencies", why))?;
+        .map_err(|why| Invalid::value("/dependencies", why.to_string()))?;
     if app.networks.is_empty() {
         app.networks = vec![Network::host()];
     }
@@ -225,7 +242,7 @@ pub(crate) fn read_within(
     Ok((id, app))
 }
 
-/// The error has the path of the field that is wrong or unknown.
+/// Deserializes a definition. The error holds the path of the invalid or unknown field.
 pub(super) fn from_json<T: DeserializeOwned + Serialize>(
     definition: Map<String, Value>,
 ) -> Result<T, Invalid> {
@@ -233,13 +250,13 @@ pub(super) fn from_json<T: DeserializeOwned + Serialize>(
     let read: T = serde_path_to_error::deserialize(&given).map_err(|error| {
         let path = error.path().to_string();
         let path = if path == "." { String::new() } else { path.replace(['.', '['], "/").replace(']', "") };
-        Invalid::json(format!("/{path}"), error.inner().to_string())
+        Invalid::from_serde(&format!("/{path}"), error.inner())
     })?;
     refuse_lost_fields(&given, &read)?;
     Ok(read)
 }
 
-/// Some clients write `null` for what is not set.
+/// Removes `null` fields, which some clients send for unset values.
 pub(super) fn remove_nulls(object: &mut Map<String, Value>) {
     fn visit(value: &mut Value) {
         match value {
@@ -257,12 +274,12 @@ fn has_persistent_volumes(definition: &Map<String, Value>) -> bool {
     volumes.into_iter().flatten().any(|volume| volume.get("persistent").is_some())
 }
 
-/// A definition with some fields changed. `null` sets a field to its default.
-pub(crate) fn merged(app: &App, changes: Map<String, Value>) -> Map<String, Value> {
+/// Applies a partial update to a definition. `null` resets a field to its default.
+pub fn merged(app: &App, changes: Map<String, Value>) -> Map<String, Value> {
     let Ok(Value::Object(mut definition)) = serde_json::to_value(app) else { return changes };
     let mut changes = changes;
     legacy::update(&mut changes);
-    // One replaces the other.
+    // Setting `cmd` clears `args`, and vice versa.
     for (one, other) in [("cmd", "args"), ("args", "cmd")] {
         if changes.get(one).is_some_and(|value| !value.is_null()) && !changes.contains_key(other) {
             definition.remove(other);
@@ -312,7 +329,7 @@ impl App {
             .collect()
     }
 
-    /// Its service ports, to set those that are 0.
+    /// Returns the service ports mutably, so that ports set to 0 can be assigned.
     pub(crate) fn service_ports_mut(&mut self) -> Vec<&mut u16> {
         if self.networks.iter().all(Network::is_host) {
             return self.port_definitions.iter_mut().flatten().map(|it| &mut it.port).collect();

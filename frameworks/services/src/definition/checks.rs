@@ -1,33 +1,34 @@
-//! Checks of instances: whether they are healthy, whether they are ready, and what else a user wants to know.
+//! Definitions of health checks, readiness checks and general checks.
 
 use serde::{Deserialize, Serialize};
 
-/// How to find out whether an instance of an app works.
+/// A health check of an app.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct HealthCheck {
-    /// `HTTP`, `HTTPS` and `TCP` are done by the scheduler; `MESOS_HTTP`, `MESOS_HTTPS`, `MESOS_TCP` and `COMMAND` on the agent.
+pub struct HealthCheck {
+    /// The scheduler runs `HTTP`, `HTTPS` and `TCP` checks. The agent runs `MESOS_HTTP`, `MESOS_HTTPS`,
+    /// `MESOS_TCP` and `COMMAND` checks.
     pub(crate) protocol: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) path: Option<String>,
-    /// Which of the ports, from 0.
+    /// The zero-based index of the app's port to probe.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) port_index: Option<usize>,
-    /// Another port.
+    /// An explicit port to probe instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) port: Option<u16>,
-    /// For `COMMAND`.
+    /// The command of a `COMMAND` check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) command: Option<CheckCommand>,
-    /// Until it was healthy once, failures do not count for so long.
+    /// Failures are ignored for this long after the task starts, until the first success.
     pub(crate) grace_period_seconds: u32,
     pub(crate) interval_seconds: u32,
     pub(crate) timeout_seconds: u32,
-    /// Before the first one, on the agent.
+    /// The delay before the first agent-side check.
     pub(crate) delay_seconds: u32,
-    /// After so many failures in a row the instance is killed.
+    /// The instance is killed after this many consecutive failures.
     pub(crate) max_consecutive_failures: u32,
-    /// Whether HTTP answers below 200 count as none.
+    /// Whether 1xx responses are ignored.
     #[serde(rename = "ignoreHttp1xx")]
     pub(crate) ignore_http_1xx: bool,
     /// `IPv4` or `IPv6`.
@@ -55,7 +56,7 @@ impl Default for HealthCheck {
 }
 
 impl HealthCheck {
-    /// Whether the agent does it.
+    /// Returns whether the agent runs this check.
     pub(crate) fn is_on_agent(&self) -> bool {
         self.protocol == "COMMAND" || self.protocol.starts_with("MESOS_")
     }
@@ -67,11 +68,11 @@ pub(crate) struct CheckCommand {
     pub(crate) value: String,
 }
 
-/// How to find out whether a new instance can take over from an old one.
+/// A readiness check, which tells whether a new instance can replace an old one.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct ReadinessCheck {
-    /// Its name in results.
+pub struct ReadinessCheck {
+    /// The name shown in the results.
     pub(crate) name: String,
     /// `HTTP` or `HTTPS`.
     pub(crate) protocol: String,
@@ -79,9 +80,9 @@ pub(crate) struct ReadinessCheck {
     pub(crate) port_name: String,
     pub(crate) interval_seconds: u32,
     pub(crate) timeout_seconds: u32,
-    /// The answers that mean ready.
+    /// The status codes that mean ready.
     pub(crate) http_status_codes_for_ready: Vec<u16>,
-    /// Whether results have the last answer.
+    /// Whether the results include the last response.
     pub(crate) preserve_last_response: bool,
 }
 
@@ -100,20 +101,21 @@ impl Default for ReadinessCheck {
     }
 }
 
-/// A check on the agent: a path, a port, or a command. `check` of apps and pods is only shown; `healthCheck` of pods kills.
+/// An agent-side HTTP, TCP or command check. As the `check` of an app or pod, its result is only reported. As
+/// a pod's `healthCheck`, failures kill the task.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Check {
+pub struct Check {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) http: Option<Target>,
+    pub(crate) http: Option<CheckTarget>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) tcp: Option<Target>,
+    pub(crate) tcp: Option<CheckTarget>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) exec: Option<Exec>,
     pub(crate) interval_seconds: u32,
     pub(crate) timeout_seconds: u32,
     pub(crate) delay_seconds: u32,
-    /// Only of health checks, as in [`HealthCheck`].
+    /// For health checks only. See [`HealthCheck`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) grace_period_seconds: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -135,10 +137,10 @@ impl Default for Check {
     }
 }
 
-/// A port to ask, with a path for HTTP. Apps name a port by its index, pods by its endpoint.
+/// The port that a check probes, with a path for HTTP. Apps select a port by index, pods by endpoint name.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Target {
+pub struct CheckTarget {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) endpoint: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -152,20 +154,22 @@ pub(crate) struct Target {
     pub(crate) scheme: Option<String>,
 }
 
-/// How a container of a pod starts, or what a check runs.
+/// The command of a pod container or of a check.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Exec {
+pub struct Exec {
     pub(crate) command: Command,
     /// Whether the arguments replace the entrypoint of the image. A shell command always does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) override_entrypoint: Option<bool>,
 }
 
-/// A line for the shell, or a program with its arguments.
+/// A shell command, or a program with its arguments.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Command {
+pub enum Command {
+    /// A command line for `sh -c`.
     Shell(String),
+    /// The program and its arguments, run without a shell.
     Argv(Vec<String>),
 }

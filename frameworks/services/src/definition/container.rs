@@ -1,24 +1,28 @@
-//! What instances of apps run in: images, volumes, and settings of Linux.
+//! Container settings of apps: images, volumes and Linux options.
 
 use serde::{Deserialize, Serialize};
 
 use super::parts::{Constraint, Labels, PortMapping, lists};
 
+/// The `container` object of a Marathon app: containerizer, image, port mappings and volumes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Container {
+pub struct Container {
     /// `MESOS` or `DOCKER`.
     #[serde(rename = "type", default = "Container::docker_type")]
-    pub(crate) kind: String,
+    pub kind: String,
+    /// The image. Without one, the task uses the file system of the host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) docker: Option<Docker>,
-    /// Its ports, unless it is on the network of the machine.
+    pub docker: Option<Docker>,
+    /// The app's ports when it does not use the host network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) port_mappings: Option<Vec<PortMapping>>,
+    pub port_mappings: Option<Vec<PortMapping>>,
+    /// The volumes mounted into the container.
     #[serde(default)]
-    pub(crate) volumes: Vec<Volume>,
+    pub volumes: Vec<Volume>,
+    /// Seccomp and IPC settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) linux_info: Option<LinuxInfo>,
+    pub linux_info: Option<LinuxInfo>,
 }
 
 impl Container {
@@ -26,45 +30,50 @@ impl Container {
         "DOCKER".to_owned()
     }
 
-    /// One without an image, by Mesos.
+    /// Returns a Mesos container without an image.
     pub(super) fn plain() -> Container {
         let kind = "MESOS".to_owned();
         Container { kind, docker: None, port_mappings: None, volumes: Vec::new(), linux_info: None }
     }
 }
 
-/// The image of a container, and options of Docker.
+/// A container image and its Docker options.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Docker {
-    pub(crate) image: String,
-    /// Whether it is fetched again for each instance.
+pub struct Docker {
+    /// An image reference such as `nginx:1.27`.
+    pub image: String,
+    /// Whether the image is pulled again for each instance.
     #[serde(default)]
-    pub(crate) force_pull_image: bool,
+    pub force_pull_image: bool,
+    /// Runs the container as `docker run --privileged` does.
     #[serde(default)]
-    pub(crate) privileged: bool,
+    pub privileged: bool,
     /// Options of `docker run`.
     #[serde(default)]
-    pub(crate) parameters: Vec<Parameter>,
+    pub parameters: Vec<Parameter>,
+    /// Credentials for a private registry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) pull_config: Option<PullConfig>,
+    pub pull_config: Option<PullConfig>,
 }
 
+/// One option of `docker run`, passed as `--key=value`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Parameter {
+pub struct Parameter {
     pub(crate) key: String,
     pub(crate) value: String,
 }
 
-/// The account at the registry: a secret with the text of Docker's `config.json`.
+/// Registry credentials: the name of a secret that holds a Docker `config.json`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct PullConfig {
+pub struct PullConfig {
     pub(crate) secret: String,
 }
 
+/// The seccomp profile and IPC namespace of a container.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct LinuxInfo {
+pub struct LinuxInfo {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) seccomp: Option<Seccomp>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -90,41 +99,43 @@ pub(crate) struct IpcInfo {
     pub(crate) shm_size: Option<u32>,
 }
 
-/// A directory or a file in a container. Exactly one of the sources is set.
+/// A directory or file mounted into a container. Exactly one source is set.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Volume {
+pub struct Volume {
     pub(crate) container_path: String,
     /// `RO` or `RW`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) mode: Option<String>,
-    /// A path of the machine.
+    pub mode: Option<String>,
+    /// A path on the host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) host_path: Option<String>,
+    pub host_path: Option<String>,
+    /// A local persistent volume, which pins the instance to its agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) persistent: Option<Persistent>,
+    pub persistent: Option<Persistent>,
+    /// A volume from an external storage provider.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) external: Option<External>,
-    /// The name of a secret, which becomes a file.
+    pub external: Option<External>,
+    /// The name of a secret to mount as a file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) secret: Option<String>,
+    pub secret: Option<String>,
 }
 
-/// A part of the agent's disk that outlives its instance.
+/// A persistent volume on the agent's disk, which outlives the instance's tasks.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Persistent {
+pub struct Persistent {
     /// In MB.
     pub(crate) size: u64,
     /// `root`, `path` or `mount`.
     #[serde(rename = "type", default, skip_serializing_if = "Option::is_none")]
     pub(crate) kind: Option<String>,
-    /// For `mount`, whose disks are used as a whole.
+    /// The largest acceptable disk for type `mount`, whose disks cannot be split.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) max_size: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) profile_name: Option<String>,
-    /// On the path of the disk.
+    /// Constraints on the disk's root path.
     #[serde(default, with = "lists", skip_serializing_if = "Vec::is_empty")]
     pub(crate) constraints: Vec<Constraint>,
 }
@@ -136,9 +147,9 @@ impl Persistent {
     }
 }
 
-/// A volume of another system, which a driver on the agent brings.
+/// A volume in an external storage system, mounted by a volume driver on the agent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct External {
+pub struct External {
     /// `dvdi`.
     pub(crate) provider: String,
     pub(crate) name: String,
@@ -152,7 +163,7 @@ pub(crate) struct External {
 }
 
 impl External {
-    /// The driver on the agent, such as `rexray`.
+    /// Returns the volume driver's name, such as `rexray`.
     pub(crate) fn driver(&self) -> Option<&str> {
         self.options.get("dvdi/driver").map(String::as_str)
     }

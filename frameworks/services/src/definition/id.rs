@@ -1,4 +1,4 @@
-//! Ids of apps and groups: paths such as `/shop/web`.
+//! IDs of apps, pods and groups: paths such as `/shop/web`.
 
 use std::fmt;
 
@@ -7,18 +7,27 @@ use serde::{Deserialize, Serialize};
 
 use super::Invalid;
 
-/// The path of an app or a group. It begins with `/` and does not end with it, except that of the root group.
+/// The absolute path of an app, pod or group. Only the root group's ID has a trailing `/`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct PathId(String);
+pub struct PathId(String);
+
+/// Why a text is not the id of an app or a group.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum PathIdError {
+    #[error("`{}` must fully match regular expression '^(([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])\\.)*([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])|(\\.|\\.\\.)$'", quoted(.part))]
+    InvalidSegment { part: String },
+}
 
 impl PathId {
-    /// The ids of tasks contain the id, and directories have the names of tasks.
+    /// Limited because task IDs contain the ID and are used as directory names.
     pub(crate) const BYTES_MAX: usize = 180;
-    /// `/v2/groups` nests two levels of JSON for each part, and common parsers stop at 128 levels.
+    /// `/v2/groups` nests two levels of JSON per segment, and common parsers stop at 128 levels.
     const PARTS_MAX: usize = 32;
 
-    /// Checks the id of something new. [`resolve`](Self::resolve) accepts longer ids, so that stored ones can be deleted.
+    /// Checks the size of a new ID. [`resolve`](Self::resolve) accepts longer IDs, so that stored ones can
+    /// still be deleted.
     pub(crate) fn check_size(&self) -> Result<(), Invalid> {
         if self.0.len() > Self::BYTES_MAX {
             return Err(Invalid::value("/id", format!("is longer than {} bytes", Self::BYTES_MAX)));
@@ -29,22 +38,23 @@ impl PathId {
         Ok(())
     }
 
-    /// The groups around it, from its parent to the root group.
+    /// Returns the enclosing groups, from the parent up to the root.
     pub(crate) fn ancestors(&self) -> impl Iterator<Item = PathId> + use<> {
         let parent = |id: &PathId| (id.0 != "/").then(|| id.parent());
         std::iter::successors(parent(self), parent)
     }
 
-    /// The group that holds everything.
+    /// Returns the ID of the root group.
     pub(crate) fn root() -> PathId {
         PathId("/".to_owned())
     }
 
-    /// Reads an id. One without `/` at its beginning is below `base`.
+    /// Parses an ID. A relative ID is resolved against `base`.
     ///
     /// # Errors
-    /// For people, if it is invalid.
-    pub(crate) fn resolve(text: &str, base: &PathId) -> Result<PathId, String> {
+    ///
+    /// Returns a user-facing message if a segment is invalid.
+    pub(crate) fn resolve(text: &str, base: &PathId) -> Result<PathId, PathIdError> {
         let mut parts: Vec<&str> = if text.starts_with('/') { Vec::new() } else { base.parts().collect() };
         for part in text.split('/').filter(|part| !matches!(*part, "" | ".")) {
             if part == ".." {
@@ -52,26 +62,22 @@ impl PathId {
             } else if is_valid(part) {
                 parts.push(part);
             } else {
-                let part = quoted(part);
-                return Err(format!(
-                    "`{part}` must fully match regular expression '^(([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])\\.)*([a-z0-9]|[a-z0-9][a-z0-9\\-]*[a-z0-9])|(\\.|\\.\\.)$'"
-                ));
+                return Err(PathIdError::InvalidSegment { part: part.to_owned() });
             }
         }
         Ok(PathId(format!("/{}", parts.join("/"))))
     }
 
-    /// The id as text.
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Its names, the outermost first.
+    /// Returns the path segments, outermost first.
     pub(crate) fn parts(&self) -> impl DoubleEndedIterator<Item = &str> {
         self.0.split('/').filter(|part| !part.is_empty())
     }
 
-    /// The group around it.
+    /// Returns the enclosing group. The root is its own parent.
     pub(crate) fn parent(&self) -> PathId {
         match self.0.rsplit_once('/') {
             Some(("", _)) | None => PathId::root(),
@@ -79,19 +85,19 @@ impl PathId {
         }
     }
 
-    /// Its first `n` names. `None` if it has fewer.
+    /// Returns the prefix of `n` segments, or `None` if the ID has fewer.
     pub(crate) fn first(&self, n: usize) -> Option<PathId> {
         let parts: Vec<_> = self.parts().take(n).collect();
         (parts.len() == n).then(|| PathId(format!("/{}", parts.join("/"))))
     }
 
-    /// Whether it is that group, or within it.
+    /// Returns whether this ID equals `group` or is below it.
     pub(crate) fn is_within(&self, group: &PathId) -> bool {
         group.0 == "/"
             || self.0.strip_prefix(&group.0).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 
-    /// `shop_web`, as in ids of tasks.
+    /// Joins the segments with `separator`, as in the `shop_web` of task IDs.
     pub(crate) fn joined(&self, separator: &str) -> String {
         self.parts().collect::<Vec<_>>().join(separator)
     }

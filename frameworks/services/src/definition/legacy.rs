@@ -1,17 +1,17 @@
-//! Fields of older versions of Marathon, which are accepted and rewritten.
+//! Converts deprecated fields from older Marathon versions.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 
-/// Rewrites a definition to today's fields. What it says in both ways stays as the new field has it. What has no counterpart
-/// today stays in the definition, and is refused as an unknown field.
+/// Rewrites deprecated fields as their current equivalents. If both are set, the current field wins. A
+/// deprecated field without an equivalent is left in place, and later rejected as unknown.
 pub(super) fn update(definition: &mut Map<String, Value>) {
     match definition.remove("uris") {
         Some(Value::Array(uris)) => {
             let fetch = definition.entry("fetch").or_insert_with(|| json!([]));
             if let Value::Array(fetch) = fetch {
-                // Marathon answered with the same downloads in both fields.
+                // Marathon's responses listed the same URIs in both fields.
                 let known: BTreeSet<_> = fetch.iter().map(|it| it["uri"].to_string()).collect();
                 let others = uris.into_iter().filter(|uri| !known.contains(&uri.to_string()));
                 fetch.extend(others.map(|uri| json!({"uri": uri})));
@@ -19,7 +19,7 @@ pub(super) fn update(definition: &mut Map<String, Value>) {
         }
         other => definition.extend(other.map(|it| ("uris".to_owned(), it))),
     }
-    // Clients write both, and leave one empty.
+    // Some clients send both fields and leave one empty.
     for (one, empty, other) in [("args", json!([]), "cmd"), ("cmd", json!(""), "args")] {
         if definition.get(one) == Some(&empty) && definition.get(other).is_some_and(|it| !it.is_null()) {
             definition.remove(one);
@@ -34,7 +34,7 @@ pub(super) fn update(definition: &mut Map<String, Value>) {
     }
     let network = container_network(definition);
     if network.is_some_and(|mode| mode != "host") {
-        // Marathon wrote the service ports of the mappings there.
+        // Marathon used to mirror the mappings' service ports there.
         definition.remove("portDefinitions");
     }
     if let Some(Value::Object(address)) = definition.get_mut("ipAddress") {
@@ -62,7 +62,7 @@ pub(super) fn update(definition: &mut Map<String, Value>) {
     }
 }
 
-/// Moves the ports out of `container.docker`, and returns the mode that it named there.
+/// Moves `portMappings` out of `container.docker`, and returns the network mode that was set there.
 fn container_network(definition: &mut Map<String, Value>) -> Option<&'static str> {
     let container = definition.get_mut("container")?.as_object_mut()?;
     let docker = container.get_mut("docker")?.as_object_mut()?;

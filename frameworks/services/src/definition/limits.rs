@@ -1,33 +1,34 @@
-//! Limits of definitions and requests. They are checked before any work that grows faster than the request.
+//! Size limits for definitions and requests. They are checked before any work that is superlinear in the
+//! request size.
 
 use std::collections::BTreeSet;
 
-use api::pattern::{Budget, Pattern, PatternError};
 use libprocess::quoted;
+use mesos_api::pattern::{Budget, Pattern, PatternError};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::Invalid;
 
-/// The longest definition of an app or pod, as JSON.
+/// The maximum JSON size of an app or pod definition.
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
-/// The most apps, pods and groups in one request.
+/// The maximum number of apps, pods and groups in one request.
 const DEFINITIONS_MAX: usize = 10_000;
-/// The length of all definitions of one request, with their defaults.
+/// The maximum total size of a request's definitions, including defaults.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
-/// For the different regular expressions of one request: about 900 short ones.
+/// The budget for the distinct regular expressions in one request: about 900 short ones.
 const PATTERN_BUDGET: usize = 128 << 10;
-/// The largest compiled regular expression, in bytes.
+/// The maximum size of a compiled regular expression, in bytes.
 const PATTERN_BYTES_MAX: usize = 64 << 10;
-/// The most constraints, health checks, networks, containers or volumes of one definition.
-pub(crate) const SHORT_LIST_MAX: usize = 100;
-/// The most ports, dependencies, labels or downloads of one definition.
-pub(crate) const LONG_LIST_MAX: usize = 1_000;
-/// The longest timeout of a check that the scheduler runs, in seconds. A check holds a thread for that time.
-pub(crate) const CHECK_TIMEOUT_MAX: u32 = 600;
+/// The maximum number of constraints, health checks, networks, containers or volumes per definition.
+pub const SHORT_LIST_MAX: usize = 100;
+/// The maximum number of ports, dependencies, labels or URIs per definition.
+pub const LONG_LIST_MAX: usize = 1_000;
+/// The maximum timeout of a scheduler-side check, in seconds. A check can occupy a thread for that long.
+pub const CHECK_TIMEOUT_MAX: u32 = 600;
 
-/// What one request may still use.
-pub(crate) struct RequestBudget {
+/// Tracks one request's usage against the limits.
+pub struct RequestBudget {
     patterns: Budget,
     valid_patterns: BTreeSet<String>,
     n_definitions: usize,
@@ -42,7 +43,7 @@ impl Default for RequestBudget {
 }
 
 impl RequestBudget {
-    /// Counts a complete definition of an app, pod or group.
+    /// Charges a complete app, pod or group definition to the budget.
     pub(crate) fn charge(&mut self, definition: &impl Serialize) -> Result<(), Invalid> {
         self.n_bytes += checked_length(definition)?;
         self.n_definitions += 1;
@@ -55,8 +56,8 @@ impl RequestBudget {
         Ok(())
     }
 
-    /// Checks the regular expression of a constraint.
-    pub(crate) fn check_pattern(&mut self, text: &str) -> Result<(), PatternError> {
+    /// Validates a constraint's regular expression.
+    pub fn check_pattern(&mut self, text: &str) -> Result<(), PatternError> {
         if !self.valid_patterns.contains(text) {
             self.patterns.parse(text)?.measure(PATTERN_BYTES_MAX)?;
             self.valid_patterns.insert(text.to_owned());
@@ -66,12 +67,12 @@ impl RequestBudget {
 }
 
 /// Compiles the regular expression of a stored constraint.
-pub(crate) fn compile_pattern(text: &str) -> Result<Pattern, PatternError> {
+pub fn compile_pattern(text: &str) -> Result<Pattern, PatternError> {
     Budget::new(PATTERN_BUDGET).parse(text)?.compile(PATTERN_BYTES_MAX)
 }
 
-/// The bytes of a value as JSON.
-pub(crate) fn length_of(value: &impl Serialize) -> usize {
+/// Returns the size of a value's JSON encoding in bytes.
+pub fn length_of(value: &impl Serialize) -> usize {
     serde_json::to_vec(value).map_or(0, |text| text.len())
 }
 
@@ -82,7 +83,11 @@ pub(super) fn checked_length(definition: &impl Serialize) -> Result<usize, Inval
     }
 }
 
-pub(crate) fn check_count(n: usize, max: usize, path: &str) -> Result<(), Invalid> {
+/// Checks that the list at `path`, which has `n` elements, has at most `max`.
+///
+/// # Errors
+/// [`Invalid`] with status 422 if the list is longer.
+pub fn check_count(n: usize, max: usize, path: &str) -> Result<(), Invalid> {
     if n > max {
         Err(Invalid::value(path, format!("must not have more than {max} elements")))
     } else {
@@ -90,8 +95,9 @@ pub(crate) fn check_count(n: usize, max: usize, path: &str) -> Result<(), Invali
     }
 }
 
-/// Whether a value asks for nothing. Clients send such values for every field that they know, also for those of other versions.
-pub(crate) fn is_blank(value: &Value) -> bool {
+/// Returns whether a value is null, false or empty. Clients send such values for every field they know,
+/// including fields of other Marathon versions.
+pub fn is_blank(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
         Value::String(text) => text.is_empty(),
@@ -105,14 +111,14 @@ fn unknown(path: &str) -> Invalid {
     Invalid::value(quoted(path).to_string(), "is not supported; check the spelling, or leave the field out")
 }
 
-/// Refuses the first field that is neither `known` nor blank.
-pub(crate) fn refuse_other_fields(object: &Map<String, Value>, known: &[&str]) -> Result<(), Invalid> {
+/// Rejects the first field that is neither `known` nor blank.
+pub fn refuse_other_fields(object: &Map<String, Value>, known: &[&str]) -> Result<(), Invalid> {
     let other = object.iter().find(|(name, value)| !known.contains(&name.as_str()) && !is_blank(value));
     other.map_or(Ok(()), |(name, _)| Err(unknown(&format!("/{name}"))))
 }
 
-/// Refuses the first field of `given` that is not blank and was lost when it was deserialized as `read`.
-pub(crate) fn refuse_lost_fields(given: &Value, read: &impl Serialize) -> Result<(), Invalid> {
+/// Rejects the first non-blank field of `given` that was dropped when it was deserialized into `read`.
+pub fn refuse_lost_fields(given: &Value, read: &impl Serialize) -> Result<(), Invalid> {
     fn find(given: &Value, kept: &Value) -> Option<String> {
         match (given, kept) {
             (Value::Object(given), Value::Object(kept)) => given.iter().find_map(|(name, value)| {

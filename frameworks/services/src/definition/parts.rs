@@ -1,12 +1,12 @@
-//! Parts that definitions of apps and pods share: networks, ports, downloads, constraints, limits. Names and defaults are those
-//! of Marathon.
+//! Types shared by app and pod definitions: networks, ports, URIs, constraints and limits. Field names and
+//! defaults follow Marathon.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
-/// Writes whole numbers without a fraction, as clients expect them.
+/// Serializes whole numbers without a fraction, as clients expect.
 pub(super) fn number<S: Serializer>(value: &f64, serializer: S) -> Result<S::Ok, S::Error> {
     if value.fract() == 0.0 && value.abs() < 1e15 {
         serializer.serialize_i64(*value as i64)
@@ -21,57 +21,63 @@ pub(super) fn yes() -> bool {
 
 /// The value of an environment variable.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(untagged, expecting = "expected a text, or an object with `secret`")]
-pub(crate) enum EnvValue {
+#[serde(untagged, expecting = "expected a string, or an object with `secret`")]
+pub enum EnvValue {
+    /// A literal value.
     Text(String),
-    /// That of a secret, by its name in `secrets`.
+    /// The value of a secret, referenced by its name in `secrets`.
     Secret {
+        /// A key of the definition's `secrets`.
         secret: String,
     },
 }
 
 /// Environment variables by name.
-pub(crate) type Env = BTreeMap<String, EnvValue>;
-/// Secrets by the name that the definition gives them.
-pub(crate) type Secrets = BTreeMap<String, SecretSource>;
-pub(crate) type Labels = BTreeMap<String, String>;
+pub type Env = BTreeMap<String, EnvValue>;
+/// Secrets by their name within the definition.
+pub type Secrets = BTreeMap<String, SecretSource>;
+/// Free-form metadata as key-value pairs.
+pub type Labels = BTreeMap<String, String>;
 
-/// Where a secret comes from. The value itself is in no definition.
+/// A reference to a secret. Definitions never contain the value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SecretSource {
-    /// Its name at the operator's.
+pub struct SecretSource {
+    /// The secret's name in the operator's secret store.
     pub(crate) source: String,
 }
 
-/// A file to download before the start.
+/// A URI to download into the sandbox before the task starts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Fetch {
-    pub(crate) uri: String,
+pub struct Fetch {
+    /// The URL or local path that the fetcher downloads.
+    pub uri: String,
+    /// Whether an archive is unpacked into the sandbox. Defaults to true.
     #[serde(default = "yes")]
-    pub(crate) extract: bool,
+    pub extract: bool,
+    /// Whether the file is made executable.
     #[serde(default)]
-    pub(crate) executable: bool,
-    /// Whether the agent keeps it for others.
+    pub executable: bool,
+    /// Whether to use the agent's fetcher cache.
     #[serde(default)]
-    pub(crate) cache: bool,
-    /// Its name in the sandbox.
+    pub cache: bool,
+    /// The file's path in the sandbox.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) dest_path: Option<String>,
+    pub dest_path: Option<String>,
 }
 
 /// A network that the instances join.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Network {
+pub struct Network {
     /// `host`, `container` or `container/bridge`.
     #[serde(default = "Network::container")]
-    pub(crate) mode: String,
-    /// The name of a CNI network, or of one of Docker.
+    pub mode: String,
+    /// The name of a CNI or Docker network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) name: Option<String>,
-    /// For the CNI plugin.
+    pub name: Option<String>,
+    /// Labels passed to the CNI plugin.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) labels: Labels,
+    pub labels: Labels,
 }
 
 impl Network {
@@ -79,33 +85,35 @@ impl Network {
         "container".to_owned()
     }
 
-    /// The network of the agent's machine.
-    pub(crate) fn host() -> Network {
+    /// Returns the host network.
+    pub fn host() -> Network {
         Network { mode: "host".to_owned(), name: None, labels: BTreeMap::new() }
     }
 
-    pub(crate) fn is_host(&self) -> bool {
+    /// Returns true if the container shares the network namespace of the host.
+    pub fn is_host(&self) -> bool {
         self.mode == "host"
     }
 
-    pub(crate) fn is_bridge(&self) -> bool {
+    /// Returns true if the mode is `container/bridge`.
+    pub fn is_bridge(&self) -> bool {
         self.mode == "container/bridge"
     }
 }
 
-/// A port on the network of the agent's machine.
+/// A port on the host network.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct PortDefinition {
-    /// The port that load balancers use; 0 gets one.
+pub struct PortDefinition {
+    /// The service port that load balancers use. 0 assigns one automatically.
     #[serde(default)]
     pub(crate) port: u16,
     /// `tcp`, `udp`, or `udp,tcp`.
     #[serde(default = "tcp")]
     pub(crate) protocol: String,
-    /// A name for its variable `PORT_<NAME>`.
+    /// The port's name, which also sets the variable `PORT_<NAME>`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) name: Option<String>,
-    /// For load balancers.
+    /// Metadata for load balancers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) labels: Labels,
 }
@@ -120,29 +128,29 @@ impl Default for PortDefinition {
     }
 }
 
-/// A port of a container.
+/// A container port and its optional mapping to a host port.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct PortMapping {
-    /// The port inside; 0 is the same as outside.
+pub struct PortMapping {
+    /// The port inside the container. 0 means the same as the host port.
     #[serde(default)]
     pub(crate) container_port: u16,
-    /// The port of the agent's machine; 0 gets one.
+    /// The host port. 0 assigns one dynamically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) host_port: Option<u16>,
-    /// The port that load balancers use; 0 gets one.
+    /// The service port that load balancers use. 0 assigns one automatically.
     #[serde(default)]
     pub(crate) service_port: u16,
     /// `tcp`, `udp`, or `udp,tcp`.
     #[serde(default = "tcp")]
     pub(crate) protocol: String,
-    /// A name for its variable `PORT_<NAME>`.
+    /// The port's name, which also sets the variable `PORT_<NAME>`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) name: Option<String>,
-    /// For load balancers.
+    /// Metadata for load balancers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) labels: Labels,
-    /// The networks on which it is reached. Empty for all.
+    /// The networks on which the port is exposed. Empty means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) network_names: Vec<String>,
 }
@@ -161,31 +169,34 @@ impl Default for PortMapping {
     }
 }
 
-/// A port as the core and agents see it.
+/// A normalized view of a port definition, port mapping or pod endpoint.
 #[derive(Clone, Copy)]
-pub(crate) struct Port<'a> {
+pub struct Port<'a> {
     pub(crate) name: Option<&'a str>,
     pub(crate) protocol: &'a str,
     pub(crate) labels: &'a Labels,
-    /// The port of the machine: `Some(0)` for any, `None` for none.
+    /// The requested host port: `Some(0)` for any, `None` for no host port.
     pub(crate) host: Option<u16>,
     pub(crate) container: Option<u16>,
     pub(crate) service: u16,
     pub(crate) networks: &'a [String],
 }
 
-/// On which agents instances run. Apps write it as a list, pods as an object.
+/// A placement constraint. Apps encode it as a JSON array, pods as an object.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Constraint {
-    pub(crate) field_name: String,
+pub struct Constraint {
+    /// An agent attribute, or a built-in field such as `hostname`.
+    pub field_name: String,
+    /// A Marathon constraint operator such as `UNIQUE`, `GROUP_BY` or `LIKE`.
     #[serde(default)]
-    pub(crate) operator: String,
+    pub operator: String,
+    /// The operand, if the operator takes one.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "text")]
-    pub(crate) value: Option<String>,
+    pub value: Option<String>,
 }
 
-/// Values may be numbers in old definitions.
+/// Accepts numbers as well as strings, because old definitions use both.
 fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     Ok(Option::<Value>::deserialize(deserializer)?.map(as_text))
 }
@@ -197,7 +208,7 @@ fn as_text(value: Value) -> String {
     }
 }
 
-/// Constraints as lists: `["hostname", "LIKE", "a.*"]`.
+/// Serializes constraints as arrays: `["hostname", "LIKE", "a.*"]`.
 pub(super) mod lists {
     use super::*;
 
@@ -225,10 +236,10 @@ pub(super) mod lists {
     }
 }
 
-/// How much more than its resources a task may use.
+/// The limits up to which a task may burst beyond its resource requests.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ResourceLimits {
+pub struct ResourceLimits {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cpus: Option<Limit>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -252,10 +263,10 @@ impl Limit {
     }
 }
 
-/// What the executor of a pod gets; memory and disk in MB.
+/// The resources of a pod's or custom executor. Memory and disk are in MB.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct ExecutorResources {
+pub struct ExecutorResources {
     #[serde(serialize_with = "number")]
     pub(crate) cpus: f64,
     #[serde(serialize_with = "number")]
@@ -270,14 +281,14 @@ impl Default for ExecutorResources {
     }
 }
 
-/// How careful a replacement is.
+/// The capacity bounds during a rolling upgrade.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct UpgradeStrategy {
-    /// The part of the instances that stays healthy.
+pub struct UpgradeStrategy {
+    /// The fraction of the target instance count that must stay healthy.
     #[serde(serialize_with = "number")]
     pub(crate) minimum_health_capacity: f64,
-    /// The part that may exist beyond them.
+    /// The fraction by which the instance count may exceed the target.
     #[serde(serialize_with = "number")]
     pub(crate) maximum_over_capacity: f64,
 }
@@ -289,27 +300,27 @@ impl Default for UpgradeStrategy {
 }
 
 impl UpgradeStrategy {
-    /// A persistent volume is free only when its instance has ended.
+    /// The default with persistent volumes, which can be reused only after their instance has stopped.
     pub(super) const WITH_VOLUMES: UpgradeStrategy =
         UpgradeStrategy { minimum_health_capacity: 0.5, maximum_over_capacity: 0.0 };
 }
 
-/// What to do with instances on an agent that is away.
+/// The strategy for instances on an unreachable agent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(
     untagged,
     expecting = "expected `disabled`, or an object with inactiveAfterSeconds and expungeAfterSeconds"
 )]
-pub(crate) enum Unreachable {
-    /// `disabled`: wait for it.
+pub enum Unreachable {
+    /// `disabled`: wait for the agent indefinitely.
     Disabled(String),
-    /// Replace them.
+    /// Replace the instances.
     #[serde(rename_all = "camelCase")]
     Replace {
-        /// After so long another one starts.
+        /// A replacement is launched after this long.
         #[serde(default)]
         inactive_after_seconds: u64,
-        /// After so long it is forgotten.
+        /// The instance is expunged after this long.
         #[serde(default)]
         expunge_after_seconds: u64,
     },
@@ -322,7 +333,7 @@ impl Default for Unreachable {
 }
 
 impl Unreachable {
-    /// The default with persistent volumes: their data would be missing elsewhere.
+    /// The default with persistent volumes, because a replacement on another agent would not have the data.
     pub(super) fn disabled() -> Unreachable {
         Unreachable::Disabled("disabled".to_owned())
     }

@@ -1,4 +1,4 @@
-//! A pod: containers that run together on one agent, with the same network and volumes.
+//! Pod definitions: containers that run together on one agent and share a network and volumes.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +15,10 @@ use super::parts::{
 };
 use super::{Invalid, PathId, validate};
 
-/// The definition of a pod, as Marathon's clients write and read it. Unset fields are left out.
+/// A pod definition in Marathon's JSON format. Unset fields are omitted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Pod {
+pub struct Pod {
     #[serde(default)]
     pub(crate) id: String,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -45,12 +45,12 @@ pub(crate) struct Pod {
     pub(crate) executor_resources: ExecutorResources,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) linux_info: Option<LinuxInfo>,
-    /// Whose resources it uses.
+    /// The role that the pod's resources are allocated to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) role: Option<String>,
 }
 
-/// How many instances there are.
+/// The desired number of instances.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Scaling {
@@ -65,7 +65,7 @@ impl Default for Scaling {
     }
 }
 
-/// When and where instances are launched.
+/// Backoff, upgrade and placement policies.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Scheduling {
@@ -88,7 +88,7 @@ impl Default for Scheduling {
     }
 }
 
-/// The wait after failures, in seconds.
+/// The launch backoff after failures. Durations are in seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Backoff {
@@ -115,11 +115,12 @@ pub(crate) struct Placement {
     pub(crate) accepted_resource_roles: Option<Vec<String>>,
 }
 
-/// A directory that containers share, or a secret. Without a source it lasts as long as the instance.
+/// A directory shared by the containers, or a secret. Without a source it is ephemeral and lasts as long as
+/// the instance.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct PodVolume {
+pub struct PodVolume {
     pub(crate) name: String,
-    /// A path of the machine.
+    /// A path on the host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) host: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -128,9 +129,10 @@ pub(crate) struct PodVolume {
     pub(crate) secret: Option<String>,
 }
 
+/// One container of a pod. It runs as one task of the pod's task group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct PodContainer {
+pub struct PodContainer {
     pub(crate) name: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) exec: Option<Exec>,
@@ -164,7 +166,7 @@ pub(crate) struct PodContainer {
     pub(crate) linux_info: Option<LinuxInfo>,
 }
 
-/// What a container gets; memory and disk in MB.
+/// The resources of a container. Memory and disk are in MB.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ContainerResources {
@@ -190,7 +192,7 @@ pub(crate) struct Endpoint {
     pub(crate) name: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) container_port: Option<u16>,
-    /// The port of the agent's machine; 0 gets one.
+    /// The host port. 0 assigns one dynamically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) host_port: Option<u16>,
     #[serde(default = "Endpoint::tcp")]
@@ -221,10 +223,11 @@ pub(crate) struct PodImage {
     pub(crate) labels: Labels,
 }
 
+/// Mounts one of the pod's volumes into a container.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct VolumeMount {
-    /// That of the volume.
+pub struct VolumeMount {
+    /// The name of the pod volume to mount.
     pub(crate) name: String,
     pub(crate) mount_path: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -234,18 +237,18 @@ pub(crate) struct VolumeMount {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Lifecycle {
-    /// From SIGTERM to SIGKILL.
+    /// The time between SIGTERM and SIGKILL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) kill_grace_period_seconds: Option<f64>,
 }
 
-/// Reads a definition of a user. An id without `/` is below `group`.
-pub(crate) fn read(definition: Map<String, Value>, group: &PathId) -> Result<(PathId, Pod), Invalid> {
+/// Parses and validates a pod definition. A relative ID is resolved against `group`.
+pub fn read(definition: Map<String, Value>, group: &PathId) -> Result<(PathId, Pod), Invalid> {
     read_within(definition, group, &mut RequestBudget::default())
 }
 
-/// [`read`], for one of several definitions in a request.
-pub(crate) fn read_within(
+/// Like [`read`], for one of several definitions that share a request's `budget`.
+pub fn read_within(
     mut definition: Map<String, Value>,
     group: &PathId,
     budget: &mut RequestBudget,
@@ -263,7 +266,7 @@ pub(crate) fn read_within(
         }
     }
     let mut pod: Pod = from_json(definition)?;
-    let id = PathId::resolve(&pod.id, group).map_err(|why| Invalid::value("/id", why))?;
+    let id = PathId::resolve(&pod.id, group).map_err(|why| Invalid::value("/id", why.to_string()))?;
     id.check_size()?;
     pod.id = id.to_string();
     if pod.networks.is_empty() {

@@ -1,4 +1,4 @@
-//! What a user keeps running: an app or a pod. The core asks both the same questions.
+//! A service is an app or a pod. This module gives the core one interface to both.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,18 @@ use super::{App, Pod, Unreachable, VersionInfo};
 /// The name of an app's only task.
 const APP_TASK: &str = "_app";
 
+/// The definition of an app or a pod.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
-pub(crate) enum Service {
-    /// Only pods have `containers`, so this is tried first.
+pub enum Service {
+    /// Only pods have `containers`, so deserialization tries this variant first.
     Pod(Box<Pod>),
+    /// An app: one task per instance.
     App(Box<App>),
 }
 
-/// What one task of an instance needs.
-pub(crate) struct Needs<'a> {
+/// The requirements of one task of an instance.
+pub(crate) struct TaskRequirements<'a> {
     pub(crate) name: &'a str,
     pub(crate) cpus: f64,
     pub(crate) mem: f64,
@@ -32,18 +34,19 @@ pub(crate) struct Needs<'a> {
     pub(crate) grace: Option<f64>,
 }
 
-/// The wait after failures.
+/// The parameters of the exponential launch backoff.
 #[derive(Clone, Copy)]
-pub(crate) struct Delays {
-    pub(crate) first_ms: u64,
+pub(crate) struct BackoffPolicy {
+    pub(crate) initial_ms: u64,
     pub(crate) factor: f64,
-    pub(crate) most_ms: u64,
+    pub(crate) max_ms: u64,
 }
 
 impl App {
-    /// The users that a client needs permission for. `None` is the user of the scheduler. A Docker container also needs
-    /// root, because the engine runs as root and mounts any path of the host.
-    pub(crate) fn users(&self) -> Vec<Option<&str>> {
+    /// Returns the users that a client must be authorized to run tasks as. `None` is the scheduler's user. A
+    /// Docker container also requires root, because the Docker daemon runs as root and can mount any host
+    /// path.
+    pub fn users(&self) -> Vec<Option<&str>> {
         let is_docker = self.container.as_ref().is_some_and(|it| it.kind != "MESOS" && it.docker.is_some());
         std::iter::once(self.user.as_deref()).chain(is_docker.then_some(Some("root"))).collect()
     }
@@ -84,7 +87,7 @@ impl Service {
         service
     }
 
-    /// Whether only the number of instances differs.
+    /// Returns whether two definitions are equal apart from instance count and version.
     pub(crate) fn differs_only_in_instances(&self, other: &Service) -> bool {
         let comparable = |it: &Service| {
             let mut it = it.with_instances(0);
@@ -94,7 +97,7 @@ impl Service {
         comparable(self) == comparable(other)
     }
 
-    /// The users of its tasks. `None` is the user of the scheduler.
+    /// Returns the users that the tasks run as. `None` is the scheduler's user.
     pub(crate) fn users(&self) -> Vec<Option<&str>> {
         match self {
             Service::App(app) => app.users(),
@@ -183,26 +186,26 @@ impl Service {
         selection == "YOUNGEST_FIRST"
     }
 
-    pub(crate) fn delays(&self) -> Delays {
+    pub(crate) fn backoff_policy(&self) -> BackoffPolicy {
         match self {
-            Service::App(app) => Delays {
-                first_ms: app.backoff_seconds.saturating_mul(1000),
+            Service::App(app) => BackoffPolicy {
+                initial_ms: app.backoff_seconds.saturating_mul(1000),
                 factor: app.backoff_factor,
-                most_ms: app.max_launch_delay_seconds.saturating_mul(1000),
+                max_ms: app.max_launch_delay_seconds.saturating_mul(1000),
             },
             Service::Pod(pod) => {
                 let backoff = pod.scheduling.backoff;
-                // A cast of a number that is too large takes the largest.
-                Delays {
-                    first_ms: (backoff.backoff * 1000.0) as u64,
+                // Float-to-integer casts saturate.
+                BackoffPolicy {
+                    initial_ms: (backoff.backoff * 1000.0) as u64,
                     factor: backoff.backoff_factor,
-                    most_ms: (backoff.max_launch_delay * 1000.0) as u64,
+                    max_ms: (backoff.max_launch_delay * 1000.0) as u64,
                 }
             }
         }
     }
 
-    /// By their path in the container of an app, or their name in a pod.
+    /// Returns the persistent volumes, keyed by container path for an app and by name for a pod.
     pub(crate) fn persistent_volumes(&self) -> Vec<(&str, &Persistent)> {
         match self {
             Service::App(app) => app.persistent_volumes().collect(),
@@ -210,7 +213,7 @@ impl Service {
         }
     }
 
-    /// What its own executor gets. Most apps have none.
+    /// Returns the executor's resources, or `None` for an app that uses the command executor.
     pub(crate) fn executor(&self) -> Option<ExecutorResources> {
         match self {
             Service::App(app) if matches!(&*app.executor, "" | "//cmd") => None,
@@ -219,10 +222,10 @@ impl Service {
         }
     }
 
-    /// What each task of an instance needs.
-    pub(crate) fn tasks(&self) -> Vec<Needs<'_>> {
+    /// Returns the requirements of each task of an instance.
+    pub(crate) fn tasks(&self) -> Vec<TaskRequirements<'_>> {
         match self {
-            Service::App(app) => vec![Needs {
+            Service::App(app) => vec![TaskRequirements {
                 name: APP_TASK,
                 cpus: app.cpus,
                 mem: app.mem,
@@ -233,7 +236,7 @@ impl Service {
                 grace: app.task_kill_grace_period_seconds.map(f64::from),
             }],
             Service::Pod(pod) => {
-                let needs = pod.containers.iter().map(|it| Needs {
+                let needs = pod.containers.iter().map(|it| TaskRequirements {
                     name: &it.name,
                     cpus: it.resources.cpus,
                     mem: it.resources.mem,

@@ -1,4 +1,5 @@
-//! A name server for the names of apps. It knows no others: resolvers ask it for the domain `mesos` only.
+//! An authoritative DNS server for app names (RFC 1035). It does not recurse, so resolvers should forward
+//! only the `mesos` domain to it.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -12,35 +13,37 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, watch};
 
 use super::Names;
-use super::names::Found;
+use super::names::Records;
 
-/// For how many seconds others may keep an answer. Instances move, and the answers come from memory.
+/// The TTL of records, in seconds. It is short because instances move and responses are served from memory.
 const TTL: u32 = 5;
-/// The most records in an answer. The next one begins with others.
+/// The maximum number of records per response. Successive responses rotate through the rest.
 const RECORDS_MAX: usize = 1000;
-/// The longest answer by UDP, if a client does not say what it takes.
+/// The maximum UDP response size for a client without EDNS. See RFC 1035, section 4.2.1.
 const UDP_MIN: u16 = 512;
-/// The same if it does. Longer ones are asked for again by TCP.
+/// The maximum UDP response size with EDNS (RFC 6891). Clients retry larger responses over TCP.
 const UDP_MAX: u16 = 4096;
-/// More connections wait.
+/// The maximum number of concurrent TCP connections. Further connections wait.
 const CONNECTIONS_MAX: usize = 64;
-/// For a question by TCP, and for its answer.
+/// The total time limit of a TCP connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Answers questions by DNS for the names of apps. While no scheduler works here, it sends clients to their next server.
+/// A DNS server for app names. While no scheduler is active on this node, it responds with SERVFAIL so that
+/// clients try their next server.
 pub struct NameServer {
     at: SocketAddr,
-    names: watch::Sender<Known>,
+    names: watch::Sender<NameSource>,
 }
 
-/// The names of the scheduler that works here.
-type Known = Option<watch::Receiver<Names>>;
+/// The names published by this node's scheduler, if it is active.
+type NameSource = Option<watch::Receiver<Names>>;
 
 impl NameServer {
-    /// Listens at this address, until the result is dropped.
+    /// Serves DNS over UDP and TCP on `at`, on a background thread, until the server is dropped.
     ///
     /// # Errors
-    /// If the port is in use.
+    ///
+    /// Fails if the address cannot be bound, or if the runtime or thread cannot be started.
     pub fn start(at: SocketAddr) -> io::Result<NameServer> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let udp = std::net::UdpSocket::bind(at)?;
@@ -51,61 +54,61 @@ impl NameServer {
         let (names, known) = watch::channel(None);
         std::thread::Builder::new().name("dns".to_owned()).spawn(move || {
             let served = runtime.block_on(async {
-                answer_all(UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?, known).await;
+                serve(UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?, known).await;
                 io::Result::Ok(())
             });
             if let Err(error) = served {
-                tracing::error!(%error, "the name server has ended");
+                tracing::error!(%error, "the DNS server has stopped");
             }
         })?;
         Ok(NameServer { at, names })
     }
 
-    /// With the port that was chosen, if none was given.
+    /// Returns the listen address, with the actual port if 0 was requested.
     pub fn address(&self) -> SocketAddr {
         self.at
     }
 
-    /// Answers with these names from now on.
-    pub(in crate::services) fn know(&self, names: Known) {
+    /// Sets the source of the names to serve.
+    pub(crate) fn set_names(&self, names: NameSource) {
         self.names.send_replace(names);
     }
 }
 
-/// The names now. `None` while no scheduler works here.
-fn now(known: &watch::Receiver<Known>) -> Option<Names> {
+/// Returns the current names, or `None` while no scheduler is active on this node.
+fn current_names(known: &watch::Receiver<NameSource>) -> Option<Names> {
     known.borrow().as_ref().map(|names| names.borrow().clone())
 }
 
-async fn answer_all(udp: UdpSocket, tcp: TcpListener, mut names: watch::Receiver<Known>) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+async fn serve(udp: UdpSocket, tcp: TcpListener, mut names: watch::Receiver<NameSource>) {
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut question = vec![0; usize::from(UDP_MAX)];
     let mut n_answered = 0;
     loop {
         n_answered += 1;
         tokio::select! {
             received = udp.recv_from(&mut question) => {
-                // An error is about an earlier answer, which its client did not want any more.
+                // A receive error refers to an earlier response whose client had gone away.
                 let Ok((length, from)) = received else { continue };
-                let answer = answer(&question[..length], now(&names).as_ref(), true, n_answered);
+                let answer = answer(&question[..length], current_names(&names).as_ref(), true, n_answered);
                 if let Some(answer) = answer {
-                    // A full buffer loses it, and the client asks again.
+                    // If the send buffer is full, the response is dropped and the client retries.
                     let _ = udp.try_send_to(&answer, from);
                 }
             }
             connection = async {
-                let place = places.clone().acquire_owned().await;
-                (tcp.accept().await, place)
+                let permit = permits.clone().acquire_owned().await;
+                (tcp.accept().await, permit)
             } => {
-                let (Ok((stream, _)), place) = connection else {
-                    // Without a free file it would fail again at once.
+                let (Ok((stream, _)), permit) = connection else {
+                    // Back off: if file descriptors are exhausted, `accept` would fail again immediately.
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;
                 };
                 let names = names.clone();
                 tokio::spawn(async move {
-                    let _ = tokio::time::timeout(TIMEOUT, converse(stream, &names, n_answered)).await;
-                    drop(place);
+                    let _ = tokio::time::timeout(TIMEOUT, serve_tcp(stream, &names, n_answered)).await;
+                    drop(permit);
                 });
             }
             changed = names.changed() => {
@@ -117,19 +120,21 @@ async fn answer_all(udp: UdpSocket, tcp: TcpListener, mut names: watch::Receiver
     }
 }
 
-/// Answers the questions of a connection. Each has its length in front.
-async fn converse(mut stream: TcpStream, names: &watch::Receiver<Known>, nth: usize) -> io::Result<()> {
+/// Serves the queries of a TCP connection. Each message has a two-byte length prefix. See RFC 1035, section
+/// 4.2.2.
+async fn serve_tcp(mut stream: TcpStream, names: &watch::Receiver<NameSource>, nth: usize) -> io::Result<()> {
     loop {
         let mut question = vec![0; stream.read_u16().await?.into()];
         stream.read_exact(&mut question).await?;
-        let answer = answer(&question, now(names).as_ref(), false, nth);
+        let answer = answer(&question, current_names(names).as_ref(), false, nth);
         let Some(answer) = answer else { return Ok(()) };
         stream.write_u16(u16::try_from(answer.len()).unwrap_or(u16::MAX)).await?;
         stream.write_all(&answer).await?;
     }
 }
 
-/// The answer to a message. `None` if that is no question. `nth` decides which records come first, so that clients spread.
+/// Returns the response to a message, or `None` if it is not a query. `nth` rotates the records for
+/// round-robin load balancing.
 fn answer(question: &[u8], names: Option<&Names>, is_udp: bool, nth: usize) -> Option<Vec<u8>> {
     let asked = Packet::parse(question).ok()?;
     if asked.has_flags(PacketFlag::RESPONSE) {
@@ -158,11 +163,11 @@ fn answer(question: &[u8], names: Option<&Names>, is_udp: bool, nth: usize) -> O
     if asked.questions.len() == 1 {
         answer.questions = asked.questions;
     }
-    fitted(answer, length_max.into())
+    encode_truncated(answer, length_max.into())
 }
 
-/// Leaves out addresses that were not asked for, and then answers, until the message is short enough.
-fn fitted(mut answer: Packet<'_>, length_max: usize) -> Option<Vec<u8>> {
+/// Encodes a response, dropping additional records and then answers until it fits `length_max`.
+fn encode_truncated(mut answer: Packet<'_>, length_max: usize) -> Option<Vec<u8>> {
     loop {
         let bytes = answer.build_bytes_vec_compressed().ok()?;
         if bytes.len() <= length_max {
@@ -172,7 +177,7 @@ fn fitted(mut answer: Packet<'_>, length_max: usize) -> Option<Vec<u8>> {
             return None;
         }
         if answer.additional_records.is_empty() {
-            // Tells the client to ask by TCP.
+            // The TC bit tells the client to retry over TCP.
             answer.set_flags(PacketFlag::TRUNCATION);
             answer.answers.truncate(answer.answers.len() / 2);
         }
@@ -180,7 +185,7 @@ fn fitted(mut answer: Packet<'_>, length_max: usize) -> Option<Vec<u8>> {
     }
 }
 
-/// `None` if a name is too long.
+/// Adds the records for a query to `answer`. Returns `None` if a name is too long.
 fn fill(answer: &mut Packet<'_>, name: &Name<'_>, kind: QTYPE, names: &Names, nth: usize) -> Option<()> {
     let text = name.to_string().to_ascii_lowercase();
     if text != "mesos" && !text.ends_with(".mesos") {
@@ -194,12 +199,12 @@ fn fill(answer: &mut Packet<'_>, name: &Name<'_>, kind: QTYPE, names: &Names, nt
     }
     let name = name.clone().into_owned();
     match found {
-        Some(Found::Addresses(mut addresses)) => {
+        Some(Records::Addresses(mut addresses)) => {
             rotate(&mut addresses, nth);
             let records = addresses.into_iter().map(|address| address_of(name.clone(), address));
             answer.answers = records.filter(|record| record.match_qtype(kind)).collect();
         }
-        Some(Found::Services(mut services)) if matches!(kind, QTYPE::ANY | QTYPE::TYPE(TYPE::SRV)) => {
+        Some(Records::Services(mut services)) if matches!(kind, QTYPE::ANY | QTYPE::TYPE(TYPE::SRV)) => {
             rotate(&mut services, nth);
             for service in services {
                 let target = named(&service.target)?;
@@ -211,7 +216,7 @@ fn fill(answer: &mut Packet<'_>, name: &Name<'_>, kind: QTYPE, names: &Names, nt
         _ => {}
     }
     if answer.answers.is_empty() {
-        // Says for how long others may remember that there is nothing.
+        // The SOA record sets the negative caching TTL. See RFC 2308.
         let (mname, rname) = (named("ns1.mesos")?, named("root.ns1.mesos")?);
         let soa = SOA { mname, rname, serial: 1, refresh: 60, retry: 60, expire: 86_400, minimum: TTL };
         answer.name_servers.push(record(named("mesos")?, RData::SOA(soa)));
@@ -219,7 +224,7 @@ fn fill(answer: &mut Packet<'_>, name: &Name<'_>, kind: QTYPE, names: &Names, nt
     Some(())
 }
 
-/// Begins with another one each time, and leaves out what is too much.
+/// Rotates the records by `nth` and truncates them to `RECORDS_MAX`.
 fn rotate<T>(all: &mut Vec<T>, nth: usize) {
     let n = all.len().max(1);
     all.rotate_left(nth % n);
@@ -257,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_answer_is_cut_for_udp_only() {
+    fn a_long_response_is_truncated_for_udp_only() {
         let names = cluster(100);
         let question = asked("_http._CLUSTER-50._tcp.marathon.mesos", TYPE::SRV);
         let cut = answer(&question, Some(&names), true, 0).unwrap();
@@ -269,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_spread() {
+    fn records_are_rotated() {
         let question = asked("cluster-50.marathon.mesos", TYPE::A);
         let first = |nth| {
             let answer = answer(&question, Some(&cluster(3)), true, nth).unwrap();
@@ -279,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_question_is_refused_or_ignored() {
+    fn non_queries_are_refused_or_ignored() {
         assert_eq!(answer(&[0xff; 40], Some(&Names::default()), true, 0), None);
         let mut many = Packet::new_query(7);
         for _ in 0..100 {

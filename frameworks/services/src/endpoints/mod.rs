@@ -1,4 +1,4 @@
-//! Where apps are reached. Load balancers get each change, and the name server answers from it.
+//! Service discovery. Streams endpoint changes to load balancers and feeds the DNS server.
 
 mod dns;
 mod names;
@@ -7,16 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+pub use dns::NameServer;
 use libprocess::http::BodyWriter;
+pub(super) use names::Names;
 use serde::Serialize;
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::core::{Instance, Managed, Numbered, Services, numbered};
+use super::core::{AssignedPort, Instance, ManagedService, Services, assigned_ports};
 use super::definition::{self, Network, PathId, Service};
-
-pub use dns::NameServer;
-pub(super) use names::Names;
 
 /// An app with the addresses of its instances.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -25,7 +24,7 @@ pub(super) struct AppEndpoints {
     app: PathId,
     labels: BTreeMap<String, String>,
     ports: Vec<Port>,
-    /// Those that run, and were not told to end.
+    /// The instances that are running and not being killed.
     instances: Vec<Endpoints>,
 }
 
@@ -34,7 +33,7 @@ pub(super) struct AppEndpoints {
 struct Port {
     name: Option<String>,
     protocol: String,
-    /// The port of load balancers.
+    /// The port that load balancers expose.
     service_port: u16,
     labels: BTreeMap<String, String>,
 }
@@ -45,18 +44,18 @@ struct Port {
 struct Endpoints {
     task_id: String,
     host: String,
-    /// That of its machine.
+    /// The agent's IP address.
     #[serde(skip)]
     agent: Option<IpAddr>,
-    /// That of its container, if it has one, or that of its machine.
+    /// The container's IP address if it has its own, otherwise the agent's.
     address: Option<IpAddr>,
     healthy: bool,
-    /// One for each of the ports.
+    /// One socket address per port of the app.
     endpoints: Vec<Option<SocketAddr>>,
 }
 
 impl AppEndpoints {
-    fn of(id: &PathId, managed: &Managed) -> AppEndpoints {
+    fn of(id: &PathId, managed: &ManagedService) -> AppEndpoints {
         let port = |port: definition::Port<'_>| Port {
             name: port.name.map(str::to_owned),
             protocol: port.protocol.to_owned(),
@@ -72,7 +71,7 @@ impl AppEndpoints {
         }
     }
 
-    fn ended(id: PathId) -> AppEndpoints {
+    fn deleted(id: PathId) -> AppEndpoints {
         AppEndpoints { app: id, labels: BTreeMap::new(), ports: Vec::new(), instances: Vec::new() }
     }
 }
@@ -81,13 +80,13 @@ impl AppEndpoints {
 fn endpoints(instance: &Instance, service: &Service) -> Endpoints {
     let mut addresses = instance.tasks.iter().flat_map(|task| &task.addresses);
     let own = addresses.find_map(|address| address.ip.parse().ok());
-    // A bridge has addresses that no other machine reaches.
+    // Addresses on a bridge network are not reachable from other hosts.
     let is_container = service.networks().iter().any(|network| network.mode == "container");
     let is_host = service.networks().iter().all(Network::is_host);
     let agent = instance.agent_address.or_else(|| instance.host.parse().ok()).or(own.filter(|_| is_host));
-    let endpoint = |port: Numbered<'_>| match port.host {
+    let endpoint = |port: AssignedPort<'_>| match port.host {
         Some(host) => Some(SocketAddr::new(agent?, host)),
-        None => Some(SocketAddr::new(own?, port.inside()?)),
+        None => Some(SocketAddr::new(own?, port.internal_port()?)),
     };
     let tasks = service.tasks().into_iter().zip(&instance.tasks);
     Endpoints {
@@ -95,24 +94,27 @@ fn endpoints(instance: &Instance, service: &Service) -> Endpoints {
         host: instance.host.clone(),
         agent,
         address: own.filter(|_| is_container).or(agent),
-        // After a restart of the scheduler an instance counts as it did, until its next check.
+        // After a scheduler restart, an instance is assumed healthy until its next check.
         healthy: instance.awaits_check || instance.is_healthy(),
-        endpoints: tasks.flat_map(|(needs, task)| numbered(needs.ports, &task.ports)).map(endpoint).collect(),
+        endpoints: tasks
+            .flat_map(|(needs, task)| assigned_ports(needs.ports, &task.ports))
+            .map(endpoint)
+            .collect(),
     }
 }
 
-/// The endpoints of all apps, and those who follow them.
-pub(super) struct Directory {
+/// The endpoints of all apps, and the subscribers to their changes.
+pub(super) struct EndpointDirectory {
     apps: BTreeMap<PathId, Arc<AppEndpoints>>,
-    /// Apps that may differ from what was published.
+    /// Apps whose endpoints may have changed since the last publication.
     changed: BTreeSet<PathId>,
     listeners: Vec<BodyWriter>,
     names: watch::Sender<Names>,
 }
 
-impl Directory {
-    pub(super) fn new(services: &Services) -> Directory {
-        let mut directory = Directory {
+impl EndpointDirectory {
+    pub(super) fn new(services: &Services) -> EndpointDirectory {
+        let mut directory = EndpointDirectory {
             apps: BTreeMap::new(),
             changed: services.all.keys().cloned().collect(),
             listeners: Vec::new(),
@@ -122,46 +124,46 @@ impl Directory {
         directory
     }
 
-    /// For the name server.
+    /// Returns a watch on the names, for the DNS server.
     pub(super) fn names(&self) -> watch::Receiver<Names> {
         self.names.subscribe()
     }
 
-    /// Apps have changed. True if that should be published soon, and nobody was told so yet.
-    pub(super) fn note(&mut self, changed: BTreeSet<PathId>) -> bool {
+    /// Marks apps as changed. Returns true if the caller must schedule a `publish`, because none is pending.
+    pub(super) fn mark_changed(&mut self, changed: BTreeSet<PathId>) -> bool {
         let is_first = self.changed.is_empty() && !changed.is_empty();
         self.changed.extend(changed);
         is_first
     }
 
-    /// Tells those who follow what has changed.
+    /// Sends the pending changes to subscribers and to the DNS server.
     pub(super) fn publish(&mut self, services: &Services) {
-        let mut news = Vec::new();
+        let mut updates = Vec::new();
         for id in std::mem::take(&mut self.changed) {
-            let managed = services.all.get(&id).filter(|managed| !managed.is_leaving);
+            let managed = services.all.get(&id).filter(|managed| !managed.is_being_deleted);
             let now = managed.map(|managed| Arc::new(AppEndpoints::of(&id, managed)));
             if self.apps.get(&id) == now.as_ref() {
                 continue;
             }
             match now {
                 Some(now) => {
-                    news.push(now.clone());
+                    updates.push(now.clone());
                     self.apps.insert(id, now);
                 }
                 None => {
                     self.apps.remove(&id);
-                    news.push(Arc::new(AppEndpoints::ended(id)));
+                    updates.push(Arc::new(AppEndpoints::deleted(id)));
                 }
             }
         }
-        if !news.is_empty() {
-            let event = event(&news);
+        if !updates.is_empty() {
+            let event = event(&updates);
             self.listeners.retain(|listener| listener.write(event.clone()).is_ok());
             self.names.send_replace(Names::of(self.apps.values()));
         }
     }
 
-    /// Sends all endpoints, and then each change. A client that reads too slowly is cut off.
+    /// Adds a subscriber, which gets all endpoints and then each change. A slow subscriber is disconnected.
     pub(super) fn listen(&mut self, listener: BodyWriter) {
         self.listeners.retain(|listener| !listener.is_closed());
         if listener.write(event(&self.apps.values().cloned().collect::<Vec<_>>())).is_ok() {
@@ -169,12 +171,12 @@ impl Directory {
         }
     }
 
-    /// Writes to all who follow, so that both ends notice a dead connection.
-    pub(super) fn beat(&mut self) {
+    /// Sends a heartbeat to all subscribers, so that both sides detect a dead connection.
+    pub(super) fn heartbeat(&mut self) {
         self.listeners.retain(|listener| listener.write(":\n\n").is_ok());
     }
 
-    /// All apps, for clients that only ask once.
+    /// Returns a snapshot of all endpoints, for clients that do not stream.
     pub(super) fn document(&self) -> serde_json::Value {
         json!({"apps": self.apps.values().map(|app| &**app).collect::<Vec<_>>()})
     }

@@ -1,4 +1,4 @@
-//! The names of apps, as mesos-dns made them: `/shop/web` is `web-shop.marathon.mesos`.
+//! DNS names of apps, following Mesos-DNS: `/shop/web` is `web-shop.marathon.mesos`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -6,26 +6,26 @@ use std::sync::Arc;
 
 use super::{AppEndpoints, Endpoints};
 
-/// The apps by their names. Paths such as `/a/b-c` and `/c/a-b` may have the same one.
+/// Apps by DNS name. Different paths can map to the same name.
 #[derive(Clone, Default)]
-pub(in crate::services) struct Names(Arc<BTreeMap<String, Vec<Arc<AppEndpoints>>>>);
+pub(crate) struct Names(Arc<BTreeMap<String, Vec<Arc<AppEndpoints>>>>);
 
-/// What is behind a name.
+/// The records that a name resolves to.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum Records {
     Addresses(Vec<IpAddr>),
-    /// Ports, each with the name and the address of its machine or container.
+    /// SRV records: ports, each with the name and address of its host or container.
     Services(Vec<Service>),
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Service {
+pub(crate) struct Service {
     pub(super) target: String,
     pub(super) address: IpAddr,
     pub(super) port: u16,
 }
 
-/// How many characters of an instance's id are in its name.
+/// The number of hex digits of an instance's UUID that are used in its name.
 const ID: usize = 12;
 
 impl Names {
@@ -38,13 +38,13 @@ impl Names {
         Names(Arc::new(names))
     }
 
-    /// Looks up a name in small letters, without a dot at its end. `None` if there is no such name.
-    pub(super) fn find(&self, name: &str) -> Option<Found> {
+    /// Looks up a lowercase name without a trailing dot. Returns `None` if the name does not exist.
+    pub(super) fn find(&self, name: &str) -> Option<Records> {
         let labels: Vec<&str> = name.split('.').collect();
         let (labels, is_agent) = match &labels[..] {
-            // Nothing has these names, but names below them exist.
+            // Empty non-terminals: these names have no records, but names below them do.
             ["mesos"] | ["marathon" | "slave", "mesos"] | ["marathon", "slave", "mesos"] => {
-                return Some(Found::Addresses(Vec::new()));
+                return Some(Records::Addresses(Vec::new()));
             }
             [labels @ .., "marathon", "slave", "mesos"] => (labels, true),
             [labels @ .., "marathon", "mesos"] => (labels, false),
@@ -59,23 +59,23 @@ impl Names {
         }
     }
 
-    fn addresses(&self, labels: &[&str], is_agent: bool) -> Option<Found> {
+    fn addresses(&self, labels: &[&str], is_agent: bool) -> Option<Records> {
         let address = |it: &Endpoints| if is_agent { it.agent } else { it.address };
         if let [id, app @ ..] = labels
             && let Some(apps) = self.0.get(&app.join("-"))
             && let Some(instance) = apps.iter().flat_map(|app| &app.instances).find(|it| short_id(it) == *id)
         {
-            return Some(Found::Addresses(address(instance).into_iter().collect()));
+            return Some(Records::Addresses(address(instance).into_iter().collect()));
         }
         let apps = self.0.get(&labels.join("-"))?;
         let mut found = Vec::new();
         for instance in apps.iter().flat_map(|app| serving(app)) {
             found.extend(address(instance).filter(|address| !found.contains(address)));
         }
-        Some(Found::Addresses(found))
+        Some(Records::Addresses(found))
     }
 
-    fn services(&self, app: &str, protocol: &str, port: Option<&str>, is_agent: bool) -> Option<Found> {
+    fn services(&self, app: &str, protocol: &str, port: Option<&str>, is_agent: bool) -> Option<Records> {
         let name = app.strip_prefix('_')?;
         let mut found = Vec::new();
         for app in self.0.get(name)? {
@@ -98,17 +98,18 @@ impl Names {
                 }
             }
         }
-        Some(Found::Services(found))
+        Some(Records::Services(found))
     }
 }
 
-/// The healthy instances. If there is none, all: a check may be wrong, and no address helps nobody.
+/// Returns the healthy instances, or all instances if none is healthy. This fails open because the check
+/// itself may be broken.
 fn serving(app: &AppEndpoints) -> impl Iterator<Item = &Endpoints> {
     let has_healthy = app.instances.iter().any(|it| it.healthy);
     app.instances.iter().filter(move |it| it.healthy || !has_healthy)
 }
 
-/// The beginning of the UUID in `web.instance-1f3c9ab2-77de-…._app.1`.
+/// Returns the first hex digits of the UUID in `web.instance-1f3c9ab2-77de-…._app.1`.
 fn short_id(instance: &Endpoints) -> String {
     let id = instance.task_id.split_once(".instance-").map_or("", |(_, id)| id);
     id.chars().filter(char::is_ascii_hexdigit).take(ID).collect()
@@ -120,9 +121,9 @@ pub(super) mod tests {
 
     use super::super::Port;
     use super::*;
-    use crate::services::definition::PathId;
+    use crate::definition::PathId;
 
-    /// `/50/cluster` with so many healthy instances, and one that is not.
+    /// Returns the names of `/50/cluster` with `n_healthy` healthy instances and one unhealthy instance.
     pub(in super::super) fn cluster(n_healthy: u8) -> Names {
         let instance = |n: u8, healthy| Endpoints {
             task_id: format!("50_cluster.instance-{n:02x}3c9ab2-77de-4d61-9e0f-000000000000._app.1"),
@@ -153,13 +154,13 @@ pub(super) mod tests {
 
     #[test]
     fn an_app_has_the_addresses_of_its_healthy_instances() {
-        let both = Found::Addresses(vec![[10, 0, 0, 1].into(), [10, 0, 0, 2].into()]);
+        let both = Records::Addresses(vec![[10, 0, 0, 1].into(), [10, 0, 0, 2].into()]);
         for name in
             ["cluster-50.marathon.mesos", "cluster.50.marathon.mesos", "cluster-50.marathon.slave.mesos"]
         {
             assert_eq!(names().find(name).as_ref(), Some(&both), "{name}");
         }
-        let one = Found::Addresses(vec![[10, 0, 0, 2].into()]);
+        let one = Records::Addresses(vec![[10, 0, 0, 2].into()]);
         assert_eq!(names().find("023c9ab277de.cluster-50.marathon.mesos"), Some(one));
         assert_eq!(names().find("other.marathon.mesos"), None);
         assert_eq!(names().find("example.org"), None);
@@ -168,7 +169,7 @@ pub(super) mod tests {
     #[test]
     fn services_have_their_ports() {
         let ports = |name: &str| match names().find(name) {
-            Some(Found::Services(found)) => found.iter().map(|it| it.port).collect(),
+            Some(Records::Services(found)) => found.iter().map(|it| it.port).collect(),
             _ => Vec::new(),
         };
         assert_eq!(ports("_cluster-50._tcp.marathon.mesos"), [31000, 31001, 31000, 31001]);
@@ -179,11 +180,11 @@ pub(super) mod tests {
 
     #[test]
     fn the_target_of_a_service_has_its_address() {
-        let Some(Found::Services(found)) = names().find("_http._cluster-50._tcp.marathon.mesos") else {
+        let Some(Records::Services(found)) = names().find("_http._cluster-50._tcp.marathon.mesos") else {
             panic!("it exists");
         };
         for Service { target, address, .. } in found {
-            assert_eq!(names().find(&target), Some(Found::Addresses(vec![address])), "{target}");
+            assert_eq!(names().find(&target), Some(Records::Addresses(vec![address])), "{target}");
         }
     }
 }

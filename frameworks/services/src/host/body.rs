@@ -1,27 +1,31 @@
-//! Parses the JSON body of a request within limits.
+//! Parses JSON request bodies with size limits.
 
 use serde_json::Value;
 
-/// The most objects and lists in a body. A parsed object takes about 100 times the memory of `{"a":0}`.
+/// The maximum number of objects and arrays in a body. A parsed object takes about 100 times the size of
+/// `{"a":0}`.
 const CONTAINERS_MAX: usize = 200_000;
-/// The most values in a body.
+/// The maximum number of values in a body.
 const VALUES_MAX: usize = 1_000_000;
 
-/// Why a body is refused.
+/// The reason a request body was rejected.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BodyError {
+pub enum BodyError {
+    /// The body exceeds this limit, in bytes.
     #[error("the body is longer than {0} bytes")]
     TooLong(usize),
+    /// The body has too many JSON values to parse in bounded memory.
     #[error(
         "the body has more than {CONTAINERS_MAX} objects and lists, or more than {VALUES_MAX} values; send it in parts"
     )]
     TooManyValues,
+    /// The body is not valid JSON.
     #[error(transparent)]
     Syntax(#[from] serde_json::Error),
 }
 
-/// Parses a body of at most `bytes_max` bytes. The parser limits nesting to 128 levels.
-pub(crate) fn parse_body(body: &[u8], bytes_max: usize) -> Result<Value, BodyError> {
+/// Parses a body of at most `bytes_max` bytes. `serde_json` limits nesting to 128 levels.
+pub fn parse_body(body: &[u8], bytes_max: usize) -> Result<Value, BodyError> {
     if body.len() > bytes_max {
         return Err(BodyError::TooLong(bytes_max));
     }

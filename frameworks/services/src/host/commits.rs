@@ -1,67 +1,70 @@
-//! Divides entries into commits of the store, and keeps each change atomic.
+//! Batches entries into store commits while keeping each change atomic.
 //!
-//! A change that is too long for one commit is *staged*:
+//! A change that is too large for one commit is *staged*:
 //!
-//! 1. Each entry is written with `~` before its key. An empty value stands for a deletion.
-//! 2. The entry `~` is written. From now on the change counts.
-//! 3. Each entry moves to its key. That needs no room, so a full store cannot refuse it.
-//! 4. The entry `~` is deleted.
+//! 1. Each entry is written under its key prefixed with `~`. An empty value marks a deletion.
+//! 2. The marker entry `~` is written. This is the commit point.
+//! 3. Each entry is moved to its real key. That needs no extra space, so a full store cannot reject it.
+//! 4. The marker is deleted.
 //!
-//! A scheduler that finds staged entries goes on with step 3 if there is `~`. Otherwise it deletes them.
+//! A scheduler that finds staged entries during recovery resumes at step 3 if the marker exists. Otherwise it
+//! deletes them.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use api::store::{CHANGE_MAX, Change, List, Version};
+use mesos_api::store::{CHANGE_MAX, List, Transaction, Version};
 
 use super::usage::Usage;
 
-/// A key with its value in JSON. `None` deletes it.
-pub(crate) type Entry = (String, Option<String>);
+/// A key and its JSON value. `None` deletes the key.
+pub type Entry = (String, Option<String>);
 
-/// A commit of this length takes no further changes.
+/// A commit is closed to further changes once it reaches this size.
 const COMMIT_BYTES: usize = 1 << 20;
-/// More is staged. JSON within JSON can be twice as long.
+/// Larger changes are staged. Escaping JSON inside JSON can double its size.
 const COMMIT_MAX: usize = CHANGE_MAX / 2 - (64 << 10);
 
-/// Values by their keys. `None` deletes one.
+/// Values by key. `None` deletes the key.
 type Entries = BTreeMap<String, Option<String>>;
 
-/// The commits that a scheduler has to make, in their order.
+/// A scheduler's pending commits, in order.
 #[derive(Default)]
 pub(super) struct Commits {
-    /// What the names of its entries begin with.
+    /// The prefix of the scheduler's entry names.
     of: &'static str,
-    closed: VecDeque<Change>,
-    /// Whole changes that are in no commit yet.
+    closed: VecDeque<Transaction>,
+    /// Complete changes that are not part of a commit yet.
     open: Entries,
     n_bytes: usize,
 }
 
-/// With room for the prefix of the name.
+/// Returns the size of an entry, with 16 bytes allowed for its name prefix.
 fn size(key: &str, value: Option<&str>) -> usize {
     16 + key.len() + value.map_or(0, str::len)
 }
 
-fn put(commit: &mut Change, name: String, value: Option<String>) {
+fn put(commit: &mut Transaction, name: String, value: Option<String>) {
     match value {
         Some(value) => _ = commit.set.insert(name, value),
         None => _ = commit.delete.insert(name),
     }
 }
 
-fn apply(commit: &Change, list: &mut List, usage: &mut Usage) {
+fn apply(commit: &Transaction, list: &mut List, usage: &mut Usage) {
     for name in &commit.delete {
         list.entries.remove(name);
-        usage.note(name.clone(), None);
+        usage.record(name.clone(), None);
     }
     for (name, value) in &commit.set {
-        list.entries.insert(name.clone(), api::store::Entry { version: Version::NONE, value: value.clone() });
-        usage.note(name.clone(), Some(value));
+        list.entries
+            .insert(name.clone(), mesos_api::store::Entry { version: Version::NONE, value: value.clone() });
+        usage.record(name.clone(), Some(value));
     }
 }
 
 impl Commits {
-    /// Begins with the commits that complete or discard a staged change. `list` and `usage` become as they will be after these.
+    /// Queues the commits that complete or discard a staged change, and applies them to `list` and `usage`
+    /// ahead of the store.
     pub(super) fn recover(of: &'static str, list: &mut List, usage: &mut Usage) -> Commits {
         let mut commits = Commits { of, ..Commits::default() };
         let mark = format!("{of}:~");
@@ -81,7 +84,7 @@ impl Commits {
         commits
     }
 
-    /// Adds the entries of one change.
+    /// Adds the entries of one atomic change.
     pub(super) fn add(&mut self, entries: impl IntoIterator<Item = Entry>) {
         for (key, value) in entries {
             self.n_bytes -= self.open.get(&key).map_or(0, |old| size(&key, old.as_deref()));
@@ -97,8 +100,8 @@ impl Commits {
         self.closed.is_empty() && self.open.is_empty()
     }
 
-    /// All commits so far. Each depends on the version of the entry `fence`.
-    pub(super) fn take(&mut self, fence: Option<&(String, Version)>) -> VecDeque<Change> {
+    /// Drains all pending commits. Each is conditional on the version of the `fence` entry.
+    pub(super) fn take(&mut self, fence: Option<&(String, Version)>) -> VecDeque<Transaction> {
         self.close();
         self.closed.iter_mut().for_each(|commit| commit.expected.extend(fence.cloned()));
         std::mem::take(&mut self.closed)
@@ -127,14 +130,14 @@ impl Commits {
     }
 
     fn commit(&mut self, entries: impl IntoIterator<Item = Entry>) {
-        let mut commit = Change::default();
+        let mut commit = Transaction::default();
         entries.into_iter().for_each(|(key, value)| put(&mut commit, format!("{}:{key}", self.of), value));
         self.closed.push_back(commit);
     }
 
-    /// Makes as many commits as these entries need. `write` adds an entry to one.
-    fn divide(&mut self, entries: Entries, write: impl Fn(&mut Change, &str, Option<String>)) {
-        let (mut commit, mut n_bytes) = (Change::default(), 0);
+    /// Splits `entries` over as many commits as needed. `write` adds one entry to a commit.
+    fn divide(&mut self, entries: Entries, write: impl Fn(&mut Transaction, &str, Option<String>)) {
+        let (mut commit, mut n_bytes) = (Transaction::default(), 0);
         for (key, value) in entries {
             let more = size(&key, value.as_deref());
             if n_bytes > 0 && n_bytes + more > COMMIT_BYTES {
@@ -156,20 +159,20 @@ mod tests {
         keys.map(|n| (n.to_string(), Some(letter.repeat(400_000)))).collect()
     }
 
-    /// The store before, between and after these commits.
-    fn moments(mut store: List, mut commits: Commits) -> Vec<List> {
+    /// Returns the store's state before, between and after `commits`.
+    fn snapshots(mut store: List, mut commits: Commits) -> Vec<List> {
         let fence = ("holder".to_owned(), Version(7));
-        let mut moments = vec![store.clone()];
+        let mut snapshots = vec![store.clone()];
         for commit in commits.take(Some(&fence)) {
             assert_eq!(commit.expected, [fence.clone()].into());
             assert!(commit.set.values().map(String::len).sum::<usize>() <= COMMIT_MAX);
             apply(&commit, &mut store, &mut Usage::default());
-            moments.push(store.clone());
+            snapshots.push(store.clone());
         }
-        moments
+        snapshots
     }
 
-    /// What a scheduler reads from this store, and what it writes first.
+    /// Recovers from `store`: returns what a scheduler reads and the commits it writes first.
     fn start(store: &List) -> (List, Commits) {
         let mut read = store.clone();
         let commits = Commits::recover("s", &mut read, &mut Usage::of(store));
@@ -182,15 +185,15 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_whole_or_absent_whenever_its_scheduler_and_the_next_one_die() {
+    fn a_change_is_atomic_across_repeated_crashes() {
         let (empty, mut commits) = start(&List::default());
         assert!(commits.is_empty());
         commits.add(long(0..3, "a"));
         commits.add(long(1..8, "b").into_iter().chain([("0".to_owned(), None)]));
         let mut seen = Vec::new();
-        for store in moments(empty, commits) {
+        for store in snapshots(empty, commits) {
             let (read, commits) = start(&store);
-            let later = moments(store, commits);
+            let later = snapshots(store, commits);
             assert!(later.iter().all(|store| start(store).0 == read) && later.last() == Some(&read));
             seen.push(shown(&read));
         }
@@ -204,7 +207,7 @@ mod tests {
         for (keys, letter) in [(0..2, "a"), (0..2, "b"), (2..4, "c"), (4..6, "d")] {
             commits.add(long(keys, letter));
         }
-        let seen: Vec<_> = moments(empty, commits).iter().map(shown).collect();
+        let seen: Vec<_> = snapshots(empty, commits).iter().map(shown).collect();
         assert_eq!(seen, ["", "0b 1b 2c 3c", "0b 1b 2c 3c 4d 5d"]);
     }
 }

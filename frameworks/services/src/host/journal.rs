@@ -1,5 +1,5 @@
-//! Keeps the apps on the disk, for masters that keep no state of frameworks: a journal of changed entries, one line each. A new
-//! start makes it short again.
+//! An on-disk store for use with masters that have no framework store: an append-only journal with one line
+//! per changed entry. It is compacted at startup.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -7,67 +7,70 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use api::store::{Change, Entry, List, Query, Store, StoreError, Version};
 use libprocess::{Future, Promise};
+use mesos_api::store::{Entry, List, Query, Store, StoreError, Transaction, Version};
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
-/// Why the apps cannot be kept.
+/// An error opening the journal.
 #[derive(Debug, thiserror::Error)]
 pub enum JournalError {
-    /// The disk has failed.
+    /// An I/O operation failed.
     #[error("cannot use `{path}`: {source}")]
     Disk {
-        /// The file.
+        /// The file that was being accessed.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Another program uses the directory.
-    #[error("another process keeps its apps in `{0}`; give each its own --work_dir")]
+    /// Another process holds the lock on the directory.
+    #[error("another process stores its apps in `{0}`; give each its own --work_dir")]
     Used(PathBuf),
-    /// A line is damaged that is not the last one.
-    #[error("line {line} of `{path}` is damaged; restore the file from a backup, or remove the line")]
+    /// A line other than the last is corrupt.
+    #[error("line {line} of `{path}` is corrupt; restore the file from a backup, or remove the line")]
     Damaged {
-        /// The file.
+        /// The journal file.
         path: PathBuf,
-        /// Counted from 1.
+        /// The line number, starting at 1.
         line: usize,
     },
 }
 
-/// A line. Without a value the entry is deleted.
+/// One journal record. A record without a value deletes the entry.
 #[derive(Serialize, Deserialize)]
 struct Line {
     key: String,
     value: Option<String>,
-    /// The change goes on in the next line, and does not count without it.
+    /// Set if the change continues on the next line. An incomplete change is discarded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     more: bool,
 }
 
-/// The open journal. A thread writes it.
+/// An open journal. A background thread does the writing.
 pub struct Journal(Sender<Request>);
 
 enum Request {
     List(Query, Promise<Result<List, StoreError>>),
-    Change(Change, Promise<Result<Version, StoreError>>),
+    Transaction(Transaction, Promise<Result<Version, StoreError>>),
 }
 
 struct Writer {
     path: PathBuf,
     file: File,
-    /// The versions count from the start, because only this process writes.
+    /// Versions restart with the process, which is safe because it is the only writer.
     entries: BTreeMap<String, Entry>,
     n_changes: u64,
     _lock: Flock<File>,
 }
 
 impl Journal {
-    /// Opens the journal in this directory. Blocks.
+    /// Opens and compacts the journal in `directory`, creating it if needed. Blocks.
     ///
     /// # Errors
-    /// If it cannot be read or written, or another process uses it.
+    ///
+    /// - `Disk` if the journal cannot be read or written.
+    /// - `Used` if another process has locked the directory.
+    /// - `Damaged` if a line other than the last is corrupt.
     pub fn open(directory: &Path) -> Result<Journal, JournalError> {
         let path = directory.join("services.jsonl");
         let failed = |source| JournalError::Disk { path: path.clone(), source };
@@ -80,7 +83,7 @@ impl Journal {
         let new = directory.join("services.new");
         let mut file = File::create(&new).map_err(failed)?;
         let all = entries.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
-        // Each entry is a change of its own, so a damaged line costs no others.
+        // Write each entry as its own change, so that a corrupt line affects no other entry.
         let all: Vec<u8> = all.flat_map(|entry| lines([entry])).collect();
         file.write_all(&all).and_then(|()| file.sync_all()).map_err(failed)?;
         fs::rename(&new, &path).and_then(|()| File::open(directory)?.sync_all()).map_err(failed)?;
@@ -98,14 +101,14 @@ impl Journal {
 impl Store for Journal {
     fn list(&self, query: Query) -> Future<Result<List, StoreError>> {
         let (promise, listed) = Promise::new();
-        // The thread ends with this value only.
+        // The writer thread exits only when the `Journal` is dropped.
         let _ = self.0.send(Request::List(query, promise));
         listed
     }
 
-    fn change(&self, change: Change) -> Future<Result<Version, StoreError>> {
+    fn change(&self, change: Transaction) -> Future<Result<Version, StoreError>> {
         let (promise, changed) = Promise::new();
-        let _ = self.0.send(Request::Change(change, promise));
+        let _ = self.0.send(Request::Transaction(change, promise));
         changed
     }
 }
@@ -115,7 +118,7 @@ impl Writer {
         while let Ok(request) = requests.recv() {
             match request {
                 Request::List(query, promise) => promise.set(Ok(self.list(&query.prefix))),
-                Request::Change(change, promise) => promise.set(self.change(change)),
+                Request::Transaction(change, promise) => promise.set(self.change(change)),
             }
         }
     }
@@ -126,11 +129,11 @@ impl Writer {
         List { version: Version(self.n_changes), entries, room: None }
     }
 
-    /// Writes the entries. They are on the disk when it returns.
-    fn change(&mut self, change: Change) -> Result<Version, StoreError> {
+    /// Appends a change, which is fsynced before this returns.
+    fn change(&mut self, change: Transaction) -> Result<Version, StoreError> {
         let version = |name: &String| self.entries.get(name).map_or(Version::NONE, |entry| entry.version);
         if let Some((name, _)) = change.expected.iter().find(|(name, expected)| version(name) != **expected) {
-            return Err(StoreError::Conflict(format!("the entry `{name}` has another version")));
+            return Err(StoreError::Conflict(format!("version mismatch for the entry `{name}`")));
         }
         let set = change.set.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
         let all = set.chain(change.delete.iter().map(|name| (name.clone(), None)));
@@ -156,7 +159,7 @@ fn read(path: &Path) -> Result<BTreeMap<String, String>, JournalError> {
     let (mut entries, mut change, mut damaged) = (BTreeMap::new(), Vec::new(), None);
     for (n, line) in BufReader::new(file).split(b'\n').enumerate() {
         let line = line.map_err(failed)?;
-        // Only the last line may be incomplete: the program or the machine has died while it was written.
+        // Only the last line may be torn, by a process or machine crash during the write.
         if let Some(line) = damaged {
             return Err(JournalError::Damaged { path: path.to_owned(), line });
         }
@@ -180,7 +183,7 @@ fn lines(entries: impl IntoIterator<Item = (String, Option<String>)>) -> Vec<u8>
     let mut lines = Vec::new();
     let mut entries = entries.into_iter().peekable();
     while let Some((key, value)) = entries.next() {
-        // Texts can always be written.
+        // Serializing strings cannot fail.
         if serde_json::to_writer(&mut lines, &Line { key, value, more: entries.peek().is_some() }).is_ok() {
             lines.push(b'\n');
         }
@@ -195,7 +198,7 @@ mod tests {
     const SOON: std::time::Duration = std::time::Duration::from_secs(60);
 
     fn change(store: &Journal, name: &str, value: Option<&str>) {
-        let mut change = Change::default();
+        let mut change = Transaction::default();
         match value {
             Some(value) => _ = change.set.insert(name.to_owned(), value.to_owned()),
             None => _ = change.delete.insert(name.to_owned()),
@@ -203,7 +206,7 @@ mod tests {
         store.change(change).wait(SOON).unwrap().unwrap();
     }
 
-    /// Opens it when the thread of the last one has ended.
+    /// Opens the journal, retrying until the previous writer thread has released the lock.
     #[expect(clippy::disallowed_methods, reason = "a test waits with a deadline")]
     fn reopen(directory: &Path) -> Result<Journal, JournalError> {
         let end = std::time::Instant::now() + SOON;
@@ -216,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_is_cut_off_does_not_count() {
+    fn a_truncated_change_is_discarded() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let change = lines(["/a", "/b"].map(|key| (key.to_owned(), Some("1".to_owned()))));
         for length in 0..=change.len() {
@@ -227,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_outlive_the_program_even_if_it_dies_while_it_writes() {
+    fn entries_survive_a_crash_during_a_write() {
         let directory = tempfile::tempdir().unwrap();
         let store = Journal::open(directory.path()).unwrap();
         assert!(matches!(Journal::open(directory.path()), Err(JournalError::Used(_))));

@@ -1,17 +1,18 @@
-//! Which of several schedulers works: a lease in their store.
+//! Leader election among several schedulers, using a lease in their shared store.
 //!
-//! The one that works writes its URL to the entry `holder`, and `alive` every few seconds. When neither has changed for a while,
-//! another one replaces `holder`. All its changes depend on the version of `holder`, so the old one can store nothing any more,
-//! and launches only what it has stored.
+//! The active scheduler writes its URL to the `holder` entry and renews `alive` every few seconds. If neither
+//! changes within the lease timeout, a standby replaces `holder`. Every write is conditional on the version
+//! of `holder`, which fences the previous holder: it can no longer write, and it launches only what it has
+//! stored.
 
 use std::time::Duration;
 
-use api::store::{Change, List, Query, StoreError, Version};
-use libprocess::{Abandoned, Context, Future, Promise};
+use libprocess::{Context, Future, Promise};
+use mesos_api::store::{List, Query, StoreError, Transaction, Version};
 
-use super::{Host, Hosted, Seat, Told};
+use super::{HaMode, Host, Hosted, LeadershipEvent};
 
-/// The entries of the lease of services, or of jobs.
+/// The names of the lease entries. Services and jobs have separate leases.
 fn holder<S: Hosted>() -> String {
     format!("{}.holder", S::ID)
 }
@@ -19,24 +20,24 @@ fn alive<S: Hosted>() -> String {
     format!("{}.holder.alive", S::ID)
 }
 
-/// The time between two signs of life.
-const BEAT: Duration = Duration::from_secs(3);
-/// After this time without one, another scheduler takes over.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How soon the store is asked again when it does not answer.
+/// The interval between lease renewals.
+const RENEW_INTERVAL: Duration = Duration::from_secs(3);
+/// A standby takes over after this long without a renewal.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay before retrying while the store is unavailable.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// What this scheduler knows of the lease.
+/// This scheduler's view of the lease.
 #[derive(Default)]
 pub(super) struct Lease {
-    /// The version of the entry `holder`, while this scheduler holds the lease.
+    /// The version of the `holder` entry, while this scheduler holds the lease.
     held: Option<Version>,
-    /// The URL of another one that holds it.
-    pub(super) elsewhere: Option<String>,
+    /// The URL of the lease holder, if it is another scheduler.
+    pub(super) holder_url: Option<String>,
 }
 
 impl Lease {
-    /// The entry on which all changes depend.
+    /// Returns the entry and version that every write is conditional on.
     pub(super) fn fence<S: Hosted>(&self) -> Option<(String, Version)> {
         self.held.map(|version| (holder::<S>(), version))
     }
@@ -47,30 +48,31 @@ fn entry(name: String, version: Version) -> std::collections::BTreeMap<String, V
 }
 
 impl<S: Hosted> Host<S> {
-    /// Waits until the lease is free, and takes it. `seen`: the version of its entries, which were read just now.
-    pub(super) fn compete(&mut self, seen: Option<Version>, ctx: &mut Context<Self>) {
-        let query = Query { prefix: holder::<S>(), changed: seen.map(|seen| (seen, PATIENCE)) };
+    /// Waits until the lease is free or has expired, then acquires it. `seen` is the version of the lease
+    /// entries that were just read.
+    pub(super) fn campaign(&mut self, seen: Option<Version>, ctx: &mut Context<Self>) {
+        let query = Query { prefix: holder::<S>(), changed: seen.map(|seen| (seen, LEASE_TIMEOUT)) };
         let listed = self.options.store.list(query);
         ctx.then(listed, move |host, listed, ctx| match listed {
-            Ok(Ok(list)) => host.lease_is(&list, seen == Some(list.version), ctx),
-            Ok(Err(StoreError::Refused(why))) => (host.options.told)(Told::Failed(why)),
-            // While the masters elect a leader, the holder cannot write either.
-            Ok(Err(_)) | Err(Abandoned) => {
-                ctx.delay(RETRY, |host, ctx| host.compete(None, ctx));
+            Ok(Ok(list)) => host.on_lease_read(&list, seen == Some(list.version), ctx),
+            Ok(Err(StoreError::Refused(why))) => (host.options.on_event)(LeadershipEvent::Failed(why)),
+            // While the masters elect a leader, the holder cannot renew the lease either.
+            Ok(Err(_)) | Err(_) => {
+                ctx.delay(RETRY, |host, ctx| host.campaign(None, ctx));
             }
         });
     }
 
-    fn lease_is(&mut self, list: &List, is_silent: bool, ctx: &mut Context<Self>) {
+    fn on_lease_read(&mut self, list: &List, is_expired: bool, ctx: &mut Context<Self>) {
         let found = list.entries.get(&holder::<S>()).map(|entry| (entry.version, entry.value.clone()));
         match found {
-            // The same URL: this process has restarted.
-            Some((_, url)) if !is_silent && url != self.options.url => {
-                if self.lease.elsewhere.as_ref() != Some(&url) {
-                    (self.options.told)(Told::StandsBy(url.clone()));
+            // If the URL is our own, this process has restarted and takes the lease back.
+            Some((_, url)) if !is_expired && url != self.options.url => {
+                if self.lease.holder_url.as_ref() != Some(&url) {
+                    (self.options.on_event)(LeadershipEvent::Standby(url.clone()));
                 }
-                self.lease.elsewhere = Some(url);
-                self.compete(Some(list.version), ctx);
+                self.lease.holder_url = Some(url);
+                self.campaign(Some(list.version), ctx);
             }
             found => self.take_lease(found.map_or(Version::NONE, |(version, _)| version), ctx),
         }
@@ -78,65 +80,67 @@ impl<S: Hosted> Host<S> {
 
     fn take_lease(&mut self, from: Version, ctx: &mut Context<Self>) {
         let set = [(holder::<S>(), self.options.url.clone()), (alive::<S>(), String::new())].into();
-        let taken = self.options.store.change(Change {
+        let taken = self.options.store.change(Transaction {
             expected: entry(holder::<S>(), from),
             set,
-            ..Change::default()
+            ..Transaction::default()
         });
         ctx.then(taken, |host, taken, ctx| match taken {
             Ok(Ok(version)) => {
-                host.lease = Lease { held: Some(version), elsewhere: None };
+                host.lease = Lease { held: Some(version), holder_url: None };
                 host.begin(ctx);
-                host.beat_later(version, ctx);
+                host.schedule_renewal(version, ctx);
             }
             _ => {
-                ctx.delay(RETRY, |host, ctx| host.compete(None, ctx));
+                ctx.delay(RETRY, |host, ctx| host.campaign(None, ctx));
             }
         });
     }
 
-    fn beat_later(&mut self, held: Version, ctx: &mut Context<Self>) {
-        ctx.delay(BEAT, move |host, ctx| {
+    fn schedule_renewal(&mut self, held: Version, ctx: &mut Context<Self>) {
+        ctx.delay(RENEW_INTERVAL, move |host, ctx| {
             if host.lease.held == Some(held) {
                 let checked = host.check_lease(ctx);
-                ctx.then(checked, move |host, _, ctx| host.beat_later(held, ctx));
+                ctx.then(checked, move |host, _, ctx| host.schedule_renewal(held, ctx));
             }
         });
     }
 
-    /// Shows that this scheduler is there. False if another one has taken over; then this one stands by.
+    /// Renews the lease. Resolves to false if another scheduler has taken over, in which case this one
+    /// becomes a standby.
     pub(super) fn check_lease(&mut self, ctx: &mut Context<Self>) -> Future<bool> {
         let Some(held) = self.lease.held else {
-            return Future::ready(!matches!(self.options.seat, Seat::OneOfSeveral(..)));
+            return Future::ready(!matches!(self.options.ha_mode, HaMode::Leased(..)));
         };
         let set = [(alive::<S>(), String::new())].into();
-        let written = self.options.store.change(Change {
+        let written = self.options.store.change(Transaction {
             expected: entry(holder::<S>(), held),
             set,
-            ..Change::default()
+            ..Transaction::default()
         });
         let (promise, checked) = Promise::new();
         ctx.then(written, move |host, written, ctx| {
             let is_lost = matches!(written, Ok(Err(StoreError::Conflict(_))));
             if is_lost && host.lease.held == Some(held) {
                 host.lease.held = None;
-                host.end(ctx);
-                host.compete(None, ctx);
+                host.stop_scheduler(ctx);
+                host.campaign(None, ctx);
             }
             promise.set(!is_lost);
         });
         checked
     }
 
-    /// Ends the scheduler, and lets another one take over at once. To be called before the process ends.
+    /// Stops the scheduler and releases the lease, so that a standby can take over immediately. Call this
+    /// before the process exits.
     pub fn leave(&mut self, ctx: &mut Context<Self>) -> Future<()> {
-        self.end(ctx);
+        self.stop_scheduler(ctx);
         let Some(held) = self.lease.held.take() else { return Future::ready(()) };
         let delete = [holder::<S>(), alive::<S>()].into();
-        let left = self.options.store.change(Change {
+        let left = self.options.store.change(Transaction {
             expected: entry(holder::<S>(), held),
             delete,
-            ..Change::default()
+            ..Transaction::default()
         });
         left.outcome().map(|_| ())
     }

@@ -1,162 +1,191 @@
-//! Runs the scheduler of services or jobs while it should run here, and answers its clients.
+//! Runs the service or job scheduler while this node is the active one, and serves its API.
 //!
-//! | part | |
+//! | module | contents |
 //! | --- | --- |
-//! | `lease` | which of several schedulers works |
-//! | `kept` | what a scheduler has in its store: with the masters, or in the `journal` on a disk |
-//! | `commits`, `parts` | how a change or a value of any size is stored as a whole |
-//! | `body`, `query` | the limits of a request, and its parameters |
-//! | `requests`, `proxy`, `answers` | from a client to the scheduler: here, or on another node |
-//! | `access` | who may use an API, if no master decides that |
+//! | `lease` | leader election among schedulers that share a store |
+//! | `persistence` | a scheduler's persistent state: in the masters' key-value store, or in an on-disk `journal` |
+//! | `commits`, `parts` | atomic writes of changes and values of any size |
+//! | `deferred` | effects that wait for pending writes |
+//! | `body`, `query` | request size limits and query parameters |
+//! | `requests`, `proxy`, `responses` | routes requests to the active scheduler, on this node or another |
+//! | `usage` | store usage, to reject changes before the store is full |
 
-mod answers;
 mod body;
 mod commits;
+mod deferred;
 mod journal;
-mod kept;
 mod lease;
 mod parts;
+mod persistence;
 mod proxy;
 mod query;
 mod requests;
+mod responses;
 mod usage;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::api::store::{List, Store, StoreError};
-use ::api::v1::framework_info::{Capability, capability::Type};
-use ::api::v1::{FrameworkId, FrameworkInfo};
-use auth::{Account, Rights};
-use detector::{CONTENDER, LeaderIs, Masters, WatchLeader};
 use libprocess::http::{Request, Response};
-use libprocess::{Abandoned, Context, Future, Pid, Process, Upid};
+use libprocess::{Context, Future, FutureError, Pid, Process, SpawnError, Upid};
+use mesos_api::store::{List, Store, StoreError};
+use mesos_api::v1::framework_info::Capability;
+use mesos_api::v1::framework_info::capability::Type;
+use mesos_api::v1::{FrameworkId, FrameworkInfo};
+use mesos_auth::{Account, Permissions};
+use mesos_detector::{CONTENDER, LeaderIs, Masters, WatchLeader};
+use mesos_driver::{Outcome, Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess};
 
-pub(crate) use self::answers::response;
-pub(crate) use self::body::{BodyError, parse_body};
-pub(crate) use self::commits::Entry;
+pub use self::body::{BodyError, parse_body};
+pub use self::commits::Entry;
+pub use self::deferred::DeferredEffect;
 pub use self::journal::{Journal, JournalError};
-use self::kept::Kept;
-pub(crate) use self::kept::Unstored;
-use self::proxy::Elsewhere;
-pub(crate) use self::query::{Parameter, check_query, has_flag};
+use self::persistence::FencedStore;
+pub use self::persistence::PendingWrites;
+use self::proxy::LeaderAddress;
+pub use self::query::{Parameter, check_query, has_flag};
 pub use self::requests::Port;
 use self::requests::add_routes;
-use crate::driver::{Outcome, Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess};
+pub use self::responses::response;
 
-/// For how long tasks go on without their scheduler: a week.
+/// How long tasks keep running without their scheduler: one week.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// How long a scheduler that has failed waits until it starts again.
+/// The delay before a failed scheduler is restarted.
 const RESTART: Duration = Duration::from_secs(5);
-/// How soon the store is asked again when it does not answer.
+/// The delay before retrying while the store is unavailable.
 const RETRY: Duration = Duration::from_millis(100);
-/// Why a change is refused with 507.
-pub(crate) const FULL: &str = "the store has no room for this; delete something, or raise the masters' --max_store_entries and --max_store_size";
+/// The message of a 507 Insufficient Storage response.
+pub(crate) const FULL: &str =
+    "the store is full; delete something, or raise the masters' --max_store_entries and --max_store_size";
 
-/// A scheduler with an API, which keeps its state in a store.
+/// Why a scheduler's stored state cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum LoadError {
+    #[error("the entry `{key}` is corrupt: {source}")]
+    Corrupt { key: String, source: serde_json::Error },
+    #[error("the entry `{key}` has no definition")]
+    MissingDefinition { key: String },
+    #[error("the entries could not be read")]
+    Abandoned,
+}
+
+/// A scheduler that serves an HTTP API and persists its state in a store.
 pub trait Hosted: Scheduler {
-    /// The id of the process that hosts it. Its API is below this path, and the names of its entries begin with it.
+    /// The ID of the hosting process. It is also the API's path prefix and the prefix of the scheduler's
+    /// entry names.
     const ID: &'static str;
-    /// The name of its framework.
+    /// The framework name.
     const FRAMEWORK: &'static str;
-    /// What its framework can do.
+    /// The framework's capabilities.
     const CAPABILITIES: &'static [Type];
-    /// The paths of its API, with what they are for.
+    /// The API's paths, each with its help text.
     const PATHS: &'static [(&'static str, &'static str)];
-    /// What learns of each scheduler that works.
+    /// An observer that is notified when the scheduler starts and stops.
     type Listener: Send + 'static;
+    /// The effects that are specific to this scheduler; see [`DeferredEffect::Custom`].
+    type Effect: Send + 'static;
 
-    /// What was stored.
+    /// Restores the scheduler from its stored entries.
     ///
     /// # Errors
-    /// Names the entry that is damaged.
-    fn load(entries: BTreeMap<String, String>, unstored: Unstored<Self>) -> Result<Self, String>;
+    ///
+    /// Returns a message that names the corrupt entry.
+    fn load(
+        entries: BTreeMap<String, String>,
+        pending_writes: PendingWrites<Self>,
+    ) -> Result<Self, LoadError>;
 
-    /// Sets the role of work that names none. Only services have one.
+    /// Sets the default role for workloads that specify none. Only services support this.
     fn set_role(&mut self, _role: &str) {}
 
-    /// Whose resources it uses.
+    /// Returns the roles that the framework subscribes to.
     fn roles(&self) -> Vec<String>;
 
-    /// It begins to work, as this framework.
+    /// Called before the scheduler starts, with the `FrameworkInfo` that it will register with.
     fn begin(&mut self, framework: &FrameworkInfo, listener: &Self::Listener);
 
-    /// No scheduler works any more.
-    fn ended(listener: &Self::Listener);
+    /// Called when the scheduler has stopped.
+    fn on_stopped(listener: &Self::Listener);
 
-    /// What is not stored yet.
-    fn unstored(&mut self) -> &mut Unstored<Self>;
+    /// Returns the scheduler's uncommitted writes.
+    fn pending_writes(&mut self) -> &mut PendingWrites<Self>;
 
-    /// Called after each request: stores what has changed, and does what follows from it.
+    /// Called after each request, to persist the changes and run their side effects.
     fn after_change(&mut self, calls: &mut SchedulerCalls<'_, Self>);
 
-    /// Answers a request for one of [`PATHS`](Self::PATHS). The client gets the answer when all that has changed is stored.
+    /// Performs an effect, after the state that caused it was stored.
+    fn apply_effect(&mut self, effect: Self::Effect, calls: &mut SchedulerCalls<'_, Self>);
+
+    /// Handles a request for one of [`PATHS`](Self::PATHS). The response is sent once all changes are
+    /// durable.
     fn answer(
         &mut self,
         calls: &mut SchedulerCalls<'_, Self>,
         path: &str,
         request: Request,
-        rights: Rights,
+        permissions: Permissions,
     ) -> Response;
 }
 
-/// Checks where a request comes from. Returns it with what the client may do, or the answer that refuses it. A redirect
-/// means that the client has passed all checks, and another master leads.
-pub type Admit = Box<dyn Fn(Request) -> Future<Result<(Request, Rights), Response>> + Send>;
+/// Authenticates a request. Resolves to the request and the client's permissions, or to the response that
+/// rejects it. A redirect means that the client passed all checks but another master is the leader.
+pub type Admit = Box<dyn Fn(Request) -> Future<Result<(Request, Permissions), Response>> + Send>;
 
-/// When the scheduler runs, and for which masters.
-pub enum Seat {
-    /// While the master on the same node leads. That master needs no proof of who it is.
-    BesideMaster,
-    /// Always: no other scheduler uses the store.
-    Alone(Masters, Option<Account>),
-    /// While it is the one that works, of all that use the store. The others pass requests on to it.
-    OneOfSeveral(Masters, Option<Account>),
+/// Determines when the scheduler runs, and which masters it connects to.
+pub enum HaMode {
+    /// Runs while the master on the same node is the leader. Does not authenticate with that master.
+    Embedded,
+    /// Always runs. No other scheduler may use the store.
+    Standalone(Masters, Option<Account>),
+    /// Runs while it holds the lease among all schedulers that share the store. Standbys proxy requests to
+    /// the holder.
+    Leased(Masters, Option<Account>),
 }
 
-/// What happened to the scheduler.
+/// A change in the scheduler's status.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Told {
-    /// It works.
-    Works,
-    /// The one at this address works.
-    StandsBy(String),
-    /// It has failed, and starts again in a few seconds.
+pub enum LeadershipEvent {
+    /// The scheduler is active on this node.
+    Active,
+    /// This node is a standby for the scheduler at the given URL.
+    Standby(String),
+    /// The scheduler failed for the given reason, and restarts in a few seconds.
     Failed(String),
 }
 
-/// Options of a [`Host`].
+/// Configuration of a [`Host`].
 pub struct Options {
-    /// See [`Seat`].
-    pub seat: Seat,
-    /// Keeps the state.
+    /// When the scheduler runs. See [`HaMode`].
+    pub ha_mode: HaMode,
+    /// Where the scheduler persists its state.
     pub store: Arc<dyn Store>,
-    /// The URL of the API, which masters show. Empty if there is none.
+    /// The API's URL, advertised as the framework's `webui_url`. Empty if there is none.
     pub url: String,
-    /// See [`Admit`].
+    /// Authenticates requests. See [`Admit`].
     pub admit: Admit,
-    /// Hears what happens.
-    pub told: Box<dyn Fn(Told) + Send>,
+    /// Called on every change in the scheduler's status.
+    pub on_event: Box<dyn Fn(LeadershipEvent) + Send>,
 }
 
-/// The process that runs a scheduler. Its id is [`Hosted::ID`].
+/// The process that supervises a scheduler. Its ID is [`Hosted::ID`].
 pub struct Host<S: Hosted> {
     options: Options,
     listener: S::Listener,
     role: Option<String>,
-    /// The id of the master that leads on this node, and that master.
+    /// The ID and address of the master on this node, while it is the leader.
     master: Option<(String, Masters)>,
-    /// The master that leads on another node.
-    leader: Option<Elsewhere>,
+    /// The leading master, if it is on another node.
+    leader: Option<LeaderAddress>,
     lease: lease::Lease,
-    /// Counts the starts of the scheduler. What an earlier one still tells is ignored.
+    /// A generation counter, used to ignore late results from an earlier start of the scheduler.
     n_starts: u64,
     scheduler: Option<Pid<SchedulerProcess<S>>>,
 }
 
 impl<S: Hosted> Host<S> {
-    /// A process that is to be spawned.
+    /// Creates a host. Spawn it with the ID [`Hosted::ID`].
     pub fn new(options: Options, listener: S::Listener) -> Host<S> {
         Host {
             options,
@@ -170,46 +199,47 @@ impl<S: Hosted> Host<S> {
         }
     }
 
-    /// See [`Hosted::set_role`].
+    /// Sets the default role. See [`Hosted::set_role`].
     #[must_use]
     pub fn with_role(self, role: Option<String>) -> Host<S> {
         Host { role, ..self }
     }
 
-    /// A master has told who leads. The scheduler of a former leader ends, even if that leads again: another one may have worked
-    /// meanwhile.
+    /// Handles a leader change announced by the local master. The scheduler stops even if the same master is
+    /// re-elected, because another scheduler may have been active in between.
     fn leader_is(&mut self, from: &Upid, message: LeaderIs, ctx: &mut Context<Self>) {
         if !from.is_on_same_node(ctx.upid()) {
             return;
         }
         let other = message.leader.as_ref().filter(|leader| !leader.pid.is_on_same_node(ctx.upid()));
-        self.leader = other.map(Elsewhere::beside);
+        self.leader = other.map(LeaderAddress::of_leader);
         let leader = message.leader.filter(|leader| leader.pid.is_on_same_node(ctx.upid()));
         if self.master.as_ref().map(|(id, _)| id) != leader.as_ref().map(|leader| &leader.id) {
-            self.end(ctx);
+            self.stop_scheduler(ctx);
             self.master = leader.map(|leader| (leader.id, Masters::Appointed(leader.pid)));
             self.begin(ctx);
         }
     }
 
-    /// The masters, if the scheduler should run here, and who it is for them.
+    /// Returns the masters and the credential to use with them, if the scheduler should run on this node.
     fn cluster(&self) -> Option<(Masters, Option<Account>)> {
-        match &self.options.seat {
-            Seat::BesideMaster => self.master.clone().map(|(_, master)| (master, None)),
-            Seat::Alone(masters, account) => Some((masters.clone(), account.clone())),
-            Seat::OneOfSeveral(masters, account) => {
+        match &self.options.ha_mode {
+            HaMode::Embedded => self.master.clone().map(|(_, master)| (master, None)),
+            HaMode::Standalone(masters, account) => Some((masters.clone(), account.clone())),
+            HaMode::Leased(masters, account) => {
                 self.lease.fence::<S>().map(|_| (masters.clone(), account.clone()))
             }
         }
     }
 
-    /// Reads what is stored and starts the scheduler, if it should run here.
+    /// Loads the stored state and starts the scheduler, if it should run on this node.
     pub(super) fn begin(&mut self, ctx: &mut Context<Self>) {
         if self.cluster().is_none() {
             return;
         }
         self.n_starts += 1;
-        let kept = Kept { store: self.options.store.clone(), fence: self.lease.fence::<S>(), of: S::ID };
+        let kept =
+            FencedStore { store: self.options.store.clone(), fence: self.lease.fence::<S>(), of: S::ID };
         let (n, listed) = (self.n_starts, kept.list());
         ctx.then(listed, move |host, listed, ctx| {
             if host.n_starts != n {
@@ -218,36 +248,38 @@ impl<S: Hosted> Host<S> {
             match listed {
                 Ok(Ok(list)) => host.load(list, kept, ctx),
                 Ok(Err(StoreError::Unavailable(_))) => {
-                    _ = ctx.delay(RETRY, move |host, ctx| host.begin_again(n, ctx))
+                    _ = ctx.delay(RETRY, move |host, ctx| host.retry_begin(n, ctx))
                 }
                 Ok(Err(error)) => host.failed(error.to_string(), ctx),
-                Err(Abandoned) => host.failed("the store has ended".to_owned(), ctx),
+                Err(_) => host.failed("the store has shut down".to_owned(), ctx),
             }
         });
     }
 
-    /// Decodes the entries on another thread: the master beside this process is at its busiest after a failover.
-    fn load(&mut self, mut list: List, kept: Kept, ctx: &mut Context<Self>) {
+    /// Decodes the entries on a blocking thread, because the co-located master is busiest right after a
+    /// failover.
+    fn load(&mut self, mut list: List, kept: FencedStore, ctx: &mut Context<Self>) {
         let loaded = ctx.blocking(move || {
-            let unstored = Unstored::new(kept.clone(), &mut list);
+            let pending_writes = PendingWrites::new(kept.clone(), &mut list);
             let (id, entries) = kept.read(list)?;
-            Ok((id, S::load(entries, unstored)?))
+            Ok((id, S::load(entries, pending_writes)?))
         });
         let n = self.n_starts;
         ctx.then(loaded, move |host, loaded, ctx| {
             if host.n_starts != n {
                 return;
             }
-            let loaded = loaded.unwrap_or_else(|_| Err("the entries could not be read".to_owned()));
-            match loaded.and_then(|(id, hosted)| host.start(id, hosted, ctx)) {
-                Ok(()) => (host.options.told)(Told::Works),
-                Err(why) => host.failed(why, ctx),
+            let loaded = loaded.unwrap_or(Err(LoadError::Abandoned));
+            match loaded.map(|(id, hosted)| host.start(id, hosted, ctx)) {
+                Ok(Ok(())) => (host.options.on_event)(LeadershipEvent::Active),
+                Ok(Err(error)) => host.failed(error.to_string(), ctx),
+                Err(error) => host.failed(error.to_string(), ctx),
             }
         });
     }
 
-    /// The same after a wait, if nothing has changed since then.
-    fn begin_again(&mut self, n: u64, ctx: &mut Context<Self>) {
+    /// Retries `begin`, unless the generation has changed since `n`.
+    fn retry_begin(&mut self, n: u64, ctx: &mut Context<Self>) {
         if self.n_starts == n {
             self.begin(ctx);
         }
@@ -258,35 +290,40 @@ impl<S: Hosted> Host<S> {
         id: Option<FrameworkId>,
         mut hosted: S,
         ctx: &mut Context<Self>,
-    ) -> Result<(), String> {
+    ) -> Result<(), SpawnError> {
         let Some((masters, account)) = self.cluster() else { return Ok(()) };
-        let is_beside = matches!(self.options.seat, Seat::BesideMaster);
+        let is_embedded = matches!(self.options.ha_mode, HaMode::Embedded);
         if let Some(role) = &self.role {
             hosted.set_role(role);
         }
-        // The master takes the name of the account for a missing principal, and then refuses updates without it.
-        let principal =
-            if is_beside { Some(S::ID.to_owned()) } else { account.as_ref().map(|it| it.principal.clone()) };
+        // The master defaults a missing principal to the authenticated one, and then rejects framework
+        // updates that omit it.
+        let principal = if is_embedded {
+            Some(S::ID.to_owned())
+        } else {
+            account.as_ref().map(|it| it.principal.clone())
+        };
         let framework = self.framework(id, hosted.roles(), principal);
         hosted.begin(&framework, &self.listener);
         let options = SchedulerOptions {
             implicit_acknowledgements: false,
             account,
-            // A cluster without services has no framework that nobody asked for.
-            registers_later: is_beside,
+            // Register lazily, so that a cluster without services shows no unsolicited framework.
+            manual_registration: is_embedded,
             ..SchedulerOptions::default()
         };
         let (process, ended) = SchedulerProcess::new(hosted, framework, masters, options);
-        // A new id each time: otherwise the master takes a scheduler that restarted on the same node for the old one.
+        // Use a new ID each time, or the master would mistake a scheduler restarted on the same node for the
+        // old one.
         let name = format!("scheduler-{}", ctx.uuid());
-        // A large request or deployment must not delay the master in the same program.
-        let scheduler = ctx.spawn_dedicated(S::ID, name, process).map_err(|error| error.to_string())?;
+        // Use a dedicated thread: a large request or deployment must not stall a master in the same process.
+        let scheduler = ctx.spawn_dedicated(S::ID, name, process)?;
         scheduler.call(|process, ctx| process.with(ctx, |hosted: &mut S, calls| hosted.after_change(calls)));
         self.scheduler = Some(scheduler);
         let n = self.n_starts;
         ctx.then(ended, move |host, ended, ctx| {
             if host.n_starts == n {
-                host.failed(why(ended), ctx);
+                host.failed(exit_reason(ended), ctx);
             }
         });
         Ok(())
@@ -300,7 +337,7 @@ impl<S: Hosted> Host<S> {
     ) -> FrameworkInfo {
         let capability = |it: Type| Capability { r#type: Some(it as i32) };
         FrameworkInfo {
-            user: crate::user(),
+            user: mesos_driver::user(),
             name: S::FRAMEWORK.to_owned(),
             id,
             roles,
@@ -313,46 +350,46 @@ impl<S: Hosted> Host<S> {
         }
     }
 
-    /// Ends the scheduler. Its tasks go on.
-    pub(super) fn end(&mut self, ctx: &mut Context<Self>) {
+    /// Stops the scheduler. Its tasks keep running.
+    pub(super) fn stop_scheduler(&mut self, ctx: &mut Context<Self>) {
         self.n_starts += 1;
-        S::ended(&self.listener);
+        S::on_stopped(&self.listener);
         if let Some(scheduler) = self.scheduler.take() {
             ctx.terminate(&scheduler);
         }
     }
 
     fn failed(&mut self, why: String, ctx: &mut Context<Self>) {
-        self.end(ctx);
+        self.stop_scheduler(ctx);
         let n = self.n_starts;
-        // If another one has taken over, that is why.
+        // The failure is expected if another scheduler has taken over the lease.
         let checked = self.check_lease(ctx);
         ctx.then(checked, move |host, holds, ctx| {
             if host.n_starts != n || !holds.unwrap_or(true) {
                 return;
             }
-            tracing::error!(why, "the scheduler of {} has ended", S::ID);
-            (host.options.told)(Told::Failed(why));
-            ctx.delay(RESTART, move |host, ctx| host.begin_again(n, ctx));
+            tracing::error!(why, "the {} scheduler has stopped", S::ID);
+            (host.options.on_event)(LeadershipEvent::Failed(why));
+            ctx.delay(RESTART, move |host, ctx| host.retry_begin(n, ctx));
         });
     }
 }
 
-fn why(ended: Result<Outcome, Abandoned>) -> String {
+fn exit_reason(ended: Result<Outcome, FutureError>) -> String {
     match ended {
         Ok(Outcome::Aborted(Some(why))) => why,
         Ok(_) => "it was stopped".to_owned(),
-        Err(_) => "its process has ended".to_owned(),
+        Err(_) => "its process exited".to_owned(),
     }
 }
 
 impl<S: Hosted> Process for Host<S> {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         add_routes::<S, _>(ctx, "", Self::answer);
-        match &self.options.seat {
-            Seat::Alone(..) => self.begin(ctx),
-            Seat::OneOfSeveral(..) => self.compete(None, ctx),
-            Seat::BesideMaster => {
+        match &self.options.ha_mode {
+            HaMode::Standalone(..) => self.begin(ctx),
+            HaMode::Leased(..) => self.campaign(None, ctx),
+            HaMode::Embedded => {
                 ctx.install(Self::leader_is);
                 let contender = Upid::new(CONTENDER, ctx.address());
                 ctx.send(contender, WatchLeader {});
@@ -361,6 +398,6 @@ impl<S: Hosted> Process for Host<S> {
     }
 
     fn finalize(&mut self, ctx: &mut Context<Self>) {
-        self.end(ctx);
+        self.stop_scheduler(ctx);
     }
 }

@@ -1,19 +1,20 @@
-//! Divides values that are too long for one change of the store, such as a deployment of thousands of apps.
+//! Splits values that exceed the store's write limit, such as a deployment of thousands of apps.
 //!
-//! The first part has the key of the value. Part `n` after it has the key `+n+key`.
+//! The first part is stored under the value's own key, and part `n` under `+n+key`.
 
 use std::collections::BTreeMap;
 
 use super::Entry;
 
-/// JSON within JSON can be twice as long, and a change has at most [`api::store::CHANGE_MAX`] bytes.
+/// Escaping JSON inside JSON can double its size, and a write is limited to [`api::store::CHANGE_MAX`] bytes.
 const PART_BYTES: usize = 1 << 20;
 
 fn part_key(key: &str, n: usize) -> String {
     if n == 0 { key.to_owned() } else { format!("+{n}+{key}") }
 }
 
-/// The entries that write or delete a value, and delete the further parts of its predecessor. `exists` tells what is stored.
+/// Returns the entries that write or delete a value, plus deletions for the leftover parts of its previous
+/// value. `exists` reports whether a key is stored.
 pub(super) fn split((key, value): Entry, exists: impl Fn(&str) -> bool) -> Vec<Entry> {
     let mut entries = Vec::new();
     match value {
@@ -33,7 +34,7 @@ pub(super) fn split((key, value): Entry, exists: impl Fn(&str) -> bool) -> Vec<E
     entries
 }
 
-/// Puts the values together again.
+/// Reassembles split values.
 pub(super) fn join(entries: BTreeMap<String, String>) -> BTreeMap<String, String> {
     let (mut parts, mut values): (BTreeMap<_, _>, BTreeMap<_, _>) =
         entries.into_iter().partition(|(key, _)| key.starts_with('+'));

@@ -1,59 +1,61 @@
-//! Passes requests on to the scheduler that works, as Marathon does. Many of its clients follow no redirect.
+//! Proxies requests to the active scheduler, as Marathon does. Many Marathon clients do not follow redirects.
 
-use detector::Leader;
 use libprocess::http::{HeaderValue, Method, Outgoing, Request, Response, StatusCode, header};
 use libprocess::{Address, Context, Future, Process};
+use mesos_detector::Leader;
+use mesos_driver::store::percent_encode;
 
-use super::answers::unavailable;
-use crate::store::encoded;
+use super::responses::unavailable;
 
-/// The value of the header `Via` in a request that was passed on.
+/// The `Via` header value that marks a proxied request.
 const VIA: &str = "1.1 mesos-standby";
 
-/// The node of the scheduler that works.
+/// The address of the node that runs the active scheduler.
 #[derive(Clone)]
-pub(super) struct Elsewhere {
+pub(super) struct LeaderAddress {
     address: Address,
-    /// For redirects.
+    /// The base URL for redirects.
     url: String,
 }
 
-impl Elsewhere {
-    pub(super) fn at(url: &str) -> Option<Elsewhere> {
-        Some(Elsewhere { address: url.split_once("://")?.1.parse().ok()?, url: url.to_owned() })
+impl LeaderAddress {
+    pub(super) fn at(url: &str) -> Option<LeaderAddress> {
+        Some(LeaderAddress { address: url.split_once("://")?.1.parse().ok()?, url: url.to_owned() })
     }
 
-    /// The URL has no scheme, so that a client keeps its own.
-    pub(super) fn beside(leader: &Leader) -> Elsewhere {
+    /// Returns the leading master's address. The URL is scheme-relative, so that a client keeps its own
+    /// scheme.
+    pub(super) fn of_leader(leader: &Leader) -> LeaderAddress {
         let (address, name) = (leader.pid.address(), &leader.hostname);
         let is_name = !name.is_empty() && !name.contains(':');
         let url = if is_name { format!("//{name}:{}", address.port()) } else { format!("//{address}") };
-        Elsewhere { address, url }
+        LeaderAddress { address, url }
     }
 }
 
-/// A request for another node. It may be sent only after this node has admitted the client, whose address and origin the other one
-/// does not see.
+/// A request to forward to another node. Send it only after this node has admitted the client, because the
+/// other node sees neither the client's address nor its origin.
 pub(super) struct Proxied {
-    to: Elsewhere,
+    to: LeaderAddress,
     outgoing: Outgoing,
-    was_passed_on: bool,
+    was_proxied: bool,
     has_account: bool,
-    /// It asks for a stream. Or the client is known by a certificate or a cookie, which only the client can show.
+    /// Set if the request is for a stream, or if the client authenticated with a certificate or cookie, which
+    /// only the client can present.
     needs_redirect: bool,
 }
 
 impl Proxied {
-    /// `route` is the path of the route on the other node.
-    pub(super) fn new(to: Elsewhere, route: &str, request: &Request) -> Proxied {
-        let rest = request.rest.iter().map(|part| encoded(part).replace('/', "%2F"));
+    /// `route` is the route's path on the other node.
+    pub(super) fn new(to: LeaderAddress, route: &str, request: &Request) -> Proxied {
+        let rest = request.rest.iter().map(|part| percent_encode(part).replace('/', "%2F"));
         let path = rest.fold(route.to_owned(), |path, part| path + "/" + &part);
         let query = if request.query_string.is_empty() { "" } else { "?" };
         let path = format!("{path}{query}{}", request.query_string);
         let mut outgoing =
             Outgoing { method: request.method.clone(), body: request.body.clone(), ..Outgoing::get(path) };
         outgoing.headers.insert(header::VIA, HeaderValue::from_static(VIA));
-        // Without this header the certificate of this node would count for the client.
+        // Without this header, the client would be authenticated by this node's certificate.
         outgoing.headers.insert(header::AUTHORIZATION, HeaderValue::from_static("None"));
         for name in [header::ACCEPT, header::CONTENT_TYPE, header::AUTHORIZATION] {
             if let Some(value) = request.headers.get(&name) {
@@ -64,22 +66,16 @@ impl Proxied {
             || request.header("Accept").is_some_and(|it| it.contains("text/event-stream"));
         let has_account = request.principal.is_some();
         let needs_redirect = is_stream || has_account && request.header("Authorization").is_none();
-        Proxied {
-            to,
-            outgoing,
-            was_passed_on: request.header("Via") == Some(VIA),
-            has_account,
-            needs_redirect,
-        }
+        Proxied { to, outgoing, was_proxied: request.header("Via") == Some(VIA), has_account, needs_redirect }
     }
 
     pub(super) fn send<P: Process>(self, ctx: &mut Context<P>) -> Future<Response> {
-        let Proxied { to, outgoing, was_passed_on, has_account, needs_redirect } = self;
+        let Proxied { to, outgoing, was_proxied, has_account, needs_redirect } = self;
         let changing = || unavailable("another scheduler is taking over; try again");
-        if was_passed_on {
+        if was_proxied {
             return Future::ready(changing());
         }
-        // After a 302 many clients send `GET`, whatever it was before.
+        // Many clients change the method to `GET` after a 302.
         let status =
             if outgoing.method == Method::GET { StatusCode::FOUND } else { StatusCode::TEMPORARY_REDIRECT };
         let redirect = Response::new(status).header("Location", &format!("{}{}", to.url, outgoing.path));
@@ -87,7 +83,7 @@ impl Proxied {
             return Future::ready(redirect);
         }
         ctx.forward(to.address, outgoing).map(move |answer| match answer.status {
-            // The other node may accept changes from the client's machine, but not from this one.
+            // The other node may accept writes from the client's host but not from this one.
             StatusCode::FORBIDDEN if !has_account => redirect,
             StatusCode::TEMPORARY_REDIRECT => changing(),
             _ => answer,
@@ -95,7 +91,8 @@ impl Proxied {
     }
 }
 
-/// Answers name the leader by the header `Host`. In a request that was passed on, it becomes the address in `url`.
+/// Rewrites the `Host` header of a proxied request to the address in `url`, because responses report the
+/// leader from that header.
 pub(super) fn receive(request: &mut Request, url: &str) {
     if request.header("Via") == Some(VIA)
         && let Some(Ok(host)) = url.split_once("://").map(|(_, host)| HeaderValue::from_str(host))

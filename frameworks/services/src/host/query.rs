@@ -1,28 +1,30 @@
-//! Checks the query of a request, so that no parameter is ignored: `DELETE …?dryRun=true` must not delete.
+//! Validates query parameters so that none is silently ignored: `DELETE …?dryRun=true` must not delete.
 
 use libprocess::http::Request;
 use libprocess::quoted;
 
-/// The longest query. Filters are applied to every app or job.
+/// The maximum query length in bytes. Filters are evaluated for every app or job.
 const BYTES_MAX: usize = 4096;
 
-/// A parameter that a path understands, by its name.
+/// A query parameter that a path supports, with its name.
 #[derive(Clone, Copy)]
-pub(crate) enum Parameter {
-    /// `true` or `false`. Without a value it is true.
+pub enum Parameter {
+    /// `true` or `false`. A flag without a value is true.
     Flag(&'static str),
+    /// Any string.
     Text(&'static str),
+    /// A whole number.
     Number(&'static str),
-    /// One of these words, after any prefix such as `apps.`. It may be repeated.
+    /// One of the given words, with an optional prefix such as `apps.`. May be repeated.
     Word(&'static str, &'static [&'static str]),
 }
 
-/// Why a query is refused.
+/// The reason a query was rejected.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum QueryError {
+pub enum QueryError {
     #[error("the query is longer than {BYTES_MAX} bytes")]
     TooLong,
-    #[error("the parameter `{}` is not supported here; supported: {}", quoted(.name), list(.known))]
+    #[error("the parameter `{}` is not supported; supported: {}", quoted(.name), list(.known))]
     Unknown { name: String, known: Vec<&'static str> },
     #[error("the parameter `{name}` must be {expected}")]
     Value { name: &'static str, expected: String },
@@ -43,13 +45,13 @@ impl Parameter {
 }
 
 /// Whether a [`Parameter::Flag`] is set.
-pub(crate) fn has_flag(request: &Request, name: &str) -> bool {
+pub fn has_flag(request: &Request, name: &str) -> bool {
     request.query.get(name).is_some_and(|value| value.is_empty() || value.eq_ignore_ascii_case("true"))
 }
 
-/// Refuses parameters that are not `known`, and values that make no sense. Any parameter may be `false`, because clients send
-/// their defaults to every path. Browser libraries add `_` to defeat caches.
-pub(crate) fn check_query(request: &Request, known: &[Parameter]) -> Result<(), QueryError> {
+/// Rejects unknown parameters and invalid values. Any parameter may be `false`, because clients send their
+/// defaults to every path. `_` is ignored, because browser libraries add it for cache busting.
+pub fn check_query(request: &Request, known: &[Parameter]) -> Result<(), QueryError> {
     if request.query_string.len() > BYTES_MAX {
         return Err(QueryError::TooLong);
     }

@@ -1,49 +1,57 @@
-//! The routes of a hosted scheduler, and the way of a request to it.
+//! Registers a hosted scheduler's routes and dispatches requests to it.
 
 use std::time::Duration;
 
-use auth::Rights;
 use libprocess::http::{Method, Realm, Request, Response, RouteOptions, StatusCode};
 use libprocess::{Context, Future, Pid, Process, Promise, Time};
+use mesos_auth::Permissions;
+use mesos_driver::{SchedulerCalls, SchedulerProcess};
 
-use super::answers::{message, unavailable};
-use super::proxy::{self, Elsewhere, Proxied};
-use super::{Host, Hosted};
-use crate::driver::{SchedulerCalls, SchedulerProcess};
+use super::proxy::{self, LeaderAddress, Proxied};
+use super::responses::{message, unavailable};
+use super::{DeferredEffect, Host, Hosted};
 
-/// How long a request waits for a scheduler that reads its store. Most clients do not try again.
+/// How long a request waits for a scheduler that is still loading its state. Most clients do not retry.
 const START_WAIT: Duration = Duration::from_secs(2);
 const STARTING: &str = "the scheduler is starting; try again";
-const LOST: &str = "the scheduler has ended; look whether the change has taken effect";
+const LOST: &str = "the scheduler has stopped; check whether the change was applied";
 
 impl<S: Hosted> Host<S> {
-    /// Answers a request to its own node. The port of a master redirects to the leader, as for all its paths.
+    /// Handles a request to the host's own node. On a master's port, a standby redirects to the leader, as
+    /// for all master paths.
     pub(super) fn answer(
         &mut self,
         path: &'static str,
         request: Request,
         ctx: &mut Context<Self>,
     ) -> Future<Response> {
-        self.answer_or_pass_on(path, request, None, ctx)
+        self.handle_or_proxy(path, request, None, ctx)
     }
 
-    /// Passes the request on if there is a `leader` on another node, or if another scheduler holds the lease.
-    fn answer_or_pass_on(
+    /// Proxies the request if `leader` is set or another scheduler holds the lease. Otherwise handles it
+    /// locally.
+    fn handle_or_proxy(
         &mut self,
         path: &'static str,
         request: Request,
-        leader: Option<Elsewhere>,
+        leader: Option<LeaderAddress>,
         ctx: &mut Context<Self>,
     ) -> Future<Response> {
-        let elsewhere = leader.or_else(|| Elsewhere::at(self.lease.elsewhere.as_deref()?));
+        let elsewhere = leader.or_else(|| LeaderAddress::at(self.lease.holder_url.as_deref()?));
         let proxied = elsewhere.map(|to| Proxied::new(to, &format!("/{}{path}", S::ID), &request));
         let (promise, answer) = Promise::new();
         ctx.then((self.options.admit)(request), move |host, admitted, ctx| {
             match (admitted, &host.scheduler, proxied) {
                 (Ok(Ok(_)), None, Some(proxied)) => promise.follow(proxied.send(ctx)),
-                (Ok(Ok((mut request, rights))), ..) => {
+                (Ok(Ok((mut request, permissions))), ..) => {
                     proxy::receive(&mut request, &host.options.url);
-                    host.answer_when_started(path, (request, rights), ctx.now() + START_WAIT, promise, ctx);
+                    host.handle_when_started(
+                        path,
+                        (request, permissions),
+                        ctx.now() + START_WAIT,
+                        promise,
+                        ctx,
+                    );
                 }
                 (Ok(Err(answer)), _, Some(proxied)) if answer.status.is_redirection() => {
                     promise.follow(proxied.send(ctx))
@@ -55,22 +63,22 @@ impl<S: Hosted> Host<S> {
         answer
     }
 
-    fn answer_when_started(
+    fn handle_when_started(
         &mut self,
         path: &'static str,
-        (request, rights): (Request, Rights),
+        (request, permissions): (Request, Permissions),
         until: Time,
         promise: Promise<Response>,
         ctx: &mut Context<Self>,
     ) {
         match &self.scheduler {
             Some(scheduler) => {
-                let answer = ask(scheduler, path, request, rights).outcome();
+                let answer = dispatch_request(scheduler, path, request, permissions).outcome();
                 promise.follow(answer.map(|answer| answer.unwrap_or_else(|_| unavailable(LOST))));
             }
             None if self.cluster().is_some() && ctx.now() < until => {
                 ctx.delay(START_WAIT / 100, move |host, ctx| {
-                    host.answer_when_started(path, (request, rights), until, promise, ctx)
+                    host.handle_when_started(path, (request, permissions), until, promise, ctx)
                 });
             }
             None => promise.set(unavailable(STARTING)),
@@ -78,30 +86,30 @@ impl<S: Hosted> Host<S> {
     }
 }
 
-/// Has a scheduler answer when all that it has changed is stored.
-fn ask<S: Hosted>(
+/// Dispatches a request to the scheduler. The response resolves once all its changes are durable.
+fn dispatch_request<S: Hosted>(
     scheduler: &Pid<SchedulerProcess<S>>,
     path: &'static str,
     request: Request,
-    rights: Rights,
+    permissions: Permissions,
 ) -> Future<Response> {
     let (promise, answer) = Promise::new();
     let call = move |hosted: &mut S, calls: &mut SchedulerCalls<'_, S>| {
-        if !hosted.unstored().has_room_for(Default::default())
+        if !hosted.pending_writes().has_room_for(Default::default())
             && matches!(request.method, Method::POST | Method::PUT | Method::PATCH)
         {
             return promise.set(message(StatusCode::INSUFFICIENT_STORAGE, super::FULL));
         }
-        let answered = hosted.answer(calls, path, request, rights);
-        hosted.unstored().then(move |_, _| promise.set(answered));
+        let answered = hosted.answer(calls, path, request, permissions);
+        hosted.pending_writes().defer(DeferredEffect::Respond(promise, Box::new(answered)));
         hosted.after_change(calls);
     };
     scheduler.call(move |process, ctx| process.with(ctx, call));
     answer
 }
 
-/// Serves the same API on another node, for example at the port of Marathon. With the id of the [`Host`] all of it, with another one
-/// only the path of that name.
+/// Serves a [`Host`]'s API on another node, for example on Marathon's port. Spawned with the host's ID, it
+/// serves every path; with any other ID, only the path of that name.
 pub struct Port<S: Hosted>(pub Pid<Host<S>>);
 
 impl<S: Hosted> Process for Port<S> {
@@ -110,16 +118,17 @@ impl<S: Hosted> Process for Port<S> {
         let below = if own == S::ID { "" } else { &own };
         add_routes::<S, _>(ctx, below, |port: &mut Port<S>, path, request, _| {
             port.0
-                .dispatch(move |host, ctx| host.answer_or_pass_on(path, request, host.leader.clone(), ctx))
+                .dispatch(move |host, ctx| host.handle_or_proxy(path, request, host.leader.clone(), ctx))
                 .flatten()
         });
     }
 }
 
-type Answer<P> = fn(&mut P, &'static str, Request, &mut Context<P>) -> Future<Response>;
+type Handler<P> = fn(&mut P, &'static str, Request, &mut Context<P>) -> Future<Response>;
 
-/// `below`: the first part of the paths that are wanted, if the id of the process is that part.
-pub(super) fn add_routes<S: Hosted, P: Process>(ctx: &mut Context<P>, below: &str, answer: Answer<P>) {
+/// Registers the scheduler's routes. If `below` is not empty, registers only the path of that name, as the
+/// root route of a process with that ID.
+pub(super) fn add_routes<S: Hosted, P: Process>(ctx: &mut Context<P>, below: &str, answer: Handler<P>) {
     for &(path, help) in S::PATHS {
         let route = if below.is_empty() {
             path
@@ -132,7 +141,7 @@ pub(super) fn add_routes<S: Hosted, P: Process>(ctx: &mut Context<P>, below: &st
         ctx.route_with(route, options, move |process, request, ctx| answer(process, path, request, ctx));
     }
     if below.is_empty() {
-        let ping = RouteOptions::help("Answers `pong`.").only(Method::GET);
+        let ping = RouteOptions::help("Returns `pong`.").only(Method::GET);
         ctx.route_shared("/ping", ping, |_| Response::text(StatusCode::OK, "pong").into());
     }
 }

@@ -1,11 +1,11 @@
-//! Answers in the form of Marathon's.
+//! HTTP responses in Marathon's format.
 
 use libprocess::http::{Response, StatusCode};
 use serde::Serialize;
 use serde_json::json;
 
-/// An answer in JSON.
-pub(crate) fn response(status: StatusCode, body: &impl Serialize) -> Response {
+/// Builds a JSON response.
+pub fn response(status: StatusCode, body: &impl Serialize) -> Response {
     let body = serde_json::to_vec(body).unwrap_or_default();
     Response::new(status).header("Content-Type", "application/json").body(body)
 }
@@ -14,7 +14,7 @@ pub(super) fn message(status: StatusCode, text: &str) -> Response {
     response(status, &json!({"message": text}))
 }
 
-/// The answer while no scheduler works.
+/// Builds the 503 response that is sent while no scheduler is active.
 pub(super) fn unavailable(text: &str) -> Response {
     message(StatusCode::SERVICE_UNAVAILABLE, text).header("Retry-After", "1")
 }

@@ -1,14 +1,14 @@
-//! How much of its store a scheduler uses, so that it can refuse changes before the store does.
+//! Tracks a scheduler's store usage, so that it can reject changes before the store is full.
 
 use std::collections::HashMap;
 
-use api::store::{List, Size};
+use mesos_api::store::{List, Size};
 
 #[derive(Default)]
 pub(super) struct Usage {
-    /// What the scheduler had at its start, and the room that was left then.
+    /// The scheduler's usage at startup plus the space that was free then.
     limits: Option<Size>,
-    /// The bytes of each entry, with its name.
+    /// The size of each entry in bytes, including its name.
     sizes: HashMap<String, u64>,
     n_bytes: u64,
 }
@@ -17,7 +17,7 @@ impl Usage {
     pub(super) fn of(list: &List) -> Usage {
         let mut usage = Usage::default();
         for (name, entry) in &list.entries {
-            usage.note(name.clone(), Some(&entry.value));
+            usage.record(name.clone(), Some(&entry.value));
         }
         let (entries, bytes) = (usage.sizes.len() as u64, usage.n_bytes);
         usage.limits =
@@ -29,8 +29,8 @@ impl Usage {
         self.sizes.contains_key(name)
     }
 
-    /// An entry is written, or deleted.
-    pub(super) fn note(&mut self, name: String, value: Option<&str>) {
+    /// Records that an entry was written or deleted.
+    pub(super) fn record(&mut self, name: String, value: Option<&str>) {
         self.n_bytes -= self.sizes.remove(&name).unwrap_or(0);
         if let Some(value) = value {
             let size = (name.len() + value.len()) as u64;
@@ -39,7 +39,7 @@ impl Usage {
         }
     }
 
-    /// Whether less than `percent` of the limits would be used with so much more.
+    /// Returns whether usage would stay below `percent` of the limits after adding `more`.
     pub(super) fn stays_below(&self, percent: u64, more: Size) -> bool {
         let is_below = |used: u64, limit: u64| used * 100 < limit.saturating_mul(percent);
         self.limits.is_none_or(|it| {

@@ -1,12 +1,12 @@
-//! The paths of Chronos, below `/v1/scheduler`.
+//! The Chronos API, under `/v1/scheduler`.
 
 use libprocess::http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 
-use super::{Answered, Call, Failure, chronos_job, ok};
-use crate::jobs::core::{Kept, Overrides, Stage};
+use super::{ApiError, ApiResult, Call, chronos_job, ok};
+use crate::jobs::core::{JobRecord, Overrides, Stage};
 
-/// What `/stats` knows: the part of the runs that took less.
+/// The percentiles that `/stats` supports.
 const PERCENTILES: [(&str, f64); 5] = [
     ("99thPercentile", 0.99),
     ("98thPercentile", 0.98),
@@ -15,26 +15,26 @@ const PERCENTILES: [(&str, f64); 5] = [
     ("median", 0.5),
 ];
 
-/// Chronos answers changes without a body.
-fn done() -> Answered {
+/// Chronos responds to changes with an empty body.
+fn done() -> ApiResult {
     Ok(Response::new(StatusCode::NO_CONTENT))
 }
 
 impl Call<'_> {
-    pub(super) fn chronos(&mut self, path: &[&str]) -> Answered {
+    pub(super) fn chronos(&mut self, path: &[&str]) -> ApiResult {
         match (path, &self.request.method) {
             (["jobs"], &Method::GET) => {
                 ok(&self.scheduler.jobs.iter().map(chronos_job::write).collect::<Vec<_>>())
             }
             (["jobs", "search"], &Method::GET) => self.search(),
-            // PUT is that of its first versions.
+            // Early Chronos versions used PUT.
             (["iso8601" | "dependency"], &Method::POST | &Method::PUT) => self.define(),
             (["job", "success", name], &Method::PUT) => {
                 self.check_user_of(name)?;
-                self.scheduler.jobs.note_success(name, self.now)?;
+                self.scheduler.jobs.record_success(name, self.now)?;
                 ok(&true)
             }
-            (["job", "stat", name], &Method::GET) => ok(&stat(self.kept(name)?)),
+            (["job", "stat", name], &Method::GET) => ok(&stat(self.record(name)?)),
             (["job", name], &Method::PUT) => {
                 let arguments = self.request.query.get("arguments").map(|it| it.split_whitespace());
                 let arguments = arguments.into_iter().flatten().map(str::to_owned).collect();
@@ -49,7 +49,7 @@ impl Call<'_> {
                 done()
             }
             (["task", "kill", name], &Method::DELETE) => {
-                self.kept(name)?;
+                self.record(name)?;
                 self.check_user_of(name)?;
                 let runs: Vec<String> = self.scheduler.jobs.runs_of(name).map(|run| run.id.clone()).collect();
                 runs.iter().for_each(|run| self.scheduler.jobs.stop(run, self.now));
@@ -61,32 +61,33 @@ impl Call<'_> {
             (["leader"], &Method::GET) => {
                 ok(&json!({"leader": self.request.header("Host").unwrap_or_default()}))
             }
-            _ => self.other_method(),
+            _ => self.method_not_allowed(),
         }
     }
 
-    fn define(&mut self) -> Answered {
+    fn define(&mut self) -> ApiResult {
         let Value::Object(definition) = self.body()? else {
-            return Err(Failure::new(400, "expected an object"));
+            return Err(ApiError::new(400, "expected an object"));
         };
         let text = |name: &str| definition.get(name).and_then(Value::as_str).filter(|it| !it.is_empty());
         self.check_user_of(text("name").unwrap_or_default())?;
         self.check_user_named(text("runAsUser"))?;
-        let job = chronos_job::read(definition, self.now).map_err(|why| Failure::new(400, why))?;
-        // Chronos has only one status for a wrong definition.
+        let job =
+            chronos_job::read(definition, self.now).map_err(|why| ApiError::new(400, why.to_string()))?;
+        // Chronos uses 400 for every invalid definition.
         self.put(job).map_err(|failure| match failure.status {
             403 => failure,
-            _ => Failure { status: 400, ..failure },
+            _ => ApiError { status: 400, ..failure },
         })?;
         done()
     }
 
-    fn search(&self) -> Answered {
+    fn search(&self) -> ApiResult {
         let wanted = |name: &str| self.request.query.get(name).map(|text| text.to_lowercase());
         let (name, command, any) = (wanted("name"), wanted("command"), wanted("any"));
         let has = |text: &str, part: &Option<String>| part.as_ref().is_none_or(|part| text.contains(part));
-        let matches = |kept: &&Kept| {
-            let (id, cmd) = (kept.job.id.to_lowercase(), chronos_job::command(&kept.job).to_lowercase());
+        let matches = |record: &&JobRecord| {
+            let (id, cmd) = (record.job.id.to_lowercase(), chronos_job::command(&record.job).to_lowercase());
             has(&id, &name) && has(&cmd, &command) && (has(&id, &any) || has(&cmd, &any))
         };
         let number = |name: &str| self.request.query.get(name).and_then(|it| it.parse().ok());
@@ -96,10 +97,10 @@ impl Call<'_> {
 
     fn graph_dot(&self) -> String {
         let mut text = "digraph G {\n".to_owned();
-        for kept in self.scheduler.jobs.iter() {
-            text += &format!("  \"{}\"\n", kept.job.id);
+        for record in self.scheduler.jobs.iter() {
+            text += &format!("  \"{}\"\n", record.job.id);
             text.extend(
-                kept.job.parents.iter().map(|parent| format!("  \"{parent}\" -> \"{}\"\n", kept.job.id)),
+                record.job.parents.iter().map(|parent| format!("  \"{parent}\" -> \"{}\"\n", record.job.id)),
             );
         }
         text + "}\n"
@@ -107,44 +108,44 @@ impl Call<'_> {
 
     fn graph_csv(&self) -> String {
         let mut text = String::new();
-        for kept in self.scheduler.jobs.iter() {
-            let (good, bad) = (kept.history.successes.last_at, kept.history.failures.last_at);
+        for record in self.scheduler.jobs.iter() {
+            let (good, bad) = (record.history.successes.last_at, record.history.failures.last_at);
             let last = match (good, bad) {
                 (None, None) => "fresh",
                 _ if good >= bad => "success",
                 _ => "failure",
             };
             let stages: Vec<Stage> =
-                self.scheduler.jobs.runs_of(&kept.job.id).map(|run| run.stage()).collect();
+                self.scheduler.jobs.runs_of(&record.job.id).map(|run| run.stage()).collect();
             let state = match &stages[..] {
                 [] => "idle",
                 stages if stages.contains(&Stage::Active) => "running",
                 _ => "queued",
             };
-            text += &format!("node,{},{last},{state}\n", kept.job.id);
+            text += &format!("node,{},{last},{state}\n", record.job.id);
         }
         let jobs = self.scheduler.jobs.iter();
-        text.extend(jobs.flat_map(|kept| {
-            kept.job.parents.iter().map(|parent| format!("link,{parent},{}\n", kept.job.id))
+        text.extend(jobs.flat_map(|record| {
+            record.job.parents.iter().map(|parent| format!("link,{parent},{}\n", record.job.id))
         }));
         text
     }
 
-    fn stats(&self, name: &str) -> Answered {
-        let of = |kept: &Kept| {
-            let time = stat(kept).get(name)?.clone();
-            Some(json!({"jobNameLabel": kept.job.id, "time": time}))
+    fn stats(&self, name: &str) -> ApiResult {
+        let of = |record: &JobRecord| {
+            let time = stat(record).get(name)?.clone();
+            Some(json!({"jobNameLabel": record.job.id, "time": time}))
         };
         if name != "mean" && PERCENTILES.iter().all(|(known, _)| *known != name) {
-            return Err(Failure::new(404, format!("there is no statistic `{name}`")));
+            return Err(ApiError::new(404, format!("unknown statistic `{name}`")));
         }
         ok(&self.scheduler.jobs.iter().filter_map(of).collect::<Vec<Value>>())
     }
 }
 
-/// How long the last successful runs took, in seconds.
-fn stat(kept: &Kept) -> Value {
-    let runs = kept.history.successes.runs.iter();
+/// Returns duration statistics of the recent successful runs, in seconds.
+fn stat(record: &JobRecord) -> Value {
+    let runs = record.history.successes.runs.iter();
     let mut took: Vec<f64> = runs
         .map(|run| {
             run.finished_at.0.saturating_sub(run.started_at.unwrap_or(run.created_at).0) as f64 / 1000.0

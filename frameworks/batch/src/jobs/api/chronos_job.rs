@@ -1,36 +1,36 @@
-//! Jobs as Chronos writes them.
+//! Converts jobs to and from Chronos's JSON format.
 
 use jiff::{SignedDuration, Span, SpanRelativeTo};
 use libprocess::quoted;
+use mesos_api::Timestamp;
+use mesos_services::definition::{
+    App, Constraint, Container, Docker, EnvValue, Fetch, Invalid, LONG_LIST_MAX, Network, RequestBudget,
+    SHORT_LIST_MAX, Volume, check_count, is_blank, refuse_lost_fields,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::spec::check_constraint;
-use crate::jobs::core::{Job, Kept, Retry, Schedule, When};
-use crate::services::Moment;
-use crate::services::definition::{
-    App, Constraint, Container, Docker, EnvValue, Fetch, Invalid, LONG_LIST_MAX, Network, RequestBudget,
-    SHORT_LIST_MAX, Volume, check_count, is_blank, refuse_lost_fields,
-};
+use super::spec::{ConstraintError, check_constraint};
+use crate::jobs::core::{Job, JobRecord, Recurrence, Retry, Schedule, ScheduleError};
 
-/// How late a run may be, unless the job says it.
+/// The default for how late a run may start.
 const EPSILON: &str = "PT60S";
-/// A run waits so long for an offer: Chronos has no limit.
+/// How long a run waits for an offer, in seconds. Chronos has no limit.
 const MAX_LAUNCH_DELAY: u64 = 7 * 24 * 60 * 60;
-/// The id of the one schedule that a job of Chronos has.
+/// The ID of a Chronos job's only schedule.
 const SCHEDULE: &str = "iso8601";
-/// What answers have and definitions do not. Clients send back what they got.
+/// Response-only fields. They are ignored in requests, because clients round-trip responses.
 const READ_ONLY: [&str; 5] =
     ["successCount", "errorCount", "lastSuccess", "lastError", "errorsSinceLastSuccess"];
 
-/// Fields of Chronos that are refused unless they have their default, with the reason.
+/// Chronos fields that are rejected unless they have their default value, each with the reason.
 const UNSUPPORTED: [(&str, &str); 5] = [
-    ("executor", "custom executors are not supported here"),
-    ("executorFlags", "custom executors are not supported here"),
-    ("taskInfoData", "custom executors are not supported here"),
-    ("async", "a run ends with its command here, not with a later call"),
-    ("dataJob", "the progress of runs is not tracked here"),
+    ("executor", "custom executors are not supported"),
+    ("executorFlags", "custom executors are not supported"),
+    ("taskInfoData", "custom executors are not supported"),
+    ("async", "a run finishes when its command exits; completion callbacks are not supported"),
+    ("dataJob", "the progress of runs is not tracked"),
 ];
 
 #[derive(Serialize, Deserialize)]
@@ -45,44 +45,88 @@ struct NetworkInfo {
     name: Option<String>,
 }
 
-/// The fields of a definition, which are taken one by one. What is left is refused.
+/// The fields of a definition, consumed one by one. Any that remain are rejected.
 struct Fields(Map<String, Value>);
 
-/// Chronos answers with one message. `field` is the one that contains the problem.
+/// Why a Chronos job definition is rejected.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum JobError {
+    #[error("{}", message(.name, .invalid))]
+    InvalidField { name: String, invalid: Invalid },
+    #[error("`{name}` is invalid: {error}")]
+    WrongType { name: String, error: serde_json::Error },
+    #[error("`{}` is not supported: {why}", quoted(.name))]
+    UnsupportedField { name: String, why: &'static str },
+    #[error("`{name}` must be a non-negative number")]
+    InvalidNumber { name: String },
+    #[error("a job needs a name")]
+    MissingName,
+    #[error("`{name}` is not a valid name: it may contain letters, digits, spaces, and . _ # -")]
+    InvalidName { name: String },
+    #[error("a job needs either a schedule or parents")]
+    ScheduleOrParents,
+    #[error("`epsilon` is `{epsilon}`; expected a duration such as PT15M")]
+    InvalidEpsilon { epsilon: String },
+    #[error("a job needs a command, or a container")]
+    MissingCommand,
+    #[error("`arguments` needs `shell: false`; with a shell, put them into `command`")]
+    ArgumentsWithShell,
+    #[error("a container needs an image")]
+    MissingImage,
+    #[error("`{other}` is not a valid network; use HOST, BRIDGE or USER")]
+    UnknownNetwork { other: String },
+    #[error("the `type` of a container must be DOCKER or MESOS")]
+    UnknownContainerType,
+    #[error("`privileged` and `parameters` are only for the container type DOCKER")]
+    DockerOnlyOption,
+    #[error("each of `volumes` needs either `hostPath` or `external`, and its `mode` is RO or RW")]
+    InvalidVolume,
+    #[error("`{operator}` is not a valid operator; use EQUALS, LIKE or UNLIKE")]
+    UnknownOperator { operator: String },
+    #[error(transparent)]
+    Constraint(ConstraintError),
+    #[error(transparent)]
+    Schedule(#[from] ScheduleError),
+}
+
+/// Flattens validation errors into the single message that Chronos returns. `field` is the enclosing field.
 fn message(field: &str, invalid: &Invalid) -> String {
     let problems = invalid.details.iter().map(|it| format!("`{field}{}` {}", it.path, it.errors.join(", ")));
     problems.collect::<Vec<_>>().join("; ")
 }
 
 impl Fields {
-    fn take<T: DeserializeOwned + Serialize>(&mut self, name: &str) -> Result<Option<T>, String> {
+    fn take<T: DeserializeOwned + Serialize>(&mut self, name: &str) -> Result<Option<T>, JobError> {
         let Some(value) = self.0.remove(name).filter(|value| !value.is_null()) else { return Ok(None) };
-        let read = T::deserialize(&value).map_err(|error| format!("`{name}` is wrong: {error}"))?;
-        refuse_lost_fields(&value, &read).map_err(|invalid| message(name, &invalid))?;
+        let read =
+            T::deserialize(&value).map_err(|error| JobError::WrongType { name: name.to_owned(), error })?;
+        refuse_lost_fields(&value, &read)
+            .map_err(|invalid| JobError::InvalidField { name: name.to_owned(), invalid })?;
         Ok(Some(read))
     }
 
-    fn list<T: DeserializeOwned + Serialize>(&mut self, name: &str, max: usize) -> Result<Vec<T>, String> {
+    fn list<T: DeserializeOwned + Serialize>(&mut self, name: &str, max: usize) -> Result<Vec<T>, JobError> {
         let length = self.0.get(name).and_then(Value::as_array).map_or(0, Vec::len);
-        check_count(length, max, "").map_err(|invalid| message(name, &invalid))?;
+        check_count(length, max, "")
+            .map_err(|invalid| JobError::InvalidField { name: name.to_owned(), invalid })?;
         Ok(self.take(name)?.unwrap_or_default())
     }
 
-    /// Refuses the fields that nobody has taken, unless they are blank.
-    fn finish(self) -> Result<(), String> {
+    /// Rejects any unconsumed field that is not blank.
+    fn finish(self) -> Result<(), JobError> {
         let Some((name, _)) = self.0.iter().find(|(_, value)| !is_blank(value)) else { return Ok(()) };
         let known = UNSUPPORTED.iter().find(|(field, _)| field == name);
         let why = known.map_or("check the spelling, or leave it out", |(_, why)| why);
-        Err(format!("`{}` is not supported: {why}", quoted(name)))
+        Err(JobError::UnsupportedField { name: name.to_owned(), why })
     }
 
-    fn text(&mut self, name: &str) -> Result<Option<String>, String> {
+    fn text(&mut self, name: &str) -> Result<Option<String>, JobError> {
         Ok(self.take::<String>(name)?.filter(|text| !text.is_empty()))
     }
 
-    /// Some clients write numbers as texts.
-    fn number(&mut self, name: &str, default: f64) -> Result<f64, String> {
-        let wrong = || format!("`{name}` has to be a number that is not negative");
+    /// Takes a non-negative number. Some clients send numbers as strings.
+    fn number(&mut self, name: &str, default: f64) -> Result<f64, JobError> {
+        let wrong = || JobError::InvalidNumber { name: name.to_owned() };
         let number = match self.0.remove(name) {
             None | Some(Value::Null) => Some(default),
             Some(Value::String(text)) => text.trim().parse().ok(),
@@ -92,21 +136,24 @@ impl Fields {
     }
 }
 
+/// Parses and validates a Chronos job definition.
+///
 /// # Errors
-/// For people.
-pub(super) fn read(definition: Map<String, Value>, now: Moment) -> Result<Job, String> {
+///
+/// Returns a user-facing message for the first invalid field.
+pub(super) fn read(definition: Map<String, Value>, now: Timestamp) -> Result<Job, JobError> {
     let mut fields = Fields(definition);
     READ_ONLY.iter().for_each(|name| drop(fields.0.remove(*name)));
-    let name = fields.text("name")?.ok_or("a job needs a name")?;
+    let name = fields.text("name")?.ok_or(JobError::MissingName)?;
     let is_allowed = |c: char| c.is_alphanumeric() || c.is_whitespace() || "._#-".contains(c);
     if !name.chars().all(is_allowed) || name.trim() != name {
-        return Err(format!("`{name}` is no name: it may have letters, digits, spaces, and . _ # -"));
+        return Err(JobError::InvalidName { name });
     }
     let may_overlap = fields.take("concurrent")?.unwrap_or(false);
     let (schedules, parents) =
         (schedule(&mut fields, may_overlap, now)?, fields.list::<String>("parents", LONG_LIST_MAX)?);
     if schedules.is_empty() == parents.is_empty() {
-        return Err("a job needs either a schedule or parents".to_owned());
+        return Err(JobError::ScheduleOrParents);
     }
     let retries = fields.number("retries", 2.0)? as u32;
     let max_completion_secs =
@@ -138,15 +185,15 @@ pub(super) fn read(definition: Map<String, Value>, now: Moment) -> Result<Job, S
     })
 }
 
-fn schedule(fields: &mut Fields, may_overlap: bool, now: Moment) -> Result<Vec<Schedule>, String> {
+fn schedule(fields: &mut Fields, may_overlap: bool, now: Timestamp) -> Result<Vec<Schedule>, JobError> {
     let (text, zone) = (fields.text("schedule")?, fields.text("scheduleTimeZone")?);
-    // It stays as the user wrote it.
+    // Leave the field in place, so that it is stored as the user wrote it.
     let epsilon =
         fields.0.get("epsilon").and_then(Value::as_str).filter(|it| !it.is_empty()).unwrap_or(EPSILON);
     let deadline_secs =
-        seconds(epsilon).ok_or_else(|| format!("`epsilon` is `{epsilon}`; expected such as PT15M"))?;
+        seconds(epsilon).ok_or_else(|| JobError::InvalidEpsilon { epsilon: epsilon.to_owned() })?;
     let Some(text) = text else { return Ok(Vec::new()) };
-    let when = When::repeat(&text, zone.as_deref(), now)?;
+    let when = Recurrence::repeat(&text, zone.as_deref(), now)?;
     Ok(vec![Schedule {
         id: SCHEDULE.to_owned(),
         when,
@@ -163,16 +210,16 @@ fn seconds(text: &str) -> Option<u64> {
     u64::try_from(duration.as_secs()).ok()
 }
 
-fn app(fields: &mut Fields) -> Result<App, String> {
+fn app(fields: &mut Fields) -> Result<App, JobError> {
     let command = fields.text("command")?;
     let arguments: Vec<String> = fields.take("arguments")?.unwrap_or_default();
     let is_shell = fields.take("shell")?.unwrap_or(true);
     let container = fields.take::<Map<String, Value>>("container")?.map(container).transpose()?;
     if command.is_none() && container.is_none() {
-        return Err("a job needs a command, or a container".to_owned());
+        return Err(JobError::MissingCommand);
     }
     if is_shell && !arguments.is_empty() {
-        return Err("`arguments` needs `shell: false`; with a shell, put them into `command`".to_owned());
+        return Err(JobError::ArgumentsWithShell);
     }
     let args = || command.clone().into_iter().chain(arguments).collect();
     let variables: Vec<Variable> = fields.take("environmentVariables")?.unwrap_or_default();
@@ -183,7 +230,10 @@ fn app(fields: &mut Fields) -> Result<App, String> {
     let (mut constraints, mut budget) = (Vec::new(), RequestBudget::default());
     for [field_name, operator, value] in fields.list::<[String; 3]>("constraints", SHORT_LIST_MAX)? {
         let operator = if operator == "EQUALS" { "IS".to_owned() } else { operator };
-        check_constraint(&operator, &value, &mut budget).map_err(|why| why.replace("IS,", "EQUALS,"))?;
+        check_constraint(&operator, &value, &mut budget).map_err(|error| match error {
+            ConstraintError::UnknownOperator { operator } => JobError::UnknownOperator { operator },
+            error => JobError::Constraint(error),
+        })?;
         constraints.push(Constraint { field_name, operator, value: Some(value) });
     }
     let (networks, container) = container.unzip();
@@ -204,21 +254,21 @@ fn app(fields: &mut Fields) -> Result<App, String> {
     })
 }
 
-fn container(definition: Map<String, Value>) -> Result<(Network, Container), String> {
+fn container(definition: Map<String, Value>) -> Result<(Network, Container), JobError> {
     let mut fields = Fields(definition);
     let kind = fields.text("type")?.unwrap_or_else(|| "DOCKER".to_owned()).to_uppercase();
-    let image = fields.text("image")?.ok_or("a container needs an image")?;
+    let image = fields.text("image")?.ok_or(JobError::MissingImage)?;
     let default =
         if fields.0.get("networkInfos").is_some_and(|it| it[0].is_object()) { "USER" } else { "HOST" };
     let network = match fields.text("network")?.unwrap_or_else(|| default.to_owned()).to_uppercase().as_str()
     {
         "HOST" => Network::host(),
         "BRIDGE" => Network { mode: "container/bridge".to_owned(), ..Network::host() },
-        // A network of its own name, which older versions have here.
+        // A named network, as older Chronos versions specify it.
         "USER" | "NONE" => {
             Network { mode: "container".to_owned(), name: network_name(&mut fields)?, ..Network::host() }
         }
-        other => return Err(format!("`{other}` is no network; there are HOST, BRIDGE and USER")),
+        other => return Err(JobError::UnknownNetwork { other: other.to_owned() }),
     };
     let docker = Docker {
         image,
@@ -228,10 +278,10 @@ fn container(definition: Map<String, Value>) -> Result<(Network, Container), Str
         pull_config: None,
     };
     if !matches!(&*kind, "DOCKER" | "MESOS") {
-        return Err("the `type` of a container is DOCKER or MESOS".to_owned());
+        return Err(JobError::UnknownContainerType);
     }
     if kind == "MESOS" && (docker.privileged || !docker.parameters.is_empty()) {
-        return Err("`privileged` and `parameters` are only for the container type DOCKER".to_owned());
+        return Err(JobError::DockerOnlyOption);
     }
     let volumes: Vec<Volume> = fields.take("volumes")?.unwrap_or_default();
     let is_supported = |it: &Volume| {
@@ -242,30 +292,28 @@ fn container(definition: Map<String, Value>) -> Result<(Network, Container), Str
             && matches!(it.mode.as_deref(), None | Some("RO" | "RW"))
     };
     if !volumes.iter().all(is_supported) {
-        return Err(
-            "each of `volumes` needs either `hostPath` or `external`, and its `mode` is RO or RW".to_owned()
-        );
+        return Err(JobError::InvalidVolume);
     }
     fields.finish()?;
     let docker = Some(docker);
     Ok((network, Container { kind, docker, port_mappings: None, volumes, linux_info: None }))
 }
 
-fn network_name(fields: &mut Fields) -> Result<Option<String>, String> {
+fn network_name(fields: &mut Fields) -> Result<Option<String>, JobError> {
     let info = fields.list::<NetworkInfo>("networkInfos", 1)?.pop();
     Ok(fields.text("networkName")?.or(info.and_then(|it| it.name)))
 }
 
-/// The command of a job as one text.
+/// Returns the job's shell command, or its first argument.
 pub(super) fn command(job: &Job) -> &str {
     let first = job.app.args.as_ref().and_then(|args| args.first());
     job.app.cmd.as_ref().or(first).map_or("", String::as_str)
 }
 
-pub(super) fn write(kept: &Kept) -> Value {
-    let (job, app) = (&kept.job, &kept.job.app);
-    let (good, bad) = (&kept.history.successes, &kept.history.failures);
-    let time = |at: Option<Moment>| at.map(|at| at.to_string()).unwrap_or_default();
+pub(super) fn write(record: &JobRecord) -> Value {
+    let (job, app) = (&record.job, &record.job.app);
+    let (good, bad) = (&record.history.successes, &record.history.failures);
+    let time = |at: Option<Timestamp>| at.map(|at| at.to_string()).unwrap_or_default();
     let variable = |(name, value): (&String, &EnvValue)| match value {
         EnvValue::Text(value) => Some(json!({"name": name, "value": value})),
         // Chronos has no secrets.
@@ -309,8 +357,8 @@ pub(super) fn write(kept: &Kept) -> Value {
     match job.schedules.first() {
         Some(schedule) => {
             let (text, zone) = match &schedule.when {
-                When::Cron { cron, zone } => (cron.clone(), Some(zone.clone())),
-                when @ When::Repeat { zone, .. } => {
+                Recurrence::Cron { cron, zone } => (cron.clone(), Some(zone.clone())),
+                when @ Recurrence::Repeat { zone, .. } => {
                     (when.to_iso(schedule.due).unwrap_or_default(), zone.clone())
                 }
             };
@@ -326,13 +374,13 @@ pub(super) fn write(kept: &Kept) -> Value {
 mod tests {
     use super::*;
 
-    fn job(definition: Value) -> Result<Job, String> {
+    fn job(definition: Value) -> Result<Job, JobError> {
         let Value::Object(definition) = definition else { panic!("an object") };
-        read(definition, Moment::parse("2026-12-21T12:00:00Z").unwrap())
+        read(definition, Timestamp::parse("2026-12-21T12:00:00Z").unwrap())
     }
 
     #[test]
-    fn definitions_come_back_as_they_were() {
+    fn definitions_round_trip() {
         let given = json!({
             "name": "SAMPLE_JOB 1", "command": "/bin/report", "arguments": ["-v"], "shell": false, "epsilon": "PT15M",
             "schedule": "R10/2026-12-24T05:52:00.000Z/PT2S", "scheduleTimeZone": "", "owner": "bob@example.org",
@@ -342,9 +390,9 @@ mod tests {
         let mut job = job(given.clone()).unwrap();
         assert_eq!((job.app.args.as_ref().unwrap().len(), job.app.cpus, job.retry.times), (2, 0.5, Some(1)));
         assert_eq!(job.schedules[0].deadline_secs, 900);
-        job.schedules[0].begin(Moment::parse("2026-12-21T12:00:00Z").unwrap());
-        let kept = Kept { job, history: Default::default(), ready_parents: Default::default() };
-        let written = write(&kept);
+        job.schedules[0].begin(Timestamp::parse("2026-12-21T12:00:00Z").unwrap());
+        let record = JobRecord { job, history: Default::default(), ready_parents: Default::default() };
+        let written = write(&record);
         for (name, value) in given
             .as_object()
             .unwrap()
@@ -385,7 +433,7 @@ mod tests {
             ("owner", json!(["a"])),
             ("environmentVariables", json!([{"name": "A", "valeu": "1"}])),
         ] {
-            assert!(with(name, value).unwrap_err().contains(name), "{name}");
+            assert!(with(name, value).unwrap_err().to_string().contains(name), "{name}");
         }
     }
 }

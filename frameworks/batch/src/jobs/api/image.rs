@@ -1,10 +1,9 @@
-//! Images of containers as Metronome writes them.
+//! Container images in Metronome's JSON format.
 
+use mesos_services::definition::{Docker, Parameter};
 use serde::{Deserialize, Serialize};
 
-use crate::services::definition::{Docker, Parameter};
-
-/// An image for Docker's engine.
+/// An image that runs on the Docker containerizer.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct DockerSpec {
@@ -21,7 +20,7 @@ fn is_false(it: &bool) -> bool {
     !it
 }
 
-/// An image without Docker's engine.
+/// An image that runs on the Mesos containerizer (Universal Container Runtime).
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Ucr {
@@ -41,7 +40,7 @@ struct Image {
 }
 
 impl Ucr {
-    /// The path of a field whose value is not supported.
+    /// Returns the path of a field that has an unsupported value.
     pub(super) fn unsupported_field(&self) -> Option<&'static str> {
         let kind = (!self.image.kind.eq_ignore_ascii_case("docker")).then_some("ucr/image/kind");
         kind.or(self.privileged.then_some("ucr/privileged"))

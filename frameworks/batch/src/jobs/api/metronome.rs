@@ -1,31 +1,32 @@
-//! The paths of Metronome.
+//! The Metronome API.
 
 use std::collections::BTreeMap;
 
 use libprocess::http::{Method, Response};
+use mesos_services::definition::{Invalid, SHORT_LIST_MAX, check_count};
+use mesos_services::host::has_flag;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::schedule_spec::{ScheduleSpec, time};
 use super::spec::{JobSpec, RunSpec};
-use super::{Answered, Call, EMBEDS, Failure, created, ok};
-use crate::host::has_flag;
-use crate::jobs::core::{Finished, History, Job, Kept, Overrides, Refusal, Run, Stage, Task};
-use crate::services::definition::{Invalid, SHORT_LIST_MAX, check_count};
+use super::{ApiError, ApiResult, Call, EMBEDS, created, ok};
+use crate::jobs::core::{FinishedRun, History, Job, JobError, JobRecord, Overrides, Run, Stage, Task};
+use crate::jobs::responses::{self, RunStatus, RunTask};
 
-/// What answers have and definitions do not. Clients send back what they got.
+/// Response-only fields. They are ignored in requests, because clients round-trip responses.
 const READ_ONLY: [&str; 3] = ["activeRuns", "history", "historySummary"];
 
 impl Call<'_> {
-    pub(super) fn jobs(&mut self, path: &[&str]) -> Answered {
+    pub(super) fn jobs(&mut self, path: &[&str]) -> ApiResult {
         match (path, &self.request.method) {
             ([], &Method::GET) => {
                 let embedded = self.embedded();
-                let jobs = self.scheduler.jobs.iter().map(|kept| self.shape(kept, &embedded));
+                let jobs = self.scheduler.jobs.iter().map(|record| self.shape(record, &embedded));
                 ok(&jobs.collect::<Vec<_>>())
             }
             ([], &Method::POST) => self.create(),
-            ([id], &Method::GET) => ok(&self.shape(self.kept(id)?, &self.embedded())),
+            ([id], &Method::GET) => ok(&self.shape(self.record(id)?, &self.embedded())),
             ([id], &Method::PUT) => self.replace(id, false),
             ([id], &Method::DELETE) => {
                 let stops = has_flag(&self.request, "stopCurrentJobRuns");
@@ -36,24 +37,24 @@ impl Call<'_> {
             }
             ([id, "schedules", path @ ..], _) => self.schedules(id, path),
             ([id, "runs", path @ ..], _) => self.runs(id, path),
-            _ => self.other_method(),
+            _ => self.method_not_allowed(),
         }
     }
 
-    /// Jobs together with their schedules.
-    pub(super) fn scheduled_jobs(&mut self, path: &[&str]) -> Answered {
+    /// Handles `/v0/scheduled-jobs`, where jobs include their schedules.
+    pub(super) fn scheduled_jobs(&mut self, path: &[&str]) -> ApiResult {
         match (path, &self.request.method) {
             ([], &Method::GET) => {
-                let jobs = self.scheduler.jobs.iter().map(|kept| self.shape(kept, &["schedules"]));
+                let jobs = self.scheduler.jobs.iter().map(|record| self.shape(record, &["schedules"]));
                 ok(&jobs.collect::<Vec<_>>())
             }
             ([], &Method::POST) => self.create(),
             ([id], &Method::PUT) => self.replace(id, true),
-            _ => self.other_method(),
+            _ => self.method_not_allowed(),
         }
     }
 
-    fn read<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+    fn read<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
         let mut body = self.body()?;
         if let Value::Object(object) = &mut body {
             object.retain(|name, value| !value.is_null() && !READ_ONLY.contains(&name.as_str()));
@@ -67,39 +68,39 @@ impl Call<'_> {
         })
     }
 
-    fn create(&mut self) -> Answered {
+    fn create(&mut self) -> ApiResult {
         let spec: JobSpec = self.read()?;
         self.check_user_named(spec.user())?;
         if self.scheduler.jobs.get(&spec.id).is_some() {
-            return Err(Refusal::Exists(spec.id).into());
+            return Err(JobError::Exists(spec.id).into());
         }
         let (id, job) = (spec.id.clone(), spec.into_job()?);
         self.put(job)?;
-        created(&self.shape(self.kept(&id)?, &[]))
+        created(&self.shape(self.record(&id)?, &[]))
     }
 
-    fn replace(&mut self, id: &str, with_schedules: bool) -> Answered {
+    fn replace(&mut self, id: &str, with_schedules: bool) -> ApiResult {
         self.check_user_of(id)?;
-        let old = self.kept(id)?.job.clone();
+        let old = self.record(id)?.job.clone();
         let spec: JobSpec = self.read()?;
         self.check_user_named(spec.user())?;
         if spec.id != id {
-            return Err(Invalid::value("/id", format!("has to be `{id}`, as in the path")).into());
+            return Err(Invalid::value("/id", format!("must be `{id}`, as in the path")).into());
         }
         let mut job = Job { notes: old.notes, is_disabled: old.is_disabled, ..spec.into_job()? };
         if !with_schedules && job.schedules.is_empty() {
             job.schedules = old.schedules;
         }
         self.put(job)?;
-        ok(&self.shape(self.kept(id)?, &[]))
+        ok(&self.shape(self.record(id)?, &[]))
     }
 
-    fn schedules(&mut self, id: &str, path: &[&str]) -> Answered {
+    fn schedules(&mut self, id: &str, path: &[&str]) -> ApiResult {
         if self.request.method != Method::GET {
             self.check_user_of(id)?;
         }
-        let mut job = self.kept(id)?.job.clone();
-        let missing = |schedule: &str| Failure::new(404, format!("Schedule '{schedule}' does not exist"));
+        let mut job = self.record(id)?.job.clone();
+        let missing = |schedule: &str| ApiError::new(404, format!("Schedule '{schedule}' does not exist"));
         let at = |job: &Job, schedule: &str| job.schedules.iter().position(|it| it.id == schedule);
         match (path, &self.request.method) {
             ([], &Method::GET) => ok(&job.schedules.iter().map(ScheduleSpec::of).collect::<Vec<_>>()),
@@ -110,7 +111,7 @@ impl Call<'_> {
             ([], &Method::POST) => {
                 let spec: ScheduleSpec = self.read()?;
                 if at(&job, &spec.id).is_some() {
-                    return Err(Failure::new(409, format!("A schedule with id {} already exists", spec.id)));
+                    return Err(ApiError::new(409, format!("A schedule with id {} already exists", spec.id)));
                 }
                 check_count(job.schedules.len() + 1, SHORT_LIST_MAX, "/schedules")?;
                 let schedule = spec.into_schedule("")?;
@@ -133,7 +134,7 @@ impl Call<'_> {
                 self.put(job)?;
                 Ok(Response::ok())
             }
-            _ => self.other_method(),
+            _ => self.method_not_allowed(),
         }
     }
 
@@ -142,8 +143,8 @@ impl Call<'_> {
         schedules.iter().find(|it| it.id == id).map(ScheduleSpec::of)
     }
 
-    fn runs(&mut self, id: &str, path: &[&str]) -> Answered {
-        self.kept(id)?;
+    fn runs(&mut self, id: &str, path: &[&str]) -> ApiResult {
+        self.record(id)?;
         if self.request.method != Method::GET {
             self.check_user_of(id)?;
         }
@@ -160,38 +161,40 @@ impl Call<'_> {
             ([wanted, rest @ ..], method) => {
                 let found = jobs.run(wanted).filter(|run| run.job == id);
                 let found =
-                    found.ok_or_else(|| Failure::new(404, format!("JobRun '{wanted}' does not exist")))?;
+                    found.ok_or_else(|| ApiError::new(404, format!("JobRun '{wanted}' does not exist")))?;
                 match (rest, method) {
                     ([], &Method::GET) => ok(&run(found)),
-                    // Its documentation has `action`, and its clients use `actions`.
+                    // Metronome's documentation says `action`, but its clients use `actions`.
                     (["actions" | "action", "stop"], &Method::POST) => {
                         jobs.stop(wanted, self.now);
                         Ok(Response::ok())
                     }
-                    _ => self.other_method(),
+                    _ => self.method_not_allowed(),
                 }
             }
-            _ => self.other_method(),
+            _ => self.method_not_allowed(),
         }
     }
 
-    fn overrides(&self) -> Result<Overrides, Failure> {
+    fn overrides(&self) -> Result<Overrides, ApiError> {
         let Value::Object(mut given) = self.read()? else {
             return Err(Invalid::value("/", "expected an object with env and placement").into());
         };
         let constraints = given.contains_key("placement").then_some(());
-        // The rest is there for the definition to be complete.
+        // Placeholders for the required fields, so that the overrides parse as a `RunSpec`.
         let complete = json!({"cmd": "-", "cpus": 1, "mem": 32, "disk": 0});
         if let Some(unknown) = given.keys().find(|key| !["env", "placement"].contains(&key.as_str())) {
-            return Err(
-                Invalid::value(format!("/{unknown}"), "only env and placement change for one run").into()
-            );
+            return Err(Invalid::value(
+                format!("/{unknown}"),
+                "only env and placement can be overridden for a run",
+            )
+            .into());
         }
         if let Value::Object(complete) = complete {
             given.extend(complete);
         }
         let run: RunSpec = serde_json::from_value(Value::Object(given))
-            .map_err(|error| Failure::from(Invalid::value("/", error.to_string())))?;
+            .map_err(|error| ApiError::from(Invalid::value("/", error.to_string())))?;
         let app = run.into_app()?;
         Ok(Overrides {
             env: app.env,
@@ -200,7 +203,7 @@ impl Call<'_> {
         })
     }
 
-    pub(super) fn queue(&self) -> Answered {
+    pub(super) fn queue(&self) -> ApiResult {
         let mut jobs: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
         for run in self.scheduler.jobs.queue() {
             jobs.entry(&run.job).or_default().push(json!({"runId": run.id}));
@@ -208,7 +211,7 @@ impl Call<'_> {
         ok(&jobs.into_iter().map(|(job, runs)| json!({"jobId": job, "runs": runs})).collect::<Vec<_>>())
     }
 
-    pub(super) fn metrics(&self) -> Answered {
+    pub(super) fn metrics(&self) -> ApiResult {
         let jobs = &self.scheduler.jobs;
         let gauge = |value: usize| json!({"value": value});
         let gauges = json!({
@@ -220,7 +223,7 @@ impl Call<'_> {
         )
     }
 
-    /// What to add to jobs: `?embed=history&embed=schedules`.
+    /// Returns the extra fields that the client requested: `?embed=history&embed=schedules`.
     fn embedded(&self) -> Vec<&'static str> {
         let named = |name: &str| {
             self.request.query_string.split('&').any(|it| it.strip_prefix("embed=") == Some(name))
@@ -228,15 +231,15 @@ impl Call<'_> {
         EMBEDS.into_iter().filter(|name| named(name) || has_flag(&self.request, name)).collect()
     }
 
-    fn shape(&self, kept: &Kept, embedded: &[&str]) -> Value {
-        let mut shape = serde_json::to_value(JobSpec::of(&kept.job)).unwrap_or_default();
+    fn shape(&self, record: &JobRecord, embedded: &[&str]) -> Value {
+        let mut shape = serde_json::to_value(JobSpec::of(&record.job)).unwrap_or_default();
         let Value::Object(object) = &mut shape else { return shape };
         for name in embedded {
             let value = match *name {
-                "activeRuns" => self.scheduler.jobs.runs_of(&kept.job.id).map(run).collect(),
-                "schedules" => json!(kept.job.schedules.iter().map(ScheduleSpec::of).collect::<Vec<_>>()),
-                "history" => history(&kept.history, true),
-                "historySummary" => history(&kept.history, false),
+                "activeRuns" => self.scheduler.jobs.runs_of(&record.job.id).map(run).collect(),
+                "schedules" => json!(record.job.schedules.iter().map(ScheduleSpec::of).collect::<Vec<_>>()),
+                "history" => history(&record.history, true),
+                "historySummary" => history(&record.history, false),
                 _ => continue,
             };
             object.insert((*name).to_owned(), value);
@@ -247,51 +250,77 @@ impl Call<'_> {
 
 fn run(run: &Run) -> Value {
     let status = match run.stage() {
-        Stage::Initial => "INITIAL",
-        Stage::Starting => "STARTING",
-        Stage::Active => "ACTIVE",
+        Stage::Initial => RunStatus::Initial,
+        Stage::Starting => RunStatus::Starting,
+        Stage::Active => RunStatus::Active,
     };
-    json!({
-        "id": run.id, "jobId": run.job, "status": status, "createdAt": time(run.created_at), "completedAt": null,
-        "tasks": run.tasks.iter().map(task).collect::<Vec<_>>(),
+    json!(responses::Run {
+        id: run.id.clone(),
+        job_id: run.job.clone(),
+        status,
+        created_at: time(run.created_at),
+        completed_at: None,
+        tasks: run.tasks.iter().map(task).collect(),
     })
 }
 
-fn task(task: &Task) -> Value {
-    // Clients know no other states.
+fn task(task: &Task) -> RunTask {
+    // Clients do not recognize any other states.
     let status = match task.state.as_str() {
         known @ ("TASK_STAGING" | "TASK_STARTING" | "TASK_RUNNING" | "TASK_FINISHED" | "TASK_FAILED"
         | "TASK_KILLED") => known,
         "TASK_KILLING" | "TASK_UNREACHABLE" => "TASK_RUNNING",
         _ => "TASK_FAILED",
     };
-    let mut shape = Map::new();
-    shape.insert("id".to_owned(), task.id.clone().into());
-    shape.insert("status".to_owned(), status.into());
-    for (name, at) in
-        [("startedAt", task.started_at.or(Some(task.staged_at))), ("completedAt", task.completed_at)]
-    {
-        shape.extend(at.map(|at| (name.to_owned(), time(at).into())));
+    RunTask {
+        id: task.id.clone(),
+        status: status.to_owned(),
+        started_at: time(task.started_at.unwrap_or(task.staged_at)),
+        completed_at: task.completed_at.map(time),
     }
-    Value::Object(shape)
 }
 
 fn history(history: &History, with_runs: bool) -> Value {
     let (good, bad) = (&history.successes, &history.failures);
-    let mut shape = json!({
-        "successCount": good.count, "failureCount": bad.count, "lastSuccessAt": good.last_at.map(time),
-        "lastFailureAt": bad.last_at.map(time),
-    });
-    if with_runs {
-        let runs = |runs: &std::collections::VecDeque<Finished>| runs.iter().map(finished).collect::<Value>();
-        shape["successfulFinishedRuns"] = runs(&good.runs);
-        shape["failedFinishedRuns"] = runs(&bad.runs);
-    }
-    shape
+    json!(responses::History {
+        success_count: good.count,
+        failure_count: bad.count,
+        last_success_at: good.last_at.map(time),
+        last_failure_at: bad.last_at.map(time),
+        successful_finished_runs: with_runs.then(|| good.runs.iter().map(finished).collect()),
+        failed_finished_runs: with_runs.then(|| bad.runs.iter().map(finished).collect()),
+    })
 }
 
-fn finished(run: &Finished) -> Value {
-    json!({
-        "id": run.id, "createdAt": time(run.created_at), "finishedAt": time(run.finished_at), "tasks": run.tasks,
-    })
+fn finished(run: &FinishedRun) -> responses::FinishedRun {
+    responses::FinishedRun {
+        id: run.id.clone(),
+        created_at: time(run.created_at),
+        finished_at: time(run.finished_at),
+        tasks: run.tasks.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_serialized_job_deserializes_as_the_response_type() {
+        let spec = json!({"id": "mail", "dependencies": [{"id": "report"}], "run": {"cmd": "./mail", "cpus": 0.5, "mem": 64, "disk": 0}});
+        let schedule: ScheduleSpec =
+            serde_json::from_value(json!({"cron": "0 6 * * *", "nextRunAt": "soon"})).unwrap();
+        let mut body = json!(serde_json::from_value::<JobSpec>(spec).unwrap());
+        body["schedules"] = json!([schedule]);
+        body["historySummary"] = history(&History::default(), false);
+
+        let job: responses::Job = serde_json::from_value(body).unwrap();
+        assert_eq!(job.dependencies, [responses::Dependency { id: "report".to_owned() }]);
+        assert_eq!(
+            job.run,
+            responses::Command { cmd: Some("./mail".to_owned()), args: Vec::new(), cpus: 0.5, mem: 64.0 }
+        );
+        let (cron, next_run_at) = ("0 6 * * *".to_owned(), Some("soon".to_owned()));
+        assert_eq!(job.schedules, [responses::Schedule { cron, enabled: true, next_run_at }]);
+    }
 }

@@ -1,11 +1,11 @@
-//! The HTTP APIs of Metronome and Chronos, for the same jobs.
+//! The Metronome and Chronos HTTP APIs, which operate on the same jobs.
 //!
-//! | file | |
+//! | module | contents |
 //! | --- | --- |
 //! | `metronome` | `/v1/jobs`, `/v1/queue`, `/v0/scheduled-jobs` |
-//! | `spec`, `schedule_spec`, `image` | jobs and schedules as Metronome writes them |
+//! | `spec`, `schedule_spec`, `image` | Metronome's JSON format for jobs and schedules |
 //! | `chronos` | `/v1/scheduler` |
-//! | `chronos_job` | jobs as Chronos writes them |
+//! | `chronos_job` | Chronos's JSON format for jobs |
 
 mod chronos;
 mod chronos_job;
@@ -14,38 +14,38 @@ mod metronome;
 mod schedule_spec;
 mod spec;
 
-use auth::{Action, Rights};
 use libprocess::http::{Method, Request, Response, StatusCode};
 use libprocess::quoted;
+use mesos_api::Timestamp;
+use mesos_auth::{Action, Permissions};
+use mesos_services::definition::{App, Invalid};
+use mesos_services::host::Parameter::{Flag, Number, Text, Word};
+use mesos_services::host::{BodyError, Parameter, check_query, parse_body, response};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::core::{Job, Kept, Refusal};
+use super::core::{Job, JobError, JobRecord};
 use super::scheduler::{Calls, JobScheduler};
-use crate::host::Parameter::{self, Flag, Number, Text, Word};
-use crate::host::{BodyError, check_query, parse_body, response};
-use crate::services::Moment;
-use crate::services::definition::{App, Invalid};
 
-/// The paths of the APIs. Before its version 3, Chronos had no version in its paths.
+/// The API paths. Chronos paths had no version prefix before Chronos 3.
 pub(super) const PATHS: &[(&str, &str)] = &[
-    ("/v0", "Jobs with their schedules, as Metronome has them."),
-    ("/v1", "Jobs, as Metronome and Chronos have them."),
-    ("/scheduler", "Jobs, as Chronos had them."),
+    ("/v0", "Metronome API: jobs with their schedules."),
+    ("/v1", "Metronome and Chronos APIs."),
+    ("/scheduler", "Legacy Chronos API."),
     ("/info", "The version of this API."),
     ("/metrics", "Counts of jobs and runs."),
-    ("/leader", "The address of the scheduler of jobs."),
+    ("/leader", "The address of the jobs scheduler."),
 ];
 
-/// The version of Metronome whose API this is.
+/// The Metronome version that this API reports.
 const VERSION: &str = "0.6.0";
 
-/// The longest body of a request: a job with its history, as clients send it back.
+/// The maximum request body size. It must fit a job with its history, because clients round-trip responses.
 const BODY_MAX: usize = 1 << 20;
-/// What can be added to a job of Metronome.
+/// The values of Metronome's `embed` parameter.
 const EMBEDS: [&str; 4] = ["activeRuns", "schedules", "history", "historySummary"];
 
-/// The query parameters of a path.
+/// Returns the query parameters that a path supports.
 fn parameters(first: &str, path: &[&str], method: &Method) -> &'static [Parameter] {
     match (first, path, method) {
         ("v1", ["scheduler", path @ ..], _) => parameters("scheduler", path, method),
@@ -54,7 +54,7 @@ fn parameters(first: &str, path: &[&str], method: &Method) -> &'static [Paramete
         }
         ("v1", ["jobs"] | ["jobs", _], &Method::GET) => &[
             Word("embed", &EMBEDS),
-            // The Python client asks for them like this.
+            // The Python client passes these as flags.
             Flag("activeRuns"),
             Flag("schedules"),
             Flag("history"),
@@ -66,43 +66,43 @@ fn parameters(first: &str, path: &[&str], method: &Method) -> &'static [Paramete
     }
 }
 
-/// An answer that is not what the client wants.
-struct Failure {
+/// An error response.
+struct ApiError {
     status: u16,
     body: Value,
 }
 
-type Answered = Result<Response, Failure>;
+type ApiResult = Result<Response, ApiError>;
 
-/// What a handler needs: the jobs, the request, and the time.
+/// The context of a request handler.
 struct Call<'a> {
     scheduler: &'a mut JobScheduler,
     request: Request,
-    rights: Rights,
-    now: Moment,
+    permissions: Permissions,
+    now: Timestamp,
 }
 
-impl Failure {
-    fn new(status: u16, message: impl Into<String>) -> Failure {
-        Failure { status, body: json!({"message": message.into()}) }
+impl ApiError {
+    fn new(status: u16, message: impl Into<String>) -> ApiError {
+        ApiError { status, body: json!({"message": message.into()}) }
     }
 }
 
-impl From<Invalid> for Failure {
-    fn from(invalid: Invalid) -> Failure {
-        Failure { status: invalid.status, body: serde_json::to_value(&invalid).unwrap_or_default() }
+impl From<Invalid> for ApiError {
+    fn from(invalid: Invalid) -> ApiError {
+        ApiError { status: invalid.status, body: serde_json::to_value(&invalid).unwrap_or_default() }
     }
 }
 
-impl From<Refusal> for Failure {
-    fn from(refusal: Refusal) -> Failure {
+impl From<JobError> for ApiError {
+    fn from(refusal: JobError) -> ApiError {
         let status = match refusal {
-            Refusal::NoJob(_) => 404,
-            Refusal::Exists(_) | Refusal::Runs => 409,
-            Refusal::NoParent(_) | Refusal::Circle(_) | Refusal::LongId | Refusal::LongDefinition => 422,
-            Refusal::TooManyRuns => 403,
+            JobError::NoJob(_) => 404,
+            JobError::Exists(_) | JobError::Runs => 409,
+            JobError::NoParent(_) | JobError::Cycle(_) | JobError::LongId | JobError::LongDefinition => 422,
+            JobError::TooManyRuns => 403,
         };
-        Failure::new(status, refusal.to_string())
+        ApiError::new(status, refusal.to_string())
     }
 }
 
@@ -111,40 +111,40 @@ pub(super) fn answer(
     calls: &mut Calls<'_>,
     path: &str,
     request: Request,
-    rights: Rights,
+    permissions: Permissions,
 ) -> Response {
-    let now = Moment::of(calls.now());
-    Call { scheduler, request, rights, now }.route(path).unwrap_or_else(|failure| {
+    let now = Timestamp::of(calls.now());
+    Call { scheduler, request, permissions, now }.route(path).unwrap_or_else(|failure| {
         response(StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST), &failure.body)
     })
 }
 
-fn ok(body: &impl Serialize) -> Answered {
+fn ok(body: &impl Serialize) -> ApiResult {
     Ok(response(StatusCode::OK, body))
 }
 
-fn created(body: &impl Serialize) -> Answered {
+fn created(body: &impl Serialize) -> ApiResult {
     Ok(response(StatusCode::CREATED, body))
 }
 
 impl Call<'_> {
-    fn route(&mut self, below: &str) -> Answered {
-        if !self.rights.allow(Action::ViewFramework, Some(&crate::user())) {
-            return Err(Failure::new(403, "you may not see this framework"));
+    fn route(&mut self, below: &str) -> ApiResult {
+        if !self.permissions.allow(Action::ViewFramework, Some(&mesos_driver::user())) {
+            return Err(ApiError::new(403, "not authorized to view this framework"));
         }
         let path = std::mem::take(&mut self.request.rest);
         let path: Vec<&str> = path.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
         let is_read = matches!(self.request.method, Method::GET | Method::HEAD);
-        // Before the body is parsed.
-        if !is_read && !self.rights.allow_some(Action::RunTask) {
-            return Err(Failure::new(403, "you may not run tasks; see `run_tasks` in --acls"));
+        // Authorize before parsing the body.
+        if !is_read && !self.permissions.allow_some(Action::RunTask) {
+            return Err(ApiError::new(403, "not authorized to run tasks; see `run_tasks` in --acls"));
         }
         let first = below.trim_start_matches('/');
         check_query(&self.request, parameters(first, &path, &self.request.method))
-            .map_err(|error| Failure::new(400, error.to_string()))?;
+            .map_err(|error| ApiError::new(400, error.to_string()))?;
         match (first, &path[..]) {
             ("v1", ["queue" | "metrics"]) | ("metrics" | "info" | "leader", []) if !is_read => {
-                self.other_method()
+                self.method_not_allowed()
             }
             ("v1", ["jobs", path @ ..]) => self.jobs(path),
             ("v1", ["queue"]) => self.queue(),
@@ -154,54 +154,55 @@ impl Call<'_> {
             ("v0", ["scheduled-jobs", path @ ..]) => self.scheduled_jobs(path),
             ("info", []) => ok(&json!({"version": VERSION, "libVersion": "1.10.0"})),
             ("leader", []) => ok(&json!({"leader": self.request.header("Host").unwrap_or_default()})),
-            _ => Err(Failure::new(404, format!("`{}` is not a path of this API", self.request.path))),
+            _ => Err(ApiError::new(404, format!("`{}` is not a path of this API", self.request.path))),
         }
     }
 
-    /// Whether the client may run tasks as the user of this app. Only then may it change a job, or end its runs.
-    fn check_user(&self, app: &App) -> Result<(), Failure> {
+    /// Checks that the client may run tasks as the app's users, which is required to change a job or stop its
+    /// runs.
+    fn check_user(&self, app: &App) -> Result<(), ApiError> {
         app.users().into_iter().try_for_each(|user| self.check_user_named(user))
     }
 
-    /// `None` is the user of the scheduler.
-    fn check_user_named(&self, user: Option<&str>) -> Result<(), Failure> {
-        let user = user.map_or_else(crate::user, str::to_owned);
-        if self.rights.allow(Action::RunTask, Some(&user)) {
+    /// Checks that the client may run tasks as `user`. `None` means the scheduler's own user.
+    fn check_user_named(&self, user: Option<&str>) -> Result<(), ApiError> {
+        let user = user.map_or_else(mesos_driver::user, str::to_owned);
+        if self.permissions.allow(Action::RunTask, Some(&user)) {
             return Ok(());
         }
-        Err(Failure::new(403, format!("you may not run tasks as the user '{}'", quoted(&user))))
+        Err(ApiError::new(403, format!("not authorized to run tasks as the user '{}'", quoted(&user))))
     }
 
-    /// Removing a job changes the jobs that depend on it, so the client needs the right to them, too.
-    fn check_dependents_of(&self, id: &str) -> Result<(), Failure> {
-        let jobs = self.scheduler.jobs.iter().map(|kept| &kept.job);
+    /// Deleting a job modifies the jobs that depend on it, so the client must be authorized for them too.
+    fn check_dependents_of(&self, id: &str) -> Result<(), ApiError> {
+        let jobs = self.scheduler.jobs.iter().map(|record| &record.job);
         jobs.filter(|job| job.parents.iter().any(|parent| parent == id))
             .try_for_each(|job| self.check_user(&job.app))
     }
 
-    /// The same for a job that exists.
-    fn check_user_of(&self, id: &str) -> Result<(), Failure> {
-        self.scheduler.jobs.get(id).map_or(Ok(()), |kept| self.check_user(&kept.job.app))
+    /// Like `check_user`, for the stored job `id`. Succeeds if there is no such job.
+    fn check_user_of(&self, id: &str) -> Result<(), ApiError> {
+        self.scheduler.jobs.get(id).map_or(Ok(()), |record| self.check_user(&record.job.app))
     }
 
-    fn put(&mut self, job: Job) -> Result<(), Failure> {
+    fn put(&mut self, job: Job) -> Result<(), ApiError> {
         self.check_user_of(&job.id)?;
         self.check_user(&job.app)?;
         Ok(self.scheduler.jobs.put(job, self.now)?)
     }
 
-    fn other_method<T>(&self) -> Result<T, Failure> {
-        Err(Failure::new(405, format!("{} is not possible at `{}`", self.request.method, self.request.path)))
+    fn method_not_allowed<T>(&self) -> Result<T, ApiError> {
+        Err(ApiError::new(405, format!("{} is not allowed on `{}`", self.request.method, self.request.path)))
     }
 
-    fn body(&self) -> Result<Value, Failure> {
+    fn body(&self) -> Result<Value, ApiError> {
         parse_body(&self.request.body, BODY_MAX).map_err(|error| match error {
             BodyError::Syntax(error) => Invalid::json("/", error.to_string()).into(),
-            too_large => Failure::new(413, too_large.to_string()),
+            too_large => ApiError::new(413, too_large.to_string()),
         })
     }
 
-    fn kept(&self, id: &str) -> Result<&Kept, Failure> {
-        self.scheduler.jobs.get(id).ok_or_else(|| Refusal::NoJob(id.to_owned()).into())
+    fn record(&self, id: &str) -> Result<&JobRecord, ApiError> {
+        self.scheduler.jobs.get(id).ok_or_else(|| JobError::NoJob(id.to_owned()).into())
     }
 }

@@ -1,13 +1,13 @@
-//! Schedules as Metronome writes them.
+//! Schedules in Metronome's JSON format.
 
+use mesos_api::Timestamp;
+use mesos_services::definition::Invalid;
 use serde::{Deserialize, Serialize};
 
-use crate::jobs::core::{Schedule, When};
-use crate::services::Moment;
-use crate::services::definition::Invalid;
+use crate::jobs::core::{Recurrence, Schedule};
 
-/// `2016-07-15T13:02:59.735+0000`
-pub(super) fn time(at: Moment) -> String {
+/// Formats a time as Metronome does: `2016-07-15T13:02:59.735+0000`.
+pub(super) fn time(at: Timestamp) -> String {
     at.to_string().replace('Z', "+0000")
 }
 
@@ -25,7 +25,7 @@ pub(super) struct ScheduleSpec {
     concurrency_policy: String,
     #[serde(default = "ScheduleSpec::enabled")]
     enabled: bool,
-    /// Only in answers. Clients send it back.
+    /// Response-only, but accepted because clients round-trip responses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     next_run_at: Option<String>,
 }
@@ -51,26 +51,27 @@ impl ScheduleSpec {
         "default".to_owned()
     }
 
-    /// `path` is where it is in the definition.
+    /// Validates the schedule. `path` is its JSON path within the definition.
     ///
     /// # Errors
-    /// The first field that is wrong.
+    ///
+    /// Reports the first invalid field.
     pub(super) fn into_schedule(self, path: &str) -> Result<Schedule, Invalid> {
         let may_overlap = match self.concurrency_policy.as_str() {
             "ALLOW" => true,
             "FORBID" => false,
             _ => {
-                return Err(Invalid::value(format!("{path}/concurrencyPolicy"), "has to be ALLOW or FORBID"));
+                return Err(Invalid::value(format!("{path}/concurrencyPolicy"), "must be ALLOW or FORBID"));
             }
         };
         if self.id.is_empty() || self.id.contains('/') {
-            return Err(Invalid::value(format!("{path}/id"), "has to be a name without /"));
+            return Err(Invalid::value(format!("{path}/id"), "must be a name without /"));
         }
         if self.starting_deadline_seconds == 0 {
             return Err(Invalid::value(format!("{path}/startingDeadlineSeconds"), "is less than 1"));
         }
-        let when = When::cron(&self.cron, &self.timezone)
-            .map_err(|why| Invalid::value(format!("{path}/cron"), why))?;
+        let when = Recurrence::cron(&self.cron, &self.timezone)
+            .map_err(|why| Invalid::value(format!("{path}/cron"), why.to_string()))?;
         Ok(Schedule {
             id: self.id,
             when,
@@ -81,11 +82,11 @@ impl ScheduleSpec {
         })
     }
 
-    /// A repetition has no cron expression. It is shown as it is.
+    /// An ISO 8601 repeating interval has no cron equivalent, so it is shown in the `cron` field as is.
     pub(super) fn of(schedule: &Schedule) -> ScheduleSpec {
         let (cron, timezone) = match &schedule.when {
-            When::Cron { cron, zone } => (cron.clone(), zone.clone()),
-            when @ When::Repeat { zone, .. } => {
+            Recurrence::Cron { cron, zone } => (cron.clone(), zone.clone()),
+            when @ Recurrence::Repeat { zone, .. } => {
                 (when.to_iso(schedule.due).unwrap_or_default(), zone.clone().unwrap_or_else(utc))
             }
         };

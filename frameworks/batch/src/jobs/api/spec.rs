@@ -1,8 +1,12 @@
-//! Jobs as Metronome writes them. Unset fields are left out: some clients fail on fields that they do not know.
+//! Jobs in Metronome's JSON format. Unset fields are omitted, because some clients fail on unknown fields.
 
 use std::collections::BTreeMap;
 
 use libprocess::quoted;
+use mesos_services::definition::{
+    App, Constraint, Container, Docker, Env, EnvValue, Fetch, Invalid, LONG_LIST_MAX, Network, RequestBudget,
+    SHORT_LIST_MAX, Secrets, Volume, check_count, refuse_lost_fields,
+};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
@@ -10,10 +14,7 @@ use serde_json::{Map, Value};
 use super::image::{DockerSpec, Ucr};
 use super::schedule_spec::ScheduleSpec;
 use crate::jobs::core::{Job, Retry};
-use crate::services::definition::{
-    App, Constraint, Container, Docker, Env, EnvValue, Fetch, Invalid, LONG_LIST_MAX, Network, RequestBudget,
-    SHORT_LIST_MAX, Secrets, Volume, check_count, refuse_lost_fields,
-};
+use crate::jobs::responses::Dependency;
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -28,12 +29,6 @@ pub(super) struct JobSpec {
     #[serde(default, skip_serializing)]
     schedules: Vec<ScheduleSpec>,
     run: RunSpec,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Dependency {
-    id: String,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -145,15 +140,18 @@ impl JobSpec {
         self.run.user.as_deref()
     }
 
+    /// Validates the definition and converts it to a job.
+    ///
     /// # Errors
-    /// All fields that are wrong.
+    ///
+    /// Reports the first invalid field.
     pub(super) fn into_job(self) -> Result<Job, Invalid> {
         let is_name = |part: &str| {
             let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
             !part.is_empty() && part.chars().all(is_allowed) && !part.starts_with('-') && !part.ends_with('-')
         };
         if !self.id.split('.').all(is_name) {
-            return Err(Invalid::value("/id", "has to consist of a-z, 0-9 and -, in parts with . between"));
+            return Err(Invalid::value("/id", "must consist of dot-separated segments of a-z, 0-9 and -"));
         }
         check_count(self.schedules.len(), SHORT_LIST_MAX, "/schedules")?;
         check_count(self.dependencies.len(), LONG_LIST_MAX, "/dependencies")?;
@@ -164,7 +162,7 @@ impl JobSpec {
         let retry = match (self.run.restart.policy.as_str(), self.run.restart.active_deadline_seconds) {
             ("NEVER", _) => Retry { times: Some(0), within_secs: None },
             ("ON_FAILURE", within_secs) => Retry { times: None, within_secs },
-            _ => return Err(Invalid::value("/run/restart/policy", "has to be NEVER or ON_FAILURE")),
+            _ => return Err(Invalid::value("/run/restart/policy", "must be NEVER or ON_FAILURE")),
         };
         Ok(Job {
             id: self.id,
@@ -194,8 +192,11 @@ impl JobSpec {
 }
 
 impl RunSpec {
+    /// Validates the run specification and converts it to an app definition.
+    ///
     /// # Errors
-    /// The first field that is wrong.
+    ///
+    /// Reports the first invalid field.
     pub(super) fn into_app(self) -> Result<App, Invalid> {
         let wrong = |path: &str, error: &str| Err(Invalid::value(format!("/run/{path}"), error));
         let has_image = self.docker.is_some() || self.ucr.is_some();
@@ -211,7 +212,7 @@ impl RunSpec {
         if self.cmd.is_some() && self.args.is_some()
             || self.cmd.is_none() && self.args.is_none() && !has_image
         {
-            return wrong("", "has to have one of cmd, args, docker and ucr, and not both cmd and args");
+            return wrong("", "must have one of cmd, args, docker and ucr, and not both cmd and args");
         }
         if self.docker.is_some() && self.ucr.is_some() {
             return wrong("ucr", "cannot be used together with docker");
@@ -233,7 +234,7 @@ impl RunSpec {
             let operator = if it.operator == "EQ" { "IS".to_owned() } else { it.operator };
             let value = it.value.unwrap_or_default();
             check_constraint(&operator, &value, &mut budget)
-                .map_err(|why| Invalid::value(format!("/run/placement/constraints/{n}"), why))?;
+                .map_err(|why| Invalid::value(format!("/run/placement/constraints/{n}"), why.to_string()))?;
             constraints.push(Constraint { field_name: it.attribute, operator, value: Some(value) });
         }
         let is_known = |it: &Volume| match &it.secret {
@@ -246,11 +247,11 @@ impl RunSpec {
         }
         let is_mode = |it: &Volume| matches!(it.mode.as_deref(), None | Some("RO" | "RW"));
         if let Some(n) = self.volumes.iter().position(|it| !is_mode(it)) {
-            return wrong(&format!("volumes/{n}/mode"), "has to be RO or RW");
+            return wrong(&format!("volumes/{n}/mode"), "must be RO or RW");
         }
         let is_mode = |it: &Network| it.is_host() || it.is_bridge() || it.mode == "container";
         if let Some(n) = self.networks.iter().position(|it| !is_mode(it)) {
-            return wrong(&format!("networks/{n}/mode"), "has to be host, container or container/bridge");
+            return wrong(&format!("networks/{n}/mode"), "must be host, container or container/bridge");
         }
         let is_ucr = self.ucr.is_some();
         let docker = self.docker.map(Docker::from).or(self.ucr.map(Docker::from));
@@ -329,19 +330,31 @@ impl RunSpec {
     }
 }
 
+/// Why a placement constraint is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum ConstraintError {
+    #[error("`{}` is not a valid regular expression: {error}", quoted(.value))]
+    InvalidRegex { value: String, error: mesos_api::pattern::PatternError },
+    #[error("`{operator}` is not a valid operator; use IS, LIKE or UNLIKE")]
+    UnknownOperator { operator: String },
+}
+
+/// Validates a placement constraint.
+///
 /// # Errors
-/// For people.
+///
+/// Returns a user-facing message if the operator is unknown or the regular expression is invalid.
 pub(super) fn check_constraint(
     operator: &str,
     value: &str,
     budget: &mut RequestBudget,
-) -> Result<(), String> {
+) -> Result<(), ConstraintError> {
     match operator {
         "IS" => Ok(()),
         "LIKE" | "UNLIKE" => budget
             .check_pattern(value)
-            .map_err(|error| format!("`{}` is no valid regular expression: {error}", quoted(value))),
-        _ => Err(format!("`{operator}` is no operator; there are IS, LIKE and UNLIKE")),
+            .map_err(|error| ConstraintError::InvalidRegex { value: value.to_owned(), error }),
+        _ => Err(ConstraintError::UnknownOperator { operator: operator.to_owned() }),
     }
 }
 
@@ -356,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_comes_back_as_it_was() {
+    fn a_job_round_trips() {
         let given = json!({
             "id": "prod.mail", "description": "Mail", "labels": {"a": "b"}, "dependencies": [{"id": "other"}],
             "run": {

@@ -1,36 +1,38 @@
-//! New definitions, and runs that users start and stop.
+//! Creates, updates and deletes jobs, and starts and stops runs.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::job::{Finished, History, Kept};
-use super::{Job, Jobs, Kill, Overrides, Run};
-use crate::services::Moment;
-use crate::services::definition::length_of;
+use mesos_api::Timestamp;
+use mesos_services::definition::length_of;
 
-/// How many runs may wait or run at once, of all jobs.
+use super::job::{FinishedRun, History, JobRecord};
+use super::{Job, Jobs, Kill, Overrides, Run};
+
+/// The maximum number of queued and active runs across all jobs.
 const RUNS_MAX: usize = 10_000;
-/// A job with fewer runs may start one beyond [`RUNS_MAX`], so that the backlog of one job does not stop the others.
+/// A job with fewer runs than this may exceed [`RUNS_MAX`], so that one job's backlog cannot starve the
+/// others.
 const RUNS_GUARANTEED: usize = 10;
-/// The longest id. The ids of tasks contain it, and directories have the names of tasks.
+/// The maximum job ID length. Task IDs contain the job ID and are used as directory names.
 const ID_BYTES_MAX: usize = 200;
-/// The longest definition, and the longest changes for one run, as JSON.
+/// The maximum JSON size of a definition, and of a run's overrides.
 const DEFINITION_BYTES_MAX: usize = 256 << 10;
 
-/// Why a change is refused.
+/// The reason a change was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum JobError {
     #[error("Job '{0}' does not exist")]
     NoJob(String),
     #[error("Job with id '{0}' already exists")]
     Exists(String),
-    #[error("job `{0}` does not exist, and cannot be waited for")]
+    #[error("job `{0}` does not exist, so it cannot be a dependency")]
     NoParent(String),
-    #[error("jobs wait for each other in a circle: {}", .0.join(" → "))]
-    Circle(Vec<String>),
+    #[error("dependency cycle: {}", .0.join(" → "))]
+    Cycle(Vec<String>),
     #[error("There are active job runs. Override with stopCurrentJobRuns=true")]
     Runs,
-    #[error("{RUNS_MAX} runs wait or run already; stop some, or wait for them")]
+    #[error("{RUNS_MAX} runs are already queued or active; stop some, or wait for them to finish")]
     TooManyRuns,
     #[error("the id or name of a job must not be longer than {ID_BYTES_MAX} bytes")]
     LongId,
@@ -39,26 +41,26 @@ pub(crate) enum Refusal {
 }
 
 impl Jobs {
-    /// Adds a job, or replaces its definition. Its past stays, and so do its runs.
-    pub(in crate::jobs) fn put(&mut self, mut job: Job, now: Moment) -> Result<(), Refusal> {
+    /// Adds a job or replaces its definition. Its history and active runs are kept.
+    pub(in crate::jobs) fn put(&mut self, mut job: Job, now: Timestamp) -> Result<(), JobError> {
         if job.id.len() > ID_BYTES_MAX {
-            return Err(Refusal::LongId);
+            return Err(JobError::LongId);
         }
         if length_of(&job) > DEFINITION_BYTES_MAX {
-            return Err(Refusal::LongDefinition);
+            return Err(JobError::LongDefinition);
         }
-        // A parent that is listed twice would be waited for forever.
+        // A duplicate parent would block the job forever.
         let mut seen = BTreeSet::new();
         job.parents.retain(|parent| seen.insert(parent.clone()));
         if let Some(unknown) = job.parents.iter().find(|it| !self.jobs.contains_key(*it) && **it != job.id) {
-            return Err(Refusal::NoParent(unknown.clone()));
+            return Err(JobError::NoParent(unknown.clone()));
         }
-        if let Some(circle) = self.circle(&job) {
-            return Err(Refusal::Circle(circle));
+        if let Some(cycle) = self.cycle(&job) {
+            return Err(JobError::Cycle(cycle));
         }
         let old = self.jobs.remove(&job.id);
         for schedule in &mut job.schedules {
-            // A schedule that has not changed keeps its next run, which may be a missed one.
+            // An unchanged schedule keeps its due time, which may be a missed run.
             let same = old
                 .iter()
                 .flat_map(|old| &old.job.schedules)
@@ -71,85 +73,90 @@ impl Jobs {
         let (history, mut ready_parents) =
             old.map(|old| (old.history, old.ready_parents)).unwrap_or_default();
         ready_parents.retain(|parent| job.parents.contains(parent));
-        self.unstored_jobs.insert(job.id.clone());
-        self.jobs.insert(job.id.clone(), Kept { job, history, ready_parents });
+        self.dirty_jobs.insert(job.id.clone());
+        self.jobs.insert(job.id.clone(), JobRecord { job, history, ready_parents });
         Ok(())
     }
 
-    /// The jobs from this one back to itself, if it waits for itself.
-    fn circle(&self, job: &Job) -> Option<Vec<String>> {
-        // The job from which the search has reached each ancestor.
+    /// Returns the dependency cycle from `job` back to itself, if there is one.
+    fn cycle(&self, job: &Job) -> Option<Vec<String>> {
+        // Maps each ancestor to the job from which the search reached it.
         let mut child_of: BTreeMap<&String, &String> = BTreeMap::new();
         let mut unvisited = vec![job];
         while let Some(child) = unvisited.pop() {
             for parent in &child.parents {
                 if *parent == job.id {
                     let back = std::iter::successors(Some(&child.id), |id| child_of.get(id).copied());
-                    let mut circle: Vec<_> = [parent].into_iter().chain(back).cloned().collect();
-                    circle.reverse();
-                    return Some(circle);
+                    let mut cycle: Vec<_> = [parent].into_iter().chain(back).cloned().collect();
+                    cycle.reverse();
+                    return Some(cycle);
                 }
                 if let Entry::Vacant(unseen) = child_of.entry(parent) {
                     unseen.insert(&child.id);
-                    unvisited.extend(self.jobs.get(parent).map(|kept| &kept.job));
+                    unvisited.extend(self.jobs.get(parent).map(|record| &record.job));
                 }
             }
         }
         None
     }
 
-    /// Deletes a job with its past. Jobs that wait for it do so no more.
-    pub(in crate::jobs) fn remove(&mut self, id: &str, stops_runs: bool, now: Moment) -> Result<(), Refusal> {
+    /// Deletes a job and its history, and removes it from the parents of other jobs.
+    pub(in crate::jobs) fn remove(
+        &mut self,
+        id: &str,
+        stops_runs: bool,
+        now: Timestamp,
+    ) -> Result<(), JobError> {
         if !self.jobs.contains_key(id) {
-            return Err(Refusal::NoJob(id.to_owned()));
+            return Err(JobError::NoJob(id.to_owned()));
         }
         let runs: Vec<String> = self.runs_of(id).map(|run| run.id.clone()).collect();
         if !runs.is_empty() && !stops_runs {
-            return Err(Refusal::Runs);
+            return Err(JobError::Runs);
         }
         for run in runs {
             self.kill(&run, now);
-            // Its task is ended again if its agent tells of it.
+            // If the kill is lost, the task is killed again on its next status update.
             self.forget(&run);
         }
         self.jobs.remove(id);
-        self.unstored_jobs.insert(id.to_owned());
-        for (child, kept) in &mut self.jobs {
-            if kept.job.parents.iter().any(|parent| parent == id) {
-                kept.job.parents.retain(|parent| parent != id);
-                kept.ready_parents.remove(id);
-                self.unstored_jobs.insert(child.clone());
+        self.dirty_jobs.insert(id.to_owned());
+        for (child, record) in &mut self.jobs {
+            if record.job.parents.iter().any(|parent| parent == id) {
+                record.job.parents.retain(|parent| parent != id);
+                record.ready_parents.remove(id);
+                self.dirty_jobs.insert(child.clone());
             }
         }
         Ok(())
     }
 
-    /// Starts a run, and returns its id.
+    /// Starts a run and returns its ID.
     pub(in crate::jobs) fn start(
         &mut self,
         job: &str,
         overrides: Overrides,
-        now: Moment,
-    ) -> Result<String, Refusal> {
-        let kept = self.jobs.get_mut(job).ok_or_else(|| Refusal::NoJob(job.to_owned()))?;
+        now: Timestamp,
+    ) -> Result<String, JobError> {
+        let record = self.jobs.get_mut(job).ok_or_else(|| JobError::NoJob(job.to_owned()))?;
         let n_runs = self.runs_by_job.get(job).map_or(0, BTreeSet::len);
         if self.runs.len() >= RUNS_MAX && n_runs >= RUNS_GUARANTEED {
-            return Err(Refusal::TooManyRuns);
+            return Err(JobError::TooManyRuns);
         }
         if length_of(&overrides) > DEFINITION_BYTES_MAX {
-            return Err(Refusal::LongDefinition);
+            return Err(JobError::LongDefinition);
         }
-        kept.ready_parents.clear();
-        self.unstored_jobs.insert(job.to_owned());
+        record.ready_parents.clear();
+        self.dirty_jobs.insert(job.to_owned());
         let id = self.next_id(now);
         self.runs.insert(id.clone(), Run::new(id.clone(), job.to_owned(), overrides, now));
         self.runs_by_job.entry(job.to_owned()).or_default().insert(id.clone());
-        self.unstored_runs.insert(id.clone());
+        self.dirty_runs.insert(id.clone());
         Ok(id)
     }
 
-    /// `20160715130259A34HX`: the time in UTC, and what makes it unique.
-    fn next_id(&mut self, now: Moment) -> String {
+    /// Generates a run ID such as `20160715130259A34HX`: the UTC time plus a unique suffix.
+    fn next_id(&mut self, now: Timestamp) -> String {
         const DIGITS: &[u8; 36] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ";
         let time: String = now.to_string().chars().filter(char::is_ascii_digit).take(14).collect();
         loop {
@@ -162,12 +169,12 @@ impl Jobs {
         }
     }
 
-    /// Ends a run. It counts as failed.
-    pub(in crate::jobs) fn stop(&mut self, id: &str, now: Moment) {
+    /// Stops a run, which counts as a failure.
+    pub(in crate::jobs) fn stop(&mut self, id: &str, now: Timestamp) {
         let Some(run) = self.runs.get_mut(id) else { return };
         run.is_stopped = true;
         let has_task = run.task().is_some();
-        self.unstored_runs.insert(id.to_owned());
+        self.dirty_runs.insert(id.to_owned());
         if has_task {
             self.kill(id, now);
         } else {
@@ -175,32 +182,33 @@ impl Jobs {
         }
     }
 
-    /// Counts a success without a run. The jobs that wait for it go on.
-    pub(in crate::jobs) fn note_success(&mut self, id: &str, now: Moment) -> Result<(), Refusal> {
-        let kept = self.jobs.get_mut(id).ok_or_else(|| Refusal::NoJob(id.to_owned()))?;
-        kept.history.successes.note(now);
-        self.unstored_jobs.insert(id.to_owned());
+    /// Records a success without a run, and triggers the dependent jobs.
+    pub(in crate::jobs) fn record_success(&mut self, id: &str, now: Timestamp) -> Result<(), JobError> {
+        let record = self.jobs.get_mut(id).ok_or_else(|| JobError::NoJob(id.to_owned()))?;
+        record.history.successes.note(now);
+        self.dirty_jobs.insert(id.to_owned());
         self.succeeded(id, now);
         Ok(())
     }
 
-    /// Tells the task of a run to end.
-    pub(super) fn kill(&mut self, run: &str, now: Moment) {
+    /// Queues a kill for the run's current task.
+    pub(super) fn kill(&mut self, run: &str, now: Timestamp) {
         let Some(run) = self.runs.get_mut(run) else { return };
-        let grace_secs = self.jobs.get(&run.job).and_then(|kept| kept.job.app.task_kill_grace_period_seconds);
+        let grace_secs =
+            self.jobs.get(&run.job).and_then(|record| record.job.app.task_kill_grace_period_seconds);
         if let Some(task) = run.task_mut() {
             task.killed_at = Some(now);
             self.kills.push(Kill { task_id: task.id.clone(), agent_id: task.agent_id.clone(), grace_secs });
         }
     }
 
-    /// A run has ended.
-    pub(super) fn finish(&mut self, id: &str, has_succeeded: bool, message: &str, now: Moment) {
+    /// Moves a finished run to its job's history, and triggers the dependent jobs on success or a soft error.
+    pub(super) fn finish(&mut self, id: &str, has_succeeded: bool, message: &str, now: Timestamp) {
         let Some(run) = self.forget(id) else { return };
-        let Some(kept) = self.jobs.get_mut(&run.job) else { return };
-        let History { successes, failures } = &mut kept.history;
+        let Some(record) = self.jobs.get_mut(&run.job) else { return };
+        let History { successes, failures } = &mut record.history;
         let past = if has_succeeded { successes } else { failures };
-        past.add(Finished {
+        past.add(FinishedRun {
             id: run.id,
             created_at: run.created_at,
             started_at: run.tasks.iter().rev().find_map(|task| task.started_at),
@@ -208,8 +216,8 @@ impl Jobs {
             tasks: run.tasks.into_iter().map(|task| task.id).collect(),
             message: message.to_owned(),
         });
-        self.unstored_jobs.insert(run.job.clone());
-        if has_succeeded || (kept.job.has_soft_errors() && !run.is_stopped) {
+        self.dirty_jobs.insert(run.job.clone());
+        if has_succeeded || (record.job.has_soft_errors() && !run.is_stopped) {
             self.succeeded(&run.job, now);
         }
     }
@@ -222,36 +230,36 @@ impl Jobs {
                 of_job.remove();
             }
         }
-        self.unstored_runs.insert(id.to_owned());
+        self.dirty_runs.insert(id.to_owned());
         if let Some(task) = run.tasks.last() {
             self.owners.remove(&task.id);
         }
         Some(run)
     }
 
-    /// Starts the jobs whose parents have all succeeded now.
-    fn succeeded(&mut self, parent: &str, now: Moment) {
+    /// Starts the dependent jobs whose parents have now all succeeded.
+    fn succeeded(&mut self, parent: &str, now: Timestamp) {
         let mut ready = Vec::new();
-        for (id, kept) in &mut self.jobs {
-            if kept.job.parents.iter().any(|it| it == parent) {
-                kept.ready_parents.insert(parent.to_owned());
-                self.unstored_jobs.insert(id.clone());
-                if kept.ready_parents.len() == kept.job.parents.len() && !kept.job.is_disabled {
-                    ready.push((id.clone(), kept.job.may_overlap));
+        for (id, record) in &mut self.jobs {
+            if record.job.parents.iter().any(|it| it == parent) {
+                record.ready_parents.insert(parent.to_owned());
+                self.dirty_jobs.insert(id.clone());
+                if record.ready_parents.len() == record.job.parents.len() && !record.job.is_disabled {
+                    ready.push((id.clone(), record.job.may_overlap));
                 }
             }
         }
         for (id, may_overlap) in ready {
-            self.start_in_turn(&id, may_overlap, now);
+            self.trigger(&id, may_overlap, now);
         }
     }
 
-    /// Starts a job because of its schedule or its parents.
-    pub(super) fn start_in_turn(&mut self, id: &str, may_overlap: bool, now: Moment) {
+    /// Starts a run triggered by a schedule or by parent jobs, subject to the concurrency policy.
+    pub(super) fn trigger(&mut self, id: &str, may_overlap: bool, now: Timestamp) {
         if !may_overlap && self.runs_of(id).next().is_some() {
-            tracing::info!(job = id, "a run is left out, because an earlier one has not ended");
+            tracing::info!(job = id, "skipping a run: the previous run is still active");
         } else if let Err(why) = self.start(id, Overrides::default(), now) {
-            tracing::error!(job = id, %why, "a run is left out");
+            tracing::error!(job = id, %why, "skipping a run");
         }
     }
 }

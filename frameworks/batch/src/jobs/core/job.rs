@@ -1,70 +1,70 @@
-//! A job, as both APIs define it, and what happened to it.
+//! The job model that both APIs share, and a job's run history.
 
 use std::collections::{BTreeSet, VecDeque};
 
+use mesos_api::Timestamp;
+use mesos_services::definition::{App, Constraint, Env};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::When;
-use crate::services::Moment;
-use crate::services::definition::{App, Constraint, Env};
+use super::Recurrence;
 
-/// How many runs of each outcome are remembered for a job.
+/// The number of successful runs, and of failed runs, kept per job.
 const HISTORY: usize = 20;
 
-/// What a user defines.
+/// A job definition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Job {
     pub(crate) id: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) description: Option<String>,
-    /// What a run starts: command, resources, image and so on. Services and jobs have the same words for it.
+    /// The command, resources, image and other launch settings. Jobs share this type with services.
     pub(crate) app: App,
     #[serde(default)]
     pub(crate) schedules: Vec<Schedule>,
-    /// Jobs after which it runs: when each of them has succeeded since its own last run.
+    /// The jobs that this job depends on. It runs once each of them has succeeded since its own last run.
     #[serde(default)]
     pub(crate) parents: Vec<String>,
-    /// Whether its parents start it although an earlier run has not ended.
+    /// Whether parent jobs may trigger a run while an earlier run is active.
     #[serde(default)]
     pub(crate) may_overlap: bool,
     pub(crate) retry: Retry,
-    /// A run that does not run after so many seconds is given up.
+    /// A run fails if its task is not running after this many seconds.
     pub(crate) max_launch_delay: u64,
-    /// A task that runs for longer is killed, and counts as failed.
+    /// A task that runs longer than this is killed and counts as failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) max_completion_secs: Option<u32>,
-    /// Runs only when a user starts it.
+    /// A disabled job runs only when started manually.
     #[serde(default)]
     pub(crate) is_disabled: bool,
-    /// The fields in [`Job::NOTES`], as a client of Chronos wrote them.
+    /// The fields listed in [`Job::NOTES`], as a Chronos client sent them.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub(crate) notes: Map<String, Value>,
 }
 
 impl Job {
-    /// The fields of Chronos that Metronome does not have.
+    /// Chronos fields that have no Metronome equivalent.
     pub(crate) const NOTES: [&str; 5] = ["owner", "ownerName", "epsilon", "softError", "highPriority"];
 
-    /// Whether the jobs that wait for it also run after it has failed.
+    /// Returns whether dependent jobs run even if this job fails.
     pub(crate) fn has_soft_errors(&self) -> bool {
         self.notes.get("softError") == Some(&Value::Bool(true))
     }
 
-    /// Whether its runs get offers before those of other jobs.
+    /// Returns whether this job's runs get offers before other jobs' runs.
     pub(crate) fn has_high_priority(&self) -> bool {
         self.notes.get("highPriority") == Some(&Value::Bool(true))
     }
 }
 
-/// What happens after a failure.
+/// The retry policy for failed tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Retry {
-    /// How often a run tries again. `None`: for ever.
+    /// The maximum number of retries. `None` means unlimited.
     pub(crate) times: Option<u32>,
-    /// For how many seconds after its start a run tries again. `None`: for ever.
+    /// The retry deadline, in seconds after the run was created. `None` means unlimited.
     pub(crate) within_secs: Option<u64>,
 }
 
@@ -73,29 +73,30 @@ pub(crate) struct Retry {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Schedule {
     pub(crate) id: String,
-    pub(crate) when: When,
-    /// A run that is late by more seconds is left out. It is late when this program did not run.
+    pub(crate) when: Recurrence,
+    /// A run that is more than this many seconds late, because the scheduler was down, is skipped.
     pub(crate) deadline_secs: u64,
-    /// Whether it runs while an earlier run has not ended.
+    /// Whether the schedule may start a run while an earlier run is active.
     pub(crate) may_overlap: bool,
     pub(crate) is_enabled: bool,
-    /// The next run. `None` if there is none any more.
+    /// The time of the next run, or `None` if the schedule is exhausted.
     #[serde(default)]
-    pub(crate) due: Option<Moment>,
+    pub(crate) due: Option<Timestamp>,
 }
 
 impl Schedule {
-    /// Sets the next run of a new schedule. A repetition that has begun a moment ago begins now.
-    pub(crate) fn begin(&mut self, now: Moment) {
+    /// Sets the first due time of a new schedule. A repeating interval whose start has passed within the
+    /// deadline is due immediately.
+    pub(crate) fn begin(&mut self, now: Timestamp) {
         let from = match self.when {
-            When::Cron { .. } => now,
-            When::Repeat { .. } => self.earliest(now),
+            Recurrence::Cron { .. } => now,
+            Recurrence::Repeat { .. } => self.earliest(now),
         };
         self.due = self.when.next_after(from);
     }
 
-    /// Whether a run is due. Several that were missed are one run.
-    pub(crate) fn take_due(&mut self, now: Moment) -> bool {
+    /// Returns whether a run is due, and advances the schedule. Missed runs are coalesced into one.
+    pub(crate) fn take_due(&mut self, now: Timestamp) -> bool {
         let Some(due) = self.due.filter(|due| *due <= now) else { return false };
         let earliest = self.earliest(now);
         let is_in_time = due > earliest || self.when.next_after(earliest).is_some_and(|next| next <= now);
@@ -103,20 +104,20 @@ impl Schedule {
         is_in_time
     }
 
-    /// Runs after this time are not too late.
-    fn earliest(&self, now: Moment) -> Moment {
-        Moment(now.0.saturating_sub(self.deadline_secs.saturating_mul(1000)).saturating_sub(1))
+    /// Runs due after the returned time are still within the deadline.
+    fn earliest(&self, now: Timestamp) -> Timestamp {
+        Timestamp(now.0.saturating_sub(self.deadline_secs.saturating_mul(1000)).saturating_sub(1))
     }
 }
 
-/// A job with its past.
+/// A job with its history and dependency state.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Kept {
+pub(crate) struct JobRecord {
     pub(crate) job: Job,
     #[serde(default)]
     pub(crate) history: History,
-    /// The parents that have succeeded since its last run.
+    /// The parents that have succeeded since the job's last run.
     #[serde(default)]
     pub(crate) ready_parents: BTreeSet<String>,
 }
@@ -125,55 +126,55 @@ pub(crate) struct Kept {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct History {
-    pub(crate) successes: Past,
-    pub(crate) failures: Past,
+    pub(crate) successes: OutcomeHistory,
+    pub(crate) failures: OutcomeHistory,
 }
 
-/// The runs with one outcome.
+/// The history of a job's runs with one outcome: success or failure.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Past {
+pub(crate) struct OutcomeHistory {
     pub(crate) count: u64,
-    pub(crate) last_at: Option<Moment>,
-    /// The last ones, the newest first.
-    pub(crate) runs: VecDeque<Finished>,
+    pub(crate) last_at: Option<Timestamp>,
+    /// The most recent runs, newest first.
+    pub(crate) runs: VecDeque<FinishedRun>,
 }
 
-/// A run that has ended.
+/// A finished run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Finished {
+pub(crate) struct FinishedRun {
     pub(crate) id: String,
-    pub(crate) created_at: Moment,
-    /// When its last task began to run.
-    pub(crate) started_at: Option<Moment>,
-    pub(crate) finished_at: Moment,
+    pub(crate) created_at: Timestamp,
+    /// When the run's last task started running.
+    pub(crate) started_at: Option<Timestamp>,
+    pub(crate) finished_at: Timestamp,
     pub(crate) tasks: Vec<String>,
-    /// What the agent said about its end.
+    /// The reason for the outcome, usually from the terminal status update.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) message: String,
 }
 
-impl Past {
-    pub(crate) fn add(&mut self, run: Finished) {
+impl OutcomeHistory {
+    pub(crate) fn add(&mut self, run: FinishedRun) {
         self.note(run.finished_at);
         self.runs.push_front(run);
         self.runs.truncate(HISTORY);
     }
 
-    pub(crate) fn note(&mut self, at: Moment) {
+    pub(crate) fn note(&mut self, at: Timestamp) {
         self.count += 1;
         self.last_at = Some(at);
     }
 }
 
-/// What a user changes for one run.
+/// Per-run overrides of a job's definition.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Overrides {
     pub(crate) env: Env,
-    /// Instead of those of the job.
+    /// Replaces the job's constraints.
     pub(crate) constraints: Option<Vec<Constraint>>,
-    /// Further arguments of a job without a shell.
+    /// Extra arguments, appended to the job's command.
     pub(crate) arguments: Vec<String>,
 }

@@ -1,13 +1,13 @@
-//! The jobs of a cluster as one value: it takes definitions, states of tasks and offers, and says what to launch and kill.
-//! Nothing here waits, asks for the time, or talks to anybody.
+//! The jobs state machine. It takes definitions, status updates and offers, and decides what to launch and
+//! kill. It does no I/O and never reads the clock.
 //!
-//! | file | contents |
+//! | module | contents |
 //! | --- | --- |
-//! | `job`, `when` | what users define, and when it runs |
+//! | `job`, `when` | job definitions and schedules |
 //! | `run` | a run of a job, and its tasks |
-//! | `change` | new definitions, runs that users start and stop |
-//! | `tasks` | what agents tell, and what time brings |
-//! | `offers` | from an offer to a task |
+//! | `change` | updating definitions, starting and stopping runs |
+//! | `tasks` | status updates and timeouts |
+//! | `offers` | launching runs on offers |
 
 mod change;
 mod job;
@@ -20,65 +20,65 @@ mod when;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use serde::Deserialize;
-
-pub(super) use change::Refusal;
-pub(super) use job::{Finished, History, Job, Kept, Overrides, Retry, Schedule};
+pub(super) use change::JobError;
+pub(super) use job::{FinishedRun, History, Job, JobRecord, Overrides, Retry, Schedule};
+use mesos_services::host::{Entry, LoadError};
 pub(super) use run::{Run, Stage, Task};
-pub(super) use when::When;
+use serde::Deserialize;
+pub(super) use when::{Recurrence, ScheduleError};
 
-use crate::host::Entry;
-
-/// What the keys of entries begin with, by what they hold.
+/// Store key prefixes.
 const JOB: &str = "job/";
 const RUN: &str = "run/";
 
-/// The jobs, and the runs that have not ended.
+/// All jobs and their unfinished runs.
 #[derive(Default)]
 pub(super) struct Jobs {
-    jobs: BTreeMap<String, Kept>,
+    jobs: BTreeMap<String, JobRecord>,
     runs: BTreeMap<String, Run>,
-    /// The ids of the runs of each job that has some.
+    /// The run IDs of each job that has runs.
     runs_by_job: BTreeMap<String, BTreeSet<String>>,
-    /// The runs of the tasks that have not ended.
+    /// Maps each non-terminal task's ID to its run's ID.
     owners: HashMap<String, String>,
-    /// For the ids of runs.
+    /// The counter for run ID suffixes.
     last_suffix: u64,
     kills: Vec<Kill>,
-    unstored_jobs: BTreeSet<String>,
-    unstored_runs: BTreeSet<String>,
+    dirty_jobs: BTreeSet<String>,
+    dirty_runs: BTreeSet<String>,
 }
 
-/// A task that has to end.
+/// A pending request to kill a task.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Kill {
+pub struct Kill {
     pub(super) task_id: String,
     pub(super) agent_id: String,
     pub(super) grace_secs: Option<u32>,
 }
 
-/// Older releases stored every unknown field of a Chronos job. It was nested as deeply as a request allows, which in an entry is
-/// a few levels more than the parser's default limit.
-fn read_job(entry: &str) -> Result<Kept, serde_json::Error> {
+/// Decodes a stored job without a recursion limit. Older releases stored every unknown field of a Chronos
+/// job, nested as deeply as a request allows; inside an entry that exceeds the parser's default limit by a
+/// few levels.
+fn read_job(entry: &str) -> Result<JobRecord, serde_json::Error> {
     let mut deserializer = serde_json::Deserializer::from_str(entry);
     deserializer.disable_recursion_limit();
-    let mut kept = Kept::deserialize(&mut deserializer)?;
+    let mut record = JobRecord::deserialize(&mut deserializer)?;
     deserializer.end()?;
-    kept.job.notes.retain(|name, value| {
+    record.job.notes.retain(|name, value| {
         Job::NOTES.contains(&name.as_str()) && (value.is_string() || value.is_boolean())
     });
-    Ok(kept)
+    Ok(record)
 }
 
 impl Jobs {
-    /// What was stored.
+    /// Restores the jobs and runs from stored entries.
     ///
     /// # Errors
-    /// The entry that cannot be read, and why.
-    pub(super) fn load(entries: impl IntoIterator<Item = (String, String)>) -> Result<Jobs, String> {
+    ///
+    /// Returns a message that names the corrupt entry.
+    pub(super) fn load(entries: impl IntoIterator<Item = (String, String)>) -> Result<Jobs, LoadError> {
         let mut jobs = Jobs::default();
         for (key, value) in entries {
-            let wrong = |error: serde_json::Error| format!("the entry `{key}` is damaged: {error}");
+            let wrong = |source| LoadError::Corrupt { key: key.clone(), source };
             if let Some(id) = key.strip_prefix(JOB) {
                 jobs.jobs.insert(id.to_owned(), read_job(&value).map_err(wrong)?);
             } else if let Some(id) = key.strip_prefix(RUN) {
@@ -87,7 +87,7 @@ impl Jobs {
                 jobs.runs.insert(id.to_owned(), run);
             }
         }
-        // Its job was deleted a moment before this program ended.
+        // Drop runs whose job was deleted just before the scheduler stopped.
         let jobs_of = &jobs.jobs;
         jobs.runs.retain(|_, run| jobs_of.contains_key(&run.job));
         for (id, run) in &jobs.runs {
@@ -96,14 +96,14 @@ impl Jobs {
         Ok(jobs)
     }
 
-    /// With a random number, so that the ids of runs differ from those before a restart.
+    /// Seeds the run ID suffix with a random number, so that IDs do not repeat after a restart.
     pub(super) fn set_seed(&mut self, seed: u64) {
         self.last_suffix = seed;
     }
 
-    /// What has changed since the last call.
-    pub(super) fn take_unstored(&mut self) -> Vec<Entry> {
-        let (jobs, runs) = (std::mem::take(&mut self.unstored_jobs), std::mem::take(&mut self.unstored_runs));
+    /// Returns the entries that have changed since the last call.
+    pub(super) fn take_dirty(&mut self) -> Vec<Entry> {
+        let (jobs, runs) = (std::mem::take(&mut self.dirty_jobs), std::mem::take(&mut self.dirty_runs));
         let jobs = jobs.into_iter().map(|id| {
             let job = self.jobs.get(&id).and_then(|job| serde_json::to_string(job).ok());
             (format!("{JOB}{id}"), job)
@@ -115,21 +115,21 @@ impl Jobs {
         jobs.chain(runs).collect()
     }
 
-    /// The tasks to kill since the last call. What was changed for it is stored first.
+    /// Returns the kills queued since the last call. The caller must persist the related changes first.
     pub(super) fn take_kills(&mut self) -> Vec<Kill> {
         std::mem::take(&mut self.kills)
     }
 
-    pub(super) fn get(&self, id: &str) -> Option<&Kept> {
+    pub(super) fn get(&self, id: &str) -> Option<&JobRecord> {
         self.jobs.get(id)
     }
 
-    /// By name.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Kept> {
+    /// Iterates over the jobs in ID order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &JobRecord> {
         self.jobs.values()
     }
 
-    /// The runs of a job that have not ended, the oldest first.
+    /// Returns a job's unfinished runs, oldest first.
     pub(super) fn runs_of<'a>(&'a self, job: &'a str) -> impl Iterator<Item = &'a Run> {
         self.runs_by_job.get(job).into_iter().flatten().filter_map(|id| self.runs.get(id))
     }
@@ -138,12 +138,12 @@ impl Jobs {
         self.runs.get(id)
     }
 
-    /// The runs that wait for offers, the oldest first.
+    /// Returns the runs that are waiting for offers, oldest first.
     pub(super) fn queue(&self) -> impl Iterator<Item = &Run> {
         self.runs.values().filter(|run| run.task().is_none())
     }
 
-    /// The ids of the tasks that have not ended, with their agents.
+    /// Returns the task ID and agent ID of every non-terminal task.
     pub(super) fn tasks(&self) -> impl Iterator<Item = (&str, &str)> {
         self.runs.values().filter_map(|run| run.task()).map(|task| (&*task.id, &*task.agent_id))
     }

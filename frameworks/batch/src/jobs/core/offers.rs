@@ -2,33 +2,42 @@
 
 use std::collections::BTreeSet;
 
-use api::v1::{DurationInfo, Offer, TaskInfo, TaskState};
+use mesos_api::Timestamp;
+use mesos_api::v1::{DurationInfo, Offer, TaskInfo, TaskState};
+use mesos_driver::OfferRemainder;
+use mesos_services::definition::{App, EnvValue};
+use mesos_services::{app_may_fit, app_task, is_in_maintenance};
 use prost::Message as _;
 
 use super::{Job, Jobs, Run, Task};
-use crate::services::definition::{App, EnvValue};
-use crate::services::{Moment, Room};
 
-/// The most bytes of tasks that are launched on one offer. The rest of the offer comes back a few seconds later.
+/// The maximum encoded size of the tasks launched on one offer. The remaining resources are offered again a
+/// few seconds later.
 const TASK_BYTES_MAX: usize = 8 << 20;
 
 impl Jobs {
-    /// Whether offers are needed now.
-    pub(in crate::jobs) fn wants_offers(&self, now: Moment) -> bool {
+    /// Returns whether any run is waiting for an offer.
+    pub(in crate::jobs) fn wants_offers(&self, now: Timestamp) -> bool {
         self.runs.values().any(|run| run.wants_offer(now))
     }
 
-    /// Uses an offer: returns the tasks to launch on it, none if nothing fits. Their runs have to be stored first.
-    pub(in crate::jobs) fn offer(&mut self, offer: &Offer, now: Moment) -> Vec<TaskInfo> {
-        let Some(mut room) = Room::new(offer, now) else { return Vec::new() };
-        // Jobs take turns, so that the backlog of one does not delay the others. Then by ids, which begin with the time.
+    /// Returns the tasks to launch on `offer`, if any fit. The caller must persist their runs before
+    /// launching them.
+    pub(in crate::jobs) fn offer(&mut self, offer: &Offer, now: Timestamp) -> Vec<TaskInfo> {
+        if is_in_maintenance(offer, now) {
+            return Vec::new();
+        }
+        let mut remainder = OfferRemainder::new(offer);
+        // Serve jobs round-robin, so that one job's backlog does not delay the others. Ties go by run ID,
+        // which starts with the creation time.
         let mut waiting = Vec::new();
         for (job, ids) in &self.runs_by_job {
-            let Some(kept) = self.jobs.get(job) else { continue };
+            let Some(record) = self.jobs.get(job) else { continue };
             let wants_offer =
                 |(_, id): &(usize, &String)| self.runs.get(*id).is_some_and(|run| run.wants_offer(now));
             let turns = ids.iter().enumerate().filter(wants_offer);
-            waiting.extend(turns.map(|(turn, id)| ((!kept.job.has_high_priority(), turn, id), &kept.job)));
+            waiting
+                .extend(turns.map(|(turn, id)| ((!record.job.has_high_priority(), turn, id), &record.job)));
         }
         waiting.sort_by_key(|(order, _)| *order);
         let (mut tasks, mut n_bytes, mut without_room) = (Vec::new(), 0, BTreeSet::new());
@@ -39,31 +48,38 @@ impl Jobs {
             let Some(run) = self.runs.get_mut(id).filter(|_| !without_room.contains(&job.id)) else {
                 continue;
             };
-            if !room.admits(&job.app, run.overrides.constraints.as_ref().unwrap_or(&job.app.constraints)) {
+            let constraints = run.overrides.constraints.as_ref().unwrap_or(&job.app.constraints);
+            if !app_may_fit(&job.app, constraints, offer, &remainder) {
                 continue;
             }
-            let Some(task) = launch(job, run, offer, &mut room, now) else {
+            let Some(task) = launch(job, run, offer, &mut remainder, now) else {
                 // All runs of a job need the same resources.
                 without_room.insert(&job.id);
                 continue;
             };
             n_bytes += task.encoded_len();
             self.owners.insert(task.task_id.to_string(), run.id.clone());
-            self.unstored_runs.insert(run.id.clone());
+            self.dirty_runs.insert(run.id.clone());
             tasks.push(task);
         }
         tasks
     }
 }
 
-/// The task of a run on this offer, if it fits.
-fn launch(job: &Job, run: &mut Run, offer: &Offer, room: &mut Room<'_>, now: Moment) -> Option<TaskInfo> {
+/// Builds the run's task, if it fits the offer.
+fn launch(
+    job: &Job,
+    run: &mut Run,
+    offer: &Offer,
+    remainder: &mut OfferRemainder,
+    now: Timestamp,
+) -> Option<TaskInfo> {
     let id = task_id(run);
     let mut app = app(job, run);
     for (name, value) in variables(job, run, &app, &id, offer) {
         app.env.entry(name.to_owned()).or_insert(EnvValue::Text(value));
     }
-    let mut task = room.take(&job.id, &id, app)?;
+    let mut task = app_task(&job.id, &id, app, offer, remainder)?;
     task.max_completion_time =
         job.max_completion_secs.map(|secs| DurationInfo { nanoseconds: i64::from(secs) * 1_000_000_000 });
     run.launched(Task {
@@ -80,7 +96,7 @@ fn launch(job: &Job, run: &mut Run, offer: &Offer, room: &mut Room<'_>, now: Mom
     Some(task)
 }
 
-/// What this run starts.
+/// Returns the job's app definition with the run's overrides applied.
 fn app(job: &Job, run: &Run) -> App {
     let mut app = job.app.clone();
     let overrides = &run.overrides;
@@ -91,14 +107,14 @@ fn app(job: &Job, run: &Run) -> App {
     if let Some(args) = &mut app.args {
         args.extend(overrides.arguments.iter().cloned());
     } else if let Some(cmd) = &mut app.cmd {
-        // Each stays one word, on the last line of the command.
+        // Quote each argument as one shell word, and append it to the command's last line.
         cmd.truncate(cmd.trim_end().len());
         cmd.extend(overrides.arguments.iter().map(|it| format!(" '{}'", it.replace('\'', r"'\''"))));
     }
     app
 }
 
-/// `mail_20160715130259A34HX.1`: the job, the run, and the number of the attempt.
+/// Returns a task ID such as `mail_20160715130259A34HX.1`: the job, the run and the attempt number.
 fn task_id(run: &Run) -> String {
     let job: String = run
         .job
@@ -108,7 +124,8 @@ fn task_id(run: &Run) -> String {
     format!("{job}_{}.{}", run.id, run.n_launched + 1)
 }
 
-/// What a task finds in its environment, unless the job sets it. Scripts written for Chronos read those with its name.
+/// Returns the default environment variables of a task, which the job may override. The `CHRONOS_*` variables
+/// are for scripts written for Chronos.
 fn variables(job: &Job, run: &Run, app: &App, task_id: &str, offer: &Offer) -> [(&'static str, String); 12] {
     let owner = job.notes.get("owner").and_then(|owner| owner.as_str()).unwrap_or_default();
     [

@@ -1,32 +1,32 @@
-//! A run of a job: a task, and further ones after failures.
+//! A run of a job: one task, plus one for each retry.
 
-use api::v1::TaskState;
+use mesos_api::Timestamp;
+use mesos_api::v1::TaskState;
 use serde::{Deserialize, Serialize};
 
 use super::Overrides;
-use crate::services::Moment;
 
-/// How many tasks of a run are remembered.
+/// The number of tasks kept per run.
 const TASKS: usize = 10;
-/// The longest wait after a failure, in seconds.
+/// The maximum retry backoff, in seconds.
 const BACKOFF_MAX: u64 = 300;
 
-/// A run that has not ended. Stored before its tasks are launched.
+/// An unfinished run. It is persisted before its tasks are launched.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Run {
     pub(crate) id: String,
     pub(crate) job: String,
-    pub(crate) created_at: Moment,
+    pub(crate) created_at: Timestamp,
     #[serde(default)]
     pub(crate) overrides: Overrides,
-    /// The last one is the current one, unless it has ended.
+    /// The last task is the current attempt, unless it is terminal.
     pub(crate) tasks: Vec<Task>,
     pub(crate) n_launched: u32,
     pub(crate) n_failed: u32,
-    /// When it began to wait for an offer, or will.
-    pub(crate) waits_since: Moment,
-    /// Set when a user has stopped it.
+    /// When the run started waiting for an offer. In the future during backoff.
+    pub(crate) waits_since: Timestamp,
+    /// Set once the run has been stopped.
     pub(crate) is_stopped: bool,
 }
 
@@ -37,30 +37,30 @@ pub(crate) struct Task {
     pub(crate) id: String,
     pub(crate) agent_id: String,
     pub(crate) host: String,
-    /// As Mesos names it.
+    /// The name of the Mesos task state.
     pub(crate) state: String,
-    pub(crate) staged_at: Moment,
-    pub(crate) started_at: Option<Moment>,
-    pub(crate) completed_at: Option<Moment>,
+    pub(crate) staged_at: Timestamp,
+    pub(crate) started_at: Option<Timestamp>,
+    pub(crate) completed_at: Option<Timestamp>,
     #[serde(skip)]
-    pub(crate) killed_at: Option<Moment>,
+    pub(crate) killed_at: Option<Timestamp>,
     #[serde(skip)]
-    pub(crate) unreachable_since: Option<Moment>,
+    pub(crate) unreachable_since: Option<Timestamp>,
 }
 
-/// How far a run is, in the words of Metronome.
+/// The status of a run, in Metronome's terms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// It waits for an offer.
+    /// Waiting for an offer.
     Initial,
-    /// Its task was launched, and does not run yet.
+    /// The task is launched but not yet running.
     Starting,
-    /// Its task runs.
+    /// The task is running.
     Active,
 }
 
 impl Run {
-    pub(crate) fn new(id: String, job: String, overrides: Overrides, now: Moment) -> Run {
+    pub(crate) fn new(id: String, job: String, overrides: Overrides, now: Timestamp) -> Run {
         Run {
             id,
             job,
@@ -74,7 +74,7 @@ impl Run {
         }
     }
 
-    /// The task that has not ended.
+    /// Returns the current task, unless it is terminal.
     pub(crate) fn task(&self) -> Option<&Task> {
         self.tasks.last().filter(|task| task.completed_at.is_none())
     }
@@ -91,8 +91,8 @@ impl Run {
         }
     }
 
-    /// Whether it can use an offer now.
-    pub(crate) fn wants_offer(&self, now: Moment) -> bool {
+    /// Returns whether the run needs an offer now.
+    pub(crate) fn wants_offer(&self, now: Timestamp) -> bool {
         self.task().is_none() && self.waits_since <= now
     }
 
@@ -104,11 +104,11 @@ impl Run {
         }
     }
 
-    /// Tries again: after a second, then after two, four and so on.
-    pub(crate) fn wait_again(&mut self, now: Moment) {
+    /// Schedules a retry with exponential backoff, starting at one second.
+    pub(crate) fn back_off(&mut self, now: Timestamp) {
         let secs =
             1u64.checked_shl(self.n_failed.saturating_sub(1)).unwrap_or(BACKOFF_MAX).clamp(1, BACKOFF_MAX);
-        self.waits_since = Moment(now.0 + secs * 1000);
+        self.waits_since = Timestamp(now.0 + secs * 1000);
     }
 }
 

@@ -1,21 +1,21 @@
-//! What agents tell about tasks, and what time brings.
+//! Handles status updates, schedules and timeouts.
 
-use api::v1::{TaskState, TaskStatus, task_status};
+use mesos_api::Timestamp;
+use mesos_api::v1::{TaskState, TaskStatus, task_status};
 
 use super::{Jobs, Kill, Stage};
-use crate::services::Moment;
 
-/// How often a kill is repeated, in seconds.
-const KILL_AGAIN: u64 = 30;
-/// A task on an agent that is away for so many seconds counts as failed.
+/// The kill retry interval, in seconds.
+const KILL_RETRY_SECS: u64 = 30;
+/// A task that is unreachable for this many seconds counts as failed.
 const UNREACHABLE_MAX: u64 = 10 * 60;
 
 impl Jobs {
-    /// The state of a task.
-    pub(in crate::jobs) fn status(&mut self, status: &TaskStatus, now: Moment) {
+    /// Handles a status update.
+    pub(in crate::jobs) fn status(&mut self, status: &TaskStatus, now: Timestamp) {
         let (task_id, state) = (status.task_id.to_string(), status.state());
         let Some(id) = self.owners.get(&task_id).cloned() else {
-            // Its job was deleted, or its agent was away for too long.
+            // Kill the orphan: its job was deleted, or its agent was unreachable for too long.
             if !state.is_terminal()
                 && let Some(agent) = &status.agent_id
             {
@@ -26,34 +26,34 @@ impl Jobs {
         let Some(task) = self.runs.get_mut(&id).and_then(|run| run.task_mut()) else { return };
         if !task.is(state) {
             task.state = state.as_str_name().to_owned();
-            self.unstored_runs.insert(id.clone());
+            self.dirty_runs.insert(id.clone());
         }
         match state {
             TaskState::TaskRunning => {
                 task.started_at.get_or_insert(now);
                 task.unreachable_since = None;
-                // A kill is lost while no master is connected.
+                // Resend the kill, which is lost if it was sent while disconnected from the master.
                 if task.killed_at.is_some() && status.reason() == task_status::Reason::Reconciliation {
                     self.kill(&id, now);
                 }
             }
             TaskState::TaskUnreachable => _ = task.unreachable_since.get_or_insert(now),
             state if state.is_terminal() || matches!(state, TaskState::TaskLost | TaskState::TaskUnknown) => {
-                self.ended(&id, state, status.message(), now);
+                self.task_terminated(&id, state, status.message(), now);
             }
             _ => {}
         }
     }
 
-    /// The task of a run has ended.
-    fn ended(&mut self, id: &str, state: TaskState, message: &str, now: Moment) {
+    /// Handles the termination of a run's task: finishes the run or schedules a retry.
+    fn task_terminated(&mut self, id: &str, state: TaskState, message: &str, now: Timestamp) {
         let Some(run) = self.runs.get_mut(id) else { return };
         let Some(task) = run.task_mut() else { return };
         task.completed_at = Some(now);
         let has_run = task.started_at.is_some();
         let task_id = task.id.clone();
         self.owners.remove(&task_id);
-        self.unstored_runs.insert(id.to_owned());
+        self.dirty_runs.insert(id.to_owned());
         if state == TaskState::TaskFinished {
             return self.finish(id, true, "", now);
         }
@@ -64,23 +64,23 @@ impl Jobs {
             return;
         }
         run.n_failed += 1;
-        let Some(kept) = self.jobs.get(&run.job) else { return };
-        let (retry, age) = (kept.job.retry, now.secs_since(run.created_at));
+        let Some(record) = self.jobs.get(&run.job) else { return };
+        let (retry, age) = (record.job.retry, now.secs_since(run.created_at));
         let may = retry.times.is_none_or(|times| run.n_failed <= times)
             && retry.within_secs.is_none_or(|secs| age < secs);
         if may {
-            return run.wait_again(now);
+            return run.back_off(now);
         }
         let message = if message.is_empty() { state.as_str_name() } else { message };
         self.finish(id, false, message, now);
     }
 
-    /// To be called about once a second.
-    pub(in crate::jobs) fn tick(&mut self, now: Moment) {
+    /// Starts due runs and enforces timeouts. Call this about once per second.
+    pub(in crate::jobs) fn tick(&mut self, now: Timestamp) {
         self.start_scheduled(now);
-        let (mut kill, mut give_up, mut lost) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut kill, mut expired, mut lost) = (Vec::new(), Vec::new(), Vec::new());
         for run in self.runs.values() {
-            let delay = self.jobs.get(&run.job).map_or(0, |kept| kept.job.max_launch_delay);
+            let delay = self.jobs.get(&run.job).map_or(0, |record| record.job.max_launch_delay);
             let is_late = run.stage() != Stage::Active && now.secs_since(run.waits_since) >= delay;
             match run.task() {
                 Some(task)
@@ -90,48 +90,54 @@ impl Jobs {
                 {
                     lost.push(run.id.clone());
                 }
-                Some(task) if task.killed_at.is_some_and(|at| now.secs_since(at) >= KILL_AGAIN) => {
+                Some(task) if task.killed_at.is_some_and(|at| now.secs_since(at) >= KILL_RETRY_SECS) => {
                     kill.push(run.id.clone())
                 }
-                // After a restart nobody remembers that it was killed.
+                // `killed_at` is not persisted, so resend the kill after a restart.
                 Some(task) if run.is_stopped && task.killed_at.is_none() => kill.push(run.id.clone()),
-                _ if is_late && !run.is_stopped => give_up.push(run.id.clone()),
+                _ if is_late && !run.is_stopped => expired.push(run.id.clone()),
                 _ => {}
             }
         }
         kill.iter().for_each(|id| self.kill(id, now));
-        for id in give_up {
-            // A task that was launched ends first.
+        for id in expired {
+            // A launched task must be killed before the run can finish.
             match self.runs.get(&id).and_then(|run| run.task()) {
                 Some(_) => self.stop(&id, now),
-                None => self.finish(&id, false, "no agent had room for it in time", now),
+                None => self.finish(&id, false, "timed out waiting for a matching offer", now),
             }
         }
         for id in lost {
-            self.ended(&id, TaskState::TaskUnreachable, "its agent is away for too long", now);
+            self.task_terminated(
+                &id,
+                TaskState::TaskUnreachable,
+                "its agent was unreachable for too long",
+                now,
+            );
         }
     }
 
-    /// Starts what is due by its schedule.
-    fn start_scheduled(&mut self, now: Moment) {
+    /// Starts the runs that are due by schedule.
+    fn start_scheduled(&mut self, now: Timestamp) {
         let mut due = Vec::new();
-        for (id, kept) in &mut self.jobs {
-            let is_disabled = kept.job.is_disabled;
-            for schedule in kept.job.schedules.iter_mut().filter(|it| it.due.is_some_and(|due| due <= now)) {
+        for (id, record) in &mut self.jobs {
+            let is_disabled = record.job.is_disabled;
+            for schedule in record.job.schedules.iter_mut().filter(|it| it.due.is_some_and(|due| due <= now))
+            {
                 let starts = schedule.take_due(now) && schedule.is_enabled && !is_disabled;
-                self.unstored_jobs.insert(id.clone());
+                self.dirty_jobs.insert(id.clone());
                 if starts {
                     due.push((id.clone(), schedule.may_overlap));
                 }
             }
         }
         for (id, may_overlap) in due {
-            self.start_in_turn(&id, may_overlap, now);
+            self.trigger(&id, may_overlap, now);
         }
     }
 }
 
-/// Whether a task ended without a fault of its own, before it ran.
+/// Returns whether a task was lost before it started, which does not count as a failure.
 fn is_lost_launch(state: TaskState, has_run: bool) -> bool {
     !has_run && matches!(state, TaskState::TaskDropped | TaskState::TaskLost | TaskState::TaskUnknown)
 }

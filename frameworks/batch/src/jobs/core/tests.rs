@@ -1,12 +1,12 @@
-//! Whole lives of jobs, without a cluster.
+//! Job lifecycle tests, without a cluster.
 
-use api::resources::Resources;
-use api::v1::{Offer, TaskState, TaskStatus};
+use mesos_api::Timestamp;
+use mesos_api::resources::Resources;
+use mesos_api::v1::{Offer, TaskState, TaskStatus};
+use mesos_services::definition::{App, Network};
 use serde_json::Map;
 
 use super::*;
-use crate::services::Moment;
-use crate::services::definition::{App, Network};
 
 fn offer() -> Offer {
     Offer {
@@ -41,21 +41,22 @@ fn job(id: &str, parents: &[&str]) -> Job {
 }
 
 fn by_cron(id: &str, cron: &str, may_overlap: bool) -> Job {
-    let when = When::cron(cron, "UTC").unwrap();
+    let when = Recurrence::cron(cron, "UTC").unwrap();
     let schedule =
         Schedule { id: "s".to_owned(), when, deadline_secs: 900, may_overlap, is_enabled: true, due: None };
     Job { schedules: vec![schedule], ..job(id, &[]) }
 }
 
-/// A cluster with endless resources.
-struct World {
+/// A cluster with unlimited resources.
+struct JobsFixture {
     jobs: Jobs,
-    now: Moment,
+    now: Timestamp,
 }
 
-impl World {
-    fn new(jobs: impl IntoIterator<Item = Job>) -> World {
-        let mut world = World { jobs: Jobs::default(), now: Moment::parse("2026-12-21T12:00:30Z").unwrap() };
+impl JobsFixture {
+    fn new(jobs: impl IntoIterator<Item = Job>) -> JobsFixture {
+        let mut world =
+            JobsFixture { jobs: Jobs::default(), now: Timestamp::parse("2026-12-21T12:00:30Z").unwrap() };
         jobs.into_iter().for_each(|job| world.jobs.put(job, world.now).unwrap());
         world
     }
@@ -65,12 +66,12 @@ impl World {
         self.jobs.tick(self.now);
     }
 
-    /// The ids of the tasks that are launched now.
+    /// Makes an offer and returns the IDs of the launched tasks.
     fn launch(&mut self) -> Vec<String> {
         self.jobs.offer(&offer(), self.now).into_iter().map(|task| task.task_id.to_string()).collect()
     }
 
-    fn tell(&mut self, task: &str, state: TaskState) {
+    fn send_status(&mut self, task: &str, state: TaskState) {
         let status = TaskStatus {
             task_id: task.into(),
             state: state as i32,
@@ -80,19 +81,19 @@ impl World {
         self.jobs.status(&status, self.now);
     }
 
-    /// Runs all that waits, to this end. Returns the jobs.
+    /// Runs every queued run to the state `end`, and returns their jobs.
     fn run_all(&mut self, end: TaskState) -> Vec<String> {
         let tasks = self.launch();
         for task in &tasks {
-            self.tell(task, TaskState::TaskRunning);
-            self.tell(task, end);
+            self.send_status(task, TaskState::TaskRunning);
+            self.send_status(task, end);
         }
         tasks.iter().map(|task| task.split('_').next().unwrap_or_default().to_owned()).collect()
     }
 
-    /// As after the death of this program.
+    /// Simulates a scheduler crash and restart.
     fn restart(&mut self, stored: &mut BTreeMap<String, String>) {
-        for (key, value) in self.jobs.take_unstored() {
+        for (key, value) in self.jobs.take_dirty() {
             match value {
                 Some(value) => _ = stored.insert(key, value),
                 None => _ = stored.remove(&key),
@@ -103,41 +104,45 @@ impl World {
 }
 
 #[test]
-fn a_job_runs_by_its_schedule_and_what_was_missed_is_made_up_once() {
-    let mut world = World::new([by_cron("tick", "*/5 * * * *", true)]);
+fn a_job_runs_on_schedule_and_missed_runs_are_coalesced() {
+    let mut world = JobsFixture::new([by_cron("tick", "*/5 * * * *", true)]);
     world.wait(60);
     assert!(!world.jobs.wants_offers(world.now));
     world.wait(4 * 60);
     assert_eq!(world.run_all(TaskState::TaskFinished), ["tick"]);
-    // Away from 12:05 until 12:29: the runs of 12:15 to 12:25 are not too late.
+    // Down from 12:05 to 12:29: the runs due from 12:15 to 12:25 are within the deadline.
     let mut stored = BTreeMap::new();
     world.restart(&mut stored);
     world.wait(24 * 60);
     assert_eq!(world.run_all(TaskState::TaskFinished), ["tick"]);
     world.restart(&mut stored);
     assert_eq!(world.jobs.get("tick").unwrap().history.successes.count, 2);
-    assert_eq!(world.jobs.get("tick").unwrap().job.schedules[0].due, Moment::parse("2026-12-21T12:30:00Z"));
-    let mut daily = World::new([by_cron("day", "0 13 * * *", true)]);
+    assert_eq!(
+        world.jobs.get("tick").unwrap().job.schedules[0].due,
+        Timestamp::parse("2026-12-21T12:30:00Z")
+    );
+    let mut daily = JobsFixture::new([by_cron("day", "0 13 * * *", true)]);
     daily.now = daily.now.after_secs(90 * 60);
     daily.jobs.tick(daily.now);
     assert_eq!(daily.launch(), Vec::<String>::new(), "half an hour is too late");
 }
 
 #[test]
-fn a_forbidden_overlap_leaves_the_run_out() {
+fn a_forbidden_overlap_skips_the_run() {
     for (may_overlap, n) in [(true, 2), (false, 1)] {
-        let mut world = World::new([by_cron("tick", "* * * * *", may_overlap)]);
+        let mut world = JobsFixture::new([by_cron("tick", "* * * * *", may_overlap)]);
         world.wait(30);
         let first = world.launch();
-        world.tell(&first[0], TaskState::TaskRunning);
+        world.send_status(&first[0], TaskState::TaskRunning);
         world.wait(60);
         assert_eq!(world.jobs.runs_of("tick").count(), n);
     }
 }
 
 #[test]
-fn a_failed_run_tries_again_later_and_so_often() {
-    let mut world = World::new([Job { retry: Retry { times: Some(2), within_secs: None }, ..job("a", &[]) }]);
+fn a_failed_run_is_retried_with_backoff_up_to_the_limit() {
+    let mut world =
+        JobsFixture::new([Job { retry: Retry { times: Some(2), within_secs: None }, ..job("a", &[]) }]);
     world.jobs.start("a", Overrides::default(), world.now).unwrap();
     for wait in [0, 1, 2] {
         assert!(wait == 0 || !world.jobs.wants_offers(world.now), "it waits after a failure");
@@ -147,18 +152,18 @@ fn a_failed_run_tries_again_later_and_so_often() {
     let history = &world.jobs.get("a").unwrap().history;
     assert_eq!((history.failures.count, history.failures.runs[0].tasks.len()), (1, 3));
     assert_eq!(world.jobs.runs_of("a").count(), 0);
-    // A launch that was lost is no failure.
+    // A lost launch does not count as a failure.
     world.jobs.start("a", Overrides::default(), world.now).unwrap();
     let task = world.launch();
-    world.tell(&task[0], TaskState::TaskDropped);
+    world.send_status(&task[0], TaskState::TaskDropped);
     assert_eq!(world.run_all(TaskState::TaskFinished), ["a"]);
     assert_eq!(world.jobs.get("a").unwrap().history.failures.count, 1);
 }
 
 #[test]
 fn a_job_runs_when_all_its_parents_have_succeeded_since_its_last_run() {
-    let mut world = World::new([job("a", &[]), job("b", &[]), job("c", &["a", "b"])]);
-    let start = |world: &mut World, id: &str, end| {
+    let mut world = JobsFixture::new([job("a", &[]), job("b", &[]), job("c", &["a", "b"])]);
+    let start = |world: &mut JobsFixture, id: &str, end| {
         world.jobs.start(id, Overrides::default(), world.now).unwrap();
         assert_eq!(world.run_all(end), [id]);
     };
@@ -171,8 +176,8 @@ fn a_job_runs_when_all_its_parents_have_succeeded_since_its_last_run() {
     start(&mut world, "a", TaskState::TaskFinished);
     assert!(!world.jobs.wants_offers(world.now), "b has not run since");
     let circle = world.jobs.put(job("a", &["c"]), world.now).unwrap_err();
-    assert_eq!(circle, Refusal::Circle(["a", "c", "a"].map(str::to_owned).to_vec()));
-    assert!(matches!(world.jobs.put(job("d", &["x"]), world.now), Err(Refusal::NoParent(_))));
+    assert_eq!(circle, JobError::Cycle(["a", "c", "a"].map(str::to_owned).to_vec()));
+    assert!(matches!(world.jobs.put(job("d", &["x"]), world.now), Err(JobError::NoParent(_))));
     world.jobs.remove("b", false, world.now).unwrap();
     assert_eq!(world.jobs.get("c").unwrap().job.parents, ["a"]);
 }
@@ -180,11 +185,11 @@ fn a_job_runs_when_all_its_parents_have_succeeded_since_its_last_run() {
 #[test]
 fn parents_start_a_second_run_only_if_runs_may_overlap() {
     for (may_overlap, n) in [(true, 2), (false, 1)] {
-        let mut world = World::new([job("a", &[]), Job { may_overlap, ..job("b", &["a"]) }]);
+        let mut world = JobsFixture::new([job("a", &[]), Job { may_overlap, ..job("b", &["a"]) }]);
         for _ in 0..2 {
             world.jobs.start("a", Overrides::default(), world.now).unwrap();
             let parent = world.launch().into_iter().find(|task| task.starts_with("a_")).unwrap();
-            world.tell(&parent, TaskState::TaskFinished);
+            world.send_status(&parent, TaskState::TaskFinished);
             world.wait(1);
         }
         assert_eq!(world.jobs.runs_of("b").count(), n);
@@ -192,40 +197,40 @@ fn parents_start_a_second_run_only_if_runs_may_overlap() {
 }
 
 #[test]
-fn runs_are_stopped_and_given_up() {
-    let mut world = World::new([job("a", &[])]);
+fn runs_are_stopped_and_time_out() {
+    let mut world = JobsFixture::new([job("a", &[])]);
     let late = world.jobs.start("a", Overrides::default(), world.now).unwrap();
     world.wait(60);
     assert!(world.jobs.run(&late).is_none(), "no offer came in time");
     let run = world.jobs.start("a", Overrides::default(), world.now).unwrap();
     let task = world.launch();
-    world.tell(&task[0], TaskState::TaskRunning);
-    assert_eq!(world.jobs.remove("a", false, world.now), Err(Refusal::Runs));
+    world.send_status(&task[0], TaskState::TaskRunning);
+    assert_eq!(world.jobs.remove("a", false, world.now), Err(JobError::Runs));
     world.jobs.stop(&run, world.now);
     assert_eq!(world.jobs.take_kills()[0].task_id, task[0]);
     // The kill is repeated, also after a restart.
     world.restart(&mut BTreeMap::new());
     world.wait(1);
     assert_eq!(world.jobs.take_kills().len(), 1);
-    world.tell(&task[0], TaskState::TaskKilled);
+    world.send_status(&task[0], TaskState::TaskKilled);
     assert_eq!(world.jobs.get("a").unwrap().history.failures.count, 2);
-    // The task of a deleted job ends when its agent tells of it.
+    // A deleted job's task is killed on its next status update.
     world.jobs.start("a", Overrides::default(), world.now).unwrap();
     let task = world.launch();
     world.jobs.remove("a", true, world.now).unwrap();
     assert_eq!(world.jobs.take_kills().len(), 1);
-    world.tell(&task[0], TaskState::TaskRunning);
+    world.send_status(&task[0], TaskState::TaskRunning);
     assert_eq!(world.jobs.take_kills()[0].task_id, task[0]);
 }
 
 #[test]
 fn a_lost_kill_is_repeated_when_reconciliation_finds_the_task() {
-    let mut world = World::new([job("a", &[])]);
+    let mut world = JobsFixture::new([job("a", &[])]);
     world.jobs.start("a", Overrides::default(), world.now).unwrap();
     let found = TaskStatus {
         task_id: world.launch()[0].as_str().into(),
         state: TaskState::TaskRunning as i32,
-        reason: Some(api::v1::task_status::Reason::Reconciliation as i32),
+        reason: Some(mesos_api::v1::task_status::Reason::Reconciliation as i32),
         ..TaskStatus::default()
     };
     world.jobs.status(&found, world.now);
@@ -236,7 +241,7 @@ fn a_lost_kill_is_repeated_when_reconciliation_finds_the_task() {
     assert_eq!(world.jobs.take_kills().len(), 1);
 }
 
-fn start(world: &mut World, job: &str) -> Result<String, Refusal> {
+fn start(world: &mut JobsFixture, job: &str) -> Result<String, JobError> {
     world.jobs.start(job, Overrides::default(), world.now)
 }
 
@@ -244,17 +249,17 @@ fn start(world: &mut World, job: &str) -> Result<String, Refusal> {
 fn a_backlog_that_fits_nowhere_stops_no_other_job() {
     let mut huge = job("huge", &[]);
     huge.app.cpus = 1000.0;
-    let mut world = World::new([huge, job("small", &[])]);
+    let mut world = JobsFixture::new([huge, job("small", &[])]);
     while start(&mut world, "huge").is_ok() {}
     start(&mut world, "small").unwrap();
     assert_eq!(world.launch().len(), 1);
 }
 
 #[test]
-fn jobs_take_turns_unless_one_has_high_priority() {
+fn jobs_are_served_round_robin_unless_one_has_high_priority() {
     let mut urgent = job("urgent", &[]);
     urgent.notes.insert("highPriority".to_owned(), true.into());
-    let mut world = World::new([job("bulk", &[]), job("other", &[]), urgent]);
+    let mut world = JobsFixture::new([job("bulk", &[]), job("other", &[]), urgent]);
     for job in ["bulk"; 10].into_iter().chain(["other", "urgent", "urgent"]) {
         start(&mut world, job).unwrap();
     }
@@ -267,19 +272,21 @@ fn jobs_take_turns_unless_one_has_high_priority() {
 fn children_run_after_a_soft_error() {
     let mut parent = job("parent", &[]);
     parent.notes.insert("softError".to_owned(), true.into());
-    let mut world = World::new([parent, job("child", &["parent", "parent"])]);
+    let mut world = JobsFixture::new([parent, job("child", &["parent", "parent"])]);
     start(&mut world, "parent").unwrap();
     let task = world.launch().remove(0);
-    world.tell(&task, TaskState::TaskFailed);
+    world.send_status(&task, TaskState::TaskFailed);
     assert_eq!(world.jobs.runs_of("child").count(), 1);
 }
 
 #[test]
 fn runs_start_until_maintenance_begins() {
-    let mut world = World::new([job("a", &[])]);
-    let begins = api::v1::TimeInfo { nanoseconds: (world.now.0 as i64 + 10_000) * 1_000_000 };
-    let offer =
-        Offer { unavailability: Some(api::v1::Unavailability { start: begins, duration: None }), ..offer() };
+    let mut world = JobsFixture::new([job("a", &[])]);
+    let begins = mesos_api::v1::TimeInfo { nanoseconds: (world.now.0 as i64 + 10_000) * 1_000_000 };
+    let offer = Offer {
+        unavailability: Some(mesos_api::v1::Unavailability { start: begins, duration: None }),
+        ..offer()
+    };
     for expected in [1, 0] {
         start(&mut world, "a").unwrap();
         assert_eq!(world.jobs.offer(&offer, world.now).len(), expected);
@@ -292,7 +299,7 @@ fn deeply_nested_fields_that_an_older_release_stored_are_dropped() {
     let mut old = job("a", &[]);
     let nested = (0..126).fold(serde_json::json!(1), |inner, _| serde_json::json!([inner]));
     old.notes.extend([("extra".to_owned(), nested), ("owner".to_owned(), "me".into())]);
-    let entries = World::new([old]).jobs.take_unstored();
+    let entries = JobsFixture::new([old]).jobs.take_dirty();
     let jobs = Jobs::load(entries.into_iter().map(|(key, value)| (key, value.unwrap()))).unwrap();
     assert_eq!(Vec::from_iter(jobs.get("a").unwrap().job.notes.keys()), ["owner"]);
 }

@@ -1,109 +1,154 @@
-//! When a job runs: by cron in a time zone, or by ISO 8601 repetition.
+//! Job schedules: cron expressions with a time zone, and ISO 8601 repeating intervals.
 
 use cronexpr::{Crontab, MakeTimestamp};
 use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Span, Timestamp, Zoned};
+use jiff::{SignedDuration, Span, Zoned};
+use mesos_api::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::services::Moment;
-
-/// The shortest period of a repetition, in seconds.
+/// The minimum period of a repeating interval, in seconds.
 const PERIOD_MIN: i64 = 1;
-/// The longest cron expression or repetition, in bytes. It is parsed again for each run.
+/// The maximum length of a schedule in bytes. It is parsed again for each run.
 const TEXT_MAX: usize = 512;
-/// The most clock changes across which the next time of a cron expression is searched.
+/// The maximum number of UTC offset transitions to search across for the next cron match.
 const TRANSITIONS_MAX: usize = 64;
 
 /// The times at which a job runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum When {
-    /// Five fields, in a time zone of the tz database.
+pub(crate) enum Recurrence {
+    /// A five-field cron expression in an IANA time zone. See crontab(5).
     Cron { cron: String, zone: String },
-    /// `times` runs, each a period after the one before. Without `times`, for ever.
-    Repeat { times: Option<u64>, start: Moment, period: String, zone: Option<String> },
+    /// `times` runs, `period` apart. Repeats forever if `times` is `None`.
+    Repeat { times: Option<u64>, start: Timestamp, period: String, zone: Option<String> },
 }
 
-impl When {
-    /// # Errors
-    /// For people: what is wrong with the expression, or with the zone.
-    pub(crate) fn cron(cron: &str, zone: &str) -> Result<When, String> {
-        if cron.len().max(zone.len()) > TEXT_MAX {
-            return Err(format!("a cron expression and its time zone have at most {TEXT_MAX} bytes"));
-        }
-        if cron.split_whitespace().count() != 5 {
-            return Err(format!("`{cron}` has to have 5 fields: minute, hour, day, month, day of week"));
-        }
-        time_zone(zone)?;
-        parse(cron).map_err(|error| format!("`{cron}` is no cron expression: {error}"))?;
-        let when = When::Cron { cron: cron.to_owned(), zone: zone.to_owned() };
-        // Such as the 31st of February.
-        let never = || format!("`{cron}` never happens");
-        when.next_after(Moment(0)).ok_or_else(never).map(|_| when)
-    }
+/// Why a schedule is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ScheduleError {
+    #[error("a cron expression and its time zone have at most {TEXT_MAX} bytes")]
+    CronTooLong,
+    #[error("`{cron}` must have 5 fields: minute, hour, day, month, day of week")]
+    CronFieldCount { cron: String },
+    #[error("`{cron}` is not a valid cron expression: {error}")]
+    CronSyntax { cron: String, error: String },
+    #[error("`{cron}` never matches any date")]
+    NeverFires { cron: String },
+    #[error("a schedule and its time zone have at most {TEXT_MAX} bytes")]
+    RepetitionTooLong,
+    #[error("`{text}` {why}; expected an interval such as R10/2026-10-01T05:52:00Z/PT24H")]
+    Repetition { text: String, why: RepetitionError },
+    #[error("`{name}` is not a known time zone; expected a name such as Europe/Berlin")]
+    UnknownTimeZone { name: String },
+}
 
-    /// Reads `R10/2012-10-01T05:52:00Z/PT2S`. The start is `now` if it is empty. A zone takes the place of that in the text.
+/// What is wrong with an ISO 8601 repeating interval.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RepetitionError {
+    #[error("must have 3 parts")]
+    PartCount,
+    #[error("must start with R")]
+    MissingPrefix,
+    #[error("has no number after R")]
+    InvalidCount,
+    #[error("has no valid start")]
+    InvalidStart,
+    #[error("has no valid period")]
+    InvalidPeriod,
+    #[error("needs a period of at least one second")]
+    PeriodTooShort,
+}
+
+impl Recurrence {
+    /// Parses a cron expression in the time zone `zone`.
     ///
     /// # Errors
-    /// For people.
-    pub(crate) fn repeat(text: &str, zone: Option<&str>, now: Moment) -> Result<When, String> {
-        if text.len().max(zone.map_or(0, str::len)) > TEXT_MAX {
-            return Err(format!("a schedule and its time zone have at most {TEXT_MAX} bytes"));
+    ///
+    /// Returns a user-facing message if the expression or the zone is invalid, or if the expression never
+    /// matches.
+    pub(crate) fn cron(cron: &str, zone: &str) -> Result<Recurrence, ScheduleError> {
+        if cron.len().max(zone.len()) > TEXT_MAX {
+            return Err(ScheduleError::CronTooLong);
         }
-        let wrong = |why: &str| format!("`{text}` {why}; expected such as R10/2026-10-01T05:52:00Z/PT24H");
+        if cron.split_whitespace().count() != 5 {
+            return Err(ScheduleError::CronFieldCount { cron: cron.to_owned() });
+        }
+        time_zone(zone)?;
+        parse(cron)?;
+        let when = Recurrence::Cron { cron: cron.to_owned(), zone: zone.to_owned() };
+        // For example, February 31.
+        let never = || ScheduleError::NeverFires { cron: cron.to_owned() };
+        when.next_after(Timestamp(0)).ok_or_else(never).map(|_| when)
+    }
+
+    /// Parses an ISO 8601 repeating interval such as `R10/2012-10-01T05:52:00Z/PT2S`. An empty start means
+    /// `now`. `zone` overrides the offset in the text.
+    ///
+    /// # Errors
+    ///
+    /// Returns a user-facing message if the interval or the zone is invalid.
+    pub(crate) fn repeat(
+        text: &str,
+        zone: Option<&str>,
+        now: Timestamp,
+    ) -> Result<Recurrence, ScheduleError> {
+        if text.len().max(zone.map_or(0, str::len)) > TEXT_MAX {
+            return Err(ScheduleError::RepetitionTooLong);
+        }
+        let wrong = |why| ScheduleError::Repetition { text: text.to_owned(), why };
         let mut parts = text.split('/');
         let (Some(times), Some(start), Some(period), None) =
             (parts.next(), parts.next(), parts.next(), parts.next())
         else {
-            return Err(wrong("has to have 3 parts"));
+            return Err(wrong(RepetitionError::PartCount));
         };
-        let times = match times.strip_prefix('R').ok_or_else(|| wrong("has to begin with R"))? {
+        let times = match times.strip_prefix('R').ok_or_else(|| wrong(RepetitionError::MissingPrefix))? {
             "" | "-1" => None,
-            n => Some(n.parse().map_err(|_| wrong("has no number after R"))?),
+            n => Some(n.parse().map_err(|_| wrong(RepetitionError::InvalidCount))?),
         };
         let tz = zone.map(time_zone).transpose()?;
         let start = match start {
             "" => now,
-            start => self::start(start, tz.as_ref()).ok_or_else(|| wrong("has no valid start"))?,
+            start => self::start(start, tz.as_ref()).ok_or_else(|| wrong(RepetitionError::InvalidStart))?,
         };
-        let span: Span = period.parse().map_err(|_| wrong("has no valid period"))?;
+        let span: Span = period.parse().map_err(|_| wrong(RepetitionError::InvalidPeriod))?;
         let is_iso = period.starts_with('P') && !span.is_negative();
         let first =
             moment(start, &TimeZone::UTC).and_then(|start| Some((start.checked_add(span).ok()?, start)));
         let secs =
             first.map_or(0, |(next, start)| next.timestamp().as_second() - start.timestamp().as_second());
         if !is_iso || secs < PERIOD_MIN {
-            return Err(wrong("needs a period of at least one second"));
+            return Err(wrong(RepetitionError::PeriodTooShort));
         }
-        Ok(When::Repeat { times, start, period: period.to_owned(), zone: zone.map(str::to_owned) })
+        Ok(Recurrence::Repeat { times, start, period: period.to_owned(), zone: zone.map(str::to_owned) })
     }
 
-    /// The first time after this one.
-    pub(crate) fn next_after(&self, after: Moment) -> Option<Moment> {
+    /// Returns the first occurrence after `after`.
+    pub(crate) fn next_after(&self, after: Timestamp) -> Option<Timestamp> {
         match self {
-            When::Cron { cron, zone } => next_by_cron(cron, &time_zone(zone).ok()?, after),
-            When::Repeat { .. } => self.nth(self.n_until(after)),
+            Recurrence::Cron { cron, zone } => next_by_cron(cron, &time_zone(zone).ok()?, after),
+            Recurrence::Repeat { .. } => self.nth(self.n_until(after)),
         }
     }
 
-    /// The time of a repetition, counted from 0.
-    fn nth(&self, n: u64) -> Option<Moment> {
-        let When::Repeat { times, start, period, zone } = self else { return None };
+    /// Returns the `n`th occurrence of a repeating interval, counting from 0.
+    fn nth(&self, n: u64) -> Option<Timestamp> {
+        let Recurrence::Repeat { times, start, period, zone } = self else { return None };
         if times.is_some_and(|times| n >= times) {
             return None;
         }
         let zone = zone.as_deref().map_or(Ok(TimeZone::UTC), time_zone).ok()?;
-        // From the start, so that the 31st comes back after February.
+        // Compute from the start, so that a monthly schedule returns to the 31st after February.
         let span = period.parse::<Span>().ok()?.checked_mul(i64::try_from(n).ok()?).ok()?;
         of(&moment(*start, &zone)?.checked_add(span).ok()?)
     }
 
-    /// How many times of a repetition there are until this one, with it.
-    fn n_until(&self, at: Moment) -> u64 {
-        let When::Repeat { start, .. } = self else { return 0 };
-        // Times that are too far away to compute are later than all others.
+    /// Returns the number of occurrences up to and including `at`.
+    fn n_until(&self, at: Timestamp) -> u64 {
+        let Recurrence::Repeat { start, .. } = self else { return 0 };
+        // An occurrence that overflows counts as later than any time.
         let is_until = |n| self.nth(n).is_some_and(|time| time <= at);
         let (mut from, mut to) = (0, at.secs_since(*start) + 2);
         while from < to {
@@ -113,10 +158,10 @@ impl When {
         from
     }
 
-    /// A repetition from its next time on, as clients of Chronos write it.
-    pub(crate) fn to_iso(&self, next: Option<Moment>) -> Option<String> {
-        let When::Repeat { times, start, period, zone } = self else { return None };
-        let used = next.map_or(u64::MAX, |next| self.n_until(Moment(next.0.saturating_sub(1))));
+    /// Formats the remaining occurrences, starting at `next`, in the syntax that Chronos clients use.
+    pub(crate) fn to_iso(&self, next: Option<Timestamp>) -> Option<String> {
+        let Recurrence::Repeat { times, start, period, zone } = self else { return None };
+        let used = next.map_or(u64::MAX, |next| self.n_until(Timestamp(next.0.saturating_sub(1))));
         let times = times.map_or(String::new(), |times| times.saturating_sub(used).to_string());
         let zone = zone.as_deref().map_or(Ok(TimeZone::UTC), time_zone).ok()?;
         let start = moment(next.unwrap_or(*start), &zone)?;
@@ -127,49 +172,51 @@ impl When {
     }
 }
 
-/// Always in UTC. In a zone, the search of `cronexpr` adds an hour and rounds down, which never gets past a change of clocks by
-/// 30 minutes (Australia/Lord_Howe).
-fn parse(cron: &str) -> Result<Crontab, String> {
+/// Parses a cron expression, always in UTC. With a time zone, `cronexpr`'s search adds an hour and rounds
+/// down, so it never gets past a 30-minute DST transition (Australia/Lord_Howe).
+fn parse(cron: &str) -> Result<Crontab, ScheduleError> {
     cronexpr::parse_crontab(&format!("{cron} UTC")).map_err(|error| {
-        error.to_string().lines().last().unwrap_or_default().trim_start_matches([' ', '^']).to_owned()
+        let error =
+            error.to_string().lines().last().unwrap_or_default().trim_start_matches([' ', '^']).to_owned();
+        ScheduleError::CronSyntax { cron: cron.to_owned(), error }
     })
 }
 
-/// Two names of Java are no names of the tz database.
-fn time_zone(name: &str) -> Result<TimeZone, String> {
+/// Looks up a time zone. Also accepts two Java zone IDs that are not in the tz database.
+fn time_zone(name: &str) -> Result<TimeZone, ScheduleError> {
     let known = match name {
         "PST" => "America/Los_Angeles",
         "CST" => "America/Chicago",
         _ => name,
     };
-    TimeZone::get(known).map_err(|_| format!("`{name}` is no time zone; expected such as Europe/Berlin"))
+    TimeZone::get(known).map_err(|_| ScheduleError::UnknownTimeZone { name: name.to_owned() })
 }
 
-fn moment(at: Moment, zone: &TimeZone) -> Option<Zoned> {
-    Some(Timestamp::from_millisecond(i64::try_from(at.0).ok()?).ok()?.to_zoned(zone.clone()))
+fn moment(at: Timestamp, zone: &TimeZone) -> Option<Zoned> {
+    Some(jiff::Timestamp::from_millisecond(i64::try_from(at.0).ok()?).ok()?.to_zoned(zone.clone()))
 }
 
-fn of(at: &Zoned) -> Option<Moment> {
-    u64::try_from(at.timestamp().as_millisecond()).ok().map(Moment)
+fn of(at: &Zoned) -> Option<Timestamp> {
+    u64::try_from(at.timestamp().as_millisecond()).ok().map(Timestamp)
 }
 
-fn start(text: &str, zone: Option<&TimeZone>) -> Option<Moment> {
+fn start(text: &str, zone: Option<&TimeZone>) -> Option<Timestamp> {
     let pieces = Pieces::parse(text).ok()?;
     let time = DateTime::from_parts(pieces.date(), pieces.time().unwrap_or_default());
     let written = || pieces.to_numeric_offset().map_or(TimeZone::UTC, |offset| offset.to_time_zone());
     of(&time.to_zoned(zone.cloned().unwrap_or_else(written)).ok()?)
 }
 
-/// A job at fixed hours runs once a day, also when clocks change: not twice, and not never. One that runs every hour, or every two,
-/// keeps its distance.
-fn next_by_cron(cron: &str, zone: &TimeZone, after: Moment) -> Option<Moment> {
+/// Returns the next cron match. Across a DST transition, a job at fixed hours runs exactly once a day, while
+/// a job with a wildcard hour keeps its interval.
+fn next_by_cron(cron: &str, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
     let after = moment(after, zone)?;
     let is_frequent = cron.split_whitespace().nth(1)?.starts_with('*');
     let crontab = parse(cron).ok()?;
     if is_frequent {
         return next_by_offsets(&crontab, &after);
     }
-    // The times on the clocks of the zone, as if they were of one that never changes.
+    // Search in the zone's wall-clock time, as if it had no transitions.
     let mut clock = after.datetime().to_zoned(TimeZone::UTC).ok()?;
     loop {
         clock = crontab.find_next(MakeTimestamp(clock.timestamp())).ok()?;
@@ -180,8 +227,9 @@ fn next_by_cron(cron: &str, zone: &TimeZone, after: Moment) -> Option<Moment> {
     }
 }
 
-/// The next time at which the clocks of the zone match. Searches each period between two clock changes at its own offset.
-fn next_by_offsets(crontab: &Crontab, after: &Zoned) -> Option<Moment> {
+/// Returns the next time at which the zone's wall clock matches. Searches each period between two transitions
+/// at its own UTC offset.
+fn next_by_offsets(crontab: &Crontab, after: &Zoned) -> Option<Timestamp> {
     let (mut from, mut offset) = (after.timestamp(), after.offset());
     let mut transitions = after.time_zone().following(from);
     for _ in 0..TRANSITIONS_MAX {
@@ -201,12 +249,12 @@ fn next_by_offsets(crontab: &Crontab, after: &Zoned) -> Option<Moment> {
 mod tests {
     use super::*;
 
-    fn at(text: &str) -> Moment {
-        Moment::parse(text).unwrap()
+    fn at(text: &str) -> Timestamp {
+        Timestamp::parse(text).unwrap()
     }
 
-    /// The next times after this one.
-    fn times(when: &When, after: &str, n: usize) -> Vec<String> {
+    /// Returns the next `n` occurrences after `after`.
+    fn times(when: &Recurrence, after: &str, n: usize) -> Vec<String> {
         let mut last = at(after);
         let mut next = || {
             last = when.next_after(last)?;
@@ -217,7 +265,7 @@ mod tests {
 
     #[test]
     fn cron_follows_the_clocks_of_its_zone() {
-        let daily = When::cron("30 2 * * *", "Europe/Berlin").unwrap();
+        let daily = Recurrence::cron("30 2 * * *", "Europe/Berlin").unwrap();
         let spring = times(&daily, "2026-03-27T12:00:00Z", 3);
         assert_eq!(
             spring,
@@ -226,11 +274,11 @@ mod tests {
         );
         let autumn = times(&daily, "2026-10-24T12:00:00Z", 2);
         assert_eq!(autumn, ["2026-10-25T00:30", "2026-10-26T01:30"], "2:30 comes twice that night");
-        let hourly = When::cron("0 * * * *", "Europe/Berlin").unwrap();
+        let hourly = Recurrence::cron("0 * * * *", "Europe/Berlin").unwrap();
         let autumn = times(&hourly, "2026-10-24T23:30:00Z", 3);
         assert_eq!(autumn, ["2026-10-25T00:00", "2026-10-25T01:00", "2026-10-25T02:00"]);
         assert_eq!(
-            times(&When::cron("*/15 9-10 * * MON", "UTC").unwrap(), "2026-12-21T10:31:00Z", 2),
+            times(&Recurrence::cron("*/15 9-10 * * MON", "UTC").unwrap(), "2026-12-21T10:31:00Z", 2),
             ["2026-12-21T10:45", "2026-12-28T09:00"]
         );
     }
@@ -240,7 +288,7 @@ mod tests {
         for (cron, zone) in
             [("* * * *", "UTC"), ("60 * * * *", "UTC"), ("* * * * *", "Mars"), ("0 0 31 2 *", "UTC")]
         {
-            assert!(When::cron(cron, zone).is_err(), "{cron} {zone}");
+            assert!(Recurrence::cron(cron, zone).is_err(), "{cron} {zone}");
         }
         for text in [
             "R/2026-01-01T00:00:00Z",
@@ -251,28 +299,28 @@ mod tests {
             "R/yesterday/PT1H",
             "Rx//PT1H",
         ] {
-            assert!(When::repeat(text, None, Moment(0)).is_err(), "{text}");
+            assert!(Recurrence::repeat(text, None, Timestamp(0)).is_err(), "{text}");
         }
     }
 
     #[test]
     fn repetitions_count_from_their_start() {
-        let monthly = When::repeat("R4/2026-01-31T08:00:00Z/P1M", None, Moment(0)).unwrap();
+        let monthly = Recurrence::repeat("R4/2026-01-31T08:00:00Z/P1M", None, Timestamp(0)).unwrap();
         let all = times(&monthly, "2025-01-01T00:00:00Z", 9);
         assert_eq!(all, ["2026-01-31T08:00", "2026-02-28T08:00", "2026-03-31T08:00", "2026-04-30T08:00"]);
         let next = monthly.next_after(at("2026-02-01T00:00:00Z"));
         assert_eq!(monthly.to_iso(next).unwrap(), "R3/2026-02-28T08:00:00.000Z/P1M");
         assert_eq!(monthly.to_iso(None).unwrap(), "R0/2026-01-31T08:00:00.000Z/P1M");
-        // The zone beats the one in the text, and the clocks of the zone count.
-        let daily = When::repeat("R/2026-03-28T08:00:00Z/P1D", Some("PST"), Moment(0)).unwrap();
+        // The zone overrides the offset in the text, and the start is wall-clock time in that zone.
+        let daily = Recurrence::repeat("R/2026-03-28T08:00:00Z/P1D", Some("PST"), Timestamp(0)).unwrap();
         assert_eq!(times(&daily, "2026-03-07T00:00:00Z", 1), ["2026-03-28T15:00"]);
-        let second = When::repeat("R//PT1S", None, at("2000-01-01T00:00:00Z")).unwrap();
+        let second = Recurrence::repeat("R//PT1S", None, at("2000-01-01T00:00:00Z")).unwrap();
         assert_eq!(second.next_after(at("2026-01-01T00:00:00Z")), Some(at("2026-01-01T00:00:01Z")));
     }
 
     #[test]
-    fn the_search_gets_past_a_change_of_clocks_by_half_an_hour() {
-        let when = When::cron("0 */5 * * *", "Australia/Lord_Howe").unwrap();
+    fn the_search_gets_past_a_30_minute_dst_transition() {
+        let when = Recurrence::cron("0 */5 * * *", "Australia/Lord_Howe").unwrap();
         assert_eq!(times(&when, "2026-04-04T12:30:00Z", 2), ["2026-04-04T13:00", "2026-04-04T18:30"]);
     }
 }

@@ -1,26 +1,16 @@
 //! An emulated master and agent for the tests of the drivers.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use api::internal::*;
-use api::v0::scheduler::{Call, call};
-use api::v1::{ExecutorInfo, FrameworkId, FrameworkInfo, MasterInfo, Offer, TaskInfo, TaskState, TaskStatus};
 use libprocess::{Context, Message, Pid, Process, Upid};
+use mesos_api::internal::*;
+use mesos_api::v0::scheduler::{Call, call};
+use mesos_api::v1::{
+    ExecutorInfo, FrameworkId, FrameworkInfo, MasterInfo, Offer, TaskInfo, TaskState, TaskStatus,
+};
 
-/// The longest wait for a state.
+/// Timeout for waiting on a condition.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
-
-/// Calls `ask` until it gives an answer.
-pub(crate) fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        if let Some(answer) = ask() {
-            return answer;
-        }
-        assert!(Instant::now() < deadline, "not within {DEADLINE:?}: {what}");
-        std::thread::sleep(Duration::from_millis(2));
-    }
-}
 
 /// Calls `f` on a process and returns its result.
 pub(crate) fn ask<P: Process, R: Send + 'static>(
@@ -64,7 +54,7 @@ impl FakeMaster {
         self.calls.push(call);
     }
 
-    pub(crate) fn tell(&mut self, message: impl Message, ctx: &mut Context<Self>) {
+    pub(crate) fn send(&mut self, message: impl Message, ctx: &mut Context<Self>) {
         let framework = self.framework.clone().expect("a framework is registered");
         ctx.send(framework, message);
     }
@@ -80,7 +70,7 @@ pub(crate) fn offer(id: &str, agent: &str, resources: &str) -> Offer {
         framework_id: "f-0000".into(),
         agent_id: agent.into(),
         hostname: agent.to_owned(),
-        resources: api::resources::Resources::parse(resources, "*").unwrap().to_messages(),
+        resources: mesos_api::resources::Resources::parse(resources, "*").unwrap().to_messages(),
         ..Default::default()
     }
 }
@@ -158,16 +148,16 @@ impl FakeAgent {
             task_id: update.status.task_id.clone(),
             uuid: update.uuid.clone().unwrap_or_default(),
         };
-        self.tell(acknowledgement, ctx);
+        self.send(acknowledgement, ctx);
     }
 
-    pub(crate) fn tell(&mut self, message: impl Message, ctx: &mut Context<Self>) {
+    pub(crate) fn send(&mut self, message: impl Message, ctx: &mut Context<Self>) {
         let executor = self.executor.clone().expect("an executor is registered");
         ctx.send(executor, message);
     }
 
     pub(crate) fn run(&mut self, task: TaskInfo, ctx: &mut Context<Self>) {
-        self.tell(RunTaskMessage { task, framework: FrameworkInfo::default(), ..Default::default() }, ctx);
+        self.send(RunTaskMessage { task, framework: FrameworkInfo::default(), ..Default::default() }, ctx);
     }
 
     pub(crate) fn states_of(&self, task: &str) -> Vec<TaskState> {

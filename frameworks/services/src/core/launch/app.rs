@@ -1,26 +1,28 @@
-//! The task of an app.
+//! Builds the `TaskInfo` of an app instance.
 
-use api::v1::{
+use mesos_api::v1::{
     CommandInfo, ContainerInfo, ExecutorInfo, HealthCheck, Offer, Parameter, Parameters, TaskInfo, TtyInfo,
     Volume, container_info, executor_info, health_check, network_info, value, volume,
 };
 
 use super::super::Instance;
-use super::super::ports::{Numbered, check_port, numbered};
-use super::Taken;
+use super::super::ports::{AssignedPort, assigned_ports, check_port};
 use super::environment::Variables;
-use super::{check, discovery, image, kill_policy, labels, linux, name, networks, secret_volume, uris};
-use crate::services::definition::{App, Container, Docker, External, HealthCheck as Health, PathId};
+use super::{
+    InstanceResources, check, discovery, image, kill_policy, labels, linux, name, networks, secret_volume,
+    uris,
+};
+use crate::definition::{App, Container, Docker, External, HealthCheck as Health, PathId};
 
-pub(in crate::services::core) fn task(
+pub(in crate::core) fn task(
     id: &PathId,
     app: &App,
     instance: &Instance,
     offer: &Offer,
-    taken: Taken,
+    taken: InstanceResources,
 ) -> TaskInfo {
     let Some(task) = instance.tasks.first() else { return TaskInfo::default() };
-    let ports = numbered(app.ports(), &task.ports);
+    let ports = assigned_ports(app.ports(), &task.ports);
     let mut variables = Variables::of(id, instance, task);
     for (name, amount) in
         [("CPUS", app.cpus), ("MEM", app.mem), ("DISK", app.disk), ("GPUS", app.gpus.into())]
@@ -65,7 +67,7 @@ pub(in crate::services::core) fn task(
     if matches!(&*app.executor, "" | "//cmd") {
         return info;
     }
-    // A program of the user's runs the task, and finds its command in the data.
+    // A custom executor runs the task, and reads its command from `data`.
     let executor = ExecutorInfo {
         r#type: Some(executor_info::Type::Custom as i32),
         executor_id: format!("marathon-{}", info.task_id).into(),
@@ -84,7 +86,7 @@ pub(in crate::services::core) fn task(
     TaskInfo { executor: Some(executor), command: None, container: None, data: data.map(Into::into), ..info }
 }
 
-fn container(app: &App, ports: &[Numbered<'_>]) -> Option<ContainerInfo> {
+fn container(app: &App, ports: &[AssignedPort<'_>]) -> Option<ContainerInfo> {
     let tty_info = app.tty.unwrap_or(false).then(TtyInfo::default);
     let network_infos = networks(&app.networks, ports);
     let mesos = container_info::Type::Mesos as i32;
@@ -121,7 +123,7 @@ fn docker_info(
     app: &App,
     container: &Container,
     docker: &Docker,
-    ports: &[Numbered<'_>],
+    ports: &[AssignedPort<'_>],
 ) -> container_info::DockerInfo {
     use container_info::docker_info::{Network as Mode, PortMapping};
     let network = match app.networks.first() {
@@ -147,10 +149,10 @@ fn docker_info(
     }
 }
 
-/// Those that are not made of the agent's disk, which come with the resources.
+/// Returns the container's volumes, except persistent volumes, which are passed as resources.
 fn volumes(app: &App, container: &Container) -> Vec<Volume> {
     let is_docker = container.kind == "DOCKER" && container.docker.is_some();
-    let volume = |it: &crate::services::definition::Volume| {
+    let volume = |it: &crate::definition::Volume| {
         if let Some(secret) = &it.secret {
             return Some(secret_volume(&it.container_path, secret, &app.secrets));
         }
@@ -161,7 +163,7 @@ fn volumes(app: &App, container: &Container) -> Vec<Volume> {
         };
         match (&it.host_path, &it.external) {
             (Some(path), _) => Some(Volume { host_path: Some(path.clone()), ..base }),
-            // Docker finds the volume of its driver by its name.
+            // Docker looks up a driver volume by name.
             (_, Some(external)) if is_docker => {
                 Some(Volume { host_path: Some(external.name.clone()), ..base })
             }
@@ -190,7 +192,7 @@ fn of_driver(external: &External) -> volume::Source {
     }
 }
 
-fn health(check: &Health, ports: &[Numbered<'_>]) -> HealthCheck {
+fn health(check: &Health, ports: &[AssignedPort<'_>]) -> HealthCheck {
     let port = check_port(check, ports).unwrap_or(0).into();
     let protocol = check.ip_protocol.as_deref().map(|it| match it {
         "IPv6" => network_info::Protocol::IPv6 as i32,

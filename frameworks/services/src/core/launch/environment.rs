@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use api::v1::Environment;
-use api::v1::environment::{Variable, variable};
+use mesos_api::v1::Environment;
+use mesos_api::v1::environment::{Variable, variable};
 
 use super::super::{Instance, Task};
-use super::{Numbered, secret};
-use crate::services::definition::{Env, EnvValue, Labels, PathId, Secrets};
+use super::{AssignedPort, secret};
+use crate::definition::{Env, EnvValue, Labels, PathId, Secrets};
 
-/// Longer labels are no variables.
+/// Labels with a longer key or value are not exported as variables.
 const LABEL_MAX: usize = 512;
 
 #[derive(Default)]
 pub(super) struct Variables(BTreeMap<String, Variable>);
 
 impl Variables {
-    /// Those that all tasks have.
+    /// Returns the variables that every task gets.
     pub(super) fn of(id: &PathId, instance: &Instance, task: &Task) -> Variables {
         let mut variables = Variables::default();
         variables.set("HOST", instance.host.clone());
@@ -40,11 +40,12 @@ impl Variables {
         }
     }
 
-    /// `PORT0`, `PORT_<NAME>` and so on: the ports of the machine, or those of the container if they are not mapped.
-    pub(super) fn ports(&mut self, ports: &[Numbered<'_>]) {
+    /// Sets `PORT0`, `PORT_<NAME>` and so on to the host ports, or to the container ports if they are not
+    /// mapped.
+    pub(super) fn ports(&mut self, ports: &[AssignedPort<'_>]) {
         let mut all = Vec::new();
         for port in ports {
-            let Some(number) = port.host.or(port.inside()) else { continue };
+            let Some(number) = port.host.or(port.internal_port()) else { continue };
             if all.is_empty() {
                 self.set("PORT", number);
             }
@@ -62,7 +63,7 @@ impl Variables {
         }
     }
 
-    /// What the user has set.
+    /// Adds the user-defined variables.
     pub(super) fn add(&mut self, env: &Env, secrets: &Secrets) {
         for (name, value) in env {
             match value {

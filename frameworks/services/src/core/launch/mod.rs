@@ -1,32 +1,31 @@
-//! The tasks of an instance, as agents get them.
+//! Builds the Mesos tasks of an instance.
 
 mod app;
 mod environment;
 mod pod;
 
 pub(super) use app::task;
-pub(super) use pod::group;
-
-use api::v1::{
+use mesos_api::v1::{
     CheckInfo, CommandInfo, DiscoveryInfo, DurationInfo, HealthCheck, Image, KillPolicy, Label, Labels,
     LinuxInfo, NetworkInfo, Port, Ports, Resource, SeccompInfo, Secret, Volume, check_info, command_info,
     discovery_info, health_check, image, linux_info, network_info, secret, volume,
 };
+pub(super) use pod::group;
 
-use super::ports::Numbered;
-use crate::services::definition::{
-    Check, Command, Exec, Fetch, LinuxInfo as Linux, Network, PathId, PullConfig, Secrets, Target,
+use super::ports::AssignedPort;
+use crate::definition::{
+    Check, CheckTarget, Command, Exec, Fetch, LinuxInfo as Linux, Network, PathId, PullConfig, Secrets,
 };
 
-/// The resources of one instance.
-pub(super) struct Taken {
-    /// Those of each task, in the order of the definition.
+/// The resources taken from an offer for one instance.
+pub(super) struct InstanceResources {
+    /// The resources of each task, in definition order.
     pub(super) tasks: Vec<Vec<Resource>>,
     pub(super) executor: Vec<Resource>,
     pub(super) volumes: Vec<Resource>,
 }
 
-/// `/50/cluster` is found as `cluster-50.marathon.mesos`.
+/// Returns the task name: the reversed ID, so that `/50/cluster` resolves as `cluster-50.marathon.mesos`.
 fn name(id: &PathId) -> String {
     id.parts().rev().collect::<Vec<_>>().join(".")
 }
@@ -52,7 +51,8 @@ fn uris(fetch: &[Fetch]) -> Vec<command_info::Uri> {
     fetch.iter().map(uri).collect()
 }
 
-/// The agent reads the value where its operator keeps it. It is in no message and in no file of ours.
+/// Builds a secret reference, which the agent resolves. The value never passes through the scheduler's
+/// messages or store.
 fn secret(name: &str, secrets: &Secrets) -> Secret {
     let source = secrets.get(name).map(|it| it.source.trim_start_matches('/').to_owned());
     let reference = secret::Reference { name: source.unwrap_or_default(), key: None };
@@ -99,13 +99,13 @@ fn linux(info: &Linux) -> LinuxInfo {
     }
 }
 
-/// Whether a port is reached on this network.
-fn is_on(port: &Numbered<'_>, network: &Network) -> bool {
+/// Returns whether `port` is exposed on `network`.
+fn is_on(port: &AssignedPort<'_>, network: &Network) -> bool {
     let names = port.port.networks;
     names.is_empty() || names.iter().any(|it| network.name.as_ref() == Some(it))
 }
 
-fn networks(networks: &[Network], ports: &[Numbered<'_>]) -> Vec<NetworkInfo> {
+fn networks(networks: &[Network], ports: &[AssignedPort<'_>]) -> Vec<NetworkInfo> {
     let info = |network: &Network| {
         let on_it = ports.iter().filter(|port| is_on(port, network));
         let mapping = |(host_port, container_port, protocol)| network_info::PortMapping {
@@ -123,14 +123,14 @@ fn networks(networks: &[Network], ports: &[Numbered<'_>]) -> Vec<NetworkInfo> {
     networks.iter().filter(|network| !network.is_host()).map(info).collect()
 }
 
-/// One port for each protocol and network, for those who look for the service.
-fn discovery(name: String, networks: &[Network], ports: &[Numbered<'_>]) -> DiscoveryInfo {
+/// Builds the service discovery info, with one entry per port, protocol and network.
+fn discovery(name: String, networks: &[Network], ports: &[AssignedPort<'_>]) -> DiscoveryInfo {
     let mut all = Vec::new();
     for port in ports {
         let reached: Vec<_> = match port.host {
             Some(host) => vec![(host, "host", None)],
             None => {
-                let inside = port.inside();
+                let inside = port.internal_port();
                 let on = networks.iter().filter(|network| is_on(port, network));
                 on.filter_map(|network| Some((inside?, "container", network.name.as_ref()))).collect()
             }
@@ -158,14 +158,14 @@ fn discovery(name: String, networks: &[Network], ports: &[Numbered<'_>]) -> Disc
     }
 }
 
-/// A shell command, or a program with its arguments.
+/// Builds a shell command, or a program with its arguments.
 fn command(exec: &Exec, has_image: bool) -> CommandInfo {
     match &exec.command {
         Command::Shell(line) => {
             CommandInfo { shell: Some(true), value: Some(line.clone()), ..CommandInfo::default() }
         }
         Command::Argv(arguments) => {
-            // Without a value, the image says which program gets the arguments.
+            // Without `value`, the image's entrypoint receives the arguments.
             let has_program = !has_image || exec.override_entrypoint == Some(true);
             CommandInfo {
                 shell: Some(false),
@@ -177,22 +177,24 @@ fn command(exec: &Exec, has_image: bool) -> CommandInfo {
     }
 }
 
-/// The port that a check asks.
-fn target(target: &Target, ports: &[Numbered<'_>]) -> u32 {
+/// Returns the port that a check probes.
+fn target(target: &CheckTarget, ports: &[AssignedPort<'_>]) -> u32 {
     let port = match (&target.endpoint, target.port) {
-        (Some(name), _) => ports.iter().find(|it| it.port.name == Some(name)).and_then(Numbered::inside),
+        (Some(name), _) => {
+            ports.iter().find(|it| it.port.name == Some(name)).and_then(AssignedPort::internal_port)
+        }
         (None, Some(port)) => Some(port),
-        (None, None) => ports.get(target.port_index.unwrap_or(0)).and_then(Numbered::inside),
+        (None, None) => ports.get(target.port_index.unwrap_or(0)).and_then(AssignedPort::internal_port),
     };
     port.unwrap_or(0).into()
 }
 
-fn path(target: &Target) -> Option<String> {
+fn path(target: &CheckTarget) -> Option<String> {
     Some(target.path.clone().unwrap_or_else(|| "/".to_owned()))
 }
 
-/// A check whose result is only shown.
-fn check(check: &Check, ports: &[Numbered<'_>]) -> CheckInfo {
+/// Builds a general check, whose result is only reported.
+fn check(check: &Check, ports: &[AssignedPort<'_>]) -> CheckInfo {
     let kind = match (&check.http, &check.tcp) {
         (Some(_), _) => check_info::Type::Http,
         (_, Some(_)) => check_info::Type::Tcp,
@@ -209,8 +211,8 @@ fn check(check: &Check, ports: &[Numbered<'_>]) -> CheckInfo {
     }
 }
 
-/// The health check of a container of a pod.
-fn pod_health_check(check: &Check, ports: &[Numbered<'_>]) -> HealthCheck {
+/// Builds the health check of a pod container.
+fn pod_health_check(check: &Check, ports: &[AssignedPort<'_>]) -> HealthCheck {
     let kind = match (&check.http, &check.tcp) {
         (Some(_), _) => health_check::Type::Http,
         (_, Some(_)) => health_check::Type::Tcp,

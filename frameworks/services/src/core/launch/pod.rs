@@ -1,31 +1,30 @@
-//! The task group of a pod: a task for each container, under the default executor.
+//! Builds the task group of a pod: one task per container, run by the default executor.
 
-use api::v1::offer::{Operation, operation};
-use api::v1::{
+use mesos_api::v1::offer::{Operation, operation};
+use mesos_api::v1::{
     ContainerInfo, ExecutorInfo, Offer, Resource, TaskGroupInfo, TaskInfo, TtyInfo, Volume, container_info,
     executor_info, value, volume,
 };
 
-use super::super::ports::{Numbered, numbered};
+use super::super::ports::{AssignedPort, assigned_ports};
 use super::super::{Instance, Task};
-use super::Taken;
 use super::environment::{Variables, variable_name};
 use super::{
-    check, command, discovery, image, kill_policy, labels, linux, name, networks, pod_health_check,
-    secret_volume, uris,
+    InstanceResources, check, command, discovery, image, kill_policy, labels, linux, name, networks,
+    pod_health_check, secret_volume, uris,
 };
-use crate::services::definition::{PathId, Pod, PodContainer, PodVolume};
+use crate::definition::{PathId, Pod, PodContainer, PodVolume};
 
-pub(in crate::services::core) fn group(
+pub(in crate::core) fn group(
     id: &PathId,
     pod: &Pod,
     instance: &Instance,
     offer: &Offer,
-    taken: Taken,
+    taken: InstanceResources,
 ) -> Operation {
     let parts = || pod.containers.iter().zip(&instance.tasks);
     let ports: Vec<_> =
-        parts().flat_map(|(it, task)| numbered(it.ports(&pod.networks), &task.ports)).collect();
+        parts().flat_map(|(it, task)| assigned_ports(it.ports(&pod.networks), &task.ports)).collect();
     // All containers share the network and the volumes of the executor.
     let container = ContainerInfo {
         r#type: container_info::Type::Mesos as i32,
@@ -64,9 +63,9 @@ fn task(
     task: &Task,
     offer: &Offer,
     resources: Vec<Resource>,
-    of_pod: &[Numbered<'_>],
+    of_pod: &[AssignedPort<'_>],
 ) -> TaskInfo {
-    let ports = numbered(container.ports(&pod.networks), &task.ports);
+    let ports = assigned_ports(container.ports(&pod.networks), &task.ports);
     let mut variables = Variables::of(id, instance, task);
     variables.set("MARATHON_CONTAINER_ID", &container.name);
     let of = container.resources;
@@ -74,9 +73,9 @@ fn task(
         variables.set(&format!("MARATHON_CONTAINER_RESOURCE_{name}"), amount);
     }
     variables.labels(&pod.labels);
-    // Containers find each other by these.
+    // Containers use these variables to find each other's ports.
     for port in of_pod {
-        if let (Some(name), Some(number)) = (port.port.name, port.inside()) {
+        if let (Some(name), Some(number)) = (port.port.name, port.internal_port()) {
             variables.set(&format!("ENDPOINT_{}", variable_name(name)), number);
         }
     }
@@ -84,7 +83,7 @@ fn task(
     variables.add(&container.environment, &pod.secrets);
     let base = container.exec.as_ref().map(|exec| command(exec, container.image.is_some()));
     let mut command =
-        base.unwrap_or_else(|| api::v1::CommandInfo { shell: Some(false), ..Default::default() });
+        base.unwrap_or_else(|| mesos_api::v1::CommandInfo { shell: Some(false), ..Default::default() });
     command.environment = variables.build();
     command.user = container.user.clone().or_else(|| pod.user.clone());
     command.uris = uris(&container.artifacts);
@@ -112,7 +111,7 @@ fn container(pod: &Pod, container: &PodContainer) -> ContainerInfo {
         .image
         .as_ref()
         .map(|it| image(&it.id, it.force_pull.unwrap_or(false), it.pull_config.as_ref(), &pod.secrets));
-    // Limits need a cgroup for each container.
+    // Resource limits require a separate cgroup for each container.
     let mut linux_info = container.linux_info.as_ref().map(linux);
     if pod.containers.iter().any(|it| it.resource_limits.is_some()) {
         linux_info.get_or_insert_default().share_cgroups = Some(false);
@@ -131,7 +130,7 @@ fn volumes(pod: &Pod, container: &PodContainer) -> Vec<Volume> {
     let mounts = container.volume_mounts.iter();
     let mounts =
         mounts.filter_map(|mount| Some((mount, pod.volumes.iter().find(|it| it.name == mount.name)?)));
-    let volume = |(mount, volume): (&crate::services::definition::VolumeMount, &PodVolume)| {
+    let volume = |(mount, volume): (&crate::definition::VolumeMount, &PodVolume)| {
         if let Some(secret) = &volume.secret {
             return secret_volume(&mount.mount_path, secret, &pod.secrets);
         }
@@ -141,7 +140,7 @@ fn volumes(pod: &Pod, container: &PodContainer) -> Vec<Volume> {
         if let Some(path) = &volume.host {
             return Volume { host_path: Some(path.clone()), ..base };
         }
-        // A directory of the executor, which may be a persistent volume.
+        // A directory in the executor's sandbox, which may be a persistent volume.
         let path = volume::source::SandboxPath {
             r#type: Some(volume::source::sandbox_path::Type::Parent as i32),
             path: volume.name.clone(),

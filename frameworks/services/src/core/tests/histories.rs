@@ -1,26 +1,26 @@
-//! Upgrades during which agents, masters, instances and the scheduler die at random.
+//! Property tests of upgrades under random agent, master, instance and scheduler failures.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// Something that happens. The number selects the offer, the instance or the agent.
+/// A random event. The number selects an offer, instance or agent.
 #[derive(Debug, Clone, Copy)]
 enum Event {
     /// Agents make offers, and time passes.
     Offers,
-    /// The master dies before it has launched the tasks of an offer.
+    /// The master fails before it launches an offer's tasks.
     LosesLaunch(usize),
-    /// The scheduler dies before it has stored its answer to an offer.
+    /// The scheduler crashes before it persists its decision on an offer.
     DiesWithOffer(usize),
     SchedulerDies,
     InstanceFails(usize),
     AgentLeaves(usize),
     AgentsReturn,
-    /// A launched task runs.
+    /// A launched task starts running.
     Starts(usize),
-    /// All that were told to end have ended.
-    Ends,
+    /// All killed tasks terminate.
+    KillsComplete,
 }
 
 fn event() -> impl Strategy<Value = Event> {
@@ -34,7 +34,7 @@ fn event() -> impl Strategy<Value = Event> {
         1 => n.clone().prop_map(Event::AgentLeaves),
         1 => Just(Event::AgentsReturn),
         6 => n.prop_map(Event::Starts),
-        3 => Just(Event::Ends),
+        3 => Just(Event::KillsComplete),
     ]
 }
 
@@ -43,24 +43,29 @@ fn chosen<T: Clone>(from: impl Iterator<Item = T>, n: usize) -> Option<T> {
     all.get(n % all.len().max(1)).cloned()
 }
 
-impl World {
+impl ServicesFixture {
     fn reachable(&self) -> Vec<String> {
-        self.tasks.iter().filter(|(_, it)| !self.away.contains(&it.agent)).map(|(id, _)| id.clone()).collect()
+        self.tasks
+            .iter()
+            .filter(|(_, it)| !self.unreachable_agents.contains(&it.agent))
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 
-    fn happen(&mut self, event: Event) {
+    fn apply(&mut self, event: Event) {
         match event {
             Event::Offers => _ = self.offer(),
             Event::LosesLaunch(n) => {
-                let Some(agent) =
-                    chosen(self.agents.keys().filter(|it| !self.away.contains(*it)).cloned(), n)
-                else {
+                let Some(agent) = chosen(
+                    self.agents.keys().filter(|it| !self.unreachable_agents.contains(*it)).cloned(),
+                    n,
+                ) else {
                     return;
                 };
                 let operations = self.answer(&agent);
                 self.act();
                 for task in operations.into_iter().flat_map(|it| it.launch).flat_map(|it| it.task_infos) {
-                    self.tell(task.task_id.as_str(), TaskState::TaskDropped);
+                    self.send_status(task.task_id.as_str(), TaskState::TaskDropped);
                 }
             }
             Event::DiesWithOffer(n) => {
@@ -72,48 +77,48 @@ impl World {
             Event::SchedulerDies => self.restart(),
             Event::InstanceFails(n) => {
                 if let Some(task) = chosen(self.reachable().into_iter(), n) {
-                    self.tell(&task, TaskState::TaskFailed);
+                    self.send_status(&task, TaskState::TaskFailed);
                 }
             }
             Event::AgentLeaves(n) => {
                 let Some(agent) = chosen(self.agents.keys().cloned(), n) else { return };
-                self.away.insert(agent.clone());
+                self.unreachable_agents.insert(agent.clone());
                 let tasks = self.tasks.iter().filter(|(_, it)| it.agent == agent);
                 for task in tasks.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-                    self.tell(&task, TaskState::TaskUnreachable);
+                    self.send_status(&task, TaskState::TaskUnreachable);
                 }
             }
             Event::AgentsReturn => {
-                let away = std::mem::take(&mut self.away);
+                let away = std::mem::take(&mut self.unreachable_agents);
                 let tasks = self.tasks.iter().filter(|(_, it)| away.contains(&it.agent));
                 for (task, state) in tasks.map(|(id, it)| (id.clone(), it.state)).collect::<Vec<_>>() {
-                    self.tell(&task, state);
+                    self.send_status(&task, state);
                 }
             }
             Event::Starts(n) => {
                 let staging =
                     self.reachable().into_iter().filter(|it| self.tasks[it].state == TaskState::TaskStaging);
                 if let Some(task) = chosen(staging, n) {
-                    self.tell(&task, TaskState::TaskRunning);
+                    self.send_status(&task, TaskState::TaskRunning);
                 }
             }
-            Event::Ends => {
+            Event::KillsComplete => {
                 for task in self.killed() {
-                    self.tell(&task, TaskState::TaskKilled);
+                    self.send_status(&task, TaskState::TaskKilled);
                 }
             }
         }
     }
 
-    /// The tasks that exist, and that the scheduler can know of.
+    /// Counts the tasks that exist, are reachable, and are known to the scheduler.
     fn n_existing(&self) -> usize {
         self.reachable().iter().filter(|task| self.is_known(task)).count()
     }
 }
 
 proptest! {
-    /// Whatever dies meanwhile: no kill leaves too few healthy instances (`World::told_to_end` checks it), there are never too
-    /// many, and every upgrade ends once nothing dies any more.
+    /// Under any failures, no kill leaves too few healthy instances (checked by `ServicesFixture::receive_kill`), there
+    /// are never too many instances, and every upgrade completes once the failures stop.
     #[test]
     fn upgrades_keep_their_capacity(
         n in 1usize..7,
@@ -128,24 +133,24 @@ proptest! {
             app["upgradeStrategy"] = strategy.clone();
             json!([app])
         };
-        let mut world = World::new(&["a", "b", "c"]);
+        let mut world = ServicesFixture::new(&["a", "b", "c"]);
         world.update(definition("a"), false).unwrap();
         world.settle();
         let keep = (n as f64 * minimum - 1e-9).ceil() as usize;
-        // With volumes, the first step may need one instance less.
+        // With volumes, the first step may have to go one instance below the minimum.
         world.keep = if has_volumes { keep.min(n - 1) } else { keep };
         world.update(definition("b"), false).unwrap();
         let most = n + (n as f64 * strategy["maximumOverCapacity"].as_f64().unwrap() + 1e-9).floor() as usize;
-        // One more only if the strategy allows neither a kill nor a launch.
+        // One extra instance is allowed only if the strategy permits neither a kill nor a launch.
         let most = most + usize::from(keep == most && !has_volumes);
         for event in events {
-            world.happen(event);
+            world.apply(event);
             prop_assert!(world.n_existing() <= most, "{} of {most} after {event:?}", world.n_existing());
         }
-        world.happen(Event::AgentsReturn);
+        world.apply(Event::AgentsReturn);
         let staging = world.tasks.iter().filter(|(_, it)| it.state == TaskState::TaskStaging);
         for task in staging.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            world.tell(&task, TaskState::TaskRunning);
+            world.send_status(&task, TaskState::TaskRunning);
         }
         world.settle();
         prop_assert_eq!(world.commands(), vec!["b"; n]);

@@ -1,4 +1,4 @@
-//! Whole lives of apps.
+//! App lifecycle tests.
 
 use serde_json::json;
 
@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn an_app_is_started_scaled_replaced_and_deleted() {
-    let mut world = World::new(&["a"]);
+    let mut world = ServicesFixture::new(&["a"]);
     world.update(json!([{"id": "web", "cmd": "a", "instances": 2}]), false).unwrap();
     assert_eq!(world.services.deployments.len(), 1);
     world.settle();
@@ -20,17 +20,18 @@ fn an_app_is_started_scaled_replaced_and_deleted() {
     assert_eq!(world.commands(), ["b", "b", "b"]);
     world.remove("web");
     world.settle();
-    assert!(world.tasks.is_empty() && world.services.all.is_empty());
+    assert_eq!(world.tasks.len(), 0);
+    assert_eq!(world.services.all.len(), 0);
     let kinds = world.kinds_of_events();
     assert_eq!(kinds.iter().filter(|kind| **kind == "deployment_success").count(), 4);
 }
 
 #[test]
 fn a_second_change_waits_or_is_forced() {
-    let mut world = World::new(&["a"]);
+    let mut world = ServicesFixture::new(&["a"]);
     let first = world.update(json!([{"id": "web", "cmd": "a"}]), false).unwrap();
     let second = json!([{"id": "web", "cmd": "b"}]);
-    assert_eq!(world.update(second.clone(), false), Err(Refusal::Locked(vec![first.id])));
+    assert_eq!(world.update(second.clone(), false), Err(ChangeError::Locked(vec![first.id])));
     world.update(second, true).unwrap();
     world.settle();
     assert_eq!(world.commands(), ["b"]);
@@ -38,7 +39,7 @@ fn a_second_change_waits_or_is_forced() {
 
 #[test]
 fn a_forced_change_takes_over_what_the_cancelled_one_has_left() {
-    let mut world = World::new(&["a"]);
+    let mut world = ServicesFixture::new(&["a"]);
     let web = json!({"id": "web", "cmd": "web", "dependencies": ["/db"]});
     let other = |cmd: &str| json!({"id": "other", "cmd": cmd, "instances": 0, "dependencies": ["/db"]});
     world.update(json!([{"id": "db", "cmd": "db", "cpus": 1000}, web, other("a")]), false).unwrap();
@@ -53,8 +54,8 @@ fn a_forced_change_takes_over_what_the_cancelled_one_has_left() {
 }
 
 #[test]
-fn what_others_need_ends_after_them() {
-    let mut world = World::new(&["a"]);
+fn dependencies_stop_after_their_dependents() {
+    let mut world = ServicesFixture::new(&["a"]);
     let web = json!({"id": "web", "cmd": "web", "dependencies": ["/db"]});
     world.update(json!([{"id": "db", "cmd": "db"}, web]), false).unwrap();
     world.settle();
@@ -66,14 +67,14 @@ fn what_others_need_ends_after_them() {
 }
 
 #[test]
-fn going_back_keeps_the_instances_that_are_left() {
-    let mut world = World::new(&["a"]);
+fn a_rollback_keeps_the_remaining_instances() {
+    let mut world = ServicesFixture::new(&["a"]);
     world.update(json!([{"id": "web", "cmd": "a", "instances": 3}]), false).unwrap();
     world.settle();
     let before: Vec<_> = world.tasks.keys().cloned().collect();
     world.update(json!([{"id": "web", "cmd": "b", "instances": 3}]), false).unwrap();
     for task in world.offer() {
-        world.tell(&task, TaskState::TaskStaging);
+        world.send_status(&task, TaskState::TaskStaging);
     }
     world.update(json!([{"id": "web", "cmd": "a", "instances": 3}]), true).unwrap();
     world.settle();
@@ -82,13 +83,13 @@ fn going_back_keeps_the_instances_that_are_left() {
 }
 
 #[test]
-fn what_fails_waits_longer_and_longer() {
-    let mut world = World::new(&["a"]);
+fn failures_back_off_exponentially() {
+    let mut world = ServicesFixture::new(&["a"]);
     world.update(json!([{"id": "web", "cmd": "a", "backoffFactor": 2}]), false).unwrap();
     let mut lengths = Vec::new();
     for _ in 0..4 {
         let task = world.offer().remove(0);
-        world.tell(&task, TaskState::TaskFailed);
+        world.send_status(&task, TaskState::TaskFailed);
         let managed = world.services.all.values_mut().next().unwrap();
         lengths.push(managed.delay.length / 1000);
         // As if no time had passed.
@@ -102,30 +103,30 @@ fn what_fails_waits_longer_and_longer() {
 }
 
 #[test]
-fn what_was_stored_goes_on() {
-    let mut world = World::new(&["a"]);
+fn a_deployment_resumes_after_a_restart() {
+    let mut world = ServicesFixture::new(&["a"]);
     let web = json!({"id": "/a/web", "cmd": "b", "dependencies": ["db"]});
     world.update(json!([{"id": "/a/db", "cmd": "a"}, web]), false).unwrap();
     let mut n_steps = 0;
     while !world.services.deployments.is_empty() {
         n_steps += 1;
         assert!(n_steps < 20);
-        // The scheduler dies after each step.
+        // The scheduler crashes after each step.
         world.restart();
         for task in world.offer() {
-            world.tell(&task, TaskState::TaskRunning);
+            world.send_status(&task, TaskState::TaskRunning);
         }
     }
     assert_eq!(world.commands(), ["a", "b"]);
 }
 
 #[test]
-fn instances_that_nobody_has_checked_since_the_start_are_kept() {
-    let mut world = World::new(&["a"]);
+fn instances_with_unknown_health_after_a_restart_are_kept() {
+    let mut world = ServicesFixture::new(&["a"]);
     let definition = |cmd: &str| json!([{"id": "web", "cmd": cmd, "instances": 2, "healthChecks": [{"gracePeriodSeconds": 0}]}]);
-    let check = |world: &mut World| {
+    let check = |world: &mut ServicesFixture| {
         for task in world.tasks.keys().cloned().collect::<Vec<_>>() {
-            world.services.note_health(&task, 0, None, world.now);
+            world.services.record_health(&task, 0, None, world.now);
         }
         world.act();
     };
@@ -142,8 +143,8 @@ fn instances_that_nobody_has_checked_since_the_start_are_kept() {
 }
 
 #[test]
-fn an_instance_of_an_agent_that_is_away_is_replaced_or_not() {
-    let mut world = World::new(&["a", "b"]);
+fn an_unreachable_instance_follows_its_strategy() {
+    let mut world = ServicesFixture::new(&["a", "b"]);
     world
         .update(
             json!([{"id": "web", "cmd": "a"}, {"id": "db", "cmd": "b", "unreachableStrategy": "disabled"}]),
@@ -151,15 +152,15 @@ fn an_instance_of_an_agent_that_is_away_is_replaced_or_not() {
         )
         .unwrap();
     world.settle();
-    world.away.insert("a".to_owned());
+    world.unreachable_agents.insert("a".to_owned());
     for task in world.tasks.keys().cloned().collect::<Vec<_>>() {
-        world.tell(&task, TaskState::TaskUnreachable);
+        world.send_status(&task, TaskState::TaskUnreachable);
     }
     world.settle();
     assert_eq!(world.commands(), ["b", "a", "a"], "only /web has another instance");
-    world.away.clear();
+    world.unreachable_agents.clear();
     for task in world.tasks.keys().cloned().collect::<Vec<_>>() {
-        world.tell(&task, TaskState::TaskRunning);
+        world.send_status(&task, TaskState::TaskRunning);
     }
     world.settle();
     assert_eq!(world.commands(), ["b", "a"], "the old one is ended when it comes back");
@@ -167,13 +168,13 @@ fn an_instance_of_an_agent_that_is_away_is_replaced_or_not() {
 
 #[test]
 fn a_restart_does_not_forget_that_an_instance_was_replaced() {
-    let mut world = World::new(&["a", "b"]);
+    let mut world = ServicesFixture::new(&["a", "b"]);
     let strategy = json!({"inactiveAfterSeconds": 0, "expungeAfterSeconds": 1_000_000});
     world.update(json!([{"id": "web", "cmd": "a", "unreachableStrategy": strategy}]), false).unwrap();
     world.settle();
     let first = world.tasks.keys().next().unwrap().clone();
-    world.away.insert("a".to_owned());
-    world.tell(&first, TaskState::TaskUnreachable);
+    world.unreachable_agents.insert("a".to_owned());
+    world.send_status(&first, TaskState::TaskUnreachable);
     world.settle();
     world.keep = 1;
     world.restart();
@@ -182,8 +183,8 @@ fn a_restart_does_not_forget_that_an_instance_was_replaced() {
 }
 
 #[test]
-fn a_group_goes_back_to_an_earlier_version_with_deleted_apps() {
-    let mut world = World::new(&["a"]);
+fn a_group_rollback_restores_deleted_apps() {
+    let mut world = ServicesFixture::new(&["a"]);
     world.update(json!([{"id": "/shop/web", "cmd": "a"}, {"id": "/shop/db", "cmd": "b"}]), false).unwrap();
     world.settle();
     let before = world.services.all[&id("/shop/web")].latest();
@@ -191,7 +192,7 @@ fn a_group_goes_back_to_an_earlier_version_with_deleted_apps() {
     world.settle();
     world.update(json!([{"id": "/shop/web", "cmd": "c"}, {"id": "/shop/new", "cmd": "d"}]), false).unwrap();
     world.settle();
-    let services = world.services.back_to(&id("/shop"), before).unwrap();
+    let services = world.services.rollback_to(&id("/shop"), before).unwrap();
     world.request(Request { services, ..Request::default() }).unwrap();
     world.settle();
     assert_eq!(world.commands(), ["b", "a"]);
@@ -199,7 +200,7 @@ fn a_group_goes_back_to_an_earlier_version_with_deleted_apps() {
 
 #[test]
 fn a_service_has_the_role_of_its_group_or_of_the_scheduler() {
-    let mut world = World::new(&["a"]);
+    let mut world = ServicesFixture::new(&["a"]);
     let group = Group { enforce_role: true, ..Group::default() };
     world.request(Request { groups: [(id("/shop"), Some(group))].into(), ..Request::default() }).unwrap();
     world.update(json!([{"id": "/shop/web", "cmd": "a"}, {"id": "/web", "cmd": "a"}]), false).unwrap();
@@ -210,20 +211,20 @@ fn a_service_has_the_role_of_its_group_or_of_the_scheduler() {
         json!({"id": "/other", "cmd": "a", "acceptedResourceRoles": ["shop"]}),
     ] {
         let refused = world.update(json!([definition]), false);
-        assert!(matches!(refused, Err(Refusal::Invalid(_))), "{refused:?}");
+        assert!(matches!(refused, Err(ChangeError::Invalid(_))), "{refused:?}");
     }
     assert!(!world.services.all.contains_key(&id("/other")));
 }
 
 #[test]
 fn a_lost_kill_is_repeated_when_reconciliation_finds_the_task() {
-    let mut world = World::new(&["a"]);
+    let mut world = ServicesFixture::new(&["a"]);
     world.update(json!([{"id": "/web", "cmd": "a"}]), false).unwrap();
     world.settle();
     world.remove("/web");
     let task = world.killed().remove(0);
     world.tasks.get_mut(&task).unwrap().is_killed = false;
-    let reason = Some(api::v1::task_status::Reason::Reconciliation as i32);
+    let reason = Some(mesos_api::v1::task_status::Reason::Reconciliation as i32);
     let state = TaskState::TaskRunning as i32;
     world.services.status(
         &TaskStatus { task_id: task.as_str().into(), state, reason, ..TaskStatus::default() },
@@ -236,16 +237,17 @@ fn a_lost_kill_is_repeated_when_reconciliation_finds_the_task() {
 #[test]
 fn an_upgrade_kills_old_instances_only_after_max_consecutive_failures() {
     for fails_over in [false, true] {
-        let mut world = World::new(&["a"]);
+        let mut world = ServicesFixture::new(&["a"]);
         let checks = json!([{"gracePeriodSeconds": 0, "maxConsecutiveFailures": 3}]);
         let definition =
             |cmd: &str| json!([{"id": "web", "cmd": cmd, "instances": 2, "healthChecks": checks}]);
         world.update(definition("a"), false).unwrap();
         world.settle();
         let old: Vec<_> = world.tasks.keys().cloned().collect();
-        let check = |world: &mut World, failure: Option<&str>| {
-            old.iter()
-                .for_each(|task| world.services.note_health(task, 0, failure.map(str::to_owned), world.now));
+        let check = |world: &mut ServicesFixture, failure: Option<&str>| {
+            old.iter().for_each(|task| {
+                world.services.record_health(task, 0, failure.map(str::to_owned), world.now)
+            });
             world.act();
             world.killed().len()
         };
@@ -261,26 +263,26 @@ fn an_upgrade_kills_old_instances_only_after_max_consecutive_failures() {
 
 #[test]
 fn offers_are_declined_only_during_a_maintenance_window() {
-    let window = api::v1::Unavailability {
-        start: api::v1::TimeInfo { nanoseconds: 100_000_000_000 },
-        duration: Some(api::v1::DurationInfo { nanoseconds: 10_000_000_000 }),
+    let window = mesos_api::v1::Unavailability {
+        start: mesos_api::v1::TimeInfo { nanoseconds: 100_000_000_000 },
+        duration: Some(mesos_api::v1::DurationInfo { nanoseconds: 10_000_000_000 }),
     };
     let offer = Offer { unavailability: Some(window), ..offer("a", "", "cpus:1;mem:128;ports:[1-9]") };
     for (secs, is_used) in [(99, true), (100, false), (109, false), (110, true)] {
-        let mut world = World::new(&[]);
+        let mut world = ServicesFixture::new(&[]);
         world.update(json!([{"id": "web", "cmd": "a"}]), false).unwrap();
-        let operations = world.services.offer(&offer, Moment(secs * 1000), Uuid::nil);
+        let operations = world.services.offer(&offer, Timestamp(secs * 1000), Uuid::nil);
         assert_eq!(!operations.is_empty(), is_used, "at {secs} s");
     }
 }
 
 #[test]
 fn stuck_deployments_of_one_group_block_no_other_group_and_no_deletion() {
-    let mut world = World::new(&[]);
+    let mut world = ServicesFixture::new(&[]);
     let app = |id: &str, instances: usize| json!([{"id": id, "cmd": "a", "instances": instances}]);
     world.update(app("/shop/idle", 0), false).unwrap();
     (0..100).for_each(|n| _ = world.update(app(&format!("/shop/{n}"), 1), false).unwrap());
-    assert_eq!(world.update(app("/shop/more", 1), false), Err(Refusal::TooManyDeployments));
+    assert_eq!(world.update(app("/shop/more", 1), false), Err(ChangeError::TooManyDeployments));
     world.update(app("/bank/web", 1), false).unwrap();
     world.remove("/shop/idle");
 }

@@ -1,34 +1,35 @@
-//! A cluster without network and disk: agents that run what they get, and a scheduler that may die at any time.
+//! An in-memory cluster: agents that run whatever they are given, and a scheduler that may crash at any time.
 
 mod histories;
-mod lives;
+mod lifecycle;
 mod pods;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::resources::Resources;
-use api::v1::offer::Operation;
-use api::v1::{Offer, Resource, TaskInfo, TaskState, TaskStatus};
+use mesos_api::resources::Resources;
+use mesos_api::v1::offer::Operation;
+use mesos_api::v1::{Offer, Resource, TaskInfo, TaskState, TaskStatus};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::*;
-use crate::services::definition::{self, Service};
+use crate::definition;
+use crate::definition::Service;
 
-pub(in crate::services) fn offer(host: &str, attributes: &str, resources: &str) -> Offer {
+pub(crate) fn offer(host: &str, attributes: &str, resources: &str) -> Offer {
     Offer {
         id: "o".into(),
         framework_id: "f".into(),
         agent_id: host.into(),
         hostname: host.to_owned(),
-        attributes: api::attributes::parse(attributes).unwrap(),
+        attributes: mesos_api::attributes::parse(attributes).unwrap(),
         resources: Resources::parse(resources, "*").unwrap().to_messages(),
         ..Offer::default()
     }
 }
 
-pub(in crate::services) fn instance(id: &str) -> Instance {
+pub(crate) fn instance(id: &str) -> Instance {
     Instance {
         id: id.to_owned(),
         launches: 1,
@@ -38,11 +39,11 @@ pub(in crate::services) fn instance(id: &str) -> Instance {
         region: None,
         zone: None,
         role: "*".to_owned(),
-        version: Moment(0),
-        config: Moment(0),
-        staged_at: Moment(0),
+        version: Timestamp(0),
+        config: Timestamp(0),
+        staged_at: Timestamp(0),
         fields: BTreeMap::new(),
-        tasks: vec![Task::new("_app", Vec::new(), false, Moment(0))],
+        tasks: vec![Task::new("_app", Vec::new(), false, Timestamp(0))],
         volumes: Vec::new(),
         phase: Phase::Active,
         is_wiped: false,
@@ -66,31 +67,31 @@ struct Running {
     is_killed: bool,
 }
 
-/// A cluster with endless resources.
-struct World {
+/// A cluster with unlimited resources.
+struct ServicesFixture {
     services: Services,
-    /// What is on the disk.
+    /// The persisted entries.
     stored: BTreeMap<String, String>,
-    now: Moment,
+    now: Timestamp,
     n_ids: u128,
     agents: BTreeMap<String, Vec<Resource>>,
-    away: BTreeSet<String>,
+    unreachable_agents: BTreeSet<String>,
     tasks: BTreeMap<String, Running>,
     events: Vec<Value>,
-    /// How many healthy instances no kill may leave less.
+    /// The minimum number of healthy instances that every kill must leave.
     keep: usize,
 }
 
-impl World {
-    fn new(agents: &[&str]) -> World {
+impl ServicesFixture {
+    fn new(agents: &[&str]) -> ServicesFixture {
         let resources = || offer("h", "", "cpus:100;mem:100000;disk:100000;ports:[1-60000]").resources;
-        World {
+        ServicesFixture {
             services: Services::default(),
             stored: BTreeMap::new(),
-            now: Moment(1),
+            now: Timestamp(1),
             n_ids: 0,
             agents: agents.iter().map(|name| ((*name).to_owned(), resources())).collect(),
-            away: BTreeSet::new(),
+            unreachable_agents: BTreeSet::new(),
             tasks: BTreeMap::new(),
             events: Vec::new(),
             keep: 0,
@@ -102,15 +103,15 @@ impl World {
         Uuid::from_u128(self.n_ids)
     }
 
-    fn request(&mut self, request: Request) -> Result<Started, Refusal> {
+    fn request(&mut self, request: Request) -> Result<StartedDeployment, ChangeError> {
         let id = self.uuid().to_string();
         let started = self.services.update(request, id, self.now);
         self.act();
         started
     }
 
-    /// Changes apps, or pods if they have containers.
-    fn update(&mut self, definitions: Value, force: bool) -> Result<Started, Refusal> {
+    /// Updates apps, or pods if the definitions have containers.
+    fn update(&mut self, definitions: Value, force: bool) -> Result<StartedDeployment, ChangeError> {
         let Value::Array(definitions) = definitions else { panic!("a list") };
         let services = definitions.into_iter().map(|definition| {
             let Value::Object(object) = definition else { panic!("an object") };
@@ -129,9 +130,9 @@ impl World {
         self.request(Request { services, force: true, ..Request::default() }).unwrap();
     }
 
-    /// Stores what has changed, and then does what follows from it.
+    /// Persists the changes, then runs their side effects.
     fn act(&mut self) {
-        for (key, value) in self.services.take_unstored() {
+        for (key, value) in self.services.take_dirty() {
             match value {
                 Some(value) => _ = self.stored.insert(key, value),
                 None => _ = self.stored.remove(&key),
@@ -139,13 +140,13 @@ impl World {
         }
         for effect in self.services.take_effects() {
             match effect {
-                Effect::Kill { task_id, .. } => self.told_to_end(&task_id),
+                Effect::Kill { task_id, .. } => self.receive_kill(&task_id),
                 Effect::Event(event) | Effect::DeploymentEvent { event, .. } => self.events.push(event),
             }
         }
     }
 
-    fn told_to_end(&mut self, task_id: &str) {
+    fn receive_kill(&mut self, task_id: &str) {
         let was_serving = self.is_serving(task_id);
         let Some(task) = self.tasks.get_mut(task_id).filter(|task| !task.is_killed) else { return };
         task.is_killed = true;
@@ -157,18 +158,20 @@ impl World {
         );
     }
 
-    /// Whether a task is the present one of an instance.
+    /// Returns whether a task is the current task of an instance.
     fn is_known(&self, task_id: &str) -> bool {
         self.services.tasks().any(|(task, _)| task == task_id)
     }
 
-    /// Whether a task runs, and the scheduler knows it.
+    /// Returns whether a task is running, reachable and known to the scheduler.
     fn is_serving(&self, task_id: &str) -> bool {
         let task = self.tasks.get(task_id).filter(|task| self.is_known(task_id) && !task.is_killed);
-        task.is_some_and(|task| task.state == TaskState::TaskRunning && !self.away.contains(&task.agent))
+        task.is_some_and(|task| {
+            task.state == TaskState::TaskRunning && !self.unreachable_agents.contains(&task.agent)
+        })
     }
 
-    fn tell(&mut self, task_id: &str, state: TaskState) {
+    fn send_status(&mut self, task_id: &str, state: TaskState) {
         let agent = self.tasks.get(task_id).map(|task| task.agent.as_str().into());
         match self.tasks.get_mut(task_id) {
             Some(task) if !state.is_terminal() && state != TaskState::TaskUnreachable => task.state = state,
@@ -185,15 +188,15 @@ impl World {
         self.act();
     }
 
-    /// The agent's tasks, with the reservations and volumes that operations made.
-    fn carry_out(&mut self, agent: &str, operations: Vec<Operation>) -> Vec<String> {
+    /// Applies operations on an agent: launches tasks, and makes reservations and volumes.
+    fn apply_operations(&mut self, agent: &str, operations: Vec<Operation>) -> Vec<String> {
         let mut launched = Vec::new();
         for operation in operations {
             let group = operation.launch_group.clone().map(|it| it.task_group.tasks);
             let tasks = operation.launch.clone().map(|it| it.task_infos).or(group);
             let Some(tasks) = tasks else {
                 let mut all = Resources::from_checked(&self.agents[agent]);
-                let conversion = api::resources::Conversion::of(&operation).unwrap().unallocated();
+                let conversion = mesos_api::resources::Conversion::of(&operation).unwrap().unallocated();
                 conversion.apply(&mut all).expect("the agent has what is converted");
                 self.agents.insert(agent.to_owned(), all.to_messages());
                 continue;
@@ -208,7 +211,7 @@ impl World {
         launched
     }
 
-    /// What the scheduler does with an offer of this agent.
+    /// Returns the scheduler's operations for an offer from `agent`.
     fn answer(&mut self, agent: &str) -> Vec<Operation> {
         let mut offered = offer(agent, "", "");
         offered.resources.clone_from(&self.agents[agent]);
@@ -221,28 +224,35 @@ impl World {
         operations
     }
 
-    /// Time passes, and all agents make offers.
+    /// Advances the clock and makes an offer from every agent.
     fn offer(&mut self) -> Vec<String> {
         self.now = self.now.after_secs(400);
         self.services.tick(self.now);
         self.act();
         let mut launched = Vec::new();
-        for agent in
-            self.agents.keys().filter(|agent| !self.away.contains(*agent)).cloned().collect::<Vec<_>>()
+        for agent in self
+            .agents
+            .keys()
+            .filter(|agent| !self.unreachable_agents.contains(*agent))
+            .cloned()
+            .collect::<Vec<_>>()
         {
             let operations = self.answer(&agent);
             self.act();
-            launched.extend(self.carry_out(&agent, operations));
+            launched.extend(self.apply_operations(&agent, operations));
         }
         launched
     }
 
     fn killed(&self) -> Vec<String> {
-        let killed = self.tasks.iter().filter(|(_, task)| task.is_killed && !self.away.contains(&task.agent));
+        let killed = self
+            .tasks
+            .iter()
+            .filter(|(_, task)| task.is_killed && !self.unreachable_agents.contains(&task.agent));
         killed.map(|(id, _)| id.clone()).collect()
     }
 
-    /// Everything goes well until nothing happens any more.
+    /// Runs without failures until the cluster is stable.
     fn settle(&mut self) {
         for _ in 0..200 {
             let launched = self.offer();
@@ -251,28 +261,28 @@ impl World {
                 return;
             }
             for task in launched {
-                self.tell(&task, TaskState::TaskRunning);
+                self.send_status(&task, TaskState::TaskRunning);
             }
             for task in killed {
-                self.tell(&task, TaskState::TaskKilled);
+                self.send_status(&task, TaskState::TaskKilled);
             }
         }
         panic!("it does not end: {:?}", self.services.deployments);
     }
 
-    /// The scheduler dies, and starts again with what is on the disk. Agents tell the states of all tasks.
+    /// Crashes the scheduler, restarts it from the persisted entries, and reconciles all tasks.
     fn restart(&mut self) {
         self.services = Services::load(self.stored.clone()).unwrap();
         self.services.resume(self.now);
         self.act();
         for (task, state) in self.tasks.iter().map(|(id, it)| (id.clone(), it.state)).collect::<Vec<_>>() {
-            let is_away = self.away.contains(&self.tasks[&task].agent);
-            self.tell(&task, if is_away { TaskState::TaskUnreachable } else { state });
+            let is_away = self.unreachable_agents.contains(&self.tasks[&task].agent);
+            self.send_status(&task, if is_away { TaskState::TaskUnreachable } else { state });
         }
-        // Those that have ended meanwhile are unknown to their agents.
+        // Agents no longer know the tasks that terminated in the meantime.
         let tasks = self.services.tasks().map(|(task, _)| task);
         for task in tasks.filter(|task| !self.tasks.contains_key(task)).collect::<Vec<_>>() {
-            self.tell(&task, TaskState::TaskGone);
+            self.send_status(&task, TaskState::TaskGone);
         }
     }
 

@@ -16,18 +16,18 @@ fn pod(image: &str, instances: usize) -> Value {
 }
 
 #[test]
-fn the_containers_of_a_pod_live_together() {
-    let mut world = World::new(&["a", "b"]);
+fn the_containers_of_a_pod_share_their_lifecycle() {
+    let mut world = ServicesFixture::new(&["a", "b"]);
     world.update(json!([pod("a", 2)]), false).unwrap();
     let launched = world.offer();
     assert_eq!(launched.len(), 4);
     let (first, others) = launched.split_first().unwrap();
-    world.tell(first, TaskState::TaskRunning);
+    world.send_status(first, TaskState::TaskRunning);
     assert!(!world.services.deployments.is_empty(), "an instance runs when all its tasks do");
-    others.iter().for_each(|task| world.tell(task, TaskState::TaskRunning));
+    others.iter().for_each(|task| world.send_status(task, TaskState::TaskRunning));
     assert!(world.services.deployments.is_empty());
-    // One fails, and the other does not go on alone.
-    world.tell(first, TaskState::TaskFailed);
+    // When one container fails, the other is killed.
+    world.send_status(first, TaskState::TaskFailed);
     assert_eq!(world.killed().len(), 1);
     world.settle();
     assert_eq!(world.commands(), ["a"; 4]);
@@ -36,7 +36,8 @@ fn the_containers_of_a_pod_live_together() {
     assert_eq!(world.commands(), ["b"; 2]);
     let actions: Vec<_> =
         world.events.iter().filter_map(|it| it["currentStep"]["actions"][0]["action"].as_str()).collect();
-    assert!(actions.contains(&"StartPod") && actions.contains(&"RestartPod"), "{actions:?}");
+    assert!(actions.contains(&"StartPod"), "{actions:?}");
+    assert!(actions.contains(&"RestartPod"), "{actions:?}");
     world.remove("/pod");
     world.settle();
     assert!(world.services.all.is_empty());
@@ -44,7 +45,7 @@ fn the_containers_of_a_pod_live_together() {
 
 #[test]
 fn a_group_of_tasks_shares_ports_and_volumes() {
-    let mut world = World::new(&["a"]);
+    let mut world = ServicesFixture::new(&["a"]);
     world.update(json!([pod("a", 1)]), false).unwrap();
     let operations = world.answer("a");
     let [Operation { launch_group: Some(group), .. }] = &operations[..] else { panic!("{operations:?}") };

@@ -2,14 +2,14 @@
 
 use super::*;
 
-fn n_volumes(world: &World) -> usize {
+fn n_volumes(world: &ServicesFixture) -> usize {
     let resources = world.agents.values().flatten();
     resources.filter(|it| it.disk.as_ref().is_some_and(|disk| disk.persistence.is_some())).count()
 }
 
 #[test]
 fn a_volume_waits_for_the_next_launch_of_its_instance() {
-    let mut world = World::new(&["a", "b"]);
+    let mut world = ServicesFixture::new(&["a", "b"]);
     world.update(json!([database("a", 2)]), false).unwrap();
     world.settle();
     assert_eq!((world.commands(), n_volumes(&world)), (vec!["a", "a"], 2));
@@ -17,7 +17,7 @@ fn a_volume_waits_for_the_next_launch_of_its_instance() {
     assert_eq!(service.service().role(), Some("marathon"), "unreserved disk has no volumes");
     let before: Vec<_> = service.instances.keys().cloned().collect();
     let failed = world.tasks.keys().next().unwrap().clone();
-    world.tell(&failed, TaskState::TaskFailed);
+    world.send_status(&failed, TaskState::TaskFailed);
     world.settle();
     world.update(json!([database("b", 2)]), false).unwrap();
     world.settle();
@@ -34,7 +34,7 @@ fn a_volume_waits_for_the_next_launch_of_its_instance() {
 
 #[test]
 fn volumes_are_deleted_with_their_app_or_on_request() {
-    let mut world = World::new(&["a"]);
+    let mut world = ServicesFixture::new(&["a"]);
     world.update(json!([database("a", 2)]), false).unwrap();
     world.settle();
     world.update(json!([database("a", 0)]), false).unwrap();
@@ -56,26 +56,26 @@ fn volumes_are_deleted_with_their_app_or_on_request() {
 
 #[test]
 fn volumes_of_a_running_app_cannot_change() {
-    let mut world = World::new(&["a"]);
+    let mut world = ServicesFixture::new(&["a"]);
     world.update(json!([database("a", 1)]), false).unwrap();
     world.settle();
     let refused = world.update(json!([{"id": "/db", "cmd": "a"}]), false);
     assert!(
-        matches!(&refused, Err(Refusal::Invalid(why)) if why.details[0].path == "/container/volumes"),
+        matches!(&refused, Err(ChangeError::Invalid(why)) if why.details[0].path == "/container/volumes"),
         "{refused:?}"
     );
 }
 
-fn running_instances(world: &World) -> Vec<String> {
+fn running_instances(world: &ServicesFixture) -> Vec<String> {
     let instances = world.services.all[&id("/db")].instances.values();
     instances.filter(|it| it.is_running()).map(|it| it.id.clone()).collect()
 }
 
 #[test]
-fn an_instance_never_gets_the_volume_of_one_that_was_scaled_away() {
+fn an_instance_never_gets_the_volume_of_a_scaled_down_one() {
     for n_kept in 0..3 {
-        let mut world = World::new(&["a"]);
-        let deploy = |world: &mut World, cmd: &str, instances: usize| {
+        let mut world = ServicesFixture::new(&["a"]);
+        let deploy = |world: &mut ServicesFixture, cmd: &str, instances: usize| {
             world.update(json!([database(cmd, instances)]), false).unwrap();
             world.settle();
             running_instances(world)
@@ -85,7 +85,7 @@ fn an_instance_never_gets_the_volume_of_one_that_was_scaled_away() {
         others.iter().for_each(|other| world.services.kill(other, world.now));
         assert_eq!(deploy(&mut world, "a", 1), kept);
         let task = world.tasks.keys().next().unwrap().clone();
-        world.tell(&task, TaskState::TaskFailed);
+        world.send_status(&task, TaskState::TaskFailed);
         world.restart();
         world.settle();
         assert_eq!(running_instances(&world), kept, "after a failure");
@@ -96,7 +96,9 @@ fn an_instance_never_gets_the_volume_of_one_that_was_scaled_away() {
         world.act();
         world.settle();
         let fresh = running_instances(&world);
-        assert!(fresh.len() == 1 && fresh != kept && !others.contains(&fresh[0]), "after a wipe");
+        assert_eq!(fresh.len(), 1, "after a wipe");
+        assert_ne!(fresh, kept, "after a wipe");
+        assert!(!others.contains(&fresh[0]), "after a wipe");
         let all = deploy(&mut world, "b", 3);
         assert!(others.iter().all(|other| all.contains(other)), "scaling up uses the spare volumes");
     }
@@ -104,7 +106,7 @@ fn an_instance_never_gets_the_volume_of_one_that_was_scaled_away() {
 
 #[test]
 fn an_instance_waits_for_its_agent_although_a_spare_volume_is_offered() {
-    let mut world = World::new(&["a", "b"]);
+    let mut world = ServicesFixture::new(&["a", "b"]);
     for instances in [2, 1] {
         let mut app = database("a", instances);
         app["constraints"] = json!([["hostname", "UNIQUE"]]);
@@ -112,18 +114,18 @@ fn an_instance_waits_for_its_agent_although_a_spare_volume_is_offered() {
         world.settle();
     }
     let (task, agent) = world.tasks.iter().map(|(id, it)| (id.clone(), it.agent.clone())).next().unwrap();
-    world.tell(&task, TaskState::TaskFailed);
-    world.away.insert(agent);
+    world.send_status(&task, TaskState::TaskFailed);
+    world.unreachable_agents.insert(agent);
     world.settle();
     assert!(world.tasks.is_empty());
 }
 
 #[test]
-fn a_volume_is_kept_if_the_first_news_of_its_task_is_that_it_finished() {
-    let mut world = World::new(&["a"]);
+fn a_volume_is_kept_if_the_first_update_is_task_finished() {
+    let mut world = ServicesFixture::new(&["a"]);
     world.update(json!([database("a", 1)]), false).unwrap();
     let first = world.offer().remove(0);
-    world.tell(&first, TaskState::TaskFinished);
+    world.send_status(&first, TaskState::TaskFinished);
     world.settle();
     assert_eq!(running_instances(&world), [instance::instance_of(&first)]);
 }

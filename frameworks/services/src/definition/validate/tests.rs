@@ -1,4 +1,4 @@
-//! Bad definitions, with the status that clients get and the paths of the wrong fields.
+//! Invalid definitions, with the expected status codes and field paths.
 
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ fn outcome<T>(read: Result<T, Invalid>) -> (u16, Vec<String>) {
     }
 }
 
-/// A valid definition with some fields replaced. Paths without `/` at their beginning are keys of the definition.
+/// Returns `definition` with the top-level fields in `changes` replaced.
 fn changed(mut definition: Value, changes: Value) -> Value {
     object(changes).into_iter().for_each(|(key, value)| definition[key] = value);
     definition
@@ -36,7 +36,7 @@ fn bad_apps_are_refused_with_the_path_of_the_field() {
     let volume = |volume: Value| json!({"container": {"type": "MESOS", "volumes": [volume]}});
     for (changes, status, paths) in [
         (json!({}), 200, vec![]),
-        // Of the wrong type.
+        // Wrong types.
         (json!({"cpus": "many"}), 400, vec!["/cpus"]),
         (
             json!({"healthChecks": [{"intervalSeconds": "often"}]}),
@@ -46,7 +46,7 @@ fn bad_apps_are_refused_with_the_path_of_the_field() {
         (json!({"fetch": [{"extract": true}]}), 400, vec!["/fetch/0/uri"]),
         (json!({"env": {"A": 1}}), 400, vec!["/env/A"]),
         (json!({"labels": []}), 400, vec!["/labels"]),
-        // With a value that is not possible.
+        // Invalid values.
         (json!({"id": "/"}), 422, vec!["/id"]),
         (json!({"id": "/Shop"}), 422, vec!["/id"]),
         (json!({"id": "/shop/tasks"}), 422, vec!["/id"]),
@@ -225,4 +225,19 @@ fn persistent_volumes_have_defaults_of_their_own() {
     );
     let over = changed(definition, json!({"upgradeStrategy": {"maximumOverCapacity": 1}}));
     assert_eq!(outcome(app(over)), (422, vec!["/upgradeStrategy/maximumOverCapacity".to_owned()]));
+}
+
+#[test]
+fn serde_errors_are_classified_by_their_prefix() {
+    use serde::de::{Error as _, Unexpected};
+    use serde_json::Error;
+
+    for (error, status, path) in [
+        (Error::missing_field("uri"), 400, "/fetch/uri"),
+        (Error::invalid_value(Unexpected::Signed(-1), &"u32"), 422, "/fetch"),
+        (Error::invalid_type(Unexpected::Bool(true), &"u32"), 400, "/fetch"),
+    ] {
+        let invalid = super::Invalid::from_serde("/fetch", &error);
+        assert_eq!((invalid.status, invalid.details[0].path.as_str()), (status, path), "{error}");
+    }
 }

@@ -1,0 +1,67 @@
+//! One-off tasks for jobs. They support every app feature except ports and health checks.
+
+use std::collections::BTreeMap;
+
+use mesos_api::v1::{Offer, TaskInfo};
+use mesos_driver::OfferRemainder;
+
+use super::offers::take;
+use super::{Instance, Phase, Timestamp, constraints, launch};
+use crate::definition::{App, Constraint, PathId, Service};
+
+/// Whether the constraints hold and the amounts may suffice. Much faster than [`app_task`], and needed before it.
+pub fn app_may_fit(app: &App, constraints: &[Constraint], offer: &Offer, remainder: &OfferRemainder) -> bool {
+    let left = remainder.resources();
+    let needs = [
+        (app.cpus, left.cpus()),
+        (app.mem, left.mem()),
+        (app.disk, left.disk()),
+        (app.gpus.into(), left.gpus()),
+    ];
+    // Amounts are rounded to thousandths.
+    needs.iter().all(|(amount, left)| *amount <= left.to_f64() + 0.001)
+        && constraints::are_satisfied(constraints, offer, std::iter::empty(), None)
+}
+
+/// Builds a task for `app` if it fits. The task's environment contains only the app's own variables.
+pub fn app_task(
+    name: &str,
+    task_id: &str,
+    app: App,
+    offer: &Offer,
+    remainder: &mut OfferRemainder,
+) -> Option<TaskInfo> {
+    let service = Service::App(Box::new(app));
+    let mut instance = Instance {
+        id: task_id.to_owned(),
+        launches: 0,
+        agent_id: offer.agent_id.to_string(),
+        host: offer.hostname.clone(),
+        agent_address: None,
+        region: None,
+        zone: None,
+        role: "*".to_owned(),
+        version: Timestamp::default(),
+        config: Timestamp::default(),
+        staged_at: Timestamp::default(),
+        fields: BTreeMap::new(),
+        tasks: Vec::new(),
+        volumes: Vec::new(),
+        phase: Phase::Active,
+        is_wiped: false,
+        spare_since: None,
+        has_been_healthy: false,
+        awaits_check: false,
+        is_ready: false,
+        readiness: None,
+    };
+    let mut left = remainder.clone();
+    let taken = take(&service, &mut instance, offer, &mut left, None, Timestamp::default()).ok()?;
+    *remainder = left;
+    let app = service.as_app()?;
+    let mut task = launch::task(&PathId::root(), app, &instance, offer, taken);
+    (task.name, task.task_id, task.discovery) = (name.to_owned(), task_id.into(), None);
+    let variables = task.command.iter_mut().flat_map(|command| &mut command.environment);
+    variables.for_each(|it| it.variables.retain(|variable| app.env.contains_key(&variable.name)));
+    Some(task)
+}

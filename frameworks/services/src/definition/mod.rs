@@ -1,0 +1,36 @@
+//! App and pod definitions, in the format of Marathon's API.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `app`, `pod` | the two kinds of definition |
+//! | `service` | the common interface that the core uses for both |
+//! | `parts`, `checks`, `container` | their components |
+//! | `legacy` | deprecated fields from older Marathon versions |
+//! | `limits` | size limits, and rejection of unknown fields |
+//! | `validate` | validation rules |
+
+mod app;
+mod checks;
+mod container;
+mod id;
+mod legacy;
+mod limits;
+mod parts;
+mod pod;
+mod service;
+mod validate;
+
+pub use app::{App, VersionInfo, merged, read, read_within};
+pub use checks::{Check, CheckTarget, Command, Exec, HealthCheck, ReadinessCheck};
+pub use container::{Container, Docker, External, LinuxInfo, Parameter, Persistent, PullConfig, Volume};
+pub use id::{PathId, PathIdError};
+pub use limits::{
+    CHECK_TIMEOUT_MAX, LONG_LIST_MAX, RequestBudget, SHORT_LIST_MAX, check_count, compile_pattern, is_blank,
+    length_of, refuse_lost_fields, refuse_other_fields,
+};
+pub use parts::{
+    Constraint, Env, EnvValue, Fetch, Labels, Network, Port, Secrets, Unreachable, UpgradeStrategy,
+};
+pub use pod::{Pod, PodContainer, PodVolume, VolumeMount, read as read_pod, read_within as read_pod_within};
+pub use service::Service;
+pub use validate::{INSTANCES_MAX, Invalid};

@@ -1,0 +1,36 @@
+//! A scheduler for long-running services, with Marathon's API.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `definition` | app and pod definitions, and their validation |
+//! | `core` | the sans-I/O state machine for launches, kills, rolling upgrades and rollbacks |
+//! | `scheduler` | the actor that connects the state machine to the cluster |
+//! | `host` | runs the scheduler, persists its state and routes requests to it |
+//! | `health`, `check_queue` | health and readiness checks that the scheduler runs itself |
+//! | `endpoints` | service discovery for load balancers and DNS resolvers |
+//! | `api` | Marathon's HTTP API |
+//! | `responses` | response bodies of that API, shared with the CLI |
+//! | `files` | definition files, for the CLI |
+
+mod api;
+mod check_queue;
+mod core;
+pub mod definition;
+mod endpoints;
+mod files;
+mod health;
+pub mod host;
+pub mod responses;
+mod scheduler;
+
+pub use endpoints::NameServer;
+pub use files::{DocumentError, apps_in, groups_in, seconds_of};
+
+/// The ID of the process that hosts the scheduler, and the path prefix of its API.
+pub const ID: &str = "services";
+
+/// The process that hosts the services scheduler. It publishes endpoints to an optional DNS server.
+pub type Host = crate::host::Host<scheduler::Marathon>;
+
+pub use self::core::is_in_maintenance;
+pub use self::core::once::{app_may_fit, app_task};
