@@ -1,5 +1,5 @@
-//! The `mesos` command with parts that decide in place of those of Mesos: who somebody is, what he may do, who gets the next offer, and
-//! what a machine has.
+//! A custom `mesos` binary that plugs in its own authenticator, authorizer, fairness policy, isolator,
+//! resource estimator and hook.
 //!
 //! ```console
 //! $ cargo run --example own_rules -- local
@@ -10,42 +10,42 @@ use std::process::ExitCode;
 use mesos::agent::{ContainerConfig, Estimate, IsolatorError, Observation, Preparation};
 use mesos::api::resources::Resources;
 use mesos::api::v1::AgentInfo;
-use mesos::libprocess::http::Visitor;
+use mesos::libprocess::http::RequestInfo;
 use mesos::{Action, Authenticator, Authorizer, Estimator, Fairness, Hook, Isolator, Mesos};
 
-/// The proxy in front of the cluster says who somebody is.
-struct Proxy;
+/// Trusts the `X-User` header set by a reverse proxy on the loopback interface.
+struct ProxyAuthenticator;
 
-impl Authenticator for Proxy {
-    fn identify(&self, client: &Visitor<'_>) -> Option<String> {
+impl Authenticator for ProxyAuthenticator {
+    fn identify(&self, client: &RequestInfo<'_>) -> Option<String> {
         let is_proxy = client.peer.is_some_and(|peer| peer.ip().is_loopback());
         let name = client.headers.get("X-User").filter(|_| is_proxy)?;
         Some(name.to_str().ok()?.to_owned())
     }
 }
 
-/// Each team has a role of its own, and sets its weights.
-struct Teams;
+/// Lets each team update the weight of the role that has the team's name.
+struct TeamAuthorizer;
 
-impl Authorizer for Teams {
+impl Authorizer for TeamAuthorizer {
     fn allows(&self, client: Option<&str>, action: Action, role: Option<&str>) -> Option<bool> {
         (action == Action::UpdateWeight).then(|| role.is_some() && client == role)
     }
 }
 
-/// Only processors count.
-struct Processors;
+/// Computes a share from CPUs only.
+struct CpuFairness;
 
-impl Fairness for Processors {
+impl Fairness for CpuFairness {
     fn share(&self, parts: &mut dyn Iterator<Item = (&str, f64)>) -> f64 {
         parts.filter(|(name, _)| *name == "cpus").map(|(_, part)| part).sum()
     }
 }
 
-/// Temporary files of containers are in memory.
-struct Scratch;
+/// Points `TMPDIR` in every container at tmpfs.
+struct TmpDirIsolator;
 
-impl Isolator for Scratch {
+impl Isolator for TmpDirIsolator {
     fn name(&self) -> &'static str {
         "example/scratch"
     }
@@ -55,10 +55,10 @@ impl Isolator for Scratch {
     }
 }
 
-/// Two processors are offered a second time while tasks have four or more.
-struct Spare;
+/// Oversubscribes two CPUs while tasks hold four or more.
+struct SpareCpuEstimator;
 
-impl Estimator for Spare {
+impl Estimator for SpareCpuEstimator {
     fn estimate(&mut self, seen: &Observation) -> Estimate {
         let cpus = seen.containers.iter().fold(0.0, |all, it| all + it.resources.cpus().to_f64());
         let spare = if cpus >= 4.0 { "cpus:2" } else { "" };
@@ -67,7 +67,7 @@ impl Estimator for Spare {
     }
 }
 
-/// Each machine has five licenses.
+/// Adds five licenses to each agent's resources.
 struct Licenses;
 
 impl Hook for Licenses {
@@ -78,11 +78,11 @@ impl Hook for Licenses {
 
 fn main() -> ExitCode {
     Mesos::new()
-        .authenticator(Proxy)
-        .authorizer(Teams)
-        .fairness(Processors)
-        .isolator(Scratch)
-        .estimator(|| Spare)
+        .authenticator(ProxyAuthenticator)
+        .authorizer(TeamAuthorizer)
+        .fairness(CpuFairness)
+        .isolator(TmpDirIsolator)
+        .estimator(|| SpareCpuEstimator)
         .hook(Licenses)
         .run()
 }

@@ -1,5 +1,5 @@
-//! The `mesos` command with two parts of its own: a hook that says who owns a task, and a process beside each master that counts the
-//! tasks of each user.
+//! A custom `mesos` binary with two extensions: a hook that labels each task with its owner, and an actor in
+//! each master that counts tasks per user.
 //!
 //! ```console
 //! $ cargo run --example tasks_per_user -- local
@@ -15,7 +15,7 @@ use mesos::libprocess::http::{Method, Realm, Request, Response, RouteOptions};
 use mesos::libprocess::{Context, Future, Process};
 use mesos::{Hook, Mesos, master};
 
-/// Tasks have their owner as a label, and in their environment.
+/// Adds the framework's user to each task as a label and as an environment variable.
 struct Owner;
 
 impl Hook for Owner {
@@ -28,18 +28,18 @@ impl Hook for Owner {
     }
 
     fn task_ended(&self, task: &Task) {
-        tracing::info!(task = %task.task_id, state = task.state().as_str_name(), "a task has ended");
+        tracing::info!(task = %task.task_id, state = task.state().as_str_name(), "task terminated");
     }
 }
 
-/// Answers `/tasks-per-user`.
+/// Serves `/tasks-per-user`.
 struct TasksPerUser {
     cluster: master::Reader,
 }
 
 impl Process for TasksPerUser {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        let options = RouteOptions::help("How many tasks each user has.");
+        let options = RouteOptions::help("Number of tasks per user.");
         ctx.route_with("/", options.only(Method::GET).realm(Realm::ReadOnly), Self::count);
     }
 }

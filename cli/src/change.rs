@@ -1,93 +1,89 @@
-//! Commands that change the cluster: agents, frameworks, roles, quotas, reservations, volumes and maintenance.
+//! Shared code for mutating commands: `--yes`, `--dry_run` and the confirmation prompt.
 //!
-//! Each says what it did. It asks first if something is killed or lost, or if it changes several things.
-
-pub(crate) mod agents;
-pub(crate) mod call;
-mod downtime;
-pub(crate) mod frameworks;
-pub(crate) mod maintenance;
-pub(crate) mod quota;
-pub(crate) mod reservations;
-pub(crate) mod roles;
-pub(crate) mod volumes;
+//! Each command reports what it changed. It asks for confirmation before it kills tasks, deletes data or changes
+//! several objects.
 
 use std::io::{BufRead, IsTerminal, Write};
 
-use api::resources::Resources;
 use clap::{ArgAction, Args};
+use mesos_api::resources::Resources;
+use mesos_api::v1::master::call;
+use mesos_api::v1::master::response::get_agents;
+use mesos_api::v1::resource::{ReservationInfo, reservation_info};
+use mesos_api::v1::{AgentId, Operation, OperationState, Resource};
+use mesos_client::IntoCall;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::client::{Client, ClusterFlags};
-use crate::commands::look::lists::{AGENTS, find_all};
-pub(super) use crate::output::counted;
-use crate::refusal::Refusal;
+use crate::error::CommandError;
+use crate::lists::{AGENTS, find_all};
+pub(crate) use crate::output::counted;
+use crate::output::outln;
 
-/// An agent as its list shows it.
+/// A row of the agents view.
 #[derive(Deserialize, Debug, Clone)]
-pub(super) struct Agent {
-    pub(super) id: String,
+pub(crate) struct Agent {
+    pub(crate) id: String,
     #[serde(default)]
-    pub(super) host: String,
-    pub(super) state: String,
+    pub(crate) host: String,
+    pub(crate) state: String,
     #[serde(default)]
-    pub(super) tasks: f64,
+    pub(crate) tasks: f64,
 }
 
-/// What all commands have that change something.
+/// Flags shared by all mutating commands.
 #[derive(Args, Debug, Clone)]
-pub(super) struct ChangeFlags {
-    /// Do not ask.
+pub(crate) struct ChangeFlags {
+    /// Do not ask for confirmation.
     #[arg(short = 'y', long = "yes", default_value_t = false, action = ArgAction::Set)]
     yes: bool,
-    /// Only say what would change. The exit code is 8 if something would.
+    /// Print what would change without applying it. Exits with 8 if there are changes.
     #[arg(long = "dry_run", default_value_t = false, action = ArgAction::Set)]
-    pub(super) dry_run: bool,
+    pub(crate) dry_run: bool,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
 
 impl ChangeFlags {
-    pub(super) fn client(&self) -> anyhow::Result<Client> {
+    pub(crate) fn client(&self) -> anyhow::Result<Client> {
         self.cluster.client()
     }
 
-    /// The agents that these words mean: their names, or a filter.
-    pub(super) fn agents(&self, words: &[String]) -> anyhow::Result<(Client, Vec<Agent>)> {
+    /// Resolves agent names or a filter to agents.
+    pub(crate) fn agents(&self, words: &[String]) -> anyhow::Result<(Client, Vec<Agent>)> {
         let client = self.client()?;
         let agents = find_all(&AGENTS, &client, words, "")?;
         Ok((client, agents))
     }
 
-    /// Says what the change does. Fails with `--dry_run`, and if `asks` and the person does not agree. Programs have to say
-    /// `--yes`.
-    pub(super) fn go_on(&self, plan: &str, asks: bool) -> anyhow::Result<()> {
+    /// Decides whether to apply `plan`. With `--dry_run`, prints it and fails. If `asks` is set, requires
+    /// confirmation; scripts must pass `--yes`.
+    pub(crate) fn confirm(&self, plan: &str, asks: bool) -> anyhow::Result<()> {
         if self.dry_run {
-            println!("{plan}");
-            return Err(Refusal::DryRun.into());
+            outln!("{plan}");
+            return Err(CommandError::DryRun.into());
         }
         if self.yes || !asks { Ok(()) } else { confirm(&self.cluster.label(), plan) }
     }
 }
 
-/// Asks the person at the terminal. Fails without a terminal, and says that `--yes` is needed.
-pub(super) fn confirm(label: &str, plan: &str) -> anyhow::Result<()> {
+/// Prompts for confirmation. Without a terminal, fails with a hint to pass `--yes`.
+pub(crate) fn confirm(label: &str, plan: &str) -> anyhow::Result<()> {
     if !std::io::stdin().is_terminal() {
-        return Err(Refusal::Usage(format!("{plan}; say --yes to do it")).into());
+        return Err(CommandError::Usage(format!("{plan}; pass --yes to confirm")).into());
     }
-    eprint!("{label}{plan}. Go on? [y/N] ");
+    eprint!("{label}{plan}. Continue? [y/N] ");
     std::io::stderr().flush()?;
     let mut answer = String::new();
     std::io::stdin().lock().read_line(&mut answer)?;
     match answer.trim() {
         "y" | "Y" | "yes" => Ok(()),
-        _ => Err(Refusal::Usage("nothing was changed".to_owned()).into()),
+        _ => Err(CommandError::Usage("nothing was changed".to_owned()).into()),
     }
 }
 
-/// `a71, a72 and 38 more`
-pub(super) fn hosts(agents: &[Agent]) -> String {
+/// Abbreviates a list of names: `a71, a72 and 38 more`.
+pub(crate) fn hosts(agents: &[Agent]) -> String {
     const SHOWN: usize = 8;
     let names: Vec<_> = agents.iter().take(SHOWN).map(|agent| &*agent.host).collect();
     match agents.len().saturating_sub(SHOWN) {
@@ -96,114 +92,112 @@ pub(super) fn hosts(agents: &[Agent]) -> String {
     }
 }
 
-/// Changes the words of a refusal.
-pub(super) fn reworded(error: anyhow::Error, change: impl FnOnce(String) -> String) -> anyhow::Error {
-    match error.downcast() {
-        Ok(Refusal::Conflict(why)) => Refusal::Conflict(change(why)).into(),
-        Ok(other) => other.into(),
-        Err(error) => error,
-    }
-}
-
-/// Reads amounts such as `cpus:8;mem:1024`.
-pub(super) fn resources(text: &str) -> anyhow::Result<Resources> {
-    let wrong =
-        |why: String| Refusal::Usage(format!("`{text}` are no resources: {why}. Expected cpus:8;mem:1024"));
+/// Parses resources such as `cpus:8;mem:1024`.
+pub(crate) fn resources(text: &str) -> anyhow::Result<Resources> {
+    let wrong = |why: String| {
+        CommandError::Usage(format!("invalid resources `{text}`: {why}. Expected cpus:8;mem:1024"))
+    };
     let resources = Resources::parse(text, "*").map_err(|error| wrong(error.to_string()))?;
-    if resources.is_empty() { Err(wrong("there is none".to_owned()).into()) } else { Ok(resources) }
+    if resources.is_empty() { Err(wrong("the list is empty".to_owned()).into()) } else { Ok(resources) }
 }
 
-/// The resources of an agent, each with its reservations only in the new form, as calls take them.
-pub(super) fn resources_of(client: &Client, id: &str) -> anyhow::Result<Vec<Value>> {
-    let mut said = client.ask(&json!({ "type": "GET_AGENTS" }))?;
-    let agents = said["get_agents"]["agents"].as_array_mut().map(std::mem::take).unwrap_or_default();
-    let agent = agents.into_iter().find(|agent| agent["agent_info"]["id"]["value"] == id);
-    let mut resources = agent.and_then(|mut it| it["total_resources"].as_array_mut().map(std::mem::take));
-    for resource in resources.iter_mut().flatten().filter_map(Value::as_object_mut) {
-        resource.remove("role");
-        resource.remove("reservation");
-    }
-    Ok(resources.unwrap_or_default())
+/// Returns an agent's resources in the post-reservation-refinement format that calls require.
+#[allow(deprecated, reason = "clears the old form")]
+pub(crate) fn resources_of(client: &Client, id: &str) -> anyhow::Result<Vec<Resource>> {
+    let agents = client.agents()?.into_iter().filter(|agent| has_id(agent, id));
+    let resources = agents.flat_map(|agent| agent.total_resources);
+    Ok(resources.map(|resource| Resource { role: None, reservation: None, ..resource }).collect())
+}
+
+pub(crate) fn has_id(agent: &get_agents::Agent, id: &str) -> bool {
+    agent.agent_info.id.as_ref().is_some_and(|own| own.as_str() == id)
+}
+
+/// The amount of a scalar resource; 0 for ranges and sets.
+pub(crate) fn scalar(resource: &Resource) -> f64 {
+    resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value)
+}
+
+/// The persistence id, if the resource is a persistent volume.
+pub(crate) fn volume_id(resource: &Resource) -> Option<&str> {
+    Some(&resource.disk.as_ref()?.persistence.as_ref()?.id)
 }
 
 /// The role to which a resource is reserved.
-pub(super) fn role_of(resource: &Value) -> Option<&str> {
-    resource["reservations"].as_array()?.last()?["role"].as_str()
+pub(crate) fn role_of(resource: &Resource) -> Option<&str> {
+    resource.reservations.last()?.role.as_deref()
 }
 
-/// The host of an agent, what is reserved there as far as it matches, and all that is allocated.
-pub(super) type Reserved = (String, Vec<Value>, Vec<Value>);
+/// An agent's hostname, its reserved resources that match the filter, and all its allocated resources.
+pub(crate) type Reserved = (String, Vec<Resource>, Vec<Resource>);
 
-/// What is reserved on each agent. A filter has `role:eng` and parts of
-/// hosts' names.
-pub(super) fn reserved(client: &Client, filter: &[String]) -> anyhow::Result<Vec<Reserved>> {
+/// Returns the reservations on each agent. The filter accepts `role:eng` and hostname substrings.
+pub(crate) fn reserved(client: &Client, filter: &[String]) -> anyhow::Result<Vec<Reserved>> {
     let filter = crate::args::without_list(filter);
     if let Some(term) = filter.iter().find(|term| term.contains(':') && !term.starts_with("role:")) {
-        let why = format!("`{term}` is unknown; this filter has hosts, and role:NAME or role:NAME/");
-        return Err(Refusal::Usage(why).into());
+        let why = format!("`{term}` is unknown; this filter accepts hostnames and role:NAME or role:NAME/");
+        return Err(CommandError::Usage(why).into());
     }
     let matches = |term: &str, host: &str, role: &str| match term.strip_prefix("role:") {
         Some(above) if above.ends_with('/') => role.starts_with(above),
         Some(wanted) => role == wanted,
         None => host.contains(term),
     };
-    let mut said = client.ask(&json!({ "type": "GET_AGENTS" }))?;
-    let agents = said["get_agents"]["agents"].as_array_mut().map(std::mem::take).unwrap_or_default();
-    let of = |mut agent: Value| {
-        let host = agent["agent_info"]["hostname"].as_str().unwrap_or_default().to_owned();
-        let mut all = |name: &str| agent[name].as_array_mut().map(std::mem::take).unwrap_or_default();
-        let (mut reserved, allocated) = (all("total_resources"), all("allocated_resources"));
+    let of = |agent: get_agents::Agent| {
+        let (host, mut reserved) = (agent.agent_info.hostname, agent.total_resources);
         reserved.retain(|it| {
             role_of(it).is_some_and(|role| filter.iter().all(|term| matches(term, &host, role)))
         });
-        (host, reserved, allocated)
+        (host, reserved, agent.allocated_resources)
     };
-    Ok(agents.into_iter().map(of).collect())
+    Ok(client.agents()?.into_iter().map(of).collect())
 }
 
-/// A reservation in the user's name.
-pub(super) fn reservation(role: &str) -> Value {
-    let mut reservation = json!({ "type": "DYNAMIC", "role": role });
-    if let Some(principal) = crate::http::principal() {
-        reservation["principal"] = principal.into();
+/// Builds a dynamic reservation for `role` with the user's principal.
+pub(crate) fn reservation(role: &str) -> ReservationInfo {
+    ReservationInfo {
+        r#type: Some(reservation_info::Type::Dynamic.into()),
+        role: Some(role.to_owned()),
+        principal: crate::http::principal().map(str::to_owned),
+        labels: None,
     }
-    reservation
 }
 
-/// For changes that an agent has to write.
+/// Flags for operations that an agent must checkpoint.
 #[derive(Args, Debug, Clone, Copy)]
-pub(super) struct WaitFlags {
-    /// Wait until the agent has written the change. With --no-wait the answer of the master is enough.
+pub(crate) struct WaitFlags {
+    /// Wait until the agent has checkpointed the change. --no-wait returns once the master accepts it.
     #[arg(long = "wait", default_value_t = true, action = ArgAction::Set)]
-    wait: bool,
+    pub(crate) wait: bool,
 }
 
-/// Makes a call about resources of an agent, and waits until the agent has written it.
+/// Applies an operation to an agent's resources and waits until the agent has checkpointed it.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the agent")]
-pub(super) fn convert(
+pub(crate) fn convert<C: IntoCall>(
     client: &Client,
     agent: &Agent,
-    kind: &str,
-    mut part: Value,
     flags: WaitFlags,
+    call: impl FnOnce(AgentId) -> C,
 ) -> anyhow::Result<()> {
-    part["agent_id"] = json!({ "value": agent.id });
-    client.call(&json!({ "type": kind, kind.to_lowercase(): part }))?;
+    let agent_id = AgentId::from(agent.id.as_str());
+    client.call(call(agent_id.clone()))?;
     if !flags.wait {
         return Ok(());
     }
-    let is_pending = |operation: &Value| {
-        operation["agent_id"]["value"] == *agent.id
-            && operation["latest_status"]["state"] == "OPERATION_PENDING"
+    let is_pending = |operation: &Operation| {
+        operation.agent_id.as_ref() == Some(&agent_id)
+            && operation.latest_status.state() == OperationState::OperationPending
     };
     for _ in 0..100 {
-        let said = client.ask(&json!({ "type": "GET_OPERATIONS" }))?;
-        let operations = said["get_operations"]["operations"].as_array();
-        if !operations.is_some_and(|all| all.iter().any(is_pending)) {
+        let operations = client.ask(call::Type::GetOperations)?.get_operations.unwrap_or_default().operations;
+        if !operations.iter().any(is_pending) {
             return Ok(());
         }
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
-    Err(Refusal::TimedOut(format!("{} has not confirmed it yet; it will, when it is back", agent.host))
-        .into())
+    Err(CommandError::TimedOut(format!(
+        "{} has not confirmed the operation yet; it will when it reconnects",
+        agent.host
+    ))
+    .into())
 }

@@ -1,43 +1,44 @@
-//! The list of commands. The flags of each are in its file below `commands/`.
+//! The top-level subcommands. Each one's flags are defined in its module under `commands/`.
 
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::commands::accounts::AccountsFlags;
+use crate::commands::actors::ActorsFlags;
 use crate::commands::agent::AgentFlags;
+use crate::commands::agents::AgentsFlags;
+use crate::commands::api::ApiFlags;
 use crate::commands::apps::AppsFlags;
-use crate::commands::apps::deploy::DeployFlags;
-use crate::commands::apps::run::RunFlags;
-use crate::commands::change::agents::AgentsFlags;
-use crate::commands::change::call::ApiFlags;
-use crate::commands::change::frameworks::FrameworksFlags;
-use crate::commands::change::maintenance::MaintenanceFlags;
-use crate::commands::change::quota::QuotaFlags;
-use crate::commands::change::reservations::ReservationsFlags;
-use crate::commands::change::roles::RolesFlags;
-use crate::commands::change::volumes::VolumesFlags;
+use crate::commands::attach::AttachFlags;
 use crate::commands::contexts::ContextsFlags;
+use crate::commands::cp::CpFlags;
 use crate::commands::debug::DebugFlags;
+use crate::commands::deploy::DeployFlags;
+use crate::commands::exec::ExecFlags;
 use crate::commands::execute::ExecuteFlags;
+use crate::commands::files::FilesFlags;
+use crate::commands::frameworks::FrameworksFlags;
 use crate::commands::jobs::JobsFlags;
 use crate::commands::keys::KeysFlags;
 use crate::commands::local::LocalFlags;
-use crate::commands::look::lists::ListFlags;
-use crate::commands::look::status::StatusFlags;
-use crate::commands::look::top::TopFlags;
-use crate::commands::look::ui::UiFlags;
-use crate::commands::look::why::WhyFlags;
+use crate::commands::logs::LogsFlags;
+use crate::commands::maintenance::MaintenanceFlags;
 use crate::commands::master::MasterFlags;
 use crate::commands::masters::MastersFlags;
 use crate::commands::particles::ParticlesFlags;
 use crate::commands::pi::PiFlags;
+use crate::commands::quota::QuotaFlags;
+use crate::commands::reservations::ReservationsFlags;
+use crate::commands::roles::RolesFlags;
+use crate::commands::run::RunFlags;
 use crate::commands::service::ServiceFlags;
 use crate::commands::simulate::SimulateFlags;
+use crate::commands::status::StatusFlags;
 use crate::commands::submit::SubmitFlags;
-use crate::commands::work::attach::AttachFlags;
-use crate::commands::work::cp::CpFlags;
-use crate::commands::work::exec::ExecFlags;
-use crate::commands::work::files::FilesFlags;
-use crate::commands::work::logs::LogsFlags;
+use crate::commands::top::TopFlags;
+use crate::commands::ui::UiFlags;
+use crate::commands::volumes::VolumesFlags;
+use crate::commands::why::WhyFlags;
+use crate::lists::ListFlags;
 
 #[derive(Parser, Debug)]
 #[command(name = "mesos", version, about, arg_required_else_help = true, disable_help_subcommand = false)]
@@ -55,114 +56,116 @@ pub(crate) enum Command {
     /// Run an agent.
     #[command(version)]
     Agent(Box<AgentFlags>),
-    /// Run a cluster in this process, until Ctrl-C.
+    /// Run a single-process cluster for development.
     Local(LocalFlags),
-    /// Keep services running, with the API of Marathon.
+    /// Run the Marathon-compatible service scheduler.
     Service(ServiceFlags),
-    /// Run a cluster in virtual time, and see what its frameworks get.
+    /// Simulate a cluster in virtual time and report allocations.
     Simulate(SimulateFlags),
-    /// Start an app: a service that keeps running.
+    /// Start a long-running app.
     Run(Box<RunFlags>),
-    /// List the apps, scale, upgrade and end them.
+    /// List, scale, update and remove apps.
     #[command(alias = "app")]
     Apps(Box<AppsFlags>),
-    /// Make the apps as files describe them.
+    /// Create or update apps from files.
     Deploy(Box<DeployFlags>),
-    /// Compute π on a cluster, from random points.
+    /// Estimate π on a cluster by Monte Carlo sampling.
     Pi(PiFlags),
     #[command(hide = true)]
     PiExecutor,
-    /// Compute on a cluster where particles land, from a file of parabolas.
+    /// Compute where particles land, from a file of trajectories.
     Particles(ParticlesFlags),
     #[command(hide = true)]
     ParticlesExecutor,
-    /// Run a command as a task, show what it writes, and wait for its end.
+    /// Run a command as a task and stream its output.
     Execute(Box<ExecuteFlags>),
-    /// Run a command many times, with a number each time, and keep the results.
+    /// Run a command as an array job and collect the results.
     Submit(Box<SubmitFlags>),
     #[command(hide = true)]
     SubmitExecutor,
-    /// List, add, run and stop the jobs of `mesos service`.
+    /// List, add, run and stop batch and cron jobs.
     Jobs(Box<JobsFlags>),
-    /// List, add and remove the masters of a cluster.
+    /// List, add and remove masters.
     Masters(Box<MastersFlags>),
-    /// Show how the cluster is, and its problems.
+    /// Show cluster health and problems.
     Status(StatusFlags),
-    /// Show the cluster live, on the whole terminal.
+    /// Show a live, full-screen view of the cluster.
     Top(TopFlags),
-    /// Tell why a framework, role or agent gets nothing, and what would help.
+    /// Explain why a framework, role or agent gets no offers.
     Why(WhyFlags),
-    /// Follow what happens.
+    /// Stream cluster events.
     #[command(after_help = "Examples:
-  mesos events                               everything, until Ctrl-C
-  mesos events role:eng state:failed         the tasks of a role that fail
-  mesos events agent:a71 -o jsonl            for programs: a line of JSON for each")]
+  mesos events                               stream all events until Ctrl-C
+  mesos events role:eng state:failed         task failures in one role
+  mesos events agent:a71 -o jsonl            one JSON object per line")]
     Events(ListFlags),
-    /// Print the address of the web page.
+    /// Print the URL of the web UI.
     Ui(UiFlags),
-    /// Run a command or a shell beside a task.
+    /// Run a command or shell in a task's container.
     Exec(ExecFlags),
-    /// Go to the terminal of a task.
+    /// Attach to a task's terminal.
     Attach(AttachFlags),
-    /// Show what tasks write.
+    /// Show the stdout and stderr of tasks.
     Logs(LogsFlags),
-    /// List and print the files of a task.
+    /// List and print files in a task's sandbox.
     Files(FilesFlags),
-    /// Copy files of a task.
+    /// Copy files from a task's sandbox.
     Cp(CpFlags),
-    /// List the agents, drain them, and use them again.
+    /// List, drain and reactivate agents.
     Agents(Box<AgentsFlags>),
-    /// List the frameworks, and end some.
+    /// List and tear down frameworks.
     #[command(alias = "framework")]
     Frameworks(Box<FrameworksFlags>),
-    /// List the tasks.
+    /// List tasks.
     #[command(alias = "task")]
     #[command(after_help = "Examples:
-  mesos tasks state:running role:eng         what runs for a role
-  mesos tasks state:failed since:1h          what failed in the last hour
-  mesos tasks show web                       all about one
+  mesos tasks state:running role:eng         running tasks of a role
+  mesos tasks state:failed since:1h          tasks that failed in the last hour
+  mesos tasks show web                       details of one task
   mesos tasks web --until=state:running --timeout=5mins
-                                             wait until all tasks called web run")]
+                                             wait until all tasks named web are running")]
     Tasks(ListFlags),
-    /// List the roles, and set their weights.
+    /// List roles and set their weights.
     Roles(Box<RolesFlags>),
-    /// Show and set what roles are guaranteed, and their limits.
+    /// Show and set quota guarantees and limits.
     Quota(QuotaFlags),
-    /// Show, add and remove what is reserved for roles.
+    /// List, add and remove resource reservations.
     Reservations(ReservationsFlags),
-    /// Make, resize and delete volumes that outlive tasks.
+    /// Create, resize and destroy persistent volumes.
     Volumes(VolumesFlags),
-    /// Show and change when machines will be away.
+    /// Show and schedule maintenance windows.
     Maintenance(MaintenanceFlags),
-    /// Make any call of the operator API.
+    /// Send a raw operator API call.
     Api(ApiFlags),
-    /// List the outstanding offers.
+    /// List outstanding offers.
     #[command(after_help = "Examples:
-  mesos offers framework:spark               what spark is offered now
-  mesos offers agent:a71                     who is offered an agent")]
+  mesos offers framework:spark               current offers to spark
+  mesos offers agent:a71                     current offers of one agent")]
     Offers(ListFlags),
-    /// Make tokens with which people sign in.
+    /// Issue authentication tokens.
     Accounts(AccountsFlags),
-    /// List, add and choose names for clusters.
+    /// List, add and switch between named clusters.
     Contexts(ContextsFlags),
-    /// Make the keys of a cluster: TLS and accounts.
+    /// Generate a cluster's TLS certificates and credentials.
     Keys(KeysFlags),
-    /// Collect in one file what helps to find out what is wrong.
+    /// Show what the actors of a master or agent are doing.
+    Actors(ActorsFlags),
+    /// Collect a debug bundle for troubleshooting.
     Debug(DebugFlags),
-    /// Write the manual pages to a directory, for packages.
+    /// Write man pages to a directory, for packaging.
     #[command(hide = true)]
     Man { dir: std::path::PathBuf },
-    /// Print the completions for a shell.
+    /// Print a shell completion script.
     #[command(after_help = "Examples:
   source <(mesos completion bash)            in ~/.bashrc
-  mesos completion zsh > ~/.zfunc/_mesos     a directory in the fpath of zsh")]
+  mesos completion zsh > ~/.zfunc/_mesos     into a directory on zsh's fpath")]
     Completion { shell: clap_complete::Shell },
 }
 
-/// The commands as people look for them.
+/// The command groups shown by `--help`.
 const GROUPS: [(&str, &[&str]); 7] = [
     (
-        "Look",
+        "Inspect",
         &[
             "status",
             "top",
@@ -177,29 +180,29 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "masters",
         ],
     ),
-    ("Work", &["execute", "submit", "logs", "exec", "attach", "files", "cp"]),
+    ("Tasks", &["execute", "submit", "logs", "exec", "attach", "files", "cp"]),
     ("Services", &["run", "apps", "deploy", "jobs"]),
-    ("Change", &["quota", "reservations", "volumes", "maintenance", "accounts", "api"]),
-    ("Run", &["master", "agent", "service", "local", "keys"]),
-    ("Try", &["pi", "particles", "simulate"]),
-    ("Help", &["contexts", "debug", "completion", "help"]),
+    ("Manage", &["quota", "reservations", "volumes", "maintenance", "accounts", "api"]),
+    ("Set up", &["master", "agent", "service", "local", "keys"]),
+    ("Demos", &["pi", "particles", "simulate"]),
+    ("Other", &["contexts", "actors", "debug", "completion", "help"]),
 ];
 
 const EXAMPLES: &str = "
 Examples:
-  mesos pi                                   compute π on a cluster of its own
-  mesos local --agents 3                     run a cluster in this process, until Ctrl-C
-  mesos status                               what is wrong, on the cluster at 127.0.0.1:5050
-  mesos tasks state:failed since:1h          what failed in the last hour
-  mesos run web --image=nginx --port=80      a service that keeps running
-  mesos logs -f web                          what a task writes, until it ends
+  mesos pi                                   estimate π on a temporary cluster
+  mesos local --agents 3                     run a single-process cluster until Ctrl-C
+  mesos status                               health of the cluster at 127.0.0.1:5050
+  mesos tasks state:failed since:1h          tasks that failed in the last hour
+  mesos run web --image=nginx --port=80      start a long-running app
+  mesos logs -f web                          follow a task's output
   mesos why spark                            why a framework gets no offers
   mesos agent --master=m1:5050,m2:5050,m3:5050 --work_dir=/var/lib/mesos
 
-Flags have the names of Apache Mesos. --work_dir can also be written --work-dir, or set in the environment as
+Flag names match Apache Mesos. --work_dir can also be written --work-dir, or set in the environment as
 MESOS_WORK_DIR. A value of the form file:///path is read from that file. `mesos COMMAND --help` describes the flags.";
 
-/// The whole command line, with its commands listed in groups.
+/// Builds the clap command, with subcommands grouped in its help.
 pub(crate) fn command() -> clap::Command {
     let command = Cli::command();
     let mut help = String::new();
@@ -207,7 +210,7 @@ pub(crate) fn command() -> clap::Command {
         help.push_str(&format!("\n{group}:\n"));
         for name in names {
             let about = command.find_subcommand(name).and_then(clap::Command::get_about);
-            let about = about.map_or("Describe a command".to_owned(), ToString::to_string);
+            let about = about.map_or("Show help for a command".to_owned(), ToString::to_string);
             help.push_str(&format!("  {name:13} {about}\n"));
         }
     }
@@ -221,6 +224,19 @@ mod tests {
     #[test]
     fn the_definitions_of_the_flags_are_consistent() {
         Cli::command().debug_assert();
+    }
+
+    /// `args` lets every switch take `=true` or `=false`, which clap rejects for other actions.
+    #[test]
+    fn no_switch_has_the_action_set_true() {
+        let mut commands = vec![Cli::command()];
+        while let Some(command) = commands.pop() {
+            for argument in command.get_arguments() {
+                let is_set_true = matches!(argument.get_action(), clap::ArgAction::SetTrue);
+                assert!(!is_set_true, "{} --{}", command.get_name(), argument.get_id());
+            }
+            commands.extend(command.get_subcommands().cloned());
+        }
     }
 
     #[test]

@@ -1,29 +1,28 @@
-//! Names for clusters, in `~/.config/mesos/config.toml`. Without this file, that of Apache Mesos's own command counts:
-//! `~/.mesos/config.toml`.
+//! Named clusters, stored in `~/.config/mesos/config.toml`. If that file is missing, falls back to the Apache
+//! Mesos CLI's `~/.mesos/config.toml`.
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use auth::Account;
 use crossterm::style::{Color, Stylize};
-use detector::Masters;
+use mesos_auth::Account;
+use mesos_detector::Masters;
 use serde::{Deserialize, Serialize};
 
-use crate::keys;
-use crate::refusal::Refusal;
-use crate::{flags, http};
+use crate::error::CommandError;
+use crate::output_file::OutputFile;
+use crate::{flags, http, keys};
 
-/// Where a package of this program has the masters of the cluster to which the machine belongs.
-const OF_MACHINE: &str = "/etc/mesos/masters";
-/// The master that is asked if nobody says which.
-const DEFAULT: &str = "127.0.0.1:5050";
+/// The file in which a packaged installation lists the masters of this host's cluster.
+const MASTERS_FILE: &str = "/etc/mesos/masters";
+/// The master to use if none is configured.
+const DEFAULT_MASTER: &str = "127.0.0.1:5050";
 
 #[derive(Debug, Default, Serialize, Deserialize, PartialEq)]
 pub(crate) struct Config {
-    /// The chosen context.
+    /// The current context.
     pub(crate) context: Option<String>,
     #[serde(default)]
     pub(crate) contexts: BTreeMap<String, Cluster>,
@@ -32,52 +31,62 @@ pub(crate) struct Config {
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq)]
 pub(crate) struct Cluster {
     pub(crate) master: String,
-    /// The user's name there, if the cluster wants to know.
+    /// The principal to authenticate as.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) principal: Option<String>,
-    /// A file that has only the user's secret.
+    /// A file that contains only the secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) secret_file: Option<PathBuf>,
-    /// The secret itself, from the file of Apache Mesos.
+    /// An inline secret, from the Apache Mesos CLI's config.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) secret: Option<String>,
-    /// A file with a token, which names the user.
+    /// A file that contains a token, which identifies the principal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token_file: Option<PathBuf>,
-    /// The keys of the cluster, if it has some.
+    /// The cluster's keys directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) keys: Option<PathBuf>,
-    /// The colour of its name in questions.
+    /// The color of the context's name in prompts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) color: Option<String>,
 }
 
 impl Cluster {
-    /// Without an account.
+    /// Creates a context without credentials.
     pub(crate) fn at(master: String) -> Cluster {
         let (principal, secret_file, secret, token_file, keys, color) = Default::default();
         Cluster { master, principal, secret_file, secret, token_file, keys, color }
     }
 
-    /// Uses the user's account and keys for all requests.
-    fn sign_in(&self) -> anyhow::Result<()> {
+    /// Takes the settings that `self` lacks from `old`. A principal and a token are alternatives, so either replaces both.
+    pub(crate) fn inherit(&mut self, old: Cluster) {
+        if self.principal.is_none() && self.token_file.is_none() {
+            (self.principal, self.secret_file) = (old.principal, old.secret_file);
+            (self.secret, self.token_file) = (old.secret, old.token_file);
+        }
+        self.keys = self.keys.take().or(old.keys);
+        self.color = self.color.take().or(old.color);
+    }
+
+    /// Installs the context's credentials and TLS keys for all requests.
+    fn install_credentials(&self) -> anyhow::Result<()> {
         if let Some(file) = &self.token_file {
             let token = std::fs::read_to_string(file)
                 .with_context(|| format!("could not read the token in `{}`", file.display()))?;
-            http::sign_in_by_token(token.trim())
-                .with_context(|| format!("`{}` has no token of an account", file.display()))?;
+            http::install_token(token.trim())
+                .with_context(|| format!("`{}` does not contain a valid token", file.display()))?;
         }
         if let (Some(principal), Some(file)) = (&self.principal, &self.secret_file) {
             let secret = std::fs::read_to_string(file)
                 .with_context(|| format!("could not read the secret in `{}`", file.display()))?;
-            http::sign_in(&Account::new(principal, secret.trim_end()));
+            http::install_credentials(&Account::new(principal, secret.trim_end()));
         }
         if let (Some(principal), Some(secret)) = (&self.principal, &self.secret) {
-            http::sign_in(&Account::new(principal, secret));
+            http::install_credentials(&Account::new(principal, secret));
         }
-        // The first account counts, so those above come before that of the keys.
+        // The first credential installed wins, so the ones above override the keys directory's.
         if let Some(keys) = &self.keys {
-            keys::sign_in(Some(keys), None)?;
+            keys::install_credentials(Some(keys), None)?;
         }
         Ok(())
     }
@@ -88,79 +97,98 @@ fn file() -> anyhow::Result<PathBuf> {
     let dir =
         std::env::var_os("XDG_CONFIG_HOME").filter(|dir| !dir.is_empty()).map(PathBuf::from).or_else(home);
     Ok(dir
-        .context("neither HOME nor XDG_CONFIG_HOME is set, so there is no place for contexts")?
+        .context("neither HOME nor XDG_CONFIG_HOME is set, so the contexts file cannot be located")?
         .join("mesos/config.toml"))
 }
 
-/// The file of Apache Mesos's own command.
+/// The config file of the Apache Mesos CLI.
 #[derive(Deserialize)]
-struct OfMesos {
-    master: MasterOfMesos,
+struct ApacheConfig {
+    master: ApacheMasterConfig,
 }
 
 #[derive(Deserialize)]
-struct MasterOfMesos {
+struct ApacheMasterConfig {
     address: String,
     principal: Option<String>,
     secret: Option<String>,
 }
 
 impl Config {
-    /// One context, if the file names a master by its address.
-    fn of_mesos() -> Config {
+    /// Reads the Apache Mesos CLI's config as a single context, if it has a master address.
+    fn from_apache_config() -> Config {
         let file = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".mesos/config.toml"));
         let text = file.and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
-        let Ok(OfMesos { master }) = toml::from_str(&text) else { return Config::default() };
+        let Ok(ApacheConfig { master }) = toml::from_str(&text) else { return Config::default() };
         let (principal, secret) = (master.principal, master.secret);
         let cluster = Cluster { principal, secret, ..Cluster::at(master.address) };
         let name = "mesos".to_owned();
         Config { context: Some(name.clone()), contexts: [(name, cluster)].into() }
     }
 
-    /// The contexts of this user; none without a file.
+    /// Reads the user's contexts. Empty if there is no config file.
     pub(crate) fn read() -> anyhow::Result<Config> {
         let Ok(file) = file() else { return Ok(Config::default()) };
         match std::fs::read_to_string(&file) {
             Ok(text) => toml::from_str(&text).with_context(|| format!("`{}` is not valid", file.display())),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Config::of_mesos()),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Config::from_apache_config()),
             Err(error) => Err(error).with_context(|| format!("could not read `{}`", file.display())),
         }
     }
 
-    /// Replaces the file as a whole. Only this user may read it.
-    pub(crate) fn write(&self) -> anyhow::Result<()> {
+    /// Locks the config directory until the result is dropped, so that concurrent changes do not overwrite each other. See
+    /// flock(2).
+    pub(crate) fn lock() -> anyhow::Result<std::fs::File> {
         let file = file()?;
-        let new = file.with_extension("new");
-        let written = (|| -> anyhow::Result<()> {
-            std::fs::create_dir_all(file.parent().context("the file has no directory")?)?;
-            let mut options = std::fs::OpenOptions::new();
-            let mut out = options.create(true).write(true).truncate(true).mode(0o600).open(&new)?;
-            out.write_all(toml::to_string(self)?.as_bytes())?;
-            out.sync_all()?;
-            Ok(std::fs::rename(&new, &file)?)
-        })();
-        written.with_context(|| format!("could not write `{}`", file.display()))
+        let directory = file.parent().context("the config file has no directory")?;
+        let locked = std::fs::create_dir_all(directory).and_then(|()| {
+            let directory = std::fs::File::open(directory)?;
+            directory.lock()?;
+            Ok(directory)
+        });
+        locked.with_context(|| format!("could not lock `{}`", directory.display()))
     }
 
-    pub(crate) fn find(&self, name: &str) -> Result<&Cluster, Refusal> {
+    /// Atomically replaces the config file, with mode 0600. Hold the [`lock`](Self::lock) since reading it.
+    pub(crate) fn write(&self) -> anyhow::Result<()> {
+        let file = file()?;
+        let mut out = OutputFile::create(&file, 0o600)?;
+        out.write_all(toml::to_string(self)?.as_bytes())
+            .with_context(|| format!("could not write `{}`", file.display()))?;
+        out.commit()
+    }
+
+    pub(crate) fn find(&self, name: &str) -> Result<&Cluster, CommandError> {
         self.contexts.get(name).ok_or_else(|| {
             let names: Vec<_> = self.contexts.keys().map(String::as_str).collect();
             let there_are = if names.is_empty() { "none yet".to_owned() } else { names.join(", ") };
-            Refusal::NotFound(format!("no context `{name}`; there are {there_are} (`mesos contexts`)"))
+            CommandError::NotFound(format!("no context `{name}`; there are {there_are} (`mesos contexts`)"))
         })
     }
 }
 
-/// A colour that names can have.
-pub(crate) fn color(text: &str) -> Result<String, String> {
-    let known = ["red", "yellow", "green", "blue", "magenta", "cyan"];
-    match known.contains(&text) {
-        true => Ok(text.to_owned()),
-        false => Err(format!("expected one of {}", known.join(", "))),
-    }
+const COLORS: [&str; 6] = ["red", "yellow", "green", "blue", "magenta", "cyan"];
+
+#[derive(Debug, thiserror::Error)]
+#[error("expected one of {}", COLORS.join(", "))]
+pub(crate) struct UnknownColor;
+
+/// Validates a color name.
+pub(crate) fn color(text: &str) -> Result<String, UnknownColor> {
+    COLORS.contains(&text).then(|| text.to_owned()).ok_or(UnknownColor)
 }
 
-/// The name of a context, or of the chosen one, for a question. Empty without one.
+#[derive(Debug, thiserror::Error)]
+#[error("expected a name such as `prod`, without spaces or control characters")]
+pub(crate) struct InvalidName;
+
+/// Validates the name of a new context.
+pub(crate) fn context_name(text: &str) -> Result<String, InvalidName> {
+    let is_valid = !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || c.is_control());
+    is_valid.then(|| text.to_owned()).ok_or(InvalidName)
+}
+
+/// Formats the named or current context as a prompt prefix. Empty if there is none.
 pub(crate) fn label(name: Option<&str>) -> String {
     let Ok(config) = Config::read() else { return String::new() };
     let Some(name) = name.or(config.context.as_deref()) else { return String::new() };
@@ -173,17 +201,17 @@ pub(crate) fn label(name: Option<&str>) -> String {
     }
 }
 
-/// The masters of a context, of the chosen one, or of this machine.
+/// Returns the masters of the named context, the current context, or this host, in that order.
 pub(crate) fn masters(name: Option<&str>) -> anyhow::Result<Masters> {
     let config = Config::read()?;
     let master = match name.or(config.context.as_deref()) {
         Some(name) => {
             let cluster = config.find(name)?;
-            cluster.sign_in()?;
+            cluster.install_credentials()?;
             &cluster.master
         }
-        None if Path::new(OF_MACHINE).exists() => &format!("file://{OF_MACHINE}"),
-        None => DEFAULT,
+        None if Path::new(MASTERS_FILE).exists() => &format!("file://{MASTERS_FILE}"),
+        None => DEFAULT_MASTER,
     };
-    flags::masters(master).map_err(anyhow::Error::msg)
+    Ok(flags::masters(master)?)
 }

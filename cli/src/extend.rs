@@ -1,79 +1,82 @@
-//! The `mesos` command with more parts: hooks, processes beside masters and agents, and others that decide in place of those of Mesos.
+//! Builder for a custom `mesos` binary with hooks, extra actors and pluggable policies.
 
 use std::sync::Arc;
 
-use agent::{Estimator, Isolator, MakeEstimator};
-use allocator::{Fairness, Measure};
 use anyhow::Context;
-use api::hooks::{Hook, Hooks};
-use api::parts::Parts;
-use auth::extend::{Authenticator, Authorizer};
-use auth::flags::HttpFlags;
 use libprocess::{Node, Process};
+use mesos_agent::{Estimator, Isolator, MakeEstimator};
+use mesos_allocator::{Fairness, Measure};
+use mesos_api::hooks::{Hook, Hooks};
+use mesos_api::parts::Extensions;
+use mesos_auth::extend::{Authenticator, Authorizer};
+use mesos_auth::flags::HttpFlags;
 
-/// The `mesos` command, to which a program adds parts of its own. See the [guide](crate).
+/// The `mesos` command, extensible with custom components. See the [guide](crate).
 #[derive(Clone, Default)]
 pub struct Mesos {
     hooks: Hooks,
-    authenticators: Parts<dyn Authenticator>,
-    authorizers: Parts<dyn Authorizer>,
+    authenticators: Extensions<dyn Authenticator>,
+    authorizers: Extensions<dyn Authorizer>,
     measure: Option<Measure>,
-    isolators: Parts<dyn Isolator>,
-    estimators: Parts<MakeEstimator>,
-    beside_masters: Vec<Beside<master::Handle>>,
-    beside_agents: Vec<Beside<agent::Handle>>,
+    isolators: Extensions<dyn Isolator>,
+    estimators: Extensions<MakeEstimator>,
+    beside_masters: Vec<SpawnActor<mesos_master::Handle>>,
+    beside_agents: Vec<SpawnActor<mesos_agent::Handle>>,
 }
 
-/// Starts a process on the node of a daemon.
-type Beside<Daemon> = Arc<dyn Fn(&Node, &Daemon) -> anyhow::Result<()> + Send + Sync>;
+/// Spawns an actor on a daemon's node.
+type SpawnActor<Daemon> = Arc<dyn Fn(&Node, &Daemon) -> anyhow::Result<()> + Send + Sync>;
 
 fn beside<Daemon: 'static, P: Process>(
     id: String,
     process: impl Fn(&Daemon) -> P + Send + Sync + 'static,
-) -> Beside<Daemon> {
+) -> SpawnActor<Daemon> {
     Arc::new(move |node, daemon| {
         let started = node.spawn(id.clone(), process(daemon));
-        started.map(drop).with_context(|| format!("the program could not add the process `{id}`"))
+        started.map(drop).with_context(|| format!("could not spawn the extension process `{id}`"))
     })
 }
 
 impl Mesos {
-    /// The command as it is.
+    /// Creates the command without extensions.
     pub fn new() -> Mesos {
         Mesos::default()
     }
 
-    /// Adds code that masters and agents call at fixed points.
+    /// Adds a hook that masters and agents call at fixed points.
     pub fn hook(mut self, hook: impl Hook) -> Mesos {
         self.hooks.add(hook);
         self
     }
 
-    /// Adds a way for masters and agents to know HTTP clients. It is tried before the accounts and tokens of Mesos.
+    /// Adds an HTTP authenticator to masters and agents. It runs before the built-in credential and token
+    /// checks.
     pub fn authenticator(mut self, authenticator: impl Authenticator) -> Mesos {
         self.authenticators.add(Arc::new(authenticator));
         self
     }
 
-    /// Adds code that decides what clients and frameworks may do, before the access control lists.
+    /// Adds an authorizer for clients and frameworks. It is consulted before the ACLs.
     pub fn authorizer(mut self, authorizer: impl Authorizer) -> Mesos {
         self.authorizers.add(Arc::new(authorizer));
         self
     }
 
-    /// Measures the shares of roles and frameworks in another way than DRF. The one with the smallest share gets the next offer.
+    /// Replaces DRF as the measure of role and framework shares. The smallest share gets the next offer.
     pub fn fairness(mut self, fairness: impl Fairness) -> Mesos {
         self.measure = Some(Measure(Arc::new(fairness)));
         self
     }
 
-    /// Adds an isolator to those of `--isolation`, for all containers but those of a Docker engine.
+    /// Adds an isolator on top of `--isolation`. It applies to all containers except those run by the Docker
+    /// Engine.
     pub fn isolator(mut self, isolator: impl Isolator) -> Mesos {
         self.isolators.add(Arc::new(isolator));
         self
     }
 
-    /// Says which resources agents offer a second time, in place of `--resource_estimator`.
+    /// Sets the resource estimator for oversubscription, overriding `--resource_estimator`. `make` creates
+    /// one for each agent.
     pub fn estimator<E: Estimator + 'static>(
         mut self,
         make: impl Fn() -> E + Send + Sync + 'static,
@@ -82,21 +85,21 @@ impl Mesos {
         self
     }
 
-    /// Runs a process beside each master, with this id. Its HTTP routes are below `/<id>`.
+    /// Spawns an actor with this ID on each master's node. Its HTTP routes are served under `/<id>`.
     pub fn beside_master<P: Process>(
         mut self,
         id: impl Into<String>,
-        process: impl Fn(&master::Handle) -> P + Send + Sync + 'static,
+        process: impl Fn(&mesos_master::Handle) -> P + Send + Sync + 'static,
     ) -> Mesos {
         self.beside_masters.push(beside(id.into(), process));
         self
     }
 
-    /// Runs a process beside each agent, with this id. Its HTTP routes are below `/<id>`.
+    /// Spawns an actor with this ID on each agent's node. Its HTTP routes are served under `/<id>`.
     pub fn beside_agent<P: Process>(
         mut self,
         id: impl Into<String>,
-        process: impl Fn(&agent::Handle) -> P + Send + Sync + 'static,
+        process: impl Fn(&mesos_agent::Handle) -> P + Send + Sync + 'static,
     ) -> Mesos {
         self.beside_agents.push(beside(id.into(), process));
         self
@@ -110,22 +113,26 @@ impl Mesos {
     pub(crate) fn start_master(
         &self,
         node: &Node,
-        mut flags: master::Flags,
-    ) -> anyhow::Result<master::Handle> {
+        mut flags: mesos_master::Flags,
+    ) -> anyhow::Result<mesos_master::Handle> {
         flags.hooks = self.hooks.clone();
         flags.measure = self.measure.clone();
         self.add_security(&mut flags.security.http);
-        let master = master::start(node, flags)?;
+        let master = mesos_master::start(node, flags)?;
         self.beside_masters.iter().try_for_each(|start| start(node, &master))?;
         Ok(master)
     }
 
-    pub(crate) fn start_agent(&self, node: &Node, mut flags: agent::Flags) -> anyhow::Result<agent::Handle> {
+    pub(crate) fn start_agent(
+        &self,
+        node: &Node,
+        mut flags: mesos_agent::Flags,
+    ) -> anyhow::Result<mesos_agent::Handle> {
         flags.hooks = self.hooks.clone();
         flags.own_isolators = self.isolators.clone();
         flags.own_estimators = self.estimators.clone();
         self.add_security(&mut flags.security.http);
-        let agent = agent::start(node, flags)?;
+        let agent = mesos_agent::start(node, flags)?;
         self.beside_agents.iter().try_for_each(|start| start(node, &agent))?;
         Ok(agent)
     }

@@ -1,4 +1,4 @@
-//! The flags of `mesos pi` and `mesos particles`, and the node and cluster on which a framework runs.
+//! Flags shared by `mesos pi` and `mesos particles`, and the node and cluster that a framework runs on.
 
 use std::io::IsTerminal;
 use std::net::{IpAddr, Ipv4Addr};
@@ -6,55 +6,59 @@ use std::path::PathBuf;
 use std::sync::mpsc::channel;
 
 use clap::Args;
-use detector::Masters;
-use frameworks::driver::node_facing_with;
-use frameworks::work::Cancel;
 use libprocess::Node;
+use mesos_batch::arrays::ArrayError;
+use mesos_batch::execute::ExecuteError;
+use mesos_compute::WorkError;
+use mesos_detector::Masters;
+use mesos_driver::bind_node_with;
+use mesos_driver::run::{AuthFailure, Cancel};
+use mesos_particles::ParticlesError;
+use mesos_pi::PiError;
 
-use super::cluster::{Cluster, Plan, Security};
-use super::{SHUTDOWN_TIMEOUT, interrupted};
-use crate::Mesos;
 use crate::client::{self, Client, NO_ACCOUNT};
-use crate::flags;
+use crate::commands::{SHUTDOWN_TIMEOUT, interrupted};
+use crate::error::CommandError;
 use crate::http::{self, scheme};
-use crate::keys;
-use crate::refusal::Refusal;
+use crate::local_cluster::{Cluster, ClusterOptions, Security};
+use crate::{Mesos, flags, keys};
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct FrameworkFlags {
-    /// The masters of the cluster: m1:5050,m2:5050,m3:5050, or a file with such a list: file:///etc/mesos/masters. By
-    /// default, the command starts a cluster of its own.
+    /// Master addresses (m1:5050,m2:5050,m3:5050), or a file that lists them (file:///etc/mesos/masters). By
+    /// default, starts a temporary cluster.
     #[arg(long = "master", value_name = "HOST:PORT,…", value_parser = flags::masters)]
     master: Option<Masters>,
-    /// The cluster to run on, by its name in `mesos contexts`.
+    /// Name of the context to run on (see `mesos contexts`).
     #[arg(long = "context", value_name = "NAME")]
     context: Option<String>,
-    /// The keys of that cluster, if it has some: the directory that `mesos keys init` has made.
+    /// Directory of TLS certificates and credentials created by `mesos keys init`.
     #[arg(long = "keys", value_name = "DIR")]
     keys: Option<PathBuf>,
-    /// Your account there, if the cluster wants one: a file with {"principal":"me","secret":"…"}.
+    /// Credential file containing {"principal":"me","secret":"…"}.
     #[arg(long = "credential", value_name = "FILE")]
     credential: Option<PathBuf>,
-    /// The lowest level that is logged to stderr.
+    /// Minimum level logged to stderr.
     #[arg(long = "logging_level", value_name = "LEVEL", default_value = "ERROR", value_parser = flags::LOG_LEVELS)]
-    pub(super) logging_level: String,
+    pub(crate) logging_level: String,
 }
 
 impl FrameworkFlags {
-    /// Signs in there. `None` for a cluster of its own, which wants to know nothing. An example must not run on the chosen
-    /// context by accident.
-    pub(super) fn masters(&self) -> anyhow::Result<Option<Masters>> {
+    /// Returns the explicitly selected masters and loads their credentials. `None` means a temporary cluster,
+    /// which needs none. The current context is ignored, so that a demo cannot run there by accident.
+    pub(crate) fn masters(&self) -> anyhow::Result<Option<Masters>> {
         if self.master.is_none() && self.context.is_none() {
             return Ok(None);
         }
-        keys::sign_in(self.keys.as_deref(), self.credential.as_deref())?;
+        keys::install_credentials(self.keys.as_deref(), self.credential.as_deref())?;
         client::named(self.master.as_ref(), self.context.as_deref())
     }
 }
 
-/// Calls `run` with a node for the framework, the masters, and a `Cancel` that Ctrl-C sets. Without `masters` it starts a
-/// cluster in this process. Node and cluster have ended when it returns. `shows_page` tells people on a terminal where to look.
-pub(super) fn run_framework<T, E: Into<anyhow::Error>>(
+/// Calls `run` with a node for the framework, the masters, and a `Cancel` triggered by Ctrl-C. Without
+/// `masters`, starts an in-process cluster. Both are shut down before this returns. `shows_page` prints the
+/// web UI's URL if stderr is a terminal.
+pub(crate) fn run_framework<T, E: Into<anyhow::Error>>(
     masters: Option<Masters>,
     shows_page: bool,
     run: impl FnOnce(&Node, Masters, &Cancel) -> Result<T, E>,
@@ -66,7 +70,7 @@ pub(super) fn run_framework<T, E: Into<anyhow::Error>>(
     let (refuse, refused) = channel();
     let masters = match masters {
         Some(masters) => {
-            // A driver would try for ever to reach masters that refuse it.
+            // A driver would retry forever against masters that reject it.
             let (client, cancel) = (Client::of(&masters)?, cancel.clone());
             std::thread::Builder::new().name("keys".to_owned()).spawn(move || {
                 if let Err(error) = client.check_access() {
@@ -77,7 +81,7 @@ pub(super) fn run_framework<T, E: Into<anyhow::Error>>(
             masters
         }
         None => {
-            let plan = Plan {
+            let plan = ClusterOptions {
                 ip: IpAddr::from(Ipv4Addr::LOCALHOST),
                 port: 0,
                 masters: 1,
@@ -101,25 +105,33 @@ pub(super) fn run_framework<T, E: Into<anyhow::Error>>(
     {
         eprintln!("watch it at {}://{}", scheme(), client.first());
     }
-    let node = node_facing_with(&masters, Node::builder().tls(http::tls().cloned()))?;
+    let node = bind_node_with(&masters, Node::builder().tls(http::tls().cloned()))?;
     let result = run(&node, masters, &cancel);
     let _ = node.shutdown().wait(SHUTDOWN_TIMEOUT);
     result.map_err(|error| refused.try_recv().unwrap_or_else(|_| with_advice(error.into())))
 }
 
-/// What to do if the masters want frameworks to prove who they are.
+/// Adds a hint to errors caused by missing framework authentication.
 fn with_advice(error: anyhow::Error) -> anyhow::Error {
-    let text = format!("{error:#}");
-    if text.contains("does not know this account") {
-        return Refusal::NotAllowed(text).into();
-    }
-    if !text.contains("is not authenticated") {
-        return error;
-    }
     let has_token = http::principal().is_some() && http::account().is_none();
-    let why = if has_token { NO_TOKENS } else { NO_ACCOUNT };
-    Refusal::NotAllowed(why.to_owned()).into()
+    let why = match rejection(&error).and_then(AuthFailure::from_message) {
+        Some(AuthFailure::InvalidCredentials) => format!("{error:#}"),
+        Some(AuthFailure::NotAuthenticated) => if has_token { NO_TOKENS } else { NO_ACCOUNT }.to_owned(),
+        None => return error,
+    };
+    CommandError::NotAllowed(why).into()
 }
 
-const NO_TOKENS: &str = "this cluster wants frameworks to prove who they are, which a token cannot: give an account with a secret, as \
+/// The driver's message, if the master rejected one of the built-in frameworks.
+fn rejection(error: &anyhow::Error) -> Option<&str> {
+    match (error.downcast_ref(), error.downcast_ref(), error.downcast_ref(), error.downcast_ref()) {
+        (Some(ArrayError::Refused(message)), ..)
+        | (_, Some(ExecuteError::Refused(message)), ..)
+        | (.., Some(PiError::Work(WorkError::Refused(message))), _)
+        | (.., Some(ParticlesError::Work(WorkError::Refused(message)))) => Some(message),
+        _ => None,
+    }
+}
+
+const NO_TOKENS: &str = "this cluster authenticates frameworks, which a token cannot do: pass a principal and secret, as \
                          --credential or in the context (`mesos contexts add --help`)";

@@ -1,4 +1,4 @@
-//! Masters and agents in this process, for `mesos local`, `mesos pi` and `mesos particles`.
+//! An in-process cluster of masters and agents, for `mesos local`, `mesos pi` and `mesos particles`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -6,55 +6,57 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
-use auth::access::AccessFlags;
-use detector::{HostPort, Masters};
 use libprocess::access::AccessPolicy;
 use libprocess::{Future, Node, Promise, Tls};
+use mesos_auth::access::AccessFlags;
+use mesos_detector::{HostPort, Masters};
 use tempfile::TempDir;
 
-use super::{SHUTDOWN_TIMEOUT, agent::EXECUTORS_TIMEOUT, services, start_node};
-use crate::Mesos;
+use crate::commands::agent::EXECUTORS_TIMEOUT;
+use crate::commands::{SHUTDOWN_TIMEOUT, start_node};
 use crate::keys::{self, Keys};
+use crate::{Mesos, schedulers as services};
 
-/// The TLS and accounts of a cluster.
-pub(super) enum Security {
+/// The cluster's TLS and authentication setup.
+pub(crate) enum Security {
     None,
-    /// Makes keys in the directory of the cluster, if there are none.
+    /// Generate keys in the work directory, unless it already has them.
     NewKeys,
-    /// Those in this directory.
+    /// Use the keys in this directory.
     Keys(PathBuf),
 }
 
-/// The options of a cluster.
-pub(super) struct Plan {
-    pub(super) ip: IpAddr,
-    /// The port of the first master; 0 for free ports.
-    pub(super) port: u16,
-    pub(super) masters: u16,
-    pub(super) agents: u16,
-    /// By default, a temporary directory.
-    pub(super) work_dir: Option<PathBuf>,
-    /// The resources of each agent. By default, those of this machine.
-    pub(super) resources: Option<String>,
-    pub(super) attributes: Option<String>,
-    /// Masters will be killed and restarted, so that even a single one keeps its registry on disk.
-    pub(super) restarts: bool,
-    /// Whether services are kept running, and at which port of the first master; 0 for free ports.
-    pub(super) services: Option<u16>,
-    /// The port of their name server at the first master.
-    pub(super) dns_port: Option<u16>,
-    /// With the parts that the program adds.
-    pub(super) mesos: Mesos,
-    pub(super) security: Security,
-    pub(super) access: AccessFlags,
+/// Configuration of an in-process cluster.
+pub(crate) struct ClusterOptions {
+    pub(crate) ip: IpAddr,
+    /// The first master's port, or 0 for ephemeral ports.
+    pub(crate) port: u16,
+    pub(crate) masters: u16,
+    pub(crate) agents: u16,
+    /// Defaults to a temporary directory.
+    pub(crate) work_dir: Option<PathBuf>,
+    /// Resources of each agent. Defaults to the host's resources.
+    pub(crate) resources: Option<String>,
+    pub(crate) attributes: Option<String>,
+    /// Whether masters will be killed and restarted. If so, even a single master keeps its registry on disk.
+    pub(crate) restarts: bool,
+    /// The first master's port for the service scheduler, or 0 for ephemeral ports. `None` disables the
+    /// scheduler.
+    pub(crate) services: Option<u16>,
+    /// The first master's DNS port.
+    pub(crate) dns_port: Option<u16>,
+    /// The extensions to run in each daemon.
+    pub(crate) mesos: Mesos,
+    pub(crate) security: Security,
+    pub(crate) access: AccessFlags,
 }
 
-/// How long the system may take to free the port of a node that has ended.
+/// How long to wait for the OS to release a stopped node's port.
 const PORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A master or an agent, by its number. The first is 0.
+/// A master or agent, by zero-based index.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum DaemonId {
+pub(crate) enum DaemonId {
     Master(usize),
     Agent(usize),
 }
@@ -67,22 +69,22 @@ struct Daemon<F, H> {
     running: Option<(Node, H)>,
 }
 
-/// A cluster in this process. Dropping it ends its tasks, agents and masters.
-pub(super) struct Cluster {
-    masters: Vec<Daemon<master::Flags, master::Handle>>,
-    agents: Vec<Daemon<agent::Flags, agent::Handle>>,
-    /// The promise of `fatal`, until a master fails.
+/// An in-process cluster. Dropping it stops its tasks, agents and masters.
+pub(crate) struct Cluster {
+    masters: Vec<Daemon<mesos_master::Flags, mesos_master::Handle>>,
+    agents: Vec<Daemon<mesos_agent::Flags, mesos_agent::Handle>>,
+    /// The promise behind `fatal`. Taken when a master fails.
     failed: Arc<Mutex<Option<Promise<String>>>>,
     fatal: Option<Future<String>>,
     temp_dir: Option<TempDir>,
     keys: Option<Keys>,
     mesos: Mesos,
-    /// The URL of the services, or why there is none.
+    /// The service scheduler's URL, or the error from binding its port.
     services: Option<anyhow::Result<String>>,
 }
 
 impl Cluster {
-    pub(super) fn start(plan: Plan) -> anyhow::Result<Cluster> {
+    pub(crate) fn start(plan: ClusterOptions) -> anyhow::Result<Cluster> {
         let (work_dir, temp_dir) = match plan.work_dir {
             Some(path) => (path, None),
             None => {
@@ -112,20 +114,25 @@ impl Cluster {
         }
         let tls = keys.as_ref().map(Keys::of_master).transpose()?;
         let mut template =
-            master::Flags { hostname: Some("localhost".to_owned()), ..master::Flags::default() };
+            mesos_master::Flags { hostname: Some("localhost".to_owned()), ..mesos_master::Flags::default() };
         template.security.http.access = plan.access.clone();
         if let Some(keys) = &keys {
             keys.protect_master(&mut template);
         }
         let access = template.access_policy();
-        // Masters need the addresses of all masters, so all nodes start first.
+        // Each master needs the addresses of all masters, so start all nodes first.
         let mut nodes = Vec::new();
         for n in 0..plan.masters {
             let port = match plan.port {
                 0 => 0,
                 first => first.checked_add(n).context("--port is too high for this number of masters")?,
             };
-            nodes.push(listen(SocketAddr::new(plan.ip, port), master::PROCESS_ID, tls.clone(), &access)?);
+            nodes.push(listen(
+                SocketAddr::new(plan.ip, port),
+                mesos_master::PROCESS_ID,
+                tls.clone(),
+                &access,
+            )?);
         }
         let single = nodes.len() == 1;
         let all: Vec<HostPort> = nodes.iter().map(|node| node.address().into()).collect();
@@ -136,13 +143,13 @@ impl Cluster {
         let mut cluster = Cluster { masters, agents, failed, fatal, temp_dir, keys, mesos, services: None };
         for (n, node) in nodes.into_iter().enumerate() {
             let dir = if single { "master".to_owned() } else { format!("master-{}", n + 1) };
-            let flags = master::Flags {
+            let flags = mesos_master::Flags {
                 work_dir: Some(work_dir.join(dir)),
                 masters: if single { Vec::new() } else { all.clone() },
-                // Nobody can read the registry later if its only master and its directory end with the cluster.
+                // A single master in a temporary directory never reads its registry back, unless it restarts.
                 registry: match single && cluster.temp_dir.is_some() && !plan.restarts {
-                    true => master::RegistryKind::InMemory,
-                    false => master::RegistryKind::ReplicatedLog,
+                    true => mesos_master::RegistryKind::InMemory,
+                    false => mesos_master::RegistryKind::ReplicatedLog,
                 },
                 ..template.clone()
             };
@@ -150,10 +157,10 @@ impl Cluster {
             if let Some(first) = plan.services {
                 let port = if first == 0 { Some(0) } else { first.checked_add(u16::try_from(n)?) };
                 let port = port.context("--services_port is too high for this number of masters")?;
-                let names_at = plan.dns_port.and_then(|port| port.checked_add(u16::try_from(n).ok()?));
-                let names_at = names_at.map(|port| SocketAddr::new(plan.ip, port));
+                let dns_address = plan.dns_port.and_then(|port| port.checked_add(u16::try_from(n).ok()?));
+                let dns_address = dns_address.map(|port| SocketAddr::new(plan.ip, port));
                 let at = SocketAddr::new(plan.ip, port);
-                let url = serve_services(&node, &master, at, names_at, tls.clone(), &access)?;
+                let url = serve_services(&node, &master, at, dns_address, tls.clone(), &access)?;
                 cluster.services.get_or_insert(url);
             }
             let address = node.address();
@@ -163,14 +170,14 @@ impl Cluster {
         let tls = cluster.keys.as_ref().map(Keys::of_agent).transpose()?;
         let is_own = |ip: &IpAddr| agent_ips.iter().filter(|other| *other == ip).count() == 1;
         for (n, ip) in (1..).zip(&agent_ips) {
-            let mut flags = agent::Flags::new(all.clone(), agent_dir(&work_dir, n));
+            let mut flags = mesos_agent::Flags::new(all.clone(), agent_dir(&work_dir, n));
             flags.resources = plan.resources.clone();
             flags.attributes = plan.attributes.clone();
-            // A name that clients can look up, and that tells agents apart.
+            // Use a hostname that clients can resolve and that is unique per agent.
             let has_name = plan.agents > 1 && is_own(ip);
             flags.hostname = Some(if has_name { ip.to_string() } else { "localhost".to_owned() });
             flags.security.http.access = plan.access.clone();
-            // A few agents need not spread their registrations.
+            // A few agents need no registration backoff.
             flags.registration_backoff_factor = Duration::from_millis(10).into();
             if let Some(keys) = &cluster.keys {
                 keys.protect_agent(&mut flags);
@@ -183,12 +190,16 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn start_master_on(&self, node: &Node, flags: master::Flags) -> anyhow::Result<master::Handle> {
+    fn start_master_on(
+        &self,
+        node: &Node,
+        flags: mesos_master::Flags,
+    ) -> anyhow::Result<mesos_master::Handle> {
         let mut master = self.mesos.start_master(node, flags)?;
         let (_, abandoned) = Promise::new();
         let failed = self.failed.clone();
         std::mem::replace(&mut master.fatal, abandoned).settled(move |why| {
-            // The future is abandoned when the cluster ends this master.
+            // The future is abandoned when the cluster stops this master.
             if let Ok(why) = why
                 && let Some(promise) = failed.lock().ok().and_then(|mut promise| promise.take())
             {
@@ -198,8 +209,8 @@ impl Cluster {
         Ok(master)
     }
 
-    /// The masters, for agents and drivers.
-    pub(super) fn masters(&self) -> anyhow::Result<Masters> {
+    /// Returns the masters' addresses, for agents and drivers.
+    pub(crate) fn masters(&self) -> anyhow::Result<Masters> {
         match &self.masters[..] {
             [Daemon { running: Some((_, only)), .. }] => Ok(only.pid.upid().clone().into()),
             all => {
@@ -211,22 +222,23 @@ impl Cluster {
     }
 
     /// The cluster's keys, if it is secure.
-    pub(super) fn keys(&self) -> Option<&Keys> {
+    pub(crate) fn keys(&self) -> Option<&Keys> {
         self.keys.as_ref()
     }
 
-    /// The URL of the services, or why they have no port of their own. `None` without services.
-    pub(super) fn services(&self) -> Option<&anyhow::Result<String>> {
+    /// Returns the service scheduler's URL, or the error from binding its port. `None` if the scheduler is
+    /// disabled.
+    pub(crate) fn services(&self) -> Option<&anyhow::Result<String>> {
         self.services.as_ref()
     }
 
     /// The addresses of all masters, running or not.
-    pub(super) fn master_addresses(&self) -> Vec<SocketAddr> {
+    pub(crate) fn master_addresses(&self) -> Vec<SocketAddr> {
         self.masters.iter().map(|master| master.address).collect()
     }
 
-    /// The masters and the agents that run.
-    pub(super) fn running(&self) -> (Vec<DaemonId>, Vec<DaemonId>) {
+    /// Returns the running masters and agents.
+    pub(crate) fn running(&self) -> (Vec<DaemonId>, Vec<DaemonId>) {
         let masters = self.masters.iter().enumerate().filter(|(_, master)| master.running.is_some());
         let agents = self.agents.iter().enumerate().filter(|(_, agent)| agent.running.is_some());
         (
@@ -235,13 +247,13 @@ impl Cluster {
         )
     }
 
-    /// Settled with the reason when a master fails. `None` after the first call.
-    pub(super) fn fatal(&mut self) -> Option<Future<String>> {
+    /// Returns a future that resolves with the reason when a master fails. `None` after the first call.
+    pub(crate) fn fatal(&mut self) -> Option<Future<String>> {
         self.fatal.take()
     }
 
-    /// The master that leads.
-    pub(super) fn leader(&self) -> Option<DaemonId> {
+    /// Returns the leading master.
+    pub(crate) fn leader(&self) -> Option<DaemonId> {
         let leader = self.masters.iter().position(|master| {
             let Some((_, master)) = &master.running else { return false };
             let leads = master.contender.dispatch(|contender, _| contender.leads());
@@ -250,34 +262,36 @@ impl Cluster {
         leader.map(DaemonId::Master)
     }
 
-    /// A name for messages.
-    pub(super) fn describe(&self, daemon: DaemonId) -> String {
+    /// Describes a daemon for log output.
+    pub(crate) fn describe(&self, daemon: DaemonId) -> String {
         match daemon {
             DaemonId::Master(n) => format!("the master at {}", self.masters[n].address),
             DaemonId::Agent(n) => format!("agent {} at {}", n + 1, self.agents[n].address),
         }
     }
 
-    /// Ends a daemon without notice to the others. The tasks of an agent end, too.
-    pub(super) fn kill(&mut self, daemon: DaemonId) {
+    /// Stops a daemon without notifying its peers. An agent's tasks are killed too.
+    pub(crate) fn kill(&mut self, daemon: DaemonId) {
         match daemon {
             DaemonId::Master(n) => shut_down(self.masters[n].running.take()),
             DaemonId::Agent(n) => shut_down(self.agents[n].running.take()),
         }
     }
 
-    /// Starts a killed daemon at its old address.
-    pub(super) fn restart(&mut self, daemon: DaemonId) -> anyhow::Result<()> {
+    /// Restarts a killed daemon at its previous address.
+    pub(crate) fn restart(&mut self, daemon: DaemonId) -> anyhow::Result<()> {
         match daemon {
             DaemonId::Master(n) => {
                 let Daemon { address, flags, tls, .. } = &self.masters[n];
-                let node = listen_again(*address, master::PROCESS_ID, tls, &flags.access_policy())?;
+                let node =
+                    listen_with_retry(*address, mesos_master::PROCESS_ID, tls, &flags.access_policy())?;
                 let master = self.start_master_on(&node, flags.clone())?;
                 self.masters[n].running = Some((node, master));
             }
             DaemonId::Agent(n) => {
                 let agent = &mut self.agents[n];
-                let node = listen_again(agent.address, "slave(1)", &agent.tls, &agent.flags.access_policy())?;
+                let node =
+                    listen_with_retry(agent.address, "slave(1)", &agent.tls, &agent.flags.access_policy())?;
                 let handle = self.mesos.start_agent(&node, agent.flags.clone())?;
                 agent.running = Some((node, handle));
             }
@@ -285,10 +299,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends the executors and agents, then the masters.
+    /// Stops the executors and agents, then the masters.
     fn stop(&mut self) {
         for (_, agent) in self.agents.iter().filter_map(|agent| agent.running.as_ref()) {
-            agent.shut_down("the cluster ends");
+            agent.shut_down("the cluster is shutting down");
         }
         for (node, agent) in self.agents.drain(..).filter_map(|agent| agent.running) {
             let _ = agent.ended().wait(EXECUTORS_TIMEOUT);
@@ -315,30 +329,32 @@ impl Drop for Cluster {
     }
 }
 
-/// Starts the scheduler of services beside a master. Returns the URL of its own port, or why it has none.
+/// Starts the service scheduler in a master. Returns the URL of its dedicated port, or the error from binding
+/// it.
 fn serve_services(
     node: &Node,
-    master: &master::Handle,
+    master: &mesos_master::Handle,
     at: SocketAddr,
-    names_at: Option<SocketAddr>,
+    dns_address: Option<SocketAddr>,
     tls: Option<Tls>,
     access: &AccessPolicy,
 ) -> anyhow::Result<anyhow::Result<String>> {
-    let url = match listen(at, frameworks::services::ID, tls.clone(), access) {
+    let url = match listen(at, mesos_services::ID, tls.clone(), access) {
         Ok(port) => {
             let url = services::url(&port, &tls);
-            services::start(node, master, Some((port, url.clone())), names_at, None)?;
+            services::start(node, master, Some((port, url.clone())), dns_address, None)?;
             Ok(url)
         }
         Err(error) => {
-            services::start(node, master, None, names_at, None)?;
+            services::start(node, master, None, dns_address, None)?;
             Err(error)
         }
     };
     Ok(url)
 }
 
-/// Starts a node. Tasks run with the privileges of this process, so of this machine's users it trusts only its own and root.
+/// Starts a node. Tasks run with this process's privileges, so the only local users it trusts are its own and
+/// root.
 fn listen(
     address: SocketAddr,
     delegate: &str,
@@ -349,17 +365,18 @@ fn listen(
     start_node(Node::builder().listen(address.to_string()).delegate(delegate).tls(tls), &access)
 }
 
-/// Tries again while the system still holds the port of the old node.
-fn listen_again(
+/// Like `listen`, but retries while the previous node's port is still in use.
+fn listen_with_retry(
     address: SocketAddr,
     delegate: &str,
     tls: &Option<Tls>,
     access: &AccessPolicy,
 ) -> anyhow::Result<Node> {
-    super::when_port_is_free(PORT_TIMEOUT, || listen(address, delegate, tls.clone(), access))
+    crate::commands::when_port_is_free(PORT_TIMEOUT, || listen(address, delegate, tls.clone(), access))
 }
 
-/// The addresses of agents. On loopback each has its own, as if it were a machine of its own: 127.0.0.1, 127.0.0.2 and so on.
+/// Returns the agents' IP addresses. On loopback each agent gets its own, as if on a separate host:
+/// 127.0.0.1, 127.0.0.2 and so on.
 fn agent_ips(first: IpAddr, n: u16) -> Vec<IpAddr> {
     let nth = |n: u16| match first {
         IpAddr::V4(first) if first.is_loopback() => {

@@ -1,4 +1,4 @@
-//! The `mesos` command. It starts in `run.rs`, and `commands/` has a file for each subcommand.
+//! The `mesos` binary. The entry point is in `run.rs`, and `commands/` has a module per subcommand.
 
 use std::process::ExitCode;
 

@@ -1,17 +1,18 @@
-//! Tables and numbers for people. In a pipe nothing is shortened, and there are no colours.
+//! Human-readable tables and numbers. Piped output is neither truncated nor colored.
 
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use comfy_table::{Attribute, Cell, CellAlignment, Color, ColumnConstraint, Row, Table, TableStyle, Width};
 
-use crate::refusal::Refusal;
+use crate::error::CommandError;
 
-/// The title of a column, and whether it has numbers.
+/// A column's title, and whether the column is numeric.
 pub(crate) type Head = (&'static str, bool);
 
-/// Prints a table in parts. All parts have the columns of the first.
+/// Formats a table in batches. Later batches reuse the column widths of the first.
 pub(crate) struct Rows {
     heads: Vec<Head>,
     has_header: bool,
@@ -23,7 +24,7 @@ impl Rows {
         Rows { heads, has_header, widths: Vec::new() }
     }
 
-    /// The next rows as text, with a line end after each.
+    /// Formats the next batch of rows, each terminated by a newline.
     pub(crate) fn lines(&mut self, rows: &[Vec<String>]) -> String {
         let mut table = Table::new();
         table.load_style(TableStyle::new()).set_truncation_indicator("…");
@@ -44,7 +45,7 @@ impl Rows {
             if *is_number {
                 column.set_cell_alignment(CellAlignment::Right);
             }
-            // A title has to fit in one line.
+            // A title must fit on one line.
             let title = if self.has_header { title.len() as u16 } else { 0 };
             let width = self.widths.get(n).copied().unwrap_or(title);
             if width > 0 {
@@ -61,7 +62,8 @@ impl Rows {
         if text.is_empty() { text } else { text + "\n" }
     }
 
-    /// Makes the widest columns narrower until the table fits. Earlier parts count, so that columns stay in their places.
+    /// Shrinks the widest columns until the table fits. Takes earlier batches into account, so that columns
+    /// stay aligned.
     fn fit(&mut self, table: &mut Table, room: u16) {
         for (width, needed) in self.widths.iter_mut().zip(table.column_max_content_widths()) {
             *width = needed.max(*width).clamp(1, room);
@@ -81,7 +83,7 @@ impl Rows {
     }
 }
 
-/// States that need a person stand out.
+/// Highlights states that need attention.
 fn coloured(text: &str) -> Cell {
     let cell = Cell::new(text);
     match text {
@@ -96,9 +98,19 @@ fn coloured(text: &str) -> Cell {
 /// The first error of [`print`], other than a closed pipe.
 static WRITE_ERROR: std::sync::OnceLock<std::io::Error> = std::sync::OnceLock::new();
 
+static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
+
+/// If `file` is stdout, sends everything that is printed from now on to stderr, so that it does not become part of the file.
+pub(crate) fn reserve_stdout_for(file: Option<&std::path::Path>) {
+    IS_STDOUT_RESERVED.fetch_or(file.is_some_and(crate::output_file::is_stdout), Ordering::Relaxed);
+}
+
 /// Prints to stdout. Returns false if that fails. A closed pipe (`mesos tasks | head`) is harmless; any other error makes the command
 /// fail: see [`check_written`].
 pub(crate) fn print(text: &str) -> bool {
+    if IS_STDOUT_RESERVED.load(Ordering::Relaxed) {
+        return std::io::stderr().write_all(text.as_bytes()).is_ok();
+    }
     let mut out = std::io::stdout().lock();
     let Err(error) = out.write_all(text.as_bytes()).and_then(|()| out.flush()) else { return true };
     if error.kind() != std::io::ErrorKind::BrokenPipe {
@@ -107,12 +119,20 @@ pub(crate) fn print(text: &str) -> bool {
     false
 }
 
+/// Like `println!`, but through [`print`], so it does not panic if stdout is closed or full.
+macro_rules! outln {
+    ($($argument:tt)*) => {{
+        $crate::output::print(&(format!($($argument)*) + "\n"));
+    }};
+}
+pub(crate) use outln;
+
 /// Fails if output was lost, for example on a full disk.
 pub(crate) fn check_written() -> anyhow::Result<()> {
     WRITE_ERROR.get().map_or(Ok(()), |error| Err(anyhow::anyhow!("could not write to stdout: {error}")))
 }
 
-/// Breaks long lines between words, on a terminal. Commands stay in one line, because people copy them.
+/// Word-wraps long lines on a terminal. Commands are not wrapped, so that they can be copied.
 pub(crate) fn wrapped(text: &str) -> String {
     let size = std::io::stdout().is_terminal().then(crossterm::terminal::size);
     let Some(Ok((width @ 1.., _))) = size else { return text.to_owned() };
@@ -134,26 +154,26 @@ pub(crate) fn wrapped(text: &str) -> String {
     out
 }
 
-/// The time between two looks of [`watch`].
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// The polling interval of [`watch`].
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A text on a terminal that is drawn again in its place.
+/// A terminal region that is redrawn in place.
 #[derive(Default)]
 pub(crate) struct Screen {
-    /// The rows of the terminal that it takes.
+    /// The number of terminal rows currently drawn.
     n_rows: usize,
 }
 
 impl Screen {
-    /// How many rows fit below a header.
+    /// Returns how many rows fit below a header.
     pub(crate) fn height() -> usize {
         crossterm::terminal::size().map_or(24, |(_, height)| usize::from(height)).saturating_sub(2)
     }
 
-    /// Returns false when nobody reads it any more. What does not fit is left out.
+    /// Redraws the region, dropping lines that do not fit. Returns false if stdout is closed.
     pub(crate) fn draw(&mut self, text: &str) -> bool {
         let width = crossterm::terminal::size().map_or(80, |(width, _)| usize::from(width)).max(1);
-        // Up to the first row, and clear from there on.
+        // Move the cursor up to the first row and clear to the end of the screen.
         let mut out = if self.n_rows > 0 { format!("\x1b[{}A", self.n_rows) } else { String::new() };
         out.push_str("\r\x1b[J");
         self.n_rows = 0;
@@ -170,7 +190,7 @@ impl Screen {
     }
 }
 
-/// The characters of a line without its colours.
+/// Counts the characters of a line, excluding ANSI color sequences.
 fn n_visible(line: &str) -> usize {
     let mut is_colour = false;
     let visible = |c: &char| {
@@ -181,30 +201,30 @@ fn n_visible(line: &str) -> usize {
     line.chars().filter(visible).count()
 }
 
-/// What there is to see at one moment.
-pub(crate) struct Look {
-    /// For a terminal.
+/// The output of one poll in [`watch`].
+pub(crate) struct WatchFrame {
+    /// The full text, for a terminal.
     pub(crate) whole: String,
-    /// For a pipe: what was not there the last time.
-    pub(crate) news: String,
+    /// The changes since the previous poll, for a pipe.
+    pub(crate) delta: String,
 }
 
-/// Looks again and again, until nobody reads it any more or something is wrong. A master that does not answer may come back.
+/// Polls until stdout is closed or a permanent error occurs. Keeps retrying while no master responds.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-pub(crate) fn watch(mut look: impl FnMut() -> anyhow::Result<Look>) -> anyhow::Result<ExitCode> {
+pub(crate) fn watch(mut look: impl FnMut() -> anyhow::Result<WatchFrame>) -> anyhow::Result<ExitCode> {
     let (is_terminal, mut screen) = (std::io::stdout().is_terminal(), Screen::default());
     let (mut last, mut problem) = (look()?, String::new());
     loop {
         let is_read =
-            if is_terminal { screen.draw(&(last.whole.clone() + &problem)) } else { print(&last.news) };
+            if is_terminal { screen.draw(&(last.whole.clone() + &problem)) } else { print(&last.delta) };
         if !is_read {
             return Ok(ExitCode::SUCCESS);
         }
-        std::thread::sleep(LOOK_INTERVAL);
-        last.news.clear();
+        std::thread::sleep(POLL_INTERVAL);
+        last.delta.clear();
         match look() {
             Ok(next) => (last, problem) = (next, String::new()),
-            Err(error) if matches!(error.downcast_ref(), None | Some(Refusal::NoAnswer(_))) => {
+            Err(error) if matches!(error.downcast_ref(), None | Some(CommandError::NoAnswer(_))) => {
                 let text = format!("{error:#}\n");
                 if !is_terminal && text != problem {
                     eprint!("{text}");
@@ -216,7 +236,7 @@ pub(crate) fn watch(mut look: impl FnMut() -> anyhow::Result<Look>) -> anyhow::R
     }
 }
 
-/// `4,310`, `0.5`
+/// Formats a number with thousands separators: `4,310`, `0.5`.
 pub(crate) fn number(number: f64) -> String {
     let rounded = (number * 100.0).round() / 100.0;
     if rounded.fract() != 0.0 {
@@ -233,7 +253,7 @@ pub(crate) fn number(number: f64) -> String {
     if rounded < 0.0 { format!("-{out}") } else { out }
 }
 
-/// A word of a command that people copy into a shell.
+/// Quotes a word for the shell if necessary.
 pub(crate) fn shell_word(word: &str) -> String {
     match word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:=".contains(c)) {
         true => word.to_owned(),
@@ -241,12 +261,12 @@ pub(crate) fn shell_word(word: &str) -> String {
     }
 }
 
-/// `1 task`, `2 tasks`
+/// Formats a count with its noun: `1 task`, `2 tasks`.
 pub(crate) fn counted(n: f64, what: &str) -> String {
     format!("{} {what}{}", number(n), if n == 1.0 { "" } else { "s" })
 }
 
-/// `12 s`, `6 min`, `3 h`, `2 d`
+/// Formats a duration in seconds: `12 s`, `6 min`, `3 h`, `2 d`.
 pub(crate) fn span(secs: f64) -> String {
     let secs = secs.max(0.0);
     match secs {
@@ -257,7 +277,7 @@ pub(crate) fn span(secs: f64) -> String {
     }
 }
 
-/// `512 MB`, `16 GB`
+/// Formats an amount in MB: `512 MB`, `16 GB`.
 pub(crate) fn megabytes(amount: f64) -> String {
     match amount {
         ..10_000.0 => format!("{} MB", number(amount.round())),
@@ -266,7 +286,7 @@ pub(crate) fn megabytes(amount: f64) -> String {
     }
 }
 
-/// The time since 1970, in seconds.
+/// Returns the current time in seconds since the Unix epoch.
 #[expect(clippy::disallowed_methods, reason = "not an actor")]
 pub(crate) fn now() -> f64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
@@ -285,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn colours_take_no_room() {
+    fn color_sequences_have_no_width() {
         assert_eq!([n_visible("a b"), n_visible("\x1b[1;31mfailed\x1b[0m  é")], [3, 9]);
     }
 

@@ -1,4 +1,5 @@
-//! `/profiler` and `/memory-profiler`: the allocator's statistics. Requests for profiles get a refusal with the reason.
+//! `/profiler` and `/memory-profiler`: serves allocator statistics. Profiling requests are rejected with the
+//! reason.
 
 use libprocess::http::{Realm, Request, Response, RouteOptions, StatusCode};
 use libprocess::{Context, Node, Process, SpawnError};
@@ -47,7 +48,7 @@ fn statistics(request: &Request) -> Response {
     }
 }
 
-/// Answers 400, as Apache Mesos does when it is built without profilers.
+/// Responds with 400, as Apache Mesos does when built without profilers.
 fn refuse<P: Process>(paths: &[&str], why: &'static str, ctx: &mut Context<P>) {
     for path in paths {
         ctx.route_shared(path, options(why), move |_| Response::text(StatusCode::BAD_REQUEST, why).into());

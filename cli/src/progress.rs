@@ -3,12 +3,12 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use frameworks::work::{Progress, RunState};
 use indicatif::{HumanCount, ProgressBar, ProgressStyle};
+use mesos_driver::run::{ProgressCounters, ProgressObserver};
 
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A progress bar on a terminal. Elsewhere, a line every few seconds.
+/// A progress bar on a terminal, or otherwise a line every few seconds.
 pub(crate) struct StderrProgress {
     bar: Option<ProgressBar>,
     unit: &'static str,
@@ -36,8 +36,8 @@ fn bar(unit: &str) -> ProgressBar {
     bar
 }
 
-impl Progress for StderrProgress {
-    fn changed(&mut self, state: &RunState) {
+impl ProgressObserver for StderrProgress {
+    fn changed(&mut self, state: &ProgressCounters) {
         let tasks = format!("{} tasks on {} executors", state.tasks_running, state.executors);
         if let Some(bar) = &self.bar {
             bar.set_length(state.total);
@@ -80,7 +80,7 @@ impl Drop for StderrProgress {
     }
 }
 
-/// Shows how far a simulation is, and how long it will take.
+/// Shows a simulation's progress and estimated remaining time.
 pub(crate) struct RunProgress {
     bar: Option<ProgressBar>,
     n_runs: usize,
@@ -90,7 +90,7 @@ pub(crate) struct RunProgress {
     next_line: Duration,
 }
 
-/// The steps of a bar for one run.
+/// Progress bar steps per run.
 const STEPS: u64 = 1000;
 
 impl RunProgress {
@@ -108,13 +108,13 @@ impl RunProgress {
         RunProgress { bar, n_runs, n_begun: 0, label, started, next_line: LINE_INTERVAL }
     }
 
-    /// The next run begins.
+    /// Starts the next run.
     pub(crate) fn next(&mut self, label: &str) {
         self.n_begun += 1;
         label.clone_into(&mut self.label);
     }
 
-    /// The run has come to this virtual time, and this part of it is done.
+    /// Records that the run has reached virtual time `now` and is `done` (0 to 1) complete.
     pub(crate) fn changed(&mut self, now: Duration, done: f64) {
         let done = (self.n_begun.saturating_sub(1) as f64 + done) / self.n_runs.max(1) as f64;
         let hours = now.as_secs_f64() / 3600.0;

@@ -1,23 +1,24 @@
-//! From the command line to an exit code.
+//! Parses the command line, dispatches the subcommand, and maps errors to exit codes.
 
 use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::FromArgMatches;
-use frameworks::work::NoMaster;
+use mesos_driver::run::NoMaster;
 
-use crate::{Mesos, args, cli, commands, logging, output};
+use crate::{Mesos, args, cli, commands, lists, logging, output};
 
 impl Mesos {
-    /// Does what the command line says. Call it first in `main`: agents start this program for their containers, too.
+    /// Runs the command line and returns its exit code. Call this first in `main`: agents re-execute this
+    /// binary to launch containers.
     pub fn run(self) -> ExitCode {
         run(&self)
     }
 }
 
 fn run(mesos: &Mesos) -> ExitCode {
-    // Agents start these for every task, so they skip the parsing of flags.
+    // Agents spawn these for every task, so they bypass flag parsing.
     let mut given = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     match (given.next().as_deref(), given.next().as_deref()) {
         (Some("containerizer"), Some("launch")) => return commands::internal::launch(),
@@ -38,15 +39,19 @@ fn run(mesos: &Mesos) -> ExitCode {
         }
         Err(Failure::Usage(error)) => {
             let code = if error.use_stderr() { USAGE } else { 0 };
-            let _ = error.print();
-            ExitCode::from(code)
+            match error.print() {
+                Err(error) if code == 0 && error.kind() != std::io::ErrorKind::BrokenPipe => {
+                    report(&anyhow::anyhow!("could not write to stdout: {error}"))
+                }
+                _ => ExitCode::from(code),
+            }
         }
         Err(Failure::Failed(error)) => report(&error),
     }
 }
 
 enum Failure {
-    /// The command line is wrong, or asks for `--help`.
+    /// The command line is invalid, or requests `--help`.
     Usage(clap::Error),
     Failed(anyhow::Error),
 }
@@ -58,7 +63,7 @@ fn parse() -> Result<cli::Cli, Failure> {
         let text = format!("`{}` is not UTF-8", word.to_string_lossy());
         Failure::Usage(command.error(clap::error::ErrorKind::InvalidUtf8, text))
     })?;
-    let given = args::without_old_names(args::context_last(given));
+    let given = args::translate_legacy_commands(args::move_context_after_command(given));
     if let [_, daemon, verb, ..] = &given[..]
         && matches!(&**daemon, "agent" | "master")
         && matches!(&**verb, "list" | "show")
@@ -66,7 +71,7 @@ fn parse() -> Result<cli::Cli, Failure> {
         let text = format!("`mesos {daemon}` runs one; `mesos {daemon}s` lists them");
         return Err(Failure::Usage(command.error(clap::error::ErrorKind::InvalidSubcommand, text)));
     }
-    // No variable of Mesos has a value that is not UTF-8.
+    // No Mesos variable has a non-UTF-8 value, so skip those.
     let variables = || {
         std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -94,17 +99,15 @@ fn parse() -> Result<cli::Cli, Failure> {
 
 fn execute(cli: cli::Cli, mesos: &Mesos) -> Result<ExitCode, Failure> {
     use cli::Command;
-    use commands::change;
-    use commands::look::{self, lists};
     libprocess::open_files::raise_limit();
     let outcome = match cli.command {
         Command::Master(flags) => commands::master::run(flags, mesos),
         Command::Agent(flags) => commands::agent::run(flags, mesos),
         Command::Local(flags) => commands::local::run(flags, mesos),
         Command::Service(flags) => commands::service::run(flags),
-        Command::Run(flags) => commands::apps::run::run(*flags),
+        Command::Run(flags) => commands::run::run(*flags),
         Command::Apps(flags) => commands::apps::run(*flags),
-        Command::Deploy(flags) => commands::apps::deploy::run(*flags),
+        Command::Deploy(flags) => commands::deploy::run(*flags),
         Command::Simulate(flags) => commands::simulate::run(flags),
         Command::Pi(flags) => commands::pi::run(flags),
         Command::PiExecutor => commands::internal::pi_executor(),
@@ -115,33 +118,34 @@ fn execute(cli: cli::Cli, mesos: &Mesos) -> Result<ExitCode, Failure> {
         Command::SubmitExecutor => commands::internal::submit_executor(),
         Command::Jobs(flags) => commands::jobs::run(*flags),
         Command::Masters(flags) => commands::masters::run(*flags),
-        Command::Status(flags) => look::status::run(flags),
-        Command::Top(flags) => look::top::run(flags),
-        Command::Why(flags) => look::why::run(flags),
-        Command::Ui(flags) => look::ui::run(flags),
-        Command::Exec(flags) => commands::work::exec::run(flags),
-        Command::Attach(flags) => commands::work::attach::run(flags),
-        Command::Logs(flags) => commands::work::logs::run(flags),
-        Command::Files(flags) => commands::work::files::run(flags),
-        Command::Cp(flags) => commands::work::cp::run(flags),
+        Command::Status(flags) => commands::status::run(flags),
+        Command::Top(flags) => commands::top::run(flags),
+        Command::Why(flags) => commands::why::run(flags),
+        Command::Ui(flags) => commands::ui::run(flags),
+        Command::Exec(flags) => commands::exec::run(flags),
+        Command::Attach(flags) => commands::attach::run(flags),
+        Command::Logs(flags) => commands::logs::run(flags),
+        Command::Files(flags) => commands::files::run(flags),
+        Command::Cp(flags) => commands::cp::run(flags),
+        Command::Actors(flags) => commands::actors::run(flags),
         Command::Debug(flags) => commands::debug::run(flags),
         Command::Man { dir } => man(&dir),
         Command::Events(flags) => lists::run(&lists::EVENTS, flags),
-        Command::Agents(flags) => change::agents::run(*flags),
-        Command::Frameworks(flags) => change::frameworks::run(*flags),
+        Command::Agents(flags) => commands::agents::run(*flags),
+        Command::Frameworks(flags) => commands::frameworks::run(*flags),
         Command::Tasks(flags) => lists::run(&lists::TASKS, flags),
-        Command::Roles(flags) => change::roles::run(*flags),
+        Command::Roles(flags) => commands::roles::run(*flags),
         Command::Offers(flags) => lists::run(&lists::OFFERS, flags),
-        Command::Quota(flags) => change::quota::run(flags),
-        Command::Reservations(flags) => change::reservations::run(flags),
-        Command::Volumes(flags) => change::volumes::run(flags),
-        Command::Maintenance(flags) => change::maintenance::run(flags),
-        Command::Api(flags) => change::call::run(flags),
+        Command::Quota(flags) => commands::quota::run(flags),
+        Command::Reservations(flags) => commands::reservations::run(flags),
+        Command::Volumes(flags) => commands::volumes::run(flags),
+        Command::Maintenance(flags) => commands::maintenance::run(flags),
+        Command::Api(flags) => commands::api::run(flags),
         Command::Contexts(flags) => commands::contexts::run(flags),
         Command::Accounts(flags) => commands::accounts::run(flags),
         Command::Keys(flags) => commands::keys::run(flags),
         Command::Completion { shell } => {
-            // It panics if it cannot write.
+            // Generate into a buffer, because clap_complete panics on write errors.
             let mut text = Vec::new();
             clap_complete::generate(shell, &mut cli::command(), "mesos", &mut text);
             output::print(&String::from_utf8_lossy(&text));
@@ -151,7 +155,7 @@ fn execute(cli: cli::Cli, mesos: &Mesos) -> Result<ExitCode, Failure> {
     outcome.map_err(Failure::Failed)
 }
 
-/// Writes a manual page for each command.
+/// Writes a man page for each command.
 fn man(dir: &Path) -> anyhow::Result<ExitCode> {
     std::fs::create_dir_all(dir)?;
     clap_mangen::generate_to(args::with_switches(cli::command()), dir)
@@ -159,9 +163,9 @@ fn man(dir: &Path) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The exit code if the command line is wrong.
+/// The exit code for an invalid command line.
 const USAGE: u8 = 2;
-/// The exit code if no master answered. All other failures have 1.
+/// The exit code if no master responded.
 const NO_MASTER: u8 = 5;
 
 /// Prints the error and its causes to stderr.
@@ -173,6 +177,6 @@ fn report(error: &anyhow::Error) -> ExitCode {
         return ExitCode::from(NO_MASTER);
     }
     error
-        .downcast_ref::<crate::refusal::Refusal>()
-        .map_or(ExitCode::FAILURE, |refusal| ExitCode::from(refusal.exit_code()))
+        .downcast_ref::<crate::error::CommandError>()
+        .map_or(ExitCode::FAILURE, |error| ExitCode::from(error.exit_code()))
 }

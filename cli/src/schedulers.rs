@@ -1,47 +1,48 @@
-//! Runs the schedulers of services and jobs beside a master.
+//! Runs the service and job schedulers inside a master.
 
 use std::net::SocketAddr;
 
 use anyhow::Context;
 use clap::{ArgAction, Args};
-use frameworks::host::{Options, Port, Seat};
-use frameworks::services::NameServer;
-use frameworks::{jobs, services};
 use libprocess::{Node, Pid, Tls};
+use mesos_batch::jobs;
+use mesos_services as services;
+use mesos_services::NameServer;
+use mesos_services::host::{HaMode, Options, Port};
 use serde::Serialize;
 
 #[derive(Args, Debug, Clone, Serialize)]
-pub(super) struct ServicesFlags {
-    /// Keep services running, and run jobs: schedulers with the APIs of Marathon and Metronome work beside the leading master.
+pub(crate) struct ServicesFlags {
+    /// Run the service and job schedulers (Marathon and Metronome APIs) in the leading master.
     #[arg(long = "services", default_value_t = false, action = ArgAction::Set)]
-    pub(super) services: bool,
-    /// The port of these APIs. The master has them below /services/ and /jobs/, too.
+    pub(crate) services: bool,
+    /// Port of the service and job APIs. The master also serves them under /services/ and /jobs/.
     #[arg(long = "services_port", default_value_t = 8080)]
-    pub(super) services_port: u16,
-    /// The role of services that name none, as Marathon's --mesos_role. By default `*`.
+    pub(crate) services_port: u16,
+    /// Default role for apps, like Marathon's --mesos_role. Defaults to `*`.
     #[arg(long = "services_role", value_name = "ROLE", value_parser = role)]
-    pub(super) services_role: Option<String>,
-    /// Answer questions for the names of apps at this port, by DNS: `web.marathon.mesos` has the addresses of /web.
+    pub(crate) services_role: Option<String>,
+    /// Serve DNS for apps on this port: `web.marathon.mesos` resolves to the instances of /web.
     #[arg(long = "dns_port", value_name = "PORT", requires = "services")]
-    pub(super) dns_port: Option<u16>,
+    pub(crate) dns_port: Option<u16>,
     #[command(flatten)]
-    pub(super) jobs: JobPorts,
+    pub(crate) jobs: JobPorts,
 }
 
-/// Ports for programs that want the API of jobs for themselves.
+/// Dedicated ports for clients that expect the job API at the root path.
 #[derive(Args, Debug, Clone, Default, Serialize)]
-pub(super) struct JobPorts {
-    /// A port that has what clients of Metronome expect.
+pub(crate) struct JobPorts {
+    /// Serve the Metronome API on this port.
     #[arg(long = "metronome_port", value_name = "PORT")]
     metronome_port: Option<u16>,
-    /// A port that has what clients of Chronos expect.
+    /// Serve the Chronos API on this port.
     #[arg(long = "chronos_port", value_name = "PORT")]
     chronos_port: Option<u16>,
 }
 
 impl JobPorts {
-    /// Listens on these ports. `listen` starts a node on one.
-    pub(super) fn serve(
+    /// Serves the job API on these ports. `listen` starts a node on a given port.
+    pub(crate) fn serve(
         &self,
         host: &Pid<jobs::Host>,
         listen: impl Fn(u16) -> anyhow::Result<Node>,
@@ -56,50 +57,51 @@ impl JobPorts {
     }
 }
 
-/// Serves jobs beside services: `/v1/jobs` is a path of Metronome, and Marathon has no such one.
-pub(super) fn serve_versions(host: &Pid<jobs::Host>, node: &Node) -> anyhow::Result<()> {
+/// Serves the job API on the services port. Metronome's `/v1/jobs` does not collide with any Marathon path.
+pub(crate) fn serve_versions(host: &Pid<jobs::Host>, node: &Node) -> anyhow::Result<()> {
     Ok(jobs::VERSIONS.into_iter().try_for_each(|id| node.spawn(id, Port(host.clone())).map(drop))?)
 }
 
-/// Reads the value of `--services_role`.
-pub(super) fn role(text: &str) -> Result<String, String> {
-    api::roles::validate(text).map(|()| text.to_owned()).map_err(|error| error.to_string())
+/// Parses the value of `--services_role`.
+pub(crate) fn role(text: &str) -> Result<String, mesos_api::roles::RoleError> {
+    mesos_api::roles::validate(text).map(|()| text.to_owned())
 }
 
-/// Starts a name server for the apps.
-pub(super) fn name_server(at: SocketAddr) -> anyhow::Result<NameServer> {
+/// Starts the DNS server for apps.
+pub(crate) fn name_server(at: SocketAddr) -> anyhow::Result<NameServer> {
     let server = NameServer::start(at)
         .with_context(|| format!("no name server at {at}; --dns_port chooses another port"))?;
     tracing::info!(at = %server.address(), "name server started");
     Ok(server)
 }
 
-/// The URL of a node.
-pub(super) fn url(node: &Node, tls: &Option<Tls>) -> String {
+/// Returns a node's base URL.
+pub(crate) fn url(node: &Node, tls: &Option<Tls>) -> String {
     format!("{}://{}", if tls.is_some() { "https" } else { "http" }, node.address())
 }
 
-/// Starts the schedulers on the node of a master. They work while that master leads, and keep their state with the masters. `port` is a
-/// node for their APIs, with its URL. It ends with the other node.
-pub(super) fn start(
+/// Starts the schedulers on a master's node. They are active while that master leads, and store their state
+/// with the masters. `port` is a separate node for their APIs, with its URL; it shuts down with the master's
+/// node.
+pub(crate) fn start(
     node: &Node,
-    master: &master::Handle,
+    master: &mesos_master::Handle,
     port: Option<(Node, String)>,
-    names_at: Option<SocketAddr>,
+    dns_address: Option<SocketAddr>,
     role: Option<String>,
 ) -> anyhow::Result<Pid<jobs::Host>> {
     let url = port.as_ref().map(|(_, url)| url.clone()).unwrap_or_default();
     let options = |owner: &str| {
         let reader = master.reader();
         Options {
-            seat: Seat::BesideMaster,
+            ha_mode: HaMode::Embedded,
             store: reader.store(owner),
             url: url.clone(),
             admit: Box::new(move |request| reader.admit(request)),
-            told: Box::new(|_| {}),
+            on_event: Box::new(|_| {}),
         }
     };
-    let names = names_at.map(name_server).transpose()?;
+    let names = dns_address.map(name_server).transpose()?;
     let services =
         node.spawn(services::ID, services::Host::new(options(services::ID), names).with_role(role))?;
     let jobs = node.spawn(jobs::ID, jobs::Host::new(options(jobs::ID), ()))?;

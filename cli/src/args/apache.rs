@@ -1,69 +1,74 @@
-//! Flags of Apache's daemons that this program does not have. Existing start scripts set them.
+//! Flags of the Apache Mesos daemons that this implementation lacks, but that existing start scripts set.
 //!
-//! A flag that the daemon has is never looked up here.
+//! The tables are consulted only for flags that the daemon does not define.
 
 use super::FlagError;
 
-/// What happens when such a flag is given, and the reason.
+/// How an unsupported flag is handled, with the reason.
 #[derive(Clone, Copy)]
-enum Use {
-    /// The daemon starts without it, and warns.
+enum Handling {
+    /// The daemon logs a warning and starts.
     Ignored(&'static str),
-    /// The daemon does not start: without the flag it would do something else than the operator expects.
+    /// The daemon refuses to start, because ignoring the flag would change the behavior that the operator
+    /// expects.
     Refused(&'static str),
 }
 
-use Use::{Ignored, Refused};
+use Handling::{Ignored, Refused};
 
-const FIXED_ATTEMPT: &str = "each attempt to authenticate may take 5 s";
+const FIXED_ATTEMPT: &str = "the timeout of each authentication attempt is fixed at 5 s";
 const NO_APPC: &str = "Appc images are not supported";
-const NO_DOCKER_VOLUMES: &str = "there is no isolator docker/volume";
-const NO_EXECUTOR_LIMIT: &str = "only network/port_mapping needs this limit, and there is no such isolator";
-const NO_IP6: &str = "this agent announces one address, that of --advertise_ip or --ip";
-const NO_MODULES: &str = "modules of Apache Mesos cannot be loaded here";
-const NO_NET_CLS: &str = "this agent gives containers no net_cls handles";
+const NO_DOCKER_VOLUMES: &str = "the docker/volume isolator is not supported";
+const NO_EXECUTOR_LIMIT: &str =
+    "only network/port_mapping needs this limit, and that isolator is not supported";
+const NO_IP6: &str = "the agent advertises a single address, from --advertise_ip or --ip";
+const NO_MODULES: &str = "Apache Mesos modules cannot be loaded";
+const NO_NET_CLS: &str = "the agent does not assign net_cls handles to containers";
 const NO_OWN_CGROUP: &str = "the agent does not limit itself; set limits in its systemd unit";
-const NO_PERF: &str = "this agent samples no perf events";
-const NO_PORT_MAPPING: &str = "there is no isolator network/port_mapping; use network/cni";
+const NO_PERF: &str = "the agent does not sample perf events";
+const NO_PORT_MAPPING: &str = "the network/port_mapping isolator is not supported; use network/cni";
 const NO_PROVIDERS: &str = "this agent has no resource providers";
-const NO_SHAPING: &str = "this agent does not limit traffic; use the plugin `bandwidth` with network/cni";
+const NO_SHAPING: &str = "the agent does not shape traffic; use the `bandwidth` plugin with network/cni";
 const NO_SLICE: &str = "executors need no systemd slice; the unit has KillMode=process";
 const NO_SOCKETS: &str = "executors reach this agent by TCP only";
 
-const OF_BOTH: &[(&str, Use)] = &[
+const COMMON_FLAGS: &[(&str, Handling)] = &[
     ("hooks", Refused(NO_MODULES)),
     ("initialize_driver_logging", Ignored("only drivers use it")),
-    ("ip_discovery_command", Ignored("no command is run; give its result as --ip")),
-    ("logbufsecs", Ignored("the log is written at once")),
+    ("ip_discovery_command", Ignored("the command is not run; pass its output as --ip")),
+    ("logbufsecs", Ignored("the log is not buffered")),
     ("master_detector", Refused(NO_MODULES)),
     ("memory_profiling", Ignored("/memory-profiler/statistics is always on")),
     ("modules", Refused(NO_MODULES)),
     ("modules_dir", Refused(NO_MODULES)),
 ];
 
-const OF_MASTER: &[(&str, Use)] = &[
-    ("authentication_v0_timeout", Ignored("each authentication may take 15 s")),
+const MASTER_FLAGS: &[(&str, Handling)] = &[
+    ("authentication_v0_timeout", Ignored("the authentication timeout is fixed at 15 s")),
     ("hostname_lookup", Ignored("set the name with --hostname")),
-    ("log_auto_initialize", Ignored("the masters of --masters always begin their registry themselves")),
+    ("log_auto_initialize", Ignored("the masters in --masters always initialize the registry")),
     ("master_contender", Refused(NO_MODULES)),
     ("max_executors_per_agent", Ignored(NO_EXECUTOR_LIMIT)),
     ("max_executors_per_slave", Ignored(NO_EXECUTOR_LIMIT)),
     ("publish_per_framework_metrics", Ignored("up to 1,000 frameworks always have metrics")),
-    ("registry_strict", Ignored("Apache Mesos has given up the strict registry, too")),
+    ("registry_strict", Ignored("Apache Mesos has also dropped the strict registry")),
 ];
 
-const OF_AGENT: &[(&str, Use)] = &[
-    ("agent_features", Ignored("this agent always has all its capabilities")),
+const AGENT_FLAGS: &[(&str, Handling)] = &[
+    ("agent_features", Ignored("all agent capabilities are always enabled")),
     ("agent_subsystems", Refused(NO_OWN_CGROUP)),
     ("allowed_devices", Refused("cgroups/devices allows a fixed list of devices, and the GPUs of a task")),
     ("appc_simple_discovery_uri_prefix", Ignored(NO_APPC)),
     ("appc_store_dir", Ignored(NO_APPC)),
-    ("authentication_backoff_factor", Ignored("--registration_backoff_factor counts for both")),
+    (
+        "authentication_backoff_factor",
+        Ignored("--registration_backoff_factor also applies to authentication"),
+    ),
     ("authentication_timeout_max", Ignored(FIXED_ATTEMPT)),
     ("authentication_timeout_min", Ignored(FIXED_ATTEMPT)),
     ("cgroups_cpu_enable_pids_and_tids_count", Ignored("the statistics of cgroups/cpu are fixed")),
-    ("cgroups_destroy_timeout", Ignored("the wait for the end of a container is fixed")),
-    ("cgroups_hierarchy", Ignored("the agent finds the mounted cgroups itself")),
+    ("cgroups_destroy_timeout", Ignored("the timeout for destroying a container is fixed")),
+    ("cgroups_hierarchy", Ignored("the agent detects the cgroup mounts")),
     ("cgroups_net_cls_primary_handle", Refused(NO_NET_CLS)),
     ("cgroups_net_cls_secondary_handles", Refused(NO_NET_CLS)),
     ("container_logger", Refused(NO_MODULES)),
@@ -101,7 +106,7 @@ const OF_AGENT: &[(&str, Use)] = &[
     ("maximum_ingress_rate_limit", Refused(NO_SHAPING)),
     ("minimum_egress_rate_limit", Refused(NO_SHAPING)),
     ("minimum_ingress_rate_limit", Refused(NO_SHAPING)),
-    ("network_cni_root_dir_persist", Ignored("the state of networks is always in --work_dir")),
+    ("network_cni_root_dir_persist", Ignored("network state is always stored in --work_dir")),
     ("network_enable_rate_statistics", Ignored(NO_PORT_MAPPING)),
     ("network_enable_snmp_statistics", Ignored(NO_PORT_MAPPING)),
     ("network_enable_socket_statistics_details", Ignored(NO_PORT_MAPPING)),
@@ -113,43 +118,43 @@ const OF_AGENT: &[(&str, Use)] = &[
     ("perf_events", Ignored(NO_PERF)),
     ("perf_interval", Ignored(NO_PERF)),
     ("resource_provider_config_dir", Refused(NO_PROVIDERS)),
-    ("runtime_dir", Ignored("the state of containers is in --work_dir")),
+    ("runtime_dir", Ignored("container state is stored in --work_dir")),
     ("secret_resolver", Refused(NO_MODULES)),
     ("slave_subsystems", Refused(NO_OWN_CGROUP)),
     ("systemd_enable_support", Ignored(NO_SLICE)),
     ("systemd_runtime_directory", Ignored(NO_SLICE)),
-    ("zk_session_timeout", Ignored("the timeout of an agent's session is fixed")),
+    ("zk_session_timeout", Ignored("the agent's session timeout is fixed")),
 ];
 
-/// The flags in `--ignored_flags`, each with the reason why it has no effect.
+/// Formats the flags in `--ignored_flags`, each with the reason it has no effect.
 pub(crate) fn with_reasons(names: &str) -> String {
     let explained = names.split(',').filter_map(|name| {
         let (_, Ignored(why) | Refused(why)) =
-            OF_BOTH.iter().chain(OF_MASTER).chain(OF_AGENT).find(|it| it.0 == name)?;
+            COMMON_FLAGS.iter().chain(MASTER_FLAGS).chain(AGENT_FLAGS).find(|it| it.0 == name)?;
         Some(format!("--{name} ({why})"))
     });
     explained.collect::<Vec<_>>().join(", ")
 }
 
-/// The flags of a command line and its environment that only Apache's daemon has.
+/// Collects the Apache-only flags found on the command line and in the environment.
 pub(super) struct ApacheFlags {
-    known: Vec<(&'static str, Use)>,
+    known: Vec<(&'static str, Handling)>,
     ignored: Vec<&'static str>,
 }
 
 impl ApacheFlags {
-    /// For one of the commands of `mesos`. Only `master` and `agent` have such flags.
+    /// Selects the tables for a subcommand of `mesos`. Only `master` and `agent` have any.
     pub(super) fn of(command: &str) -> ApacheFlags {
         let own = match command {
-            "master" => OF_MASTER,
-            "agent" => OF_AGENT,
+            "master" => MASTER_FLAGS,
+            "agent" => AGENT_FLAGS,
             _ => return ApacheFlags { known: Vec::new(), ignored: Vec::new() },
         };
-        ApacheFlags { known: OF_BOTH.iter().chain(own).copied().collect(), ignored: Vec::new() }
+        ApacheFlags { known: COMMON_FLAGS.iter().chain(own).copied().collect(), ignored: Vec::new() }
     }
 
-    /// Notes a flag that was given. Returns false if it is unknown to Apache's daemon, too. A flag that is empty or
-    /// switched off asks for nothing, and is never refused.
+    /// Records a flag. Returns false if the Apache Mesos daemon does not have it either. An empty or disabled
+    /// flag requests nothing, so it is never rejected.
     pub(super) fn take(&mut self, name: &str, value: Option<&str>) -> Result<bool, FlagError> {
         let is_off = name.starts_with("no_") || matches!(value, Some("" | "false"));
         let known = |name: &str| self.known.iter().find(|(known, _)| *known == name).copied();
@@ -167,7 +172,7 @@ impl ApacheFlags {
         }
     }
 
-    /// The argument with which the daemon learns what it has to warn of.
+    /// Returns the `--ignored_flags` argument, which tells the daemon which flags to warn about.
     pub(super) fn into_argument(self) -> Option<String> {
         (!self.ignored.is_empty()).then(|| format!("--ignored_flags={}", self.ignored.join(",")))
     }

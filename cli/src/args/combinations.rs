@@ -1,42 +1,42 @@
-//! Flags that have no effect in some combinations. Clap's `requires` and `conflicts_with` see only whether a flag is present,
-//! not whether it is switched off, or has come from the environment.
+//! Detects flags that have no effect in some combinations. Clap's `requires` and `conflicts_with` only test
+//! whether a flag is present, not whether it is disabled or came from the environment.
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 
 use super::verbs::filter_of;
 
-/// What a flag needs to have an effect.
+/// The condition under which a flag has an effect.
 #[derive(Clone, Copy, Debug)]
-enum Need {
-    /// One of these arguments has a value other than `false`, perhaps by default.
+enum Requirement {
+    /// One of these arguments has a value other than `false`. Defaults count.
     With(&'static [&'static str]),
     /// None of these arguments is given.
     Without(&'static [&'static str]),
-    /// `--isolation` has one of these, or `--containerizers` has `docker` if that is among them.
+    /// `--isolation` or `--containerizers` contains one of these names.
     Isolator(&'static [&'static str]),
-    /// The command prints a list, and is not `show NAME`.
+    /// The command prints a list, i.e. it is not `show NAME`.
     List,
-    /// The command never uses the flag; the reason.
+    /// The command never uses the flag, for the given reason.
     Never(&'static str),
 }
-use Need::{Isolator, List, Never, With, Without};
+use Requirement::{Isolator, List, Never, With, Without};
 
 const LISTS: &[&str] = &["agents", "frameworks", "masters", "offers", "roles", "tasks"];
-const CHANGES_OF_APPS: &[&str] =
+const APP_UPDATE_COMMANDS: &[&str] =
     &["run", "deploy", "apps scale", "apps update", "apps restart", "apps rollback", "apps remove"];
 const AGENT: &[&str] = &["agent"];
 
-/// Commands, the ids of some of their arguments, and what these need.
-type Rule = (&'static [&'static str], &'static [&'static str], Need);
+/// The commands a rule applies to, the argument IDs, and the arguments' requirement.
+type Rule = (&'static [&'static str], &'static [&'static str], Requirement);
 
-/// The command does not run: it would not do what the flag asks for.
+/// Violations are errors, because the command would not do what the flag requests.
 #[rustfmt::skip]
 const REFUSED: &[Rule] = &[
     (LISTS, &["sort", "watch", "until"], List),
     (&["apps"], &["watch"], List),
     (&["events"], &["until"], Never("events never change; use it with the list of tasks or agents")),
-    (CHANGES_OF_APPS, &["timeout"], With(&["wait"])),
+    (APP_UPDATE_COMMANDS, &["timeout"], With(&["wait"])),
     (&["jobs add"], &["time_zone"], With(&["cron"])),
     (&["execute"], &["argv", "env", "uris", "resources", "image", "containerizer", "volumes", "shell"], Without(&["task", "task_group"])),
     (&["execute"], &["instances", "tty"], Without(&["task_group"])),
@@ -61,8 +61,8 @@ const REFUSED: &[Rule] = &[
     (AGENT, &["nvidia_gpu_devices"], Isolator(&["gpu/nvidia"])),
 ];
 
-/// The daemon warns, and starts. These flags only tune a feature that is off, and start scripts for Apache Mesos set them on all
-/// machines alike.
+/// Violations are warnings. These flags only tune a disabled feature, and start scripts for Apache Mesos tend
+/// to set them on every host.
 #[rustfmt::skip]
 const WARNED: &[Rule] = &[
     (&["master"], &["preemption_grace"], With(&["preemption"])),
@@ -84,32 +84,33 @@ const WARNED: &[Rule] = &[
 /// A flag that has no effect.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("{flag} has no effect {circumstance}")]
-pub(crate) struct Ineffective {
+pub(crate) struct IneffectiveFlag {
     flag: String,
     circumstance: String,
 }
 
 /// A parsed command line.
 pub(super) struct Invocation<'a> {
-    /// The names of the command and its subcommand: `apps scale`.
+    /// The command and subcommand, e.g. `apps scale`.
     pub(super) path: &'a str,
     pub(super) command: &'a clap::Command,
     pub(super) matches: &'a ArgMatches,
-    /// Whether the environment has a variable for the flag with this name.
+    /// Returns whether an environment variable sets the named flag.
     pub(super) is_in_environment: &'a dyn Fn(&str) -> bool,
 }
 
 impl Invocation<'_> {
-    /// Returns the flags to warn of.
-    pub(super) fn check(&self) -> Result<Vec<Ineffective>, Ineffective> {
-        match self.broken(REFUSED).into_iter().next() {
+    /// Returns the flags to warn about, or the first rejected flag as an error.
+    pub(super) fn check(&self) -> Result<Vec<IneffectiveFlag>, IneffectiveFlag> {
+        match self.violations(REFUSED).into_iter().next() {
             Some(refused) => Err(refused),
-            None => Ok(self.broken(WARNED)),
+            None => Ok(self.violations(WARNED)),
         }
     }
 
-    fn broken(&self, rules: &[Rule]) -> Vec<Ineffective> {
-        // The environment configures a daemon. In a shell it holds defaults for many commands, which need not use all of them.
+    fn violations(&self, rules: &[Rule]) -> Vec<IneffectiveFlag> {
+        // A daemon's environment is its configuration. A shell's environment holds defaults for many
+        // commands, and no command has to use them all.
         let is_daemon = matches!(self.path, "master" | "agent");
         let is_meant =
             |id: &str| is_daemon || !(self.is_in_environment)(self.name(id).trim_start_matches('-'));
@@ -118,13 +119,13 @@ impl Invocation<'_> {
             let Some(circumstance) = self.unmet(*need) else { continue };
             let given = ids.iter().filter(|id| self.is_given(id) && is_meant(id));
             found.extend(
-                given.map(|id| Ineffective { flag: self.name(id), circumstance: circumstance.clone() }),
+                given.map(|id| IneffectiveFlag { flag: self.name(id), circumstance: circumstance.clone() }),
             );
         }
         found
     }
 
-    fn unmet(&self, need: Need) -> Option<String> {
+    fn unmet(&self, need: Requirement) -> Option<String> {
         let any = |names: Vec<String>| format!("without {}", names.join(" or "));
         match need {
             With(ids) if ids.iter().any(|id| self.is_on(id)) => None,
@@ -138,7 +139,7 @@ impl Invocation<'_> {
                     lists.iter().flatten().flat_map(|it| it.split(',')).any(|it| names.contains(&it.trim()));
                 let flag = |name: &&str| match *name {
                     "docker" => Some("--containerizers=docker".to_owned()),
-                    // Old names.
+                    // Deprecated aliases.
                     "cgroups" | "posix/disk" => None,
                     name => Some(format!("--isolation={name}")),
                 };
@@ -158,7 +159,7 @@ impl Invocation<'_> {
         self.value(id).is_some_and(|value| value != "false")
     }
 
-    /// A flag that is switched off asks for nothing, except `--no-shell`.
+    /// A disabled flag does not count as given, except for `--no-shell`.
     fn is_given(&self, id: &str) -> bool {
         (self.is_on(id) || id == "shell") && self.matches.value_source(id) == Some(ValueSource::CommandLine)
     }
@@ -167,7 +168,8 @@ impl Invocation<'_> {
         self.command.get_arguments().find(|arg| arg.get_id() == id)
     }
 
-    /// `--uri` for `uris`, and `SCENARIO` for a positional argument.
+    /// Returns the user-facing name of an argument ID: `--uri` for `uris`, `SCENARIO` for a positional
+    /// argument.
     fn name(&self, id: &str) -> String {
         self.arg(id)
             .and_then(clap::Arg::get_long)
@@ -210,7 +212,7 @@ mod tests {
                 .strip_prefix("With ")
                 .and_then(|it| it.split(' ').next())
                 .is_some_and(|it| it.contains('/'));
-            // It is on by default, and has an effect only together with an estimator.
+            // This flag is on by default and only matters with a resource estimator.
             if needs_one && id != "revocable_cpu_low_priority" {
                 assert!(REFUSED.iter().chain(WARNED).any(|(_, ids, _)| ids.contains(&id)), "--{id}");
             }

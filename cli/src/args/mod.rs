@@ -1,5 +1,6 @@
-//! Accepts flags in all the forms that Mesos does: names in any case, with underscores or dashes, `--no-name` for booleans,
-//! `MESOS_NAME` in the environment, and `file://` in front of a value. Rewrites them to the one form that clap knows.
+//! Normalizes the flag syntax of Apache Mesos to the single form that clap parses. Mesos accepts names in any
+//! case, with underscores or dashes, `--no-name` for booleans, `MESOS_NAME` environment variables, and
+//! `file://` values.
 
 mod apache;
 mod combinations;
@@ -9,11 +10,10 @@ use std::any::TypeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use clap::{Arg, ArgAction, ArgMatches, Command};
-
 use apache::ApacheFlags;
 pub(crate) use apache::with_reasons;
-use combinations::{Ineffective, Invocation};
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use combinations::{IneffectiveFlag, Invocation};
 use verbs::VerbError;
 pub(crate) use verbs::without_list;
 
@@ -21,7 +21,7 @@ pub(crate) use verbs::without_list;
 pub(crate) enum FlagError {
     #[error("flag `--{0}` is given twice")]
     Duplicate(String),
-    #[error("`--no-{0}` is not possible, because `--{0}` is not a boolean flag")]
+    #[error("`--no-{0}` is invalid, because `--{0}` is not a boolean flag")]
     NotBoolean(String),
     #[error("`--no-{0}` takes no value; write `--{0}=false`")]
     NegatedWithValue(String),
@@ -29,20 +29,21 @@ pub(crate) enum FlagError {
     NotTrueOrFalse { flag: String, value: String },
     #[error("could not read the value of `--{flag}` from `{path}`: {reason}")]
     File { flag: String, path: String, reason: String },
-    #[error("`--{flag}`, or MESOS_{} in the environment, is not possible: {why}", flag.to_ascii_uppercase())]
+    #[error("`--{flag}`, or MESOS_{} in the environment, is not supported: {why}", flag.to_ascii_uppercase())]
     Refused { flag: String, why: &'static str },
     #[error(transparent)]
     Verb(#[from] VerbError),
     #[error(transparent)]
-    Ineffective(#[from] Ineffective),
+    IneffectiveFlag(#[from] IneffectiveFlag),
 }
 
-/// Refuses a parsed command line of which a part would be ignored. Returns the flags of a daemon that only deserve a warning.
+/// Rejects a parsed command line if part of it would be ignored. Returns the ineffective daemon flags that
+/// only cause a warning.
 pub(crate) fn check(
     mesos: &Command,
     matches: &ArgMatches,
     is_in_environment: &dyn Fn(&str) -> bool,
-) -> Result<Vec<Ineffective>, FlagError> {
+) -> Result<Vec<IneffectiveFlag>, FlagError> {
     let (mut command, mut matches, mut path) = (mesos, matches, Vec::new());
     while let Some((name, inner)) = matches.subcommand()
         && let Some(subcommand) = command.find_subcommand(name)
@@ -59,35 +60,38 @@ struct Flag {
     name: String,
     boolean: bool,
     repeatable: bool,
-    /// A list with commas. In a file its entries may be on lines of their own, and there may be comments.
+    /// Whether the value is a comma-separated list. A list read from a file may have one entry per line, and
+    /// comments.
     is_list: bool,
     file_url: FileUrl,
 }
 
-/// What to do with a value such as `file:///etc/mesos/value`.
+/// How to handle a value such as `file:///etc/mesos/value`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FileUrl {
-    /// Replace it by the content of the file.
+    /// Substitute the file's contents.
     Read,
-    /// Replace it by the path of the file: the value of this flag is a path.
+    /// Substitute the file's path, because the flag takes a path.
     ToPath,
     Keep,
 }
 
-/// Flags that read the file themselves, again and again.
+/// Flags that keep the URL, because the file is re-read at run time.
 const KEEP_FILE_URL: &[&str] = &["master"];
 
-/// Rewrites the arguments of a command, and adds the flags from `env`, the environment variables. Flags in `given` override
-/// those in `env`. Unknown variables are ignored. Flags that only Apache's daemons have are left out or refused.
+/// Normalizes a command's arguments and adds the flags set in `env`, the environment. Flags in `given` take
+/// precedence, and unknown variables are ignored. Flags specific to the Apache Mesos daemons are dropped or
+/// rejected.
 pub(crate) fn normalize(
     command: &Command,
     given: &[String],
     env: impl Iterator<Item = (String, String)>,
 ) -> Result<Vec<String>, FlagError> {
     let flags = flags(command);
-    // Clap takes `drain` for a filter in `mesos agents --master=m1 drain a71`, so the flags are moved behind it.
+    // Clap would parse `drain` as a filter in `mesos agents --master=m1 drain a71`, so move the flags after
+    // it.
     if command.is_args_conflicts_with_subcommands_set()
-        && let Some(at) = first_word(&flags, given)
+        && let Some(at) = first_positional(&flags, given)
         && let Some(inner) = command.find_subcommand(&given[at])
     {
         let rest: Vec<_> = given[..at].iter().chain(&given[at + 1..]).cloned().collect();
@@ -132,7 +136,7 @@ pub(crate) fn normalize(
             }
             (flag, Some("false".to_owned()))
         } else if apache.take(&name, value.as_deref())? {
-            // Daemons take nothing but flags, so the next word is its value.
+            // Daemons have no positional arguments, so the next word is this flag's value.
             if value.is_none() && rest.as_slice().first().is_some_and(|next| !next.starts_with('-')) {
                 rest.next();
             }
@@ -171,8 +175,8 @@ pub(crate) fn normalize(
     Ok(out)
 }
 
-/// The place of the first argument that is no flag, and no value of one.
-fn first_word(flags: &BTreeMap<String, Flag>, given: &[String]) -> Option<usize> {
+/// Returns the index of the first positional argument.
+fn first_positional(flags: &BTreeMap<String, Flag>, given: &[String]) -> Option<usize> {
     let mut at = 0;
     while let Some(flag) = given.get(at)?.strip_prefix("--") {
         if flag.is_empty() {
@@ -185,8 +189,9 @@ fn first_word(flags: &BTreeMap<String, Flag>, given: &[String]) -> Option<usize>
     Some(at)
 }
 
-/// Mesos's own `mesos task exec web` is `mesos exec web` here, and `mesos agent inspect a71` is `mesos agents inspect a71`.
-pub(crate) fn without_old_names(mut given: Vec<String>) -> Vec<String> {
+/// Translates the syntax of the Apache Mesos CLI: `mesos task exec web` becomes `mesos exec web`, and `mesos
+/// agent inspect a71` becomes `mesos agents inspect a71`.
+pub(crate) fn translate_legacy_commands(mut given: Vec<String>) -> Vec<String> {
     let noun_and_verb = given.get(1..3).map(|words| (words[0].as_str(), words[1].as_str()));
     match noun_and_verb {
         Some(("task", "exec" | "attach")) => drop(given.remove(1)),
@@ -196,8 +201,8 @@ pub(crate) fn without_old_names(mut given: Vec<String>) -> Vec<String> {
     given
 }
 
-/// `mesos --context test agents` means `mesos agents --context test`.
-pub(crate) fn context_last(mut given: Vec<String>) -> Vec<String> {
+/// Rewrites `mesos --context test agents` to `mesos agents --context test`.
+pub(crate) fn move_context_after_command(mut given: Vec<String>) -> Vec<String> {
     let n_words = match given.get(1).map(String::as_str) {
         Some("--context") => 2,
         Some(word) if word.starts_with("--context=") => 1,
@@ -205,7 +210,7 @@ pub(crate) fn context_last(mut given: Vec<String>) -> Vec<String> {
     };
     if given.len() > 1 + n_words {
         let context: Vec<_> = given.drain(1..=n_words).collect();
-        // What follows `--` belongs to another program. `exec` needs no `--` for that.
+        // Arguments after `--` belong to another program. For `exec` the `--` is optional.
         let exec = given.iter().take(3).position(|word| word == "exec").map(|at| at + 1);
         let exec = exec.filter(|end| *end == 2 || given[1] == "task");
         let end = exec.or_else(|| given.iter().position(|word| word == "--")).unwrap_or(given.len());
@@ -232,7 +237,7 @@ fn underscored(name: &str) -> String {
     name.to_ascii_lowercase().replace('-', "_")
 }
 
-/// The flags of a command, by their names and aliases.
+/// Returns a command's flags, keyed by name and by alias.
 fn flags(command: &Command) -> BTreeMap<String, Flag> {
     let mut flags = BTreeMap::new();
     for arg in command.get_arguments() {
@@ -256,7 +261,7 @@ fn flags(command: &Command) -> BTreeMap<String, Flag> {
 }
 
 impl Flag {
-    /// The argument for clap.
+    /// Formats the flag and its value as one argument for clap.
     fn argument(&self, value: Option<String>) -> Result<String, FlagError> {
         let name = &self.name;
         let Some(value) = value else {
@@ -285,7 +290,7 @@ impl Flag {
     }
 }
 
-/// The entries of a list in a file, which may be on lines of their own, with comments between them.
+/// Returns the lines of a list file, without blank lines and `#` comments.
 fn entries(file: &str) -> Vec<&str> {
     file.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')).collect()
 }
@@ -332,9 +337,9 @@ mod tests {
             ("mesos --context a exec web -- ls -l", "mesos exec --context a web -- ls -l"),
             ("mesos --context a task exec web ls", "mesos task exec --context a web ls"),
         ] {
-            assert_eq!(context_last(words(given)), words(moved));
+            assert_eq!(move_context_after_command(words(given)), words(moved));
         }
-        assert_eq!(context_last(words("mesos --context a")), words("mesos --context a"));
+        assert_eq!(move_context_after_command(words("mesos --context a")), words("mesos --context a"));
     }
 
     #[test]
@@ -361,7 +366,7 @@ mod tests {
             ("mesos agent --port=1", "mesos agent --port=1"),
             ("mesos task", "mesos task"),
         ] {
-            assert_eq!(without_old_names(words(old)), words(new));
+            assert_eq!(translate_legacy_commands(words(old)), words(new));
         }
     }
 

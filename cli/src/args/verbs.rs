@@ -1,8 +1,8 @@
-//! Keeps a verb from being taken for a filter: `mesos apps stop web` must not print "no apps" and succeed.
+//! Rejects verbs in filters: `mesos apps stop web` must not print "no apps" and succeed.
 
 use clap::{ArgMatches, Command};
 
-/// Words with which people try to change something, or to get help.
+/// Words that users are likely to mean as a subcommand.
 #[rustfmt::skip]
 const VERBS: &[&str] = &[
     "abort", "activate", "add", "apply", "attach", "cancel", "change", "clear", "cordon", "create", "deactivate", "decline", "del",
@@ -20,7 +20,7 @@ const CREATES: &[&str] = &["add", "create", "launch", "new", "reserve", "run", "
 const NO_KILL: &str = "only its framework can kill a task: see `mesos apps restart`, `mesos apps scale`, `mesos jobs stop` and \
                        `mesos frameworks teardown`";
 
-/// What to do instead: for a command (`None` for all), and some verbs.
+/// Hints, as (command or `None` for any, verbs, text).
 const ADVICE: &[(Option<&str>, &[&str], &str)] = &[
     (Some("apps"), REMOVES, "use `mesos apps remove APP`"),
     (
@@ -47,7 +47,7 @@ const ADVICE: &[(Option<&str>, &[&str], &str)] = &[
     (None, &["log", "logs"], "use `mesos logs`"),
 ];
 
-/// The commands that understand `list FILTER`, and those that understand `show NAME` in place of a filter.
+/// Commands that accept `list FILTER`. `SHOWS` has the commands that accept `show NAME`.
 const LISTS: &[&str] = &[
     "agents",
     "apps",
@@ -63,26 +63,26 @@ const LISTS: &[&str] = &[
 ];
 const SHOWS: &[&str] = &["agents", "apps", "events", "frameworks", "masters", "offers", "roles", "tasks"];
 
-/// A filter has a word that is meant as a command.
+/// A filter contains a word that looks like a subcommand.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub(crate) enum VerbError {
-    #[error("`mesos {command}` has no command `{verb}`; {advice}{}", escape(command, verb))]
+    #[error("`mesos {command}` has no command `{verb}`; {advice}{}", filter_hint(command, verb))]
     Unknown { command: String, verb: String, advice: String },
     #[error(
-        "`{verb}` has to come first, and needs a name: `mesos {command} {verb} …`{}",
-        escape(command, verb)
+        "`{verb}` must come first and needs a name: `mesos {command} {verb} …`{}",
+        filter_hint(command, verb)
     )]
     Misplaced { command: String, verb: String },
 }
 
-fn escape(command: &str, verb: &str) -> String {
+fn filter_hint(command: &str, verb: &str) -> String {
     match LISTS.contains(&command) {
         true => format!(". To filter by this word: `mesos {command} list {verb}`"),
         false => String::new(),
     }
 }
 
-/// The words of a filter, without `list` or `ls` before them.
+/// Strips a leading `list` or `ls` from a filter.
 pub(crate) fn without_list<T: AsRef<str>>(words: &[T]) -> &[T] {
     match words {
         [first, rest @ ..] if matches!(first.as_ref(), "list" | "ls") => rest,
@@ -90,13 +90,13 @@ pub(crate) fn without_list<T: AsRef<str>>(words: &[T]) -> &[T] {
     }
 }
 
-/// The words of the positional argument `filter`, if the command has one.
+/// Returns the values of the positional `filter` argument, if the command has one.
 pub(super) fn filter_of(matches: &ArgMatches) -> Vec<&str> {
     let words = matches.try_get_many::<String>("filter").ok().flatten();
     words.into_iter().flatten().map(String::as_str).collect()
 }
 
-/// Refuses a verb in the filter of `command`.
+/// Rejects a verb in the filter of `command`.
 pub(super) fn check(command: &Command, matches: &ArgMatches) -> Result<(), VerbError> {
     let (name, words) = (command.get_name(), filter_of(matches));
     let is_show = |word: &str| matches!(word, "show" | "inspect") && SHOWS.contains(&name);
@@ -140,18 +140,18 @@ mod tests {
         let mut n_checked = 0;
         for command in mesos.get_subcommands() {
             let name = command.get_name();
-            // Any number of words that may as well be missing: nothing else would notice a wrong one.
+            // An optional variadic argument accepts any word, so nothing else would catch a mistake.
             let is_open = |arg: &&clap::Arg| {
                 matches!(arg.get_action(), clap::ArgAction::Append) && !arg.is_required_set()
             };
             let mut open = command.get_positionals().filter(is_open);
-            // These are a program to run, or tasks that have to exist.
+            // These arguments are a program to run, or tasks that must exist.
             let Some(arg) = open.find(|arg| !["command", "tasks"].contains(&arg.get_id().as_str())) else {
                 continue;
             };
             assert_eq!(arg.get_id(), "filter", "`mesos {name}` has words that are not checked");
             for verb in ["kill", "delete", "rm", "Stop"] {
-                // The first word of `mesos ui` is its page.
+                // The first argument of `mesos ui` selects the page.
                 let line =
                     if name == "ui" { format!("ui tasks {verb}") } else { format!("{name} {verb} web") };
                 assert!(checked(&line).is_err(), "{line}");

@@ -3,16 +3,15 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use api::flag;
 use clap::Args;
 use libprocess::Tls;
+use mesos_api::flag;
 use tokio::signal::unix::SignalKind;
 
 use super::{SHUTDOWN_TIMEOUT, first, interrupted, node, signalled, wait_for, when_port_is_free};
-use crate::Mesos;
 use crate::flags::{ListenFlags, LogFlags};
 use crate::keys::Keys;
-use crate::notify;
+use crate::{Mesos, notify};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -22,12 +21,12 @@ use crate::notify;
   mesos agent --master=m1:5050 --work_dir=/var/lib/mesos --keys=/etc/mesos/keys
   mesos agent --master=m1:5050 --work_dir=/tmp/a1 --attributes='rack:a1;os:linux'
 
-Without --keys or --trusted_networks, the API of an agent serves only its own machine, so the masters cannot relay logs and shells.
+Without --keys or --trusted_networks, an agent's API serves only its own machine, so the masters cannot relay logs and shells.
 
-Tasks of checkpointing frameworks go on when the agent ends or is killed. The next agent with the same --work_dir takes
-them over. SIGUSR1 ends the tasks, too, and tells the master that the agent will not come back.")]
+Tasks of checkpointing frameworks keep running when the agent exits or is killed. The next agent with the same --work_dir recovers
+them. SIGUSR1 also kills the tasks and tells the master that the agent will not come back.")]
 pub(crate) struct AgentFlags {
-    /// The port to listen on.
+    /// Port to listen on.
     #[arg(long = "port", default_value_t = 5051)]
     port: u16,
     #[command(flatten)]
@@ -35,18 +34,18 @@ pub(crate) struct AgentFlags {
     #[command(flatten)]
     log: LogFlags,
     #[command(flatten)]
-    agent: agent::Flags,
+    agent: mesos_agent::Flags,
 }
 
-/// How long the agent may take to end its executors when it is stopped.
-pub(super) const EXECUTORS_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long to wait for executors to terminate when the agent shuts down.
+pub(crate) const EXECUTORS_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitCode> {
     let log_file = flags.log.start("agent")?;
     let AgentFlags { port, listen, log, mut agent } = *flags;
-    if agent.recover == agent::Recover::Cleanup {
-        let processes = agent::clean_up(agent)?;
-        tracing::info!(processes, "killed what an earlier agent had left running");
+    if agent.recover == mesos_agent::Recover::Cleanup {
+        let processes = mesos_agent::clean_up(agent)?;
+        tracing::info!(processes, "killed processes left by a previous agent");
         return Ok(ExitCode::SUCCESS);
     }
     let interrupted = interrupted()?;
@@ -57,12 +56,13 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
             keys.protect_agent(&mut agent);
             Some(keys.of_agent()?)
         }
-        None => Tls::from_env()?.map(|tls| Tls { plain_on_this_machine: true, ..tls }),
+        None => Tls::from_env()?.map(|tls| Tls { allow_local_plaintext: true, ..tls }),
     };
     let access = agent.access_policy();
     agent.security.http.access.log(agent.security.http.authenticates_operators());
-    let node =
-        when_port_is_free(agent::RELEASE_TIMEOUT, || node(&listen, port, "slave(1)", tls.clone(), &access))?;
+    let node = when_port_is_free(mesos_agent::RELEASE_TIMEOUT, || {
+        node(&listen, port, "slave(1)", tls.clone(), &access)
+    })?;
     agent.ip = listen.ip;
     agent.external_log_file = agent.external_log_file.or(log_file);
     agent.others = flag::shown(&log);
@@ -71,8 +71,13 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     let agent = mesos.start_agent(&node, agent)?;
     tracing::info!(address = %node.address(), master, "agent started");
     let asked = agent.clone();
-    notify::start(move || asked.in_words())?;
-    // The agent also ends when its master tells it to.
+    notify::start(move || {
+        asked.status_line().map(|state| match state {
+            Ok(text) => notify::DaemonStatus::Ready(text),
+            Err(why) => notify::DaemonStatus::Starting(why.to_string()),
+        })
+    })?;
+    // The agent also exits when the master shuts it down.
     let [interrupted, ended] = [interrupted, agent.ended()].map(|it| it.map(|()| false));
     let retires = wait_for(first([interrupted, retired.map(|()| true), ended])) == Some(true);
     notify::stopping();

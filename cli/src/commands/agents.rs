@@ -1,4 +1,4 @@
-//! `mesos agents drain`, `deactivate`, `reactivate` and `gone`: takes agents out of the cluster, and back.
+//! `mesos agents drain`, `deactivate`, `reactivate` and `gone`.
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
@@ -6,62 +6,66 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{ArgAction, Args, Subcommand};
+use mesos_api::error::ErrorCode;
+use mesos_api::protobuf;
+use mesos_api::v1::AgentId;
+use mesos_api::v1::master::call;
+use mesos_client::IntoCall;
 use serde::Deserialize;
-use serde_json::json;
 
-use super::{Agent, ChangeFlags, counted, hosts, reworded};
-use crate::client::{Client, path};
-use crate::commands::look::lists::{self, ListFlags};
-use crate::flags;
-use crate::output::span;
+use crate::change::{Agent, ChangeFlags, counted, has_id, hosts, volume_id};
+use crate::client::{Client, with_query};
+use crate::lists::ListFlags;
+use crate::output::{outln, span};
+use crate::{flags, lists};
 
-/// How often drained agents are looked at.
-const PAUSE: Duration = Duration::from_millis(250);
-/// For more agents, nobody counts the frameworks whose tasks end.
-const ASKED_MAX: usize = 50;
+/// How often draining agents are polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// With more busy agents than this, the affected frameworks are not counted.
+const QUERIED_AGENTS_MAX: usize = 50;
 
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
   mesos agents rack:r7                       the agents of a rack
-  mesos agents show a71                      all about one
-  mesos agents drain a71 --grace=10mins      let its tasks end, and start no more there
-  mesos agents drain rack:r7 --dry-run       what that would end
-  mesos agents reactivate a71                use it again")]
+  mesos agents show a71                      details of one agent
+  mesos agents drain a71 --grace=10mins      kill its tasks gracefully and stop new launches
+  mesos agents drain rack:r7 --dry-run       show what would be killed
+  mesos agents reactivate a71                offer its resources again")]
 pub(crate) struct AgentsFlags {
     #[command(subcommand)]
-    change: Option<Change>,
+    change: Option<AgentsCommand>,
     #[command(flatten)]
     list: ListFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
-enum Change {
-    /// End the tasks of agents, and start no more there. Waits until they are empty.
+enum AgentsCommand {
+    /// Kill the agents' tasks and stop offering their resources. Waits until they are drained.
     Drain {
         #[command(flatten)]
-        agents: Named,
-        /// How long tasks may take to end, at most. By default as long as they ask for.
+        agents: AgentSelection,
+        /// Upper limit for the tasks' kill grace period. Defaults to each task's own.
         #[arg(long = "grace", value_name = "DURATION", value_parser = flags::duration)]
         grace: Option<Duration>,
-        /// The agents will never come back.
+        /// Mark the agents as gone once they are drained.
         #[arg(long = "gone", default_value_t = false, action = ArgAction::Set)]
         gone: bool,
-        /// Wait until the tasks have ended. --no-wait does not.
+        /// Wait until the agents are drained. --no-wait returns immediately.
         #[arg(long = "wait", default_value_t = true, action = ArgAction::Set)]
         wait: bool,
     },
-    /// Start no more tasks on agents. Those that run go on.
-    Deactivate(Named),
-    /// Use drained or deactivated agents again.
-    Reactivate(Named),
-    /// Say that the machines of agents will never come back. Frameworks learn that their tasks are gone. Final.
-    Gone(Named),
+    /// Stop offering the agents' resources. Running tasks are not affected.
+    Deactivate(AgentSelection),
+    /// Resume offering the resources of drained or deactivated agents.
+    Reactivate(AgentSelection),
+    /// Mark agents as permanently gone and report their tasks as gone. This cannot be undone.
+    Gone(AgentSelection),
 }
 
 #[derive(Args, Debug, Clone)]
-struct Named {
-    /// The hosts of agents, their ids, or ends of those, such as S70. Or a filter, as in the list: rack:r7.
+struct AgentSelection {
+    /// Agent hostnames, IDs or ID suffixes such as S70, or a filter such as rack:r7.
     #[arg(value_name = "AGENT", required = true)]
     names: Vec<String>,
     #[command(flatten)]
@@ -71,54 +75,58 @@ struct Named {
 pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
     let Some(change) = flags.change else { return lists::run(&lists::AGENTS, flags.list) };
     match change {
-        Change::Drain { agents: named, grace, gone, wait } => {
+        AgentsCommand::Drain { agents: named, grace, gone, wait } => {
             let (client, agents) = named.flags.agents(&named.names)?;
             let n_tasks: f64 = agents.iter().map(|agent| agent.tasks).sum();
             let (has_tasks, get) = (n_tasks > 0.0, if n_tasks == 1.0 { "gets" } else { "get" });
-            let how = grace
-                .map_or("will be ended".to_owned(), |it| format!("{get} {} to end", span(it.as_secs_f64())));
-            let mut plan = format!("{}: {} {how}", hosts(&agents), work_on(&client, &agents)?);
+            let how = grace.map_or("will be killed".to_owned(), |it| {
+                format!("{get} {} to exit", span(it.as_secs_f64()))
+            });
+            let mut plan = format!("{}: {} {how}", hosts(&agents), describe_workload(&client, &agents)?);
             if gone {
                 plan += &format!(", and the agents can never return{}", volumes_lost(&client, &agents)?);
             }
-            named.flags.go_on(&plan, has_tasks || gone || agents.len() > 1)?;
-            for agent in &agents {
-                let mut call = json!({ "agent_id": { "value": agent.id }, "mark_gone": gone });
-                if let Some(grace) = grace {
-                    call["max_grace_period"] =
-                        json!({ "seconds": grace.as_secs(), "nanos": grace.subsec_nanos() });
-                }
-                let drained = client.call(&json!({ "type": "DRAIN_AGENT", "drain_agent": call }));
-                drained.map_err(|error| reworded(error, |why| with_other_way(why, &agent.host)))?;
+            named.flags.confirm(&plan, has_tasks || gone || agents.len() > 1)?;
+            let max_grace_period = grace.map(|grace| protobuf::Duration {
+                seconds: grace.as_secs().try_into().unwrap_or(i64::MAX),
+                nanos: grace.subsec_nanos().cast_signed(),
+            });
+            for Agent { id, host, .. } in &agents {
+                let drain = call::DrainAgent {
+                    agent_id: id.as_str().into(),
+                    max_grace_period,
+                    mark_gone: Some(gone),
+                };
+                // Adds a hint to the error for a machine in the maintenance schedule, which cannot be
+                // drained.
+                client.call_with_hint(drain, |code| {
+                    (code == ErrorCode::InMaintenance)
+                        .then(|| format!("`mesos maintenance start {host}` kills its tasks"))
+                })?;
             }
             if wait { wait_for(&client, agents, gone) } else { Ok(ExitCode::SUCCESS) }
         }
-        Change::Deactivate(named) => {
+        AgentsCommand::Deactivate(named) => {
             let back =
-                |agent: &Agent| format!("deactivated. Back with: mesos agents reactivate {}", agent.host);
-            named.change("DEACTIVATE_AGENT", "no new task starts there; those that run go on", false, back)
+                |agent: &Agent| format!("deactivated. To undo: mesos agents reactivate {}", agent.host);
+            let call = |agent_id| call::DeactivateAgent { agent_id };
+            named.change(call, "no new tasks will launch; running tasks are not affected", false, back)
         }
-        Change::Reactivate(named) => {
+        AgentsCommand::Reactivate(named) => {
             let active = |_: &Agent| "active".to_owned();
-            named.change("REACTIVATE_AGENT", "their resources are offered again", false, active)
+            let call = |agent_id| call::ReactivateAgent { agent_id };
+            named.change(call, "their resources are offered again", false, active)
         }
-        Change::Gone(named) => {
+        AgentsCommand::Gone(named) => {
             let gone = |_: &Agent| "gone".to_owned();
-            named.change("MARK_AGENT_GONE", "will be ended, and the agents can never return", true, gone)
+            let call = |agent_id| call::MarkAgentGone { agent_id };
+            named.change(call, "will be killed, and the agents can never return", true, gone)
         }
     }
 }
 
-/// A machine in the schedule cannot be drained.
-fn with_other_way(why: String, host: &str) -> String {
-    match why.contains("maintenance schedule") {
-        true => format!("{why}. `mesos maintenance start {host}` ends its tasks"),
-        false => why,
-    }
-}
-
-/// What runs on agents: `31 tasks of 3 frameworks`.
-fn work_on(client: &Client, agents: &[Agent]) -> anyhow::Result<String> {
+/// Summarizes the agents' workload, e.g. `31 tasks of 3 frameworks`.
+fn describe_workload(client: &Client, agents: &[Agent]) -> anyhow::Result<String> {
     #[derive(Deserialize)]
     struct Tasks {
         rows: Vec<Task>,
@@ -129,48 +137,47 @@ fn work_on(client: &Client, agents: &[Agent]) -> anyhow::Result<String> {
     }
     let tasks = counted(agents.iter().map(|agent| agent.tasks).sum(), "task");
     let busy: Vec<_> = agents.iter().filter(|agent| agent.tasks > 0.0).collect();
-    if busy.is_empty() || busy.len() > ASKED_MAX {
+    if busy.is_empty() || busy.len() > QUERIED_AGENTS_MAX {
         return Ok(tasks);
     }
     let mut frameworks = BTreeSet::new();
     for agent in busy {
         let filter = format!("agent_id:={} state:staging,starting,running,killing", agent.id);
         let found: Tasks =
-            client.get_json(&path("/views/tasks", &[("filter", &filter), ("rows", "1000")]))?;
+            client.get_json(&with_query("/views/tasks", &[("filter", &filter), ("rows", "1000")]))?;
         frameworks.extend(found.rows.into_iter().map(|task| task.framework_id));
     }
     Ok(format!("{tasks} of {}", counted(frameworks.len() as f64, "framework")))
 }
 
-/// Names the persistent volumes that the cluster loses with these agents, after a semicolon. Empty if there are none.
+/// Lists the persistent volumes lost with these agents, each entry after a semicolon. Empty if there are
+/// none.
 fn volumes_lost(client: &Client, agents: &[Agent]) -> anyhow::Result<String> {
-    let said = client.ask(&json!({ "type": "GET_AGENTS" }))?;
-    let registered = said["get_agents"]["agents"].as_array().map_or(&[][..], Vec::as_slice);
+    let registered = client.agents()?;
     let lost = agents.iter().filter_map(|Agent { id, host, .. }| {
         // The master does not know the resources of an unreachable agent.
-        let Some(agent) = registered.iter().find(|it| it["agent_info"]["id"]["value"] == **id) else {
+        let Some(agent) = registered.iter().find(|it| has_id(it, id)) else {
             return Some(format!("; {host}: the data in any persistent volumes is lost"));
         };
-        let resources = agent["total_resources"].as_array()?.iter();
-        let volumes: Vec<_> = resources.filter_map(|it| it["disk"]["persistence"]["id"].as_str()).collect();
+        let volumes: Vec<_> = agent.total_resources.iter().filter_map(volume_id).collect();
         (!volumes.is_empty())
             .then(|| format!("; {host}: the data in its persistent volumes is lost: {}", volumes.join(", ")))
     });
     Ok(lost.collect())
 }
 
-/// The agent now. `None` if it is gone.
+/// Fetches an agent's current state. `None` if it is no longer listed.
 fn now(client: &Client, agent: &Agent) -> anyhow::Result<Option<Agent>> {
     #[derive(Deserialize)]
     struct Agents {
         rows: Vec<Agent>,
     }
     let found: Agents =
-        client.get_json(&path("/views/agents", &[("filter", &format!("id:={}", agent.id))]))?;
+        client.get_json(&with_query("/views/agents", &[("filter", &format!("id:={}", agent.id))]))?;
     Ok(found.rows.into_iter().next())
 }
 
-/// Shows how many tasks are left, until there are none.
+/// Shows the number of remaining tasks until all agents are drained.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 fn wait_for(client: &Client, mut agents: Vec<Agent>, gone: bool) -> anyhow::Result<ExitCode> {
     let (started, shows) = (Instant::now(), std::io::stderr().is_terminal());
@@ -200,34 +207,33 @@ fn wait_for(client: &Client, mut agents: Vec<Agent>, gone: bool) -> anyhow::Resu
                 eprintln!();
             }
             let back =
-                if gone { String::new() } else { format!(". Back with: mesos agents reactivate {host}") };
-            println!("{host}: drained after {}{back}", span(started.elapsed().as_secs_f64()));
+                if gone { String::new() } else { format!(". To undo: mesos agents reactivate {host}") };
+            outln!("{host}: drained after {}{back}", span(started.elapsed().as_secs_f64()));
         }
         agents = waiting;
         if !agents.is_empty() {
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-impl Named {
-    /// Makes a call for each agent. `ends` if tasks end and volumes are lost, which `effect` says then.
-    fn change(
+impl AgentSelection {
+    /// Sends the call `kind` for each agent. `ends` is set if the call kills tasks and loses volumes;
+    /// `effect` describes the call in the prompt.
+    fn change<C: IntoCall>(
         &self,
-        kind: &str,
+        call: impl Fn(AgentId) -> C,
         effect: &str,
         ends: bool,
         done: impl Fn(&Agent) -> String,
     ) -> anyhow::Result<ExitCode> {
         let (client, agents) = self.flags.agents(&self.names)?;
-        let work = if ends { work_on(&client, &agents)? + " " } else { String::new() };
+        let work = if ends { describe_workload(&client, &agents)? + " " } else { String::new() };
         let lost = if ends { volumes_lost(&client, &agents)? } else { String::new() };
-        self.flags.go_on(&format!("{}: {work}{effect}{lost}", hosts(&agents)), ends || agents.len() > 1)?;
+        self.flags.confirm(&format!("{}: {work}{effect}{lost}", hosts(&agents)), ends || agents.len() > 1)?;
         for agent in &agents {
-            let mut call = json!({ "type": kind });
-            call[kind.to_lowercase()] = json!({ "agent_id": { "value": agent.id } });
-            client.call(&call)?;
+            client.call(call(agent.id.as_str().into()))?;
             crate::output::print(&format!("{}: {}\n", agent.host, done(agent)));
         }
         Ok(ExitCode::SUCCESS)

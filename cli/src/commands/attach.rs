@@ -1,26 +1,27 @@
-//! `mesos attach`: the terminal of a task.
+//! `mesos attach`: attaches to a task's terminal.
 
 use std::process::ExitCode;
 
 use clap::{ArgAction, Args};
+use mesos_api::error::ErrorCode;
 
 use super::exec::running;
-use super::talk::{Wishes, talk};
 use crate::client::ClusterFlags;
-use crate::refusal::Refusal;
+use crate::error::CommandError;
+use crate::task_io::session::{SessionOptions, SessionRefused, exec_session};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
   mesos execute --name=game --command=nethack --tty &
-  mesos attach game                  play; Ctrl-P Ctrl-Q leaves, and the game goes on
+  mesos attach game                  Ctrl-P Ctrl-Q detaches and leaves the task running
 
-Only tasks that were started with a terminal have one: `mesos execute --tty`, or `tty_info` in the container of a task. For
-other tasks, `mesos exec` starts a shell beside them.")]
+The task must have a TTY: start it with `mesos execute --tty`, or set `tty_info` in its container.
+For other tasks, `mesos exec` starts a shell in the container.")]
 pub(crate) struct AttachFlags {
-    /// A task that runs, by its name or id.
+    /// Name or ID of a running task.
     #[arg(value_name = "TASK")]
     task: String,
-    /// Pass on what is typed. With --no-stdin, only look.
+    /// Forward stdin to the task. Use --no-stdin to attach read-only.
     #[arg(long = "stdin", default_value_t = true, action = ArgAction::Set)]
     input: bool,
     #[command(flatten)]
@@ -30,11 +31,11 @@ pub(crate) struct AttachFlags {
 pub(crate) fn run(flags: AttachFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
     let task = running(&client, &flags.task)?;
-    let wishes = Wishes { input: flags.input, is_terminal: true, can_leave: true };
-    let left = talk(&task.ways(&client)?, &task.attach(), wishes);
-    left.map_err(|error| match format!("{error:#}") {
-        why if why.contains("has no terminal") => {
-            Refusal::NotFound(format!("{why}. A shell beside it: mesos exec {}", flags.task)).into()
+    let options = SessionOptions { input: flags.input, is_terminal: true, can_detach: true };
+    let left = exec_session(&task.endpoints(&client)?, &task.attach(), options);
+    left.map_err(|error| match error.downcast_ref() {
+        Some(SessionRefused { code: Some(ErrorCode::NoTerminal), message }) => {
+            CommandError::NotFound(format!("{message}. To open a shell: mesos exec {}", flags.task)).into()
         }
         _ => error,
     })

@@ -1,11 +1,12 @@
-//! `mesos contexts`: names for clusters.
+//! `mesos contexts`: manages named clusters.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use crate::contexts::{Cluster, Config, color};
+use crate::contexts::{Cluster, Config, color, context_name};
+use crate::error::CommandError;
 use crate::flags;
 use crate::output::{Rows, print};
 
@@ -18,7 +19,7 @@ use crate::output::{Rows, print};
   mesos contexts use prod
   mesos agents --context test
 
-They are kept in ~/.config/mesos/config.toml, which only you can read.")]
+Contexts are stored in ~/.config/mesos/config.toml, which only you can read.")]
 pub(crate) struct ContextsFlags {
     #[command(subcommand)]
     command: Option<ContextsCommand>,
@@ -26,35 +27,40 @@ pub(crate) struct ContextsFlags {
 
 #[derive(Subcommand, Debug, Clone)]
 enum ContextsCommand {
-    /// Name a cluster. The first one is chosen.
+    /// Add or update a context. The first one becomes the current context.
+    ///
+    /// An existing context is updated, and keeps the settings that are not given. To clear a setting, remove the context
+    /// first.
     Add {
+        #[arg(value_parser = context_name)]
         name: String,
-        /// Its masters: m1:5050,m2:5050,m3:5050.
+        /// Master addresses, e.g. m1:5050,m2:5050,m3:5050.
         #[arg(long = "master", value_name = "HOST:PORT,…")]
         master: String,
-        /// Your name there, if the cluster wants an account.
+        /// Principal to authenticate as.
         #[arg(long = "principal", value_name = "NAME", requires = "secret_file")]
         principal: Option<String>,
-        /// A file that has only your secret.
+        /// File that contains only the principal's secret.
         #[arg(long = "secret-file", value_name = "FILE", requires = "principal")]
         secret_file: Option<PathBuf>,
-        /// A file with a token, instead of a name and a secret.
+        /// File that contains a token, instead of a principal and secret.
         #[arg(long = "token-file", value_name = "FILE", conflicts_with = "principal")]
         token_file: Option<PathBuf>,
-        /// The keys of the cluster, if it has some: the directory that `mesos keys init` has made.
+        /// Directory of TLS certificates and credentials created by `mesos keys init`.
         #[arg(long = "keys", value_name = "DIR")]
         keys: Option<PathBuf>,
-        /// Its colour in questions: red, yellow, green, blue, magenta or cyan.
+        /// Color of the context's name in prompts: red, yellow, green, blue, magenta or cyan.
         #[arg(long = "color", value_name = "COLOR", value_parser = color)]
         color: Option<String>,
     },
-    /// Choose the cluster that commands ask.
+    /// Set the current context.
     Use { name: String },
-    /// Forget a cluster.
+    /// Remove a context.
     Remove { name: String },
 }
 
 pub(crate) fn run(flags: ContextsFlags) -> anyhow::Result<ExitCode> {
+    let _lock = flags.command.is_some().then(Config::lock).transpose()?;
     let mut config = Config::read()?;
     match flags.command {
         None => {
@@ -63,11 +69,11 @@ pub(crate) fn run(flags: ContextsFlags) -> anyhow::Result<ExitCode> {
             }
         }
         Some(ContextsCommand::Add { name, master, principal, secret_file, token_file, keys, color }) => {
-            flags::masters(&master).map_err(anyhow::Error::msg)?;
+            flags::masters(&master)?;
             // Later commands may run in another directory.
             let [secret_file, token_file, keys] =
                 [secret_file, token_file, keys].map(|path| path.map(std::path::absolute).transpose());
-            let cluster = Cluster {
+            let mut cluster = Cluster {
                 principal,
                 secret_file: secret_file?,
                 token_file: token_file?,
@@ -75,9 +81,24 @@ pub(crate) fn run(flags: ContextsFlags) -> anyhow::Result<ExitCode> {
                 color,
                 ..Cluster::at(master)
             };
-            if let Some(old) = config.contexts.insert(name.clone(), cluster) {
-                eprintln!("replaced the context {name}, whose masters were {}", old.master);
+            if let Some(old) = config.contexts.remove(&name) {
+                // A typo must not cost the context its working credentials.
+                let files = [&cluster.secret_file, &cluster.token_file, &cluster.keys];
+                if let Some(missing) = files.into_iter().flatten().find(|file| !file.exists()) {
+                    let why =
+                        format!("`{}` does not exist; the context {name} is unchanged", missing.display());
+                    return Err(CommandError::Usage(why).into());
+                }
+                if cluster.principal.is_some() || cluster.token_file.is_some() {
+                    eprintln!("replacing the credential of the context {name}");
+                }
+                eprintln!(
+                    "updating the context {name}, whose masters were {}; its other settings are kept",
+                    old.master
+                );
+                cluster.inherit(old);
             }
+            config.contexts.insert(name.clone(), cluster);
             config.context.get_or_insert(name);
             config.write()?;
         }

@@ -1,41 +1,44 @@
-//! `mesos debug`: collects in one file what helps to find out what is wrong.
+//! `mesos debug`: collects a debug bundle for troubleshooting.
 
-use std::fs::File;
+use std::collections::BTreeSet;
 use std::io::Read;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
-use detector::HostPort;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use mesos_client::{Error, HttpClient};
+use mesos_detector::HostPort;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::work::{Sandbox, end_of};
-use crate::client::{Client, ClusterFlags, encoded, path};
-use crate::output::{counted, number, span};
+use crate::client::{Client, ClusterFlags, percent_encode, with_query};
+use crate::output::{counted, number, outln, span};
+use crate::output_file::{OutputFile, is_descriptor};
+use crate::task_io::{Sandbox, read_tail};
 use crate::{flags, http};
 
-/// The longest document that is collected. That of a cluster with 5,000 agents fits.
+/// Maximum size of a collected document. Enough for a cluster of 5,000 agents.
 const DOCUMENT_MAX: u64 = 64 << 20;
 const EVENTS_MAX: usize = 16 << 20;
-/// A daemon that is silent for longer in the middle of a document is left out.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
-/// How many frameworks are explained.
+/// Read timeout for a document's body.
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a daemon may take to answer the first request. Documents get longer, because they may be large.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of frameworks for which `/views/why` is collected.
 const EXPLAINED_MAX: usize = 50;
 
-/// What every master and agent tells.
-const OF_DAEMONS: [(&str, &str); 3] =
+/// Endpoints collected from every master and agent.
+const DAEMON_ENDPOINTS: [(&str, &str); 3] =
     [("flags", "/flags"), ("version", "/version"), ("processes", "/__processes__")];
 const METRICS: &str = "/metrics/snapshot";
-const OF_AGENTS: [(&str, &str); 2] = [("state", "/state"), ("containers", "/containers")];
-/// What the leading master tells.
-const OF_LEADER: [(&str, &str); 8] = [
+const AGENT_ENDPOINTS: [(&str, &str); 2] = [("state", "/state"), ("containers", "/containers")];
+/// Endpoints collected from the leading master.
+const LEADER_ENDPOINTS: [(&str, &str); 8] = [
     ("state", "/state"),
     ("masters", "/masters"),
     ("summary", "/views/summary"),
@@ -46,28 +49,28 @@ const OF_LEADER: [(&str, &str); 8] = [
     ("maintenance", "/maintenance/status"),
 ];
 
-/// Fields that may have secrets.
+/// Fields that may contain secrets.
 const SECRETS: [&str; 7] = ["environment", "secret", "secrets", "credential", "credentials", "token", "data"];
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
   mesos debug --for 1min
-  mesos debug rack:r7 --agents 20            ask these agents
+  mesos debug rack:r7 --agents 20            include up to 20 agents of a rack
 
-The file has the state of the cluster, flags, metrics before and after, the processes of masters and agents with their queues, why
-frameworks get no offers, the ends of logs, and what happened meanwhile. Secrets and environments are left out, but it names hosts,
-tasks and commands. What could not be read is in `missing.txt`.")]
+The bundle contains the cluster state, flags, metrics before and after, the message queue of each actor in the masters and agents,
+why frameworks get no offers, log tails, and events during the recording. Secrets and environments are omitted, but it names hosts,
+tasks and commands. A daemon that does not respond is skipped. Anything that could not be collected is listed in `missing.txt`.")]
 pub(crate) struct DebugFlags {
-    /// Which agents to ask, as in `mesos agents`. By default first those that are not active.
+    /// Agents to include, as a `mesos agents` filter. Agents that are not active are picked first.
     #[arg(value_name = "FILTER")]
     filter: Vec<String>,
-    /// How long to record what happens.
+    /// How long to record events.
     #[arg(long = "for", value_name = "DURATION", default_value = "10s", value_parser = flags::duration)]
     long: Duration,
-    /// How many agents to ask.
+    /// Maximum number of agents to include.
     #[arg(long = "agents", value_name = "N", default_value_t = 5)]
     agents: usize,
-    /// The file to write. By default mesos-debug-DATE.tar.gz.
+    /// Output file. Defaults to mesos-debug-DATE.tar.gz.
     #[arg(long = "out", value_name = "FILE")]
     out: Option<PathBuf>,
     #[command(flatten)]
@@ -91,21 +94,21 @@ struct Framework {
     id: String,
 }
 
-/// A daemon that is asked.
+/// A daemon to collect from.
 struct Daemon {
-    /// Its folder in the archive.
+    /// The daemon's directory in the archive.
     folder: String,
     address: HostPort,
-    account: &'static str,
+    http: HttpClient,
 }
 
-#[expect(clippy::disallowed_methods, reason = "not an actor; lets time pass")]
+#[expect(clippy::disallowed_methods, reason = "not an actor; sleeps while recording")]
 pub(crate) fn run(flags: DebugFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
     let leader = client.leader()?;
     let today = jiff::Timestamp::now().strftime("%F");
     let out = flags.out.unwrap_or_else(|| {
-        // An earlier file of today may be all that is left of a fault.
+        // Never overwrite an earlier bundle: it may be the only record of an incident.
         let (mut path, mut n) = (PathBuf::from(format!("mesos-debug-{today}.tar.gz")), 1);
         while path.exists() {
             n += 1;
@@ -118,22 +121,23 @@ pub(crate) fn run(flags: DebugFlags) -> anyhow::Result<ExitCode> {
     let of_master = |address: &HostPort| Daemon {
         folder: format!("master-{address}").replace(':', "-"),
         address: address.clone(),
-        account: http::authorization(),
+        http: http::client(),
     };
     let masters: Vec<_> = client.masters().iter().map(of_master).collect();
     let all = || masters.iter().chain(&agents);
     let events = record(&client)?;
     for daemon in all() {
-        archive.collect(daemon, &OF_DAEMONS);
+        archive.probe(daemon);
+        archive.collect(daemon, &DAEMON_ENDPOINTS);
         archive.collect(daemon, &[("metrics-before", METRICS)]);
     }
-    agents.iter().for_each(|agent| archive.collect(agent, &OF_AGENTS));
+    agents.iter().for_each(|agent| archive.collect(agent, &AGENT_ENDPOINTS));
     let leader = Daemon { folder: "cluster".to_owned(), ..of_master(&leader) };
-    archive.collect(&leader, &OF_LEADER);
-    let asked = path("/views/frameworks", &[("filter", "not:state:ended"), ("rows", "1000")]);
+    archive.collect(&leader, &LEADER_ENDPOINTS);
+    let asked = with_query("/views/frameworks", &[("filter", "not:state:ended"), ("rows", "1000")]);
     for framework in client.get_json::<Rows<Framework>>(&asked)?.rows.iter().take(EXPLAINED_MAX) {
         let id = &framework.id;
-        let (name, asked) = (format!("why-{id}"), format!("/views/why?of={}", encoded(id)));
+        let (name, asked) = (format!("why-{id}"), format!("/views/why?of={}", percent_encode(id)));
         archive.collect(&leader, &[(&*name, &*asked)]);
     }
     eprintln!("recording for {}", span(flags.long.as_secs_f64()));
@@ -144,38 +148,47 @@ pub(crate) fn run(flags: DebugFlags) -> anyhow::Result<ExitCode> {
     archive.log(&client, None, "cluster");
     for agent in &agents {
         let id = agent.folder.trim_start_matches("agent-");
-        archive.log(&client, Some(id), &agent.folder);
+        if !archive.skips(agent, &format!("{}/log", agent.folder)) {
+            archive.log(&client, Some(id), &agent.folder);
+        }
     }
     let bytes = archive.finish()?;
     let size = number((bytes as f64 / 1e5).ceil() / 10.0);
     let (masters, agents) = (masters.len() as f64, agents.len() as f64);
     let from = format!("{} and {}", counted(masters, "master"), counted(agents, "agent"));
-    println!("{}: {size} MB, from {from}. Secrets and environments are left out.", out.display());
+    let summary = format!("{}: {size} MB, from {from}. Secrets and environments are omitted.", out.display());
+    if is_descriptor(&out) {
+        // On stdout, the summary could become part of the archive.
+        eprintln!("{summary}");
+    } else {
+        outln!("{summary}");
+    }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Those that match, first the ones that are not as they should be.
+/// Returns up to `n` matching agents, those that are not active first.
 fn agents(client: &Client, filter: &str, n: usize) -> anyhow::Result<Vec<Daemon>> {
-    let mut found =
-        client.get_json::<Rows<Agent>>(&path("/views/agents", &[("filter", filter), ("rows", "1000")]))?.rows;
+    let mut found = client
+        .get_json::<Rows<Agent>>(&with_query("/views/agents", &[("filter", filter), ("rows", "1000")]))?
+        .rows;
     if found.is_empty() && !filter.is_empty() {
-        return Err(crate::refusal::Refusal::NotFound(format!("no agents match `{filter}`")).into());
+        return Err(crate::error::CommandError::NotFound(format!("no agents match `{filter}`")).into());
     }
     found.sort_by_key(|agent| agent.state == "active");
     let daemon = |agent: Agent| {
         let address = agent.address?.parse().ok()?;
         let folder = format!("agent-{}", agent.id);
-        Some(Daemon { folder, address, account: http::authorization_for_agents() })
+        Some(Daemon { folder, address, http: http::client().for_agents() })
     };
     Ok(found.into_iter().filter_map(daemon).take(n).collect())
 }
 
-/// Records what happens from now on, until the program ends.
+/// Records cluster events on a background thread until the process exits.
 fn record(client: &Client) -> anyhow::Result<Arc<Mutex<String>>> {
     let (client, events) = (client.clone(), Arc::<Mutex<String>>::default());
     let recorded = events.clone();
     std::thread::Builder::new().name("events".to_owned()).spawn(move || {
-        let asked = path("/views/events", &[("sort", "n"), ("rows", "1000")]);
+        let asked = with_query("/views/events", &[("sort", "n"), ("rows", "1000")]);
         let _ = client.follow(&asked, |line| {
             let mut recorded = recorded.lock().unwrap_or_else(PoisonError::into_inner);
             if recorded.len() + line.len() < EVENTS_MAX {
@@ -189,19 +202,20 @@ fn record(client: &Client) -> anyhow::Result<Arc<Mutex<String>>> {
 }
 
 struct Archive {
-    tar: tar::Builder<GzEncoder<File>>,
+    tar: tar::Builder<GzEncoder<OutputFile>>,
     missing: String,
-    /// The first error of the disk.
+    /// The addresses of daemons that are not asked again, because each request would wait for its own timeout.
+    unresponsive: BTreeSet<String>,
+    /// The first write error.
     failed: Option<std::io::Error>,
 }
 
 impl Archive {
-    /// Only this user may read it.
+    /// Creates the archive with mode 0600.
     fn create(path: &Path) -> anyhow::Result<Archive> {
-        let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
-        let file = file.with_context(|| format!("could not write `{}`", path.display()))?;
+        let file = OutputFile::create(path, 0o600)?;
         let tar = tar::Builder::new(GzEncoder::new(file, Compression::default()));
-        Ok(Archive { tar, missing: String::new(), failed: None })
+        Ok(Archive { tar, missing: String::new(), unresponsive: BTreeSet::new(), failed: None })
     }
 
     fn add(&mut self, name: &str, data: &[u8]) {
@@ -214,30 +228,63 @@ impl Archive {
         }
     }
 
-    /// Asks a daemon for documents. One that does not answer must not stop the others.
+    /// Checks that a daemon responds at all.
+    fn probe(&mut self, daemon: &Daemon) {
+        let connection = daemon.http.connect(&daemon.address, PROBE_TIMEOUT);
+        if let Err(error) = connection.and_then(|mut it| it.request("GET", "/version", &[], b"").map(drop)) {
+            self.note_failure(daemon, &daemon.folder, &anyhow::Error::from(error));
+        }
+    }
+
+    /// Lists `name` in `missing.txt`, and marks the daemon as unresponsive after a timeout or a connection error.
+    fn note_failure(&mut self, daemon: &Daemon, name: &str, error: &anyhow::Error) {
+        self.missing.push_str(&format!("{name}: {error:#}\n"));
+        let is_unresponsive = error.is::<std::io::Error>()
+            || matches!(
+                error.downcast_ref::<Error>(),
+                Some(Error::Connect { .. } | Error::NoResponse { .. })
+            );
+        if is_unresponsive && self.unresponsive.insert(daemon.address.to_string()) {
+            eprintln!("mesos: warning: skipping {}: {error:#}", daemon.folder);
+        }
+    }
+
+    /// Returns whether the daemon is unresponsive. If so, lists `name` in `missing.txt`.
+    fn skips(&mut self, daemon: &Daemon, name: &str) -> bool {
+        let is_unresponsive = self.unresponsive.contains(&daemon.address.to_string());
+        if is_unresponsive {
+            self.missing.push_str(&format!("{name}: skipped, because {} does not respond\n", daemon.address));
+        }
+        is_unresponsive
+    }
+
+    /// Fetches documents from a daemon. Failures go to `missing.txt` and do not abort the collection.
     fn collect(&mut self, from: &Daemon, documents: &[(&str, &str)]) {
         for (name, path) in documents {
             let name = format!("{}/{name}.json", from.folder);
+            if self.skips(from, &name) {
+                continue;
+            }
             match document(from, path) {
                 Ok(document) => self.add(&name, &document),
-                Err(error) => self.missing.push_str(&format!("{name}: {error:#}\n")),
+                Err(error) => self.note_failure(from, &name, &error),
             }
         }
     }
 
-    /// Adds the end of the log of an agent, or of the leading master.
+    /// Adds the tail of an agent's or the leading master's log.
     fn log(&mut self, client: &Client, agent: Option<&str>, folder: &str) {
         let name = format!("{folder}/log");
-        match Sandbox::of_daemon(client, agent).and_then(|sandbox| end_of(&sandbox, "log")) {
+        match Sandbox::of_daemon(client, agent).and_then(|sandbox| read_tail(&sandbox, "log")) {
             Ok(Some((_, text))) => self.add(&name, &text),
-            Ok(None) => {
-                self.missing.push_str(&format!("{name}: it runs without --log_dir or --external_log_file\n"))
-            }
+            Ok(None) => self.missing.push_str(&format!(
+                "{name}: no log file, because neither --log_dir nor --external_log_file is set\n"
+            )),
             Err(error) => self.missing.push_str(&format!("{name}: {error:#}\n")),
         }
     }
 
-    /// Writes the rest. Returns the size of the file.
+    /// Finishes the archive and returns its size in bytes.
     fn finish(mut self) -> anyhow::Result<u64> {
         let missing = std::mem::take(&mut self.missing);
         self.add("missing.txt", missing.as_bytes());
@@ -245,18 +292,22 @@ impl Archive {
             return Err(error).context("could not write the archive");
         }
         let file = self.tar.into_inner()?.finish()?;
-        Ok(file.metadata()?.len())
+        let size = file.size();
+        file.commit()?;
+        Ok(size)
     }
 }
 
-/// The JSON that a daemon answers, without secrets.
+/// Fetches a JSON document from a daemon and redacts its secrets.
 fn document(from: &Daemon, path: &str) -> anyhow::Result<Vec<u8>> {
-    let (response, body) = http::open(&from.address, path, from.account)?;
-    ensure!(response.status == 200, "status {}: {}", response.status, response.body.trim());
-    body.get_ref().set_read_timeout(Some(SILENCE_MAX))?;
+    let body = match from.http.open(&from.address, path) {
+        Err(Error::Api { status, message, .. }) => bail!("status {status}: {message}"),
+        opened => opened?,
+    };
+    body.set_read_timeout(Some(READ_TIMEOUT))?;
     let mut text = Vec::new();
     body.take(DOCUMENT_MAX + 1).read_to_end(&mut text)?;
-    ensure!(text.len() as u64 <= DOCUMENT_MAX, "it has more than {} MB", DOCUMENT_MAX >> 20);
+    ensure!(text.len() as u64 <= DOCUMENT_MAX, "the response exceeds {} MB", DOCUMENT_MAX >> 20);
     let mut document: Value = serde_json::from_slice(&text).context("it is not JSON")?;
     drop(text);
     remove_secrets(&mut document);

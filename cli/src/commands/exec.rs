@@ -1,4 +1,4 @@
-//! `mesos exec`: runs a command beside a task, as `ssh` would.
+//! `mesos exec`: runs a command in a task's container.
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
@@ -6,33 +6,35 @@ use std::process::ExitCode;
 use clap::{ArgAction, Args};
 use serde_json::json;
 
-use super::sandbox::{Task, only, tasks};
-use super::talk::{Wishes, size, talk};
 use crate::client::{Client, ClusterFlags};
-use crate::refusal::Refusal;
+use crate::error::CommandError;
+use crate::task_io::sandbox::{Task, only, tasks};
+use crate::task_io::session::{SessionOptions, exec_session, size};
 
-/// The exit code if the command was never started.
-const NOT_STARTED: u8 = 125;
+/// The exit code for a failure of `mesos exec` itself, as in `docker exec`.
+const SESSION_FAILED: u8 = 125;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
-  mesos exec web                       a shell in the directory of the task web
+  mesos exec web                       open a shell in the sandbox of task web
   mesos exec web -- ls -l              one command
-  mesos exec web -- tar c . > web.tar  what it writes, byte by byte
-  mesos exec -i=false web -- cat       without input
+  mesos exec web -- tar c . > web.tar  output is binary-safe
+  mesos exec -i=false web -- cat       without stdin
 
-On a terminal, the command gets one, too. Exits as the command does; with 125 if it was never started.")]
+On a terminal, the command gets a pseudo-TTY. Exits with the command's exit code, which is 1 if the program does not exist. Exits
+with 125 if the session cannot be opened, its connection is lost or stdin cannot be read, and with 141 if stdout is closed. Each of
+these kills the command.")]
 pub(crate) struct ExecFlags {
-    /// A task that runs, by its name or id.
+    /// Name or ID of a running task.
     #[arg(value_name = "TASK")]
     task: String,
-    /// The command and its arguments; a shell by default. Flags of `mesos` come before it.
+    /// Command and arguments. Defaults to a shell. Flags of `mesos` must come before it.
     #[arg(value_name = "COMMAND", trailing_var_arg = true)]
     command: Vec<String>,
-    /// Pass the input on.
+    /// Forward stdin to the command.
     #[arg(short = 'i', long = "interactive", default_value_t = true, action = ArgAction::Set)]
     interactive: bool,
-    /// Give the command a terminal; by default if input and output are one.
+    /// Allocate a pseudo-TTY. Enabled by default if stdin and stdout are terminals.
     #[arg(short = 't', long = "tty", action = ArgAction::Set)]
     tty: Option<bool>,
     #[command(flatten)]
@@ -41,9 +43,9 @@ pub(crate) struct ExecFlags {
 
 pub(crate) fn run(flags: ExecFlags) -> anyhow::Result<ExitCode> {
     match exec(flags) {
-        Err(error) if error.downcast_ref::<Refusal>().is_none() => {
+        Err(error) if error.downcast_ref::<CommandError>().is_none() => {
             eprintln!("mesos: {error:#}");
-            Ok(ExitCode::from(NOT_STARTED))
+            Ok(ExitCode::from(SESSION_FAILED))
         }
         done => done,
     }
@@ -60,11 +62,15 @@ fn exec(flags: ExecFlags) -> anyhow::Result<ExitCode> {
         "framework_id": task.framework_id, "task_id": task.id, "command": command,
         "terminal": is_terminal.then(size),
     } });
-    talk(&task.ways(&client)?, &run, Wishes { input: flags.interactive, is_terminal, can_leave: false })
+    exec_session(
+        &task.endpoints(&client)?,
+        &run,
+        SessionOptions { input: flags.interactive, is_terminal, can_detach: false },
+    )
 }
 
-/// The only running task that matches.
-pub(super) fn running(client: &Client, wanted: &str) -> anyhow::Result<Task> {
+/// Finds the only running task that matches.
+pub(crate) fn running(client: &Client, wanted: &str) -> anyhow::Result<Task> {
     let mut found = tasks(client, wanted)?;
     found.retain(|task| !task.has_ended());
     only(found, wanted, "running task")

@@ -1,4 +1,4 @@
-//! `mesos files`: what is in the sandbox of a task.
+//! `mesos files`: lists and prints files in a task's sandbox.
 
 use std::io::ErrorKind;
 use std::process::ExitCode;
@@ -6,20 +6,20 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::Args;
 
-use super::sandbox::one;
 use crate::client::ClusterFlags;
+use crate::error::CommandError;
 use crate::output::{Rows, now, number, print, span};
-use crate::refusal::Refusal;
+use crate::task_io::sandbox::one;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
-  mesos files web                  the files of the task web
-  mesos files web:logs             those in its directory logs
-  mesos files web:logs/a.txt       the contents of a file
+  mesos files web                  list the sandbox of task web
+  mesos files web:logs             list its logs directory
+  mesos files web:logs/a.txt       print a file
 
 Exits with 3 if there is no such task or file.")]
 pub(crate) struct FilesFlags {
-    /// A task by its name or id, and a path in its sandbox.
+    /// Task name or ID, and optionally a path in its sandbox.
     #[arg(value_name = "TASK[:PATH]")]
     file: String,
     #[command(flatten)]
@@ -34,7 +34,7 @@ pub(crate) fn run(flags: FilesFlags) -> anyhow::Result<ExitCode> {
     let files = sandbox.list(path)?.filter(|files| !files.is_empty());
     if let Some(files) = files {
         let heads = vec![("MODE", false), ("USER", false), ("SIZE", true), ("AGE", false), ("NAME", false)];
-        let row = |file: &super::sandbox::File| {
+        let row = |file: &crate::task_io::sandbox::File| {
             let name = file.path.rsplit('/').next().unwrap_or_default();
             let name = if file.mode.starts_with('d') { format!("{name}/") } else { name.to_owned() };
             vec![
@@ -49,11 +49,15 @@ pub(crate) fn run(flags: FilesFlags) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let Some(mut file) = sandbox.open(path)? else {
-        return Err(Refusal::NotFound(format!("task {} has no file `{path}`", task.id)).into());
+        return Err(CommandError::NotFound(format!("task {} has no file `{path}`", task.id)).into());
     };
-    match std::io::copy(&mut file, &mut std::io::stdout().lock()) {
-        // Nobody reads any more: `mesos files web:log | head`.
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error).context("lost the connection"),
+    match std::io::copy(&mut file, &mut std::io::stdout().lock())
+        .and_then(|_| std::io::Write::flush(&mut std::io::stdout()))
+    {
+        // Ignore a closed pipe, as in `mesos files web:log | head`.
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            Err(error).context(format!("could not copy `{path}` to stdout"))
+        }
         _ => Ok(ExitCode::SUCCESS),
     }
 }

@@ -1,62 +1,62 @@
-//! Hidden commands, which agents start: the launcher, the fetcher and the executors.
+//! Hidden subcommands that agents spawn: the launcher, the fetcher and the executors.
 
 use std::process::ExitCode;
 
-use frameworks::driver::Outcome;
+use mesos_driver::Outcome;
 
-/// `mesos containerizer launch`: prepares a container and becomes its executor.
+/// `mesos containerizer launch`: sets up a container and execs its executor.
 pub(crate) fn launch() -> ExitCode {
-    agent::programs::containerizer()
+    mesos_agent::programs::containerizer()
 }
 
 /// `mesos containerizer fetch`: downloads the URIs of a command into its sandbox.
 pub(crate) fn fetch() -> ExitCode {
-    agent::programs::containerizer()
+    mesos_agent::programs::containerizer()
 }
 
 /// `mesos containerizer fork-server`: forks launchers and fetchers.
 pub(crate) fn fork_server() -> ExitCode {
-    agent::programs::fork_server()
+    mesos_agent::programs::fork_server()
 }
 
-/// `mesos containerizer log`: writes the output of a container to files of limited size.
+/// `mesos containerizer log`: writes a container's output to size-limited files.
 pub(crate) fn log() -> ExitCode {
-    agent::programs::logger()
+    mesos_agent::programs::logger()
 }
 
 /// `mesos containerizer docker`: runs an executor in a Docker container.
 pub(crate) fn docker() -> ExitCode {
-    agent::programs::docker()
+    mesos_agent::programs::docker()
 }
 
 /// `mesos containerizer terminal`: serves the terminal of a task.
 pub(crate) fn terminal() -> ExitCode {
-    agent::programs::terminal()
+    mesos_agent::programs::terminal()
 }
 
-/// `mesos executor command`: the executor for tasks without one of their own.
+/// `mesos executor command`: the executor for tasks without a custom executor.
 pub(crate) fn command_executor() -> ExitCode {
-    agent::programs::command_executor()
+    mesos_agent::programs::command_executor()
 }
 
 /// `mesos executor default`: the executor for task groups.
 pub(crate) fn default_executor() -> ExitCode {
-    agent::programs::default_executor()
+    mesos_agent::programs::default_executor()
 }
 
 /// `mesos pi-executor`: the executor of `mesos pi`.
 pub(crate) fn pi_executor() -> anyhow::Result<ExitCode> {
-    Ok(exit_code(frameworks::pi::executor()?))
+    Ok(exit_code(mesos_pi::executor()?))
 }
 
 /// `mesos particles-executor`: the executor of `mesos particles`.
 pub(crate) fn particles_executor() -> anyhow::Result<ExitCode> {
-    Ok(exit_code(frameworks::particles::executor()?))
+    Ok(exit_code(mesos_particles::executor()?))
 }
 
 /// `mesos submit-executor`: the executor of `mesos submit`.
 pub(crate) fn submit_executor() -> anyhow::Result<ExitCode> {
-    Ok(exit_code(frameworks::arrays::executor()?))
+    Ok(exit_code(mesos_batch::arrays::executor()?))
 }
 
 fn exit_code(outcome: Outcome) -> ExitCode {

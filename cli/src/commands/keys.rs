@@ -1,4 +1,4 @@
-//! `mesos keys`: makes what a secure cluster needs.
+//! `mesos keys`: generates a cluster's CA, certificates, credentials and ACLs.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -13,14 +13,14 @@ use crate::output::print;
   mesos keys init /etc/mesos/keys --host m1 --host m2 --host 10.0.0.7
   mesos keys renew /etc/mesos/keys --host m3
 
-Then give --keys=/etc/mesos/keys to masters, agents and all other commands.
+Then pass --keys=/etc/mesos/keys to masters, agents and all other commands.
 
-  authority.crt                      everybody needs it
-  daemon.*, accounts.json, acls.json masters and agents need these
-  client.*                           people and frameworks need these
-  authority.key                      stays here: it signs certificates
+  authority.crt                      CA certificate, needed everywhere
+  daemon.*, accounts.json, acls.json for masters and agents
+  client.*                           for users and frameworks
+  authority.key                      CA private key; do not distribute
 
-Certificates are valid for two years. Masters and agents read them again when they change.")]
+Certificates are valid for two years. Masters and agents reload them when they change.")]
 pub(crate) struct KeysFlags {
     #[command(subcommand)]
     command: KeysCommand,
@@ -28,21 +28,21 @@ pub(crate) struct KeysFlags {
 
 #[derive(Subcommand, Debug, Clone)]
 enum KeysCommand {
-    /// Make an authority, certificates, accounts and access control lists for a new cluster.
+    /// Generate a CA, certificates, credentials and ACLs for a new cluster.
     Init {
-        /// The directory for them.
+        /// Output directory.
         #[arg(value_name = "DIR")]
         dir: PathBuf,
-        /// A name or address of a master or agent. Repeat it for each. Those of this machine are added.
+        /// Hostname or IP address of a master or agent. Repeatable. This host's names are always included.
         #[arg(long = "host", value_name = "NAME", action = ArgAction::Append)]
         hosts: Vec<String>,
     },
-    /// Replace the certificates by new ones.
+    /// Reissue the certificates.
     Renew {
-        /// The directory that `mesos keys init` has made.
+        /// Directory created by `mesos keys init`.
         #[arg(value_name = "DIR")]
         dir: PathBuf,
-        /// A name or address of another master or agent.
+        /// Hostname or IP address of an additional master or agent. Repeatable.
         #[arg(long = "host", value_name = "NAME", action = ArgAction::Append)]
         hosts: Vec<String>,
     },

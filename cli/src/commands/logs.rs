@@ -1,57 +1,61 @@
-//! `mesos logs`: the output of tasks, and the logs of daemons.
+//! `mesos logs`: prints task output and daemon logs.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{ArgAction, Args};
 
-use super::output::{Begin, OF_TASK, Output};
-use super::sandbox::{Sandbox, Task, tasks};
 use crate::client::{Client, ClusterFlags};
 use crate::commands::apps::task_filter;
-use crate::refusal::Refusal;
+use crate::error::CommandError;
+use crate::task_io::output::{Output, StartAt, TASK_OUTPUT_FILES};
+use crate::task_io::sandbox::{Sandbox, Task, tasks};
 
-/// How often a task that writes nothing is asked again.
-const PAUSE: Duration = Duration::from_millis(250);
+/// Polling interval while there is no new output.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long `--follow` waits for a master that restarts or fails over.
+const MASTER_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
-  mesos logs web                   what the tasks called web have written
-  mesos logs -f --tail=20 web      their last 20 lines, and then all that follows
+  mesos logs web                   output of the tasks named web
+  mesos logs -f --tail=20 web      print the last 20 lines, then follow
   mesos logs -f role:eng           all tasks of a role, as in `mesos tasks`
   mesos logs -f app:/shop/web      all instances of an app
-  mesos logs web > out 2> err      stdout and stderr apart
-  mesos logs --agent=a71 --tail=50 the log of an agent itself
+  mesos logs web > out 2> err      separate stdout and stderr
+  mesos logs --agent=a71 --tail=50 an agent's own log
 
-With several tasks, each line begins with the name of its task. `!` marks stderr. Daemons have a log here if they run with
+An exact name or ID selects only those tasks. Otherwise a word matches the beginning or end of an ID, or a dot-separated part of a name.
+
+With several tasks, each line begins with the name of its task. `!` marks stderr. Daemon logs are available if daemons run with
 --log_dir or --external_log_file. Exits with 3 if there is no such task or log.")]
 pub(crate) struct LogsFlags {
-    /// The tasks: names, ids, or any filter of `mesos tasks`.
+    /// Task names, IDs, or any `mesos tasks` filter.
     #[arg(value_name = "TASK", required_unless_present_any = ["agent", "leader"])]
     tasks: Vec<String>,
-    /// Go on until the tasks end. Waits for tasks that do not exist yet, and adds those that start meanwhile.
+    /// Follow the output until the tasks exit. Waits for tasks that do not exist yet, and picks up new ones.
     #[arg(short = 'f', long = "follow", default_value_t = false, action = ArgAction::Set)]
     follow: bool,
-    /// Begin with the last lines.
+    /// Show only this many lines from the end.
     #[arg(long = "tail", value_name = "LINES")]
     tail: Option<usize>,
-    /// Leave out what is older than this: 10mins.
+    /// Skip output older than this, e.g. 10mins.
     ///
-    /// Exact for lines that begin with a time such as 2026-01-31T12:00:00Z. A file without times is left out only if it was not
-    /// written since then.
+    /// Exact for lines that start with a timestamp such as 2026-01-31T12:00:00Z. A file without timestamps is
+    /// skipped only if it has not been modified since then.
     #[arg(long = "since", value_name = "DURATION", conflicts_with = "tail")]
-    since: Option<api::flag::Duration>,
-    /// Only the standard output.
+    since: Option<mesos_api::flag::Duration>,
+    /// Show only stdout.
     #[arg(long = "stdout", default_value_t = false, action = ArgAction::Set, conflicts_with = "stderr")]
     stdout: bool,
-    /// Only the standard error.
+    /// Show only stderr.
     #[arg(long = "stderr", default_value_t = false, action = ArgAction::Set)]
     stderr: bool,
-    /// The log of this agent, not of tasks.
+    /// Show this agent's log instead of task output.
     #[arg(long = "agent", value_name = "HOST", conflicts_with_all = ["tasks", "leader"])]
     agent: Option<String>,
-    /// The log of the leading master.
+    /// Show the leading master's log.
     #[arg(long = "leader", default_value_t = false, action = ArgAction::Set, conflicts_with = "tasks")]
     leader: bool,
     #[command(flatten)]
@@ -59,20 +63,20 @@ pub(crate) struct LogsFlags {
 }
 
 impl LogsFlags {
-    fn begin(&self) -> Begin {
-        let since = self.since.map(|age| Begin::Since(crate::output::now() - age.as_secs_f64()));
-        since.or(self.tail.map(Begin::Tail)).unwrap_or(Begin::Start)
+    fn begin(&self) -> StartAt {
+        let since = self.since.map(|age| StartAt::Since(crate::output::now() - age.as_secs_f64()));
+        since.or(self.tail.map(StartAt::Tail)).unwrap_or(StartAt::Start)
     }
 }
 
-struct Followed {
+struct FollowedTask {
     task: Task,
-    /// `None` until its agent was reached.
+    /// `None` until the task's agent has been reached.
     output: Option<Output>,
-    begin: Begin,
-    /// Set when the task had ended before its files were last read.
+    begin: StartAt,
+    /// Whether the task had terminated before its files were last read.
     ended: bool,
-    /// Its files are read once more.
+    /// Whether the next read is the final one.
     is_last: bool,
 }
 
@@ -87,33 +91,37 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     if found.is_empty() && flags.follow {
         eprintln!("no task matches yet; waiting");
         while found.is_empty() {
-            std::thread::sleep(PAUSE);
-            found = tasks(&client, &filter)?;
+            std::thread::sleep(POLL_INTERVAL);
+            found = retry_without_leader(|| tasks(&client, &filter))?;
         }
     }
     if found.is_empty() {
-        return Err(Refusal::NotFound(format!("no task matches `{filter}`; `mesos tasks` lists them")).into());
+        return Err(
+            CommandError::NotFound(format!("no task matches `{filter}`; `mesos tasks` lists them")).into()
+        );
     }
     let left_out = if flags.stdout { "stderr" } else { "stdout" };
     let is_one = flags.stdout || flags.stderr;
-    let files: Vec<_> = OF_TASK.into_iter().filter(|name| !is_one || *name != left_out).collect();
+    let files: Vec<_> = TASK_OUTPUT_FILES.into_iter().filter(|name| !is_one || *name != left_out).collect();
     let mut known: BTreeSet<_> = found.iter().map(Task::key).collect();
-    let mut all: Vec<_> = found.into_iter().map(|task| Followed::new(task, flags.begin())).collect();
+    let mut all: Vec<_> = found.into_iter().map(|task| FollowedTask::new(task, flags.begin())).collect();
     let mut is_first = true;
     while !all.is_empty() {
         if flags.follow && !is_first {
-            let started = tasks(&client, &filter)?.into_iter().filter(|task| !task.has_ended());
+            let started = retry_without_leader(|| tasks(&client, &filter))?
+                .into_iter()
+                .filter(|task| !task.has_ended());
             let new = started.filter(|task| known.insert(task.key()));
-            all.extend(new.map(|task| Followed::new(task, Begin::Start)));
+            all.extend(new.map(|task| FollowedTask::new(task, StartAt::Start)));
         }
         is_first = false;
-        // From the second task on, lines need names.
+        // Prefix lines with task names once there is more than one task.
         let has_labels = known.len() > 1;
         let mut is_quiet = true;
         for it in &mut all {
             if flags.follow && !it.ended {
-                // Asked before reading: what a task wrote before its end is read in any case.
-                if let Some(now) = it.task.now(&client)? {
+                // Check the state before reading, so that output written before termination is never missed.
+                if let Some(now) = retry_without_leader(|| it.task.now(&client))? {
                     it.ended = now.has_ended();
                     it.task = now;
                 }
@@ -129,22 +137,44 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
         }
         if is_quiet {
             all.retain_mut(|it| {
-                // The last words may pass through another process: see `--max_stdout_size` of agents.
-                let goes_on = flags.follow && !std::mem::replace(&mut it.is_last, it.ended);
-                if !goes_on {
+                // Read once more: the logger process may delay the final output. See the agent's
+                // `--max_stdout_size`.
+                let keep_following = flags.follow && !std::mem::replace(&mut it.is_last, it.ended);
+                if !keep_following {
                     it.finish(flags.follow);
                 }
-                goes_on
+                keep_following
             });
             if !all.is_empty() {
-                std::thread::sleep(PAUSE);
+                std::thread::sleep(POLL_INTERVAL);
             }
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// The log of an agent or of the leading master.
+/// Repeats a read-only request while no leading master answers, for at most [`MASTER_TIMEOUT`].
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+fn retry_without_leader<T>(mut request: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let is_transient = |error: &anyhow::Error| {
+        matches!(error.downcast_ref(), Some(CommandError::NoAnswer(_)))
+            || matches!(error.downcast_ref(), Some(mesos_client::Error::NoLeader(_)))
+    };
+    let (start, mut has_warned) = (Instant::now(), false);
+    loop {
+        match request() {
+            Err(error) if is_transient(&error) && start.elapsed() < MASTER_TIMEOUT => {
+                if !std::mem::replace(&mut has_warned, true) {
+                    eprintln!("lost the connection to the master; reconnecting");
+                }
+                std::thread::sleep(POLL_INTERVAL);
+            }
+            result => return result,
+        }
+    }
+}
+
+/// Prints the log of an agent or of the leading master.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 fn daemon(client: &Client, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     let agent = flags.agent.as_deref();
@@ -152,9 +182,9 @@ fn daemon(client: &Client, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     if sandbox.read("log", 0)?.is_none() {
         let who = agent.map_or("the leading master".to_owned(), |agent| format!("agent {agent}"));
         let why = format!(
-            "{who} names no log; start it with --log_dir=DIR, or name the file of its log with --external_log_file"
+            "{who} has no log file; start it with --log_dir=DIR, or point to its log with --external_log_file"
         );
-        return Err(Refusal::NotFound(why).into());
+        return Err(CommandError::NotFound(why).into());
     }
     let mut output = Output::new(sandbox, &["log"]);
     loop {
@@ -162,20 +192,20 @@ fn daemon(client: &Client, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
         if !flags.follow {
             return Ok(ExitCode::SUCCESS);
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-impl Followed {
-    fn new(task: Task, begin: Begin) -> Followed {
-        Followed { task, output: None, begin, ended: false, is_last: false }
+impl FollowedTask {
+    fn new(task: Task, begin: StartAt) -> FollowedTask {
+        FollowedTask { task, output: None, begin, ended: false, is_last: false }
     }
 
-    /// Prints what the task has written since the last time. False if that is nothing.
+    /// Prints the task's new output. Returns false if there is none.
     fn read(&mut self, client: &Client, files: &[&'static str], has_label: bool) -> anyhow::Result<bool> {
         let output = match &mut self.output {
             Some(output) => output,
-            None if self.task.begins() => return Ok(false),
+            None if self.task.is_starting() => return Ok(false),
             none => none.insert(Output::new(self.task.sandbox(client)?, files)),
         };
         output.label = has_label.then(|| self.task.id.clone());
@@ -191,5 +221,18 @@ impl Followed {
             let reason = reason.map(|reason| format!(", {reason}")).unwrap_or_default();
             eprintln!("{} — {}{reason} —", self.task.id, self.task.state);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_requests_that_no_master_answered_are_repeated() {
+        let mut results = vec![Ok(7), Err(CommandError::NoAnswer(vec![]).into())];
+        assert_eq!(retry_without_leader(|| results.pop().unwrap()).unwrap(), 7);
+        let mut results = vec![Ok(7), Err(CommandError::NotAllowed(String::new()).into())];
+        assert!(retry_without_leader(|| results.pop().unwrap()).is_err());
     }
 }

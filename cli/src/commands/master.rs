@@ -4,16 +4,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use api::flag;
 use clap::Args;
 use libprocess::Tls;
+use mesos_api::flag;
 
-use super::services::{self, ServicesFlags};
 use super::{SHUTDOWN_TIMEOUT, first, interrupted, node, wait_for};
-use crate::Mesos;
 use crate::flags::{ListenFlags, LogFlags};
 use crate::keys::Keys;
-use crate::notify;
+use crate::schedulers::ServicesFlags;
+use crate::{Mesos, notify, schedulers as services};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -22,14 +21,14 @@ use crate::notify;
                                              one of three masters, of which any one may fail
   mesos master --registry=in_memory --port=5050 --cluster=test
   mesos master --work_dir=/var/lib/mesos --keys=/etc/mesos/keys
-                                             with TLS and accounts
+                                             with TLS and authentication
   mesos master --work_dir=/var/lib/mesos --services
-                                             keeps services running, with the API of Marathon on port 8080
+                                             with the service scheduler and its Marathon API on port 8080
   MESOS_WORK_DIR=/var/lib/mesos mesos master
 
 Without --keys or --trusted_networks, a master serves only its own machine.")]
 pub(crate) struct MasterFlags {
-    /// The port to listen on.
+    /// Port to listen on.
     #[arg(long = "port", default_value_t = 5050)]
     port: u16,
     #[command(flatten)]
@@ -39,7 +38,7 @@ pub(crate) struct MasterFlags {
     #[command(flatten)]
     log: LogFlags,
     #[command(flatten)]
-    master: master::Flags,
+    master: mesos_master::Flags,
 }
 
 pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<ExitCode> {
@@ -61,19 +60,20 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     };
     let access = master.access_policy();
     master.security.http.access.log(master.security.authenticates_all());
-    let own_node = node(&listen, port, master::PROCESS_ID, tls.clone(), &access)?;
+    let own_node = node(&listen, port, mesos_master::PROCESS_ID, tls.clone(), &access)?;
     let master = mesos.start_master(&own_node, master)?;
     if services.services {
-        // Another port than that of the master may be advertised.
+        // `--advertise_port` applies only to the master's own port.
         let listen = ListenFlags { advertise_port: None, ..listen };
-        let api = node(&listen, services.services_port, frameworks::services::ID, tls.clone(), &access)
-            .context("--services_port chooses another port for the API of services")?;
+        let api = node(&listen, services.services_port, mesos_services::ID, tls.clone(), &access)
+            .context("--services_port chooses another port for the services API")?;
         let url = services::url(&api, &tls);
         let ip = listen.ip.unwrap_or(IpAddr::from([0, 0, 0, 0]));
-        let names_at = services.dns_port.map(|port| SocketAddr::new(ip, port));
-        let jobs = services::start(&own_node, &master, Some((api, url)), names_at, services.services_role)?;
+        let dns_address = services.dns_port.map(|port| SocketAddr::new(ip, port));
+        let jobs =
+            services::start(&own_node, &master, Some((api, url)), dns_address, services.services_role)?;
         let guarded = |port| {
-            let node = node(&listen, port, frameworks::jobs::ID, tls.clone(), &access)?;
+            let node = node(&listen, port, mesos_batch::jobs::ID, tls.clone(), &access)?;
             master.guard.iter().for_each(|guard| node.set_guard(guard.clone()));
             Ok(node)
         };
@@ -83,10 +83,12 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     }
     tracing::info!(address = %own_node.address(), id = master.info.id, masters, "master started");
     let contender = master.contender.clone();
-    notify::start(move || contender.dispatch(|contender, _| contender.in_words()).flatten().map(Ok))?;
-    // Abandoned if the master's processes end without a reason.
+    notify::start(move || {
+        contender.dispatch(|contender, _| contender.status_line()).flatten().map(notify::DaemonStatus::Ready)
+    })?;
+    // The future is abandoned if the master's actors terminate without a reason.
     let fatal =
-        master.fatal.outcome().map(|why| why.unwrap_or_else(|_| "its processes have ended".to_owned()));
+        master.fatal.outcome().map(|why| why.unwrap_or_else(|_| "its actors have terminated".to_owned()));
     let end = first([interrupted.map(|()| None), fatal.map(Some)]);
     let fatal = wait_for(end).flatten();
     notify::stopping();

@@ -1,4 +1,4 @@
-//! `mesos masters`: lists and changes the group of masters.
+//! `mesos masters`: lists the masters and changes the membership of their Raft group.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -6,15 +6,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
-use detector::HostPort;
+use mesos_api::error::with_causes;
+use mesos_client::Error;
+use mesos_detector::HostPort;
 use serde::Deserialize;
 
-use super::look::lists::{self, ListFlags};
-use crate::client::{ClusterFlags, follow_redirects, known};
-use crate::flags;
+use crate::client::{ClusterFlags, classify, known};
+use crate::error::CommandError;
 use crate::http::{self, Response};
-use crate::keys;
-use crate::refusal::Refusal;
+use crate::lists::ListFlags;
+use crate::output::outln;
+use crate::{flags, keys, lists};
 
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
@@ -26,16 +28,16 @@ use crate::refusal::Refusal;
   mesos masters remove m1:5050                remove a master, running or not
   mesos masters add m3:5050                   add m3 again after its disk was replaced
   mesos masters restore m1:5050 --from=/backup/registry --work_dir=/var/lib/mesos
-                                              start a new group from a copy, after most disks were lost
+                                              start a new group from a backup, after most disks were lost
   mesos masters import m1:5050 --from=apache:5050 --work_dir=/var/lib/mesos
-                                              take over the agents and quotas of a cluster of Apache Mesos
+                                              take over the agents and quotas of an Apache Mesos cluster
 
-The list shows for each master how many log entries it is BEHIND, and when the leader last HEARD from it.
+BEHIND is a master's replication lag in log entries. LAST_SEEN is the time since the leader's last contact with it.
 
-Give any of the masters in --master: they redirect to the leader. They accept changes only from their --trusted_networks,
-or, with --keys, from accounts on the machines of the masters.
+Pass any master in --master; standbys redirect to the leader. Membership changes are accepted only from --trusted_networks,
+or, with --keys, from authenticated clients on a master's host.
 
-Exits with 1 if nothing was changed or no master leads, and with 5 if no master answers.")]
+Exits with 1 if nothing was changed or no leader is elected, and with 5 if no master answers.")]
 pub(crate) struct MastersFlags {
     #[command(subcommand)]
     command: Option<MastersCommand>,
@@ -44,8 +46,8 @@ pub(crate) struct MastersFlags {
 }
 
 #[derive(Args, Debug, Clone)]
-struct Changed {
-    /// The master, as in its own --masters and in `mesos masters`.
+struct MemberArgs {
+    /// Address of the master, as in its own --masters and in `mesos masters`.
     #[arg(value_name = "HOST:PORT", value_parser = flags::master)]
     changed: HostPort,
     #[command(flatten)]
@@ -54,67 +56,69 @@ struct Changed {
 
 #[derive(Subcommand, Debug, Clone)]
 enum MastersCommand {
-    /// The same as no command.
+    /// List the masters (the default).
     #[command(hide = true)]
     List {
         #[command(flatten)]
         cluster: ClusterFlags,
     },
-    /// Add a running master. It gets a vote when it has the log.
-    Add(Changed),
-    /// Remove a master. A leader hands over first. Refused unless a majority of the others runs.
-    Remove(Changed),
-    /// Make another master the leader. This is faster than a failover.
-    Transfer(Changed),
-    /// Create the registry of a new group from a copy, after a majority of the disks was lost. Run it on the machine of the
-    /// first master.
+    /// Add a running master. It becomes a voter once it has caught up on the log.
+    Add(MemberArgs),
+    /// Remove a master, transferring leadership first if it leads. Requires a quorum of the remaining
+    /// masters.
+    Remove(MemberArgs),
+    /// Transfer leadership to another master. Faster than a failover.
+    Transfer(MemberArgs),
+    /// Restore the registry from a backup after losing a quorum of disks. Run this on the first master of the
+    /// new group.
     Restore {
-        /// A copy of the directory `<work_dir>/registry` of a master. It is not changed.
+        /// Backup of a master's `<work_dir>/registry` directory. It is not modified.
         #[arg(long = "from", value_name = "DIR")]
         from: PathBuf,
-        /// The --work_dir of the first master. It must not have a registry.
+        /// The first master's --work_dir. Must not contain a registry.
         #[arg(long = "work_dir", value_name = "DIR")]
         work_dir: PathBuf,
-        /// The first master, as in its own --masters.
+        /// Address of the first master, as in its own --masters.
         #[arg(value_name = "HOST:PORT", value_parser = flags::master)]
         own: HostPort,
     },
-    /// Create the registry of a new group from that of masters of Apache Mesos. Run it on the machine of the first master.
+    /// Import the registry of an Apache Mesos cluster. Run this on the first master of the new group.
     Import {
-        /// Apache's leading master, HOST:PORT, or the directory `<work_dir>/replicated_log` of the one that led last. End its
-        /// masters right after the first, and before the second.
+        /// HOST:PORT of the leading Apache Mesos master, or the `<work_dir>/replicated_log` directory of the
+        /// last leader. Stop the Apache masters right after importing from an address, or before importing
+        /// from a directory.
         #[arg(long = "from", value_name = "HOST:PORT|DIR")]
         from: String,
-        /// The --work_dir of the first master. It must not have a registry.
+        /// The first master's --work_dir. Must not contain a registry.
         #[arg(long = "work_dir", value_name = "DIR")]
         work_dir: PathBuf,
-        /// The account for Apache's master, if it wants one: a file with {"principal":"me","secret":"…"}.
+        /// Credential file for the Apache Mesos master, containing {"principal":"me","secret":"…"}.
         #[arg(long = "credential", value_name = "FILE")]
         credential: Option<PathBuf>,
-        /// The first master, as in its own --masters.
+        /// Address of the first master, as in its own --masters.
         #[arg(value_name = "HOST:PORT", value_parser = flags::master)]
         own: HostPort,
     },
 }
 
-/// How long the masters may take to elect a leader and to agree on it.
+/// How long to wait for the masters to elect and agree on a leader.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// A master that has just started belongs to no group for a moment. `list` reports this only after so many answers.
-const MAX_ANSWERS_WITHOUT_GROUP: u32 = 30;
+/// A master that just started is briefly in no group. `list` reports that only after this many responses.
+const MAX_RESPONSES_WITHOUT_GROUP: u32 = 30;
 
-/// The answer of `/masters`.
+/// The response of `/masters`.
 #[derive(Deserialize)]
 struct Group {
     term: u64,
     leader: Option<String>,
-    /// Why the master belongs to no group yet.
+    /// Why the master has not joined a group yet.
     waits: Option<String>,
     masters: Vec<Member>,
 }
 
 impl Group {
-    /// The leader has answered: only a leader knows `matched`.
+    /// Returns whether the response came from the leader. Only the leader knows `matched`.
     fn is_from_leader(&self) -> bool {
         self.masters.iter().any(|member| member.leader && member.matched.is_some())
     }
@@ -125,14 +129,14 @@ struct Member {
     master: String,
     voter: bool,
     leader: bool,
-    /// The index of the last log entry that the member has.
+    /// Index of the last log entry replicated to this member.
     matched: Option<u64>,
     heard_ms_ago: Option<u64>,
 }
 
 pub(crate) fn run(flags: MastersFlags) -> anyhow::Result<ExitCode> {
-    let (change, Changed { changed, cluster }) = match flags.command {
-        // The plain list comes from the masters themselves, so that it also says why none leads.
+    let (change, MemberArgs { changed, cluster }) = match flags.command {
+        // The plain list queries each master directly, so that it can explain why there is no leader.
         None if flags.list.is_plain() => return list(flags.list.cluster.client()?.masters()),
         None => return lists::run(&lists::MASTERS, flags.list),
         Some(MastersCommand::List { cluster }) => return list(cluster.client()?.masters()),
@@ -146,14 +150,14 @@ pub(crate) fn run(flags: MastersFlags) -> anyhow::Result<ExitCode> {
     };
     let client = cluster.client()?;
     let masters = client.masters();
-    // Retries are safe: a change that is complete already succeeds again.
+    // Membership changes are idempotent, so retrying is safe.
     let path = format!("/master/masters/{change}?master={changed}");
     let is_final = |response: &Response| response.status != 503;
     let response = known(retry(|| request(masters, "POST", &path, is_final), is_final)?)?;
     if response.status != 200 {
         bail!("{}", response.body.trim());
     }
-    // A removed master does not know the group any more.
+    // A removed master no longer knows the membership.
     let others: Vec<HostPort> = masters.iter().filter(|master| **master != changed).cloned().collect();
     let masters = if change == "remove" && !others.is_empty() { &others[..] } else { masters };
     let _ = retry(|| group(masters), Group::is_from_leader);
@@ -162,7 +166,7 @@ pub(crate) fn run(flags: MastersFlags) -> anyhow::Result<ExitCode> {
 
 fn restore(from: &Path, work_dir: &Path, own: &HostPort) -> anyhow::Result<ExitCode> {
     create(work_dir)?;
-    begins(own, &master::restore(from, &work_dir.join("registry"), &own.to_string())?)
+    print_next_steps(own, &mesos_master::restore(from, &work_dir.join("registry"), &own.to_string())?)
 }
 
 fn import(
@@ -172,33 +176,35 @@ fn import(
     own: &HostPort,
 ) -> anyhow::Result<ExitCode> {
     if credential.is_some() && Path::new(from).is_dir() {
-        return Err(Refusal::Usage("--credential has no effect when --from is a directory".to_owned()).into());
+        return Err(
+            CommandError::Usage("--credential has no effect when --from is a directory".to_owned()).into()
+        );
     }
     create(work_dir)?;
     let (registry, own_name) = (work_dir.join("registry"), own.to_string());
     if Path::new(from).is_dir() {
-        return begins(own, &master::import_log(Path::new(from), &registry, &own_name)?);
+        return print_next_steps(own, &mesos_master::import_log(Path::new(from), &registry, &own_name)?);
     }
-    keys::sign_in(None, credential)?;
+    keys::install_credentials(None, credential)?;
     let leader = flags::master(from).map_err(|error| {
-        Refusal::Usage(format!("`{from}` is no directory, and no master of Apache Mesos: {error}"))
+        CommandError::Usage(format!("`{from}` is neither a directory nor an Apache Mesos master: {error}"))
     })?;
-    let answer = known(http::request(&leader, "GET", "/registrar(1)/registry")?)?;
+    let answer = known(http::send(&leader, "GET", "/registrar(1)/registry", "")?)?;
     if answer.status != 200 {
-        bail!("{leader} does not tell its registry: {}", answer.body.trim());
+        bail!("{leader} did not return its registry: {}", answer.body.trim());
     }
-    let registry = master::import_answer(answer.body.as_bytes(), &registry, &own_name)?;
-    eprintln!("what {leader} changes from now on is not imported: end it, and all masters with it");
-    begins(own, &registry)
+    let registry = mesos_master::import_answer(answer.body.as_bytes(), &registry, &own_name)?;
+    eprintln!("later changes on {leader} are not imported: stop it and the other Apache Mesos masters now");
+    print_next_steps(own, &registry)
 }
 
 fn create(work_dir: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(work_dir).with_context(|| format!("could not create `{}`", work_dir.display()))
 }
 
-/// Says what the first master of a new group begins with.
-fn begins(own: &HostPort, registry: &master::Registry) -> anyhow::Result<ExitCode> {
-    println!(
+/// Prints a summary of the new registry and the next steps.
+fn print_next_steps(own: &HostPort, registry: &mesos_master::Registry) -> anyhow::Result<ExitCode> {
+    outln!(
         "{own} begins with {} agents, {} unreachable and {} gone. Start it. Then start each of the others with an empty \
          directory, and add it with `mesos masters add`",
         registry.admitted().len(),
@@ -208,7 +214,8 @@ fn begins(own: &HostPort, registry: &master::Registry) -> anyhow::Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-/// Repeats `attempt` until its result is `good`, no master answers, or the timeout has passed.
+/// Retries `attempt` until its result is `good`, no master responds, access is denied, or the timeout
+/// expires.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for an election")]
 fn retry<T>(
     mut attempt: impl FnMut() -> anyhow::Result<T>,
@@ -220,7 +227,7 @@ fn retry<T>(
         let done = match &result {
             Ok(value) => good(value),
             Err(error) => {
-                matches!(error.downcast_ref(), Some(Refusal::NoAnswer(_) | Refusal::NotAllowed(_)))
+                matches!(error.downcast_ref(), Some(CommandError::NoAnswer(_) | CommandError::NotAllowed(_)))
             }
         };
         if done || Instant::now() > deadline {
@@ -237,7 +244,7 @@ fn group(masters: &[HostPort]) -> anyhow::Result<Group> {
     if response.status != 200 {
         bail!("{}", response.body.trim());
     }
-    parsed(&response).context("the answer is not a list of masters")
+    parsed(&response).context("the response is not a list of masters")
 }
 
 fn list(masters: &[HostPort]) -> anyhow::Result<ExitCode> {
@@ -246,7 +253,7 @@ fn list(masters: &[HostPort]) -> anyhow::Result<ExitCode> {
         || group(masters),
         |group| {
             n_answers += 1;
-            group.leader.is_some() || (group.waits.is_some() && n_answers > MAX_ANSWERS_WITHOUT_GROUP)
+            group.leader.is_some() || (group.waits.is_some() && n_answers > MAX_RESPONSES_WITHOUT_GROUP)
         },
     )?;
     let has_leader = group.leader.is_some();
@@ -254,15 +261,15 @@ fn list(masters: &[HostPort]) -> anyhow::Result<ExitCode> {
     if let Some(reason) = group.waits.as_ref().filter(|_| !has_leader) {
         bail!("this master belongs to no group yet: {reason}");
     }
-    print!("{}", table(group));
+    crate::output::print(&table(group));
     if !has_leader {
-        bail!("no master leads; a majority of these masters must run and be connected");
+        bail!("no leader is elected; a quorum of these masters must be running and connected");
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Asks the masters in turn, and follows their redirects, until a response is `good`. Without one, it returns the response of
-/// a master that belongs to the group, if there is any.
+/// Tries each master, following redirects, until a response is `good`. Otherwise prefers the response of a
+/// master that is a member of the group.
 fn request(
     masters: &[HostPort],
     method: &str,
@@ -270,17 +277,19 @@ fn request(
     good: impl Fn(&Response) -> bool,
 ) -> anyhow::Result<Response> {
     let (mut answers, mut failures) = (Vec::new(), Vec::new());
+    let http = http::client();
     for master in masters {
-        match http::request(master, method, path) {
-            Ok(response) => match follow_redirects(master, response, method) {
+        match http.send(master, method, path, "") {
+            Ok(response) => match http.follow_redirects(master, response, method) {
                 Ok((_, response)) if good(&response) => return Ok(response),
-                answer => answers.push(answer.map(|(_, response)| response)),
+                answer => answers.push(answer.map(|(_, response)| response).map_err(classify)),
             },
-            Err(error) => failures.push(format!("{error:#}")),
+            Err(error @ Error::Tls(_)) => answers.push(Err(classify(error))),
+            Err(error) => failures.push(with_causes(&error)),
         }
     }
     if answers.is_empty() {
-        return Err(Refusal::NoAnswer(failures).into());
+        return Err(CommandError::NoAnswer(failures).into());
     }
     let in_group = |answer: &anyhow::Result<Response>| answer.as_ref().is_ok_and(|it| !is_without_group(it));
     answers.swap_remove(answers.iter().position(in_group).unwrap_or(0))
@@ -293,7 +302,7 @@ fn is_without_group(response: &Response) -> bool {
 fn table(mut group: Group) -> String {
     group.masters.sort_by(|a, b| a.master.cmp(&b.master));
     let last = group.masters.iter().filter_map(|it| it.matched).max();
-    let mut rows = vec![["MASTER", "ROLE", "BEHIND", "HEARD"].map(str::to_owned)];
+    let mut rows = vec![["MASTER", "ROLE", "BEHIND", "LAST_SEEN"].map(str::to_owned)];
     for member in &group.masters {
         let role = match (member.leader, member.voter) {
             (true, _) => "leader",
@@ -324,7 +333,7 @@ mod tests {
     fn add_takes_the_new_master_apart_from_the_masters_to_ask() {
         let cli = Cli::try_parse_from(["mesos", "masters", "add", "m4", "--master=m1,m2"]).unwrap();
         let Command::Masters(flags) = cli.command else { panic!("parsed as another command") };
-        let Some(MastersCommand::Add(Changed { changed, cluster })) = flags.command else {
+        let Some(MastersCommand::Add(MemberArgs { changed, cluster })) = flags.command else {
             panic!("parsed as another change");
         };
         let master = cluster.masters().unwrap();
@@ -344,7 +353,7 @@ mod tests {
         assert_eq!(
             table(group),
             "\
-MASTER                 ROLE     BEHIND  HEARD
+MASTER                 ROLE     BEHIND  LAST_SEEN
 m1:5050                leader   0       -
 m3:5050                joining  -       -
 master-2.example:5050  standby  2       0.0 s ago

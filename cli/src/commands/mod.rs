@@ -1,29 +1,42 @@
-//! One file for each command, and what they share: nodes, signals, and waiting for futures.
+//! One module per command, plus shared helpers for nodes, signals and futures.
 
 pub(crate) mod accounts;
+pub(crate) mod actors;
 pub(crate) mod agent;
+pub(crate) mod agents;
+pub(crate) mod api;
 pub(crate) mod apps;
-pub(crate) mod change;
-mod chaos;
-mod cluster;
+pub(crate) mod attach;
 pub(crate) mod contexts;
+pub(crate) mod cp;
 pub(crate) mod debug;
+pub(crate) mod deploy;
+pub(crate) mod exec;
 pub(crate) mod execute;
-mod framework;
+pub(crate) mod files;
+pub(crate) mod frameworks;
 pub(crate) mod internal;
 pub(crate) mod jobs;
 pub(crate) mod keys;
 pub(crate) mod local;
-pub(crate) mod look;
+pub(crate) mod logs;
+pub(crate) mod maintenance;
 pub(crate) mod master;
 pub(crate) mod masters;
 pub(crate) mod particles;
 pub(crate) mod pi;
+pub(crate) mod quota;
+pub(crate) mod reservations;
+pub(crate) mod roles;
+pub(crate) mod run;
 pub(crate) mod service;
-mod services;
 pub(crate) mod simulate;
+pub(crate) mod status;
 pub(crate) mod submit;
-pub(crate) mod work;
+pub(crate) mod top;
+pub(crate) mod ui;
+pub(crate) mod volumes;
+pub(crate) mod why;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -38,11 +51,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::flags::ListenFlags;
 use crate::{logging, profiler};
 
-/// How long a node may take to end its processes.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for a node's actors to terminate.
+pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts the node of a daemon.
-fn node(
+pub(crate) fn node(
     listen: &ListenFlags,
     port: u16,
     delegate: &str,
@@ -61,21 +74,24 @@ fn node(
     start_node(builder, access)
 }
 
-/// Starts a node that answers `/version` and the paths of the profilers.
-fn start_node(builder: NodeBuilder, access: &AccessPolicy) -> anyhow::Result<Node> {
+/// Starts a node that serves `/version` and the profiler endpoints.
+pub(crate) fn start_node(builder: NodeBuilder, access: &AccessPolicy) -> anyhow::Result<Node> {
     let mut access = access.clone();
     let machine = nix::unistd::gethostname()?.to_string_lossy().into_owned();
     access.hosts.get_or_insert_default().push(machine);
     let node = builder.access(access).start()?;
-    node.spawn("version", Version::new(web::version_document()))?;
+    node.spawn("version", Version::new(mesos_http::version_document()))?;
     profiler::start(&node)?;
     Ok(node)
 }
 
-/// Starts a node, and tries again for some time while its port is in use.
+/// Starts a node, retrying for up to `timeout` while its port is in use.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the system")]
-fn when_port_is_free(patience: Duration, start: impl Fn() -> anyhow::Result<Node>) -> anyhow::Result<Node> {
-    let deadline = Instant::now() + patience;
+pub(crate) fn when_port_is_free(
+    timeout: Duration,
+    start: impl Fn() -> anyhow::Result<Node>,
+) -> anyhow::Result<Node> {
+    let deadline = Instant::now() + timeout;
     let is_in_use = |error: &anyhow::Error| {
         error.root_cause().downcast_ref::<io::Error>().is_some_and(|it| it.kind() == io::ErrorKind::AddrInUse)
     };
@@ -89,13 +105,13 @@ fn when_port_is_free(patience: Duration, start: impl Fn() -> anyhow::Result<Node
     }
 }
 
-/// Settled by the first Ctrl-C or SIGTERM. The second one ends the program at once.
-fn interrupted() -> anyhow::Result<Future<()>> {
+/// Resolves on the first SIGINT or SIGTERM. A second signal exits the process immediately.
+pub(crate) fn interrupted() -> anyhow::Result<Future<()>> {
     signalled(vec![SignalKind::interrupt(), SignalKind::terminate()])
 }
 
-/// Settled by the first of these signals. The second one ends the program at once.
-fn signalled(kinds: Vec<SignalKind>) -> anyhow::Result<Future<()>> {
+/// Resolves on the first of these signals. A second signal exits the process immediately.
+pub(crate) fn signalled(kinds: Vec<SignalKind>) -> anyhow::Result<Future<()>> {
     let (promise, future) = Promise::new();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
@@ -120,8 +136,8 @@ fn signalled(kinds: Vec<SignalKind>) -> anyhow::Result<Future<()>> {
     Ok(future)
 }
 
-/// Blocks until the future is settled. `None` if it was abandoned.
-fn wait_for<T: Send + 'static>(future: Future<T>) -> Option<T> {
+/// Blocks until the future resolves. Returns `None` if it was abandoned.
+pub(crate) fn wait_for<T: Send + 'static>(future: Future<T>) -> Option<T> {
     let (sender, receiver) = mpsc::channel();
     future.settled(move |outcome| {
         let _ = sender.send(outcome.ok());
@@ -129,8 +145,8 @@ fn wait_for<T: Send + 'static>(future: Future<T>) -> Option<T> {
     receiver.recv().ok().flatten()
 }
 
-/// The outcome of the future that is settled first.
-fn first<T: Send + 'static>(futures: impl IntoIterator<Item = Future<T>>) -> Future<T> {
+/// Resolves with the outcome of whichever future completes first.
+pub(crate) fn first<T: Send + 'static>(futures: impl IntoIterator<Item = Future<T>>) -> Future<T> {
     let (promise, first) = Promise::new();
     let promise = Arc::new(Mutex::new(Some(promise)));
     for future in futures {

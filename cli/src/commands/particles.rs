@@ -1,19 +1,21 @@
 //! `mesos particles`.
 
-use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{ArgAction, Args, Subcommand};
-use frameworks::particles::{self, generate::generate, plot};
-use frameworks::work::ExecutorCommand;
+use mesos_driver::run::ExecutorCommand;
+use mesos_particles as particles;
+use mesos_particles::generate::generate;
+use mesos_particles::plot;
 
-use super::framework::{FrameworkFlags, run_framework};
-use crate::http;
-use crate::logging;
+use crate::framework::{FrameworkFlags, run_framework};
+use crate::output::outln;
+use crate::output_file;
 use crate::progress::StderrProgress;
+use crate::{http, logging};
 
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -27,22 +29,22 @@ negative, right if it is zero or positive, never if there is no root.")]
 pub(crate) struct ParticlesFlags {
     #[command(subcommand)]
     command: Option<ParticlesCommand>,
-    /// A file with one parabola a line. By default, random parabolas are generated.
+    /// Input file with one parabola per line. By default, random parabolas are generated.
     #[arg(long = "input", value_name = "FILE")]
     input: Option<PathBuf>,
-    /// The number of generated parabolas.
+    /// Number of parabolas to generate.
     #[arg(long = "count", default_value_t = 1_000_000)]
     count: u64,
-    /// The seed of the generated parabolas.
+    /// Random seed for the generated parabolas.
     #[arg(long = "seed", default_value_t = 1)]
     seed: u64,
-    /// The number of tasks.
+    /// Number of tasks.
     #[arg(long = "tasks", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     tasks: u32,
-    /// Draw trajectories and a histogram of the landings to this file.
+    /// Plot trajectories and a histogram of landing points to this file.
     #[arg(long = "plot", value_name = "OUT.svg")]
     plot: Option<PathBuf>,
-    /// Fail at the first malformed line. By default, malformed lines are counted.
+    /// Fail on the first malformed line instead of counting it.
     #[arg(long = "strict", default_value_t = false, action = ArgAction::Set)]
     strict: bool,
     #[command(flatten)]
@@ -53,13 +55,13 @@ pub(crate) struct ParticlesFlags {
 enum ParticlesCommand {
     /// Write random parabolas to a file.
     Generate {
-        /// The number of parabolas.
+        /// Number of parabolas.
         #[arg(long = "count", default_value_t = 1_000_000)]
         count: u64,
-        /// The seed. The same seed gives the same file.
+        /// Random seed. The same seed produces the same file.
         #[arg(long = "seed", default_value_t = 1)]
         seed: u64,
-        /// The file to write.
+        /// Output file.
         #[arg(long = "out", value_name = "FILE")]
         out: PathBuf,
     },
@@ -71,7 +73,11 @@ pub(crate) fn run(flags: ParticlesFlags) -> anyhow::Result<ExitCode> {
         write_parabolas(*count, *seed, out)?;
         return Ok(ExitCode::SUCCESS);
     }
-    // Dropping it removes the generated file.
+    crate::output::reserve_stdout_for(flags.plot.as_deref());
+    if let Some(plot) = &flags.plot {
+        output_file::check_not_input(plot, &flags.input)?;
+    }
+    // Dropping this removes the generated file.
     let mut generated = None;
     let input = match flags.input {
         Some(input) => input,
@@ -99,18 +105,18 @@ pub(crate) fn run(flags: ParticlesFlags) -> anyhow::Result<ExitCode> {
     }
     if let Some(path) = &flags.plot {
         let svg = plot::svg(&summary.tally)?;
-        std::fs::write(path, svg).with_context(|| format!("could not write `{}`", path.display()))?;
-        println!("drawn: {}", path.display());
+        output_file::write(path, svg)?;
+        outln!("drawn: {}", path.display());
     }
-    println!("{summary}");
+    outln!("{summary}");
     Ok(ExitCode::SUCCESS)
 }
 
 fn write_parabolas(count: u64, seed: u64, path: &Path) -> anyhow::Result<()> {
-    let written = File::create(path).and_then(|file| {
-        let mut out = BufWriter::new(file);
-        generate(count, seed, &mut out)?;
-        out.flush()
-    });
-    written.with_context(|| format!("could not write `{}`", path.display()))
+    let mut file = output_file::OutputFile::create(path, 0o666)?;
+    let mut out = BufWriter::new(&mut file);
+    let written = generate(count, seed, &mut out).and_then(|()| out.flush());
+    written.with_context(|| format!("could not write `{}`", path.display()))?;
+    drop(out);
+    file.commit()
 }

@@ -3,15 +3,16 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::Context;
 use clap::Args;
-use frameworks::pi::{self, plot};
-use frameworks::work::ExecutorCommand;
+use mesos_driver::run::ExecutorCommand;
+use mesos_pi as pi;
+use mesos_pi::plot;
 
-use super::framework::{FrameworkFlags, run_framework};
-use crate::http;
-use crate::logging;
+use crate::framework::{FrameworkFlags, run_framework};
+use crate::output::outln;
+use crate::output_file;
 use crate::progress::StderrProgress;
+use crate::{http, logging};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -22,16 +23,16 @@ use crate::progress::StderrProgress;
 
 The last line on stdout is the result: pi = 3.14159 ± 0.00026 (20 tasks, 40000000 points, 1.2 s)")]
 pub(crate) struct PiFlags {
-    /// The number of tasks.
+    /// Number of tasks.
     #[arg(long = "tasks", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     tasks: u32,
-    /// The number of random points for each task.
+    /// Number of random points per task.
     #[arg(long = "points", default_value_t = 2_000_000)]
     points: u64,
-    /// The seed of the random points. The same seed and number of points give the same π.
+    /// Random seed. The same seed and point count produce the same estimate.
     #[arg(long = "seed", default_value_t = 1)]
     seed: u64,
-    /// Draw to this file how the estimate approaches π.
+    /// Plot the estimate's convergence to this file.
     #[arg(long = "plot", value_name = "OUT.svg")]
     plot: Option<PathBuf>,
     #[command(flatten)]
@@ -40,6 +41,7 @@ pub(crate) struct PiFlags {
 
 pub(crate) fn run(flags: PiFlags) -> anyhow::Result<ExitCode> {
     logging::start(&flags.framework.logging_level, false);
+    crate::output::reserve_stdout_for(flags.plot.as_deref());
     let masters = flags.framework.masters()?;
     let options = pi::Options {
         tasks: flags.tasks.into(),
@@ -53,9 +55,9 @@ pub(crate) fn run(flags: PiFlags) -> anyhow::Result<ExitCode> {
     })?;
     if let Some(path) = &flags.plot {
         let svg = plot::svg(flags.seed, &summary)?;
-        std::fs::write(path, svg).with_context(|| format!("could not write `{}`", path.display()))?;
-        println!("drawn: {}", path.display());
+        output_file::write(path, svg)?;
+        outln!("drawn: {}", path.display());
     }
-    println!("{summary}");
+    outln!("{summary}");
     Ok(ExitCode::SUCCESS)
 }

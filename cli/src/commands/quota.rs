@@ -1,23 +1,27 @@
-//! `mesos quota`: what roles are guaranteed, and their limits.
+//! `mesos quota`: shows and sets the guarantees and limits of roles.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::{ArgAction, Args, Subcommand};
-use serde::{Deserialize, Serialize};
+use mesos_api::error::ErrorCode;
+use mesos_api::v1::master::call;
+use mesos_api::v1::quota::QuotaConfig;
+use mesos_api::v1::value::Scalar;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{ChangeFlags, resources, reworded};
-use crate::client::{Client, ClusterFlags, path};
-use crate::commands::look::lists::{FormFlags, List, Object, column, print_all, text};
-use crate::output::{number, shell_word};
-use crate::refusal::Refusal;
+use crate::change::{ChangeFlags, resources};
+use crate::client::{Client, ClusterFlags, with_query};
+use crate::error::CommandError;
+use crate::lists::{List, Object, OutputFlags, column, print_all, text};
+use crate::output::{number, outln, shell_word};
 
 static QUOTAS: List = List {
     view: "quotas",
     name: "role",
     key: &["role"],
-    called: &["role"],
+    name_fields: &["role"],
     columns: &[
         column("ROLE", |row| text(row, "role")),
         column("GUARANTEED", |row| shown(row.get("guaranteed"))),
@@ -30,29 +34,29 @@ static QUOTAS: List = List {
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "Examples:
   mesos quota set eng --guarantee 'cpus:100;mem:200000' --limit cpus:200
-  mesos quota set eng --limit cpus:300       what is not named stays
+  mesos quota set eng --limit cpus:300       other resources keep their values
   mesos quota remove eng")]
 pub(crate) struct QuotaFlags {
     #[command(subcommand)]
-    change: Option<Change>,
+    change: Option<QuotaCommand>,
     #[command(flatten)]
-    form: FormFlags,
+    form: OutputFlags,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
-enum Change {
-    /// Set guarantees and limits of a role. What is not named stays as it is.
+enum QuotaCommand {
+    /// Set a role's guarantees and limits. Resources that are not named keep their values.
     Set {
         role: String,
-        /// What is kept free for it while it has less.
+        /// Resources guaranteed to the role.
         #[arg(long = "guarantee", value_name = "RESOURCES")]
         guarantee: Option<String>,
-        /// What it cannot exceed.
+        /// Maximum resources the role may consume.
         #[arg(long = "limit", value_name = "RESOURCES")]
         limit: Option<String>,
-        /// Also if the agents have less, or the role uses more.
+        /// Apply even if the guarantee exceeds cluster capacity, or the role already exceeds the limit.
         #[arg(long = "force", default_value_t = false, action = ArgAction::Set)]
         force: bool,
         #[command(flatten)]
@@ -66,28 +70,14 @@ enum Change {
     },
 }
 
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-struct Amount {
-    value: f64,
-}
-
-type Amounts = BTreeMap<String, Amount>;
-
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct Quota {
-    role: String,
-    #[serde(default)]
-    guarantees: Amounts,
-    #[serde(default)]
-    limits: Amounts,
-}
+type Amounts = BTreeMap<String, Scalar>;
 
 pub(crate) fn run(flags: QuotaFlags) -> anyhow::Result<ExitCode> {
     match flags.change {
         None => {
             let client = flags.cluster.client()?;
             let held = held(&client)?;
-            let row = |quota: Quota| {
+            let row = |quota: QuotaConfig| {
                 let amounts = |all: &Amounts| all.iter().map(|(name, it)| (name.clone(), it.value)).collect();
                 let (guaranteed, limits): (BTreeMap<_, _>, BTreeMap<_, _>) =
                     (amounts(&quota.guarantees), amounts(&quota.limits));
@@ -99,14 +89,14 @@ pub(crate) fn run(flags: QuotaFlags) -> anyhow::Result<ExitCode> {
             let rows: Vec<Object> = quotas(&client)?.into_iter().map(row).collect();
             print_all(&QUOTAS, &rows, &flags.form);
         }
-        Some(Change::Set { role, guarantee, limit, force, flags }) => {
+        Some(QuotaCommand::Set { role, guarantee, limit, force, flags }) => {
             if guarantee.is_none() && limit.is_none() {
-                let why = "say what to set: --guarantee, --limit, or both".to_owned();
-                return Err(Refusal::Usage(why).into());
+                let why = "nothing to set: pass --guarantee, --limit, or both".to_owned();
+                return Err(CommandError::Usage(why).into());
             }
             let client = flags.client()?;
             let old = quotas(&client)?.into_iter().find(|it| it.role == role);
-            let mut quota = old.unwrap_or_else(|| Quota { role, ..Quota::default() });
+            let mut quota = old.unwrap_or_else(|| QuotaConfig { role, ..QuotaConfig::default() });
             let before = quota.clone();
             let mut changes = Vec::new();
             for (what, text, amounts) in
@@ -114,40 +104,39 @@ pub(crate) fn run(flags: QuotaFlags) -> anyhow::Result<ExitCode> {
             {
                 let Some(text) = text else { continue };
                 let changed = parse(&text)?.into_iter().map(|(name, value)| {
-                    let old = amounts.insert(name.clone(), Amount { value });
+                    let old = amounts.insert(name.clone(), Scalar { value });
                     let old = old.map_or("–".to_owned(), |old| number(old.value));
                     format!("{name} {old} → {}", number(value))
                 });
                 changes.push(format!("{what} {}", changed.collect::<Vec<_>>().join(", ")));
             }
             let held = shown(held(&client)?.get(&quota.role));
-            let plan = format!("{}: {}. Held now: {held}", quota.role, changes.join("; "));
-            flags.go_on(&plan, false)?;
-            let part = json!({ "force": force, "quota_configs": [quota] });
-            let set = client.call(&json!({ "type": "UPDATE_QUOTA", "update_quota": part }));
-            // The API has a field where this command has a flag.
-            set.map_err(|error| reworded(error, |why| why.replace("Set 'force'", "Add --force")))?;
-            println!("{plan}\nBack with: {}", undo(&before, &quota));
+            let plan = format!("{}: {}. In use: {held}", quota.role, changes.join("; "));
+            flags.confirm(&plan, false)?;
+            let update = call::UpdateQuota { force: Some(force), quota_configs: vec![quota.clone()] };
+            client.call_with_hint(update, |code| {
+                (code == ErrorCode::QuotaNeedsForce).then(|| "Add --force to apply it anyway".to_owned())
+            })?;
+            outln!("{plan}\nTo undo: {}", undo(&before, &quota));
         }
-        Some(Change::Remove { role, flags }) => {
+        Some(QuotaCommand::Remove { role, flags }) => {
             let client = flags.client()?;
             let before = quotas(&client)?.into_iter().find(|it| it.role == role);
             if before.is_none() && flags.dry_run {
-                return Err(Refusal::Conflict(format!("{role} has no quota")).into());
+                return Err(CommandError::Conflict(format!("{role} has no quota")).into());
             }
-            flags.go_on(&format!("{role}: no guarantee and no limit any more"), false)?;
-            let part = json!({ "role": role });
-            client.call(&json!({ "type": "REMOVE_QUOTA", "remove_quota": part }))?;
-            println!("{role}: no quota");
+            flags.confirm(&format!("{role}: all guarantees and limits will be removed"), false)?;
+            client.call(call::RemoveQuota { role: role.clone() })?;
+            outln!("{role}: no quota");
             if let Some(before) = before {
-                println!("Back with: {}", undo(&before, &Quota::default()));
+                outln!("To undo: {}", undo(&before, &QuotaConfig::default()));
             }
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Reads `cpus:8;gpus:0`. Resources leave out an amount of 0, but it is a limit.
+/// Parses `cpus:8;gpus:0`. `Resources` drops zero amounts, but 0 is a valid limit.
 fn parse(text: &str) -> anyhow::Result<BTreeMap<String, f64>> {
     let (mut amounts, mut others) = (BTreeMap::new(), Vec::new());
     for part in text.split(';') {
@@ -159,9 +148,11 @@ fn parse(text: &str) -> anyhow::Result<BTreeMap<String, f64>> {
     if !others.is_empty() {
         let others = resources(&others.join(";"))?;
         if let Some(other) = others.to_messages().iter().find(|it| it.scalar.is_none()) {
-            return Err(
-                Refusal::Usage(format!("a quota has only amounts, and `{}` is not one", other.name)).into()
-            );
+            return Err(CommandError::Usage(format!(
+                "a quota takes only scalar resources, and `{}` is not one",
+                other.name
+            ))
+            .into());
         }
         let others = others.scalar_quantities();
         amounts.extend(others.iter().map(|(name, amount)| (name.to_string(), amount.to_f64())));
@@ -169,8 +160,8 @@ fn parse(text: &str) -> anyhow::Result<BTreeMap<String, f64>> {
     Ok(amounts)
 }
 
-/// The command that restores a quota.
-fn undo(before: &Quota, now: &Quota) -> String {
+/// Returns the command that restores the quota `before`.
+fn undo(before: &QuotaConfig, now: &QuotaConfig) -> String {
     let role = shell_word(&before.role);
     let (mut flags, mut has_new_names) = (String::new(), false);
     for (flag, before, now) in
@@ -184,19 +175,17 @@ fn undo(before: &Quota, now: &Quota) -> String {
     }
     match (flags.is_empty(), has_new_names) {
         (true, _) => format!("mesos quota remove {role}"),
-        // `set` keeps what it does not name.
+        // `set` cannot drop a resource, so remove the quota first.
         (false, true) => format!("mesos quota remove {role} && mesos quota set {role}{flags}"),
         (false, false) => format!("mesos quota set {role}{flags}"),
     }
 }
 
-fn quotas(client: &Client) -> anyhow::Result<Vec<Quota>> {
-    let mut said = client.ask(&json!({ "type": "GET_QUOTA" }))?;
-    let configs = said["get_quota"]["status"]["configs"].take();
-    Ok(if configs.is_null() { Vec::new() } else { serde_json::from_value(configs)? })
+fn quotas(client: &Client) -> anyhow::Result<Vec<QuotaConfig>> {
+    Ok(client.ask(call::Type::GetQuota)?.get_quota.unwrap_or_default().status.configs)
 }
 
-/// What each role has, with what it is offered.
+/// Returns the resources allocated or offered to each role.
 fn held(client: &Client) -> anyhow::Result<BTreeMap<String, Value>> {
     #[derive(Deserialize)]
     struct Roles {
@@ -208,7 +197,7 @@ fn held(client: &Client) -> anyhow::Result<BTreeMap<String, Value>> {
         #[serde(default)]
         held: Value,
     }
-    let roles: Roles = client.get_json(&path("/views/roles", &[("rows", "1000")]))?;
+    let roles: Roles = client.get_json(&with_query("/views/roles", &[("rows", "1000")]))?;
     Ok(roles.rows.into_iter().map(|role| (role.name, role.held)).collect())
 }
 

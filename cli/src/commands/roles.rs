@@ -1,30 +1,33 @@
-//! `mesos roles`: lists them, and sets weights.
+//! `mesos roles`: lists roles and sets their weights.
 
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use mesos_api::v1::WeightInfo;
+use mesos_api::v1::master::call;
 
-use super::ChangeFlags;
-use crate::commands::look::lists::{self, ListFlags};
+use crate::change::ChangeFlags;
+use crate::lists;
+use crate::lists::ListFlags;
+use crate::output::outln;
 
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
-  mesos roles eng/                           the roles below eng
-  mesos roles weight analytics=2 web=1.5     who gets how much of what is free")]
+  mesos roles eng/                           list the subroles of eng
+  mesos roles weight analytics=2 web=1.5     set the roles' relative fair shares")]
 pub(crate) struct RolesFlags {
     #[command(subcommand)]
-    change: Option<Change>,
+    change: Option<RolesCommand>,
     #[command(flatten)]
     list: ListFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
-enum Change {
-    /// Set weights. A role with weight 2 gets twice as much as one with weight 1.
+enum RolesCommand {
+    /// Set role weights. A role with weight 2 gets twice the fair share of a role with weight 1.
     Weight {
-        /// A role with its weight.
+        /// Role and its new weight.
         #[arg(value_name = "ROLE=WEIGHT", required = true, value_parser = weight)]
         weights: Vec<(String, f64)>,
         #[command(flatten)]
@@ -32,27 +35,32 @@ enum Change {
     },
 }
 
-fn weight(text: &str) -> Result<(String, f64), String> {
-    let (role, weight) = text.split_once('=').ok_or("expected ROLE=WEIGHT, such as eng=2")?;
-    let weight = weight.parse().map_err(|_| format!("`{weight}` is not a number"))?;
+#[derive(Debug, thiserror::Error)]
+enum InvalidWeight {
+    #[error("expected ROLE=WEIGHT, such as eng=2")]
+    NoSeparator,
+    #[error("`{0}` is not a number")]
+    NotANumber(String),
+}
+
+fn weight(text: &str) -> Result<(String, f64), InvalidWeight> {
+    let (role, weight) = text.split_once('=').ok_or(InvalidWeight::NoSeparator)?;
+    let weight = weight.parse().map_err(|_| InvalidWeight::NotANumber(weight.to_owned()))?;
     Ok((role.to_owned(), weight))
 }
 
 pub(crate) fn run(flags: RolesFlags) -> anyhow::Result<ExitCode> {
-    let Some(Change::Weight { mut weights, flags }) = flags.change else {
+    let Some(RolesCommand::Weight { mut weights, flags }) = flags.change else {
         return lists::run(&lists::ROLES, flags.list);
     };
     let client = flags.client()?;
-    let said = client.ask(&json!({ "type": "GET_WEIGHTS" }))?;
-    let known = said["get_weights"]["weight_infos"].as_array().cloned().unwrap_or_default();
-    let before = |role: &str| {
-        let known = known.iter().find(|it| it["role"] == role);
-        known.and_then(|it| it["weight"].as_f64()).unwrap_or(1.0)
-    };
+    let known = client.ask(call::Type::GetWeights)?.get_weights.unwrap_or_default().weight_infos;
+    let before =
+        |role: &str| known.iter().find(|it| it.role.as_deref() == Some(role)).map_or(1.0, |it| it.weight);
     weights.retain(|(role, weight)| {
         let differs = before(role) != *weight;
         if !differs {
-            println!("{role}: weight {weight}, as before");
+            outln!("{role}: weight {weight}, unchanged");
         }
         differs
     });
@@ -61,11 +69,10 @@ pub(crate) fn run(flags: RolesFlags) -> anyhow::Result<ExitCode> {
     }
     let changes = weights.iter().map(|(role, weight)| format!("{role}: weight {} → {weight}", before(role)));
     let changes = changes.collect::<Vec<_>>().join("\n");
-    flags.go_on(&changes, false)?;
-    let infos: Vec<Value> =
-        weights.iter().map(|(role, weight)| json!({ "role": role, "weight": weight })).collect();
-    let part = json!({ "weight_infos": infos });
-    client.call(&json!({ "type": "UPDATE_WEIGHTS", "update_weights": part }))?;
-    println!("{changes}");
+    flags.confirm(&changes, false)?;
+    let weight_infos =
+        weights.into_iter().map(|(role, weight)| WeightInfo { role: Some(role), weight }).collect();
+    client.call(call::UpdateWeights { weight_infos })?;
+    outln!("{changes}");
     Ok(ExitCode::SUCCESS)
 }

@@ -3,14 +3,14 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use frameworks::services::apps_in;
+use mesos_services::apps_in;
 use serde_json::{Map, json};
 
-use super::define::DefinitionFlags;
-use super::follow::Started;
-use super::plan::Plan;
-use super::{GoFlags, id};
-use crate::refusal::Refusal;
+use crate::commands::apps::define::DefinitionFlags;
+use crate::commands::apps::follow::StartedChange;
+use crate::commands::apps::plan::Plan;
+use crate::commands::apps::{DeploymentFlags, id};
+use crate::error::CommandError;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -19,25 +19,29 @@ use crate::refusal::Refusal;
   mesos run /shop/db --image=postgres:18 --port=5432 --env=POSTGRES_PASSWORD=x --mem=1024 --label=team=shop
   mesos run api --check=/health --port=8080 -- ./api --listen=8080
 
-It waits until all instances run. They are replaced when they fail, or when their agent does. `mesos apps` shows and changes apps, and
-`mesos execute` runs a command once. Exits with 6 if there is such an app, and with 7 if it takes longer than --timeout.")]
+Waits until all instances are running. An instance is replaced if it or its agent fails. `mesos apps` shows and changes apps, and
+`mesos execute` runs a command once. Exits with 6 if the app already exists, and with 7 if it takes longer than --timeout.")]
 pub(crate) struct RunFlags {
-    /// The name of the app. One such as /shop/web is in the group /shop.
+    /// App name. A name such as /shop/web places the app in the group /shop.
     #[arg(value_name = "NAME")]
     name: String,
     #[command(flatten)]
     definition: Box<DefinitionFlags>,
     #[command(flatten)]
-    go: GoFlags,
+    go: DeploymentFlags,
 }
 
 pub(crate) fn run(flags: RunFlags) -> anyhow::Result<ExitCode> {
     let mut app = Map::from_iter([("id".to_owned(), json!(flags.name))]);
     flags.definition.apply(&mut app)?;
-    let wanted = apps_in(app.into()).map_err(|why| Refusal::Usage(in_flags(&why)))?;
+    if !flags.definition.has_command_or_image() {
+        let why = "nothing to run; pass a command after `--`, or --image";
+        return Err(CommandError::Usage(why.to_owned()).into());
+    }
+    let wanted = apps_in(app.into()).map_err(|why| CommandError::Usage(why.to_string()))?;
     let plan = Plan::new(&Default::default(), wanted, &Default::default());
     if flags.go.change.dry_run {
-        flags.go.change.go_on(&plan.text(), false)?;
+        flags.go.change.confirm(&plan.text(), false)?;
     }
     let services = flags.go.services()?;
     let mut all = Vec::new();
@@ -45,23 +49,15 @@ pub(crate) fn run(flags: RunFlags) -> anyhow::Result<ExitCode> {
         let said = services.ask("POST", &flags.go.path("/apps"), Some(&app)).map_err(|error| match error
             .downcast()
         {
-            Ok(Refusal::Conflict(why)) if why.contains("already exists") => {
+            Ok(CommandError::AlreadyExists(_)) => {
                 let name = id(&app);
-                let why = format!("there is an app {name}; `mesos apps update {name}` changes it");
-                Refusal::Conflict(why).into()
+                let why = format!("app {name} already exists; `mesos apps update {name}` changes it");
+                CommandError::AlreadyExists(why).into()
             }
             Ok(other) => other.into(),
             Err(error) => error,
         })?;
-        all.push(Started::of(&said, vec![id(&app).to_owned()]));
+        all.push(StartedChange::of_created(said)?);
     }
     flags.go.wait(&services, all)
-}
-
-/// An error about fields, for somebody who has written flags.
-fn in_flags(why: &str) -> String {
-    if why.contains("one of 'cmd' or 'args'") {
-        return "what should run? Give a command after `--`, or an --image".to_owned();
-    }
-    why.to_owned()
 }

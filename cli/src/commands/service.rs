@@ -7,26 +7,28 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use api::store::Store;
-use auth::Gate;
-use auth::flags::{Daemon, HttpFlags};
 use clap::Args;
-use frameworks::driver::address_for;
-use frameworks::host::{Journal, Options, Seat, Told};
-use frameworks::store::MastersStore;
-use frameworks::{jobs, services};
 use libprocess::Future;
 use libprocess::access::Senders;
 use libprocess::http::Request;
+use mesos_api::store::Store;
+use mesos_auth::AuthPolicy;
+use mesos_auth::flags::{DaemonAuthConfig, HttpFlags};
+use mesos_batch::jobs;
+use mesos_driver::address_for;
+use mesos_driver::store::MastersStore;
+use mesos_services as services;
+use mesos_services::host::{HaMode, Journal, LeadershipEvent, Options};
 
-use super::services::{JobPorts, name_server, role, serve_versions};
 use super::{SHUTDOWN_TIMEOUT, interrupted, start_node};
 use crate::client::ClusterFlags;
 use crate::flags::LogFlags;
 use crate::http;
 use crate::keys::Keys;
+use crate::output::outln;
+use crate::schedulers::{JobPorts, name_server, role, serve_versions};
 
-/// How long the masters may take to hear that another scheduler can take over.
+/// How long to wait for the masters to learn that a standby scheduler can take over.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Args, Debug, Clone)]
@@ -34,25 +36,28 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
   mesos service --master=m1:5050,m2:5050,m3:5050
   curl -H 'Content-Type: application/json' localhost:8080/v2/apps -d '{\"id\":\"web\",\"cmd\":\"python3 -m http.server $PORT0\",\"instances\":3}'
 
-Programs written for Marathon find its API at this address, and `mesos jobs` the jobs. Tasks go on while this command does not run. Of several such commands one
-works; the others pass requests on to it, and take over when it ends. `mesos master --services` does the same without another daemon.")]
+Serves the Marathon API and the job API that `mesos jobs` uses. Tasks keep running while this daemon is down. With several
+daemons, one is active; the standbys proxy requests to it and take over if it exits.
+`mesos master --services` does the same without another daemon.")]
 pub(crate) struct ServiceFlags {
-    /// The port of the API.
+    /// Port of the API.
     #[arg(long = "port", default_value_t = 8080)]
     port: u16,
-    /// The IP address to listen on, which the masters must be able to reach. By default, that of the network to them.
+    /// IP address to listen on; must be reachable from the masters. Defaults to the address that routes to
+    /// them.
     #[arg(long = "ip", value_name = "IP")]
     ip: Option<IpAddr>,
-    /// The role of services that name none, as Marathon's --mesos_role. By default `*`.
+    /// Default role for apps, like Marathon's --mesos_role. Defaults to `*`.
     #[arg(long = "services_role", alias = "mesos_role", value_name = "ROLE", value_parser = role)]
     services_role: Option<String>,
-    /// Answer questions for the names of apps at this port, by DNS: `web.marathon.mesos` has the addresses of /web.
+    /// Serve DNS for apps on this port: `web.marathon.mesos` resolves to the instances of /web.
     #[arg(long = "dns_port", value_name = "PORT")]
     dns_port: Option<u16>,
-    /// Keep the apps in this directory, for masters of Apache Mesos. By default, the masters keep them.
+    /// Store state in this directory instead of in the masters. Required with Apache Mesos masters.
     #[arg(long = "work_dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
-    /// The accounts of clients, as in --credentials of a master. Every request to the API needs one then.
+    /// Client credentials, in the format of a master's --credentials. If set, every API request must
+    /// authenticate.
     #[arg(long = "http_credentials", alias = "credentials", value_name = "FILE")]
     http_credentials: Option<PathBuf>,
     #[command(flatten)]
@@ -66,16 +71,16 @@ pub(crate) struct ServiceFlags {
 }
 
 impl ServiceFlags {
-    /// Reads the accounts of clients, and what they may do.
-    fn gate(&self, keys: Option<&Keys>) -> anyhow::Result<Gate> {
+    /// Loads the credentials and ACLs for API clients.
+    fn gate(&self, keys: Option<&Keys>) -> anyhow::Result<AuthPolicy> {
         let (mut accounts, mut http) = (self.http_credentials.clone(), self.http.clone());
         if let Some(keys) = keys {
             keys.protect_service(&mut accounts, &mut http);
         }
-        // The whole API is in this realm, and accounts have no other use here.
+        // The whole API is in the read-write realm, and credentials have no other use here.
         http.authenticate_http_readwrite |=
             accounts.is_some() || http.jwt_secret_key.is_some() || http.authenticate_http_readonly;
-        let gate = http.read(Daemon {
+        let gate = http.read(DaemonAuthConfig {
             realms: "mesos-service",
             delegate: services::ID,
             credentials: "http_credentials",
@@ -83,7 +88,7 @@ impl ServiceFlags {
             needs_accounts: false,
             closed: Vec::new(),
         });
-        gate.map_err(|invalid| anyhow::anyhow!("--{}: {}", invalid.flag, invalid.why))
+        gate.map_err(|invalid| anyhow::anyhow!("--{}: {}", invalid.flag, invalid.reason))
     }
 }
 
@@ -97,9 +102,9 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
     };
     let keys = flags.cluster.keys.as_deref().map(Keys::open).transpose()?;
     let gate = flags.gate(keys.as_ref())?;
-    // The certificate of people names no machine, so clients could not verify it.
+    // The client certificate names no host, so clients could not verify it.
     let tls = keys.as_ref().map(Keys::of_master).transpose()?.or_else(|| http::tls().cloned());
-    // The schedulers obey only the leading master, which they contact first.
+    // The schedulers accept messages only from the leading master, which they contact first.
     let access = flags.http.access.policy(Senders::Related, []);
     flags.http.access.log(!gate.closed.is_empty());
     let listen = |port: u16, delegate: &str| {
@@ -121,20 +126,20 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
         Some(directory) => Arc::new(Journal::open(directory)?),
         None => MastersStore::connect(&node, masters.clone(), account.clone())?,
     };
-    let options = |told: Box<dyn Fn(Told) + Send>| {
+    let options = |told: Box<dyn Fn(LeadershipEvent) + Send>| {
         let gate = gate.clone();
         Options {
-            seat: match flags.work_dir {
-                Some(_) => Seat::Alone(masters.clone(), account.clone()),
-                None => Seat::OneOfSeveral(masters.clone(), account.clone()),
+            ha_mode: match flags.work_dir {
+                Some(_) => HaMode::Standalone(masters.clone(), account.clone()),
+                None => HaMode::Leased(masters.clone(), account.clone()),
             },
             store: store.clone(),
             url: url.clone(),
             admit: Box::new(move |request: Request| {
-                let rights = gate.rights(request.principal.clone());
-                Future::ready(Ok((request, rights)))
+                let permissions = gate.permissions(request.principal.clone());
+                Future::ready(Ok((request, permissions)))
             }),
-            told,
+            on_event: told,
         }
     };
     let names = flags.dns_port.map(|port| name_server(SocketAddr::new(ip, port))).transpose()?;
@@ -143,7 +148,7 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
     let services =
         node.spawn(services::ID, services::Host::new(options(hears), names).with_role(flags.services_role))?;
     let hears = Box::new(move |told| {
-        if matches!(told, Told::Failed(_)) {
+        if matches!(told, LeadershipEvent::Failed(_)) {
             let _ = of_jobs.send(Some(told));
         }
     });
@@ -152,11 +157,11 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
     let ports = flags.jobs.serve(&jobs, |port| listen(port, jobs::ID))?;
     let failed = loop {
         match told.recv() {
-            Ok(Some(Told::Works)) => println!("services at {url}"),
-            Ok(Some(Told::StandsBy(url))) => {
-                println!("services at {url}; this one takes over when that ends")
+            Ok(Some(LeadershipEvent::Active)) => outln!("services at {url}"),
+            Ok(Some(LeadershipEvent::Standby(url))) => {
+                outln!("services at {url}; standing by to take over")
             }
-            Ok(Some(Told::Failed(why))) => break Some(why),
+            Ok(Some(LeadershipEvent::Failed(why))) => break Some(why),
             Ok(None) | Err(_) => break None,
         }
     };
@@ -168,7 +173,7 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
     ports.into_iter().for_each(|port| _ = port.shutdown().wait(SHUTDOWN_TIMEOUT));
     let _ = node.shutdown().wait(SHUTDOWN_TIMEOUT);
     if let Some(why) = failed {
-        anyhow::bail!("the scheduler of services has ended: {why}");
+        anyhow::bail!("the service scheduler failed: {why}");
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Context;
 use clap::{Args, Subcommand};
-use simulate::convert::{self, Format, Sizes};
-use simulate::fairness::{self, Policy};
-use simulate::scenario::{Scenario, Sweep, trace};
-use simulate::{FrameworkOutcome, Outcome, mean, quantile};
+use mesos_simulate::convert::{Format, Sizes};
+use mesos_simulate::fairness::Policy;
+use mesos_simulate::scenario::{Scenario, Sweep, trace};
+use mesos_simulate::{FrameworkOutcome, Outcome, convert, fairness, mean, quantile};
 
-use crate::output::{self, Rows};
+use crate::output::{self, Rows, outln};
+use crate::output_file;
 use crate::progress::RunProgress;
 
 #[derive(Args, Debug, Clone)]
@@ -25,45 +25,46 @@ same results.")]
 pub(crate) struct SimulateFlags {
     #[command(subcommand)]
     command: Option<SimulateCommand>,
-    /// A file that describes the agents, frameworks, jobs and faults.
+    /// Scenario file that describes the agents, frameworks, jobs and faults.
     #[arg(value_name = "SCENARIO")]
     scenario: Option<PathBuf>,
-    /// Another scenario, to be shown beside the first.
+    /// Second scenario to compare with the first.
     #[arg(long = "compare", value_name = "SCENARIO")]
     compare: Option<PathBuf>,
-    /// Run the scenario once for each of some values: weight.ads=1,2,4. With two of these flags, for each combination.
+    /// Run the scenario once per value, e.g. weight.ads=1,2,4. If repeated, run every combination.
     ///
-    /// FIELD.NAME is a field of the framework or the agents with that name, or of all jobs of that framework. `seed` and
-    /// master.FLAG can be changed, too.
+    /// NAME is a framework or a group of agents in the scenario, and FIELD is one of its fields. A job field is set on
+    /// every job of that framework. To vary the random seed or a master flag, write seed=1,2,3 or
+    /// master.allocation_interval=1secs,5secs.
     #[arg(long = "sweep", value_name = "FIELD.NAME=VALUE,…")]
     sweep: Vec<Sweep>,
-    /// Draw shares, waiting times and offers to this file.
+    /// Plot shares, wait times and offers to this file.
     #[arg(long = "plot", value_name = "OUT.svg")]
     plot: Option<PathBuf>,
 }
 
 #[derive(Subcommand, Debug, Clone)]
 enum SimulateCommand {
-    /// Make a scenario from a published trace.
+    /// Convert a published cluster trace into a scenario.
     Convert {
-        /// Whose trace it is.
+        /// Trace format.
         #[arg(value_enum)]
         format: Format,
-        /// Its files, in any order. They may be packed with gzip.
+        /// Trace files, in any order. They may be gzip-compressed.
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
-        /// The scenario to write. Its jobs are written beside it, as .csv.
+        /// Scenario file to write. The jobs go to a .csv file next to it.
         #[arg(long = "out", value_name = "OUT.toml")]
         out: PathBuf,
         #[command(flatten)]
         sizes: Sizes,
     },
-    /// Measure how fair DRF and its alternatives are, on random demands.
+    /// Compare the fairness of DRF and its alternatives on random demands.
     Fairness {
-        /// How many clusters are divided.
+        /// Number of random allocation problems.
         #[arg(long = "problems", default_value_t = 1_000)]
         problems: u32,
-        /// The seed of the demands.
+        /// Random seed for the demands.
         #[arg(long = "seed", default_value_t = 1)]
         seed: u64,
     },
@@ -81,6 +82,10 @@ pub(crate) fn run(flags: SimulateFlags) -> anyhow::Result<ExitCode> {
 }
 
 fn simulate(flags: &SimulateFlags) -> anyhow::Result<()> {
+    output::reserve_stdout_for(flags.plot.as_deref());
+    if let Some(plot) = &flags.plot {
+        output_file::check_not_input(plot, flags.scenario.iter().chain(&flags.compare))?;
+    }
     let mut runs = Vec::new();
     for path in flags.scenario.iter().chain(&flags.compare) {
         for changes in combinations(&flags.sweep) {
@@ -91,27 +96,28 @@ fn simulate(flags: &SimulateFlags) -> anyhow::Result<()> {
     let mut outcomes = Vec::new();
     for (label, scenario) in runs {
         progress.next(&label);
-        let outcome = simulate::run(&scenario, &mut |at| progress.changed(at.now, at.done))?;
+        let outcome = mesos_simulate::run(&scenario, &mut |at| progress.changed(at.now, at.done))?;
         outcomes.push((label, outcome));
     }
     drop(progress);
     output::print(&report(&outcomes));
     if let Some(path) = &flags.plot {
-        std::fs::write(path, simulate::plot(&outcomes)?)
-            .with_context(|| format!("could not write `{}`", path.display()))?;
-        println!("drawn: {}", path.display());
+        output_file::write(path, mesos_simulate::plot(&outcomes)?)?;
+        outln!("drawn: {}", path.display());
     }
     Ok(())
 }
 
 fn convert(format: Format, files: &[PathBuf], out: &Path, sizes: Sizes) -> anyhow::Result<()> {
-    let converted = convert::convert(format, files, sizes)?;
     let jobs = out.with_extension("csv");
+    output_file::check_not_input(out, files)?;
+    output_file::check_not_input(&jobs, files)?;
+    let converted = convert::convert(format, files, sizes)?;
     let mut lines = format!("{}\n", trace::HEADER);
     converted.jobs.iter().for_each(|job| lines.push_str(&format!("{job}\n")));
     let mut agents = converted.agents;
     if agents.is_empty() {
-        // The files did not name any machine.
+        // The trace has no machine records.
         agents.push((100, format!("cpus:{};mem:{}", sizes.cpus, sizes.mem)));
     }
     let name =
@@ -124,10 +130,10 @@ fn convert(format: Format, files: &[PathBuf], out: &Path, sizes: Sizes) -> anyho
         ));
     }
     for (path, text) in [(jobs.as_path(), lines), (out, scenario)] {
-        std::fs::write(path, text).with_context(|| format!("could not write `{}`", path.display()))?;
+        output_file::write(path, text)?;
     }
     let n_tasks: usize = converted.jobs.iter().map(|job| job.durations.len()).sum();
-    println!(
+    outln!(
         "{} jobs with {n_tasks} tasks, {} left out: {}",
         converted.jobs.len(),
         converted.n_incomplete,
@@ -136,7 +142,8 @@ fn convert(format: Format, files: &[PathBuf], out: &Path, sizes: Sizes) -> anyho
     Ok(())
 }
 
-/// How often each policy fails each property, and by how much of the machine at most.
+/// Tabulates how often each policy violates each fairness property, and the worst violation as a fraction of
+/// the machine.
 fn fairness_table(n_problems: u32, seed: u64) -> String {
     let policies = [
         ("DRF", Policy::Drf),
@@ -164,7 +171,7 @@ fn fairness_table(n_problems: u32, seed: u64) -> String {
     Rows::new(heads, true).lines(&rows)
 }
 
-/// Each value of each sweep with each value of the others.
+/// Returns the Cartesian product of the sweeps' values.
 fn combinations(sweeps: &[Sweep]) -> Vec<Vec<(&str, &str)>> {
     sweeps.iter().fold(vec![Vec::new()], |before, sweep| {
         let with = |changes: &Vec<(_, _)>| {
@@ -179,7 +186,7 @@ fn combinations(sweeps: &[Sweep]) -> Vec<Vec<(&str, &str)>> {
     })
 }
 
-/// What tells a run from the others.
+/// Returns the label that distinguishes a run from the others.
 fn label(flags: &SimulateFlags, path: &Path, changes: &[(&str, &str)]) -> String {
     let changes = changes.iter().map(|(key, value)| format!("{key}={value}"));
     let file = path.file_stem().map(|stem| stem.to_string_lossy().into_owned());
@@ -208,7 +215,7 @@ fn report(outcomes: &[(String, Outcome)]) -> String {
     let frameworks =
         outcomes.iter().flat_map(|(label, outcome)| outcome.frameworks.iter().map(move |it| (label, it)));
     let rows: Vec<_> = frameworks.map(|(label, framework)| row(label, framework, prefers)).collect();
-    // Columns without any text are left out.
+    // Omit empty columns.
     let is_shown = |column: usize| rows.iter().any(|row| !row[column].is_empty());
     let heads = (0..HEADS.len()).filter(|column| is_shown(*column)).map(|column| HEADS[column]).collect();
     let only_shown = |row: &[String; HEADS.len()]| {
@@ -236,7 +243,8 @@ fn report(outcomes: &[(String, Outcome)]) -> String {
     text
 }
 
-/// The cells of a framework. Those that say nothing are empty. `prefers` tells whether any task prefers some agents.
+/// Returns a framework's table row, with empty cells where nothing applies. `prefers` is set if any task has
+/// a placement preference.
 fn row(label: &str, framework: &FrameworkOutcome, prefers: bool) -> [String; HEADS.len()] {
     let times = |values: &[f64]| match values.is_empty() {
         true => ["-".to_owned(), "-".to_owned()],
@@ -266,7 +274,7 @@ fn row(label: &str, framework: &FrameworkOutcome, prefers: bool) -> [String; HEA
     ]
 }
 
-/// Seconds for people: `0.4 s`, `12 s`, `3.4 min`, `7.5 h`, `2.1 d`.
+/// Formats seconds: `0.4 s`, `12 s`, `3.4 min`, `7.5 h`, `2.1 d`.
 fn time(seconds: f64) -> String {
     match seconds {
         s if s < 10.0 => format!("{s:.1} s"),

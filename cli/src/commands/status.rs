@@ -1,76 +1,40 @@
-//! `mesos status`: the cluster in two lines, and its problems.
+//! `mesos status`: a two-line cluster summary, followed by any problems.
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::{ArgAction, Args};
-use serde::Deserialize;
+use mesos_api::views::{FrameworkRow, Page, ProblemRow, ResourceUsage, Summary};
 
-use super::lists::joined;
-use crate::client::{Client, ClusterFlags, path};
-use crate::output::{Look, counted, now, number, print, span, watch, wrapped};
+use crate::client::{Client, ClusterFlags, with_query};
+use crate::lists::{joined, or_empty};
+use crate::output::{WatchFrame, counted, now, number, print, span, watch, wrapped};
 
 /// The exit code if there are problems.
-const PROBLEMS: u8 = 8;
+const EXIT_PROBLEMS: u8 = 8;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
   mesos status
   mesos status -o json
   mesos status -w                            until Ctrl-C
-  mesos status >/dev/null || page-somebody
+  mesos status >/dev/null || page-oncall
 
-Exits with 0 if there is no problem, with 8 if there are some, and with 5 if no master answers.")]
+Exits with 0 if the cluster is healthy, with 8 if it has problems, and with 5 if no master answers.")]
 pub(crate) struct StatusFlags {
-    /// Only these problems: words, and terms such as state:unreachable or not:state:failed.
+    /// Filter problems by words and terms such as state:unreachable or not:state:failed.
     #[arg(value_name = "FILTER")]
     filter: Vec<String>,
-    /// Print the answer of the master.
-    #[arg(short = 'o', long = "output", value_name = "FORM", value_parser = ["json", "jsonl"])]
+    /// Print the master's response as JSON.
+    #[arg(short = 'o', long = "output", value_name = "FORMAT", value_parser = ["json", "jsonl"])]
     output: Option<String>,
-    /// Go on. In a pipe, each problem is a line when it begins and when it is over.
+    /// Keep running. In a pipe, print a line when a problem appears and when it is resolved.
     #[arg(short = 'w', long = "watch", default_value_t = false, action = ArgAction::Set)]
     watch: bool,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
 
-#[derive(Deserialize)]
-struct Summary {
-    cluster: Option<String>,
-    leader: Option<String>,
-    elected: Option<f64>,
-    masters: Vec<String>,
-    #[serde(default)]
-    trusted_networks: Vec<String>,
-    agents: usize,
-    tasks: usize,
-    resources: BTreeMap<String, Resource>,
-}
-
-#[derive(Deserialize)]
-struct Resource {
-    total: f64,
-    used: f64,
-    largest: Option<f64>,
-    on: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Problems {
-    rows: Vec<Problem>,
-}
-
-#[derive(Deserialize)]
-struct Problem {
-    what: String,
-    #[serde(default)]
-    detail: String,
-    since: Option<f64>,
-    happened: Option<usize>,
-    link: String,
-    command: String,
-}
+type Problem = ProblemRow<'static>;
 
 pub(crate) fn run(flags: StatusFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
@@ -81,17 +45,17 @@ pub(crate) fn run(flags: StatusFlags) -> anyhow::Result<ExitCode> {
         return watch(|| {
             let report = Report::ask(&client, &filter)?;
             let whole = report.text(is_json)?;
-            let news = if is_json { whole.clone() } else { changes(&known, &report.found) };
+            let delta = if is_json { whole.clone() } else { changes(&known, &report.found) };
             known = report.found;
-            Ok(Look { whole, news })
+            Ok(WatchFrame { whole, delta })
         });
     }
     let report = Report::ask(&client, &filter)?;
     print(&report.text(is_json)?);
-    Ok(if report.found.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(PROBLEMS) })
+    Ok(if report.found.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_PROBLEMS) })
 }
 
-/// The answers of the master.
+/// The master's summary and problems responses.
 struct Report {
     summary: String,
     problems: String,
@@ -100,9 +64,9 @@ struct Report {
 
 impl Report {
     fn ask(client: &Client, filter: &str) -> anyhow::Result<Report> {
-        let problems = client.get(&path("/views/problems", &[("filter", filter), ("rows", "1000")]))?;
+        let problems = client.get(&with_query("/views/problems", &[("filter", filter), ("rows", "1000")]))?;
         let summary = client.get("/views/summary")?;
-        let found = serde_json::from_str::<Problems>(&problems)?.rows;
+        let found = client.parse::<Page<Problem>>(&problems)?.rows;
         Ok(Report { summary, problems, found })
     }
 
@@ -115,45 +79,37 @@ impl Report {
     }
 }
 
-/// A line for each problem that is new or over.
+/// Returns a line for each new or resolved problem.
 fn changes(before: &[Problem], now: &[Problem]) -> String {
     let is_new = |it: &&Problem| !before.iter().any(|old| old.what == it.what && old.detail == it.detail);
-    let new = now.iter().filter(is_new).map(|it| format!("! {}\n", it.facts().join("  ")));
-    // The link stays the same while a number changes.
+    let new = now.iter().filter(is_new).map(|it| format!("! {}\n", facts(it).join("  ")));
+    // Compare links, which stay the same when a count in the text changes.
     let is_over = |it: &&Problem| !now.iter().any(|other| other.link == it.link);
-    let over = before.iter().filter(is_over).map(|it| format!("over: {}\n", it.what));
+    let over = before.iter().filter(is_over).map(|it| format!("resolved: {}\n", it.what));
     over.chain(new).collect()
 }
 
-/// The cluster in a few short lines: what runs, how full it is, and who has how much.
+/// Formats a short status: agent and task counts, utilization, and the frameworks with the largest shares.
 pub(crate) fn live(client: &Client) -> anyhow::Result<String> {
-    #[derive(Deserialize)]
-    struct Frameworks {
-        rows: Vec<Framework>,
-    }
-    #[derive(Deserialize)]
-    struct Framework {
-        #[serde(default)]
-        name: String,
-        tasks: usize,
-        share: f64,
-    }
     let summary: Summary = client.get_json("/views/summary")?;
     let asked =
-        path("/views/frameworks", &[("filter", "state:connected"), ("sort", "-share"), ("rows", "5")]);
-    let frameworks: Frameworks = client.get_json(&asked)?;
-    let used = |name: &str| {
-        let resource = summary.resources.get(name).filter(|resource| resource.total > 0.0)?;
-        Some(format!("{name} {:.0} %", 100.0 * resource.used / resource.total))
-    };
-    let used = ["cpus", "mem"].into_iter().filter_map(used);
+        with_query("/views/frameworks", &[("filter", "state:connected"), ("sort", "-share"), ("rows", "5")]);
+    let frameworks: Page<FrameworkRow<'_>> = client.get_json(&asked)?;
+    let used = summary.resources.by_name().into_iter().take(2).filter_map(utilization);
     let counts = [format!("agents {}", summary.agents), format!("tasks {}", number(summary.tasks as f64))];
     let mut lines = vec![counts.into_iter().chain(used).collect::<Vec<_>>().join("  ·  ")];
     let shares = frameworks.rows.iter();
     lines.extend(
-        shares.map(|it| format!("  {:20} {:>4} tasks  {:>3.0} %", it.name, it.tasks, 100.0 * it.share)),
+        shares.map(|it| {
+            format!("  {:20} {:>4} tasks  {:>3.0} %", or_empty(&it.name), it.tasks, 100.0 * it.share)
+        }),
     );
     Ok(lines.join("\n"))
+}
+
+/// `cpus 71 %`, or `None` if the cluster has none of the resource.
+fn utilization((name, resource): (&str, &ResourceUsage)) -> Option<String> {
+    (resource.total > 0.0).then(|| format!("{name} {:.0} %", 100.0 * resource.used / resource.total))
 }
 
 fn describe(it: &Summary) -> String {
@@ -165,19 +121,13 @@ fn describe(it: &Summary) -> String {
         counted(it.agents as f64, "agent"),
         counted(it.tasks as f64, "task"),
     ]);
-    let mut used = Vec::new();
-    for name in ["cpus", "mem", "disk", "gpus"] {
-        if let Some(resource) = it.resources.get(name).filter(|resource| resource.total > 0.0) {
-            used.push(format!("{name} {:.0} %", 100.0 * resource.used / resource.total));
-        }
-    }
-    let piece = |name: &str| {
-        let resource = it.resources.get(name)?;
+    let mut used: Vec<_> = it.resources.by_name().into_iter().filter_map(utilization).collect();
+    let piece = |(name, resource): (&str, &ResourceUsage)| {
         Some(format!("{name}:{} on {}", resource.largest?, resource.on.as_ref()?))
     };
-    let free: Vec<_> = ["cpus", "mem"].into_iter().filter_map(piece).collect();
+    let free: Vec<_> = it.resources.by_name().into_iter().take(2).filter_map(piece).collect();
     if !free.is_empty() {
-        used.push(format!("largest free pieces {}", free.join(", ")));
+        used.push(format!("most free on one agent: {}", free.join(", ")));
     }
     let used = if used.is_empty() { String::new() } else { used.join(" · ") + "\n" };
     let trusted = match &it.trusted_networks[..] {
@@ -187,21 +137,19 @@ fn describe(it: &Summary) -> String {
     format!("{}\n{used}{trusted}", parts.join(" · "))
 }
 
-impl Problem {
-    /// What it is, without the time.
-    fn facts(&self) -> Vec<&str> {
-        [&*self.what, &*self.detail].into_iter().filter(|fact| !fact.is_empty()).collect()
-    }
+/// Returns the problem's description and detail, without its time.
+fn facts(problem: &Problem) -> Vec<&str> {
+    std::iter::once(&*problem.what).chain(problem.detail.as_deref()).collect()
 }
 
-/// Each problem on a line, and below it the command that shows more. Nothing is cut.
+/// Formats each problem, untruncated, with a command to investigate it on the next line.
 fn list(problems: &[Problem]) -> String {
     let text = |it: &Problem| {
         let when = it.since.map(|at| span(now() - at)).map(|since| match it.happened {
             Some(_) => format!("{since} ago"),
             None => format!("for {since}"),
         });
-        let facts: Vec<_> = it.facts().into_iter().chain(when.as_deref()).collect();
+        let facts: Vec<_> = facts(it).into_iter().chain(when.as_deref()).collect();
         format!("! {}\n    {}\n", facts.join("  "), it.command)
     };
     let text: String = problems.iter().map(text).collect();
@@ -213,14 +161,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn problems_are_never_cut() {
+    fn problems_are_never_truncated() {
         let problem = Problem {
-            what: "2 agents are unreachable".to_owned(),
-            detail: "a17 and a18".to_owned(),
+            what: "2 agents are unreachable".into(),
+            detail: Some("a17 and a18".into()),
             since: Some(now() - 360.0),
-            happened: None,
-            link: String::new(),
-            command: "mesos agents state:unreachable".to_owned(),
+            command: "mesos agents state:unreachable".into(),
+            ..Problem::default()
         };
         let text =
             "\n! 2 agents are unreachable  a17 and a18  for 6 min\n    mesos agents state:unreachable\n";
@@ -229,31 +176,31 @@ mod tests {
     }
 
     #[test]
-    fn a_problem_is_told_when_it_begins_and_when_it_is_over() {
-        let problem = |what: &str, link: &str| Problem {
-            what: what.to_owned(),
-            detail: String::new(),
-            since: None,
-            happened: None,
-            link: link.to_owned(),
-            command: what.to_owned(),
+    fn problem_is_reported_when_it_appears_and_resolves() {
+        let problem = |what: &'static str, link: &'static str| Problem {
+            what: what.into(),
+            link: link.into(),
+            command: what.into(),
+            ..Problem::default()
         };
         let (one, two) = (problem("1 task failed", "a"), problem("2 tasks failed", "a"));
         let both = [problem("2 tasks failed", "a"), problem("spark is away", "b")];
         assert_eq!(changes(&[], std::slice::from_ref(&one)), "! 1 task failed\n");
         assert_eq!(changes(&[one], &both), "! 2 tasks failed\n! spark is away\n");
-        assert_eq!(changes(&both, &[two]), "over: spark is away\n");
+        assert_eq!(changes(&both, &[two]), "resolved: spark is away\n");
     }
 
     #[test]
     fn a_cluster_is_described_in_two_lines() {
         let summary = r#"{"cluster":"prod","leader":"m2:5050","masters":["m1:5050","m2:5050"],"agents":212,"tasks":4310,
+            "problems":0,"unreachable_agents":0,"frameworks":1,"roles":1,"offers":0,"machines":0,"states":{},
             "resources":{"cpus":{"total":100.0,"used":71.0,"offered":0.0,"largest":24.0,"on":"a31"},
-                "mem":{"total":1000.0,"used":580.0,"offered":0.0},"gpus":{"total":0.0,"used":0.0,"offered":0.0}}}"#;
+                "mem":{"total":1000.0,"used":580.0,"offered":0.0},
+                "disk":{"total":0.0,"used":0.0,"offered":0.0},"gpus":{"total":0.0,"used":0.0,"offered":0.0}}}"#;
         assert_eq!(
             describe(&serde_json::from_str(summary).unwrap()),
             "prod · led by m2:5050 · 2 masters · 212 agents · 4,310 tasks\n\
-             cpus 71 % · mem 58 % · largest free pieces cpus:24 on a31\n"
+             cpus 71 % · mem 58 % · most free on one agent: cpus:24 on a31\n"
         );
     }
 }

@@ -1,15 +1,15 @@
-//! `mesos ui`: the address of a page.
+//! `mesos ui`: prints a URL of the web UI.
 
 use std::process::ExitCode;
 
 use clap::Args;
 
-use crate::client::{ClusterFlags, encoded};
+use crate::client::{ClusterFlags, percent_encode};
+use crate::error::CommandError;
 use crate::http::scheme;
 use crate::output::print;
-use crate::refusal::Refusal;
 
-/// As in `ui/assets/app.js`.
+/// As in `master/ui/assets/app.js`.
 #[rustfmt::skip]
 const PAGES: [&str; 14] = [
     "agents", "apps", "deployments", "events", "flags", "frameworks", "jobs", "log", "maintenance", "map", "masters", "offers",
@@ -22,10 +22,10 @@ const PAGES: [&str; 14] = [
   mesos ui tasks state:failed      http://m2:5050/#/tasks?filter=state:failed
   xdg-open $(mesos ui)")]
 pub(crate) struct UiFlags {
-    /// A page: agents, tasks, frameworks, roles, offers, events, map.
+    /// Page to link to: agents, tasks, frameworks, roles, offers, events, map.
     #[arg(value_name = "PAGE")]
     page: Option<String>,
-    /// A filter for its list.
+    /// Filter for the page's list.
     #[arg(value_name = "FILTER")]
     filter: Vec<String>,
     #[command(flatten)]
@@ -37,13 +37,15 @@ pub(crate) fn run(flags: UiFlags) -> anyhow::Result<ExitCode> {
     if let Some(page) = &flags.page
         && !PAGES.contains(&page.split(['/', '?']).next().unwrap_or_default())
     {
-        return Err(
-            Refusal::Usage(format!("there is no page `{page}`; there are {}", PAGES.join(", "))).into()
-        );
+        return Err(CommandError::Usage(format!(
+            "unknown page `{page}`; expected one of {}",
+            PAGES.join(", ")
+        ))
+        .into());
     }
     let client = flags.cluster.client()?;
     let page = flags.page.map(|page| format!("#/{page}")).unwrap_or_default();
-    let filter = encoded(&flags.filter.join(" "));
+    let filter = percent_encode(&flags.filter.join(" "));
     let filter = if filter.is_empty() { filter } else { format!("?filter={filter}") };
     print(&format!("{}://{}/{page}{filter}\n", scheme(), client.first()));
     Ok(ExitCode::SUCCESS)

@@ -1,23 +1,28 @@
-//! `mesos volumes`: disks that keep their data when a task ends.
+//! `mesos volumes`: manages persistent volumes.
 
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use mesos_api::v1::master::call;
+use mesos_api::v1::resource::disk_info::Persistence;
+use mesos_api::v1::resource::{DiskInfo, ReservationInfo};
+use mesos_api::v1::value::{self, Scalar};
+use mesos_api::v1::{Resource, Volume, volume};
 use serde_json::{Value, json};
 
-use super::{Agent, ChangeFlags, WaitFlags, convert, reservation, reserved, resources_of, role_of};
-use crate::client::{Client, ClusterFlags};
-use crate::commands::look::lists::{
-    AGENTS, FormFlags, List, Object, amount, column, find, float, print_filtered, text,
+use crate::change::{
+    Agent, ChangeFlags, WaitFlags, convert, reservation, reserved, resources_of, role_of, scalar, volume_id,
 };
-use crate::output::{megabytes, number};
-use crate::refusal::Refusal;
+use crate::client::{Client, ClusterFlags};
+use crate::error::CommandError;
+use crate::lists::{AGENTS, List, Object, OutputFlags, amount, column, find, float, print_filtered, text};
+use crate::output::{megabytes, number, outln};
 
 static VOLUMES: List = List {
     view: "volumes",
     name: "id",
     key: &["host", "id"],
-    called: &["id"],
+    name_fields: &["id"],
     columns: &[
         column("HOST", |row| text(row, "host")),
         column("VOLUME", |row| text(row, "id")),
@@ -32,62 +37,62 @@ static VOLUMES: List = List {
   mesos volumes create a71 data --disk 5000 --role eng
   mesos volumes grow a71 data 1000
   mesos volumes destroy a71 data
-  mesos volumes role:eng                     those of a role")]
+  mesos volumes role:eng                     list a role's volumes")]
 pub(crate) struct VolumesFlags {
     #[command(subcommand)]
-    change: Option<Change>,
-    /// What to list: role:eng, role:eng/ for the roles below it, or a part of a host's name.
+    change: Option<VolumesCommand>,
+    /// Filter by role (role:eng, or role:eng/ for its subroles) or by hostname substring.
     #[arg(value_name = "FILTER")]
     filter: Vec<String>,
     #[command(flatten)]
-    form: FormFlags,
+    form: OutputFlags,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
-enum Change {
-    /// Make a volume for the tasks of a role. Reserves the disk for it, as far as the role has none.
+enum VolumesCommand {
+    /// Create a persistent volume for a role. Reserves disk space if the role has too little.
     Create {
         #[command(flatten)]
-        agent: OnAgent,
-        /// The volume's name on this agent.
+        agent: AgentArgs,
+        /// Volume ID on this agent.
         #[arg(value_name = "VOLUME", required_unless_present = "id")]
         name: Option<String>,
-        /// The same as a flag.
+        /// Volume ID, as an alternative to the positional argument.
         #[arg(long = "id", value_name = "VOLUME", conflicts_with = "name")]
         id: Option<String>,
-        /// Its size, in megabytes.
+        /// Size in MB.
         #[arg(long = "disk", value_name = "MB")]
         disk: f64,
-        /// The role whose tasks can use it.
+        /// Role whose tasks can use the volume.
         #[arg(long = "role")]
         role: String,
-        /// Where a task finds it, below its sandbox.
+        /// Mount path, relative to the task's sandbox.
         #[arg(long = "path", value_name = "PATH", default_value = "volume")]
         path: String,
     },
-    /// Delete a volume, with its data.
-    Destroy(Named),
-    /// Add megabytes to a volume.
+    /// Destroy a volume and delete its data.
+    Destroy(VolumeArgs),
+    /// Grow a volume by the given number of MB.
     Grow {
         #[command(flatten)]
-        volume: Named,
+        volume: VolumeArgs,
         #[arg(value_name = "MB")]
         by: f64,
     },
-    /// Take megabytes from a volume.
+    /// Shrink a volume by the given number of MB.
     Shrink {
         #[command(flatten)]
-        volume: Named,
+        volume: VolumeArgs,
         #[arg(value_name = "MB")]
         by: f64,
     },
 }
 
 #[derive(Args, Debug, Clone)]
-struct OnAgent {
-    /// The host of the agent, its id, or the end of its id.
+struct AgentArgs {
+    /// Agent hostname, ID or ID suffix.
     #[arg(value_name = "AGENT")]
     agent: String,
     #[command(flatten)]
@@ -97,10 +102,10 @@ struct OnAgent {
 }
 
 #[derive(Args, Debug, Clone)]
-struct Named {
+struct VolumeArgs {
     #[command(flatten)]
-    on: OnAgent,
-    /// The volume's name on this agent.
+    on: AgentArgs,
+    /// Volume ID on this agent.
     #[arg(value_name = "VOLUME")]
     id: String,
 }
@@ -116,55 +121,66 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     };
     match change {
-        Change::Create { agent: on, name, id, disk, role, path } => {
+        VolumesCommand::Create { agent: on, name, id, disk, role, path } => {
             let (client, agent) = on.find()?;
             let id = name.or(id).unwrap_or_default();
             let text = format!("{}: volume {id} of {} MB for {role}", agent.host, number(disk));
-            on.flags.go_on(&text, false)?;
-            // Others may have reserved enough for the role.
+            on.flags.confirm(&text, false)?;
+            // Reuse an existing reservation for the role, even another principal's, if it is large enough.
             let there = resources_of(&client, &agent.id)?;
-            let is_enough = |it: &&Value| is_free_disk(it) && role_of(it) == Some(&role) && mb(it) >= disk;
-            let reservations = there.iter().find(is_enough).map(|it| it["reservations"].clone());
-            let reservations = reservations.unwrap_or_else(|| json!([reservation(&role)]));
+            let is_enough =
+                |it: &&Resource| is_free_disk(it) && role_of(it) == Some(&role) && scalar(it) >= disk;
+            let reservations = there.iter().find(is_enough).map(|it| it.reservations.clone());
+            let reservations = reservations.unwrap_or_else(|| vec![reservation(&role)]);
             let mut made = free_disk(&client, &agent, &reservations, disk)?;
-            let mut persistence = json!({ "id": id });
-            if let Some(principal) = crate::http::principal() {
-                persistence["principal"] = principal.into();
-            }
-            let mounted = json!({ "mode": "RW", "container_path": path });
-            made["disk"] = json!({ "persistence": persistence, "volume": mounted });
-            convert(&client, &agent, "CREATE_VOLUMES", json!({ "volumes": [made] }), on.wait)?;
-            println!("{text}");
+            made.disk = Some(Box::new(DiskInfo {
+                persistence: Some(Persistence { id, principal: crate::http::principal().map(str::to_owned) }),
+                volume: Some(Volume {
+                    mode: volume::Mode::Rw.into(),
+                    container_path: path,
+                    ..Volume::default()
+                }),
+                source: None,
+            }));
+            convert(&client, &agent, on.wait, |agent_id| call::CreateVolumes {
+                agent_id,
+                volumes: vec![made],
+            })?;
+            outln!("{text}");
         }
-        Change::Destroy(volume) => {
+        VolumesCommand::Destroy(volume) => {
             let (client, agent, found) = volume.find()?;
-            let Named { on, id } = &volume;
-            on.flags.go_on(&format!("{}: the data in volume {id} will be deleted", agent.host), true)?;
-            convert(&client, &agent, "DESTROY_VOLUMES", json!({ "volumes": [found] }), on.wait)?;
+            let VolumeArgs { on, id } = &volume;
+            on.flags.confirm(&format!("{}: the data in volume {id} will be deleted", agent.host), true)?;
+            convert(&client, &agent, on.wait, |agent_id| call::DestroyVolumes {
+                agent_id,
+                volumes: vec![found.clone()],
+            })?;
             let role = role_of(&found).unwrap_or_default();
-            println!("{}: volume {id} is gone. Its disk stays reserved for {role}", agent.host);
+            outln!("{}: volume {id} destroyed. Its disk stays reserved for {role}", agent.host);
         }
-        Change::Grow { volume, by } => {
+        VolumesCommand::Grow { volume, by } => {
             let (client, agent, found) = volume.find()?;
-            let text = format!("{}: volume {} has {} MB more", agent.host, volume.id, number(by));
-            volume.on.flags.go_on(&text, false)?;
-            let addition = free_disk(&client, &agent, &found["reservations"], by)?;
-            convert(
-                &client,
-                &agent,
-                "GROW_VOLUME",
-                json!({ "volume": found, "addition": addition }),
-                volume.on.wait,
-            )?;
-            println!("{text}");
+            let text = format!("{}: volume {} grew by {} MB", agent.host, volume.id, number(by));
+            volume.on.flags.confirm(&text, false)?;
+            let addition = free_disk(&client, &agent, &found.reservations, by)?;
+            convert(&client, &agent, volume.on.wait, |agent_id| call::GrowVolume {
+                agent_id: Some(agent_id),
+                volume: found,
+                addition,
+            })?;
+            outln!("{text}");
         }
-        Change::Shrink { volume, by } => {
+        VolumesCommand::Shrink { volume, by } => {
             let (client, agent, found) = volume.find()?;
-            let text = format!("{}: volume {} has {} MB less", agent.host, volume.id, number(by));
-            volume.on.flags.go_on(&text, false)?;
-            let part = json!({ "volume": found, "subtract": { "value": by } });
-            convert(&client, &agent, "SHRINK_VOLUME", part, volume.on.wait)?;
-            println!("{text}");
+            let text = format!("{}: volume {} shrank by {} MB", agent.host, volume.id, number(by));
+            volume.on.flags.confirm(&text, false)?;
+            convert(&client, &agent, volume.on.wait, |agent_id| call::ShrinkVolume {
+                agent_id: Some(agent_id),
+                volume: found,
+                subtract: Scalar { value: by },
+            })?;
+            outln!("{text}");
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -174,16 +190,15 @@ fn rows(client: &Client, filter: &[String]) -> anyhow::Result<Vec<Object>> {
     let mut rows = Vec::new();
     for (host, resources, _) in reserved(client, filter)? {
         for volume in &resources {
-            let Some(id) = volume["disk"]["persistence"]["id"].as_str() else { continue };
-            let size = &volume["scalar"]["value"];
-            let row = json!({ "host": host, "id": id, "mb": size, "role": role_of(volume) });
+            let Some(id) = volume_id(volume) else { continue };
+            let row = json!({ "host": host, "id": id, "mb": scalar(volume), "role": role_of(volume) });
             rows.extend(row.as_object().cloned());
         }
     }
     Ok(rows)
 }
 
-impl OnAgent {
+impl AgentArgs {
     fn find(&self) -> anyhow::Result<(Client, Agent)> {
         let client = self.flags.client()?;
         let agent = find(&AGENTS, &client, &self.agent, "")?;
@@ -191,47 +206,48 @@ impl OnAgent {
     }
 }
 
-impl Named {
-    fn find(&self) -> anyhow::Result<(Client, Agent, Value)> {
+impl VolumeArgs {
+    fn find(&self) -> anyhow::Result<(Client, Agent, Resource)> {
         let (client, agent) = self.on.find()?;
         let there = resources_of(&client, &agent.id)?;
-        match there.into_iter().find(|it| it["disk"]["persistence"]["id"] == *self.id) {
+        match there.into_iter().find(|it| volume_id(it) == Some(&self.id)) {
             Some(volume) => Ok((client, agent, volume)),
             None => {
                 let why = format!("{} has no volume `{}`; `mesos volumes` lists them", agent.host, self.id);
-                Err(Refusal::NotFound(why).into())
+                Err(CommandError::NotFound(why).into())
             }
         }
     }
 }
 
-fn mb(resource: &Value) -> f64 {
-    resource["scalar"]["value"].as_f64().unwrap_or_default()
+fn is_free_disk(resource: &Resource) -> bool {
+    resource.name == "disk" && resource.disk.is_none()
 }
 
-fn is_free_disk(resource: &Value) -> bool {
-    resource["name"] == "disk" && resource["disk"].is_null()
-}
-
-/// So much disk without a volume, with these reservations. Reserves what is missing.
-fn free_disk(client: &Client, agent: &Agent, reservations: &Value, needed: f64) -> anyhow::Result<Value> {
-    let find = || -> anyhow::Result<Option<Value>> {
-        let is_it = |it: &Value| is_free_disk(it) && it["reservations"] == *reservations;
-        Ok(resources_of(client, &agent.id)?.into_iter().find(is_it))
+/// Returns a disk resource of `needed` MB with these reservations and no volume. Reserves any shortfall.
+fn free_disk(
+    client: &Client,
+    agent: &Agent,
+    reservations: &[ReservationInfo],
+    needed: f64,
+) -> anyhow::Result<Resource> {
+    let disk = |value| Resource {
+        name: "disk".to_owned(),
+        r#type: value::Type::Scalar.into(),
+        scalar: Some(Scalar { value }),
+        reservations: reservations.to_vec(),
+        ..Resource::default()
     };
-    let mut disk = json!({ "name": "disk", "type": "SCALAR", "reservations": reservations });
-    let missing = needed - find()?.as_ref().map_or(0.0, mb);
+    let there = resources_of(client, &agent.id)?;
+    let free = there.iter().find(|it| is_free_disk(it) && it.reservations == reservations);
+    let missing = needed - free.map_or(0.0, scalar);
     if missing > 0.0 {
-        disk["scalar"] = json!({ "value": missing });
-        // The volume needs it, so this step always waits.
-        convert(
-            client,
-            agent,
-            "RESERVE_RESOURCES",
-            json!({ "resources": [disk] }),
-            WaitFlags { wait: true },
-        )?;
+        // The volume depends on this reservation, so always wait for it.
+        convert(client, agent, WaitFlags { wait: true }, |agent_id| call::ReserveResources {
+            agent_id,
+            source: Vec::new(),
+            resources: vec![disk(missing)],
+        })?;
     }
-    disk["scalar"] = json!({ "value": needed });
-    Ok(disk)
+    Ok(disk(needed))
 }

@@ -1,4 +1,4 @@
-//! Makes keys, certificates, accounts and access control lists.
+//! Generates the CA, certificates, credentials and ACLs.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use libprocess::tls::machines;
+use libprocess::tls::subject_alt_names;
 use nix::ifaddrs::getifaddrs;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
@@ -16,19 +16,21 @@ use rcgen::{
 use serde_json::{Value, json};
 use time::{Duration, OffsetDateTime};
 
-const AUTHORITY_DAYS: i64 = 10 * 365;
-/// Some programs refuse certificates that are valid for longer.
+use crate::error::CommandError;
+
+const CA_DAYS: i64 = 10 * 365;
+/// Some TLS clients reject certificates with a longer validity period.
 const CERTIFICATE_DAYS: i64 = 825;
-/// Clocks of other machines may be behind.
-const EARLIER: Duration = Duration::days(1);
+/// Backdates certificates to allow for clock skew.
+const BACKDATE: Duration = Duration::days(1);
 
-/// The principals of people and of agents.
-const PEOPLE: &str = "admin";
-const AGENTS: &str = "agent";
+/// The principal of operators. `AGENT_PRINCIPAL` is the principal of agents.
+const ADMIN_PRINCIPAL: &str = "admin";
+const AGENT_PRINCIPAL: &str = "agent";
 
-/// What the account of agents may not do, because each machine has it: the lists, and what their objects are called.
-/// It may reserve: an agent with `--resources='cpus(eng):4'` needs that to register.
-const NOT_FOR_AGENTS: [(&str, &str); 29] = [
+/// ACLs denied to the agent principal, whose secret is on every host, as (ACL name, object field). Reserving
+/// stays allowed: an agent with `--resources='cpus(eng):4'` needs it to register.
+const DENIED_TO_AGENTS: [(&str, &str); 29] = [
     ("register_frameworks", "roles"),
     ("run_tasks", "users"),
     ("deploy_services", "groups"),
@@ -60,53 +62,98 @@ const NOT_FOR_AGENTS: [(&str, &str); 29] = [
     ("set_log_level", "level"),
 ];
 
-/// Makes the keys of a new cluster. `hosts` are names and addresses of its machines, besides those of this one. Returns all
-/// of them.
+/// The files of a keys directory, other than the CA's key.
+const DISTRIBUTED_FILES: [&str; 9] = [
+    "accounts.json",
+    "acls.json",
+    "authority.crt",
+    "client.crt",
+    "client.json",
+    "client.key",
+    "daemon.crt",
+    "daemon.json",
+    "daemon.key",
+];
+
+/// Generates the keys directory of a new cluster. `hosts` are hostnames and IP addresses in addition to this
+/// host's. Returns the full list.
 pub(crate) fn init(dir: &Path, hosts: &[String]) -> anyhow::Result<Vec<String>> {
     let shown = dir.display();
     ensure!(
         !dir.join("authority.key").exists(),
-        "`{shown}` has keys already; `mesos keys renew {shown}` renews the certificates"
+        "`{shown}` already contains keys; `mesos keys renew {shown}` renews the certificates"
     );
+    // The copies on the cluster's machines lack the CA's key.
+    if let Some(file) = DISTRIBUTED_FILES.iter().find(|file| dir.join(file).symlink_metadata().is_ok()) {
+        anyhow::bail!(
+            "`{shown}` already contains `{file}`; choose an empty directory for the keys of a new cluster"
+        );
+    }
+    // Validate the hosts before anything is written.
+    check_hosts(hosts)?;
+    let all = with_local_names(hosts)?;
+    params(AGENT_PRINCIPAL, CERTIFICATE_DAYS, &all)?;
     fs::create_dir_all(dir).with_context(|| format!("could not create `{shown}`"))?;
-    // Two clusters have authorities of different names, so an error can tell them apart.
-    let mut params = params(&format!("Mesos cluster {}", &secret()[..8]), AUTHORITY_DAYS, &[])?;
+    // A unique CA name lets an error message tell two clusters apart.
+    let mut params = params(&format!("Mesos cluster {}", &secret()[..8]), CA_DAYS, &[])?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.extended_key_usages.clear();
-    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
-    write(dir, "authority.crt", &authority.pem())?;
-    let accounts = [PEOPLE, AGENTS].map(|name| json!({ "principal": name, "secret": secret() }));
+    let ca = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
+    write(dir, "authority.crt", &ca.pem())?;
+    let accounts =
+        [ADMIN_PRINCIPAL, AGENT_PRINCIPAL].map(|name| json!({ "principal": name, "secret": secret() }));
     write(dir, "client.json", &accounts[0].to_string())?;
     write(dir, "daemon.json", &accounts[1].to_string())?;
     write(dir, "accounts.json", &format!("{:#}", json!({ "credentials": accounts })))?;
     write(dir, "acls.json", &format!("{:#}", acls()))?;
-    let all = with_those_of_this_machine(hosts)?;
-    sign(dir, &authority, &all)?;
-    // The last one: it shows that all are there.
-    write(dir, "authority.key", &authority.key().serialize_pem())?;
+    sign(dir, &ca, &all)?;
+    // Written last, so its presence marks the directory as complete.
+    write(dir, "authority.key", &ca.key().serialize_pem())?;
     Ok(all)
 }
 
-/// Replaces the certificates, and adds these hosts to those that they name. Daemons notice it by themselves.
+/// Reissues the certificates, adding `hosts` to their subject alternative names. Daemons reload them
+/// automatically.
 pub(crate) fn renew(dir: &Path, hosts: &[String]) -> anyhow::Result<Vec<String>> {
+    check_hosts(hosts)?;
     let read = |file: &str| {
         let path = dir.join(file);
         fs::read_to_string(&path).with_context(|| format!("could not read `{}`", path.display()))
     };
     let key = KeyPair::from_pem(&read("authority.key")?).context("`authority.key` is not a key")?;
-    let authority = Issuer::from_ca_cert_pem(&read("authority.crt")?, key)?;
-    let mut all = machines(&dir.join("daemon.crt"))?;
+    let ca = Issuer::from_ca_cert_pem(&read("authority.crt")?, key)?;
+    let mut all = subject_alt_names(&dir.join("daemon.crt"))?;
     all.extend(hosts.iter().filter(|host| !all.contains(host)).cloned().collect::<Vec<_>>());
-    sign(dir, &authority, &all)?;
+    sign(dir, &ca, &all)?;
     Ok(all)
 }
 
-/// Signs a certificate for daemons on these hosts, and one for people, who may be anywhere.
-fn sign(dir: &Path, authority: &Issuer<'_, KeyPair>, hosts: &[String]) -> anyhow::Result<()> {
-    for (file, principal, hosts) in [("daemon", AGENTS, hosts), ("client", PEOPLE, &[])] {
+/// Fails unless each host is an IP address or a DNS name (RFC 1123), optionally with a leading wildcard. rcgen accepts any
+/// ASCII text.
+fn check_hosts(hosts: &[String]) -> Result<(), CommandError> {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && !label.starts_with('-')
+            && !label.ends_with('-')
+            && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
+    };
+    for host in hosts {
+        let name = host.strip_prefix("*.").unwrap_or(host.as_str());
+        if host.parse::<IpAddr>().is_err() && !(name.len() <= 253 && name.split('.').all(is_label)) {
+            return Err(CommandError::Usage(format!(
+                "invalid --host `{host}`: expected a hostname or an IP address without a port, such as m1.example.org"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Issues a daemon certificate for these hosts, and a client certificate that is not tied to a host.
+fn sign(dir: &Path, ca: &Issuer<'_, KeyPair>, hosts: &[String]) -> anyhow::Result<()> {
+    for (file, principal, hosts) in [("daemon", AGENT_PRINCIPAL, hosts), ("client", ADMIN_PRINCIPAL, &[])] {
         let key = KeyPair::generate()?;
-        let certificate = params(principal, CERTIFICATE_DAYS, hosts)?.signed_by(&key, authority)?;
+        let certificate = params(principal, CERTIFICATE_DAYS, hosts)?.signed_by(&key, ca)?;
         write(dir, &format!("{file}.key"), &key.serialize_pem())?;
         write(dir, &format!("{file}.crt"), &certificate.pem())?;
     }
@@ -118,24 +165,24 @@ fn params(name: &str, days: i64, hosts: &[String]) -> anyhow::Result<Certificate
         .with_context(|| format!("`{}` are not all names or addresses of machines", hosts.join(", ")))?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    params.not_before = OffsetDateTime::now_utc() - EARLIER;
+    params.not_before = OffsetDateTime::now_utc() - BACKDATE;
     params.not_after = OffsetDateTime::now_utc() + Duration::days(days);
     params.use_authority_key_identifier_extension = true;
-    // Nodes open and accept connections, those of people's drivers, too.
+    // Every node is both client and server, including the drivers that users run.
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     Ok(params)
 }
 
-/// These hosts after the names and addresses of this machine.
-fn with_those_of_this_machine(hosts: &[String]) -> anyhow::Result<Vec<String>> {
+/// Returns this host's names and addresses, followed by `hosts`.
+fn with_local_names(hosts: &[String]) -> anyhow::Result<Vec<String>> {
     let name = nix::unistd::gethostname()?.to_string_lossy().into_owned();
     let addresses = getifaddrs()?.filter_map(|interface| {
         let address = interface.address?;
         let v4 = address.as_sockaddr_in().map(|it| IpAddr::from(it.ip()));
         v4.or_else(|| address.as_sockaddr_in6().map(|it| it.ip().into()))
     });
-    // An address that is valid on one link only is no use to others.
+    // Link-local addresses are useless to other hosts.
     let is_link_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
     let addresses = addresses.filter(|ip| !is_link_local(ip)).map(|ip| ip.to_string());
     let mut all: Vec<String> = Vec::new();
@@ -148,17 +195,18 @@ fn with_those_of_this_machine(hosts: &[String]) -> anyhow::Result<Vec<String>> {
 }
 
 fn acls() -> Value {
-    let of_agents = json!({ "values": [AGENTS] });
+    let of_agents = json!({ "values": [AGENT_PRINCIPAL] });
     let none = |objects: &str| json!([{ "principals": of_agents, objects: { "type": "NONE" } }]);
     let mut acls: serde_json::Map<_, _> =
-        NOT_FOR_AGENTS.iter().map(|(list, objects)| ((*list).to_owned(), none(objects))).collect();
-    // The volumes of all tenants' apps are offered to every framework in their role.
-    let (services, of_services) = (frameworks::services::ID, json!({ "values": [frameworks::services::ID] }));
+        DENIED_TO_AGENTS.iter().map(|(list, objects)| ((*list).to_owned(), none(objects))).collect();
+    // The volumes of every tenant's apps are offered to all frameworks in their role, so restrict who may
+    // destroy or unreserve them.
+    let (services, of_services) = (mesos_services::ID, json!({ "values": [mesos_services::ID] }));
     for (list, objects) in
         [("destroy_volumes", "creator_principals"), ("unreserve_resources", "reserver_principals")]
     {
         let Some(Value::Array(entries)) = acls.get_mut(list) else { continue };
-        for principals in [json!({ "values": [PEOPLE, services] }), json!({ "type": "NONE" })] {
+        for principals in [json!({ "values": [ADMIN_PRINCIPAL, services] }), json!({ "type": "NONE" })] {
             entries.push(json!({ "principals": principals, objects: of_services }));
         }
     }
@@ -171,9 +219,11 @@ fn secret() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
-/// Replaces a file as a whole. Only its owner may read what is not a certificate.
+/// Atomically replaces a file. Everything except certificates gets mode 0600.
 fn write(dir: &Path, file: &str, text: &str) -> anyhow::Result<()> {
-    let (path, new) = (dir.join(file), dir.join(format!("{file}.new")));
+    // Replace the target of a symlink, not the symlink.
+    let path = dir.join(file).canonicalize().unwrap_or_else(|_| dir.join(file));
+    let new = path.with_file_name(format!("{file}.new"));
     let mode = if file.ends_with(".crt") { 0o644 } else { 0o600 };
     let written = (|| {
         let mut options = OpenOptions::new();
@@ -190,10 +240,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lists_are_valid_and_agents_may_not_operate_the_cluster() {
-        let acls = auth::Acls::read(&acls().to_string()).unwrap();
-        let may = |who| acls.allow(auth::Action::Drain, Some(who), None);
-        assert!(may(PEOPLE) && !may(AGENTS));
-        assert!(acls.allow(auth::Action::RegisterAgent, Some(AGENTS), None));
+    fn init_overwrites_none_of_its_files() {
+        let complete = tempfile::tempdir().unwrap();
+        init(complete.path(), &[]).unwrap();
+        for file in fs::read_dir(complete.path()).unwrap() {
+            let (directory, name) = (tempfile::tempdir().unwrap(), file.unwrap().file_name());
+            fs::write(directory.path().join(&name), "in use").unwrap();
+            assert!(init(directory.path(), &[]).is_err(), "{name:?}");
+            assert_eq!(fs::read_to_string(directory.path().join(&name)).unwrap(), "in use");
+            assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1, "{name:?}");
+        }
+    }
+
+    #[test]
+    fn acls_are_valid_and_deny_operator_actions_to_agents() {
+        let acls = mesos_auth::Acls::read(&acls().to_string()).unwrap();
+        let may = |who| acls.allow(mesos_auth::Action::Drain, Some(who), None);
+        assert!(may(ADMIN_PRINCIPAL) && !may(AGENT_PRINCIPAL));
+        assert!(acls.allow(mesos_auth::Action::RegisterAgent, Some(AGENT_PRINCIPAL), None));
+    }
+
+    #[test]
+    fn invalid_hosts_are_refused_before_anything_is_written() {
+        let directory = tempfile::tempdir().unwrap();
+        for host in ["a b/..", "", "m1:5050", "a..b"] {
+            assert!(init(directory.path(), &[host.to_owned()]).is_err(), "{host}");
+        }
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+        check_hosts(&["m1", "*.example.org", "10.0.0.7", "::1"].map(String::from)).unwrap();
     }
 }

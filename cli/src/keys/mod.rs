@@ -1,27 +1,27 @@
-//! The keys of a small cluster, in one directory: certificates, accounts, and who may do what.
+//! The keys directory of a small cluster: certificates, credentials and ACLs.
 //!
-//! | file | who needs it |
+//! | file | needed by |
 //! | --- | --- |
-//! | `authority.crt` | everybody |
+//! | `authority.crt` | everyone: the CA certificate |
 //! | `authority.key` | `mesos keys`, to sign certificates |
-//! | `daemon.crt`, `daemon.key`, `daemon.json` | masters and agents: their certificate, and the account of agents |
+//! | `daemon.crt`, `daemon.key`, `daemon.json` | masters and agents: their certificate, and the agents' credential |
 //! | `accounts.json`, `acls.json` | masters and agents |
-//! | `client.crt`, `client.key`, `client.json` | people and frameworks: their certificate and account |
+//! | `client.crt`, `client.key`, `client.json` | users and frameworks: their certificate and credential |
 
 mod make;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use auth::Account;
-use auth::flags::HttpFlags;
 use libprocess::Tls;
-use libprocess::tls::machines;
+use libprocess::tls::subject_alt_names;
+pub(crate) use make::{init, renew};
+use mesos_auth::Account;
+use mesos_auth::flags::HttpFlags;
 
 use crate::http;
-pub(crate) use make::{init, renew};
 
-/// A directory that `mesos keys init` has made.
+/// A directory created by `mesos keys init`.
 #[derive(Debug, Clone)]
 pub(crate) struct Keys(PathBuf);
 
@@ -31,7 +31,7 @@ impl Keys {
         let shown = dir.display();
         ensure!(
             dir.join("authority.crt").is_file(),
-            "`{shown}` has no keys; `mesos keys init {shown}` makes them"
+            "`{shown}` has no keys; `mesos keys init {shown}` generates them"
         );
         Ok(Keys(dir))
     }
@@ -40,9 +40,9 @@ impl Keys {
         &self.0
     }
 
-    /// Whether the certificate of daemons is for all of these hosts.
+    /// Returns whether the daemon certificate covers all of these hosts.
     pub(crate) fn name(&self, hosts: &[String]) -> bool {
-        let named = machines(&self.path("daemon.crt")).unwrap_or_default();
+        let named = subject_alt_names(&self.path("daemon.crt")).unwrap_or_default();
         hosts.iter().all(|host| named.contains(host))
     }
 
@@ -55,18 +55,20 @@ impl Keys {
         Ok(Tls::new(certificate, key, self.path("authority.crt")).with_env()?)
     }
 
-    /// For the node of a master, or of `mesos service`.
+    /// Returns the TLS configuration for a master or `mesos service`.
     pub(crate) fn of_master(&self) -> anyhow::Result<Tls> {
         self.tls("daemon")
     }
 
-    /// For the node of an agent. Its executors are on the same machine and have no certificates.
+    /// Returns the TLS configuration for an agent. Local connections may be plaintext, because executors have
+    /// no certificates.
     pub(crate) fn of_agent(&self) -> anyhow::Result<Tls> {
-        Ok(Tls { plain_on_this_machine: true, ..self.tls("daemon")? })
+        Ok(Tls { allow_local_plaintext: true, ..self.tls("daemon")? })
     }
 
-    /// Everybody needs an account, except where the flags say something else.
-    pub(crate) fn protect_master(&self, flags: &mut master::Flags) {
+    /// Requires authentication everywhere. Uses this directory's credentials and ACLs unless flags name
+    /// others.
+    pub(crate) fn protect_master(&self, flags: &mut mesos_master::Flags) {
         let security = &mut flags.security;
         security.credentials.get_or_insert_with(|| self.path("accounts.json"));
         security.http.acls.get_or_insert_with(|| self.path("acls.json").display().to_string());
@@ -77,7 +79,7 @@ impl Keys {
         security.http.authenticate_http_readwrite = true;
     }
 
-    /// The same for the API of `mesos service`.
+    /// Like `protect_master`, for the API of `mesos service`.
     pub(crate) fn protect_service(&self, credentials: &mut Option<PathBuf>, http: &mut HttpFlags) {
         credentials.get_or_insert_with(|| self.path("accounts.json"));
         http.acls.get_or_insert_with(|| self.path("acls.json").display().to_string());
@@ -85,7 +87,7 @@ impl Keys {
     }
 
     /// See [`protect_master`](Self::protect_master).
-    pub(crate) fn protect_agent(&self, flags: &mut agent::Flags) {
+    pub(crate) fn protect_agent(&self, flags: &mut mesos_agent::Flags) {
         let security = &mut flags.security;
         security.credential.get_or_insert_with(|| self.path("daemon.json"));
         security.http_credentials.get_or_insert_with(|| self.path("accounts.json"));
@@ -95,20 +97,20 @@ impl Keys {
     }
 }
 
-/// Uses the keys in `--keys`, and the account in `--credential`, for all that this program asks of a cluster from now on. Without
-/// keys, the variables `LIBPROCESS_SSL_…` count.
-pub(crate) fn sign_in(keys: Option<&Path>, credential: Option<&Path>) -> anyhow::Result<()> {
+/// Installs the TLS keys from `--keys` and the credential from `--credential` for all subsequent requests.
+/// Without keys, TLS is configured by the `LIBPROCESS_SSL_…` variables.
+pub(crate) fn install_credentials(keys: Option<&Path>, credential: Option<&Path>) -> anyhow::Result<()> {
     let keys = keys.map(Keys::open).transpose()?;
     let of_keys = keys.as_ref().map(|keys| keys.path("client.json"));
     if let Some(path) = credential.or(of_keys.as_deref()) {
-        http::sign_in(&Account::read(path)?);
+        http::install_credentials(&Account::read(path)?);
     }
     let tls = match &keys {
         Some(keys) => Some(keys.tls("client")?),
         None => Tls::from_env()?,
     };
     match tls {
-        Some(tls) => http::use_tls(tls).context("this program cannot use TLS"),
+        Some(tls) => http::use_tls(tls).context("could not set up TLS"),
         None => Ok(()),
     }
 }

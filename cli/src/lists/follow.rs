@@ -1,4 +1,4 @@
-//! Follows a list (`--watch`), or waits for it (`--until`).
+//! Implements `--watch` and `--until` for lists.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -6,46 +6,36 @@ use std::ops::ControlFlow;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use serde::Deserialize;
+use mesos_api::views::{Page, PageUpdate};
 use serde_json::Value;
 
-use super::columns::{Object, text};
-use super::{List, ListFlags, PART, Printer, Window};
-use crate::client::{Client, path};
+use super::columns::{fields, text};
+use super::{List, ListFlags, PAGE_SIZE, Printer, ViewRow};
+use crate::client::{Client, with_query};
+use crate::error::CommandError;
 use crate::output::{Screen, span};
-use crate::refusal::Refusal;
 
-/// How often `--until` looks.
+/// Polling interval of `--until`.
 const UNTIL_INTERVAL: Duration = Duration::from_millis(300);
-/// The pause before `--watch` looks for the leader again.
+/// Delay before `--watch` reconnects to the leader.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(300);
-/// How many ids fit into one filter.
+/// Maximum number of IDs in one filter.
 const IDS_MAX: usize = 15;
 
-/// A message about a list that is followed: the changed rows by their place.
-#[derive(Deserialize)]
-struct Changes {
-    matching: Option<usize>,
-    #[serde(default)]
-    rows: BTreeMap<usize, Object>,
-    error: Option<String>,
-}
+/// The current rows of a watched list, keyed by position.
+struct WatchedRows<R>(BTreeMap<usize, R>);
 
-/// The rows of a list that is followed, by their places.
-#[derive(Default)]
-struct Places(BTreeMap<usize, Object>);
-
-impl Places {
-    /// Takes the rows of a message. Returns those that are new or have changed, and those that have left the list. A row that
-    /// only moved to another place is neither.
+impl<R: ViewRow> WatchedRows<R> {
+    /// Applies an update. Returns the new or changed rows, and the rows that left the list. A row that only
+    /// moved is in neither.
     fn take(
         &mut self,
-        rows: BTreeMap<usize, Object>,
+        rows: BTreeMap<usize, R>,
         matching: Option<usize>,
         key: &[&str],
-    ) -> (Vec<Object>, Keyed) {
-        let mut known: Keyed = self.0.values().map(|row| (id(row, key), row.clone())).collect();
-        let changed = rows.values().filter(|row| known.get(&id(row, key)) != Some(row)).cloned().collect();
+    ) -> (Vec<R>, RowsById<R>) {
+        let mut known: RowsById<R> = self.0.values().map(|row| (id(row, key), row.clone())).collect();
+        let changed = rows.values().filter(|row| known.get(&id(*row, key)) != Some(*row)).cloned().collect();
         self.0.extend(rows);
         self.0.retain(|place, _| *place < matching.unwrap_or(usize::MAX));
         for row in self.0.values() {
@@ -55,32 +45,41 @@ impl Places {
     }
 }
 
-/// Rows by their ids.
-type Keyed = BTreeMap<Vec<String>, Object>;
+/// Rows keyed by ID.
+type RowsById<R> = BTreeMap<Vec<String>, R>;
 
-/// The rows that have left a filter, as they are now. Leaves out those that are unchanged, or that the master has forgotten.
-fn changed_outside(list: &List, client: &Client, mut left: Keyed) -> anyhow::Result<Vec<Object>> {
+/// Fetches the current state of rows that no longer match the filter. Omits unchanged rows and rows that the
+/// master has dropped.
+fn changed_outside<R: ViewRow>(
+    list: &List<R>,
+    client: &Client,
+    mut left: RowsById<R>,
+) -> anyhow::Result<Vec<R>> {
     let column = list.key.last().copied().unwrap_or(list.name);
-    let ids: Vec<_> = left.values().map(|row| format!("={}", text(row, column))).collect();
+    let ids: Vec<_> = left.values().map(|row| format!("={}", text(&fields(row), column))).collect();
     let mut changed = Vec::new();
     for ids in ids.chunks(IDS_MAX) {
         let filter = format!("{column}:\"{}\"", ids.join(","));
-        let asked =
-            path(&format!("/views/{}", list.view), &[("filter", &filter), ("rows", &PART.to_string())]);
-        let rows = client.get_json::<Window>(&asked)?.rows.into_iter();
+        let asked = with_query(
+            &format!("/views/{}", list.view),
+            &[("filter", &filter), ("rows", &PAGE_SIZE.to_string())],
+        );
+        let rows = client.get_json::<Page<R>>(&asked)?.rows.into_iter();
         changed.extend(rows.filter(|row| left.remove(&id(row, list.key)).is_some_and(|old| old != *row)));
     }
     Ok(changed)
 }
 
-fn id(row: &Object, key: &[&str]) -> Vec<String> {
+fn id(row: &impl ViewRow, key: &[&str]) -> Vec<String> {
+    let row = fields(row);
     key.iter().map(|field| row.get(*field).map(Value::to_string).unwrap_or_default()).collect()
 }
 
-/// On a terminal the list is drawn again in its place. In a pipe each changed row is a line. Goes on with a new leader.
+/// Watches a list, reconnecting after a failover. Redraws in place on a terminal; in a pipe, prints each
+/// changed row.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-pub(super) fn watch(
-    list: &'static List,
+pub(crate) fn watch<R: ViewRow>(
+    list: &'static List<R>,
     client: &Client,
     filter: &str,
     flags: &ListFlags,
@@ -88,15 +87,15 @@ pub(super) fn watch(
     let redraws = std::io::stdout().is_terminal()
         && matches!(flags.form.output.as_deref(), None | Some("wide"))
         && list.view != "events";
-    let n_rows = if redraws { Screen::height() } else { PART };
+    let n_rows = if redraws { Screen::height() } else { PAGE_SIZE };
     let sort = flags.sort.as_deref().unwrap_or(if list.view == "events" { "n" } else { "" });
-    let followed = path(
+    let followed = with_query(
         &format!("/views/{}", list.view),
         &[("filter", filter), ("sort", sort), ("rows", &n_rows.to_string())],
     );
-    let (mut shown, mut screen) = (Places::default(), Screen::default());
+    let (mut shown, mut screen) = (WatchedRows(BTreeMap::new()), Screen::default());
     let mut printer = Printer::new(list, &flags.form);
-    let table = |shown: &Places| {
+    let table = |shown: &WatchedRows<R>| {
         Printer::new(list, &flags.form).table(&shown.0.values().cloned().collect::<Vec<_>>())
     };
     // Events never change. A bare name would look like a row that matches.
@@ -105,14 +104,14 @@ pub(super) fn watch(
     let (mut has_begun, mut is_connected, mut is_cut) = (false, false, false);
     loop {
         let ended = client.follow(&followed, |line| {
-            let changes: Changes = serde_json::from_str(line)?;
+            let changes: PageUpdate<R> = serde_json::from_str(line)?;
             if let Some(error) = changes.error {
-                return Err(Refusal::Usage(error).into());
+                return Err(CommandError::Usage(error).into());
             }
             (has_begun, is_connected) = (true, true);
-            if !redraws && !is_cut && changes.matching > Some(PART) {
+            if !redraws && !is_cut && changes.matching > Some(PAGE_SIZE) {
                 is_cut = true;
-                eprintln!("mesos: following only the first {PART} {}; use a narrower filter", list.view);
+                eprintln!("mesos: following only the first {PAGE_SIZE} {}; use a narrower filter", list.view);
             }
             let (changed, left) = shown.take(changes.rows, changes.matching, list.key);
             let is_read = if redraws {
@@ -124,7 +123,7 @@ pub(super) fn watch(
             Ok(if is_read { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
         });
         let Err(error) = ended else { return Ok(ExitCode::SUCCESS) };
-        if !has_begun || !matches!(error.downcast_ref(), None | Some(Refusal::NoAnswer(_))) {
+        if !has_begun || !matches!(error.downcast_ref(), None | Some(CommandError::NoAnswer(_))) {
             return Err(error);
         }
         if std::mem::take(&mut is_connected) {
@@ -140,8 +139,8 @@ pub(super) fn watch(
 }
 
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-pub(super) fn wait_until(
-    list: &List,
+pub(crate) fn wait_until<R: ViewRow>(
+    list: &List<R>,
     client: &Client,
     filter: &str,
     until: &str,
@@ -151,7 +150,7 @@ pub(super) fn wait_until(
     let count = |filter: &str| -> anyhow::Result<usize> {
         let view = format!("/views/{}", list.view);
         client
-            .get_json::<Window>(&path(&view, &[("filter", filter), ("rows", "0")]))
+            .get_json::<Page<R>>(&with_query(&view, &[("filter", filter), ("rows", "0")]))
             .map(|window| window.matching)
     };
     loop {
@@ -165,7 +164,7 @@ pub(super) fn wait_until(
                 list.view,
                 span(begin.elapsed().as_secs_f64())
             );
-            return Err(Refusal::TimedOut(why).into());
+            return Err(CommandError::TimedOut(why).into());
         }
         std::thread::sleep(UNTIL_INTERVAL);
     }
@@ -176,10 +175,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::lists::Object;
 
     #[test]
     fn rows_that_only_move_have_not_changed() {
-        let mut places = Places::default();
+        let mut places = WatchedRows::<Object>(BTreeMap::new());
         let mut take = |rows: &[(&str, &str)]| {
             let row = |(id, state): &(&str, &str)| {
                 serde_json::from_value::<Object>(json!({ "id": id, "state": state })).unwrap()

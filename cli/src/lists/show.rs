@@ -1,18 +1,26 @@
-//! Shows all about one row of a list: `mesos tasks show web`.
+//! Prints the details of one row, e.g. `mesos tasks show web`.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
+use mesos_api::views::TaskRow;
+use serde::Deserialize;
 use serde_json::Value;
 
-use super::columns::{Object, named, text, texts};
-use super::{FormFlags, List, find};
-use crate::client::{Client, path};
-use crate::commands::work::Sandbox;
+use super::columns::{Object, named, text};
+use super::{List, OutputFlags, find};
+use crate::client::{Client, with_query};
 use crate::output::{Rows, now, number, print, shell_word, span};
+use crate::task_io::Sandbox;
 
-/// `mesos tasks show web`: everything that is known of one row.
-pub(super) fn show(list: &List, client: &Client, name: &str, form: &FormFlags) -> anyhow::Result<ExitCode> {
-    let row = &find(list, client, name, "")?;
+/// Prints every field of the row called `name`.
+pub(crate) fn show<R>(
+    list: &List<R>,
+    client: &Client,
+    name: &str,
+    form: &OutputFlags,
+) -> anyhow::Result<ExitCode> {
+    let row: &Object = &find(list, client, name, "")?;
     if let Some(form @ ("json" | "jsonl" | "name")) = form.output.as_deref() {
         let line = if form == "name" { text(row, list.name) } else { serde_json::to_string(row)? };
         print(&(line + "\n"));
@@ -27,22 +35,24 @@ pub(super) fn show(list: &List, client: &Client, name: &str, form: &FormFlags) -
             ("ends", Value::Number(at)) => format!("in {}", span(at.as_f64().unwrap_or_default() - now())),
             (_, Value::String(text)) => text.clone(),
             (_, Value::Number(amount)) => number(amount.as_f64().unwrap_or_default()),
-            (_, Value::Object(_)) => named(row, name),
-            (_, other) => other.as_array().map_or(other.to_string(), |_| texts(row, name)),
+            (_, Value::Object(values)) => {
+                named(values.iter().map(|(name, value)| (name, value.as_str().unwrap_or_default())))
+            }
+            (_, Value::Array(values)) => {
+                values.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",")
+            }
+            (_, other) => other.to_string(),
         };
         vec![name.replace('_', " "), value]
     };
     print(&rows.lines(&row.iter().map(cells).collect::<Vec<_>>()));
     if list.view == "tasks" {
-        print(&history(client, row)?);
-        // Not in a table, which would cut the path.
+        let task: TaskRow<'_> = serde_json::from_value(Value::Object(row.clone()))?;
+        print(&history(client, &task)?);
+        // Printed outside the table, which would truncate the path.
         print(&match Sandbox::of_row(client, row) {
             Ok(sandbox) => {
-                format!(
-                    "\nsandbox  {}\n         mesos files {}\n",
-                    sandbox.directory(),
-                    shell_word(&text(row, "id"))
-                )
+                format!("\nsandbox  {}\n         mesos files {}\n", sandbox.directory(), shell_word(&task.id))
             }
             Err(why) => format!("\nsandbox  {why}\n"),
         });
@@ -50,31 +60,56 @@ pub(super) fn show(list: &List, client: &Client, name: &str, form: &FormFlags) -
     Ok(ExitCode::SUCCESS)
 }
 
-/// What a task has, and the states that it went through.
-fn history(client: &Client, task: &Object) -> anyhow::Result<String> {
-    let of = [("framework_id", text(task, "framework_id")), ("task_id", text(task, "id"))];
-    let of = of.each_ref().map(|(name, value)| (*name, value.as_str()));
-    let document: Value = client.get_json(&path("/tasks", &of))?;
-    let task = &document["tasks"][0];
+/// The parts of the master's `/tasks` response that `mesos tasks show` prints. The format is Apache Mesos's.
+#[derive(Deserialize)]
+struct Tasks {
+    tasks: Vec<Task>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Task {
+    resources: TaskResources,
+    limits: BTreeMap<String, Value>,
+    statuses: Vec<TaskStatus>,
+}
+
+#[derive(Default, Deserialize)]
+struct TaskResources {
+    /// For example `[31000-31001]`.
+    ports: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct TaskStatus {
+    state: String,
+    timestamp: Option<f64>,
+    reason: String,
+    message: String,
+}
+
+/// Formats a task's ports, limits and status history.
+fn history(client: &Client, task: &TaskRow<'_>) -> anyhow::Result<String> {
+    let of = [("framework_id", &*task.framework_id), ("task_id", &*task.id)];
+    let task =
+        client.get_json::<Tasks>(&with_query("/tasks", &of))?.tasks.into_iter().next().unwrap_or_default();
     let mut facts = Vec::new();
-    if let Some(ports) = task["resources"]["ports"].as_str() {
+    if let Some(ports) = &task.resources.ports {
         facts.push(vec!["ports".to_owned(), ports.trim_matches(['[', ']']).to_owned()]);
     }
-    for (name, limit) in task["limits"].as_object().into_iter().flatten() {
-        // Infinity is a text.
+    for (name, limit) in &task.limits {
+        // Infinity is serialized as a string.
         let limit = limit.as_f64().map_or("none".to_owned(), number);
         facts.push(vec![format!("limit of {name}"), limit]);
     }
-    let statuses = task["statuses"].as_array().cloned().unwrap_or_default();
-    let cells = |status: &Value| {
-        let state =
-            status["state"].as_str().unwrap_or_default().trim_start_matches("TASK_").to_ascii_lowercase();
-        let at = status["timestamp"].as_f64().map_or(String::new(), |at| format!("{} ago", span(now() - at)));
-        let reason = status["reason"].as_str().unwrap_or_default().trim_start_matches("REASON_");
-        let message = status["message"].as_str().unwrap_or_default().to_owned();
-        vec![at, state, message, reason.replace('_', " ").to_ascii_lowercase()]
+    let cells = |status: &TaskStatus| {
+        let state = status.state.trim_start_matches("TASK_").to_ascii_lowercase();
+        let at = status.timestamp.map_or(String::new(), |at| format!("{} ago", span(now() - at)));
+        let reason = status.reason.trim_start_matches("REASON_");
+        vec![at, state, status.message.clone(), reason.replace('_', " ").to_ascii_lowercase()]
     };
-    let tables = [(2, facts), (4, statuses.iter().map(cells).collect())];
+    let tables = [(2, facts), (4, task.statuses.iter().map(cells).collect())];
     let tables = tables.into_iter().filter(|(_, rows)| !rows.is_empty());
     Ok(tables.map(|(n, rows)| format!("\n{}", Rows::new(vec![("", false); n], false).lines(&rows))).collect())
 }

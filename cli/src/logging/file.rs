@@ -1,11 +1,11 @@
-//! The log file of `--log_dir`, with a bounded size.
+//! The size-limited log file of `--log_dir`.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// A full file is renamed to `NAME.1`, and replaces the one before it.
+/// At this size the file is rotated to `NAME.1`, replacing the previous one.
 const MAX_BYTES: u64 = 32 << 20;
 
 pub(crate) struct LogFile {
@@ -14,7 +14,7 @@ pub(crate) struct LogFile {
 }
 
 impl LogFile {
-    /// Makes the file and its directory, if they are missing.
+    /// Creates the file and its directory if they are missing.
     pub(crate) fn create(path: &Path) -> io::Result<LogFile> {
         path.parent().map_or(Ok(()), fs::create_dir_all)?;
         let log = LogFile { path: path.to_owned(), max_bytes: MAX_BYTES };
@@ -26,7 +26,7 @@ impl LogFile {
         File::options().append(true).create(true).mode(0o640).open(&self.path)
     }
 
-    /// Opens the file each time, because an operator may have moved or deleted it.
+    /// Reopens the file on each call, because an operator may have moved or deleted it.
     fn append(&self, lines: &[u8]) -> io::Result<()> {
         let mut file = self.open()?;
         if file.metadata()?.len() + lines.len() as u64 > self.max_bytes {
@@ -39,7 +39,7 @@ impl LogFile {
     }
 }
 
-/// Writes to the file and to stderr. An error of one, such as a full disk, does not stop the other.
+/// Writes to the file and to stderr. An error on one, such as a full disk, does not affect the other.
 pub(super) struct Tee {
     pub(super) file: Option<LogFile>,
     pub(super) to_stderr: bool,

@@ -1,4 +1,4 @@
-//! Writes the log to stderr and to a file, one line for each event.
+//! Writes the log to stderr and optionally to a file, one line per event.
 
 mod file;
 mod queue;
@@ -8,6 +8,10 @@ use std::io::{IsTerminal, Write};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+pub(crate) use file::LogFile;
+use file::Tee;
+use queue::Queue;
+use rate_limit::RateLimit;
 use tracing::Level;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::time::SystemTime;
@@ -15,12 +19,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{fmt, reload};
 
-pub(crate) use file::LogFile;
-use file::Tee;
-use queue::Queue;
-use rate_limit::RateLimit;
-
-/// How long the program waits at its end until stderr has taken the log.
+/// How long to wait at exit for the log to be flushed to stderr.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Log {
@@ -31,20 +30,20 @@ struct Log {
 
 static LOG: OnceLock<Log> = OnceLock::new();
 
-/// Starts the log. `level` is `INFO`, `WARNING` or `ERROR`. `RUST_LOG` overrides it, and `/logging/toggle` raises it for a
-/// while.
+/// Initializes logging. `level` is `INFO`, `WARNING` or `ERROR`. `RUST_LOG` overrides it, and
+/// `/logging/toggle` raises the verbosity temporarily.
 pub(crate) fn start(level: &str, quiet: bool) {
     start_with_file(level, quiet, None);
 }
 
-/// [`start`], with a copy in a file. The file is written also if the log is `quiet`.
+/// Like [`start`], but also writes to `file`, even if `quiet` is set.
 pub(crate) fn start_with_file(level: &str, quiet: bool, file: Option<LogFile>) {
     if quiet && file.is_none() {
         return;
     }
     let level = match level.to_ascii_uppercase().as_str() {
-        // raft_engine warns at each start after a crash about an incomplete write. That is normal, and the registry checks
-        // itself for missing entries.
+        // raft_engine warns about a torn write on every start after a crash. That is expected, and the
+        // registry detects missing entries itself.
         "WARNING" => "warn,raft_engine=error",
         "ERROR" => "error",
         _ => "info,raft_engine=error",
@@ -59,7 +58,7 @@ pub(crate) fn start_with_file(level: &str, quiet: bool, file: Option<LogFile>) {
         .with_timer(SystemTime)
         .with_target(false);
     let subscriber = tracing_subscriber::registry().with(filter).with(rate_limit.clone()).with(lines);
-    // Fails if the log has started already.
+    // Fails if logging is already initialized.
     if subscriber.try_init().is_ok() {
         start_writer(queue, rate_limit, Tee { file, to_stderr: !quiet });
         libprocess::set_log_toggler(move |verbosity| {
@@ -74,7 +73,8 @@ pub(crate) fn start_with_file(level: &str, quiet: bool, file: Option<LogFile>) {
     }
 }
 
-/// Reads `info,master=debug`. Blanks and empty parts do not count: to `Targets` these would be names, and the level ERROR.
+/// Parses `info,master=debug`. Trims whitespace and drops empty parts, which `Targets` would read as target
+/// names and as level ERROR.
 fn targets(text: &str) -> Option<Targets> {
     let parts: Vec<_> = text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
     parts.join(",").parse().ok().filter(|_| !parts.is_empty())
@@ -86,7 +86,7 @@ fn start_writer(queue: Arc<Queue>, rate_limit: RateLimit, out: Tee) {
     let thread = std::thread::Builder::new().name("log".to_owned());
     let thread = thread.spawn(move || writer.write_to(out, || limit.report_omitted()));
     if let Err(error) = thread {
-        eprintln!("could not start the thread of the log, so nothing is logged: {error}");
+        eprintln!("could not start the log writer thread, so nothing is logged: {error}");
         return;
     }
     // The default hook would block if nobody reads stderr.
@@ -99,19 +99,19 @@ fn start_writer(queue: Arc<Queue>, rate_limit: RateLimit, out: Tee) {
             _ => String::new(),
         };
         let name = thread.name().unwrap_or_default();
-        // The queue cuts long lines, so each line of the backtrace is one of its own.
+        // The queue truncates long lines, so append each backtrace line separately.
         for line in format!("thread `{name}` {panic}{trace}").lines() {
             panicked.append(format!("{line}\n").as_bytes());
         }
         if name == "main" {
-            // The program ends now.
+            // The process is about to exit.
             panicked.flush(FLUSH_TIMEOUT);
         }
     }));
     let _ = LOG.set(Log { queue, rate_limit, to_stderr });
 }
 
-/// Call this at the end of the program: writes the rest of the log, then `text`.
+/// Flushes the log, then writes `text`. Call this before the process exits.
 pub(crate) fn finish(text: &str) {
     if let Some(log) = LOG.get() {
         log.rate_limit.report_omitted();

@@ -1,4 +1,5 @@
-//! A bounded queue between the threads that log and the one that writes. Logging never blocks, even if nobody reads stderr.
+//! A bounded queue between logging threads and the writer thread. Logging never blocks, even if stderr is not
+//! being read.
 
 use std::io::{self, Write};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -6,7 +7,7 @@ use std::time::{Duration, Instant};
 
 /// The size of the queue in bytes. When it is full, lines are dropped and counted.
 const MAX_WAITING: usize = 1 << 20;
-/// In bytes. Longer lines are cut.
+/// In bytes. Longer lines are truncated.
 const MAX_LINE: usize = 4 << 10;
 
 #[derive(Default)]
@@ -19,7 +20,7 @@ pub(super) struct Queue {
 struct Waiting {
     bytes: Vec<u8>,
     n_dropped: u64,
-    /// The writer has taken bytes and not finished with them.
+    /// Whether the writer has dequeued bytes that it has not finished writing.
     writing: bool,
 }
 
@@ -45,7 +46,7 @@ impl Queue {
         self.changed.notify_all();
     }
 
-    /// Writes the lines to `out` until the program ends. Calls `each_second` about once a second.
+    /// Writes lines to `out` until the process exits. Calls `each_second` about once a second.
     #[allow(clippy::disallowed_methods, reason = "not an actor")]
     pub(super) fn write_to(&self, mut out: impl Write, each_second: impl Fn()) -> ! {
         const SECOND: Duration = Duration::from_secs(1);
@@ -62,7 +63,7 @@ impl Queue {
                 (std::mem::take(&mut waiting.bytes), std::mem::take(&mut waiting.n_dropped));
             waiting.writing = true;
             drop(waiting);
-            // An error of the log itself cannot be reported.
+            // There is nowhere to report a failure to write the log.
             let _ = out.write_all(&bytes);
             if n_dropped > 0 {
                 let _ = writeln!(
@@ -77,7 +78,7 @@ impl Queue {
         }
     }
 
-    /// Waits until the queue is written, at most for `timeout`.
+    /// Waits up to `timeout` until the queue has been written.
     pub(super) fn flush(&self, timeout: Duration) {
         let busy = |waiting: &mut Waiting| waiting.writing || !waiting.bytes.is_empty();
         drop(self.changed.wait_timeout_while(self.lock(), timeout, busy));
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn long_lines_are_cut() {
+    fn long_lines_are_truncated() {
         let queue = Queue::default();
         queue.append(&[b'x'; 3 * MAX_LINE]);
         let text = queue.text();

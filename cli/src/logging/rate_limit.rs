@@ -1,4 +1,4 @@
-//! Limits each log statement to ten lines a second. One more line says how often it was repeated.
+//! Limits each log call site to ten lines per second. A summary line reports how many were suppressed.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -12,17 +12,17 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
 const MAX_PER_SECOND: u64 = 10;
-/// Characters of the text of an omitted event.
+/// Maximum characters kept of a suppressed event's message.
 const MAX_TEXT: usize = 200;
 
-/// Counts the events of this second by log statement.
+/// Counts the current second's events per call site.
 #[derive(Clone, Default)]
 pub(super) struct RateLimit(Arc<Mutex<HashMap<Identifier, Statement>>>);
 
 struct Statement {
     metadata: &'static Metadata<'static>,
     n_events: u64,
-    /// The text of the first omitted event.
+    /// The message of the first suppressed event.
     text: String,
 }
 
@@ -45,7 +45,7 @@ impl RateLimit {
             let fields = metadata.fields();
             if let Some(message) = fields.field("message").filter(|_| n_omitted > 0) {
                 let text = format!("{text} (repeated {n_omitted} times)");
-                // With the metadata of the statement, so that the same filters apply.
+                // Reuse the call site's metadata, so that the same filters apply.
                 Event::dispatch(metadata, &fields.value_set(&[(&message, Some(&text as &dyn Value))]));
             }
         }
@@ -66,7 +66,7 @@ impl<S: Subscriber> Layer<S> for RateLimit {
         let n_events = statement.n_events;
         drop(statements);
         if n_events == MAX_PER_SECOND + 1 {
-            // Without the lock, because formatting a value may log, too.
+            // Do not hold the lock here, because formatting a value may itself log.
             let mut text = String::new();
             event.record(&mut Text(&mut text));
             if let Some(statement) = self.lock().get_mut(&metadata.callsite()) {

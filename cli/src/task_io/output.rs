@@ -1,64 +1,80 @@
-//! What a task or a daemon writes: files that are read as they grow.
+//! Tails the output files of a task or daemon, across log rotation.
 
 use std::io::Write;
 
 use super::sandbox::Sandbox;
+use crate::error::CLOSED_PIPE;
 
-/// The last part of a file in which `--tail` looks for lines.
+/// How many bytes at the end of a file `--tail` searches.
 const TAIL_BYTES: u64 = 1 << 20;
 
-/// The two files of a task.
-pub(crate) const OF_TASK: [&str; 2] = ["stdout", "stderr"];
+/// A task's output files.
+pub(crate) const TASK_OUTPUT_FILES: [&str; 2] = ["stdout", "stderr"];
 
-/// Where printing begins.
+/// Where to start printing.
 #[derive(Clone, Copy)]
-pub(crate) enum Begin {
+pub(crate) enum StartAt {
     Start,
-    /// So many lines before the end.
+    /// This many lines before the end.
     Tail(usize),
-    /// At this time, in seconds since 1970, or earlier where the time of a line is unknown.
+    /// At this time, in seconds since the Unix epoch. May start earlier if lines have no timestamps.
     Since(f64),
 }
 
-/// One of the files.
+/// Read state of one file.
 struct Stream {
     name: &'static str,
     offset: u64,
-    /// Nothing was read yet.
+    /// Whether nothing has been read yet.
     begins: bool,
-    /// A line that is not complete yet.
+    /// A buffered partial line.
     rest: Vec<u8>,
+    /// The exit code of this process if the pipe that it writes to is closed.
+    closed_pipe_code: u8,
 }
 
-/// Prints the files of a sandbox: `stderr` to stderr, and others to stdout.
+/// Prints files of a sandbox: `stderr` to stderr, all others to stdout.
 pub(crate) struct Output {
     sandbox: Sandbox,
     streams: Vec<Stream>,
-    /// In front of each line, if others write, too.
+    /// Prefix for each line, used when several tasks are shown.
     pub(crate) label: Option<String>,
 }
 
 impl Output {
     pub(crate) fn new(sandbox: Sandbox, files: &[&'static str]) -> Output {
-        let stream = |name: &&'static str| Stream { name, offset: 0, begins: true, rest: Vec::new() };
+        let stream = |name: &&'static str| Stream {
+            name,
+            offset: 0,
+            begins: true,
+            rest: Vec::new(),
+            closed_pipe_code: 0,
+        };
         Output { sandbox, streams: files.iter().map(stream).collect(), label: None }
     }
 
-    /// Prints what is new, the first time from `begin`. Returns false if that is nothing.
-    pub(crate) fn read(&mut self, begin: Begin) -> anyhow::Result<bool> {
+    /// Makes a closed pipe a failure, for a command whose exit kills the task. By default it is not, as in
+    /// `mesos logs web | head`.
+    pub(crate) fn fail_on_closed_pipe(mut self) -> Output {
+        self.streams.iter_mut().for_each(|stream| stream.closed_pipe_code = CLOSED_PIPE);
+        self
+    }
+
+    /// Prints new output, starting at `begin` on the first call. Returns false if there is none.
+    pub(crate) fn read(&mut self, begin: StartAt) -> anyhow::Result<bool> {
         let (sandbox, label) = (&self.sandbox, self.label.as_deref());
         let mut has_read = false;
         for stream in &mut self.streams {
             if stream.begins {
                 match begin {
-                    Begin::Start => {
-                        for older in older_files(sandbox, stream.name)? {
+                    StartAt::Start => {
+                        for older in rotated_files(sandbox, stream.name)? {
                             stream.print_rest(sandbox, &older, 0, label)?;
                         }
                     }
-                    Begin::Tail(lines) => stream.skip_to_tail(sandbox, lines, label)?,
-                    Begin::Since(time) => {
-                        for older in older_files(sandbox, stream.name)? {
+                    StartAt::Tail(lines) => stream.skip_to_tail(sandbox, lines, label)?,
+                    StartAt::Since(time) => {
+                        for older in rotated_files(sandbox, stream.name)? {
                             stream.print_rest(sandbox, &older, offset_at(sandbox, &older, time)?, label)?;
                         }
                         stream.offset = offset_at(sandbox, stream.name, time)?;
@@ -68,7 +84,7 @@ impl Output {
             }
             let Some((size, data)) = sandbox.read(stream.name, stream.offset)? else { continue };
             if size < stream.offset {
-                // The file was full, and has another name now.
+                // The file was rotated.
                 let full = format!("{}.1", stream.name);
                 stream.print_rest(sandbox, &full, stream.offset, label)?;
                 (stream.offset, has_read) = (0, true);
@@ -81,7 +97,7 @@ impl Output {
         Ok(has_read)
     }
 
-    /// Prints lines that have no end.
+    /// Flushes buffered partial lines.
     pub(crate) fn finish(&mut self) {
         for stream in &mut self.streams {
             if !stream.rest.is_empty() {
@@ -91,8 +107,8 @@ impl Output {
     }
 }
 
-/// The files that were full and got another name, the oldest first.
-fn older_files(sandbox: &Sandbox, name: &str) -> anyhow::Result<Vec<String>> {
+/// Returns the names of a file's rotated copies, oldest first.
+fn rotated_files(sandbox: &Sandbox, name: &str) -> anyhow::Result<Vec<String>> {
     let files = sandbox.list("")?.unwrap_or_default();
     let number =
         |path: &str| path.rsplit('/').next()?.strip_prefix(name)?.strip_prefix('.')?.parse::<u32>().ok();
@@ -101,8 +117,8 @@ fn older_files(sandbox: &Sandbox, name: &str) -> anyhow::Result<Vec<String>> {
     Ok(numbers.into_iter().map(|number| format!("{name}.{number}")).collect())
 }
 
-/// The end of a file, and where it begins.
-pub(crate) fn end_of(sandbox: &Sandbox, file: &str) -> anyhow::Result<Option<(u64, Vec<u8>)>> {
+/// Returns the offset and contents of a file's last `TAIL_BYTES`.
+pub(crate) fn read_tail(sandbox: &Sandbox, file: &str) -> anyhow::Result<Option<(u64, Vec<u8>)>> {
     let Some((size, _)) = sandbox.read(file, u64::MAX >> 1)? else { return Ok(None) };
     let begin = size.saturating_sub(TAIL_BYTES);
     let mut text = Vec::new();
@@ -114,11 +130,11 @@ pub(crate) fn end_of(sandbox: &Sandbox, file: &str) -> anyhow::Result<Option<(u6
     Ok(Some((begin, text)))
 }
 
-/// How many bytes of a file are known to be older than `time`: all if it was not written since, otherwise those up to the last line
-/// that begins with an earlier time.
+/// Returns how many leading bytes of a file are known to be older than `time`: all of them if it has not been
+/// modified since, otherwise up to the last line with an earlier timestamp.
 fn offset_at(sandbox: &Sandbox, file: &str, time: f64) -> anyhow::Result<u64> {
     let files = sandbox.list("")?.unwrap_or_default();
-    // Agents tell whole seconds.
+    // Agents report mtime in whole seconds.
     if let Some(old) =
         files.iter().find(|it| it.path.rsplit('/').next() == Some(file) && it.mtime + 1.0 < time)
     {
@@ -133,7 +149,7 @@ fn offset_at(sandbox: &Sandbox, file: &str, time: f64) -> anyhow::Result<u64> {
     Ok(offset)
 }
 
-/// The length of the whole lines at the beginning of `text` that were written before `time`.
+/// Returns the length of the leading complete lines of `text` that were written before `time`.
 fn older_than(text: &[u8], time: f64) -> usize {
     let (mut end, mut n_older) = (0, 0);
     for line in text.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n")) {
@@ -148,8 +164,9 @@ fn older_than(text: &[u8], time: f64) -> usize {
     n_older
 }
 
-/// Goes back over this many ends of lines. `Err` has the number of those that must be in earlier text.
-fn back(text: &[u8], mut ends: usize) -> Result<usize, usize> {
+/// Returns the offset after the `ends`-th newline from the end. `Err` holds how many newlines remain to be
+/// found in earlier text.
+fn rewind_lines(text: &[u8], mut ends: usize) -> Result<usize, usize> {
     for (at, byte) in text.iter().enumerate().rev() {
         if *byte == b'\n' {
             if ends == 1 {
@@ -162,7 +179,7 @@ fn back(text: &[u8], mut ends: usize) -> Result<usize, usize> {
 }
 
 impl Stream {
-    /// Prints a file from `offset` to its end.
+    /// Prints a file from `offset` to EOF.
     fn print_rest(
         &mut self,
         sandbox: &Sandbox,
@@ -177,21 +194,21 @@ impl Stream {
         Ok(())
     }
 
-    /// Moves the offset so that at most this many lines follow. Prints those of them that are in older files.
+    /// Seeks so that at most `lines` lines remain. Prints any of them that are in rotated files.
     fn skip_to_tail(&mut self, sandbox: &Sandbox, lines: usize, label: Option<&str>) -> anyhow::Result<()> {
-        let Some((begin, text)) = end_of(sandbox, self.name)? else { return Ok(()) };
-        // The end of the last line does not separate it from another one.
+        let Some((begin, text)) = read_tail(sandbox, self.name)? else { return Ok(()) };
+        // A trailing newline does not start another line.
         let ends = lines + usize::from(text.ends_with(b"\n"));
-        let found = if lines == 0 { Ok(text.len()) } else { back(&text, ends) };
+        let found = if lines == 0 { Ok(text.len()) } else { rewind_lines(&text, ends) };
         self.offset = begin + found.unwrap_or(0) as u64;
         let Err(mut missing) = found else { return Ok(()) };
-        // A line may begin in one file and go on in the next.
-        let mut older = if begin == 0 { older_files(sandbox, self.name)? } else { Vec::new() };
+        // A line may span two files.
+        let mut older = if begin == 0 { rotated_files(sandbox, self.name)? } else { Vec::new() };
         let mut parts = Vec::new();
         while let Some(file) = older.pop()
-            && let Some((begin, text)) = end_of(sandbox, &file)?
+            && let Some((begin, text)) = read_tail(sandbox, &file)?
         {
-            let found = back(&text, missing);
+            let found = rewind_lines(&text, missing);
             parts.push((file, begin + found.unwrap_or(0) as u64));
             match found {
                 Err(still) if begin == 0 => missing = still,
@@ -201,7 +218,7 @@ impl Stream {
         parts.iter().rev().try_for_each(|(file, begin)| self.print_rest(sandbox, file, *begin, label))
     }
 
-    /// Passes bytes on as they are. With a label, lines are printed whole.
+    /// Writes bytes through unchanged. With a label, buffers and prints complete lines.
     fn print(&mut self, data: Vec<u8>, label: Option<&str>) {
         let Some(label) = label else {
             let rest = std::mem::take(&mut self.rest);
@@ -218,7 +235,7 @@ impl Stream {
             out.extend(line);
         }
         if let Err(error) = std::io::stdout().write_all(&out).and_then(|()| std::io::stdout().flush()) {
-            std::process::exit(i32::from(error.kind() != std::io::ErrorKind::BrokenPipe));
+            self.exit(&error);
         }
     }
 
@@ -227,10 +244,19 @@ impl Stream {
             "stderr" => std::io::stderr().write_all(data),
             _ => std::io::stdout().write_all(data).and_then(|()| std::io::stdout().flush()),
         };
-        // Nobody reads any more: `mesos logs web | head`.
         if let Err(error) = written {
-            std::process::exit(i32::from(error.kind() != std::io::ErrorKind::BrokenPipe));
+            self.exit(&error);
         }
+    }
+
+    /// Exits the process after a write has failed.
+    fn exit(&self, error: &std::io::Error) -> ! {
+        if error.kind() == std::io::ErrorKind::BrokenPipe {
+            std::process::exit(self.closed_pipe_code.into());
+        }
+        // `eprintln!` would panic if stderr is the stream that failed.
+        let _ = writeln!(std::io::stderr(), "mesos: could not write the output: {error}");
+        std::process::exit(1)
     }
 }
 
@@ -247,10 +273,10 @@ mod tests {
 
     #[test]
     fn lines_are_counted_over_several_files() {
-        assert_eq!(back(b"one\ntwo\n", 2), Ok(4));
-        assert_eq!(back(b"one\ntwo", 1), Ok(4));
-        // `hree` ends a line that the file before begins.
-        assert_eq!(back(b"hree\nfour\n", 3), Err(1));
-        assert_eq!(back(b"one\ntwo\nt", 1), Ok(8));
+        assert_eq!(rewind_lines(b"one\ntwo\n", 2), Ok(4));
+        assert_eq!(rewind_lines(b"one\ntwo", 1), Ok(4));
+        // `hree` completes a line from the previous file.
+        assert_eq!(rewind_lines(b"hree\nfour\n", 3), Err(1));
+        assert_eq!(rewind_lines(b"one\ntwo\nt", 1), Ok(8));
     }
 }

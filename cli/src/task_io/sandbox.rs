@@ -1,33 +1,36 @@
-//! The files of a task, and the logs of daemons. The master passes requests on, so agents need not be reachable from here.
-
-use std::io::BufReader;
+//! Access to task sandboxes and daemon logs. The master proxies the requests, so agents need not be reachable
+//! from the client.
 
 use anyhow::Context;
-use base64::Engine as _;
-use detector::HostPort;
+use mesos_api::v1::{agent, master};
+use mesos_client::{Body, Error};
+use mesos_detector::HostPort;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use socket2::Socket;
 
-use super::talk::Way;
-use crate::client::{Client, ask_agent, encoded, open, path};
-use crate::commands::look::lists::{AGENTS, Object, find, text};
+use crate::client::{Client, classify, percent_encode, with_query};
+use crate::error::CommandError;
 use crate::http;
-use crate::refusal::Refusal;
+use crate::lists::{AGENTS, Object, find, text};
+use crate::task_io::session::Endpoint;
 
-/// How many tasks one command works with.
+/// Maximum number of tasks that one command handles.
 const ROWS: usize = 100;
+const NOT_A_FILE: &str = "invalid READ_FILE response";
 
-/// A task, as the master lists it.
+/// A row of the master's tasks view.
 #[derive(Deserialize, Debug, Clone, PartialEq)]
 pub(crate) struct Task {
-    pub(super) id: String,
+    pub(crate) id: String,
     #[serde(default)]
-    pub(super) name: String,
-    pub(super) state: String,
+    pub(crate) name: String,
+    pub(crate) state: String,
     #[serde(default)]
-    pub(super) reason: String,
-    pub(super) framework_id: String,
+    pub(crate) reason: String,
+    pub(crate) framework_id: String,
+    /// The agent's hostname.
+    #[serde(default)]
+    agent: Option<String>,
     agent_id: String,
     executor_id: String,
 }
@@ -42,7 +45,7 @@ struct Agent {
     address: Option<String>,
 }
 
-/// The agents as masters of Apache Mesos list them, too.
+/// The `/slaves` response, which Apache Mesos masters also serve.
 #[derive(Deserialize)]
 struct Agents {
     slaves: Vec<ClassicAgent>,
@@ -54,18 +57,29 @@ struct ClassicAgent {
     pid: String,
 }
 
-/// Tasks that run, or else the last one that did, for each name that matches.
-pub(super) fn tasks(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> {
-    let asked = path("/views/tasks", &[("filter", filter), ("sort", "-since"), ("rows", &ROWS.to_string())]);
-    let mut tasks = client.get_json::<Rows<Task>>(&asked)?.rows;
-    // Among many that contain a word, the task with this id may be further down.
-    if tasks.len() == ROWS && !filter.contains(':') {
-        let mut exact = with_id(client, filter, "")?;
-        exact.retain(|task| task.id == filter);
-        if !exact.is_empty() {
-            return Ok(exact);
+/// Returns the matching active tasks, or else the most recent terminated one.
+pub(crate) fn tasks(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> {
+    let page = |filter: &str| -> anyhow::Result<Vec<Task>> {
+        let asked = with_query(
+            "/views/tasks",
+            &[("filter", filter), ("sort", "-since"), ("rows", &ROWS.to_string())],
+        );
+        Ok(client.get_json::<Rows<Task>>(&asked)?.rows)
+    };
+    let mut tasks = page(filter)?;
+    // The page is full of substring matches, so better matches may be on a later page.
+    if tasks.len() == ROWS && !filter.contains([':', '"', ',']) {
+        for narrower in
+            [format!("id:\"={filter}\""), format!("name:\"={filter}\""), format!("id:\"{filter}*\"")]
+        {
+            let found = page(&narrower)?;
+            if !found.is_empty() {
+                tasks = found;
+                break;
+            }
         }
     }
+    retain_best_matches(&mut tasks, filter);
     if tasks.iter().any(|task| !task.has_ended()) {
         tasks.retain(|task| !task.has_ended());
     } else {
@@ -75,89 +89,122 @@ pub(super) fn tasks(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> 
     Ok(tasks)
 }
 
-/// The tasks whose id begins with this, those that are equal to it first.
-fn with_id(client: &Client, id: &str, filter: &str) -> anyhow::Result<Vec<Task>> {
-    let filter = format!("id:{} {filter}", quoted(id));
-    Ok(client.get_json::<Rows<Task>>(&path("/views/tasks", &[("filter", &filter), ("sort", "id")]))?.rows)
+/// Narrows the master's substring matches for the bare words of `filter`. An exact name or ID wins over partial matches.
+fn retain_best_matches(tasks: &mut Vec<Task>, filter: &str) {
+    let unquoted = filter.split('"').step_by(2).flat_map(str::split_whitespace);
+    // A name may contain spaces.
+    let is_name = tasks.iter().any(|task| task.is_named(filter));
+    let words: Vec<&str> =
+        if is_name { vec![filter] } else { unquoted.filter(|word| !word.contains(':')).collect() };
+    for word in words {
+        let is_exact = tasks.iter().any(|task| task.is_named(word));
+        tasks.retain(|task| if is_exact { task.is_named(word) } else { task.matches_partially(word) });
+    }
 }
 
-/// The only task that matches.
-pub(super) fn one(client: &Client, wanted: &str) -> anyhow::Result<Task> {
+/// Returns the tasks whose ID starts with `id`, exact matches first.
+fn with_id(client: &Client, id: &str, filter: &str) -> anyhow::Result<Vec<Task>> {
+    let filter = format!("id:{} {filter}", quoted(id));
+    Ok(client
+        .get_json::<Rows<Task>>(&with_query("/views/tasks", &[("filter", &filter), ("sort", "id")]))?
+        .rows)
+}
+
+/// Finds the only task that matches.
+pub(crate) fn one(client: &Client, wanted: &str) -> anyhow::Result<Task> {
     only(tasks(client, wanted)?, wanted, "task")
 }
 
-/// The only one of the tasks that were found, or the only one that is called so.
-pub(super) fn only(mut found: Vec<Task>, wanted: &str, what: &str) -> anyhow::Result<Task> {
-    let is_it = |task: &Task| task.name == wanted || task.id == wanted;
-    if found.len() > 1 && found.iter().any(is_it) {
-        found.retain(is_it);
-    }
+/// Returns the only task in `found`.
+pub(crate) fn only(mut found: Vec<Task>, wanted: &str, what: &str) -> anyhow::Result<Task> {
     match &found[..] {
-        [_] => Ok(found.remove(0)),
+        [task] => {
+            let is_abbreviated =
+                task.id.strip_prefix(wanted).is_some_and(|rest| !rest.is_empty() && !rest.starts_with('.'));
+            if is_abbreviated && task.name != wanted {
+                eprintln!("mesos: `{wanted}` is the beginning of task {}", task.id);
+            }
+            Ok(found.remove(0))
+        }
         [] => {
             let why = format!("no {what} matches `{wanted}`; `mesos tasks` lists them");
-            Err(Refusal::NotFound(why).into())
+            Err(CommandError::NotFound(why).into())
         }
         several => {
             let ids: Vec<_> = several.iter().take(5).map(|task| task.id.as_str()).collect();
             let why = format!("{} tasks match `{wanted}`: {}", several.len(), ids.join(", "));
-            Err(Refusal::Usage(why).into())
+            Err(CommandError::Usage(why).into())
         }
     }
 }
 
 impl Task {
-    /// A task that this program has launched.
+    /// Describes a task that this process launched.
     pub(crate) fn running(id: String, framework_id: String, agent_id: String, executor_id: String) -> Task {
         let (name, state, reason) = (id.clone(), "running".to_owned(), String::new());
-        Task { id, name, state, reason, framework_id, agent_id, executor_id }
+        Task { id, name, state, reason, framework_id, agent: None, agent_id, executor_id }
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    fn is_named(&self, name: &str) -> bool {
+        self.name == name || self.id == name
+    }
+
+    /// Returns whether `word` is a prefix of the ID, its end after a `-`, a component of the name (`web` in `web.shop`), the
+    /// state or the hostname. The middle of an ID does not count, because it is often a random UUID. A prefix must include
+    /// the app name before an ID's first dot, or `web` would select `web2` once `web` is removed.
+    fn matches_partially(&self, word: &str) -> bool {
+        let (id, word) = (self.id.to_ascii_lowercase(), word.to_ascii_lowercase());
+        let is_word = |text: &str| text.eq_ignore_ascii_case(&word);
+        let host = self.agent.as_deref().unwrap_or_default();
+        id.starts_with(&word) && word.len() >= id.find('.').unwrap_or(0)
+            || id.ends_with(&format!("-{word}"))
+            || self.name.split(['.', ' ']).any(is_word)
+            || [self.name.as_str(), self.state.as_str(), host].into_iter().any(is_word)
+            || host.split('.').next().is_some_and(is_word)
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
         !matches!(self.state.as_str(), "staging" | "starting" | "running" | "killing" | "unreachable")
     }
 
-    /// Tells it from all others: frameworks choose the ids of their tasks.
-    pub(super) fn key(&self) -> (String, String) {
+    /// Returns a cluster-wide unique key. Task IDs are unique only within a framework.
+    pub(crate) fn key(&self) -> (String, String) {
         (self.framework_id.clone(), self.id.clone())
     }
 
-    /// The same task now; `None` if the master has forgotten it.
-    pub(super) fn now(&self, client: &Client) -> anyhow::Result<Option<Task>> {
+    /// Fetches the task's current state. `None` if the master no longer lists it.
+    pub(crate) fn now(&self, client: &Client) -> anyhow::Result<Option<Task>> {
         let rows = with_id(client, &self.id, &format!("framework_id:{}", self.framework_id))?;
         Ok(rows.into_iter().find(|task| task.id == self.id))
     }
 
-    /// Its files may not be there yet.
-    pub(super) fn begins(&self) -> bool {
+    /// Returns whether the task is still starting, so its files may not exist yet.
+    pub(crate) fn is_starting(&self) -> bool {
         matches!(self.state.as_str(), "staging" | "starting")
     }
 
-    /// How to reach its container: through the leading master, or else directly.
-    pub(crate) fn ways(&self, client: &Client) -> anyhow::Result<[Way; 2]> {
-        let relay = format!("/relay/exec/{}", encoded(&self.agent_id));
-        let relay = path(&relay, &[("framework_id", &self.framework_id), ("task_id", &self.id)]);
+    /// Returns the endpoints for reaching the container, in order: the leader's relay, then the agent
+    /// directly.
+    pub(crate) fn endpoints(&self, client: &Client) -> anyhow::Result<[Endpoint; 2]> {
+        let relay = format!("/relay/exec/{}", percent_encode(&self.agent_id));
+        let relay = with_query(&relay, &[("framework_id", &self.framework_id), ("task_id", &self.id)]);
         Ok([
-            Way { to: client.leader()?, path: relay, account: http::authorization() },
-            Way {
-                to: self.agent(client)?,
-                path: "/exec".to_owned(),
-                account: http::authorization_for_agents(),
-            },
+            Endpoint { to: client.leader()?, path: relay, http: http::client() },
+            Endpoint { to: self.agent(client)?, path: "/exec".to_owned(), http: http::client().for_agents() },
         ])
     }
 
-    /// What to say there to go to its terminal.
+    /// Returns the request message that attaches to the task's terminal.
     pub(crate) fn attach(&self) -> Value {
         json!({ "attach": { "framework_id": self.framework_id, "task_id": self.id } })
     }
 
     fn agent(&self, client: &Client) -> anyhow::Result<HostPort> {
-        let asked = path("/views/agents", &[("filter", &format!("id:={}", self.agent_id))]);
+        let asked = with_query("/views/agents", &[("filter", &format!("id:={}", self.agent_id))]);
         let agent = client.get_json::<Rows<Agent>>(&asked)?.rows.into_iter().next();
         let address = agent.and_then(|agent| agent.address);
         let address = address.ok_or_else(|| {
-            Refusal::NotFound(format!(
+            CommandError::NotFound(format!(
                 "the agent of task {} is not registered, so its files cannot be read",
                 self.id
             ))
@@ -165,15 +212,15 @@ impl Task {
         Ok(address.parse()?)
     }
 
-    /// Who gives the files. An error says so if the agent is not registered.
+    /// Chooses where to read the sandbox from. Fails if the agent is not registered.
     fn source(&self, client: &Client) -> anyhow::Result<Source> {
         let Err(error) = self.agent(client) else { return Ok(Source::Agent(self.agent_id.clone())) };
-        // Masters of Apache Mesos have no lists of this kind.
-        let asked = path("/slaves", &[("slave_id", &self.agent_id)]);
+        // Apache Mesos masters do not serve `/views`.
+        let asked = with_query("/slaves", &[("slave_id", &self.agent_id)]);
         let agents = client.get_json::<Agents>(&asked).map_or_else(|_| Vec::new(), |it| it.slaves);
         let agent = agents.into_iter().find(|agent| agent.id == self.agent_id);
         let address = agent.and_then(|agent| agent.pid.split_once('@')?.1.parse().ok());
-        address.map(Source::Itself).ok_or(error)
+        address.map(Source::Direct).ok_or(error)
     }
 
     pub(crate) fn sandbox(&self, client: &Client) -> anyhow::Result<Sandbox> {
@@ -183,7 +230,7 @@ impl Task {
             source: self.source(client)?,
             directory: format!("{run}/tasks/{}", self.id),
         };
-        // Only the tasks of a group have directories of their own.
+        // Only tasks in a task group have their own directories.
         if self.executor_id == self.id || sandbox.list("")?.is_none() {
             sandbox.directory = run;
         }
@@ -191,7 +238,7 @@ impl Task {
     }
 }
 
-/// A value for a filter.
+/// Quotes a value for use in a filter.
 fn quoted(text: &str) -> String {
     format!("\"{text}\"")
 }
@@ -204,51 +251,39 @@ pub(crate) struct Sandbox {
     directory: String,
 }
 
-/// Who gives the files.
+/// Where files are read from.
 #[derive(Debug, Clone)]
 enum Source {
-    /// The leading master, its own.
+    /// The leading master's own files.
     Master,
-    /// The agent with this id, through the master.
+    /// The agent with this ID, through the master's relay.
     Agent(String),
-    /// The agent at this address.
-    Itself(HostPort),
+    /// The agent at this address, directly.
+    Direct(HostPort),
 }
 
 #[derive(Deserialize)]
-pub(super) struct File {
-    pub(super) path: String,
-    pub(super) size: u64,
-    /// Seconds since 1970.
-    pub(super) mtime: f64,
-    pub(super) mode: String,
-    pub(super) uid: String,
-}
-
-#[derive(Deserialize)]
-struct Said {
-    read_file: Read,
-}
-
-#[derive(Deserialize)]
-struct Read {
-    size: u64,
-    #[serde(default)]
-    data: String,
+pub(crate) struct File {
+    pub(crate) path: String,
+    pub(crate) size: u64,
+    /// Seconds since the Unix epoch.
+    pub(crate) mtime: f64,
+    pub(crate) mode: String,
+    pub(crate) uid: String,
 }
 
 impl Sandbox {
-    /// That of a row of `mesos tasks`.
+    /// Opens the sandbox of a row of `mesos tasks`.
     pub(crate) fn of_row(client: &Client, task: &Object) -> anyhow::Result<Sandbox> {
         serde_json::from_value::<Task>(Value::Object(task.clone()))?.sandbox(client)
     }
 
-    /// Its path in `/files`.
+    /// Returns the sandbox's virtual path in `/files`.
     pub(crate) fn directory(&self) -> &str {
         &self.directory
     }
 
-    /// Where an agent has its own log, or the leading master without a name.
+    /// Opens the log directory of an agent, or of the leading master if `agent` is `None`.
     pub(crate) fn of_daemon(client: &Client, agent: Option<&str>) -> anyhow::Result<Sandbox> {
         let agent = agent.map(|name| find(&AGENTS, client, name, "")).transpose()?;
         let directory = if agent.is_some() { "/slave" } else { "/master" }.to_owned();
@@ -260,58 +295,111 @@ impl Sandbox {
         format!("{}/{}", self.directory, below.trim_start_matches('/')).trim_end_matches('/').to_owned()
     }
 
-    /// Where to ask for a file: `browse`, `read` or `download`.
-    fn asked(&self, what: &str, parameters: &[(&str, &str)]) -> String {
+    /// Returns the URL path of a file operation: `browse`, `read` or `download`.
+    fn operation_path(&self, what: &str, parameters: &[(&str, &str)]) -> String {
         match &self.source {
-            Source::Agent(id) => path(&format!("/relay/files/{}/{what}", encoded(id)), parameters),
-            Source::Master | Source::Itself(_) => path(&format!("/files/{what}"), parameters),
+            Source::Agent(id) => {
+                with_query(&format!("/relay/files/{}/{what}", percent_encode(id)), parameters)
+            }
+            Source::Master | Source::Direct(_) => with_query(&format!("/files/{what}"), parameters),
         }
     }
 
-    /// The files in a directory; `None` if there is no such directory.
-    pub(super) fn list(&self, below: &str) -> anyhow::Result<Option<Vec<File>>> {
-        let asked = self.asked("browse", &[("path", &self.path(below))]);
+    /// Turns a 404 into `None`, and attributes a timeout to the agent if the master that relays the request still responds.
+    fn interpret<T>(&self, answer: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+        let is_unanswered = |error: &anyhow::Error| {
+            matches!(error.downcast_ref::<CommandError>(), Some(CommandError::NoAnswer(_)))
+                || matches!(
+                    error.downcast_ref::<Error>(),
+                    Some(Error::NoLeader(_) | Error::NoResponse { .. })
+                )
+        };
+        match (answer, &self.source) {
+            (Err(error), Source::Agent(id)) if is_unanswered(&error) && self.client.leader().is_ok() => {
+                Err(CommandError::AgentUnreachable(id.clone()).into())
+            }
+            (answer, _) => not_found_as_none(answer),
+        }
+    }
+
+    /// Lists a directory. Returns `None` if it does not exist.
+    pub(crate) fn list(&self, below: &str) -> anyhow::Result<Option<Vec<File>>> {
+        let asked = self.operation_path("browse", &[("path", &self.path(below))]);
         let answer = match &self.source {
-            Source::Itself(agent) => ask_agent(agent, "GET", &asked, ""),
+            Source::Direct(agent) => http::client()
+                .for_agents()
+                .send(agent, "GET", &asked, "")
+                .and_then(http::Response::into_ok_body)
+                .map_err(classify),
             _ => self.client.get(&asked),
         };
-        let Some(list) = if_there(answer)? else { return Ok(None) };
+        let Some(list) = self.interpret(answer)? else { return Ok(None) };
         serde_json::from_str(&list).context("the agent's list is not JSON")
     }
 
-    /// A piece of a file from `offset`, and the size of the whole. `None` if there is no such file.
-    pub(super) fn read(&self, below: &str, offset: u64) -> anyhow::Result<Option<(u64, Vec<u8>)>> {
-        let file = self.path(below);
-        let read = json!({ "type": "READ_FILE", "read_file": { "path": file, "offset": offset } });
+    /// Returns a file's total size and a chunk starting at `offset`, or `None` if the file does not exist.
+    pub(crate) fn read(&self, below: &str, offset: u64) -> anyhow::Result<Option<(u64, Vec<u8>)>> {
+        let path = self.path(below);
+        let of_agent = |response: agent::Response| response.read_file.map(|read| (read.size, read.data));
         let answer = match &self.source {
             Source::Agent(_) => {
-                let parameters = [("path", &*file), ("offset", &offset.to_string())];
-                self.client.get_json(&self.asked("read", &parameters))
+                let asked = self.operation_path("read", &[("path", &path), ("offset", &offset.to_string())]);
+                self.client.get(&asked).and_then(|body| {
+                    mesos_api::json::from_slice(body.as_bytes()).map(of_agent).context(NOT_A_FILE)
+                })
             }
-            Source::Master => self.client.ask(&read),
-            Source::Itself(agent) => ask_agent(agent, "POST", "/api/v1", &read.to_string())
-                .and_then(|answer| Ok(serde_json::from_str(&answer)?)),
+            Source::Master => {
+                let response = self.client.ask(master::call::ReadFile { path, offset, length: None });
+                response.map(|response| response.read_file.map(|read| (read.size, read.data)))
+            }
+            Source::Direct(address) => {
+                let call = agent::Call {
+                    r#type: Some(agent::call::Type::ReadFile.into()),
+                    read_file: Some(agent::call::ReadFile { path, offset, length: None }),
+                    ..Default::default()
+                };
+                http::client().call_agent(address, &call).map(of_agent).map_err(classify)
+            }
         };
-        let Some(said) = if_there(answer)? else { return Ok(None) };
-        let said: Said = serde_json::from_value(said).context("the answer is no part of a file")?;
-        let data = base64::engine::general_purpose::STANDARD.decode(said.read_file.data)?;
-        Ok(Some((said.read_file.size, data)))
+        self.interpret(answer)?.map(|read| read.context(NOT_A_FILE)).transpose()
     }
 
-    /// A whole file; `None` if there is no such file.
-    pub(super) fn open(&self, below: &str) -> anyhow::Result<Option<BufReader<Socket>>> {
-        let asked = self.asked("download", &[("path", &self.path(below))]);
-        if_there(match &self.source {
-            Source::Itself(agent) => open(agent, &asked, http::authorization_for_agents()),
+    /// Opens a file for streaming. Returns `None` if it does not exist.
+    pub(crate) fn open(&self, below: &str) -> anyhow::Result<Option<Body>> {
+        let asked = self.operation_path("download", &[("path", &self.path(below))]);
+        self.interpret(match &self.source {
+            Source::Direct(agent) => http::client().for_agents().open(agent, &asked).map_err(classify),
             _ => self.client.open(&asked),
         })
     }
 }
 
-fn if_there<T>(answer: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+fn not_found_as_none<T>(answer: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
     match answer {
         Ok(answer) => Ok(Some(answer)),
-        Err(error) if matches!(error.downcast_ref(), Some(Refusal::NotFound(_))) => Ok(None),
+        Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => Ok(None),
         Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exact_name_wins_and_the_middle_of_an_id_never_matches() {
+        let matching = |filter: &str| {
+            let mut tasks = Vec::new();
+            for (name, id) in
+                [("e2", "e2.1f"), ("e22", "e22.7a"), ("cnt.shop", "shop_cnt.instance-ae2650c-77de")]
+            {
+                let task = Task::running(id.to_owned(), String::new(), String::new(), String::new());
+                tasks.push(Task { name: name.to_owned(), ..task });
+            }
+            retain_best_matches(&mut tasks, filter);
+            tasks.into_iter().map(|task| task.name).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(["e2", "e2 role:eng", "e", "e22.7", "ae26"].map(matching), ["e2", "e2", "", "e22", ""]);
+        assert_eq!(["cnt", "77de"].map(matching), ["cnt.shop"; 2]);
     }
 }

@@ -1,32 +1,66 @@
-//! Asks the scheduler of services. Its API is that of Marathon.
+//! Client for the service scheduler's Marathon-compatible API.
 
 use std::time::Duration;
 
+use anyhow::Context;
 use clap::Args;
-use detector::HostPort;
+use mesos_api::error::ErrorCode;
+use mesos_detector::HostPort;
+use mesos_services::definition;
+use mesos_services::responses::{AppStatus, Task};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::client::{Client, encoded, known};
+use crate::client::{Client, known, percent_encode};
+use crate::error::CommandError;
 use crate::http;
-use crate::refusal::Refusal;
 
-/// How often, and after which time, a scheduler that is starting is asked again.
-const STARTS: usize = 40;
-const START: Duration = Duration::from_millis(250);
-/// The most apps that an error names.
+/// Retry count for a scheduler that is still starting.
+const STARTUP_RETRIES: usize = 40;
+const STARTUP_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum number of apps listed in an error message.
 const CANDIDATES_MAX: usize = 10;
+/// The context of an error for a successful response that the scheduler would not send.
+pub(super) const NOT_A_SCHEDULER: &str =
+    "unexpected response; check that the server is a Mesos master with --services, or a `mesos service`";
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct SchedulerFlags {
-    /// The `mesos service` to ask, if the masters keep no services.
+    /// Address of a standalone `mesos service`, if the masters run without --services.
     #[arg(long = "service", value_name = "HOST:PORT")]
     service: Option<HostPort>,
 }
 
-/// The scheduler of services.
+/// A client for the service scheduler.
 pub(crate) struct Services {
-    pub(super) client: Client,
+    pub(crate) client: Client,
     own: Option<HostPort>,
+}
+
+/// An app as the scheduler returns it: its definition and its runtime state.
+pub(crate) struct App {
+    pub(crate) spec: definition::App,
+    pub(crate) status: AppStatus,
+    /// The whole response, for `-o json` and for editing the definition.
+    pub(crate) json: Value,
+}
+
+impl App {
+    pub(crate) fn parse(json: Value) -> anyhow::Result<App> {
+        let spec = definition::App::deserialize(&json).context(NOT_A_SCHEDULER)?;
+        let status = AppStatus::deserialize(&json).context(NOT_A_SCHEDULER)?;
+        Ok(App { spec, status, json })
+    }
+
+    pub(crate) fn id(&self) -> &str {
+        &self.spec.id
+    }
+
+    /// Empty for an app from [`Services::find`], which does not request tasks.
+    pub(crate) fn tasks(&self) -> &[Task] {
+        self.status.tasks.as_deref().unwrap_or_default()
+    }
 }
 
 impl SchedulerFlags {
@@ -36,21 +70,21 @@ impl SchedulerFlags {
 }
 
 impl Services {
-    /// The answer to `GET /v2…`.
-    pub(super) fn get(&self, path: &str) -> anyhow::Result<Value> {
+    /// Sends `GET /v2{path}`.
+    pub(crate) fn get(&self, path: &str) -> anyhow::Result<Value> {
         self.ask("GET", path, None)
     }
 
-    /// The answer to a request below `/v2`. It is null if there is none. A scheduler that has just started refuses all requests for a
-    /// moment, without a change.
+    /// Sends a request to a path under `/v2`. Returns null for an empty response. Retries while the scheduler
+    /// is starting, which is safe because it rejects requests without applying them.
     #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-    pub(super) fn ask(&self, method: &str, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
-        for _ in 0..STARTS {
+    pub(crate) fn ask(&self, method: &str, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
+        for _ in 0..STARTUP_RETRIES {
             match self.ask_once(method, path, body) {
-                Err(error) if matches!(error.downcast_ref(), Some(Refusal::Starting(_))) => {
-                    std::thread::sleep(START);
+                Err(error) if matches!(error.downcast_ref(), Some(CommandError::Starting(_))) => {
+                    std::thread::sleep(STARTUP_RETRY_INTERVAL);
                 }
-                said => return said,
+                reply => return reply,
             }
         }
         self.ask_once(method, path, body)
@@ -62,60 +96,72 @@ impl Services {
             None => (self.client.leader()?, format!("/services/v2{path}")),
         };
         let body = body.map(Value::to_string).unwrap_or_default();
-        let response =
-            http::send(&at, method, &path, &body).map_err(|error| Refusal::Silent(format!("{error:#}")))?;
+        let response = http::send(&at, method, &path, &body).map_err(|error| {
+            error.downcast().unwrap_or_else(|error| CommandError::SchedulerUnreachable(format!("{error:#}")))
+        })?;
         let response = known(response)?;
-        let said = serde_json::from_str::<Value>(&response.body).ok();
-        let why = match &said {
-            Some(said) => text(said),
+        let reply = serde_json::from_str::<Value>(&response.body).ok();
+        let why = match &reply {
+            Some(reply) => text(reply),
             None if response.status == 404 => {
                 format!(
-                    "{at} keeps no services; start masters with --services, or name a `mesos service` with --service"
+                    "{at} runs no service scheduler; start the masters with --services, or point --service at a `mesos service`"
                 )
             }
             None => response.body.trim().to_owned(),
         };
         Err(match response.status {
-            200..=299 => return Ok(said.unwrap_or_default()),
-            400 | 422 => Refusal::Usage(why).into(),
-            409 => Refusal::Conflict(why).into(),
-            401 | 403 => Refusal::NotAllowed(why).into(),
-            404 => Refusal::NotFound(why).into(),
-            503 => Refusal::Starting(why).into(),
+            200..=299 if reply.is_some() || why.is_empty() => return Ok(reply.unwrap_or_default()),
+            200..=299 => {
+                anyhow::anyhow!("the response from {at} is not JSON; check that it is a service scheduler")
+            }
+            400 | 422 => CommandError::Usage(why).into(),
+            409 if response.code() == ErrorCode::AlreadyExists => CommandError::AlreadyExists(why).into(),
+            409 => CommandError::Conflict(why).into(),
+            401 | 403 => CommandError::NotAllowed(why).into(),
+            404 => CommandError::NotFound(why).into(),
+            503 => CommandError::Starting(why).into(),
             _ => anyhow::anyhow!("{why}"),
         })
     }
 
-    pub(super) fn apps(&self) -> anyhow::Result<Vec<Value>> {
-        let mut said = self.get("/apps")?;
-        Ok(said["apps"].as_array_mut().map(std::mem::take).unwrap_or_default())
+    /// Like [`Services::get`], and deserializes the response.
+    pub(crate) fn get_json<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+        serde_json::from_value(self.get(path)?).context(NOT_A_SCHEDULER)
     }
 
-    /// An app, with its instances and its last failure.
-    pub(super) fn app(&self, id: &str) -> anyhow::Result<Value> {
-        Ok(self.get(&path_of(id))?["app"].take())
+    pub(crate) fn apps(&self) -> anyhow::Result<Vec<Value>> {
+        let mut reply = self.get("/apps")?;
+        reply.get_mut("apps").and_then(Value::as_array_mut).map(std::mem::take).context(NOT_A_SCHEDULER)
     }
 
-    /// The app with this id, or the only one with this name in any group.
-    pub(super) fn find(&self, name: &str) -> anyhow::Result<Value> {
+    /// Returns an app with its instances and last failure.
+    pub(crate) fn app(&self, id: &str) -> anyhow::Result<App> {
+        App::parse(self.get(&path_of(id))?.get_mut("app").map(Value::take).context(NOT_A_SCHEDULER)?)
+    }
+
+    /// Finds the app with this ID, or else the only app with this name in any group.
+    pub(crate) fn find(&self, name: &str) -> anyhow::Result<App> {
         let apps = self.apps()?;
         let wanted = format!("/{}", name.trim_matches('/'));
         if let Some(app) = apps.iter().find(|app| id(app) == wanted) {
-            return Ok(app.clone());
+            return App::parse(app.clone());
         }
         let named: Vec<_> = apps.iter().filter(|app| id(app).ends_with(&wanted)).collect();
         let list = |apps: &[&Value]| {
             apps.iter().take(CANDIDATES_MAX).map(|app| id(app)).collect::<Vec<_>>().join(", ")
         };
         Err(match &named[..] {
-            [one] => return Ok((*one).clone()),
-            [] if apps.is_empty() => Refusal::NotFound(format!("no app `{name}`; there is none")),
+            [one] => return App::parse((*one).clone()),
+            [] if apps.is_empty() => {
+                CommandError::NotFound(format!("no app `{name}`; the cluster has no apps"))
+            }
             [] => {
                 let all: Vec<_> = apps.iter().collect();
-                Refusal::NotFound(format!("no app `{name}`; there are {} (`mesos apps`)", list(&all)))
+                CommandError::NotFound(format!("no app `{name}`; there are {} (`mesos apps`)", list(&all)))
             }
-            several => Refusal::Usage(format!(
-                "{} apps are called `{name}`; name one by its id: {}",
+            several => CommandError::Usage(format!(
+                "{} apps are named `{name}`; specify one by ID: {}",
                 several.len(),
                 list(several)
             )),
@@ -124,35 +170,35 @@ impl Services {
     }
 }
 
-/// Whether a definition is that of a pod: several containers that run together.
-pub(super) fn is_pod(definition: &Value) -> bool {
+/// Returns whether a definition describes a pod (several colocated containers).
+pub(crate) fn is_pod(definition: &Value) -> bool {
     definition["containers"].is_array()
 }
 
-pub(super) fn id(app: &Value) -> &str {
+pub(crate) fn id(app: &Value) -> &str {
     app["id"].as_str().unwrap_or_default()
 }
 
-/// Where the API has an app.
-pub(super) fn path_of(id: &str) -> String {
-    format!("/apps/{}", encoded(id.trim_matches('/')))
+/// Returns the API path of an app.
+pub(crate) fn path_of(id: &str) -> String {
+    format!("/apps/{}", percent_encode(id.trim_matches('/')))
 }
 
-pub(super) fn path_of_pod(id: &str) -> String {
-    format!("/pods/{}", encoded(id.trim_matches('/')))
+pub(crate) fn path_of_pod(id: &str) -> String {
+    format!("/pods/{}", percent_encode(id.trim_matches('/')))
 }
 
-/// What a refusal says, with the fields that are wrong.
-fn text(said: &Value) -> String {
-    let message = said["message"].as_str().unwrap_or_default();
-    let problems = said["details"].as_array().into_iter().flatten().map(|it| {
+/// Formats an error response, including the invalid fields.
+fn text(reply: &Value) -> String {
+    let message = reply["message"].as_str().unwrap_or_default();
+    let problems = reply["details"].as_array().into_iter().flatten().map(|it| {
         let errors = it["errors"].as_array().into_iter().flatten().filter_map(Value::as_str);
         format!("{}: {}", it["path"].as_str().unwrap_or_default(), errors.collect::<Vec<_>>().join(", "))
     });
     let problems = problems.collect::<Vec<_>>().join("; ");
-    match said["deployments"].as_array() {
+    match reply["deployments"].as_array() {
         Some(locks) if !locks.is_empty() => {
-            "another change is going on; --force replaces it, and `mesos apps` shows it".to_owned()
+            "another deployment is in progress; --force overrides it, and `mesos apps` shows it".to_owned()
         }
         _ if problems.is_empty() => message.to_owned(),
         _ => problems,

@@ -1,14 +1,14 @@
-//! Names the data that is deleted with an app or a pod.
+//! Warnings about the persistent volumes that are deleted with an app or pod.
 
 use serde_json::Value;
 
 use super::api::is_pod;
 use crate::output::megabytes;
 
-/// `the data in its persistent volumes is deleted: files (10 MB) of each instance`. `None` without such volumes.
+/// Returns a warning that lists the definition's persistent volumes, or `None` if it has none.
 ///
-/// Instances that were scaled away keep their volumes, so this holds for an app without instances, too.
-pub(super) fn deleted_with(definition: &Value) -> Option<String> {
+/// Scaled-down instances keep their volumes, so the warning also applies to an app with no instances.
+pub(crate) fn deleted_with(definition: &Value) -> Option<String> {
     let (volumes, name) = match is_pod(definition) {
         true => (&definition["volumes"], "name"),
         false => (&definition["container"]["volumes"], "containerPath"),
@@ -22,8 +22,9 @@ pub(super) fn deleted_with(definition: &Value) -> Option<String> {
     Some(format!("the data in its persistent volumes is deleted: {shown} of each instance"))
 }
 
-/// The same for several, each after a semicolon and with its id. Empty if none has data.
-pub(super) fn warnings<'a>(definitions: impl Iterator<Item = &'a Value>) -> String {
+/// Concatenates the warnings for several definitions, each as `; ID: warning`. Empty if none has persistent
+/// volumes.
+pub(crate) fn warnings<'a>(definitions: impl Iterator<Item = &'a Value>) -> String {
     definitions.filter_map(|it| Some(format!("; {}: {}", super::api::id(it), deleted_with(it)?))).collect()
 }
 

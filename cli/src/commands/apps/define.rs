@@ -1,51 +1,54 @@
-//! The flags that describe an app.
+//! Flags that define an app.
 
 use clap::{ArgAction, Args};
 use serde_json::{Map, Value, json};
 
-use crate::refusal::Refusal;
+use crate::error::CommandError;
 
 #[derive(Args, Debug, Clone)]
-pub(super) struct DefinitionFlags {
-    /// An image of Docker or OCI to run it in: nginx:1.
+pub(crate) struct DefinitionFlags {
+    /// Docker or OCI image to run, e.g. nginx:1.
     #[arg(long = "image", value_name = "NAME")]
     image: Option<String>,
-    /// Who runs the image: `mesos`, or `docker` for the Docker engine of agents. By default `mesos`.
+    /// Containerizer for the image: `mesos` (default), or `docker` for the agent's Docker Engine.
     #[arg(long = "containerizer", value_parser = ["mesos", "docker"], requires = "image")]
     containerizer: Option<String>,
-    /// A port that it listens on, perhaps with a name: 80, or http:80. Repeat it for each. An app without an image listens on the ports
-    /// $PORT0, $PORT1 and so on of the machine, and load balancers know it by this one. An app with a network of its own listens
-    /// on this one; $PORT0 is where others reach it.
+    /// Port to expose, optionally named: 80 or http:80. Repeatable. With host networking this is the service
+    /// port for load balancers, and the app must listen on $PORT0, $PORT1 and so on. With container
+    /// networking the app listens on this port, and $PORT0 is the host port mapped to it.
     #[arg(long = "port", value_name = "[NAME:]PORT", action = ArgAction::Append, value_parser = port)]
     ports: Vec<Port>,
-    /// Its network: host, bridge, or the name of one. By default bridge if it has an image and a port, and else host.
+    /// Network: host, bridge, or a network name. Defaults to bridge if there is an image and a port,
+    /// otherwise host.
     #[arg(long = "network", value_name = "NETWORK")]
     network: Option<String>,
-    /// How many instances run.
+    /// Number of instances.
     #[arg(long = "instances", value_name = "N")]
     instances: Option<u32>,
-    /// The cpus of each instance. By default 1.
+    /// CPUs per instance. Defaults to 1.
     #[arg(long = "cpus", value_name = "N")]
     cpus: Option<f64>,
-    /// The memory of each instance in MB. By default 128.
+    /// Memory per instance in MB. Defaults to 128.
     #[arg(long = "mem", value_name = "MB")]
     mem: Option<f64>,
-    /// The disk of each instance in MB.
+    /// Disk space per instance in MB.
     #[arg(long = "disk", value_name = "MB")]
     disk: Option<f64>,
-    /// The gpus of each instance.
+    /// GPUs per instance.
     #[arg(long = "gpus", value_name = "N")]
     gpus: Option<u32>,
-    /// A variable of its environment. Repeat it for each.
+    /// Set an environment variable. Repeatable.
     #[arg(long = "env", value_name = "NAME=VALUE", action = ArgAction::Append, value_parser = pair)]
     env: Vec<(String, String)>,
-    /// A label. Repeat it for each.
+    /// Set a label. Repeatable.
     #[arg(long = "label", value_name = "NAME=VALUE", action = ArgAction::Append, value_parser = pair)]
     labels: Vec<(String, String)>,
-    /// A path that answers while an instance is healthy: /health. An upgrade waits for it, and an instance that fails is replaced.
+    /// HTTP health check path, e.g. /health. Upgrades wait for the check to pass, and unhealthy instances are
+    /// replaced.
     #[arg(long = "check", value_name = "PATH")]
     check: Option<String>,
-    /// What runs. One word is a command for the shell: 'exec ./web --port=$PORT0'. Several are a program with its arguments.
+    /// Command to run. A single argument is run by the shell: 'exec ./web --port=$PORT0'. Several are a
+    /// program and its arguments.
     #[arg(value_name = "COMMAND", last = true)]
     command: Vec<String>,
 }
@@ -56,26 +59,40 @@ struct Port {
     number: u16,
 }
 
-fn port(text: &str) -> Result<Port, String> {
+/// An invalid value of a flag that describes an app.
+#[derive(Debug, thiserror::Error)]
+enum FlagError {
+    #[error("`{text}` is not a port; expected 80 or http:80")]
+    InvalidPort { text: String, source: std::num::ParseIntError },
+    #[error("expected NAME=VALUE")]
+    MissingEquals,
+}
+
+fn port(text: &str) -> Result<Port, FlagError> {
     let (name, number) = text.split_once(':').map_or((None, text), |(name, number)| (Some(name), number));
-    let number = number.parse().map_err(|_| format!("`{number}` is no port; expected 80 or http:80"))?;
+    let number =
+        number.parse().map_err(|source| FlagError::InvalidPort { text: number.to_owned(), source })?;
     Ok(Port { name: name.map(str::to_owned), number })
 }
 
-fn pair(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+fn pair(text: &str) -> Result<(String, String), FlagError> {
+    let (name, value) = text.split_once('=').ok_or(FlagError::MissingEquals)?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
 impl DefinitionFlags {
     /// Whether no flag is given.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         let mut app = Map::new();
         self.apply(&mut app).is_ok() && app.values().all(|field| field.as_object().is_some_and(Map::is_empty))
     }
 
-    /// Changes what the flags name in the definition of an app. Everything else stays.
-    pub(super) fn apply(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {
+    pub(crate) fn has_command_or_image(&self) -> bool {
+        !self.command.is_empty() || self.image.is_some()
+    }
+
+    /// Applies the given flags to an app definition, leaving other fields unchanged.
+    pub(crate) fn apply(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {
         match &self.command[..] {
             [] => {}
             [line] => {
@@ -144,7 +161,7 @@ impl DefinitionFlags {
             self.ports.iter().map(port).collect()
         };
         app.insert("networks".to_owned(), json!([network]));
-        // Each kind of network has its own list of ports.
+        // Host and container networking declare ports in different fields.
         if is_host {
             if let Some(container) = app.get_mut("container").and_then(Value::as_object_mut) {
                 container.remove("portMappings");
@@ -164,10 +181,12 @@ impl DefinitionFlags {
     }
 }
 
-/// The object in this field, which is made if there is none.
+/// Returns the object in field `name`, creating it if it is missing.
 fn object<'a>(of: &'a mut Map<String, Value>, name: &str) -> anyhow::Result<&'a mut Map<String, Value>> {
     let field = of.entry(name).or_insert_with(|| json!({}));
-    field.as_object_mut().ok_or_else(|| Refusal::Usage(format!("`{name}` of the app is no object")).into())
+    field
+        .as_object_mut()
+        .ok_or_else(|| CommandError::Usage(format!("`{name}` in the app definition is not an object")).into())
 }
 
 #[cfg(test)]
@@ -182,7 +201,7 @@ mod tests {
         flags: DefinitionFlags,
     }
 
-    /// The definition after `mesos apps update` with these words.
+    /// Returns the definition after `mesos apps update` with these arguments.
     fn applied(mut app: Value, words: &[&str]) -> Value {
         let flags = Line::parse_from(std::iter::once("test").chain(words.iter().copied())).flags;
         flags.apply(app.as_object_mut().unwrap()).unwrap();
@@ -190,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_with_a_port_is_in_a_bridge() {
+    fn image_with_port_uses_bridge_network() {
         let app = applied(json!({"id": "web"}), &["--image=nginx", "--port=http:80", "--env=A=b=c"]);
         assert_eq!(
             app,
@@ -207,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn one_word_is_for_the_shell() {
+    fn single_argument_is_a_shell_command() {
         let app = applied(json!({"args": ["x"]}), &["--port=80", "--", "echo $PORT0"]);
         assert_eq!((&app["cmd"], app.get("args")), (&json!("echo $PORT0"), None));
         assert_eq!(app["portDefinitions"], json!([{"port": 80, "protocol": "tcp"}]));

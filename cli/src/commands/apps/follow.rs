@@ -1,87 +1,91 @@
-//! Waits until a change of apps is complete, and shows how far it is.
+//! Waits for deployments to finish and shows their progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use serde_json::{Value, json};
+use mesos_services::responses::{Deployment, DeploymentStarted, PodState, PodStatus, Queue, Task};
+use serde_json::Value;
 
-use super::api::{Services, id, path_of, path_of_pod};
+use super::api::{App, Services, path_of, path_of_pod};
 use super::plan::needs_replacing;
 use super::{definition, why};
+use crate::error::CommandError;
 use crate::output::{print, span};
-use crate::refusal::Refusal;
 
-/// How often the scheduler is asked.
-const INTERVAL: Duration = Duration::from_millis(500);
-/// An app that has not come further for so long needs an explanation.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// The most apps that are shown at once.
-const SHOWN: usize = 8;
-/// The most addresses that are named in the end.
-const ADDRESSES: usize = 3;
+/// Polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long an app may make no progress before the reason is shown.
+const STALL_THRESHOLD: Duration = Duration::from_secs(3);
+/// Maximum number of apps shown at once.
+const APPS_SHOWN_MAX: usize = 8;
+/// Maximum number of addresses in the final summary.
+const ADDRESSES_SHOWN_MAX: usize = 3;
 
-/// A change that the scheduler has accepted.
-pub(super) struct Started {
+/// A deployment that the scheduler has accepted.
+pub(crate) struct StartedChange {
     deployment: String,
-    /// `None` if this command has changed nothing.
+    /// `None` if this command changed nothing.
     version: Option<String>,
     apps: Vec<String>,
 }
 
-impl Started {
-    /// From the answer to the change of these apps.
-    pub(super) fn of(said: &Value, apps: Vec<String>) -> Started {
-        // A creation is answered with the app.
-        let deployment = said["deploymentId"].as_str().or_else(|| said["deployments"][0]["id"].as_str());
-        Started {
-            deployment: deployment.unwrap_or_default().to_owned(),
-            version: Some(said["version"].as_str().unwrap_or_default().to_owned()),
-            apps,
-        }
+impl StartedChange {
+    /// Reads the scheduler's response to an update of `apps`.
+    pub(crate) fn of(reply: Value, apps: Vec<String>) -> anyhow::Result<StartedChange> {
+        let DeploymentStarted { deployment_id, version } = serde_json::from_value(reply)
+            .map_err(|error| anyhow::Error::from(error).context(super::api::NOT_A_SCHEDULER))?;
+        Ok(StartedChange { deployment: deployment_id, version: Some(version), apps })
+    }
+
+    /// From the response to `POST /v2/apps`, which is the new app.
+    pub(crate) fn of_created(reply: Value) -> anyhow::Result<StartedChange> {
+        let App { spec, status, .. } = App::parse(reply)?;
+        let deployment = status.deployments.into_iter().next().map(|it| it.id).unwrap_or_default();
+        Ok(StartedChange { deployment, version: Some(spec.version), apps: vec![spec.id] })
     }
 
     /// Apps and pods that this command leaves unchanged, each with the earlier deployment that still affects it, if any.
-    pub(super) fn unchanged<'a>(
+    pub(crate) fn unchanged<'a>(
         services: &Services,
         ids: impl Iterator<Item = &'a str>,
-    ) -> anyhow::Result<Vec<Started>> {
-        let deployments = services.get("/deployments")?;
+    ) -> anyhow::Result<Vec<StartedChange>> {
+        let deployments: Vec<Deployment> = services.get_json("/deployments")?;
         let started = |id: &str| {
-            let found = deployments.as_array().into_iter().flatten().find(|it| {
-                let mut affected =
-                    ["affectedApps", "affectedPods"].iter().flat_map(|kind| it[kind].as_array()).flatten();
-                affected.any(|it| it == id)
-            });
-            let deployment = found.and_then(|it| it["id"].as_str()).unwrap_or_default().to_owned();
-            Started { deployment, version: None, apps: vec![id.to_owned()] }
+            let found = deployments
+                .iter()
+                .find(|it| it.affected_apps.iter().chain(&it.affected_pods).any(|it| it == id));
+            let deployment = found.map(|it| it.id.clone()).unwrap_or_default();
+            StartedChange { deployment, version: None, apps: vec![id.to_owned()] }
         };
         Ok(ids.map(started).collect())
     }
 
-    /// The change of a pod, whose answer does not name it. Without one, it is complete.
-    pub(super) fn of_pod(services: &Services, id: String) -> anyhow::Result<Started> {
-        let deployments = services.get("/deployments")?;
-        let affects = |it: &&Value| {
-            it["affectedPods"].as_array().is_some_and(|pods| pods.contains(&id.as_str().into()))
-        };
-        let found = deployments.as_array().into_iter().flatten().find(affects);
-        Ok(Started::of(&json!({"deploymentId": found.map(|it| &it["id"])}), vec![id]))
+    /// Looks up a pod's deployment, which the response does not name. If there is none, it has already
+    /// finished.
+    pub(crate) fn of_pod(services: &Services, id: String) -> anyhow::Result<StartedChange> {
+        let deployments: Vec<Deployment> = services.get_json("/deployments")?;
+        let found = deployments.into_iter().find(|it| it.affected_pods.contains(&id));
+        Ok(StartedChange {
+            deployment: found.map(|it| it.id).unwrap_or_default(),
+            version: Some(String::new()),
+            apps: vec![id],
+        })
     }
 }
 
-/// Waits for these changes, and prints how each app is then.
+/// Waits for the deployments, then prints each app's status.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-pub(super) fn follow(services: &Services, all: &[Started], timeout: Duration) -> anyhow::Result<()> {
+pub(crate) fn follow(services: &Services, all: &[StartedChange], timeout: Duration) -> anyhow::Result<()> {
     let begin = Instant::now();
     let mut shown = Progress::new();
     loop {
-        match look(services, all, &mut shown) {
+        match poll_progress(services, all, &mut shown) {
             Ok(true) => break,
             Ok(false) => {}
-            // A new leader or a restarted scheduler goes on with it.
-            Err(error) if is_away(&error) => shown.set("", format!("{error:#}")),
+            // A new leader or a restarted scheduler resumes the deployment.
+            Err(error) if is_transient(&error) => shown.set("", format!("{error:#}")),
             Err(error) => return Err(error),
         }
         shown.draw();
@@ -89,25 +93,27 @@ pub(super) fn follow(services: &Services, all: &[Started], timeout: Duration) ->
             let (state, after) = (shown.text(), span(begin.elapsed().as_secs_f64()));
             let app = all.iter().flat_map(|it| &it.apps).next().map(String::as_str).unwrap_or_default();
             let why = format!(
-                "not complete after {after}; it goes on:\n{state}\nTo go back: mesos apps rollback {app}"
+                "timed out after {after}; the deployment continues:\n{state}\nTo roll back: mesos apps rollback {app}"
             );
-            return Err(Refusal::TimedOut(why).into());
+            return Err(CommandError::TimedOut(why).into());
         }
-        std::thread::sleep(INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     drop(shown);
     all.iter().try_for_each(|started| started.apps.iter().try_for_each(|app| outcome(services, app, started)))
 }
 
-fn is_away(error: &anyhow::Error) -> bool {
+fn is_transient(error: &anyhow::Error) -> bool {
     matches!(
         error.downcast_ref(),
-        None | Some(Refusal::NoAnswer(_) | Refusal::Silent(_) | Refusal::Starting(_))
+        None | Some(
+            CommandError::NoAnswer(_) | CommandError::SchedulerUnreachable(_) | CommandError::Starting(_)
+        )
     )
 }
 
 fn is_missing(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(Refusal::NotFound(_)))
+    matches!(error.downcast_ref(), Some(CommandError::NotFound(_)))
 }
 
 struct Pod {
@@ -115,36 +121,32 @@ struct Pod {
     is_stable: bool,
 }
 
-/// How a pod is. `None` if there is none.
+/// Returns a pod's status, or `None` if the pod does not exist.
 fn pod(services: &Services, id: &str) -> anyhow::Result<Option<Pod>> {
-    let status = match services.get(&format!("{}::status", path_of_pod(id))) {
-        Ok(status) if status["status"] == "TERMINAL" => return Ok(None),
+    let status = match services.get_json::<PodStatus>(&format!("{}::status", path_of_pod(id))) {
+        Ok(status) if status.status == PodState::Terminal => return Ok(None),
         Ok(status) => status,
         Err(error) if is_missing(&error) => return Ok(None),
         Err(error) => return Err(error),
     };
-    let instances = status["instances"].as_array().into_iter().flatten();
-    let n_stable = instances.filter(|it| it["status"] == "STABLE").count();
-    let message = status["message"].as_str().map(|message| format!("; {message}")).unwrap_or_default();
-    let text = format!("{n_stable} of {} running{message}", status["spec"]["scaling"]["instances"]);
-    Ok(Some(Pod { text, is_stable: status["status"] == "STABLE" }))
+    let n_stable = status.instances.iter().filter(|it| it.status == PodState::Stable).count();
+    let message = status.message.as_ref().map(|message| format!("; {message}")).unwrap_or_default();
+    let text = format!("{n_stable} of {} running{message}", status.desired_instances());
+    Ok(Some(Pod { text, is_stable: status.status == PodState::Stable }))
 }
 
-/// Looks at the apps that change now. True if nothing is going on any more.
-fn look(services: &Services, all: &[Started], shown: &mut Progress) -> anyhow::Result<bool> {
-    let deployments = services.get("/deployments")?;
-    let deployments = deployments.as_array().into_iter().flatten();
-    let ours = deployments.filter(|it| all.iter().any(|started| it["id"] == *started.deployment));
+/// Polls the apps being deployed and updates the progress display. Returns true when all deployments have
+/// finished.
+fn poll_progress(services: &Services, all: &[StartedChange], shown: &mut Progress) -> anyhow::Result<bool> {
+    let deployments: Vec<Deployment> = services.get_json("/deployments")?;
+    let ours = deployments.into_iter().filter(|it| all.iter().any(|started| it.id == started.deployment));
     let actions: Vec<(String, bool)> = ours
-        .flat_map(|it| it["currentActions"].as_array().into_iter().flatten())
-        .map(|it| {
-            let id = it["app"].as_str().or_else(|| it["pod"].as_str()).unwrap_or_default();
-            (id.to_owned(), it["action"] == "RestartApplication")
-        })
+        .flat_map(|it| it.current_actions)
+        .map(|it| (it.app.or(it.pod).unwrap_or_default(), it.action == "RestartApplication"))
         .collect();
     shown.keep(&actions.iter().map(|(app, _)| &**app).collect());
-    let mut queue = None;
-    for (app, replaces) in actions.iter().take(SHOWN) {
+    let mut queue: Option<Queue> = None;
+    for (app, replaces) in actions.iter().take(APPS_SHOWN_MAX) {
         let state = match services.app(app) {
             Ok(app) => state(&app, *replaces),
             Err(error) if is_missing(&error) => match pod(services, app)? {
@@ -153,12 +155,12 @@ fn look(services: &Services, all: &[Started], shown: &mut Progress) -> anyhow::R
             },
             Err(error) => return Err(error),
         };
-        let reason = if shown.stands_still(app, &state) {
+        let reason = if shown.is_stalled(app, &state) {
             let queue = match &mut queue {
                 Some(queue) => queue,
-                none => none.insert(services.get("/queue?embed=lastUnusedOffers")?),
+                none => none.insert(services.get_json("/queue?embed=lastUnusedOffers")?),
             };
-            why::in_short(queue, app)
+            why::short_summary(queue, app)
         } else {
             None
         };
@@ -167,118 +169,105 @@ fn look(services: &Services, all: &[Started], shown: &mut Progress) -> anyhow::R
     Ok(actions.is_empty())
 }
 
-/// `2 of 3 run the new version, 1 old one is left`
-fn state(app: &Value, replaces: bool) -> String {
-    let tasks: Vec<_> = app["tasks"].as_array().into_iter().flatten().collect();
-    let has_checks = app["healthChecks"].as_array().is_some_and(|checks| !checks.is_empty());
-    let version = app["version"].as_str().unwrap_or_default();
-    let is_new = |task: &&&Value| !replaces || task["version"].as_str().is_some_and(|it| it >= version);
-    let is_good = |task: &&&Value| {
-        task["state"] == "TASK_RUNNING" && (!has_checks || task["healthCheckResults"][0]["alive"] == true)
+/// Formats an app's progress, e.g. `2 of 3 new ones running, 1 old left`.
+fn state(app: &App, replaces: bool) -> String {
+    let tasks = app.tasks();
+    let has_checks = !app.spec.health_checks.is_empty();
+    let is_new = |task: &&Task| !replaces || task.version.as_ref().is_some_and(|it| *it >= app.spec.version);
+    let is_good = |task: &&Task| {
+        is_running(task) && (!has_checks || task.health_check_results.first().is_some_and(|it| it.alive))
     };
     let n_new = tasks.iter().filter(is_new).count();
     let n_good = tasks.iter().filter(is_new).filter(is_good).count();
     let verb = if has_checks { "healthy" } else { "running" };
     let new = if replaces { "new ones " } else { "" };
-    let mut text = format!("{n_good} of {} {new}{verb}", app["instances"]);
+    let mut text = format!("{n_good} of {} {new}{verb}", app.spec.instances);
     if tasks.len() > n_new {
         text.push_str(&format!(", {} old left", tasks.len() - n_new));
     }
-    if has_failed(app) {
-        let failure = &app["lastTaskFailure"];
-        let of = |name: &str| failure[name].as_str().unwrap_or_default();
-        let message = if of("message").is_empty() { of("state") } else { of("message") };
-        text.push_str(&format!("; the last failure, on {}: {message}", of("host")));
+    if let Some(failure) = app.status.last_task_failure.as_ref().filter(|_| has_failed(app)) {
+        let message = if failure.message.is_empty() { &failure.state } else { &failure.message };
+        text.push_str(&format!("; the last failure, on {}: {message}", failure.host));
     }
     text
 }
 
-/// Whether an instance has failed since the last change.
-fn has_failed(app: &Value) -> bool {
-    let version = app["version"].as_str().unwrap_or_default();
-    app["lastTaskFailure"]["timestamp"].as_str().is_some_and(|at| at >= version)
+fn is_running(task: &Task) -> bool {
+    task.state == "TASK_RUNNING"
 }
 
-/// Prints how an app is after its change.
-fn outcome(services: &Services, name: &str, started: &Started) -> anyhow::Result<()> {
+/// Returns whether an instance has failed since the app's last update.
+fn has_failed(app: &App) -> bool {
+    app.status.last_task_failure.as_ref().is_some_and(|failure| failure.timestamp >= app.spec.version)
+}
+
+/// Prints an app's status after its deployment.
+fn outcome(services: &Services, name: &str, started: &StartedChange) -> anyhow::Result<()> {
     let app = match services.app(name) {
         Ok(app) => app,
         Err(error) if is_missing(&error) => {
             return match pod(services, name)? {
                 Some(pod) if !pod.is_stable => Err(anyhow::anyhow!("{name}: {}", pod.text)),
                 Some(pod) => Ok(_ = print(&format!("{name}: {}\n", pod.text))),
-                None => Ok(_ = print(&format!("{name}: ended\n"))),
+                None => Ok(_ = print(&format!("{name}: removed\n"))),
             };
         }
         Err(error) => return Err(error),
     };
-    if started
-        .version
-        .as_deref()
-        .is_some_and(|ours| app["version"].as_str().is_some_and(|version| version > ours))
-    {
-        return Err(
-            Refusal::Conflict(format!("{name}: another change has taken the place of this one")).into()
-        );
+    if started.version.as_deref().is_some_and(|ours| app.spec.version.as_str() > ours) {
+        return Err(CommandError::Conflict(format!("{name}: superseded by another deployment")).into());
     }
-    let tasks: Vec<_> = app["tasks"].as_array().into_iter().flatten().collect();
-    let is_running = |task: &&&Value| task["state"] == "TASK_RUNNING";
-    let n_running = tasks.iter().filter(is_running).count() as u64;
-    if n_running < app["instances"].as_u64().unwrap_or_default() {
+    let running: Vec<_> = app.tasks().iter().filter(|task| is_running(task)).collect();
+    let n_running = running.len();
+    if n_running < app.spec.instances {
         let state = state(&app, false);
         if has_failed(&app) {
-            anyhow::bail!("{name}: {state}. `mesos logs app:{name}` shows what it wrote");
+            anyhow::bail!("{name}: {state}. `mesos logs app:{name}` shows its output");
         }
         let why = match started.version {
-            Some(_) => "somebody has stopped the change".to_owned(),
-            None => format!("`mesos why app:{name}` says why"),
+            Some(_) => "the deployment was cancelled".to_owned(),
+            None => format!("run `mesos why app:{name}` for details"),
         };
-        return Err(Refusal::Conflict(format!("{name}: {state}; {why}")).into());
+        return Err(CommandError::Conflict(format!("{name}: {state}; {why}")).into());
     }
     if started.version.is_none() {
-        check_versions(
-            services,
-            &app,
-            tasks.iter().filter(is_running).filter_map(|it| it["version"].as_str()).collect(),
-        )?;
+        check_versions(services, &app, running.iter().filter_map(|it| it.version.as_deref()).collect())?;
     }
-    let addresses = tasks
-        .iter()
-        .filter(is_running)
-        .filter_map(|task| Some(format!("{}:{}", task["host"].as_str()?, task["ports"][0].as_u64()?)));
+    let addresses = running.iter().filter_map(|task| Some(format!("{}:{}", task.host, task.ports.first()?)));
     let mut addresses: Vec<_> = addresses.collect();
-    let more = if addresses.len() > ADDRESSES { ", …" } else { "" };
-    addresses.truncate(ADDRESSES);
+    let more = if addresses.len() > ADDRESSES_SHOWN_MAX { ", …" } else { "" };
+    addresses.truncate(ADDRESSES_SHOWN_MAX);
     let at = if addresses.is_empty() { String::new() } else { format!(" at {}{more}", addresses.join(", ")) };
-    print(&format!("{}: {n_running} running{at}\n", id(&app)));
+    print(&format!("{}: {n_running} running{at}\n", app.id()));
     Ok(())
 }
 
-/// Fails if instances of these versions run another configuration than the app has, as they do after a cancelled upgrade.
-fn check_versions(services: &Services, app: &Value, versions: BTreeSet<&str>) -> anyhow::Result<()> {
-    let name = id(app);
-    for version in versions.into_iter().filter(|version| app["version"] != *version) {
+/// Fails if instances of these versions run an outdated configuration, as they do after a cancelled upgrade.
+fn check_versions(services: &Services, app: &App, versions: BTreeSet<&str>) -> anyhow::Result<()> {
+    let name = app.id();
+    for version in versions.into_iter().filter(|version| app.spec.version != *version) {
         let earlier = match services.get(&format!("{}/versions/{version}", path_of(name))) {
             Ok(earlier) => earlier,
-            // The history of an app is limited.
+            // Old versions are pruned from an app's history.
             Err(error) if is_missing(&error) => continue,
             Err(error) => return Err(error),
         };
-        if needs_replacing(&definition(&earlier)?, definition(app)?) {
+        if needs_replacing(&definition(&earlier)?, definition(&app.json)?) {
             let why = format!(
                 "{name}: instances of version {version} still run; `mesos apps restart {name}` replaces them"
             );
-            return Err(Refusal::Conflict(why).into());
+            return Err(CommandError::Conflict(why).into());
         }
     }
     Ok(())
 }
 
-/// A line for each app on stderr. In a terminal they are drawn again in their place, elsewhere a line is printed when it changes.
+/// One progress line per app on stderr. On a terminal the lines are redrawn in place; otherwise each is
+/// printed when it changes.
 struct Progress {
     bar: Option<ProgressBar>,
     lines: BTreeMap<String, String>,
-    /// What each app was like, and since when.
+    /// Each app's last state, and when it entered that state.
     states: BTreeMap<String, (String, Instant)>,
 }
 
@@ -291,15 +280,15 @@ impl Progress {
         Progress { bar, lines: BTreeMap::new(), states: BTreeMap::new() }
     }
 
-    /// Forgets all other apps.
+    /// Drops the lines of all apps not in `apps`.
     fn keep(&mut self, apps: &BTreeSet<&str>) {
         self.lines.retain(|app, _| apps.contains(&**app));
         self.states.retain(|app, _| apps.contains(&**app));
     }
 
-    /// Whether an app has been in this state for too long.
-    fn stands_still(&self, app: &str, state: &str) -> bool {
-        self.states.get(app).is_some_and(|(known, since)| known == state && since.elapsed() > PATIENCE)
+    /// Returns whether an app has been in `state` for too long.
+    fn is_stalled(&self, app: &str, state: &str) -> bool {
+        self.states.get(app).is_some_and(|(known, since)| known == state && since.elapsed() > STALL_THRESHOLD)
     }
 
     #[expect(clippy::disallowed_methods, reason = "not an actor; the time is only shown")]

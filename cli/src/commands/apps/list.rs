@@ -1,97 +1,88 @@
-//! `mesos apps` as a list.
+//! The list view of `mesos apps`.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::{ArgAction, Args};
-use serde::Deserialize;
-use serde_json::Value;
+use mesos_api::views::Page;
+use mesos_services::responses::AppRow;
 
 use super::api::{SchedulerFlags, Services};
 use super::show;
 use crate::args::without_list;
-use crate::client::{ClusterFlags, path};
-use crate::commands::look::lists::{
-    FormFlags, List, Object, age, amount, column, float, lines_of, print_filtered, text,
-};
-use crate::output::{Look, megabytes, number, watch};
-use crate::refusal::Refusal;
+use crate::client::{ClusterFlags, with_query};
+use crate::error::CommandError;
+use crate::lists::{List, OutputFlags, age, amount, column, lines_of, print_filtered};
+use crate::output::{WatchFrame, megabytes, number, watch};
 
 #[derive(Args, Debug, Clone)]
-pub(super) struct AppListFlags {
-    /// What to show: parts of names, and terms such as state:waiting or not:state:running. `show NAME` shows all about one.
+pub(crate) struct AppListFlags {
+    /// Filter by name substrings and terms such as state:waiting or not:state:running. `show NAME` prints
+    /// details of one app.
     #[arg(value_name = "FILTER")]
     filter: Vec<String>,
-    /// Go on, and show what changes.
+    /// Keep running and print changes.
     #[arg(short = 'w', long = "watch", default_value_t = false, action = ArgAction::Set)]
     watch: bool,
     #[command(flatten)]
-    form: FormFlags,
+    form: OutputFlags,
     #[command(flatten)]
     at: SchedulerFlags,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
 
-static APPS: List = List {
+static APPS: List<AppRow> = List {
     view: "apps",
     name: "id",
     key: &["id"],
-    called: &["id"],
+    name_fields: &["id"],
     columns: &[
-        column("APP", |row| text(row, "id")),
-        column("STATE", |row| text(row, "state")),
-        amount("RUNNING", |row| {
-            format!("{}/{}", number(float(row, "running")), number(float(row, "instances")))
-        }),
-        amount("HEALTHY", |row| row.get("healthy").and_then(Value::as_f64).map_or("–".to_owned(), number)),
-        amount("CPUS", |row| number(float(row, "cpus"))),
-        amount("MEM", |row| megabytes(float(row, "mem"))),
-        column("CHANGED", |row| age(row, "since")),
-        column("RUNS", |row| text(row, "runs")),
+        column("APP", |row| row.id.clone()),
+        column("STATE", |row| row.state.clone()),
+        amount("RUNNING", |row| format!("{}/{}", number(row.running as f64), number(row.instances as f64))),
+        amount("HEALTHY", |row| row.healthy.map_or("–".to_owned(), |n| number(n as f64))),
+        amount("CPUS", |row| number(row.cpus)),
+        amount("MEM", |row| megabytes(row.mem)),
+        column("CHANGED", |row| age(Some(row.since))),
+        column("RUNS", |row| row.runs.clone()),
     ],
 };
 
-/// The rows of one request.
-const PART: usize = 1000;
+/// Rows per request.
+const PAGE_SIZE: usize = 1000;
 
-#[derive(Deserialize)]
-struct Part {
-    rows: Vec<Object>,
-}
-
-pub(super) fn run(flags: AppListFlags) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(flags: AppListFlags) -> anyhow::Result<ExitCode> {
     let services = flags.at.of(flags.cluster.client()?);
     let words: Vec<&str> = flags.filter.iter().map(String::as_str).collect();
     let words = match &words[..] {
         ["show" | "inspect", name] => return show::run(&services, name, flags.form.output()),
         ["show" | "inspect", ..] => {
-            return Err(Refusal::Usage("`mesos apps show` takes one app".to_owned()).into());
+            return Err(CommandError::Usage("`mesos apps show` takes one app".to_owned()).into());
         }
         all => without_list(all),
     };
     let filter = words.join(" ");
     if flags.watch {
-        let mut known = BTreeMap::new();
+        let mut known = BTreeMap::<String, AppRow>::new();
         return watch(|| {
             let rows = rows(&services, &filter)?;
             let whole = lines_of(&APPS, &rows, &flags.form);
-            let news: Vec<_> =
-                rows.iter().filter(|row| known.get(&text(row, "id")) != Some(*row)).cloned().collect();
-            known = rows.iter().map(|row| (text(row, "id"), row.clone())).collect();
-            Ok(Look { whole, news: lines_of(&APPS, &news, &flags.form) })
+            let delta: Vec<_> = rows.iter().filter(|row| known.get(&row.id) != Some(*row)).cloned().collect();
+            known = rows.iter().map(|row| (row.id.clone(), row.clone())).collect();
+            Ok(WatchFrame { whole, delta: lines_of(&APPS, &delta, &flags.form) })
         });
     }
     print_filtered(&APPS, &rows(&services, &filter)?, &flags.filter, &flags.form)?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn rows(services: &Services, filter: &str) -> anyhow::Result<Vec<Object>> {
+fn rows(services: &Services, filter: &str) -> anyhow::Result<Vec<AppRow>> {
     let mut rows = Vec::new();
     loop {
-        let asked = [("filter", filter), ("from", &rows.len().to_string()), ("rows", &PART.to_string())];
-        let part: Part = serde_json::from_value(services.get(&path("/views/apps", &asked))?)?;
-        let is_last = part.rows.len() < PART;
+        let asked = [("filter", filter), ("from", &rows.len().to_string()), ("rows", &PAGE_SIZE.to_string())];
+        let part: Page<AppRow> = services.get_json(&with_query("/views/apps", &asked))?;
+        let is_last = part.rows.len() < PAGE_SIZE;
         rows.extend(part.rows);
         if is_last {
             return Ok(rows);
@@ -99,7 +90,7 @@ fn rows(services: &Services, filter: &str) -> anyhow::Result<Vec<Object>> {
     }
 }
 
-/// What the list says of one app.
-pub(super) fn row(services: &Services, id: &str) -> anyhow::Result<Object> {
+/// Returns one app's row of the list.
+pub(crate) fn row(services: &Services, id: &str) -> anyhow::Result<AppRow> {
     Ok(rows(services, &format!("id:={id}"))?.pop().unwrap_or_default())
 }

@@ -1,4 +1,4 @@
-//! What a change of definitions does, as a diff for people.
+//! Computes and formats the diff between current and desired app definitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,69 +8,69 @@ use super::api::is_pod;
 use super::data;
 use crate::output::{counted, megabytes, number};
 
-/// Longer values are cut.
+/// Longer values are truncated.
 const VALUE_MAX: usize = 60;
 
-/// The difference between what runs and what is wanted.
-pub(super) struct Plan {
-    /// Sorted by the ids of the apps.
-    pub(super) steps: Vec<Step>,
+/// The difference between the current and the desired definitions.
+pub(crate) struct Plan {
+    /// Sorted by ID.
+    pub(crate) steps: Vec<Step>,
 }
 
-pub(super) struct Step {
-    pub(super) id: String,
-    pub(super) kind: Kind,
+pub(crate) struct Step {
+    pub(crate) id: String,
+    pub(crate) kind: StepKind,
 }
 
-pub(super) enum Kind {
+pub(crate) enum StepKind {
     New(Value),
-    /// The definition before and after. `replaces`: its instances are replaced.
+    /// An updated definition. `replaces` is set if the instances must be replaced.
     Change {
         old: Value,
         new: Value,
-        fields: Vec<Field>,
+        fields: Vec<FieldDiff>,
         replaces: bool,
     },
-    /// New settings of a group.
+    /// Updated settings of a group.
     Group {
         settings: Value,
-        fields: Vec<Field>,
+        fields: Vec<FieldDiff>,
     },
-    Same,
-    End(Value),
+    Unchanged,
+    Remove(Value),
 }
 
-/// A field that differs. One side may have none.
-pub(super) struct Field {
+/// A field that differs. It may be absent on one side.
+pub(crate) struct FieldDiff {
     path: String,
     old: Option<Value>,
     new: Option<Value>,
 }
 
 impl Plan {
-    /// `running` and `wanted` are definitions in the same form. Apps in `ends` end.
-    pub(super) fn new(
+    /// `running` and `wanted` must be normalized the same way. Apps in `ends` are removed.
+    pub(crate) fn new(
         running: &BTreeMap<String, Value>,
         wanted: BTreeMap<String, Value>,
         ends: &BTreeSet<String>,
     ) -> Plan {
         let step = |(id, new): (String, Value)| {
             let kind = match running.get(&id) {
-                None => Kind::New(new),
+                None => StepKind::New(new),
                 Some(old) => change(old, new),
             };
             Step { id, kind }
         };
         let ends = ends
             .iter()
-            .filter_map(|id| Some(Step { id: id.clone(), kind: Kind::End(running.get(id)?.clone()) }));
+            .filter_map(|id| Some(Step { id: id.clone(), kind: StepKind::Remove(running.get(id)?.clone()) }));
         let mut steps: Vec<_> = wanted.into_iter().map(step).chain(ends).collect();
         steps.sort_by(|one, other| one.id.cmp(&other.id));
         Plan { steps }
     }
 
     /// Adds the groups whose `wanted` settings differ from the `present` ones.
-    pub(super) fn add_groups(&mut self, present: &BTreeMap<String, Value>, wanted: BTreeMap<String, Value>) {
+    pub(crate) fn add_groups(&mut self, present: &BTreeMap<String, Value>, wanted: BTreeMap<String, Value>) {
         let defaults = json!({"dependencies": [], "enforceRole": false});
         for (id, settings) in wanted {
             let (old, mut fields) = (present.get(&id).unwrap_or(&defaults), Vec::new());
@@ -78,62 +78,62 @@ impl Plan {
                 compare(name, old.get(name), Some(new), &mut fields);
             }
             if !fields.is_empty() {
-                self.steps.push(Step { id, kind: Kind::Group { settings, fields } });
+                self.steps.push(Step { id, kind: StepKind::Group { settings, fields } });
             }
         }
         self.steps.sort_by(|one, other| one.id.cmp(&other.id));
     }
 
-    /// The groups that change, with the settings to send.
-    pub(super) fn groups(&self) -> impl Iterator<Item = (&str, &Value)> {
+    /// Returns the groups to update, with their new settings.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = (&str, &Value)> {
         self.steps.iter().filter_map(|step| match &step.kind {
-            Kind::Group { settings, .. } => Some((&*step.id, settings)),
+            StepKind::Group { settings, .. } => Some((&*step.id, settings)),
             _ => None,
         })
     }
 
-    /// The definitions to send.
-    pub(super) fn wanted(&self) -> Vec<Value> {
+    /// Returns the definitions to create or update.
+    pub(crate) fn wanted(&self) -> Vec<Value> {
         let wanted = self.steps.iter().filter_map(|step| match &step.kind {
-            Kind::New(new) | Kind::Change { new, .. } => Some(new.clone()),
-            Kind::Group { .. } | Kind::Same | Kind::End(_) => None,
+            StepKind::New(new) | StepKind::Change { new, .. } => Some(new.clone()),
+            StepKind::Group { .. } | StepKind::Unchanged | StepKind::Remove(_) => None,
         });
         wanted.collect()
     }
 
-    /// The ids of what ends, with the definitions.
-    pub(super) fn ends(&self) -> impl Iterator<Item = (&str, &Value)> {
+    /// Returns the IDs and definitions of the apps and pods to remove.
+    pub(crate) fn removals(&self) -> impl Iterator<Item = (&str, &Value)> {
         self.steps.iter().filter_map(|step| match &step.kind {
-            Kind::End(old) => Some((&*step.id, old)),
+            StepKind::Remove(old) => Some((&*step.id, old)),
             _ => None,
         })
     }
 
-    /// The ids of the apps and pods whose definitions stay as they are.
-    pub(super) fn unchanged(&self) -> impl Iterator<Item = &str> {
-        self.steps.iter().filter(|step| matches!(step.kind, Kind::Same)).map(|step| &*step.id)
+    /// Returns the IDs of the unchanged apps and pods.
+    pub(crate) fn unchanged(&self) -> impl Iterator<Item = &str> {
+        self.steps.iter().filter(|step| matches!(step.kind, StepKind::Unchanged)).map(|step| &*step.id)
     }
 
-    pub(super) fn is_new(&self, id: &str) -> bool {
-        self.steps.iter().any(|step| step.id == id && matches!(step.kind, Kind::New(_)))
+    pub(crate) fn is_new(&self, id: &str) -> bool {
+        self.steps.iter().any(|step| step.id == id && matches!(step.kind, StepKind::New(_)))
     }
 
-    /// Whether a person has to agree: something ends, or several running apps change.
-    pub(super) fn asks(&self) -> bool {
-        let n_changed = self.steps.iter().filter(|step| matches!(step.kind, Kind::Change { .. })).count();
-        self.ends().next().is_some() || n_changed > 1
+    /// Returns whether the plan needs confirmation: it removes something, or updates several running apps.
+    pub(crate) fn needs_confirmation(&self) -> bool {
+        let n_changed = self.steps.iter().filter(|step| matches!(step.kind, StepKind::Change { .. })).count();
+        self.removals().next().is_some() || n_changed > 1
     }
 
-    /// `2 apps change, 3 apps end`
-    pub(super) fn in_short(&self) -> String {
-        let n_ends = self.ends().count();
+    /// Summarizes the plan, e.g. `2 apps to update, 3 apps to remove`.
+    pub(crate) fn short_summary(&self) -> String {
+        let n_ends = self.removals().count();
         let n_changed = self.wanted().len();
         let ends = format!(
-            "{} end{}",
+            "{} to remove{}",
             counted(n_ends as f64, "app"),
-            data::warnings(self.ends().map(|(_, old)| old))
+            data::warnings(self.removals().map(|(_, old)| old))
         );
-        let changed = format!("{} change", counted(n_changed as f64, "app"));
+        let changed = format!("{} to update", counted(n_changed as f64, "app"));
         match (n_changed, n_ends) {
             (0, _) => ends,
             (_, 0) => changed,
@@ -141,19 +141,19 @@ impl Plan {
         }
     }
 
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let width = self.steps.iter().map(|step| step.id.len()).max().unwrap_or(0);
         let lines = self.steps.iter().map(|Step { id, kind }| match kind {
-            Kind::New(new) => format!("+ {id:width$}  {}", described(new)),
-            Kind::End(old) => {
+            StepKind::New(new) => format!("+ {id:width$}  {}", described(new)),
+            StepKind::Remove(old) => {
                 let deleted = data::deleted_with(old).map(|it| format!("\n      {it}")).unwrap_or_default();
-                format!("- {id:width$}  ends, with {}{deleted}", instances(old))
+                format!("- {id:width$}  removed, with {}{deleted}", instances(old))
             }
-            Kind::Group { fields, .. } => fields
+            StepKind::Group { fields, .. } => fields
                 .iter()
                 .fold(format!("~ {id:width$}  a group"), |text, field| format!("{text}\n      {field}")),
-            Kind::Same => format!("  {id:width$}  is so already"),
-            Kind::Change { old, fields, replaces, .. } => {
+            StepKind::Unchanged => format!("  {id:width$}  unchanged"),
+            StepKind::Change { old, fields, replaces, .. } => {
                 let what = if *replaces && wanted(old) > 0.0 {
                     format!("replaces {}", instances(old))
                 } else {
@@ -167,7 +167,7 @@ impl Plan {
     }
 }
 
-impl std::fmt::Display for Field {
+impl std::fmt::Display for FieldDiff {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let shown = |value: &Option<Value>| value.as_ref().map_or("–".to_owned(), short);
         write!(f, "{}: {} → {}", self.path, shown(&self.old), shown(&self.new))
@@ -182,7 +182,7 @@ fn short(value: &Value) -> String {
     }
 }
 
-/// How many instances a definition wants.
+/// Returns a definition's instance count.
 fn wanted(definition: &Value) -> f64 {
     let instances =
         if is_pod(definition) { &definition["scaling"]["instances"] } else { &definition["instances"] };
@@ -211,22 +211,23 @@ fn described(app: &Value) -> String {
 }
 
 /// Whether instances of the definition `old` have to be replaced to run `new`.
-pub(super) fn needs_replacing(old: &Value, new: Value) -> bool {
-    matches!(change(old, new), Kind::Change { replaces: true, .. })
+pub(crate) fn needs_replacing(old: &Value, new: Value) -> bool {
+    matches!(change(old, new), StepKind::Change { replaces: true, .. })
 }
 
-fn change(old: &Value, mut new: Value) -> Kind {
+fn change(old: &Value, mut new: Value) -> StepKind {
     keep_assigned(old, &mut new);
     let mut fields = Vec::new();
     compare("", Some(old), Some(&new), &mut fields);
     if fields.is_empty() {
-        return Kind::Same;
+        return StepKind::Unchanged;
     }
     let replaces = fields.iter().any(|field| !matches!(&*field.path, "instances" | "scaling.instances"));
-    Kind::Change { old: old.clone(), new, fields, replaces }
+    StepKind::Change { old: old.clone(), new, fields, replaces }
 }
 
-/// What the scheduler has chosen stays: the role, if a definition names none, and ports for load balancers that are 0.
+/// Keeps the values that the scheduler assigned: the role if `new` has none, and service ports that are 0 in
+/// `new`.
 fn keep_assigned(old: &Value, new: &mut Value) {
     if let (Some(role), Some(new)) = (old.get("role"), new.as_object_mut()) {
         new.entry("role").or_insert_with(|| role.clone());
@@ -241,8 +242,8 @@ fn keep_assigned(old: &Value, new: &mut Value) {
     }
 }
 
-/// Adds the fields that differ. Lists are compared entry by entry if they have the same length.
-fn compare(path: &str, old: Option<&Value>, new: Option<&Value>, found: &mut Vec<Field>) {
+/// Appends the differing fields to `found`. Arrays of equal length are compared element by element.
+fn compare(path: &str, old: Option<&Value>, new: Option<&Value>, found: &mut Vec<FieldDiff>) {
     if old == new {
         return;
     }
@@ -259,13 +260,13 @@ fn compare(path: &str, old: Option<&Value>, new: Option<&Value>, found: &mut Vec
                 compare(&format!("{path}[{n}]"), Some(old), Some(new), found);
             }
         }
-        _ => found.push(Field { path: path.to_owned(), old: old.cloned(), new: new.cloned() }),
+        _ => found.push(FieldDiff { path: path.to_owned(), old: old.cloned(), new: new.cloned() }),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use frameworks::services::apps_in;
+    use mesos_services::apps_in;
 
     use super::*;
 
@@ -288,16 +289,16 @@ mod tests {
             plan.text(),
             "\
 + /cache  1 instance of redis:8, each with cpus 0.5 and 128 MB
-  /db     is so already
+  /db     unchanged
 ~ /more   changes
       instances: 1 → 2
-- /old    ends, with 1 instance
+- /old    removed, with 1 instance
 ~ /web    replaces 3 instances
       cmd: v1 → v2
       env.NEW: – → 1
       env.OLD: 1 → –"
         );
-        assert!(plan.asks());
+        assert!(plan.needs_confirmation());
         assert_eq!(plan.wanted().len(), 3);
     }
 
@@ -307,7 +308,7 @@ mod tests {
         let running =
             apps_in(json!({"id": "db", "cmd": "db", "container": {"type": "MESOS", "volumes": [volume]}}));
         let plan = Plan::new(&running.unwrap(), BTreeMap::new(), &["/db".to_owned()].into());
-        for text in [plan.text(), plan.in_short()] {
+        for text in [plan.text(), plan.short_summary()] {
             assert!(text.contains("/db") && text.contains("is deleted: files (10 MB)"), "{text}");
         }
     }

@@ -2,34 +2,31 @@
 
 use std::process::ExitCode;
 
-use frameworks::services::seconds_of;
-use serde_json::Value;
+use mesos_services::responses::{AppRow, Task, TaskFailure, Versions};
+use mesos_services::seconds_of;
 
-use super::api::{Services, id, path_of};
+use super::api::{App, Services, path_of};
 use super::list::row;
-use crate::commands::look::lists::{Object, text};
 use crate::output::{Rows, megabytes, now, number, print, span};
 
-/// The most versions that are shown.
+/// Maximum number of versions shown.
 const VERSIONS: usize = 5;
 
-pub(super) fn run(services: &Services, name: &str, form: Option<&str>) -> anyhow::Result<ExitCode> {
-    let app = services.app(id(&services.find(name)?))?;
+pub(crate) fn run(services: &Services, name: &str, form: Option<&str>) -> anyhow::Result<ExitCode> {
+    let app = services.app(services.find(name)?.id())?;
     if let Some(form @ ("json" | "jsonl" | "name")) = form {
-        print(&if form == "name" { format!("{}\n", id(&app)) } else { format!("{app}\n") });
+        print(&if form == "name" { format!("{}\n", app.id()) } else { format!("{}\n", app.json) });
         return Ok(ExitCode::SUCCESS);
     }
-    let row = row(services, id(&app))?;
-    let versions = services.get(&format!("{}/versions", path_of(id(&app))))?;
+    let row = row(services, app.id())?;
+    let Versions { versions } = services.get_json(&format!("{}/versions", path_of(app.id())))?;
     print(&facts(&app, &row));
-    let tasks: Vec<_> = app["tasks"].as_array().into_iter().flatten().map(instance).collect();
+    let tasks: Vec<_> = app.tasks().iter().map(instance).collect();
     if !tasks.is_empty() {
         let heads = ["STATE", "AGE", "ADDRESS", "VERSION", "ID"].map(|head| (head, false));
         print(&format!("\n{}", Rows::new(heads.to_vec(), true).lines(&tasks)));
     }
-    let versions: Vec<_> =
-        versions["versions"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    let shown = versions.iter().take(VERSIONS).map(|version| vec![(*version).to_owned(), ago(version)]);
+    let shown = versions.iter().take(VERSIONS).map(|version| vec![version.clone(), ago(version)]);
     print(&format!(
         "\n{}",
         Rows::new(vec![("VERSIONS", false), ("", false)], true).lines(&shown.collect::<Vec<_>>())
@@ -41,33 +38,32 @@ fn ago(time: &str) -> String {
     seconds_of(time).map_or("–".to_owned(), |at| format!("{} ago", span(now() - at)))
 }
 
-fn facts(app: &Value, row: &Object) -> String {
-    let amount = |name: &str| app[name].as_f64().unwrap_or_default();
+fn facts(app: &App, row: &AppRow) -> String {
     let mut facts = vec![
-        ("app", id(app).to_owned()),
-        ("state", text(row, "state")),
-        ("running", format!("{} of {}", number(amount("tasksRunning")), number(amount("instances")))),
-        ("runs", text(row, "runs")),
-        ("each has", format!("cpus {}, {}", number(amount("cpus")), megabytes(amount("mem")))),
+        ("app", app.id().to_owned()),
+        ("state", row.state.clone()),
+        (
+            "running",
+            format!("{} of {}", number(app.status.tasks_running as f64), number(app.spec.instances as f64)),
+        ),
+        ("runs", row.runs.clone()),
+        ("per instance", format!("cpus {}, {}", number(app.spec.cpus), megabytes(app.spec.mem))),
     ];
-    let failure = &app["lastTaskFailure"];
-    if let (Some(message), Some(at)) = (failure["message"].as_str(), failure["timestamp"].as_str()) {
-        let host = failure["host"].as_str().unwrap_or_default();
+    if let Some(TaskFailure { host, message, timestamp: at, .. }) = &app.status.last_task_failure {
         facts.push(("last failure", format!("{}, on {host}: {message}", ago(at))));
     }
     let rows: Vec<_> = facts.into_iter().map(|(name, value)| vec![name.to_owned(), value]).collect();
     Rows::new(vec![("", false), ("", false)], false).lines(&rows)
 }
 
-fn instance(task: &Value) -> Vec<String> {
-    let of = |name: &str| task[name].as_str().unwrap_or_default();
-    let state = of("state").trim_start_matches("TASK_").to_ascii_lowercase();
-    let is_unhealthy = task["healthCheckResults"][0]["alive"] == false;
-    let ports = task["ports"].as_array().into_iter().flatten().map(Value::to_string).collect::<Vec<_>>();
+fn instance(task: &Task) -> Vec<String> {
+    let state = task.state.trim_start_matches("TASK_").to_ascii_lowercase();
+    let is_unhealthy = task.health_check_results.first().is_some_and(|result| !result.alive);
+    let ports: Vec<_> = task.ports.iter().map(u16::to_string).collect();
     let address =
-        if ports.is_empty() { of("host").to_owned() } else { format!("{}:{}", of("host"), ports.join(",")) };
-    let since = task["startedAt"].as_str().or_else(|| task["stagedAt"].as_str());
+        if ports.is_empty() { task.host.clone() } else { format!("{}:{}", task.host, ports.join(",")) };
+    let since = task.started_at.as_deref().or(task.staged_at.as_deref());
     let age = since.and_then(seconds_of).map_or("–".to_owned(), |at| span(now() - at));
     let state = if is_unhealthy { "unhealthy".to_owned() } else { state };
-    vec![state, age, address, of("version").to_owned(), of("id").to_owned()]
+    vec![state, age, address, task.version.clone().unwrap_or_default(), task.id.clone()]
 }

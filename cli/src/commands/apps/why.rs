@@ -1,117 +1,116 @@
-//! `mesos why app:/web`: why an app has fewer instances than it should have.
+//! `mesos why app:/web`: explains why an app has fewer instances than desired.
 
 use std::collections::BTreeMap;
 
-use frameworks::services::seconds_of;
+use mesos_api::views::why::WhyResponse;
+use mesos_services::responses::{Deployment, Info, Offer, Queue, QueueItem, TaskFailure};
+use mesos_services::{definition, seconds_of};
 use serde_json::{Value, json};
 
-use super::super::look::why::Answer;
-use super::api::{Services, id};
-use crate::client::path;
+use super::api::{App, Services};
+use crate::client::with_query;
+use crate::commands::why::full_text;
 use crate::output::{Rows, counted, now, number, span};
 
-/// Why an app waits.
-pub(crate) struct Explained {
-    /// All reasons, for a terminal.
+/// The explanation of why an app is waiting.
+pub(crate) struct AppExplanation {
+    /// The full explanation, formatted for a terminal.
     pub(crate) text: String,
     /// The first line of the text.
     pub(crate) short: String,
-    /// What the schedulers have said.
+    /// The raw API responses, for JSON output.
     pub(crate) document: Value,
 }
 
-pub(crate) fn explain(services: &Services, name: &str) -> anyhow::Result<Explained> {
+pub(crate) fn explain(services: &Services, name: &str) -> anyhow::Result<AppExplanation> {
     let app = services.find(name)?;
-    let app = services.app(id(&app))?;
-    let queue = services.get("/queue?embed=lastUnusedOffers")?;
-    let item = item(&queue, id(&app));
+    let app = services.app(app.id())?;
+    let queue: Queue = services.get_json("/queue?embed=lastUnusedOffers")?;
+    let item = item(&queue, app.id());
     let short = answer(services, &app, item)?;
-    let mut document = json!({ "app": app, "queue": item });
+    let mut document = json!({ "app": app.json, "queue": item });
     let mut text = format!("{short}\n");
-    // With a delay, or without a need, offers do not matter.
-    if let Some(item) = item.filter(|item| item["delay"]["overdue"] == true) {
+    // Offers are irrelevant during a launch backoff, or if nothing is queued.
+    if let Some(item) = item.filter(|item| item.delay.overdue) {
         let reasons = reasons(item);
         if !reasons.is_empty() {
             let heads = vec![("AGENTS", true), ("BECAUSE", false), ("", false)];
             text.push_str(&format!("\n{}", Rows::new(heads, true).lines(&reasons)));
         }
-        let framework = services.get("/info")?["frameworkId"].as_str().unwrap_or_default().to_owned();
-        let asked = path("/views/why", &[("of", &framework)]);
-        // Another scheduler may use another cluster.
+        let framework = services.get_json::<Info>("/info")?.framework_id.unwrap_or_default();
+        let asked = with_query("/views/why", &[("of", &framework)]);
+        // A standalone scheduler may be connected to a different cluster.
         if let Ok(answer) = services.client.get_json::<Value>(&asked) {
-            let offers: Answer = serde_json::from_value(answer.clone())?;
-            text.push_str(&format!("\n{}", offers.text(None)));
+            let offers: WhyResponse = serde_json::from_value(answer.clone())?;
+            text.push_str(&format!("\n{}", full_text(&offers, None)));
             document["offers"] = answer;
         }
     }
-    Ok(Explained { text, short: format!("{short}\n"), document })
+    Ok(AppExplanation { text, short: format!("{short}\n"), document })
 }
 
-/// The first reason why an app waits for offers, if it does.
-pub(super) fn in_short(queue: &Value, app: &str) -> Option<String> {
+/// Returns the main reason an app is waiting, if it is in the launch queue.
+pub(crate) fn short_summary(queue: &Queue, app: &str) -> Option<String> {
     let item = item(queue, app)?;
-    let wait = item["delay"]["timeLeftSeconds"].as_f64().unwrap_or_default();
+    let wait = item.delay.time_left_seconds as f64;
     if wait > 0.0 {
-        return Some(format!("the next start is in {}", span(wait)));
+        return Some(format!("next launch in {}", span(wait)));
     }
     let reason = match reasons(item).first().map(|cells| &cells[1..]) {
         Some([because, detail]) if !detail.is_empty() => format!("{because}: {detail}"),
         Some([because, ..]) => because.clone(),
-        _ => "it waits for offers".to_owned(),
+        _ => "waiting for offers".to_owned(),
     };
     Some(format!("{reason} (mesos why app:{app})"))
 }
 
-/// What the scheduler still has to launch of an app.
-fn item<'a>(queue: &'a Value, app: &str) -> Option<&'a Value> {
-    queue["queue"].as_array()?.iter().find(|item| item["app"]["id"] == app)
+/// Returns an app's entry in the launch queue.
+fn item<'a>(queue: &'a Queue, app: &str) -> Option<&'a QueueItem> {
+    queue.queue.iter().find(|item| item.app.as_ref().is_some_and(|it| it.id == app))
 }
 
-fn answer(services: &Services, app: &Value, item: Option<&Value>) -> anyhow::Result<String> {
-    let name = id(app);
-    let wanted = app["instances"].as_f64().unwrap_or_default();
-    let running = app["tasksRunning"].as_f64().unwrap_or_default();
-    let failure = &app["lastTaskFailure"];
-    let failed = failure["message"].as_str().map(|message| {
-        let at = failure["timestamp"].as_str().and_then(seconds_of).unwrap_or_default();
-        let host = failure["host"].as_str().unwrap_or_default();
-        format!("One has failed {} ago on {host}: {message}", span(now() - at))
-    });
+fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::Result<String> {
+    let name = app.id();
+    let (wanted, running) = (app.spec.instances as f64, app.status.tasks_running as f64);
+    let failed =
+        app.status.last_task_failure.as_ref().map(|TaskFailure { host, message, timestamp, .. }| {
+            let at = seconds_of(timestamp).unwrap_or_default();
+            format!("An instance failed {} ago on {host}: {message}", span(now() - at))
+        });
     if let Some(item) = item {
-        let missing = counted(item["count"].as_f64().unwrap_or_default(), "instance");
-        let wait = item["delay"]["timeLeftSeconds"].as_f64().unwrap_or_default();
+        let missing = counted(item.count as f64, "instance");
+        let wait = item.delay.time_left_seconds as f64;
         return Ok(match failed {
             _ if wait <= 0.0 => {
-                let since = item["since"].as_str().and_then(seconds_of).unwrap_or_else(now);
+                let since = item.since.as_deref().and_then(seconds_of).unwrap_or_else(now);
                 format!("{name} has waited {} for offers that fit {missing}.", span(now() - since))
             }
             Some(failed) => format!("{name} starts {missing} in {}. {failed}", span(wait)),
             None => format!("{name} starts {missing} in {}.", span(wait)),
         });
     }
-    let unhealthy = app["tasksUnhealthy"].as_f64().unwrap_or_default();
+    let unhealthy = app.status.tasks_unhealthy as f64;
     if unhealthy > 0.0 {
-        return Ok(format!("{name}: {} of {} fail their checks.", number(unhealthy), number(running)));
+        return Ok(format!("{name}: {} of {} fail their health checks.", number(unhealthy), number(running)));
     }
     if wanted == 0.0 {
         return Ok(format!(
-            "{name} is suspended: it should have no instance. `mesos apps scale {name} 1` starts one."
+            "{name} is suspended: it is scaled to 0. `mesos apps scale {name} 1` starts one."
         ));
     }
-    if running >= wanted && app["deployments"].as_array().is_none_or(Vec::is_empty) {
-        return Ok(format!("{name} has all it should have: {} running.", number(running)));
+    if running >= wanted && app.status.deployments.is_empty() {
+        return Ok(format!("{name} is fully scaled: {} running.", number(running)));
     }
-    let deployments = services.get("/deployments")?;
-    let is_its = |it: &&Value| it["affectedApps"].as_array().is_some_and(|apps| apps.contains(&app["id"]));
-    let ahead = deployments.as_array().into_iter().flatten().find(is_its).map(|deployment| {
-        let actions = deployment["currentActions"].as_array().into_iter().flatten();
-        actions.filter_map(|it| it["app"].as_str()).filter(|it| *it != name).collect::<Vec<_>>().join(", ")
+    let deployments: Vec<Deployment> = services.get_json("/deployments")?;
+    let ahead = deployments.iter().find(|it| it.affected_apps.contains(&app.spec.id)).map(|deployment| {
+        let apps = deployment.current_actions.iter().filter_map(|it| it.app.as_deref());
+        apps.filter(|it| *it != name).collect::<Vec<_>>().join(", ")
     });
     Ok(match ahead.filter(|ahead| !ahead.is_empty()) {
-        Some(ahead) => format!("{name} waits until {ahead} is ready, on which it depends."),
+        Some(ahead) => format!("{name} is waiting for its dependency {ahead} to become ready."),
         None if running >= wanted => {
             format!(
-                "{name} is being changed: it waits for new instances to be ready, or for old ones to end."
+                "{name} is being deployed: waiting for new instances to become ready, or for old ones to stop."
             )
         }
         None => {
@@ -120,47 +119,43 @@ fn answer(services: &Services, app: &Value, item: Option<&Value>) -> anyhow::Res
     })
 }
 
-/// The reasons why offers did not fit: how many agents, why, and what they had.
-fn reasons(item: &Value) -> Vec<Vec<String>> {
-    let mut agents: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
-    for unused in item["lastUnusedOffers"].as_array().into_iter().flatten() {
-        let reason = unused["reason"][0].as_str().unwrap_or_default();
-        agents.entry(reason).or_default().push(&unused["offer"]);
+/// Returns a row for each reason offers were declined: agent count, reason, and details.
+fn reasons(item: &QueueItem) -> Vec<Vec<String>> {
+    let Some(app) = &item.app else { return Vec::new() };
+    let mut agents: BTreeMap<&str, Vec<&Offer>> = BTreeMap::new();
+    for unused in item.last_unused_offers.iter().flatten() {
+        agents.entry(unused.reason.first().map_or("", String::as_str)).or_default().push(&unused.offer);
     }
     let mut rows: Vec<_> = agents.into_iter().collect();
     rows.sort_by_key(|(reason, offers)| (std::cmp::Reverse(offers.len()), *reason));
-    let row = |(reason, offers): (&str, Vec<&Value>)| {
-        let (because, detail) = in_words(reason, &item["app"], &offers);
+    let row = |(reason, offers): (&str, Vec<&Offer>)| {
+        let (because, detail) = describe_decline_reason(reason, app, &offers);
         vec![number(offers.len() as f64), because, detail]
     };
     rows.into_iter().map(row).collect()
 }
 
-/// A reason of Marathon's, and the best offer against what is needed.
-fn in_words(reason: &str, app: &Value, offers: &[&Value]) -> (String, String) {
-    let resource = match reason {
-        "InsufficientCpus" => "cpus",
-        "InsufficientMemory" => "mem",
-        "InsufficientDisk" => "disk",
-        "InsufficientGpus" => "gpus",
-        "InsufficientPorts" => return ("no port is left that it may use".to_owned(), String::new()),
+/// Describes a Marathon decline reason, and compares the best offer with the requirement.
+fn describe_decline_reason(reason: &str, app: &definition::App, offers: &[&Offer]) -> (String, String) {
+    let (resource, needed) = match reason {
+        "InsufficientCpus" => ("cpus", app.cpus),
+        "InsufficientMemory" => ("mem", app.mem),
+        "InsufficientDisk" => ("disk", app.disk),
+        "InsufficientGpus" => ("gpus", f64::from(app.gpus)),
+        "InsufficientPorts" => return ("no suitable port is free".to_owned(), String::new()),
         "UnfulfilledConstraint" => {
-            return ("its constraints exclude them".to_owned(), app["constraints"].to_string());
+            return ("its constraints exclude them".to_owned(), json!(app)["constraints"].to_string());
         }
         "UnfulfilledRole" | "NoCorrespondingReservationFound" => {
             return ("their resources are for other roles".to_owned(), String::new());
         }
-        "AgentMaintenance" => return ("they will be away for maintenance".to_owned(), String::new()),
+        "AgentMaintenance" => return ("they are scheduled for maintenance".to_owned(), String::new()),
         other => return (other.to_owned(), String::new()),
     };
-    let amount = |offer: &&Value| {
-        let resources = offer["resources"].as_array().into_iter().flatten();
-        let amounts =
-            resources.filter(|it| it["name"] == resource).filter_map(|it| it["scalar"]["value"].as_f64());
-        amounts.sum::<f64>()
+    let amount = |offer: &&Offer| {
+        offer.resources.iter().filter(|it| it.name == resource).filter_map(|it| it.scalar).sum::<f64>()
     };
     let most = offers.iter().map(amount).fold(0.0, f64::max);
-    let needed = app[resource].as_f64().unwrap_or_default();
     (
         format!("too little {resource}"),
         format!("it needs {}, they offer {} at most", number(needed), number(most)),
@@ -173,20 +168,27 @@ mod tests {
 
     #[test]
     fn reasons_are_counted_and_compared_with_the_need() {
-        let offer = |cpus: f64, reason: &str| json!({"reason": [reason], "offer": {"resources": [{"name": "cpus", "scalar": {"value": cpus}}]}});
+        let offer = |cpus: f64, reason: &str| {
+            let resources = json!([{"name": "cpus", "role": "*", "scalar": cpus}]);
+            json!({"reason": [reason], "timestamp": "", "offer": {"resources": resources}})
+        };
         let offers =
             [offer(1.0, "InsufficientCpus"), offer(2.5, "InsufficientCpus"), offer(9.0, "AgentMaintenance")];
-        let item = json!({"app": {"id": "/web", "cpus": 4}, "delay": {"timeLeftSeconds": 0}, "lastUnusedOffers": offers});
+        let item = json!({
+            "app": {"id": "/web", "cpus": 4}, "count": 1, "delay": {"timeLeftSeconds": 0, "overdue": true},
+            "lastUnusedOffers": offers,
+        });
+        let item: QueueItem = serde_json::from_value(item).unwrap();
         assert_eq!(
             reasons(&item),
             [
                 ["2", "too little cpus", "it needs 4, they offer 2.5 at most"],
-                ["1", "they will be away for maintenance", ""]
+                ["1", "they are scheduled for maintenance", ""]
             ]
         );
-        let queue = json!({"queue": [item]});
+        let queue = Queue { queue: vec![item] };
         let short = "too little cpus: it needs 4, they offer 2.5 at most (mesos why app:/web)";
-        assert_eq!(in_short(&queue, "/web").as_deref(), Some(short));
-        assert_eq!(in_short(&queue, "/db"), None);
+        assert_eq!(short_summary(&queue, "/web").as_deref(), Some(short));
+        assert_eq!(short_summary(&queue, "/db"), None);
     }
 }

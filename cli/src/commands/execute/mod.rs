@@ -1,4 +1,5 @@
-//! `mesos execute`: runs tasks and shows what they write. It says within a second why a task does not start.
+//! `mesos execute`: runs tasks and streams their output. If a task does not start within a second, explains
+//! why.
 
 mod show;
 mod task;
@@ -7,21 +8,23 @@ use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
-use api::v1::TaskState;
 use clap::{ArgAction, Args};
-use detector::Masters;
-use frameworks::execute::{self, Event};
+use mesos_api::v1::TaskState;
+use mesos_batch::execute;
+use mesos_batch::execute::Event;
+use mesos_detector::Masters;
+use show::EventPrinter;
 
-use super::framework::run_framework;
-use super::look::why::why;
 use crate::client::{Client, ClusterFlags};
+use crate::commands::why::{short_text, why};
+use crate::error::CommandError;
+use crate::framework::run_framework;
 use crate::{flags, http, logging};
-use show::Show;
 
-/// A task that has not started after this time needs an explanation.
-const PATIENCE: Duration = Duration::from_millis(700);
-/// How often the explanation is looked at again.
-const ASK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a task may be pending before the reason is shown.
+const EXPLAIN_DELAY: Duration = Duration::from_millis(700);
+/// How often the reason is refreshed.
+const EXPLAIN_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -32,61 +35,63 @@ const ASK_INTERVAL: Duration = Duration::from_secs(5);
   mesos execute --master=m1:5050,m2:5050,m3:5050 --name=ls --no-shell --command=/bin/ls --argv=/bin/ls --argv=-l
   mesos execute --task_group=file:///tmp/group.json
 
-What the task writes goes to stdout and stderr, and what happens to it to stderr. Ctrl-C ends the task.
+The task's output goes to stdout and stderr, and status updates go to stderr. Ctrl-C kills the task.
 
-Exit codes: 0 if all tasks finish, 1 if one does not, 4 if the cluster wants keys or an account, 5 if no master answers within a
-minute.")]
+Exit codes: 0 if all tasks finish, 1 if one does not, 4 if TLS or authentication is required, 5 if no master answers within a
+minute, 9 if the tasks finish but their output cannot be read, 141 if stdout is closed, which kills the tasks.")]
 pub(crate) struct ExecuteFlags {
-    /// The name of the task.
+    /// Task name.
     #[arg(long = "name", default_value = "command")]
     name: String,
-    /// The shell command. With --no-shell, the path of the program.
+    /// Shell command to run. With --no-shell, the path of the executable.
     #[arg(long = "command", value_name = "COMMAND", required_unless_present_any = ["task", "task_group"])]
     command: Option<String>,
     /// Run the command in a shell.
     #[arg(long = "shell", default_value_t = true, action = ArgAction::Set)]
     shell: bool,
-    /// An argument of the program, argv[0] first. Repeat it for each argument. Needs --no-shell.
+    /// Program argument, starting with argv[0]. Repeatable. Requires --no-shell.
     #[arg(long = "argv", value_name = "ARG", action = ArgAction::Append, allow_hyphen_values = true)]
     argv: Vec<String>,
-    /// Environment variables of the command, as a JSON object of strings: {"KEY":"value"}.
+    /// Environment variables as a JSON object of strings: {"KEY":"value"}.
     #[arg(long = "env", value_name = "JSON")]
     env: Option<String>,
-    /// A file to download into the directory of the task. Archives are extracted. Repeat it for each.
+    /// URL to download into the task's sandbox. Archives are extracted. Repeatable.
     #[arg(long = "uri", value_name = "URL", action = ArgAction::Append)]
     uris: Vec<String>,
-    /// The resources of the task.
+    /// Resources for the task.
     #[arg(long = "resources", default_value = "cpus:1;mem:128")]
     resources: String,
-    /// The role that gets the resources.
+    /// Role to allocate the resources to.
     #[arg(long = "role", default_value = "*")]
     role: String,
-    /// How many such tasks to run. They are called web.1, web.2 and so on.
+    /// Number of tasks to run. They are named NAME.1, NAME.2 and so on.
     #[arg(long = "instances", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     instances: u32,
-    /// Kill the task when it has run for so long.
+    /// Kill the task after it has run for this long.
     #[arg(long = "kill_after", value_name = "DURATION", value_parser = flags::duration)]
     kill_after: Option<Duration>,
-    /// An image of Docker or OCI to run the command in: alpine:3. Its agent needs the isolator docker/runtime.
+    /// Docker or OCI image to run the command in, e.g. alpine:3. The agent needs the docker/runtime isolator.
     #[arg(long = "image", alias = "docker_image", value_name = "NAME")]
     image: Option<String>,
-    /// Who runs the image: `mesos`, or `docker` for the Docker engine of an agent with --containerizers=docker,mesos.
+    /// Containerizer for the image: `mesos`, or `docker` for the Docker Engine on agents with
+    /// --containerizers=docker,mesos.
     #[arg(long = "containerizer", default_value = "mesos", value_parser = ["mesos", "docker"])]
     containerizer: String,
-    /// A directory of the agent's machine that the task sees: /data:/data, or /data:/data:ro to read only. Repeat it for each. Or a
-    /// JSON array of `Volume`.
+    /// Mount a host directory: /data:/data, or /data:/data:ro for read-only. Repeatable. Also accepts a JSON
+    /// array of `Volume`.
     #[arg(long = "volume", alias = "volumes", value_name = "HOST:TASK", action = ArgAction::Append)]
     volumes: Vec<String>,
-    /// Give the command a terminal: this one, if there is one here. Others go to it with `mesos attach`.
+    /// Allocate a pseudo-TTY and attach this terminal to it, if there is one. Others can connect with `mesos
+    /// attach`.
     #[arg(long = "tty", default_value_t = false, action = ArgAction::Set)]
     tty: bool,
-    /// A whole `TaskInfo` as JSON. It needs no ids. file:///path reads it from a file.
+    /// A complete `TaskInfo` as JSON. IDs are optional. Use file:///path to read it from a file.
     #[arg(long = "task", value_name = "JSON", conflicts_with_all = ["command", "task_group"])]
     task: Option<String>,
-    /// A `TaskGroupInfo` as JSON: {"tasks":[…]}. They run together on one agent.
+    /// A `TaskGroupInfo` as JSON: {"tasks":[…]}. The tasks run together on one agent.
     #[arg(long = "task_group", value_name = "JSON", conflicts_with = "command")]
     task_group: Option<String>,
-    /// The lowest level that is logged to stderr.
+    /// Minimum level logged to stderr.
     #[arg(long = "logging_level", value_name = "LEVEL", default_value = "ERROR", value_parser = flags::LOG_LEVELS)]
     logging_level: String,
     #[command(flatten)]
@@ -103,7 +108,7 @@ pub(crate) fn run(flags: ExecuteFlags) -> anyhow::Result<ExitCode> {
         .name("explains".to_owned())
         .spawn(move || explain(&asked, &needed, &starts))?;
     let has_terminal = flags.tty && tasks.len() == 1 && show::is_in_foreground();
-    let show = Show::new(Client::of(&masters)?.impatient(), tasks.len(), has_terminal);
+    let show = EventPrinter::new(Client::of(&masters)?.without_leader_wait(), tasks.len(), has_terminal);
     let (happens, events) = channel();
     let shows = std::thread::Builder::new().name("shows".to_owned()).spawn(move || show.run(&events))?;
     let (mut waiting, mut launched) = (tasks.len(), Some(launched));
@@ -115,7 +120,7 @@ pub(crate) fn run(flags: ExecuteFlags) -> anyhow::Result<ExitCode> {
         if matches!(event, Event::Launched { .. }) {
             waiting = waiting.saturating_sub(1);
             if waiting == 0 {
-                // Ends the explanations.
+                // Closing the channel stops the `explain` thread.
                 drop(launched.take());
             }
         }
@@ -133,24 +138,34 @@ pub(crate) fn run(flags: ExecuteFlags) -> anyhow::Result<ExitCode> {
         execute::run(node, masters, options, follow, cancel)
     });
     let _ = happens.send(None);
-    let _ = shows.join();
+    let unreadable = shows.join().unwrap_or_else(|_| Some("the thread that prints it panicked".to_owned()));
     let finished = ended?.iter().all(|status| status.state() == TaskState::TaskFinished);
-    Ok(if finished { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    match (finished, unreadable) {
+        (true, None) => Ok(ExitCode::SUCCESS),
+        (true, Some(reason)) => Err(CommandError::OutputIncomplete(reason).into()),
+        (false, unreadable) => {
+            if let Some(reason) = unreadable {
+                eprintln!("the output cannot be read: {reason}");
+            }
+            Ok(ExitCode::FAILURE)
+        }
+    }
 }
 
-/// Tells why no agent takes a task. `starts` brings the id or name of the framework, and closes when all tasks have started.
+/// Prints why a task is still pending. `starts` delivers the framework's ID or name, and closes once all
+/// tasks have launched.
 pub(super) fn explain(masters: &Masters, resources: &str, starts: &Receiver<String>) {
-    let (mut wait, mut told, mut framework) = (PATIENCE, String::new(), None);
+    let (mut wait, mut told, mut framework) = (EXPLAIN_DELAY, String::new(), None);
     loop {
         match starts.recv_timeout(wait) {
             Ok(name) => {
-                (framework, wait) = (Some(name), PATIENCE);
+                (framework, wait) = (Some(name), EXPLAIN_DELAY);
                 continue;
             }
-            Err(RecvTimeoutError::Timeout) => wait = ASK_INTERVAL,
+            Err(RecvTimeoutError::Timeout) => wait = EXPLAIN_INTERVAL,
             Err(RecvTimeoutError::Disconnected) => return,
         }
-        let found = obstacle(masters, resources, framework.as_deref());
+        let found = pending_reason(masters, resources, framework.as_deref());
         if let Some(text) = found.unwrap_or_else(|error| Some(format!("{error:#}")))
             && text != told
         {
@@ -160,14 +175,18 @@ pub(super) fn explain(masters: &Masters, resources: &str, starts: &Receiver<Stri
     }
 }
 
-/// Why the framework does not get these resources. `None` if an offer is on its way.
-fn obstacle(masters: &Masters, resources: &str, framework: Option<&str>) -> anyhow::Result<Option<String>> {
+/// Returns why the framework is not offered these resources, or `None` if an offer is imminent.
+fn pending_reason(
+    masters: &Masters,
+    resources: &str,
+    framework: Option<&str>,
+) -> anyhow::Result<Option<String>> {
     let client = Client::of(masters)?;
     let room = why(&client, resources)?;
     if !room.good {
         return Ok(Some(room.answer));
     }
-    // Quota, limits and reservations can keep the room from this framework.
+    // Quota, limits and reservations can withhold free resources from this framework.
     let own = framework.and_then(|framework| why(&client, framework).ok()).filter(|own| !own.good);
-    Ok(own.map(|own| format!("{} But {}", room.answer, own.line())))
+    Ok(own.map(|own| format!("{} But {}", room.answer, short_text(&own))))
 }

@@ -1,43 +1,44 @@
-//! Shows what happens to the tasks of `mesos execute`, and what they write.
+//! Prints the status updates and output of the tasks of `mesos execute`.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use api::v1::{TaskState, TaskStatus};
-use frameworks::execute::Event;
+use mesos_api::v1::{TaskState, TaskStatus};
+use mesos_batch::execute::Event;
 
 use crate::client::Client;
-use crate::commands::work::{Begin, OF_TASK, Output, Task, Wishes, talk};
+use crate::task_io::{Output, SessionOptions, StartAt, TASK_OUTPUT_FILES, Task, exec_session};
 
 /// How often the output of running tasks is read.
 const READ_INTERVAL: Duration = Duration::from_millis(200);
-/// The last words of a task may pass through another process: see `--max_stdout_size` of agents.
-const LAST_WORDS: Duration = Duration::from_millis(10);
+/// A task's final output may be delayed by the logger process; see the agent's `--max_stdout_size`.
+const FINAL_OUTPUT_DELAY: Duration = Duration::from_millis(10);
 
-/// Whether this program can read from its terminal. A job in the background would be stopped.
+/// Returns whether this process may read from its terminal. A background job would be stopped by SIGTTIN.
 pub(super) fn is_in_foreground() -> bool {
     let is_terminal = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
     is_terminal && nix::unistd::tcgetpgrp(std::io::stdin()).is_ok_and(|group| group == nix::unistd::getpgrp())
 }
 
-/// Prints events to stderr, and the output of tasks in between. Nothing of the framework waits for it.
-pub(super) struct Show {
+/// Prints events to stderr, interleaved with task output. Runs on its own thread, so the framework never
+/// blocks on it.
+pub(super) struct EventPrinter {
     client: Client,
     is_one: bool,
-    /// The task gets this terminal.
+    /// Whether to attach this terminal to the task.
     has_terminal: bool,
     framework: String,
     launched: BTreeMap<String, Task>,
     running: BTreeMap<String, Output>,
-    /// Why the output of some task cannot be read.
+    /// The error from reading a task's output, if any.
     problem: Option<String>,
 }
 
-impl Show {
-    pub(super) fn new(client: Client, n_tasks: usize, has_terminal: bool) -> Show {
-        Show {
+impl EventPrinter {
+    pub(super) fn new(client: Client, n_tasks: usize, has_terminal: bool) -> EventPrinter {
+        EventPrinter {
             client,
             is_one: n_tasks == 1,
             has_terminal,
@@ -48,26 +49,24 @@ impl Show {
         }
     }
 
-    /// Goes on until there is no next event.
-    pub(super) fn run(mut self, events: &Receiver<Option<Event>>) {
+    /// Runs until it receives `None` or the channel closes. Returns why some output could not be read, if so.
+    pub(super) fn run(mut self, events: &Receiver<Option<Event>>) -> Option<String> {
         loop {
             match events.recv_timeout(READ_INTERVAL) {
-                Ok(Some(event)) => self.happened(event),
+                Ok(Some(event)) => self.on_event(event),
                 Err(RecvTimeoutError::Timeout) => {
                     for output in self.running.values_mut() {
-                        // The agent may be restarting. At the end it counts.
-                        let _ = output.read(Begin::Start);
+                        // The agent may be restarting. Only an error in the final read is reported.
+                        let _ = output.read(StartAt::Start);
                     }
                 }
                 Ok(None) | Err(RecvTimeoutError::Disconnected) => break,
             }
         }
-        if let Some(problem) = self.problem {
-            eprintln!("the output cannot be read: {problem}");
-        }
+        self.problem
     }
 
-    fn happened(&mut self, event: Event) {
+    fn on_event(&mut self, event: Event) {
         match event {
             Event::Registered(id) => {
                 eprintln!("framework {id}");
@@ -80,37 +79,39 @@ impl Show {
                 let task = Task::running(id.clone(), framework, agent.to_string(), executor.to_string());
                 self.launched.insert(id, task);
             }
-            Event::Update(status) => self.updated(&status),
+            Event::Update(status) => self.on_update(&status),
             Event::NoMaster(why) => eprintln!("{why}; trying again"),
             Event::Connected(true) => eprintln!("reconnected to the master"),
             Event::Connected(false) => eprintln!("lost the connection to the master; reconnecting"),
         }
     }
 
-    fn updated(&mut self, status: &TaskStatus) {
+    fn on_update(&mut self, status: &TaskStatus) {
         let (id, has_ended) = (status.task_id.as_str(), status.state().is_terminal());
         let runs = status.state() == TaskState::TaskRunning;
         let message = status.message.as_deref().map(|text| format!(": {text}")).unwrap_or_default();
         let who = if self.is_one { String::new() } else { format!("{id}: ") };
         let text = format!("{who}{}{message}", status.state().as_str_name());
-        // The output comes before the end, and after the begin.
+        // Print non-terminal updates before the output, and the terminal update after it.
         if !has_ended {
             eprintln!("{text}");
         }
-        // Before it runs, its directory may be missing.
+        // The sandbox may not exist until the task is running.
         if (runs || has_ended)
             && let Some(task) = self.launched.remove(id)
         {
             match task.sandbox(&self.client) {
                 Ok(sandbox) => {
-                    let mut output = Output::new(sandbox, &OF_TASK);
+                    let mut output = Output::new(sandbox, &TASK_OUTPUT_FILES).fail_on_closed_pipe();
                     output.label = (!self.is_one).then(|| id.to_owned());
                     if self.has_terminal && runs {
                         return self.join(&task, output);
                     }
                     self.running.insert(id.to_owned(), output);
                 }
-                Err(error) => self.problem = Some(format!("{error:#}")),
+                Err(error) if has_ended => self.problem = Some(format!("{error:#}")),
+                // The master may be failing over. Try again with the next update.
+                Err(_) => drop(self.launched.insert(id.to_owned(), task)),
             }
         }
         if has_ended {
@@ -123,22 +124,23 @@ impl Show {
         }
     }
 
-    /// Gives this terminal to the task, until the task ends.
+    /// Attaches this terminal to the task until the task exits.
     fn join(&mut self, task: &Task, mut written: Output) {
-        let wishes = Wishes { input: true, is_terminal: true, can_leave: false };
-        // A shell has written its first line already.
-        let joined =
-            written.read(Begin::Start).and_then(|_| talk(&task.ways(&self.client)?, &task.attach(), wishes));
+        let options = SessionOptions { input: true, is_terminal: true, can_detach: false };
+        // A shell has already printed its first prompt.
+        let joined = written
+            .read(StartAt::Start)
+            .and_then(|_| exec_session(&task.endpoints(&self.client)?, &task.attach(), options));
         if let Err(error) = joined {
             self.problem = Some(format!("{error:#}"));
         }
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the last words")]
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the final output")]
 fn read_rest(output: &mut Output) -> anyhow::Result<()> {
-    while output.read(Begin::Start)? {
-        std::thread::sleep(LAST_WORDS);
+    while output.read(StartAt::Start)? {
+        std::thread::sleep(FINAL_OUTPUT_DELAY);
     }
     output.finish();
     Ok(())

@@ -1,38 +1,38 @@
-//! The tasks that the flags of `mesos execute` describe.
+//! Builds `TaskInfo`s from the flags of `mesos execute`.
 
 use std::collections::BTreeMap;
 
-use api::resources::Resources;
-use api::v1::command_info::Uri;
-use api::v1::tty_info::WindowSize;
-use api::v1::{
+use mesos_api::resources::Resources;
+use mesos_api::v1::command_info::Uri;
+use mesos_api::v1::tty_info::WindowSize;
+use mesos_api::v1::{
     CommandInfo, ContainerInfo, Environment, Image, TaskInfo, TtyInfo, Volume, container_info, environment,
     image, volume,
 };
 use serde_json::{Value, json};
 
 use super::ExecuteFlags;
-use crate::refusal::Refusal;
+use crate::error::CommandError;
 
-fn wrong(why: String) -> Refusal {
-    Refusal::Usage(why)
+fn usage_error(why: String) -> CommandError {
+    CommandError::Usage(why)
 }
 
-pub(super) fn of(flags: &ExecuteFlags) -> Result<Vec<TaskInfo>, Refusal> {
+pub(super) fn of(flags: &ExecuteFlags) -> Result<Vec<TaskInfo>, CommandError> {
     if let Some(text) = &flags.task_group {
         let group = parse("task_group", text)?;
         if let Some(name) = group.as_object().and_then(|group| group.keys().find(|name| *name != "tasks")) {
-            return Err(wrong(format!("unknown field `{name}` in --task_group; it has only `tasks`")));
+            return Err(usage_error(format!("unknown field `{name}` in --task_group; it has only `tasks`")));
         }
         let tasks = group.get("tasks").and_then(Value::as_array).cloned().unwrap_or_default();
         if tasks.is_empty() {
-            return Err(wrong("--task_group has no tasks; expected {\"tasks\":[…]}".to_owned()));
+            return Err(usage_error("--task_group has no tasks; expected {\"tasks\":[…]}".to_owned()));
         }
         let tasks = tasks.into_iter().enumerate();
-        return tasks.map(|(n, task)| described(task, &format!("{}.{}", flags.name, n + 1))).collect();
+        return tasks.map(|(n, task)| task_from_json(task, &format!("{}.{}", flags.name, n + 1))).collect();
     }
     let task = match &flags.task {
-        Some(text) => described(parse("task", text)?, &flags.name)?,
+        Some(text) => task_from_json(parse("task", text)?, &flags.name)?,
         None => command(flags)?,
     };
     if flags.instances == 1 {
@@ -45,42 +45,43 @@ pub(super) fn of(flags: &ExecuteFlags) -> Result<Vec<TaskInfo>, Refusal> {
     Ok((1..=flags.instances).map(instance).collect())
 }
 
-/// What one offer has to hold: a single task, or a whole group.
+/// Returns the resources that one offer must contain: a single task's, or the whole group's.
 pub(super) fn needed(tasks: &[TaskInfo], is_group: bool) -> String {
     let tasks = if is_group { tasks } else { &tasks[..tasks.len().min(1)] };
     Resources::from_checked(tasks.iter().flat_map(|task| &task.resources)).to_unreserved().to_string()
 }
 
-fn parse(flag: &str, text: &str) -> Result<Value, Refusal> {
-    serde_json::from_str(text).map_err(|error| wrong(format!("--{flag} is not JSON: {error}")))
+fn parse(flag: &str, text: &str) -> Result<Value, CommandError> {
+    serde_json::from_str(text).map_err(|error| usage_error(format!("--{flag} is not JSON: {error}")))
 }
 
-/// Reads a `TaskInfo`. One without a name gets this one.
-fn described(mut task: Value, name: &str) -> Result<TaskInfo, Refusal> {
+/// Parses a `TaskInfo`, using `name` if it has none.
+fn task_from_json(mut task: Value, name: &str) -> Result<TaskInfo, CommandError> {
     let Some(fields) = task.as_object_mut() else {
-        return Err(wrong(format!("expected a task as a JSON object, not `{task}`")));
+        return Err(usage_error(format!("expected a task as a JSON object, not `{task}`")));
     };
     let name = fields.entry("name").or_insert_with(|| name.into()).clone();
     fields.entry("task_id").or_insert_with(|| json!({ "value": name }));
-    // Offers decide where it runs.
+    // The agent ID is filled in from the offer.
     fields.insert("agent_id".to_owned(), json!({ "value": "" }));
-    api::json::from_value_strict(&task).map_err(|error| wrong(format!("task {name} is not valid: {error}")))
+    mesos_api::json::from_value_strict(&task)
+        .map_err(|error| usage_error(format!("task {name} is not valid: {error}")))
 }
 
-/// The task with the command of the flags.
-fn command(flags: &ExecuteFlags) -> Result<TaskInfo, Refusal> {
+/// Builds the task for `--command`.
+fn command(flags: &ExecuteFlags) -> Result<TaskInfo, CommandError> {
     if flags.image.is_none() && flags.containerizer == "docker" {
-        return Err(wrong("--containerizer=docker needs --image".to_owned()));
+        return Err(usage_error("--containerizer=docker needs --image".to_owned()));
     }
     if flags.tty && flags.containerizer == "docker" {
-        return Err(wrong("--tty needs --containerizer=mesos".to_owned()));
+        return Err(usage_error("--tty needs --containerizer=mesos".to_owned()));
     }
     if !flags.argv.is_empty() && flags.shell {
-        return Err(wrong("--argv needs --no-shell".to_owned()));
+        return Err(usage_error("--argv needs --no-shell".to_owned()));
     }
     let variables: BTreeMap<String, String> = match &flags.env {
         Some(text) => serde_json::from_str(text)
-            .map_err(|error| wrong(format!("--env is not a JSON object of strings: {error}")))?,
+            .map_err(|error| usage_error(format!("--env is not a JSON object of strings: {error}")))?,
         None => BTreeMap::new(),
     };
     let variables = variables.into_iter().map(|(name, value)| environment::Variable {
@@ -103,8 +104,8 @@ fn command(flags: &ExecuteFlags) -> Result<TaskInfo, Refusal> {
         ..Default::default()
     };
     let resources = Resources::parse(&flags.resources, "*").map_err(|error| {
-        wrong(format!(
-            "`{}` is not a list of resources: {error}; write for example cpus:1;mem:128",
+        usage_error(format!(
+            "`{}` is not a list of resources: {error}; expected for example cpus:1;mem:128",
             flags.resources
         ))
     })?;
@@ -118,7 +119,7 @@ fn command(flags: &ExecuteFlags) -> Result<TaskInfo, Refusal> {
     })
 }
 
-fn container(flags: &ExecuteFlags) -> Result<Option<ContainerInfo>, Refusal> {
+fn container(flags: &ExecuteFlags) -> Result<Option<ContainerInfo>, CommandError> {
     let volumes: Vec<Vec<Volume>> =
         flags.volumes.iter().map(|text| volumes(text)).collect::<Result<_, _>>()?;
     let volumes = volumes.concat();
@@ -135,7 +136,7 @@ fn container(flags: &ExecuteFlags) -> Result<Option<ContainerInfo>, Refusal> {
         docker: Some(image::Docker { name: name.clone(), ..Default::default() }),
         ..Default::default()
     });
-    // Without a terminal, this starts two programs.
+    // Only query the size for `--tty`: without a terminal, the query spawns two processes.
     let size = flags.tty.then(crossterm::terminal::size).and_then(Result::ok);
     let window_size = size.map(|(columns, rows)| WindowSize { rows: rows.into(), columns: columns.into() });
     Ok((flags.tty || image.is_some() || !volumes.is_empty()).then(|| ContainerInfo {
@@ -147,14 +148,14 @@ fn container(flags: &ExecuteFlags) -> Result<Option<ContainerInfo>, Refusal> {
     }))
 }
 
-/// Reads `/data:/data:ro`, or a JSON array of `Volume`.
-fn volumes(text: &str) -> Result<Vec<Volume>, Refusal> {
+/// Parses `/data:/data:ro`, or a JSON array of `Volume`.
+fn volumes(text: &str) -> Result<Vec<Volume>, CommandError> {
     if text.trim_start().starts_with('[') {
         let all = parse("volumes", text)?;
-        let all = all.as_array().into_iter().flatten().map(api::json::from_value_strict::<Volume>);
+        let all = all.as_array().into_iter().flatten().map(mesos_api::json::from_value_strict::<Volume>);
         return all
             .collect::<Result<_, _>>()
-            .map_err(|error| wrong(format!("--volumes is not valid: {error}")));
+            .map_err(|error| usage_error(format!("--volumes is not valid: {error}")));
     }
     let parts: Vec<_> = text.split(':').collect();
     let (host, inside, mode) = match parts[..] {
@@ -163,8 +164,8 @@ fn volumes(text: &str) -> Result<Vec<Volume>, Refusal> {
         _ => ("", "", volume::Mode::Rw),
     };
     if host.is_empty() || inside.is_empty() {
-        return Err(wrong(format!(
-            "`{text}` is no volume; expected HOST:TASK or HOST:TASK:ro, such as /data:/data:ro"
+        return Err(usage_error(format!(
+            "`{text}` is not a volume; expected HOST:TASK or HOST:TASK:ro, such as /data:/data:ro"
         )));
     }
     let (host_path, container_path) = (Some(host.to_owned()), inside.to_owned());
@@ -178,10 +179,10 @@ mod tests {
     use super::*;
     use crate::cli::{Cli, Command};
 
-    fn tasks(words: &[&str]) -> Result<Vec<TaskInfo>, String> {
+    fn tasks(words: &[&str]) -> Result<Vec<TaskInfo>, CommandError> {
         let cli = Cli::try_parse_from(["mesos", "execute"].iter().chain(words)).unwrap();
         let Command::Execute(flags) = cli.command else { panic!("parsed as another command") };
-        of(&flags).map_err(|error| error.to_string())
+        of(&flags)
     }
 
     #[test]
@@ -202,7 +203,7 @@ mod tests {
             assert_eq!((volume.host_path(), &*volume.container_path), ("/out", "/in"));
             assert_eq!(volume.mode(), volume::Mode::Ro);
         }
-        assert!(tasks(&["--command=true", "--volume=/out"]).unwrap_err().contains("HOST:TASK"));
+        assert!(tasks(&["--command=true", "--volume=/out"]).unwrap_err().to_string().contains("HOST:TASK"));
     }
 
     #[test]
@@ -211,7 +212,7 @@ mod tests {
             r#"--task_group={"tasks":[{"command":{"value":"a"}},{"name":"b","command":{"value":"b"}}]}"#;
         let all = tasks(&["--name=g", group]).unwrap();
         assert_eq!(all.iter().map(|task| task.task_id.as_str()).collect::<Vec<_>>(), ["g.1", "b"]);
-        assert!(tasks(&["--task_group=[]"]).unwrap_err().contains("no tasks"));
-        assert!(tasks(&["--task=[]"]).unwrap_err().contains("JSON object"));
+        assert!(tasks(&["--task_group=[]"]).unwrap_err().to_string().contains("no tasks"));
+        assert!(tasks(&["--task=[]"]).unwrap_err().to_string().contains("JSON object"));
     }
 }

@@ -1,5 +1,5 @@
-//! `mesos local --chaos SEED`: kills and restarts masters and agents while the cluster computes π again and again. The first
-//! computation runs without faults, and all others must have its result.
+//! `mesos local --chaos SEED`: kills and restarts masters and agents while the cluster repeatedly computes π.
+//! The first computation runs without faults, and every later one must produce the same result.
 
 #![expect(clippy::disallowed_methods, reason = "not an actor; it acts on the cluster from outside")]
 
@@ -10,15 +10,16 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use frameworks::driver::{Masters, node_facing};
-use frameworks::pi;
-use frameworks::work::{Cancel, ExecutorCommand};
 use libprocess::Future;
+use mesos_driver::run::{Cancel, ExecutorCommand};
+use mesos_driver::{Masters, bind_node_for};
+use mesos_pi as pi;
 use rand::{Rng as _, SeedableRng as _};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-use super::SHUTDOWN_TIMEOUT;
-use super::cluster::{Cluster, DaemonId};
+use crate::commands::SHUTDOWN_TIMEOUT;
+use crate::local_cluster::{Cluster, DaemonId};
+use crate::output::outln;
 
 const TASKS: u64 = 40;
 const POINTS_PER_TASK: u64 = 2_000_000;
@@ -33,13 +34,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 enum Event {
     Computed(Result<pi::Summary, pi::PiError>),
-    /// A master has failed, or no computation can start.
+    /// A master failed, or a computation could not start.
     Failed(String),
     Interrupted,
 }
 
 /// Runs until Ctrl-C, or for `duration`.
-pub(super) fn run(
+pub(crate) fn run(
     cluster: &mut Cluster,
     seed: u64,
     duration: Option<Duration>,
@@ -61,7 +62,7 @@ pub(super) fn run(
     let mut chaos = Chaos::new(cluster, seed);
     let outcome = chaos.run(&events, duration);
     cancel.cancel();
-    // The last framework needs the cluster to end its tasks.
+    // The last framework needs a running cluster to kill its tasks.
     let restarted = chaos.restart_all();
     let _ = computing.join();
     outcome.and(restarted)?;
@@ -69,10 +70,10 @@ pub(super) fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Computes π until it is cancelled, each time with a new framework.
+/// Computes π in a loop until cancelled, each time with a new framework.
 fn compute(masters: &Masters, events: &Sender<Event>, cancel: &Cancel) {
     let compute_once = || -> anyhow::Result<Result<pi::Summary, pi::PiError>> {
-        let node = node_facing(masters)?;
+        let node = bind_node_for(masters)?;
         let options = pi::Options {
             tasks: TASKS,
             points_per_task: POINTS_PER_TASK,
@@ -124,7 +125,7 @@ struct Chaos<'a> {
     last_result: Instant,
     /// The result of the first computation.
     expected: Option<pi::Estimate>,
-    /// When the leader was killed, until there is a new one.
+    /// When the leader was killed. Cleared once a new leader is elected.
     leader_killed: Option<Instant>,
     totals: Totals,
 }
@@ -146,7 +147,7 @@ impl<'a> Chaos<'a> {
     }
 
     fn print(&self, text: &impl Display) {
-        println!("{:7.1} s  {text}", self.started.elapsed().as_secs_f64());
+        outln!("{:7.1} s  {text}", self.started.elapsed().as_secs_f64());
     }
 
     fn run(&mut self, events: &Receiver<Event>, duration: Option<Duration>) -> anyhow::Result<()> {
@@ -195,7 +196,8 @@ impl<'a> Chaos<'a> {
         Ok(())
     }
 
-    /// Kills a random master or agent. A majority of the masters and one agent keep running. A single master may be killed.
+    /// Kills a random master or agent, keeping a quorum of masters and one agent alive. A lone master may be
+    /// killed too.
     fn kill_one(&mut self) {
         let (masters, agents) = self.cluster.running();
         let n_masters = self.cluster.master_addresses().len();
@@ -207,7 +209,7 @@ impl<'a> Chaos<'a> {
         let daemon = if may_kill_master && (!may_kill_agent || self.random.random_bool(0.5)) {
             self.totals.masters_killed += 1;
             match leader {
-                // At least half of the time, it is the leader.
+                // Pick the leader at least half of the time.
                 Some(leader) if self.random.random_bool(0.5) => leader,
                 _ => masters[self.random.random_range(0..masters.len())],
             }
@@ -222,7 +224,7 @@ impl<'a> Chaos<'a> {
         let name = self.cluster.describe(daemon);
         if leader == Some(daemon) {
             self.leader_killed = Some(Instant::now());
-            self.print(&format_args!("killed {name}, which led"));
+            self.print(&format_args!("killed {name}, the leader"));
         } else {
             self.print(&format_args!("killed {name}"));
         }

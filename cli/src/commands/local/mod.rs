@@ -1,26 +1,26 @@
 //! `mesos local`.
 
+mod chaos;
+
 use std::io::IsTerminal;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-use auth::access::AccessFlags;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use mesos_auth::access::AccessFlags;
 
-use super::cluster::{Cluster, Plan, Security};
-use super::look::status;
-use super::{chaos, first, interrupted, wait_for};
-use crate::Mesos;
+use super::{first, interrupted, wait_for};
 use crate::client::Client;
-use crate::flags;
+use crate::commands::status;
 use crate::http::scheme;
-use crate::keys;
-use crate::logging;
+use crate::local_cluster::{Cluster, ClusterOptions, Security};
+use crate::output::outln;
+use crate::{Mesos, flags, keys, logging};
 
-/// The time between two looks at the cluster.
+/// Refresh interval of the status lines.
 const LIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Args, Debug, Clone)]
@@ -29,29 +29,31 @@ const LIVE_INTERVAL: Duration = Duration::from_secs(1);
   mesos local --agents 3 --resources='cpus:2;mem:1024'
                                               agents 127.0.0.1, 127.0.0.2 and 127.0.0.3
   mesos local --masters 3 --agents 5          masters on the ports 5050 to 5052
-  mesos local --secure                        with TLS and accounts
+  mesos local --secure                        with TLS and authentication
   mesos local --port 0                        a master on a free port, which is printed
   mesos local --masters 3 --agents 5 --chaos 7 --logging_level=ERROR
                                               kills masters and agents while it computes π
 
 Without --secure or --trusted_networks, the cluster serves only you and root, on this machine.")]
 pub(crate) struct LocalFlags {
-    /// The number of agents.
+    /// Number of agents.
     #[arg(long = "agents", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
     agents: u16,
-    /// The number of masters. Use an odd number: a majority must run.
+    /// Number of masters. Use an odd number, since a quorum must be running.
     #[arg(long = "masters", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=9))]
     masters: u16,
-    /// The port of the first master. Further masters use the ports after it. With 0, all use free ports, as agents do.
+    /// Port of the first master. Additional masters use consecutive ports. 0 picks ephemeral ports, as for
+    /// agents.
     #[arg(long = "port", default_value_t = 5050)]
     port: u16,
-    /// The IP address to listen on.
+    /// IP address to listen on.
     #[arg(long = "ip", value_name = "IP", default_value = "127.0.0.1")]
     ip: std::net::IpAddr,
-    /// Keep services running: a scheduler with the API of Marathon works beside the leading master.
+    /// Run the Marathon-compatible service scheduler in the leading master.
     #[arg(long = "services", default_value_t = true, action = clap::ArgAction::Set)]
     services: bool,
-    /// The port of that API. Further masters use the ports after it. By default 8080, or a free one with --port=0.
+    /// Port of the Marathon API. Additional masters use consecutive ports. Defaults to 8080, or an ephemeral
+    /// port with --port=0.
     #[arg(
         long = "services_port",
         default_value = "8080",
@@ -59,38 +61,39 @@ pub(crate) struct LocalFlags {
         hide_default_value = true
     )]
     services_port: u16,
-    /// Answer questions for the names of apps at this port, by DNS: `web.marathon.mesos` has the addresses of /web. Further masters use
-    /// the ports after it.
+    /// Serve DNS for apps on this port: `web.marathon.mesos` resolves to the instances of /web. Additional
+    /// masters use consecutive ports.
     #[arg(long = "dns_port", value_name = "PORT")]
     dns_port: Option<u16>,
-    /// The directory of the cluster. By default, a temporary one that is deleted at exit, with all persistent volumes.
+    /// Work directory. Defaults to a temporary directory that is deleted on exit, including all persistent
+    /// volumes.
     #[arg(long = "work_dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
-    /// The resources of each agent: cpus:2;mem:1024. By default, those of this machine.
+    /// Resources of each agent, e.g. cpus:2;mem:1024. Defaults to this host's resources.
     #[arg(long = "resources", value_name = "RESOURCES")]
     resources: Option<String>,
-    /// The attributes of each agent: rack:a1;os:linux.
+    /// Attributes of each agent, e.g. rack:a1;os:linux.
     #[arg(long = "attributes", value_name = "KEY:VALUE;…")]
     attributes: Option<String>,
-    /// Use TLS and accounts. The keys are made in the directory of the cluster.
+    /// Enable TLS and authentication, with keys generated in the work directory.
     #[arg(long = "secure", default_value_t = false, action = clap::ArgAction::Set, conflicts_with = "chaos")]
     secure: bool,
-    /// The same, with the keys in this directory: that of `mesos keys init`.
+    /// Like --secure, but use this directory created by `mesos keys init`.
     #[arg(long = "keys", value_name = "DIR", conflicts_with = "chaos")]
     keys: Option<PathBuf>,
     #[command(flatten)]
     access: AccessFlags,
-    /// Kill and restart random masters and agents while computing π again and again. This is the seed of the faults.
-    /// Exits with 1 if a result differs from the first.
+    /// Kill and restart random masters and agents while repeatedly computing π, using this random seed. Exits
+    /// with 1 if a result differs from the first.
     #[arg(long = "chaos", value_name = "SEED")]
     chaos: Option<u64>,
-    /// The duration of --chaos: 10mins. By default, until Ctrl-C.
+    /// How long to run --chaos, e.g. 10mins. By default, until Ctrl-C.
     #[arg(long = "chaos_for", value_name = "DURATION", requires = "chaos", value_parser = flags::duration)]
     chaos_for: Option<Duration>,
-    /// The lowest level that is logged to stderr. By default INFO, or WARNING on a terminal.
+    /// Minimum level logged to stderr. Defaults to INFO, or WARNING on a terminal.
     #[arg(long = "logging_level", value_name = "LEVEL", value_parser = flags::LOG_LEVELS)]
     logging_level: Option<String>,
-    /// Log nothing.
+    /// Disable logging.
     #[arg(long = "quiet", default_value_t = false, action = clap::ArgAction::Set)]
     quiet: bool,
 }
@@ -108,7 +111,7 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
             "sandboxes and persistent volumes are deleted when this cluster stops; --work_dir keeps them"
         );
     }
-    let mut cluster = Cluster::start(Plan {
+    let mut cluster = Cluster::start(ClusterOptions {
         ip: flags.ip,
         port: flags.port,
         masters: flags.masters,
@@ -128,13 +131,15 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
         },
     })?;
     if let Some(made) = cluster.keys() {
-        keys::sign_in(Some(made.dir()), None)?;
+        keys::install_credentials(Some(made.dir()), None)?;
     }
-    println!("{}", describe(&cluster, flags.agents));
+    outln!("{}", describe(&cluster, flags.agents));
     match cluster.services() {
-        Some(Ok(url)) => println!("services at {url}"),
+        Some(Ok(url)) => outln!("services at {url}"),
         Some(Err(error)) => {
-            eprintln!("services are not at a port of their own: {error:#}; --services_port names another")
+            eprintln!(
+                "the services API has no dedicated port: {error:#}; choose another with --services_port"
+            )
         }
         None => {}
     }
@@ -143,7 +148,7 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     }
     let fatal = cluster.fatal().map(|fatal| fatal.map(Some));
     let end = first(fatal.into_iter().chain([interrupted.map(|()| None)]));
-    let live = if is_watched && !flags.quiet { Some(Live::start(&cluster)?) } else { None };
+    let live = if is_watched && !flags.quiet { Some(LiveStatus::start(&cluster)?) } else { None };
     let ended = wait_for(end).flatten();
     drop(live);
     match ended {
@@ -152,15 +157,15 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     }
 }
 
-/// A few lines about the cluster, on a terminal.
-struct Live {
+/// Live status lines about the cluster, shown on a terminal.
+struct LiveStatus {
     bar: ProgressBar,
-    /// Dropping it ends the thread.
+    /// Dropping this stops the thread.
     _stop: Sender<()>,
 }
 
-impl Live {
-    fn start(cluster: &Cluster) -> anyhow::Result<Live> {
+impl LiveStatus {
+    fn start(cluster: &Cluster) -> anyhow::Result<LiveStatus> {
         let client = Client::of(&cluster.masters()?)?;
         let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template("{msg}")?);
         let (stop, stopped) = channel();
@@ -172,11 +177,11 @@ impl Live {
                 }
             }
         })?;
-        Ok(Live { bar, _stop: stop })
+        Ok(LiveStatus { bar, _stop: stop })
     }
 }
 
-impl Drop for Live {
+impl Drop for LiveStatus {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
     }

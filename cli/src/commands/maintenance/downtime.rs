@@ -1,31 +1,34 @@
-//! When machines are away: times as people write and read them.
+//! Parses and formats maintenance windows.
 
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::Offset;
-use serde_json::{Value, json};
+use mesos_api::v1::{DurationInfo, TimeInfo, Unavailability};
 
 use crate::flags;
 use crate::output::now;
 
-const HELP: &str = "expected a time such as now, 'sat 02:00' or '2026-12-24 02:00', or a duration such as 2h";
 const SECOND: i64 = 1_000_000_000;
 
-/// Reads a time as nanoseconds since 1970.
-pub(super) fn start(text: &str) -> Result<i64, String> {
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("expected a time such as now, 'sat 02:00' or '2026-12-24 02:00', or a duration such as 2h")]
+pub(crate) struct InvalidTime;
+
+/// Parses a start time into nanoseconds since the Unix epoch.
+pub(crate) fn start(text: &str) -> Result<i64, InvalidTime> {
     let now = now();
     if let Ok(wait) = flags::duration(if text == "now" { "0s" } else { text }) {
         // Whole seconds are enough, and easier to read.
         return Ok((now + wait.as_secs_f64()) as i64 * SECOND);
     }
-    date(text, utc(now as i64)).ok_or_else(|| HELP.to_owned())
+    date(text, utc(now as i64)).ok_or(InvalidTime)
 }
 
 fn utc(seconds: i64) -> DateTime {
     Offset::UTC.to_datetime(Timestamp::from_second(seconds).unwrap_or_default())
 }
 
-/// A date and a time, or a day of the week and the next such time.
+/// Parses a date and time, or a weekday and time (meaning the next occurrence).
 fn date(text: &str, now: DateTime) -> Option<i64> {
     let (day, time) = text.split_once(' ').or_else(|| text.split_once('T'))?;
     let time = Time::strptime("%H:%M", time.trim_end_matches('Z')).ok()?;
@@ -38,36 +41,32 @@ fn date(text: &str, now: DateTime) -> Option<i64> {
     Offset::UTC.to_timestamp(at).ok()?.as_second().checked_mul(SECOND)
 }
 
-/// A time for maintenance, in nanoseconds.
+/// A maintenance window.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Downtime {
-    /// Since 1970.
-    pub(super) from: i64,
-    /// `None` if the end is open.
-    pub(super) long: Option<i64>,
+pub(crate) struct Downtime {
+    /// Start, in nanoseconds since the Unix epoch.
+    pub(crate) from: i64,
+    /// Duration in nanoseconds. `None` if open-ended.
+    pub(crate) long: Option<i64>,
 }
 
 impl Downtime {
     /// Reads an `Unavailability`.
-    pub(super) fn of(message: &Value) -> Downtime {
-        let from = message["start"]["nanoseconds"].as_i64().unwrap_or_default();
-        Downtime { from, long: message["duration"]["nanoseconds"].as_i64() }
+    pub(crate) fn of(message: &Unavailability) -> Downtime {
+        Downtime { from: message.start.nanoseconds, long: message.duration.as_ref().map(|it| it.nanoseconds) }
     }
 
-    pub(super) fn message(&self) -> Value {
-        let mut message = json!({ "start": { "nanoseconds": self.from } });
-        if let Some(long) = self.long {
-            message["duration"] = json!({ "nanoseconds": long });
-        }
-        message
+    pub(crate) fn message(&self) -> Unavailability {
+        let duration = self.long.map(|nanoseconds| DurationInfo { nanoseconds });
+        Unavailability { start: TimeInfo { nanoseconds: self.from }, duration }
     }
 
     /// `sat 19 Dec 02:00–06:00 UTC`
-    pub(super) fn shown(&self) -> String {
+    pub(crate) fn shown(&self) -> String {
         let end = self.long.map(|long| self.from.saturating_add(long));
         let (day, time) = day_and_time(self.from);
         match end.map(day_and_time) {
-            None => format!("{day} {time} UTC, open end"),
+            None => format!("{day} {time} UTC, open-ended"),
             Some((same, until)) if same == day => format!("{day} {time}–{until} UTC"),
             Some((other, until)) => format!("{day} {time} – {other} {until} UTC"),
         }
@@ -99,7 +98,7 @@ mod tests {
             assert_eq!(date(text, now), Some(expected), "{text}");
         }
         for wrong in ["tomorrow", "2026-13-24 02:00", "2026-12-24 25:00", "2026-12-24", "some 02:00"] {
-            assert_eq!(start(wrong), Err(HELP.to_owned()), "{wrong}");
+            assert_eq!(start(wrong), Err(InvalidTime), "{wrong}");
         }
     }
 
@@ -108,6 +107,6 @@ mod tests {
         let shown = |long: Option<i64>| Downtime { from: 1_798_077_600 * SECOND, long }.shown();
         assert_eq!(shown(Some(4 * 3600 * SECOND)), "thu 24 Dec 02:00–06:00 UTC");
         assert_eq!(shown(Some(24 * 3600 * SECOND)), "thu 24 Dec 02:00 – fri 25 Dec 02:00 UTC");
-        assert_eq!(shown(None), "thu 24 Dec 02:00 UTC, open end");
+        assert_eq!(shown(None), "thu 24 Dec 02:00 UTC, open-ended");
     }
 }

@@ -1,6 +1,9 @@
-//! `mesos maintenance`: machines that will be away at a known time.
+//! `mesos maintenance`: schedules, starts and stops machine maintenance.
 //!
-//! The API knows only whole schedules. These commands change the windows of the hosts that they name.
+//! The API only replaces the whole schedule. These commands edit the windows of the named hosts and keep the
+//! rest.
+
+mod downtime;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -8,21 +11,26 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use mesos_api::v1::MachineId;
+use mesos_api::v1::allocator::{InverseOfferStatus, inverse_offer_status};
+use mesos_api::v1::maintenance::{Schedule, Window};
+use mesos_api::v1::master::call;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::downtime::{Downtime, start};
-use super::{Agent, ChangeFlags, counted, hosts};
-use crate::client::{Client, ClusterFlags, path};
-use crate::commands::look::lists::{FormFlags, List, Object, column, print_all, text};
+use crate::change::{Agent, ChangeFlags, counted, has_id, hosts};
+use crate::client::{Client, ClusterFlags, with_query};
+use crate::commands::maintenance::downtime::{Downtime, start};
+use crate::error::CommandError;
 use crate::flags;
-use crate::refusal::Refusal;
+use crate::lists::{List, Object, OutputFlags, column, print_all, text};
+use crate::output::outln;
 
 static WINDOWS: List = List {
     view: "maintenance",
     name: "hosts",
     key: &["window", "state"],
-    called: &["hosts"],
+    name_fields: &["hosts"],
     columns: &[
         column("WINDOW", |row| text(row, "window")),
         column("STATE", |row| text(row, "state")),
@@ -36,34 +44,34 @@ static WINDOWS: List = List {
 #[command(after_help = "Examples:
   mesos maintenance schedule a71 a72 --from 'sat 02:00' --for 4h
   mesos maintenance schedule rack:r7 --from '2026-12-24 02:00' --for 4h
-  mesos maintenance start a71                its tasks end, and it can be switched off
-  mesos maintenance stop a71                 it is back
+  mesos maintenance start a71                kill its tasks so that it can be powered off
+  mesos maintenance stop a71                 bring it back up
   mesos maintenance cancel a72")]
 pub(crate) struct MaintenanceFlags {
     #[command(subcommand)]
-    change: Option<Change>,
+    change: Option<MaintenanceCommand>,
     #[command(flatten)]
-    form: FormFlags,
+    form: OutputFlags,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
-enum Change {
-    /// Say when machines will be away. Frameworks are asked to leave them.
+enum MaintenanceCommand {
+    /// Schedule a maintenance window. Frameworks are asked to vacate the machines.
     Schedule {
         #[command(flatten)]
         hosts: Hosts,
-        /// When it begins, in UTC: now, 'sat 02:00', '2026-12-24 02:00', or 2h from now.
+        /// Start time in UTC: now, 'sat 02:00', '2026-12-24 02:00', or a delay such as 2h.
         #[arg(long = "from", value_name = "TIME", default_value = "now", value_parser = start)]
         from: i64,
-        /// How long it takes. By default, the end is open.
+        /// Length of the window. Open-ended by default.
         #[arg(long = "for", value_name = "DURATION", value_parser = flags::duration)]
         long: Option<Duration>,
     },
-    /// Take machines down, scheduled or not: their tasks end, and their agents are shut down.
+    /// Take machines down, whether scheduled or not. Kills their tasks and shuts down their agents.
     Start(Hosts),
-    /// Use machines again, and remove them from the schedule.
+    /// Bring machines back up and remove them from the schedule.
     Stop(Hosts),
     /// Remove machines from the schedule.
     Cancel(Hosts),
@@ -71,7 +79,7 @@ enum Change {
 
 #[derive(Args, Debug, Clone)]
 struct Hosts {
-    /// The hosts of agents. Or a filter, as of `mesos agents`: rack:r7.
+    /// Agent hostnames, or a `mesos agents` filter such as rack:r7.
     #[arg(value_name = "HOST", required = true)]
     hosts: Vec<String>,
     #[command(flatten)]
@@ -84,60 +92,61 @@ pub(crate) fn run(flags: MaintenanceFlags) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     };
     match change {
-        Change::Schedule { hosts: named, from, long } => {
+        MaintenanceCommand::Schedule { hosts: named, from, long } => {
             let (client, agents, machines) = named.find()?;
             let long =
                 long.map(|long| i64::try_from(long.as_nanos()).context("--for is too long")).transpose()?;
             let window = Downtime { from, long };
             let tasks = counted(agents.iter().map(|agent| agent.tasks).sum(), "task");
             let plan = format!("{}: {} ({tasks} there now)", window.shown(), hosts(&agents));
-            named.flags.go_on(&plan, agents.len() > 1)?;
+            named.flags.confirm(&plan, agents.len() > 1)?;
             let mut windows = without(&client, &machines)?;
-            windows.push(json!({ "machine_ids": machines, "unavailability": window.message() }));
+            windows.push(Window { machine_ids: machines, unavailability: window.message() });
             update(&client, windows)?;
-            println!("{plan}");
+            outln!("{plan}");
         }
-        Change::Start(named) => {
+        MaintenanceCommand::Start(named) => {
             let (client, agents, machines) = named.find()?;
             let (shown, tasks) = (hosts(&agents), agents.iter().map(|agent| agent.tasks).sum());
-            named.flags.go_on(&format!("{shown}: {} will be killed", counted(tasks, "task")), tasks > 0.0)?;
+            named
+                .flags
+                .confirm(&format!("{shown}: {} will be killed", counted(tasks, "task")), tasks > 0.0)?;
             take_down(&client, &machines)?;
             let names: Vec<_> = agents.iter().map(|agent| &*agent.host).collect();
-            println!("{shown}: down. Back with: mesos maintenance stop {}", names.join(" "));
+            outln!("{shown}: down. To undo: mesos maintenance stop {}", names.join(" "));
         }
-        Change::Stop(named) => {
+        MaintenanceCommand::Stop(named) => {
             let client = named.flags.client()?;
             let (shown, machines) = named.scheduled(&client)?;
-            named.flags.go_on(&format!("{shown}: can be used again"), false)?;
-            let part = json!({ "machines": machines });
-            client.call(&json!({ "type": "STOP_MAINTENANCE", "stop_maintenance": part }))?;
-            println!("{shown}: up; start its agent");
+            named.flags.confirm(&format!("{shown}: can be used again"), false)?;
+            client.call(call::StopMaintenance { machines })?;
+            outln!("{shown}: up; start its agent");
         }
-        Change::Cancel(named) => {
+        MaintenanceCommand::Cancel(named) => {
             let client = named.flags.client()?;
             let (shown, machines) = named.scheduled(&client)?;
-            named.flags.go_on(&format!("{shown}: no maintenance"), false)?;
+            named.flags.confirm(&format!("{shown}: no maintenance"), false)?;
             let windows = without(&client, &machines)?;
             update(&client, windows)?;
-            println!("{shown}: no maintenance");
+            outln!("{shown}: no maintenance");
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// The API takes only scheduled machines down, so the others get a window from now on.
-fn take_down(client: &Client, machines: &[Value]) -> anyhow::Result<()> {
+/// Takes machines down. The API requires them to be scheduled, so unscheduled machines first get a window
+/// that starts now.
+fn take_down(client: &Client, machines: &[MachineId]) -> anyhow::Result<()> {
     let mut windows = windows(client)?;
-    let scheduled = || windows.iter().flat_map(|window| window["machine_ids"].as_array()).flatten();
+    let scheduled = || windows.iter().flat_map(|window| &window.machine_ids);
     let new: Vec<_> = machines.iter().filter(|it| !scheduled().any(|id| is_same(id, it))).cloned().collect();
     if !new.is_empty() {
-        let window = Downtime { from: start("now").map_err(anyhow::Error::msg)?, long: None };
-        windows.push(json!({ "machine_ids": new, "unavailability": window.message() }));
+        let window = Downtime { from: start("now")?, long: None };
+        windows.push(Window { machine_ids: new.clone(), unavailability: window.message() });
         update(client, windows)?;
     }
-    let down =
-        client.call(&json!({ "type": "START_MAINTENANCE", "start_maintenance": { "machines": machines } }));
-    // Frameworks would leave machines that stay up.
+    let down = client.call(call::StartMaintenance { machines: machines.to_vec() });
+    // Remove the new window again, or frameworks would vacate machines that stay up.
     if down.is_err()
         && !new.is_empty()
         && without(client, &new).and_then(|rest| update(client, rest)).is_err()
@@ -147,67 +156,63 @@ fn take_down(client: &Client, machines: &[Value]) -> anyhow::Result<()> {
     down
 }
 
-/// Masters compare host names without their case.
-fn is_same(one: &Value, other: &Value) -> bool {
-    let host = |id: &Value| id["hostname"].as_str().map(str::to_ascii_lowercase);
-    one["ip"] == other["ip"] && host(one) == host(other)
+/// Compares two machine IDs. Like the master, ignores the case of hostnames.
+fn is_same(one: &MachineId, other: &MachineId) -> bool {
+    let host = |id: &MachineId| id.hostname.as_deref().map(str::to_ascii_lowercase);
+    one.ip == other.ip && host(one) == host(other)
 }
 
-fn update(client: &Client, windows: Vec<Value>) -> anyhow::Result<()> {
-    let part = json!({ "schedule": { "windows": windows } });
-    client.call(&json!({ "type": "UPDATE_MAINTENANCE_SCHEDULE", "update_maintenance_schedule": part }))
+fn update(client: &Client, windows: Vec<Window>) -> anyhow::Result<()> {
+    client.call(call::UpdateMaintenanceSchedule { schedule: Schedule { windows } })
 }
 
-fn windows(client: &Client) -> anyhow::Result<Vec<Value>> {
-    let mut said = client.ask(&json!({ "type": "GET_MAINTENANCE_SCHEDULE" }))?;
-    let windows = &mut said["get_maintenance_schedule"]["schedule"]["windows"];
-    Ok(windows.as_array_mut().map(std::mem::take).unwrap_or_default())
+fn windows(client: &Client) -> anyhow::Result<Vec<Window>> {
+    let response = client.ask(call::Type::GetMaintenanceSchedule)?;
+    Ok(response.get_maintenance_schedule.unwrap_or_default().schedule.windows)
 }
 
-/// The schedule without these machines.
-fn without(client: &Client, machines: &[Value]) -> anyhow::Result<Vec<Value>> {
+/// Returns the schedule without these machines.
+fn without(client: &Client, machines: &[MachineId]) -> anyhow::Result<Vec<Window>> {
     let mut windows = windows(client)?;
     for window in &mut windows {
-        if let Some(ids) = window["machine_ids"].as_array_mut() {
-            ids.retain(|id| !machines.iter().any(|it| is_same(id, it)));
-        }
+        window.machine_ids.retain(|id| !machines.iter().any(|it| is_same(id, it)));
     }
-    windows.retain(|window| window["machine_ids"].as_array().is_some_and(|ids| !ids.is_empty()));
+    windows.retain(|window| !window.machine_ids.is_empty());
     Ok(windows)
 }
 
 impl Hosts {
-    /// Running agents, and their machines.
-    fn find(&self) -> anyhow::Result<(Client, Vec<Agent>, Vec<Value>)> {
+    /// Resolves the hosts to registered agents and their machine IDs.
+    fn find(&self) -> anyhow::Result<(Client, Vec<Agent>, Vec<MachineId>)> {
         let (client, agents) = self.flags.agents(&self.hosts)?;
-        let said = client.ask(&json!({ "type": "GET_AGENTS" }))?;
-        let all = said["get_agents"]["agents"].as_array().cloned().unwrap_or_default();
+        let all = client.agents()?;
         let machine = |agent: &Agent| {
-            let pid = all.iter().find(|it| it["agent_info"]["id"]["value"] == *agent.id);
-            let pid = pid.and_then(|it| it["pid"].as_str()).unwrap_or_default();
+            let pid = all.iter().find(|it| has_id(it, &agent.id)).map_or("", |it| it.pid());
             let address = pid.rsplit_once('@').map_or("", |(_, address)| address);
             let ip = address.rsplit_once(':').map_or("", |(ip, _)| ip);
-            json!({ "hostname": agent.host, "ip": ip })
+            MachineId { hostname: Some(agent.host.clone()), ip: Some(ip.to_owned()) }
         };
         let machines = agents.iter().map(machine).collect();
         Ok((client, agents, machines))
     }
 
-    /// The machines as the schedule names them. Their agents may be down.
-    fn scheduled(&self, client: &Client) -> anyhow::Result<(String, Vec<Value>)> {
+    /// Resolves the hosts to machine IDs in the schedule. Their agents may be down.
+    fn scheduled(&self, client: &Client) -> anyhow::Result<(String, Vec<MachineId>)> {
         let windows = windows(client)?;
-        let all = || windows.iter().flat_map(|window| window["machine_ids"].as_array().into_iter().flatten());
+        let all = || windows.iter().flat_map(|window| &window.machine_ids);
         let find = |host: &String| {
-            let found = all().find(|id| id["hostname"] == **host || id["ip"] == **host);
+            let found = all().find(|id| id.hostname.as_ref() == Some(host) || id.ip.as_ref() == Some(host));
             found.cloned().ok_or_else(|| {
-                Refusal::NotFound(format!("`{host}` is not in the schedule; `mesos maintenance` shows it"))
+                CommandError::NotFound(format!(
+                    "`{host}` is not in the schedule; `mesos maintenance` shows it"
+                ))
             })
         };
         Ok((self.hosts.join(", "), self.hosts.iter().map(find).collect::<Result<_, _>>()?))
     }
 }
 
-/// The names of frameworks by their ids.
+/// Returns framework names keyed by ID.
 fn names(client: &Client) -> anyhow::Result<BTreeMap<String, String>> {
     #[derive(Deserialize)]
     struct Frameworks {
@@ -219,40 +224,38 @@ fn names(client: &Client) -> anyhow::Result<BTreeMap<String, String>> {
         #[serde(default)]
         name: String,
     }
-    let asked = path("/views/frameworks", &[("filter", "not:state:ended"), ("rows", "1000")]);
+    let asked = with_query("/views/frameworks", &[("filter", "not:state:ended"), ("rows", "1000")]);
     let found: Frameworks = client.get_json(&asked)?;
     Ok(found.rows.into_iter().map(|it| (it.id, it.name)).collect())
 }
 
-/// A row for the machines of a window that are in the same state and get the same answers.
+/// Returns one row per window, machine state and set of inverse offer responses.
 fn rows(client: &Client) -> anyhow::Result<Vec<Object>> {
-    let said = client.ask(&json!({ "type": "GET_MAINTENANCE_STATUS" }))?;
-    let status = &said["get_maintenance_status"]["status"];
+    let status =
+        client.ask(call::Type::GetMaintenanceStatus)?.get_maintenance_status.unwrap_or_default().status;
     let names = names(client)?;
-    let is_down = |id: &Value| status["down_machines"].as_array().is_some_and(|all| all.contains(id));
-    let answers = |id: &Value| {
-        let machines = status["draining_machines"].as_array().into_iter().flatten();
-        let statuses =
-            machines.filter(|it| it["id"] == *id).flat_map(|it| it["statuses"].as_array()).flatten();
-        let say = |it: &Value| {
-            let id = it["framework_id"]["value"].as_str().unwrap_or_default();
-            let answer = match it["status"].as_str() {
-                Some("ACCEPT") => "accepts",
-                Some("DECLINE") => "declines",
-                _ => "has not answered",
+    let is_down = |id: &MachineId| status.down_machines.contains(id);
+    let answers = |id: &MachineId| {
+        let statuses = status.draining_machines.iter().filter(|it| it.id == *id).flat_map(|it| &it.statuses);
+        let say = |it: &InverseOfferStatus| {
+            let id = it.framework_id.as_str();
+            let answer = match it.status() {
+                inverse_offer_status::Status::Accept => "accepts",
+                inverse_offer_status::Status::Decline => "declines",
+                inverse_offer_status::Status::Unknown => "has not answered",
             };
             format!("{} {answer}", names.get(id).map_or(id, String::as_str))
         };
         statuses.map(say).collect::<Vec<_>>().join(", ")
     };
-    // Window, state and answers; and the hosts that share them.
+    // (window, state, responses), and the hosts that share them.
     type Row<'a> = ((String, &'a str, String), Vec<&'a str>);
     let mut rows: Vec<Row<'_>> = Vec::new();
     let windows = windows(client)?;
     for window in &windows {
-        let shown = Downtime::of(&window["unavailability"]).shown();
-        for id in window["machine_ids"].as_array().into_iter().flatten() {
-            let host = id["hostname"].as_str().or(id["ip"].as_str()).unwrap_or_default();
+        let shown = Downtime::of(&window.unavailability).shown();
+        for id in &window.machine_ids {
+            let host = id.hostname.as_deref().or(id.ip.as_deref()).unwrap_or_default();
             let key = (shown.clone(), if is_down(id) { "down" } else { "planned" }, answers(id));
             match rows.iter_mut().find(|(known, _)| *known == key) {
                 Some((_, hosts)) => hosts.push(host),

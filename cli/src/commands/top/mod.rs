@@ -1,4 +1,4 @@
-//! `mesos top`: the cluster on a terminal, live.
+//! `mesos top`: a live, full-screen view of the cluster.
 
 mod lists;
 mod view;
@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use clap::Args;
 use crossterm::event::{Event, KeyCode, KeyEventKind, KeyModifiers};
-use serde_json::Value;
+use lists::{Entry, LISTS};
+use mesos_api::views::{History, Summary};
 use tokio::signal::unix::{SignalKind, signal};
+use view::{KeyAction, View};
 
-use super::lists::Object;
-use super::why::why;
-use crate::client::{Client, ClusterFlags, path};
-use lists::LISTS;
-use view::{Pressed, View};
+use super::why::{full_text, why};
+use crate::client::{Client, ClusterFlags, with_query};
+use crate::output::outln;
 
-/// The time between two looks at the master.
+/// How often the master is polled.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The time between two looks at the keyboard.
+/// How often the keyboard is polled.
 const FRAME: Duration = Duration::from_millis(100);
 
 #[derive(Args, Debug, Clone)]
@@ -32,28 +32,28 @@ const FRAME: Duration = Duration::from_millis(100);
 Keys:
   1 to 4   agents, tasks, frameworks, roles
   /        filter the list: state:failed, rack:r7
-  o        another order
-  j k      down and up, as the arrows
-  w        why the chosen agent, framework or role gets nothing
-  l        the log of the chosen task or agent
-  s f      a shell in the chosen task, and its files
-  d        drain the chosen agent; it asks first
+  o        change the sort order
+  j k      move down and up (or use the arrow keys)
+  w        explain offers for the selected agent, framework or role
+  l        show the log of the selected task or agent
+  s f      open a shell in the selected task, or list its files
+  d        drain the selected agent, after confirmation
   q        quit")]
 pub(crate) struct TopFlags {
-    /// The first list (agents, tasks, frameworks or roles), its filter, or both.
+    /// Initial list (agents, tasks, frameworks or roles), a filter, or both.
     #[arg(value_name = "FILTER")]
     filter: Vec<String>,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
 
-/// What to ask for: a list, its order and its filter.
-type Wanted = (usize, usize, String);
+/// Index of the list, index of its sort order, and the filter.
+type TopQuery = (usize, usize, String);
 
-/// What the master says.
-struct Seen {
-    summary: Object,
-    rows: Vec<Object>,
+/// The result of one poll of the master.
+struct TopSnapshot {
+    summary: Summary,
+    rows: Vec<Entry>,
     failed_per_minute: f64,
 }
 
@@ -64,19 +64,21 @@ pub(crate) fn run(flags: TopFlags) -> anyhow::Result<ExitCode> {
     );
     let client = flags.cluster.client()?;
     let mut view = View::of(&flags.filter);
-    // So that a wrong address or filter is an error, not an empty screen.
-    look(&client, &view.wanted())?;
-    let client = client.impatient();
-    // Ctrl-C ends a command that was started from here, not this program.
+    // Poll once up front, so that a bad address or filter is an error instead of an empty screen.
+    fetch(&client, &view.wanted())?;
+    let client = client.without_leader_wait();
+    // Catch SIGINT, so that Ctrl-C stops a child command but not `mesos top`.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let _caught = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
     let (wanted, wants) = channel();
     let (answers, answered) = channel();
     let asks = client.clone();
-    std::thread::Builder::new().name("asks".to_owned()).spawn(move || ask(&asks, &wants, &answers))?;
+    std::thread::Builder::new()
+        .name("asks".to_owned())
+        .spawn(move || poll_master(&asks, &wants, &answers))?;
     let mut terminal = ratatui::init();
     let _ = wanted.send(view.wanted());
-    // Each drawing writes to the terminal, even if the screen is the same.
+    // Every draw writes to the terminal, so draw only after a change.
     let mut has_news = true;
     let outcome = loop {
         while let Ok(answer) = answered.try_recv() {
@@ -96,13 +98,14 @@ pub(crate) fn run(flags: TopFlags) -> anyhow::Result<ExitCode> {
         has_news = true;
         let before = view.wanted();
         match view.press(key) {
-            Pressed::Nothing => {}
-            Pressed::Quit => break Ok(ExitCode::SUCCESS),
-            Pressed::Why(of) => {
-                view.text =
-                    Some(why(&client, &of).map_or_else(|error| format!("{error:#}"), |it| it.text(None)));
+            KeyAction::Nothing => {}
+            KeyAction::Quit => break Ok(ExitCode::SUCCESS),
+            KeyAction::Why(of) => {
+                view.text = Some(
+                    why(&client, &of).map_or_else(|error| format!("{error:#}"), |it| full_text(&it, None)),
+                );
             }
-            Pressed::Run(words) => {
+            KeyAction::Run(words) => {
                 ratatui::restore();
                 let ended = run_command(&words, &flags.cluster);
                 terminal = ratatui::init();
@@ -119,11 +122,11 @@ pub(crate) fn run(flags: TopFlags) -> anyhow::Result<ExitCode> {
     outcome
 }
 
-/// Runs another command of this program, and waits until the person has read its output.
+/// Runs another `mesos` command, then waits for Enter.
 fn run_command(words: &[String], cluster: &ClusterFlags) -> anyhow::Result<()> {
-    println!("$ mesos {}", words.join(" "));
+    outln!("$ mesos {}", words.join(" "));
     Command::new(std::env::current_exe()?).args(words).args(cluster.arguments()).status()?;
-    println!("— Enter goes back —");
+    outln!("— press Enter to return —");
     std::io::stdin().read_line(&mut String::new())?;
     Ok(())
 }
@@ -141,8 +144,8 @@ fn next_key() -> anyhow::Result<Option<KeyCode>> {
     })
 }
 
-/// Asks the master whenever something else is wanted, and at intervals. Ends with the program.
-fn ask(client: &Client, wants: &Receiver<Wanted>, answers: &Sender<Result<Seen, String>>) {
+/// Polls the master periodically and whenever the query changes, until a channel closes.
+fn poll_master(client: &Client, wants: &Receiver<TopQuery>, answers: &Sender<anyhow::Result<TopSnapshot>>) {
     let mut wanted = (0, 0, String::new());
     loop {
         match wants.recv_timeout(INTERVAL) {
@@ -150,21 +153,19 @@ fn ask(client: &Client, wants: &Receiver<Wanted>, answers: &Sender<Result<Seen, 
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
-        if answers.send(look(client, &wanted).map_err(|error| format!("{error:#}"))).is_err() {
+        if answers.send(fetch(client, &wanted)).is_err() {
             return;
         }
     }
 }
 
-fn look(client: &Client, (list, order, filter): &Wanted) -> anyhow::Result<Seen> {
+fn fetch(client: &Client, (list, order, filter): &TopQuery) -> anyhow::Result<TopSnapshot> {
     let list = &LISTS[*list];
     let sort = list.orders[order % list.orders.len()];
     let asked =
-        path(&format!("/views/{}", list.view), &[("filter", filter), ("sort", sort), ("rows", "500")]);
+        with_query(&format!("/views/{}", list.view), &[("filter", filter), ("sort", sort), ("rows", "500")]);
     let summary = client.get_json("/views/summary")?;
-    let history: Value = client.get_json("/views/history")?;
-    let window: Value = client.get_json(&asked)?;
-    let rows = window["rows"].as_array().into_iter().flatten().filter_map(|row| row.as_object().cloned());
-    let failed = history["failed_per_minute"].as_array().and_then(|all| all.last()?.as_f64());
-    Ok(Seen { summary, rows: rows.collect(), failed_per_minute: failed.unwrap_or_default() })
+    let history: History = client.get_json("/views/history")?;
+    let failed = history.failed_per_minute.last().copied().unwrap_or_default();
+    Ok(TopSnapshot { summary, rows: (list.fetch)(client, &asked)?, failed_per_minute: failed as f64 })
 }

@@ -1,103 +1,103 @@
-//! The screen of `mesos top`, and what its keys do.
+//! Rendering and key bindings of `mesos top`.
 
 use std::collections::VecDeque;
 
 use crossterm::event::KeyCode;
+use mesos_api::views::{ResourceUsage, Summary};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Modifier, Style, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Cell, Paragraph, Row, Table, TableState, Wrap};
-use serde_json::Value;
 
-use super::lists::{LISTS, amount, filled};
-use super::{Seen, Wanted};
-use crate::commands::look::lists::{Object, float, joined, text};
+use super::lists::{Entry, LISTS, filled};
+use super::{TopQuery, TopSnapshot};
+use crate::lists::{joined, or_empty};
 use crate::output::number;
 
-/// Over how many looks the rate of tasks is an average.
-const RATED: usize = 10;
+/// Number of polls over which the task growth rate is averaged.
+const RATE_SAMPLES: usize = 10;
 
 const KEYS: &str = "1-4 lists  / filter  o order  w why  l log  s shell  f files  d drain  q quit";
 
-/// What a key does outside of the screen.
+/// The action that the caller must take after a key press.
 #[derive(Debug, PartialEq)]
-pub(super) enum Pressed {
+pub(crate) enum KeyAction {
     Nothing,
     Quit,
-    /// Explain why this one gets nothing.
+    /// Show `mesos why` for this framework, role or agent.
     Why(String),
-    /// Run a command of this program.
+    /// Run another `mesos` command.
     Run(Vec<String>),
 }
 
 #[derive(Default)]
-pub(super) struct View {
+pub(crate) struct View {
     list: usize,
     order: usize,
     filter: String,
-    types: bool,
-    helps: bool,
+    is_editing_filter: bool,
+    shows_help: bool,
     table: TableState,
-    summary: Object,
-    rows: Vec<Object>,
+    summary: Summary,
+    rows: Vec<Entry>,
     failed_per_minute: f64,
-    /// The number of tasks at the last looks, with their times.
+    /// (time, task count) of the most recent polls.
     tasks: VecDeque<(f64, f64)>,
     problem: String,
-    /// Shown instead of the list until the next key.
-    pub(super) text: Option<String>,
+    /// Shown instead of the list until the next key press.
+    pub(crate) text: Option<String>,
 }
 
 impl View {
-    /// The first screen. The words are a filter, perhaps after the name of a list.
-    pub(super) fn of(words: &[String]) -> View {
+    /// Creates the initial view from an optional list name followed by a filter.
+    pub(crate) fn of(words: &[String]) -> View {
         let list = LISTS.iter().position(|list| words.first().is_some_and(|word| word == list.view));
         let filter: Vec<_> = words.iter().skip(usize::from(list.is_some())).map(String::as_str).collect();
         View { list: list.unwrap_or(0), filter: joined(&filter), ..View::default() }
     }
 
-    pub(super) fn wanted(&self) -> Wanted {
+    pub(crate) fn wanted(&self) -> TopQuery {
         (self.list, self.order, self.filter.clone())
     }
 
-    pub(super) fn take(&mut self, answer: Result<Seen, String>, now: f64) {
+    pub(crate) fn take(&mut self, answer: anyhow::Result<TopSnapshot>, now: f64) {
         match answer {
-            Ok(Seen { summary, rows, failed_per_minute }) => {
-                self.tasks.push_back((now, float(&summary, "tasks")));
-                if self.tasks.len() > RATED {
+            Ok(TopSnapshot { summary, rows, failed_per_minute }) => {
+                self.tasks.push_back((now, summary.tasks as f64));
+                if self.tasks.len() > RATE_SAMPLES {
                     self.tasks.pop_front();
                 }
                 (self.summary, self.rows, self.failed_per_minute) = (summary, rows, failed_per_minute);
                 self.problem.clear();
             }
-            Err(problem) => self.problem = problem,
+            Err(error) => self.problem = format!("{error:#}"),
         }
     }
 
-    pub(super) fn press(&mut self, key: KeyCode) -> Pressed {
-        if self.types {
+    pub(crate) fn press(&mut self, key: KeyCode) -> KeyAction {
+        if self.is_editing_filter {
             match key {
-                KeyCode::Enter => self.types = false,
-                KeyCode::Esc => (self.types, self.filter) = (false, String::new()),
+                KeyCode::Enter => self.is_editing_filter = false,
+                KeyCode::Esc => (self.is_editing_filter, self.filter) = (false, String::new()),
                 KeyCode::Backspace => drop(self.filter.pop()),
                 KeyCode::Char(c) => self.filter.push(c),
                 _ => {}
             }
-            return Pressed::Nothing;
+            return KeyAction::Nothing;
         }
         if self.text.take().is_some() {
-            return Pressed::Nothing;
+            return KeyAction::Nothing;
         }
-        self.helps = key == KeyCode::Char('?') && !self.helps;
+        self.shows_help = key == KeyCode::Char('?') && !self.shows_help;
         match key {
-            KeyCode::Char('q') => return Pressed::Quit,
+            KeyCode::Char('q') => return KeyAction::Quit,
             KeyCode::Char(digit @ '1'..='4') => {
                 self.list = digit as usize - '1' as usize;
                 (self.order, self.filter, self.rows) = (0, String::new(), Vec::new());
                 self.table = TableState::default();
             }
-            KeyCode::Char('/') => self.types = true,
+            KeyCode::Char('/') => self.is_editing_filter = true,
             KeyCode::Char('o') => self.order = (self.order + 1) % LISTS[self.list].orders.len(),
             KeyCode::Char('j') | KeyCode::Down => self.table.select_next(),
             KeyCode::Char('k') | KeyCode::Up => self.table.select_previous(),
@@ -105,29 +105,31 @@ impl View {
             KeyCode::Esc => self.filter.clear(),
             _ => {}
         }
-        Pressed::Nothing
+        KeyAction::Nothing
     }
 
-    /// What a key does with the chosen row; with the first one if none is chosen.
-    fn act(&self, key: char) -> Pressed {
-        let Some(row) = self.rows.get(self.table.selected().unwrap_or(0)) else { return Pressed::Nothing };
-        let (id, name) = (text(row, "id"), text(row, "name"));
-        let run = |words: &[&str]| Pressed::Run(words.iter().map(|word| (*word).to_owned()).collect());
-        match (LISTS[self.list].view, key) {
-            ("agents" | "frameworks", 'w') => Pressed::Why(id),
-            ("tasks", 'w') => Pressed::Why(text(row, "framework_id")),
-            ("roles", 'w') => Pressed::Why(format!("role:{name}")),
-            ("agents", 'l') => run(&["logs", "--tail=1000", &format!("--agent={id}")]),
-            ("agents", 'd') => run(&["agents", "drain", &id]),
-            ("tasks", 'l') => run(&["logs", "-f", &format!("id:={id}")]),
-            ("tasks", 's') => run(&["exec", &id]),
-            ("tasks", 'f') => run(&["files", &id]),
-            ("frameworks", 'l') => run(&["logs", "-f", &format!("framework_id:={id}")]),
-            _ => Pressed::Nothing,
+    /// Returns a key's action for the selected row, or for the first row if none is selected.
+    fn act(&self, key: char) -> KeyAction {
+        let Some(row) = self.rows.get(self.table.selected().unwrap_or(0)) else { return KeyAction::Nothing };
+        let run = |words: &[&str]| KeyAction::Run(words.iter().map(|word| (*word).to_owned()).collect());
+        match (row, key) {
+            (Entry::Agent(agent), 'w') => KeyAction::Why(agent.id.to_string()),
+            (Entry::Framework(framework), 'w') => KeyAction::Why(framework.id.to_string()),
+            (Entry::Task(task), 'w') => KeyAction::Why(task.framework_id.to_string()),
+            (Entry::Role(role), 'w') => KeyAction::Why(format!("role:{}", role.name)),
+            (Entry::Agent(agent), 'l') => run(&["logs", "--tail=1000", &format!("--agent={}", agent.id)]),
+            (Entry::Agent(agent), 'd') => run(&["agents", "drain", &agent.id]),
+            (Entry::Task(task), 'l') => run(&["logs", "-f", &format!("id:={}", task.id)]),
+            (Entry::Task(task), 's') => run(&["exec", &task.id]),
+            (Entry::Task(task), 'f') => run(&["files", &task.id]),
+            (Entry::Framework(framework), 'l') => {
+                run(&["logs", "-f", &format!("framework_id:={}", framework.id)])
+            }
+            _ => KeyAction::Nothing,
         }
     }
 
-    pub(super) fn draw(&mut self, frame: &mut Frame<'_>) {
+    pub(crate) fn draw(&mut self, frame: &mut Frame<'_>) {
         let [head, tabs, body, foot] = Layout::vertical([
             Constraint::Length(1),
             Constraint::Length(1),
@@ -143,8 +145,8 @@ impl View {
             }
             None => self.draw_list(frame, body),
         }
-        let text = match (&*self.problem, self.helps, &self.text) {
-            ("", _, Some(_)) => "any key goes back".to_owned(),
+        let text = match (&*self.problem, self.shows_help, &self.text) {
+            ("", _, Some(_)) => "press any key to return".to_owned(),
             ("", true, _) => KEYS.to_owned(),
             ("", false, _) => format!("by {}  ·  ? keys", LISTS[self.list].orders[self.order]),
             (problem, ..) => problem.to_owned(),
@@ -160,8 +162,8 @@ impl View {
             if n == self.list { name.reversed() } else { name }
         };
         let mut names: Vec<Span<'static>> = LISTS.iter().enumerate().map(tab).collect();
-        if self.types || !self.filter.is_empty() {
-            let cursor = if self.types { "▏" } else { "" };
+        if self.is_editing_filter || !self.filter.is_empty() {
+            let cursor = if self.is_editing_filter { "▏" } else { "" };
             names.push(Span::raw(format!("  /{}{cursor}", self.filter)).bold());
         }
         Line::from(names)
@@ -170,7 +172,7 @@ impl View {
     fn draw_list(&mut self, frame: &mut Frame<'_>, body: Rect) {
         let list = &LISTS[self.list];
         let rows = self.rows.iter().map(|row| {
-            let cells = (list.cells)(row).into_iter().map(|cell| {
+            let cells = row.cells().into_iter().map(|cell| {
                 let is_bad = matches!(&*cell, "failed" | "lost" | "error" | "unreachable" | "disconnected");
                 if is_bad { Cell::from(cell).red() } else { Cell::from(cell) }
             });
@@ -182,7 +184,7 @@ impl View {
         frame.render_stateful_widget(table, body, &mut self.table);
     }
 
-    /// How many tasks there are more each second.
+    /// Returns the net change in the task count per second.
     fn growth(&self) -> f64 {
         match (self.tasks.front(), self.tasks.back()) {
             (Some((from, before)), Some((to, now))) if to > from => (now - before) / (to - from),
@@ -192,16 +194,15 @@ impl View {
 
     fn headline(&self) -> String {
         let live = if self.problem.is_empty() { "▮live" } else { "▯not live" };
-        let names = [text(&self.summary, "cluster"), text(&self.summary, "leader"), live.to_owned()];
+        let names = [or_empty(&self.summary.cluster), or_empty(&self.summary.leader), live.to_owned()];
         let mut parts = vec![names.into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join(" ")];
-        for name in ["cpus", "mem"] {
-            let resource = self.summary.get("resources").map_or(&Value::Null, |it| &it[name]);
-            let [used, offered, total] =
-                ["used", "offered", "total"].map(|field| resource[field].as_f64().unwrap_or_default());
+        for (name, &ResourceUsage { used, offered, total, .. }) in
+            self.summary.resources.by_name().into_iter().take(2)
+        {
             let percent = if total > 0.0 { 100.0 * used / total } else { 0.0 };
             parts.push(format!("{name} {} {percent:.0} %", filled(used, used + offered, total)));
         }
-        parts.push(format!("tasks {}", amount(&self.summary, "tasks")));
+        parts.push(format!("tasks {}", number(self.summary.tasks as f64)));
         let growth = self.growth();
         if growth.abs() >= 0.1 {
             let sign = if growth > 0.0 { "+" } else { "" };
@@ -216,14 +217,11 @@ impl View {
 
 #[cfg(test)]
 mod tests {
+    use mesos_api::views::AgentRow;
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 
     use super::*;
-
-    fn json(text: &str) -> Object {
-        serde_json::from_str(text).unwrap()
-    }
 
     fn screen(view: &mut View) -> String {
         let mut terminal = Terminal::new(TestBackend::new(110, 6)).unwrap();
@@ -235,11 +233,14 @@ mod tests {
     fn agents_are_drawn_with_bars_below_the_state_of_the_cluster() {
         let mut view = View::default();
         for (now, tasks) in [(10.0, 4290), (12.0, 4310)] {
-            let summary = format!(
-                r#"{{"cluster":"prod","leader":"m2:5050","tasks":{tasks},"resources":{{"cpus":{{"total":4,"used":2,"offered":1}}}}}}"#
-            );
-            let row = r#"{"host":"a71","state":"active","tasks":31,"cpus":32,"cpus_used":16,"cpus_offered":8,"mem":128000,"mem_used":0}"#;
-            let seen = Seen { summary: json(&summary), rows: vec![json(row)], failed_per_minute: 3.0 };
+            let (cluster, leader) = (Some("prod".to_owned()), Some("m2:5050".to_owned()));
+            let mut summary = Summary { cluster, leader, tasks, ..Summary::default() };
+            summary.resources.cpus =
+                ResourceUsage { total: 4.0, used: 2.0, offered: 1.0, ..Default::default() };
+            let row = r#"{"id":"S0","host":"a71","state":"active","tasks":31,"cpus":32,"cpus_used":16,"cpus_offered":8,
+                "mem":128000,"mem_used":0,"attributes":{}}"#;
+            let rows = vec![Entry::Agent(serde_json::from_str(row).unwrap())];
+            let seen = TopSnapshot { summary, rows, failed_per_minute: 3.0 };
             view.take(Ok(seen), now);
         }
         let text = screen(&mut view);
@@ -252,7 +253,7 @@ mod tests {
         ] {
             assert!(text.contains(wanted), "no `{wanted}` in\n{text}");
         }
-        view.take(Err("no master answered".to_owned()), 13.0);
+        view.take(Err(anyhow::anyhow!("no master answered")), 13.0);
         let text = screen(&mut view);
         assert!(text.contains("▯not live") && text.contains("no master answered"), "{text}");
     }
@@ -261,23 +262,24 @@ mod tests {
     fn keys_choose_lists_and_type_filters() {
         let mut view = View::default();
         for key in "2/state:q".chars().map(KeyCode::Char).chain([KeyCode::Enter, KeyCode::Char('o')]) {
-            assert_eq!(view.press(key), Pressed::Nothing);
+            assert_eq!(view.press(key), KeyAction::Nothing);
         }
-        assert_eq!((view.wanted(), view.types), ((1, 1, "state:q".to_owned()), false));
-        assert_eq!(view.press(KeyCode::Char('q')), Pressed::Quit);
+        assert_eq!((view.wanted(), view.is_editing_filter), ((1, 1, "state:q".to_owned()), false));
+        assert_eq!(view.press(KeyCode::Char('q')), KeyAction::Quit);
     }
 
     #[test]
     fn keys_act_on_the_chosen_row() {
         let mut view = View::default();
-        assert_eq!(view.press(KeyCode::Char('d')), Pressed::Nothing, "there is no agent");
-        view.rows = vec![json(r#"{"id":"S0"}"#), json(r#"{"id":"S1"}"#)];
+        assert_eq!(view.press(KeyCode::Char('d')), KeyAction::Nothing, "there is no agent");
+        view.rows =
+            ["S0", "S1"].map(|id| Entry::Agent(AgentRow { id: id.into(), ..AgentRow::default() })).into();
         view.table.select(Some(1));
-        assert_eq!(view.press(KeyCode::Char('w')), Pressed::Why("S1".to_owned()));
+        assert_eq!(view.press(KeyCode::Char('w')), KeyAction::Why("S1".to_owned()));
         let drain = ["agents", "drain", "S1"].map(str::to_owned).to_vec();
-        assert_eq!(view.press(KeyCode::Char('d')), Pressed::Run(drain));
+        assert_eq!(view.press(KeyCode::Char('d')), KeyAction::Run(drain));
         view.text = Some("S1 is used".to_owned());
-        assert!(screen(&mut view).contains("any key goes back"));
-        assert_eq!((view.press(KeyCode::Char('q')), view.text), (Pressed::Nothing, None));
+        assert!(screen(&mut view).contains("press any key to return"));
+        assert_eq!((view.press(KeyCode::Char('q')), view.text), (KeyAction::Nothing, None));
     }
 }

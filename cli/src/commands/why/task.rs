@@ -1,70 +1,73 @@
-//! `mesos why TASK`: its state, the reason, and the end of its stderr.
+//! `mesos why TASK`: prints a task's state, the reason, and the tail of its stderr.
 
-use serde_json::{Value, json};
+use mesos_api::views::{Page, TaskRow};
+use serde_json::json;
 
-use crate::client::{Client, path};
-use crate::commands::look::lists::{Object, TASKS, age, text};
-use crate::commands::work::{Sandbox, end_of};
+use crate::client::{Client, with_query};
+use crate::lists::{TASKS, age, fields};
 use crate::output::{shell_word, wrapped};
+use crate::task_io::{Sandbox, read_tail};
 
 const LAST_LINES: usize = 5;
-/// In characters. Longer lines are cut.
+/// In characters. Longer lines are truncated.
 const MAX_LINE: usize = 300;
 
-/// The answer as text, and in short. `None` if no task has this name or id.
-pub(super) fn explain(
+/// Returns the full text and a one-line summary, or `None` if no task has this name or ID.
+pub(crate) fn explain(
     client: &Client,
     name: &str,
     is_json: bool,
 ) -> anyhow::Result<Option<(String, String)>> {
     let Some(task) = find(client, name)? else { return Ok(None) };
-    let part = |before: &str, field: &str| match text(&task, field) {
-        value if value.is_empty() => value,
-        value => format!("{before}{value}"),
-    };
-    let (id, state) = (text(&task, "id"), text(&task, "state"));
-    let verb = match state.as_str() {
+    let part =
+        |before: &str, value: Option<&str>| value.map(|value| format!("{before}{value}")).unwrap_or_default();
+    let (id, state) = (&*task.id, &*task.state);
+    let verb = match state {
         "failed" | "finished" => "",
         "error" => "has an ",
         _ => "is ",
     };
-    let answer = format!("Task {id} {verb}{state}{}{}", part(" on ", "agent"), part(": ", "reason"));
-    // The reason is worth showing even if the agent is away, or the sandbox is not for this account.
+    let answer = format!(
+        "Task {id} {verb}{state}{}{}",
+        part(" on ", task.agent.as_deref()),
+        part(": ", task.reason.as_deref())
+    );
+    // Show the reason even if the agent is unreachable or the user may not read the sandbox.
     let stderr = last_lines(client, &task).unwrap_or_default();
     if is_json {
         let document =
             json!({ "about": "task", "name": name, "answer": answer, "task": task, "stderr": stderr });
         return Ok(Some((format!("{document}\n"), format!("{document}\n"))));
     }
-    let ago =
-        if task.contains_key("since") { format!(" ({} ago)", age(&task, "since")) } else { String::new() };
+    let ago = if task.since.is_some() { format!(" ({} ago)", age(task.since)) } else { String::new() };
     let mut whole = wrapped(&format!("{answer}{ago}\n"));
     if !stderr.is_empty() {
         whole.push_str(&format!("\nIts stderr ends with:\n  {}\n", stderr.join("\n  ")));
     }
-    whole.push_str(&format!("\nAll its output: mesos logs {}\n", shell_word(&id)));
+    whole.push_str(&format!("\nFull output: mesos logs {}\n", shell_word(id)));
     Ok(Some((whole, answer + "\n")))
 }
 
-/// The latest task with this name that failed, or else the latest one: a scheduler may have replaced it already.
-fn find(client: &Client, name: &str) -> anyhow::Result<Option<Object>> {
+/// Finds the latest failed task with this name, or else the latest task. A scheduler may already have
+/// replaced the failed one.
+fn find(client: &Client, name: &str) -> anyhow::Result<Option<TaskRow<'static>>> {
     if name.is_empty() {
         return Ok(None);
     }
-    for key in TASKS.called {
+    for key in TASKS.name_fields {
         for states in ["state:failed,error,lost,dropped,gone", ""] {
             let filter = format!("{key}:\"{name}\" {states}");
-            let asked = path("/views/tasks", &[("filter", &filter), ("sort", "-since"), ("rows", "1")]);
-            if let Some(task) = client.get_json::<Value>(&asked)?["rows"][0].as_object() {
-                return Ok(Some(task.clone()));
+            let asked = with_query("/views/tasks", &[("filter", &filter), ("sort", "-since"), ("rows", "1")]);
+            if let Some(task) = client.get_json::<Page<TaskRow<'static>>>(&asked)?.rows.pop() {
+                return Ok(Some(task));
             }
         }
     }
     Ok(None)
 }
 
-fn last_lines(client: &Client, task: &Object) -> anyhow::Result<Vec<String>> {
-    let (_, end) = end_of(&Sandbox::of_row(client, task)?, "stderr")?.unwrap_or_default();
+fn last_lines(client: &Client, task: &TaskRow<'_>) -> anyhow::Result<Vec<String>> {
+    let (_, end) = read_tail(&Sandbox::of_row(client, &fields(task))?, "stderr")?.unwrap_or_default();
     let printable = |line: &str| line.chars().filter(|c| !c.is_control()).take(MAX_LINE).collect();
     let mut lines: Vec<String> =
         String::from_utf8_lossy(&end).lines().rev().take(LAST_LINES).map(printable).collect();

@@ -1,0 +1,83 @@
+//! The process-wide credentials and TLS configuration, which flags and contexts set once.
+
+use std::sync::OnceLock;
+
+use libprocess::Tls;
+use libprocess::tls::TlsError;
+use mesos_auth::Account;
+use mesos_client::HttpClient;
+pub(crate) use mesos_client::Response;
+use mesos_detector::HostPort;
+
+/// The credentials that this process sends.
+struct Credentials {
+    principal: String,
+    /// `None` when using a token.
+    account: Option<Account>,
+    /// The `Authorization` header line.
+    header: String,
+}
+
+static CREDENTIALS: OnceLock<Credentials> = OnceLock::new();
+
+/// Set if this process uses TLS.
+static TLS: OnceLock<(Tls, HttpClient)> = OnceLock::new();
+
+/// Enables TLS for all subsequent requests.
+pub(crate) fn use_tls(tls: Tls) -> Result<(), TlsError> {
+    let client = HttpClient::new().with_tls(&tls)?;
+    let _ = TLS.set((tls, client));
+    Ok(())
+}
+
+/// Returns the TLS configuration, for this process's libprocess nodes.
+pub(crate) fn tls() -> Option<&'static Tls> {
+    TLS.get().map(|(tls, _)| tls)
+}
+
+/// Returns the URL scheme of the cluster.
+pub(crate) fn scheme() -> &'static str {
+    if TLS.get().is_some() { "https" } else { "http" }
+}
+
+/// Sends this credential with all subsequent requests, using HTTP Basic authentication.
+pub(crate) fn install_credentials(account: &Account) {
+    // A command talks to one cluster, so the first credential wins.
+    let _ = CREDENTIALS.set(Credentials {
+        principal: account.principal.clone(),
+        account: Some(account.clone()),
+        header: account.basic(),
+    });
+}
+
+/// Like `install_credentials`, with a bearer token. Returns `None` if the token is malformed or has no subject.
+pub(crate) fn install_token(token: &str) -> Option<()> {
+    let principal = mesos_auth::token::unverified_subject(token)?;
+    let header = format!("Bearer {token}");
+    let _ = CREDENTIALS.set(Credentials { principal, account: None, header });
+    Some(())
+}
+
+/// An HTTP client with the user's credentials. Direct requests to agents must use [`HttpClient::for_agents`].
+pub(crate) fn client() -> HttpClient {
+    let client = TLS.get().map(|(_, client)| client.clone()).unwrap_or_default();
+    match CREDENTIALS.get() {
+        Some(user) => client.with_authorization(&user.header),
+        None => client,
+    }
+}
+
+/// Returns the principal and secret, if that is how this process authenticates.
+pub(crate) fn account() -> Option<&'static Account> {
+    CREDENTIALS.get()?.account.as_ref()
+}
+
+/// Returns the principal, if this process has credentials.
+pub(crate) fn principal() -> Option<&'static str> {
+    CREDENTIALS.get().map(|it| it.principal.as_str())
+}
+
+/// Sends a request with a JSON body, which may be empty.
+pub(crate) fn send(to: &HostPort, method: &str, path: &str, body: &str) -> anyhow::Result<Response> {
+    client().send(to, method, path, body).map_err(crate::client::classify)
+}

@@ -1,0 +1,42 @@
+#![doc = include_str!("../../docs/extend.md")]
+// `println!` panics if stdout is closed or full. Use `output::outln!`.
+#![cfg_attr(not(test), deny(clippy::print_stdout))]
+
+// Must come first: its macros apply only to the modules below it.
+#[macro_use]
+mod stderr;
+
+mod args;
+mod change;
+mod cli;
+mod client;
+mod commands;
+mod contexts;
+mod error;
+mod extend;
+mod flags;
+mod framework;
+mod http;
+mod keys;
+mod lists;
+mod local_cluster;
+mod logging;
+mod notify;
+mod output;
+mod output_file;
+mod profiler;
+mod progress;
+mod run;
+mod schedulers;
+mod task_io;
+
+pub use extend::Mesos;
+pub use libprocess;
+pub use mesos_agent as agent;
+pub use mesos_agent::{Estimator, Isolator};
+pub use mesos_allocator::Fairness;
+pub use mesos_api as api;
+pub use mesos_api::hooks::Hook;
+pub use mesos_auth::Action;
+pub use mesos_auth::extend::{Authenticator, Authorizer};
+pub use mesos_master as master;
