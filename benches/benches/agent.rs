@@ -1,14 +1,15 @@
-//! `cargo bench -p mesos-benches --bench agent`: what tasks cost on one agent, and how fast it goes on after a crash.
-//! Needs the release binary: `cargo build --release` first.
+//! `cargo bench -p mesos-benches --bench agent`: per-task overhead on one agent, and agent recovery time.
+//! Needs the release binary: run `cargo build --release` first.
 //!
-//! Master and agent are processes of their own; the calls go through the v1 scheduler API in JSON.
+//! The master and the agent run as separate processes. Calls use the v1 scheduler API with JSON.
 //!
-//! - Group: from the ACCEPT to three TASK_RUNNING, median of 20.
-//! - Storm: one ACCEPT launches a thousand `sleep` tasks. From writing it to the first and the last TASK_RUNNING.
-//! - Memory: of the process beside each of them, the proportional set size (Pss), which divides what several share.
-//! - `mesos exec`: from the start of the command to its end, median of 20.
-//! - Crash: the agent is killed under the thousand tasks. From the start of the next one until the master has them again.
-//! - Cache: fifty tasks fetch one file of 100 MB from a server here, beside one task that does.
+//! - Task group: from the ACCEPT to three TASK_RUNNING updates, median of 20.
+//! - Launch storm: one ACCEPT launches 1,000 `sleep` tasks. Time to the first and the last TASK_RUNNING.
+//! - Memory: proportional set size (PSS) of each task's launcher process.
+//! - `mesos exec`: wall time of the command, median of 20.
+//! - Recovery: the agent is killed while it runs the 1,000 tasks. Time from its restart until it has
+//!   reregistered.
+//! - Fetcher cache: 50 tasks fetch the same 100 MB file from a local server, compared with a single task.
 
 use std::error::Error;
 use std::io::{self, BufRead, BufReader, Write};
@@ -16,13 +17,13 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::Instant;
 
-use api::v1::scheduler::call;
-use api::v1::{ExecutorInfo, TaskGroupInfo, TaskInfo, TaskState, command_info, executor_info, offer};
-use benches::daemons::{self, Daemon, eventually, mesos, scratch};
-use benches::http::get_json;
-use benches::launch::{accept, carry_out, offer_of, resources, task};
-use benches::scheduler::{Scheduler, of};
-use benches::{Reach, is_full, ms, note, percentile, print_load, row, sized};
+use mesos_api::v1::scheduler::call;
+use mesos_api::v1::{ExecutorInfo, TaskGroupInfo, TaskInfo, TaskState, command_info, executor_info, offer};
+use mesos_benches::daemons::{Daemon, eventually, mesos, scratch};
+use mesos_benches::http::get_json;
+use mesos_benches::launch::{accept, accept_operation, offer_of, resources, task};
+use mesos_benches::scheduler::{Scheduler, of};
+use mesos_benches::{Target, daemons, is_full, ms, note, percentile, print_load, row, sized};
 
 fn main() {
     daemons::run(bench)
@@ -34,15 +35,15 @@ fn bench() -> Result<(), Box<dyn Error>> {
     let work = scratch()?;
     let master = Daemon::master(&[&format!("--work_dir={}", work.join("master").display())])?;
     let work_dir = format!("--work_dir={}", work.join("agent").display());
-    let patience = "--executor_reregistration_timeout=15secs";
-    let flags = [&*work_dir, "--resources=cpus:1000;mem:262144;disk:65536", patience];
+    let reregistration_timeout = "--executor_reregistration_timeout=15secs";
+    let flags = [&*work_dir, "--resources=cpus:1000;mem:262144;disk:65536", reregistration_timeout];
     let agent = Daemon::agent(&master, &flags)?;
     let mut scheduler = Scheduler::subscribe(master.address)?;
     let mut took = Vec::new();
     for n in 0..sized(20) {
         took.push(launch_group(&mut scheduler, n)?);
     }
-    row("a group of three, to TASK_RUNNING, median", percentile(&mut took, 0.5), "ms", Reach::AtMost(15.0));
+    row("a group of three, to TASK_RUNNING, median", percentile(&mut took, 0.5), "ms", Target::AtMost(15.0));
 
     let n_tasks = sized(1000);
     let offer = offer_of(&mut scheduler, "cpus:900")?;
@@ -51,13 +52,13 @@ fn bench() -> Result<(), Box<dyn Error>> {
     let (tasks, start) = (tasks.collect(), Instant::now());
     accept(&mut scheduler, offer, tasks)?;
     scheduler.wait_for(TaskState::TaskRunning)?;
-    row("1,000 tasks at once: the first runs after", ms(start), "ms", Reach::AtMost(20.0));
+    row("1,000 tasks at once: the first runs after", ms(start), "ms", Target::AtMost(20.0));
     for _ in 1..n_tasks {
         scheduler.wait_for(TaskState::TaskRunning)?;
     }
-    row("  the last one", ms(start) / 1e3, "s", Reach::AtMost(2.0));
+    row("  the last one", ms(start) / 1e3, "s", Target::AtMost(2.0));
     scheduler.settle()?;
-    row("  memory beside each command (Pss)", launcher_bytes(&work) / 1e6, "MB", Reach::AtMost(0.7));
+    row("  launcher memory per task (PSS)", launcher_bytes(&work) / 1e6, "MB", Target::AtMost(0.7));
 
     let mut took = Vec::new();
     for _ in 0..sized(20) {
@@ -66,42 +67,43 @@ fn bench() -> Result<(), Box<dyn Error>> {
         let status = command.status()?;
         took.push(ms(start));
         if !status.success() {
-            return Err(format!("`mesos exec` fails: {status}").into());
+            return Err(format!("`mesos exec` failed: {status}").into());
         }
     }
-    row("mesos exec TASK -- true, median", percentile(&mut took, 0.5), "ms", Reach::AtMost(40.0));
+    row("mesos exec TASK -- true, median", percentile(&mut took, 0.5), "ms", Target::AtMost(40.0));
 
     let port = agent.address.port();
     agent.kill();
-    eventually("the master knows that the agent is gone", || is_active(&master) == Some(false))?;
+    eventually("the master marks the agent inactive", || is_active(&master) == Some(false))?;
     let start = Instant::now();
     let agent = Daemon::agent_at(port, &master, &flags)?;
-    eventually("the master has the agent again", || is_active(&master) == Some(true))?;
-    row("killed under 1,000 tasks: the master has them again", ms(start) / 1e3, "s", Reach::AtMost(1.0));
+    eventually("the agent reregisters", || is_active(&master) == Some(true))?;
+    row("agent recovery with 1,000 tasks", ms(start) / 1e3, "s", Target::AtMost(1.0));
     let running = get_json(master.address, "/metrics/snapshot")?["master/tasks_running"].as_f64();
     if running != Some(n_tasks as f64) {
         return Err(format!("{running:?} of {n_tasks} tasks run after the crash").into());
     }
     scheduler.call(of(call::Type::Teardown))?;
     scheduler.settle()?;
-    eventually("all tasks have ended", || daemons::processes_in(&work).is_empty())?;
+    eventually("all tasks have exited", || daemons::processes_in(&work).is_empty())?;
 
-    agent.end();
+    agent.stop();
 
-    // Last, because the disk is busy for a while after that; on another agent, because this one was.
+    // Runs last because it keeps the disk busy for a while, and on a fresh agent because the first one has
+    // been under load.
     let work_dir = format!("--work_dir={}", work.join("fresh").display());
     let agent = Daemon::agent(&master, &[&*work_dir, flags[1]])?;
     fetch(&master)?;
-    agent.end();
+    agent.stop();
     Ok(())
 }
 
-/// Whether the master has the agent.
+/// Returns whether the master lists the agent as active.
 fn is_active(master: &Daemon) -> Option<bool> {
     get_json(master.address, "/slaves").ok()?["slaves"][0]["active"].as_bool()
 }
 
-/// The mean proportional set size of the processes beside the commands.
+/// Returns the mean proportional set size of the launcher processes.
 fn launcher_bytes(work: &Path) -> f64 {
     let is_launcher = |pid: &u32| {
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -117,7 +119,7 @@ fn launcher_bytes(work: &Path) -> f64 {
     pids.iter().map(pss).sum::<f64>() / pids.len().max(1) as f64
 }
 
-/// Milliseconds from the launch of a group until its tasks run. Kills it afterwards.
+/// Returns the milliseconds from launching a task group until its tasks run, then kills the group.
 fn launch_group(scheduler: &mut Scheduler, n: usize) -> io::Result<f64> {
     let offer = offer_of(scheduler, "cpus:1;mem:256;disk:64")?;
     let tasks: Vec<TaskInfo> = (0..3)
@@ -138,13 +140,13 @@ fn launch_group(scheduler: &mut Scheduler, n: usize) -> io::Result<f64> {
         ..offer::Operation::default()
     };
     let start = Instant::now();
-    carry_out(scheduler, offer, launch)?;
+    accept_operation(scheduler, offer, launch)?;
     for _ in 0..3 {
         scheduler.wait_for(TaskState::TaskRunning)?;
     }
     let took = ms(start);
     let kill = call::Kill { task_id, agent_id: Some(agent_id), kill_policy: None };
-    scheduler.call(api::v1::scheduler::Call { kill: Some(kill), ..of(call::Type::Kill) })?;
+    scheduler.call(mesos_api::v1::scheduler::Call { kill: Some(kill), ..of(call::Type::Kill) })?;
     for _ in 0..3 {
         scheduler.wait_for(TaskState::TaskKilled)?;
     }
@@ -152,7 +154,7 @@ fn launch_group(scheduler: &mut Scheduler, n: usize) -> io::Result<f64> {
     Ok(took)
 }
 
-/// Tasks that want the same file.
+/// Measures the fetcher cache with tasks that fetch the same URI.
 fn fetch(master: &Daemon) -> Result<(), Box<dyn Error>> {
     let bytes = if is_full() { 100_000_000 } else { 1_000_000 };
     let server = serve(bytes)?;
@@ -162,7 +164,7 @@ fn fetch(master: &Daemon) -> Result<(), Box<dyn Error>> {
         let offer = offer_of(&mut scheduler, "cpus:900")?;
         let tasks = (0..n_tasks).map(|n| {
             let mut task = task(&offer, format!("fetch-{round}-{n}"), "true", "cpus:0.1;mem:32");
-            // Another file in each round, so that each downloads once.
+            // Use a different file in each round, so that each round downloads once.
             let value = format!("http://{server}/file-{round}");
             let uri = command_info::Uri { value, cache: Some(true), ..Default::default() };
             task.command.get_or_insert_default().uris = vec![uri];
@@ -178,11 +180,11 @@ fn fetch(master: &Daemon) -> Result<(), Box<dyn Error>> {
         scheduler.settle()?;
     }
     note("one task fetches 100 MB", took[0], "s");
-    row("  fifty tasks fetch the same: longer by", (took[1] - took[0]).max(0.001), "s", Reach::AtMost(0.1));
+    row("  fifty tasks fetch the same: longer by", (took[1] - took[0]).max(0.001), "s", Target::AtMost(0.1));
     Ok(())
 }
 
-/// Serves a file of this size to everybody.
+/// Starts an HTTP server that answers every request with a body of `bytes` bytes.
 fn serve(bytes: usize) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
@@ -192,7 +194,7 @@ fn serve(bytes: usize) -> io::Result<SocketAddr> {
             let Ok(copy) = stream.try_clone() else { continue };
             BufReader::new(copy).lines().map_while(Result::ok).take_while(|it| !it.is_empty()).for_each(drop);
             let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {bytes}\r\nConnection: close\r\n\r\n");
-            // A client may leave.
+            // The client may disconnect early.
             let _ = stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(&body));
         }
     });

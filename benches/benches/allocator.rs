@@ -1,32 +1,34 @@
-//! `cargo bench -p mesos-benches --bench allocator [-- FILTER]`: how long the allocator takes for the workloads of
-//! Apache Mesos's own benchmarks. A filter is a part of a workload's name.
+//! `cargo bench -p mesos-benches --bench allocator [-- FILTER]`: runs the workloads of Apache Mesos's
+//! allocator benchmarks. A filter is a substring of a workload's name.
 //!
-//! The bench calls the state machine directly, in one thread. Reading messages and sending offers are not timed. After
-//! a burst of events one cycle follows, as in the allocator's actor, and is part of the time.
+//! The benchmark calls the state machine directly, on one thread. Decoding messages and sending offers are
+//! not timed. As in the allocator actor, each burst of events is followed by one allocation cycle, which is
+//! timed.
 //!
-//! Some workloads differ from those of Apache Mesos:
+//! Differences from Apache Mesos's workloads:
 //!
-//! - Sorter: all clients are active. In Apache's benchmark none is, and it sorts an empty list.
-//! - ResourceLabels: runs also with reservations that the agents have. Apache's uses only others.
-//! - MultiFrameworkAllocations: a framework that has launched all its tasks suppresses offers. In Apache's benchmark it
-//!   goes on receiving them, and other frameworks wait.
-//! - Metrics: reads the values of the gauges, without rendering an HTTP response.
+//! - Sorter: all clients are active. Apache's benchmark activates none, so it sorts an empty list.
+//! - ResourceLabels: also runs with reservations that exist on the agents. Apache's benchmark uses only
+//!   reservations that do not.
+//! - MultiFrameworkAllocations: a framework suppresses offers once it has launched all its tasks. In Apache's
+//!   benchmark it keeps receiving offers while other frameworks wait.
+//! - Metrics: reads the gauge values without rendering an HTTP response.
 
 use std::process::ExitCode;
 
-use benches::allocator::cluster::Result;
-use benches::allocator::figures::{self, Figures};
-use benches::allocator::{WORKLOADS, heap};
-use benches::{chosen_parts, is_full, print_load};
+use mesos_benches::allocator::cluster::Result;
+use mesos_benches::allocator::figures::Figures;
+use mesos_benches::allocator::{WORKLOADS, figures, heap};
+use mesos_benches::{chosen_parts, is_full, print_load};
 
 #[global_allocator]
 static HEAP: heap::Counting = heap::Counting;
 
 const LEGEND: &str = "
-ms        processor time of the thread, the best of several runs
+ms        CPU time of the thread, best of several runs
 offers    offers made in that time
-filtered  pairs of framework and agent with a refusal in force
-peak MB   the most memory in use until then, with the lists of the bench itself
+filtered  framework-agent pairs with an active offer filter
+peak MB   peak heap usage so far, including the benchmark's own data
 upstream  ms that Apache Mesos takes (C++, -O2, two cores)
 reach     the bound in ms, on the same two cores";
 

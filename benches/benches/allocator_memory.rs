@@ -1,18 +1,18 @@
-//! `cargo bench -p mesos-benches --bench allocator_memory`: the heap memory of one more agent, framework, offer and
-//! refusal in the allocator, and the time that an explanation takes.
+//! `cargo bench -p mesos-benches --bench allocator_memory`: the allocator's heap usage per agent, framework,
+//! offer and offer filter, and the latency of `explain`.
 
 use std::error::Error;
 use std::time::Duration;
 
-use allocator::explain::{Page, Question};
-use allocator::{Allocator, FrameworkOptions, Options};
-use api::resources::Resources;
-use api::v1::{AgentId, AgentInfo, Filters, FrameworkId, FrameworkInfo, agent_info, framework_info};
-use benches::allocator::cluster::{AGENT, expect};
-use benches::allocator::figures::timed;
-use benches::allocator::heap;
-use benches::sized;
 use libprocess::Time;
+use mesos_allocator::explain::{ExplainQuery, Page};
+use mesos_allocator::{Allocator, FrameworkOptions, Options};
+use mesos_api::resources::Resources;
+use mesos_api::v1::{AgentId, AgentInfo, Filters, FrameworkId, FrameworkInfo, agent_info, framework_info};
+use mesos_benches::allocator::cluster::{AGENT, expect};
+use mesos_benches::allocator::figures::timed;
+use mesos_benches::allocator::heap;
+use mesos_benches::sized;
 use rand::SeedableRng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
@@ -26,7 +26,7 @@ fn bytes_in_use() -> usize {
     heap::peak_bytes()
 }
 
-/// Prints by how many bytes the heap grows for each of the `n` things that `f` adds.
+/// Prints the heap growth in bytes for each of the `n` items that `f` adds.
 fn print_bytes(what: &str, n: usize, f: impl FnOnce() -> Result<usize>) -> Result<()> {
     let before = bytes_in_use();
     expect(what, f()?, n)?;
@@ -72,7 +72,7 @@ impl Cluster {
         Ok(n)
     }
 
-    fn offer(&mut self) -> allocator::Allocation {
+    fn offer(&mut self) -> mesos_allocator::Allocation {
         self.now += Duration::from_secs(1);
         self.allocator.consider_all_agents();
         self.allocator.cycle(self.now, &mut self.rng)
@@ -94,7 +94,7 @@ impl Cluster {
 
     fn explain(&self, n_agents: usize, limit: usize) -> Result<()> {
         let id = framework(0);
-        let question = Question { page: Page { limit, offset: 0 }, ..Question::default() };
+        let question = ExplainQuery { page: Page { limit, offset: 0 }, ..ExplainQuery::default() };
         let (took, explanation) = timed(|| self.allocator.explain(self.now, &id, &question));
         let explanation = explanation?;
         expect("explained agents", explanation.n_agents, n_agents)?;
@@ -121,10 +121,10 @@ fn main() -> Result<()> {
     let mut cluster = Cluster::new();
     cluster.add_agents(n_agents)?;
     print_bytes("framework in a shared role", n_frameworks, || cluster.add_frameworks(n_frameworks, 1))?;
-    print_bytes("first refusal of an agent", n_agents, || cluster.decline_all())?;
-    // Many rounds, so that what an agent allocates only once hardly counts.
+    print_bytes("first offer filter on an agent", n_agents, || cluster.decline_all())?;
+    // Run many rounds to amortize one-time allocations per agent.
     let n_rounds = sized(100);
-    print_bytes("further refusal of an agent", n_rounds * n_agents, || {
+    print_bytes("additional offer filter on an agent", n_rounds * n_agents, || {
         (0..n_rounds).map(|_| cluster.decline_all()).sum()
     })?;
     let n_agents = sized(50_000);

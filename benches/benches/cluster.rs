@@ -1,13 +1,13 @@
-//! `cargo bench -p mesos-benches --bench cluster`: how long a task takes on a running master and agent, and the
-//! memory of both. Needs the release binary: `cargo build --release` first.
+//! `cargo bench -p mesos-benches --bench cluster`: task latency and memory usage of a running master and
+//! agent. Needs the release binary: run `cargo build --release` first.
 //!
-//! Master and agent are processes of their own; the agent has 64 cpus. The calls go through the v1 scheduler API in
-//! JSON.
+//! The master and the agent run as separate processes; the agent has 64 CPUs. Calls use the v1 scheduler API
+//! with JSON.
 //!
-//! - Memory: the resident memory of each, idle, two seconds after its start.
-//! - `mesos execute`: from the start of the command to its end, median of 20.
-//! - Launch: from writing the ACCEPT to reading the UPDATE with TASK_RUNNING, one task at a time, median of 20.
-//! - 100 tasks: from one ACCEPT that launches `true` a hundred times to the last TASK_FINISHED, every update
+//! - Memory: resident set size of each idle daemon, two seconds after startup.
+//! - `mesos execute`: wall time of the command, median of 20.
+//! - Launch: from sending the ACCEPT to receiving TASK_RUNNING, one task at a time, median of 20.
+//! - 100 tasks: from one ACCEPT that launches `true` 100 times to the last TASK_FINISHED, with every update
 //!   acknowledged, median of 5.
 
 use std::error::Error;
@@ -15,12 +15,12 @@ use std::io;
 use std::process::Output;
 use std::time::{Duration, Instant};
 
-use api::v1::TaskState;
-use api::v1::scheduler::call;
-use benches::daemons::{self, Daemon, mesos, scratch};
-use benches::launch::{accept, offer_of, task};
-use benches::scheduler::{Scheduler, of};
-use benches::{Reach, is_full, note, percentile, print_load, row, sized};
+use mesos_api::v1::TaskState;
+use mesos_api::v1::scheduler::call;
+use mesos_benches::daemons::{Daemon, mesos, scratch};
+use mesos_benches::launch::{accept, offer_of, task};
+use mesos_benches::scheduler::{Scheduler, of};
+use mesos_benches::{Target, daemons, is_full, note, percentile, print_load, row, sized};
 
 fn main() {
     daemons::run(bench)
@@ -36,20 +36,20 @@ fn bench() -> Result<(), Box<dyn Error>> {
     let resources = "--resources=cpus:64;mem:65536;disk:65536;ports:[31000-32000]";
     let agent = Daemon::agent(&master, &[&work_dir, resources])?;
     if is_full() {
-        // No event tells that a process is idle.
+        // No event signals that a process is idle.
         std::thread::sleep(Duration::from_secs(2).saturating_sub(started.elapsed()));
     }
     for (name, daemon) in [("master", &master), ("agent", &agent)] {
         let mb = daemon.resident_bytes()? as f64 / 1e6;
-        row(&format!("resident memory of an idle {name}"), mb, "MB", Reach::AtMost(20.0));
-        note("  without the pages of the program", daemon.own_bytes()? as f64 / 1e6, "MB");
+        row(&format!("resident memory of an idle {name}"), mb, "MB", Target::AtMost(20.0));
+        note("  excluding the executable's pages", daemon.anonymous_bytes()? as f64 / 1e6, "MB");
     }
 
     let mut took = Vec::new();
     for _ in 0..sized(20) {
         took.push(execute(&master)?);
     }
-    row("mesos execute --command='echo hi', median", percentile(&mut took, 0.5), "ms", Reach::AtMost(60.0));
+    row("mesos execute --command='echo hi', median", percentile(&mut took, 0.5), "ms", Target::AtMost(60.0));
     note("  the slowest", percentile(&mut took, 1.0), "ms");
 
     let mut scheduler = Scheduler::subscribe(master.address)?;
@@ -57,7 +57,7 @@ fn bench() -> Result<(), Box<dyn Error>> {
     for n in 0..sized(20) {
         took.push(launch_one(&mut scheduler, n)?);
     }
-    row("launch to TASK_RUNNING, HTTP API, median", percentile(&mut took, 0.5), "ms", Reach::AtMost(8.0));
+    row("launch to TASK_RUNNING, HTTP API, median", percentile(&mut took, 0.5), "ms", Target::AtMost(8.0));
     note("  the slowest", percentile(&mut took, 1.0), "ms");
 
     let mut per_second = Vec::new();
@@ -65,13 +65,13 @@ fn bench() -> Result<(), Box<dyn Error>> {
         per_second.push(launch_many(&mut scheduler, n)?);
     }
     let what = "100 `true` tasks at once, HTTP API, median";
-    row(what, percentile(&mut per_second, 0.5), "tasks/s", Reach::AtLeast(800.0));
+    row(what, percentile(&mut per_second, 0.5), "tasks/s", Target::AtLeast(800.0));
     scheduler.call(of(call::Type::Teardown))?;
     scheduler.settle()?;
     Ok(())
 }
 
-/// Milliseconds of one `mesos execute`.
+/// Returns the wall time of one `mesos execute` in milliseconds.
 fn execute(master: &Daemon) -> io::Result<f64> {
     let master = format!("--master={}", master.address);
     let mut command = mesos(&["execute", &master, "--name=bench", "--command=echo hi"])?;
@@ -80,12 +80,12 @@ fn execute(master: &Daemon) -> io::Result<f64> {
     let took = start.elapsed().as_secs_f64() * 1e3;
     if !status.success() {
         let said = String::from_utf8_lossy(&stderr);
-        return Err(io::Error::other(format!("`mesos execute` fails: {status}: {said}")));
+        return Err(io::Error::other(format!("`mesos execute` failed: {status}: {said}")));
     }
     Ok(took)
 }
 
-/// Milliseconds from the launch of a task to TASK_RUNNING. Kills the task afterwards.
+/// Returns the milliseconds from launching a task to TASK_RUNNING, then kills the task.
 fn launch_one(scheduler: &mut Scheduler, n: usize) -> io::Result<f64> {
     let offer = offer_of(scheduler, "cpus:1;mem:128")?;
     let task = task(&offer, format!("one-{n}"), "sleep 1000", "cpus:1;mem:128");
@@ -95,13 +95,13 @@ fn launch_one(scheduler: &mut Scheduler, n: usize) -> io::Result<f64> {
     scheduler.wait_for(TaskState::TaskRunning)?;
     let took = start.elapsed().as_secs_f64() * 1e3;
     let kill = call::Kill { task_id, agent_id: Some(agent_id), kill_policy: None };
-    scheduler.call(api::v1::scheduler::Call { kill: Some(kill), ..of(call::Type::Kill) })?;
+    scheduler.call(mesos_api::v1::scheduler::Call { kill: Some(kill), ..of(call::Type::Kill) })?;
     scheduler.wait_for(TaskState::TaskKilled)?;
     scheduler.settle()?;
     Ok(took)
 }
 
-/// Tasks per second, when a hundred are launched at once.
+/// Launches 100 tasks at once and returns the tasks finished per second.
 fn launch_many(scheduler: &mut Scheduler, n: usize) -> io::Result<f64> {
     let offer = offer_of(scheduler, "cpus:64")?;
     let n_tasks = sized(100);

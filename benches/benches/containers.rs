@@ -1,12 +1,14 @@
-//! `cargo bench -p mesos-benches --bench containers`: what isolation costs, beside other programs that run containers. Needs root, and
-//! the release binary: `cargo build --release` first.
+//! `cargo bench -p mesos-benches --bench containers`: isolation overhead, compared with other container
+//! runtimes. Needs root and the release binary: run `cargo build --release` first.
 //!
-//! - Start: from the ACCEPT to TASK_RUNNING, median. Without isolators, with all namespaces and control groups, and with an image.
-//! - Whole life of a container with an image, which runs `/bin/true`: by calls to the agent, and by `runc run` and `crun run`.
-//! - Storm: one ACCEPT launches 500 tasks with `true`. From writing it to the last TASK_FINISHED.
-//! - Statistics: `GET /containers` of an agent with 1,000 of them, and the processor time of the agent for it.
-//! - Pull: from the ACCEPT to TASK_RUNNING with an image of 200 MB in ten layers, from a registry on this machine; and the copy of the
-//!   same image to a directory by `skopeo copy`.
+//! - Start: median time from the ACCEPT to TASK_RUNNING without isolators, with all namespaces and cgroups,
+//!   and with an image.
+//! - Lifecycle: a container that runs `/bin/true` from an image, through the agent API, `runc run` and `crun
+//!   run`.
+//! - Launch storm: one ACCEPT launches 500 `true` tasks. Time to the last TASK_FINISHED.
+//! - Statistics: latency and agent CPU time of `GET /containers` with 1,000 containers.
+//! - Pull: from the ACCEPT to TASK_RUNNING with a 200 MB image of ten layers from a local registry, compared
+//!   with `skopeo copy` to a directory.
 
 use std::error::Error;
 use std::io;
@@ -14,14 +16,14 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Instant;
 
-use api::v1::scheduler::call;
-use api::v1::{ContainerInfo, Image, TaskState, container_info, image};
-use benches::daemons::{self, Daemon, eventually, scratch};
-use benches::http::{Connection, JSON, get_json};
-use benches::images::{Registry, layer, programs};
-use benches::launch::{accept, offer_of, task};
-use benches::scheduler::{Scheduler, of};
-use benches::{Reach, is_full, ms, note, peers, percentile, print_load, row, sized};
+use mesos_api::v1::scheduler::call;
+use mesos_api::v1::{ContainerInfo, Image, TaskState, container_info, image};
+use mesos_benches::daemons::{Daemon, eventually, scratch};
+use mesos_benches::http::{Connection, JSON, get_json};
+use mesos_benches::images::{Registry, layer, programs};
+use mesos_benches::launch::{accept, offer_of, task};
+use mesos_benches::scheduler::{Scheduler, of};
+use mesos_benches::{Target, daemons, is_full, ms, note, peers, percentile, print_load, row, sized};
 use rand::RngCore;
 use serde_json::{Value, json};
 
@@ -33,7 +35,7 @@ fn main() {
     daemons::run(bench)
 }
 
-/// A cluster of one agent, and a framework.
+/// A single-agent cluster with one framework.
 struct Cluster {
     agent: Daemon,
     scheduler: Scheduler,
@@ -47,7 +49,7 @@ impl Cluster {
         Ok(Cluster { agent, scheduler: Scheduler::subscribe(master.address)? })
     }
 
-    /// Milliseconds from the ACCEPT until a task runs. Kills it afterwards.
+    /// Returns the milliseconds from the ACCEPT to TASK_RUNNING, then kills the task.
     fn launch(&mut self, id: &str, image: Option<&str>) -> io::Result<f64> {
         let scheduler = &mut self.scheduler;
         let offer = offer_of(scheduler, "cpus:0.1;mem:32")?;
@@ -60,7 +62,7 @@ impl Cluster {
         scheduler.wait_for(TaskState::TaskRunning)?;
         let took = ms(start);
         let kill = call::Kill { task_id, agent_id, kill_policy: None };
-        scheduler.call(api::v1::scheduler::Call { kill: Some(kill), ..of(call::Type::Kill) })?;
+        scheduler.call(mesos_api::v1::scheduler::Call { kill: Some(kill), ..of(call::Type::Kill) })?;
         scheduler.wait_for(TaskState::TaskKilled)?;
         scheduler.settle()?;
         Ok(took)
@@ -103,14 +105,14 @@ fn bench() -> Result<(), Box<dyn Error>> {
     let mut isolated = Cluster::start(&work.join("isolated"), &flags)?;
 
     starts(&mut plain, &mut isolated)?;
-    plain.agent.end();
-    lives(&work, isolated.agent.address)?;
+    plain.agent.stop();
+    lifecycles(&work, isolated.agent.address)?;
     storm(&mut isolated.scheduler)?;
     pulls(&work, &mut isolated, &registry, &root)?;
     statistics(&mut isolated)?;
 
-    isolated.agent.end();
-    // The agent leaves the group around those of its containers.
+    isolated.agent.stop();
+    // The agent does not remove its root cgroup.
     for hierarchy in std::fs::read_dir("/sys/fs/cgroup")?.flatten() {
         let _ = std::fs::remove_dir(hierarchy.path().join(&groups));
     }
@@ -119,7 +121,7 @@ fn bench() -> Result<(), Box<dyn Error>> {
 }
 
 fn starts(plain: &mut Cluster, isolated: &mut Cluster) -> io::Result<()> {
-    // The image is pulled before.
+    // Pull the image before measuring.
     isolated.launch("first", Some("layers"))?;
     let (mut without, mut with, mut in_image) = (Vec::new(), Vec::new(), Vec::new());
     for n in 0..sized(30) {
@@ -129,35 +131,26 @@ fn starts(plain: &mut Cluster, isolated: &mut Cluster) -> io::Result<()> {
     }
     let [without, with, in_image] = [without, with, in_image].map(|mut took| percentile(&mut took, 0.5));
     note("a task without isolators, to TASK_RUNNING, median", without, "ms");
-    row(
-        "  with namespaces and control groups: longer by",
-        (with - without).max(0.001),
-        "ms",
-        Reach::AtMost(3.0),
-    );
+    row("  with namespaces and cgroups: longer by", (with - without).max(0.001), "ms", Target::AtMost(3.0));
     row(
         "  with an image of ten layers, too: longer by",
         (in_image - with).max(0.001),
         "ms",
-        Reach::AtMost(10.0),
+        Target::AtMost(10.0),
     );
     Ok(())
 }
 
-/// The answer of an agent to a call.
-fn ask(agent: &mut Connection, call: &Value) -> io::Result<Value> {
+/// Sends a v1 API call to the agent and returns the response.
+fn call_agent(agent: &mut Connection, call: &Value) -> io::Result<Value> {
     let mut body = Vec::new();
-    agent.post("/api/v1", &[JSON[0], ("Accept", "application/json")], call.to_string().as_bytes())?;
-    let head = agent.read_response(&mut body)?;
-    if head.status != 200 {
-        let why = String::from_utf8_lossy(&body).into_owned();
-        return Err(io::Error::other(format!("{call} is answered with status {}: {why}", head.status)));
-    }
+    let headers = [JSON[0], ("Accept", "application/json")];
+    agent.request("POST", "/api/v1", &headers, call.to_string().as_bytes(), &mut body)?;
     Ok(serde_json::from_slice(&body).unwrap_or_default())
 }
 
-/// Whole lives of containers that run `/bin/true`.
-fn lives(work: &Path, agent: SocketAddr) -> Result<(), Box<dyn Error>> {
+/// Measures containers that run `/bin/true`, from launch to exit.
+fn lifecycles(work: &Path, agent: SocketAddr) -> Result<(), Box<dyn Error>> {
     let mut agent = Connection::open(agent)?;
     let mut took = Vec::new();
     for n in 0..sized(50) {
@@ -168,8 +161,8 @@ fn lives(work: &Path, agent: SocketAddr) -> Result<(), Box<dyn Error>> {
         } });
         let wait = json!({ "type": "WAIT_CONTAINER", "wait_container": { "container_id": id } });
         let start = Instant::now();
-        ask(&mut agent, &launch)?;
-        let ended = ask(&mut agent, &wait)?;
+        call_agent(&mut agent, &launch)?;
+        let ended = call_agent(&mut agent, &wait)?;
         took.push(ms(start));
         if ended["wait_container"]["exit_status"] != 0 {
             return Err(format!("/bin/true has failed: {ended}").into());
@@ -178,24 +171,24 @@ fn lives(work: &Path, agent: SocketAddr) -> Result<(), Box<dyn Error>> {
     let ours = percentile(&mut took, 0.5);
     let bundle = work.join("bundle");
     std::fs::create_dir_all(&bundle)?;
-    // It also writes the bundle for the other one.
-    if !peers::is_there("runc") {
-        note("start to end of /bin/true in an image, median", ours, "ms");
+    // `runc` also generates the bundle that `crun` uses.
+    if !peers::is_installed("runc") {
+        note("launch to exit of /bin/true in an image, median", ours, "ms");
         return Ok(());
     }
     peers::make_bundle(&bundle, "/bin/true")?;
     for (runtime, part) in [("runc", 3.0), ("crun", 1.0)] {
-        if peers::is_there(runtime) {
+        if peers::is_installed(runtime) {
             let theirs = percentile(&mut peers::run_bundle(runtime, &bundle, sized(50))?, 0.5);
-            note(&format!("start to end of /bin/true by {runtime}, median"), theirs, "ms");
-            row("  in an image by the agent", ours, "ms", Reach::AtMost(theirs / part));
+            note(&format!("launch to exit of /bin/true by {runtime}, median"), theirs, "ms");
+            row("  in an image by the agent", ours, "ms", Target::AtMost(theirs / part));
         }
     }
     Ok(())
 }
 
 fn container_json(image: &str) -> Value {
-    api::json::to_value(&container(image))
+    mesos_api::json::to_value(&container(image))
 }
 
 fn storm(scheduler: &mut Scheduler) -> io::Result<()> {
@@ -207,12 +200,12 @@ fn storm(scheduler: &mut Scheduler) -> io::Result<()> {
     for _ in 0..n_tasks {
         scheduler.wait_for(TaskState::TaskFinished)?;
     }
-    row("500 isolated tasks at once, until the last has finished", ms(start) / 1e3, "s", Reach::AtMost(5.0));
+    row("500 isolated tasks at once, until the last has finished", ms(start) / 1e3, "s", Target::AtMost(5.0));
     scheduler.settle()
 }
 
 fn pulls(work: &Path, cluster: &mut Cluster, registry: &Registry, root: &[u8]) -> io::Result<()> {
-    let has_peer = peers::is_there("skopeo");
+    let has_peer = peers::is_installed("skopeo");
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     let bytes = if is_full() { 20_000_000 } else { 100_000 };
     for n in 0..if is_full() { 5 } else { 1 } {
@@ -231,11 +224,11 @@ fn pulls(work: &Path, cluster: &mut Cluster, registry: &Registry, root: &[u8]) -
         }
         registry.clear();
     }
-    // Other load only makes a run slower.
+    // Take the fastest run: background load can only slow a run down.
     let [ours, theirs] = [ours, theirs].map(|mut took| percentile(&mut took, 0.0));
     if has_peer {
         note("copy of an image of 200 MB by skopeo", theirs, "ms");
-        row("  pulled, unpacked and started by the agent", ours, "ms", Reach::AtMost(theirs));
+        row("  pulled, unpacked and started by the agent", ours, "ms", Target::AtMost(theirs));
     } else {
         note("an image of 200 MB pulled, unpacked and started", ours, "ms");
     }
@@ -253,7 +246,7 @@ fn statistics(cluster: &mut Cluster) -> Result<(), Box<dyn Error>> {
         cluster.scheduler.wait_for(TaskState::TaskRunning)?;
     }
     let n_looks: usize = sized(30);
-    let (mut took, before) = (Vec::new(), cluster.agent.processor_time()?);
+    let (mut took, before) = (Vec::new(), cluster.agent.cpu_time()?);
     for _ in 0..n_looks {
         let start = Instant::now();
         let all = get_json(cluster.agent.address, "/containers")?;
@@ -265,12 +258,12 @@ fn statistics(cluster: &mut Cluster) -> Result<(), Box<dyn Error>> {
             return Err(format!("not all of {n_tasks} containers are measured").into());
         }
     }
-    let used = (cluster.agent.processor_time()? - before).as_secs_f64() / n_looks as f64;
-    row("statistics of 1,000 containers, median", percentile(&mut took, 0.5), "ms", Reach::AtMost(50.0));
-    row("  once a second: of a core", used * 100.0, "%", Reach::AtMost(1.0));
+    let used = (cluster.agent.cpu_time()? - before).as_secs_f64() / n_looks as f64;
+    row("statistics of 1,000 containers, median", percentile(&mut took, 0.5), "ms", Target::AtMost(50.0));
+    row("  once a second: of a core", used * 100.0, "%", Target::AtMost(1.0));
     cluster.scheduler.call(of(call::Type::Teardown))?;
     cluster.scheduler.settle()?;
     let containers = || get_json(cluster.agent.address, "/containers").unwrap_or_default();
-    eventually("all tasks have ended", || containers().as_array().is_some_and(Vec::is_empty))?;
+    eventually("all tasks have exited", || containers().as_array().is_some_and(Vec::is_empty))?;
     Ok(())
 }

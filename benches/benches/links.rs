@@ -1,24 +1,26 @@
-//! `cargo bench -p mesos-benches --bench links`: requests and responses between two operating-system processes.
+//! `cargo bench -p mesos-benches --bench links`: request/response throughput between two OS processes.
 //!
-//! The bench starts itself a second time as the server. Each process has one worker thread. Every client keeps a
-//! fixed number of requests outstanding: each response is followed by the next request. At the end the same runs over TLS.
+//! The benchmark re-executes itself as the server. Each process has one worker thread. Every client keeps a
+//! fixed number of requests in flight: each response triggers the next request. The same workload also runs
+//! over TLS.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use benches::{Reach, TIMEOUT, rate, row, sized, timed};
 use libprocess::{Context, DecodeError, Id, Message, Node, Process, Promise, Runtime, Tls, Upid};
+use mesos_benches::{TIMEOUT, Target, rate, row, sized, timed};
 
-/// Bytes that are sent as they are.
+/// Raw bytes, sent without encoding.
 struct Payload<const REQUEST: bool>(Vec<u8>);
 
 impl<const REQUEST: bool> Message for Payload<REQUEST> {
     fn name() -> &'static str {
         if REQUEST { "bench.Request" } else { "bench.Response" }
     }
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, out: &mut Vec<u8>) -> Result<(), libprocess::EncodeError> {
         out.extend_from_slice(&self.0);
+        Ok(())
     }
     fn decode(body: &[u8]) -> Result<Self, DecodeError> {
         Ok(Payload(body.to_vec()))
@@ -59,7 +61,7 @@ impl Client {
         }
     }
     fn response(&mut self, response: Response, ctx: &mut Context<Self>) {
-        assert_eq!(response.0.len(), self.size, "the response has another size than the request");
+        assert_eq!(response.0.len(), self.size, "the response and the request differ in size");
         self.n_to_receive -= 1;
         if self.n_to_receive == 0
             && let Some(done) = self.done.take()
@@ -79,7 +81,7 @@ impl Process for Client {
     }
 }
 
-/// `tls` is a directory with a certificate.
+/// `tls` is a directory that holds a certificate and its key.
 fn node(tls: Option<&Path>) -> Node {
     let runtime = Runtime::new(1).expect("a thread");
     let tls = tls.map(|dir| Tls::new(dir.join("crt"), dir.join("key"), dir.join("crt")));
@@ -90,11 +92,11 @@ fn serve(tls: Option<&Path>) {
     let node = node(tls);
     let server = node.spawn("server", Server).expect("the id is free");
     println!("{server}");
-    // The input ends when the parent does.
+    // stdin closes when the parent exits.
     let _ = std::io::stdin().lines().next();
 }
 
-/// The server, in a process of its own.
+/// Spawns the server as a child process.
 fn server(tls: Option<&Path>) -> (Child, Upid) {
     let program = std::env::current_exe().expect("the path of this program");
     let mut command = Command::new(program);
@@ -106,14 +108,14 @@ fn server(tls: Option<&Path>) -> (Child, Upid) {
     (child, line.trim().parse().expect("a process"))
 }
 
-fn end(mut server: Child) {
+fn stop(mut server: Child) {
     if let Some(mut stdin) = server.stdin.take() {
         let _ = stdin.write_all(b"\n");
     }
     let _ = server.wait();
 }
 
-/// Requests per second, of `n` in all.
+/// Sends `n` requests in total and returns the requests per second.
 fn measure(node: &Node, server: &Upid, n_clients: usize, n_outstanding: usize, size: usize, n: usize) -> f64 {
     let took = timed(|| {
         let clients: Vec<_> = (0..n_clients)
@@ -150,25 +152,25 @@ fn main() {
     let (child, server_at) = server(None);
     let (secure_child, secure_at) = server(Some(dir.path()));
     let (plain, secure) = (node(None), node(Some(dir.path())));
-    // Makes the links.
+    // Establish the connections.
     measure(&plain, &server_at, 1, 1, 3, sized(1_000));
     measure(&secure, &secure_at, 1, 1, 3, sized(1_000));
     for (size, bound) in [(3, 500_000.0), (1024, 300_000.0)] {
         measure(&plain, &server_at, 8, 250, size, sized(100_000));
         let per_second = measure(&plain, &server_at, 8, 250, size, sized(2_000_000));
         let what = format!("8 clients, 250 requests outstanding each, {size} bytes");
-        row(&what, per_second, "requests/s", Reach::AtLeast(bound));
+        row(&what, per_second, "requests/s", Target::AtLeast(bound));
         measure(&secure, &secure_at, 8, 250, size, sized(100_000));
         let over_tls = measure(&secure, &secure_at, 8, 250, size, sized(2_000_000));
         row(
             &format!("the same over TLS, {size} bytes"),
             over_tls / per_second,
             "of that",
-            Reach::AtLeast(0.7),
+            Target::AtLeast(0.7),
         );
     }
     let micros = 1e6 / measure(&plain, &server_at, 1, 1, 3, sized(50_000));
-    row("1 client, 1 request outstanding, 3 bytes", micros, "µs", Reach::AtMost(50.0));
-    end(child);
-    end(secure_child);
+    row("1 client, 1 request outstanding, 3 bytes", micros, "µs", Target::AtMost(50.0));
+    stop(child);
+    stop(secure_child);
 }

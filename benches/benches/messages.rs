@@ -7,12 +7,12 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use actix::{Actor, Addr, Arbiter, AsyncContext, System};
-use benches::{Reach, TIMEOUT, best_of, row, sized, timed};
 use libprocess::{Context, Node, Pid, Process, Runtime};
+use mesos_benches::{TIMEOUT, Target, best_of, row, sized, timed};
 use serde::{Deserialize, Serialize};
 
 const N_MESSAGES: u64 = 2_000_000;
-/// Messages with a payload. All are made before the time is taken: 300 MB at 3 KB each.
+/// Number of messages with a payload. All are allocated before timing starts: 300 MB at 3 KB each.
 const N_WITH_PAYLOAD: u64 = 100_000;
 const BURST: u64 = 500;
 const N_RUNS: usize = 5;
@@ -31,7 +31,7 @@ struct GoOn {
 struct Counter {
     left: u64,
     done: mpsc::Sender<()>,
-    /// Freed after the time is taken: the bench does not measure the heap.
+    /// Freed after timing stops, to keep deallocation out of the measurement.
     kept: Vec<Vec<u8>>,
 }
 
@@ -82,7 +82,7 @@ impl Process for Sender {
     }
 }
 
-/// The time of one message: a `Large` with `payload` bytes, or a `Small`.
+/// Returns the time per message: a `Large` with `payload` bytes, or a `Small`.
 fn libprocess_run(node: &Node, workers: (usize, usize), n_messages: u64, payload: Option<usize>) -> Duration {
     let (done, finished) = mpsc::channel();
     let counter = Counter { left: n_messages, done, kept: Vec::with_capacity(n_messages as usize) };
@@ -179,9 +179,9 @@ fn main() {
             "{what}, a message: actix do_send {raw:?}, libprocess send {ours:?}, with 8 bytes {small:?}, with 3 KB {large:?}"
         );
         let ratio = raw.as_secs_f64() / ours.as_secs_f64();
-        row(&format!("send to an installed handler, {what}"), ratio, "x actix", Reach::AtLeast(0.8));
+        row(&format!("send to an installed handler, {what}"), ratio, "x actix", Target::AtLeast(0.8));
         let moved = small.as_secs_f64() / large.as_secs_f64();
-        row(&format!("3 KB against 8 bytes, {what}"), moved, "x 8 bytes", Reach::AtLeast(0.9));
+        row(&format!("3 KB against 8 bytes, {what}"), moved, "x 8 bytes", Target::AtLeast(0.9));
     }
     std::process::exit(0);
 }

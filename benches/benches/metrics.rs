@@ -1,18 +1,20 @@
-//! `cargo bench -p mesos-benches --bench metrics`: how fast a node answers HTTP requests, for its metrics and in
-//! general.
+//! `cargo bench -p mesos-benches --bench metrics`: HTTP latency and throughput of a node, for metrics and for
+//! a trivial route.
 //!
-//! - A node in this process has 10,000 counters beside its own metrics. A client asks for `/metrics/snapshot` 200
-//!   times on one connection, and the median counts. The rate limit of that route is off.
-//! - Clients ask a route that answers "ok": on one connection, one request at a time; on 8 connections, one request
-//!   at a time each; on 8 connections, 32 requests outstanding each. The clients share the cores with the node.
+//! - An in-process node has 10,000 counters in addition to its own metrics. A client requests
+//!   `/metrics/snapshot` 200 times on one connection; the median is reported. The route's rate limit is
+//!   disabled.
+//! - Clients request a route that returns "ok": on one connection and on 8 connections without pipelining,
+//!   then on 8 connections with 32 pipelined requests each. The clients share the cores with the node.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use benches::http::Connection;
-use benches::{Reach, note, percentile, print_load, rate, row, sized};
 use libprocess::http::{Request, Response};
 use libprocess::{Context, Node, Process};
+use mesos_benches::http::Connection;
+use mesos_benches::pipeline::Pipeline;
+use mesos_benches::{Target, note, percentile, print_load, rate, row, sized};
 
 const N_CLIENTS: u64 = 8;
 
@@ -31,15 +33,16 @@ impl Process for Trivial {
     }
 }
 
-/// Asks `n` times with `depth` requests outstanding. Gives the milliseconds between each answer and the one before.
-fn ask(to: SocketAddr, path: &str, n: u64, depth: u64) -> Vec<f64> {
-    let mut connection = Connection::open(to).expect("the node accepts");
+/// Sends `n` requests with a pipeline depth of `depth`. Returns the milliseconds between consecutive
+/// responses.
+fn send_requests(to: SocketAddr, path: &str, n: u64, depth: u64) -> Vec<f64> {
+    let mut connection = Pipeline::open(to).expect("the node accepts");
     let request = connection.get_request(path);
     let (mut sent, mut body) = (0, Vec::new());
     let mut took = Vec::new();
     let mut since = Instant::now();
     for received in 0..n {
-        // Sends the next batch when half of the last is answered.
+        // Send the next batch once half of the previous batch has been answered.
         if sent - received <= depth / 2 && sent < n {
             let batch = (depth - (sent - received)).min(n - sent);
             connection.send(&request.repeat(batch as usize)).expect("the node reads");
@@ -58,7 +61,7 @@ fn requests_per_second(to: SocketAddr, path: &str, depth: u64) -> f64 {
     let start = Instant::now();
     std::thread::scope(|scope| {
         for _ in 0..N_CLIENTS {
-            scope.spawn(|| ask(to, path, n_each, depth));
+            scope.spawn(|| send_requests(to, path, n_each, depth));
         }
     });
     rate(N_CLIENTS * n_each, start.elapsed())
@@ -83,11 +86,11 @@ fn main() {
     let last = n_counters - 1;
     assert_eq!(snapshot[&format!("bench/counters/number_{last}")], last as f64);
 
-    let median = percentile(&mut ask(to, "/metrics/snapshot", sized(200), 1), 0.5);
-    row("/metrics/snapshot with 10,000 counters, median", median, "ms", Reach::AtMost(5.0));
+    let median = percentile(&mut send_requests(to, "/metrics/snapshot", sized(200), 1), 0.5);
+    row("/metrics/snapshot with 10,000 counters, median", median, "ms", Target::AtMost(5.0));
     note("  its size", body.len() as f64, "bytes");
     for (name, path) in [("by an actor", "/trivial/ok"), ("off the actor", "/trivial/shared")] {
-        let mut one = ask(to, path, sized(20_000), 1);
+        let mut one = send_requests(to, path, sized(20_000), 1);
         let micros = percentile(&mut one, 0.5) * 1e3;
         note(&format!("GET answered {name}, one client, median"), micros, "µs");
         let per_second = requests_per_second(to, path, 1);

@@ -1,20 +1,22 @@
-//! `cargo bench -p mesos-benches --bench operators`: how fast a master answers the operator API for a large cluster. Needs the release
-//! binary: `cargo build --release` first.
+//! `cargo bench -p mesos-benches --bench operators`: operator API latency in a large cluster. Needs the
+//! release binary: run `cargo build --release` first.
 //!
-//! - 10,000 agents, 100,000 running and 100,000 completed tasks: `GET_STATE` in JSON and in protobuf, each time after a status update,
-//!   and the first event of `SUBSCRIBE`.
-//! - 1,000 subscribers, a tenth of which never read, while a task changes all the time: the master's memory, and `/health`.
-//! - The same requests to a master with accounts and access control lists, and to one without, by turns.
+//! - With 10,000 agents, 100,000 running and 100,000 completed tasks: `GET_STATE` in JSON and in protobuf,
+//!   each time after a status update, and the first event of `SUBSCRIBE`.
+//! - With 1,000 subscribers, a tenth of which never read, and continuous status updates: master memory usage
+//!   and `/health` latency.
+//! - The same requests, alternating between a master with authentication and ACLs and a master without.
 
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use benches::daemons::{self, Daemon, eventually};
-use benches::http::{Connection, JSON};
-use benches::large::LargeCluster;
-use benches::{Reach, note, percentile, print_load, row, sized};
+use mesos_benches::daemons::{Daemon, eventually};
+use mesos_benches::http::{Connection, JSON};
+use mesos_benches::large::LargeCluster;
+use mesos_benches::pipeline::Pipeline;
+use mesos_benches::{Target, daemons, note, percentile, print_load, row, sized};
 
 const PROTOBUF: [(&str, &str); 2] =
     [("Content-Type", "application/json"), ("Accept", "application/x-protobuf")];
@@ -31,10 +33,10 @@ fn bench() -> Result<(), Box<dyn Error>> {
     print_load();
     let cluster = LargeCluster::start(sized(10_000))?;
     state(&cluster)?;
-    cluster.end();
+    cluster.stop();
     let cluster = LargeCluster::with_tasks(sized(100), sized(1_000))?;
-    followers(&cluster)?;
-    cluster.end();
+    subscribers(&cluster)?;
+    cluster.stop();
     accounts()
 }
 
@@ -44,11 +46,7 @@ fn call(
     call: &[u8],
     body: &mut Vec<u8>,
 ) -> io::Result<()> {
-    connection.post("/api/v1", headers, call)?;
-    match connection.read_response(body)?.status {
-        200 => Ok(()),
-        status => Err(io::Error::other(format!("a call is answered with status {status}"))),
-    }
+    connection.request("POST", "/api/v1", headers, call, body)
 }
 
 fn state(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
@@ -62,24 +60,24 @@ fn state(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
             call(&mut connection, headers, br#"{"type":"GET_STATE"}"#, &mut body)?;
             took.push(start.elapsed().as_secs_f64());
         }
-        row(&format!("GET_STATE in {what}"), percentile(&mut took, 0.5), "s", Reach::AtMost(bound));
+        row(&format!("GET_STATE in {what}"), percentile(&mut took, 0.5), "s", Target::AtMost(bound));
         note("  its size", body.len() as f64 / 1e6, "MB");
     }
     let mut took = Vec::new();
     for _ in 0..sized(5) {
-        let mut connection = Connection::open(cluster.master.address)?;
+        let mut connection = Pipeline::open(cluster.master.address)?;
         let start = Instant::now();
         connection.post("/api/v1", &JSON, SUBSCRIBE)?;
         connection.read_head()?;
         connection.read_chunk()?;
         took.push(start.elapsed().as_secs_f64());
     }
-    row("SUBSCRIBED on the event stream", percentile(&mut took, 0.5), "s", Reach::AtMost(0.3));
+    row("SUBSCRIBED on the event stream", percentile(&mut took, 0.5), "s", Target::AtMost(0.3));
     Ok(())
 }
 
-/// Subscribers that read all, and some that never do.
-fn followers(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
+/// Measures the master with subscribers that read every event and subscribers that never read.
+fn subscribers(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
     let before = cluster.master.resident_bytes()? as f64 / 1e6;
     let update = |what: &str| -> io::Result<()> {
         let mut took = Vec::new();
@@ -100,7 +98,7 @@ fn followers(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
     let mut silent = Vec::new();
     let mut readers = Vec::new();
     for each in 0..n {
-        let mut connection = Connection::open(cluster.master.address)?;
+        let mut connection = Pipeline::open(cluster.master.address)?;
         connection.post("/api/v1", &JSON, SUBSCRIBE)?;
         if each % 10 == 0 {
             silent.push(connection);
@@ -136,7 +134,7 @@ fn followers(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Requests per second, with and without accounts.
+/// Measures requests per second with and without authentication and ACLs.
 fn accounts() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("accounts");
@@ -146,17 +144,23 @@ fn accounts() -> Result<(), Box<dyn Error>> {
     let open = Daemon::master(&["--registry=in_memory"])?;
     let closed =
         Daemon::master(&["--registry=in_memory", &credentials, acls, "--authenticate_http_readwrite"])?;
-    // Many short pairs: where the kernel runs client and server changes more than accounts do.
+    // Use many short, paired runs: CPU placement of client and server affects the rate more than
+    // authentication does.
     let (mut rates, mut ratios) = (Vec::new(), Vec::new());
     for _ in 0..sized(50) {
         let without = rate(open.address)?;
         rates.push(without);
         ratios.push(rate(closed.address)? / without);
     }
-    note("GET_WEIGHTS without accounts, median", percentile(&mut rates, 0.5), "per second");
-    row("  with an account and lists", percentile(&mut ratios, 0.5), "times as many", Reach::AtLeast(0.9));
-    open.end();
-    closed.end();
+    note("GET_WEIGHTS without authentication, median", percentile(&mut rates, 0.5), "per second");
+    row(
+        "  with authentication and ACLs",
+        percentile(&mut ratios, 0.5),
+        "times as many",
+        Target::AtLeast(0.9),
+    );
+    open.stop();
+    closed.stop();
     Ok(())
 }
 

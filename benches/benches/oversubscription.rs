@@ -1,28 +1,28 @@
-//! `cargo bench -p mesos-benches --bench oversubscription`: how much more work a machine does if it offers what its tasks have and do
-//! not use. Needs the release binary: `cargo build --release` first.
+//! `cargo bench -p mesos-benches --bench oversubscription`: the throughput gained by offering allocated but
+//! unused resources. Needs the release binary: run `cargo build --release` first.
 //!
-//! Services hold all processors but half of one, and use a tenth of them. Beside them, tasks of half a processor each compute for
-//! about half a second. Without oversubscription they run one after the other.
+//! Services hold all but half a CPU and use a tenth of their allocation. Batch tasks of half a CPU each
+//! compute for about half a second. Without oversubscription they run sequentially.
 
 use std::error::Error;
 use std::io;
 use std::time::Instant;
 
-use api::resources::Resources;
-use api::v1::framework_info::capability;
-use api::v1::resource::RevocableInfo;
-use api::v1::scheduler::event::Type;
-use api::v1::{Offer, TaskInfo, TaskState};
-use benches::daemons::{self, Daemon, eventually, scratch};
-use benches::http::get_json;
-use benches::launch::{accept, offer_of, task};
-use benches::scheduler::Scheduler;
-use benches::{Reach, note, print_load, row, sized};
+use mesos_api::resources::Resources;
+use mesos_api::v1::framework_info::capability;
+use mesos_api::v1::resource::RevocableInfo;
+use mesos_api::v1::scheduler::event::Type;
+use mesos_api::v1::{Offer, TaskInfo, TaskState};
+use mesos_benches::daemons::{Daemon, eventually, scratch};
+use mesos_benches::http::get_json;
+use mesos_benches::launch::{accept, offer_of, task};
+use mesos_benches::scheduler::Scheduler;
+use mesos_benches::{Target, daemons, note, print_load, row, sized};
 
-/// Computes for about a tenth of the time.
+/// Busy about 10% of the time.
 const SERVICE: &str = "while :; do i=0; while [ $i -lt 10000 ]; do i=$((i+1)); done; sleep 0.1; done";
 const WORK: &str = "i=0; while [ $i -lt 500000 ]; do i=$((i+1)); done";
-/// What a task that computes needs.
+/// CPUs per batch task.
 const CPUS: f64 = 0.5;
 
 fn main() {
@@ -36,7 +36,7 @@ fn bench() -> Result<(), Box<dyn Error>> {
     let with = tasks_per_minute("measured:margin=0.2,window=3secs")?;
     note("tasks beside idle services, without oversubscription", without, "1/min");
     note("  with the estimator `measured`", with, "1/min");
-    row("  times as many", with / without, "", Reach::AtLeast(1.5));
+    row("  times as many", with / without, "", Target::AtLeast(1.5));
     Ok(())
 }
 
@@ -73,11 +73,11 @@ fn tasks_per_minute(estimator: &str) -> Result<f64, Box<dyn Error>> {
     let (n_tasks, start) = (sized(30), Instant::now());
     run(&mut scheduler, n_tasks)?;
     let took = start.elapsed();
-    agent.end();
+    agent.stop();
     Ok(n_tasks as f64 / took.as_secs_f64() * 60.0)
 }
 
-/// Runs tasks wherever there is room, until so many have finished.
+/// Launches tasks on every offer that fits until `n_tasks` have finished.
 fn run(scheduler: &mut Scheduler, n_tasks: usize) -> io::Result<()> {
     let (mut n_started, mut n_running, mut n_finished) = (0, 0, 0);
     while n_finished < n_tasks {
@@ -97,7 +97,7 @@ fn run(scheduler: &mut Scheduler, n_tasks: usize) -> io::Result<()> {
                 match status.state() {
                     TaskState::TaskStarting | TaskState::TaskRunning => {}
                     TaskState::TaskFinished => (n_running, n_finished) = (n_running - 1, n_finished + 1),
-                    // The offer was taken back, because the estimate has changed.
+                    // The offer was rescinded because the estimate changed.
                     _ => n_running -= 1,
                 }
             }
@@ -107,7 +107,7 @@ fn run(scheduler: &mut Scheduler, n_tasks: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// The tasks that fit into an offer, revocable or not.
+/// Returns the tasks that fit an offer, using both regular and revocable resources.
 fn fitting(offer: &Offer, first: usize) -> impl Iterator<Item = TaskInfo> {
     let offered = Resources::from_checked(&offer.resources);
     let n_of = |resources: Resources| (resources.cpus().to_f64() / CPUS) as usize;

@@ -1,11 +1,11 @@
-//! `cargo bench -p mesos-benches --bench page`: the web page of a master with 10,000 agents and 200,000 tasks, while the
-//! status of 1,000 tasks is updated each second. Needs the release binary (`cargo build --release`), Chromium and npm.
+//! `cargo bench -p mesos-benches --bench page`: the web UI of a master with 10,000 agents and 200,000 tasks,
+//! at 1,000 status updates per second. Needs the release binary (`cargo build --release`), Chromium and npm.
 //!
-//! - What lists cost the master that are followed by 20 readers, as open pages do.
-//! - How long people wait, and what an open page costs their browser (`tests/ui/measure`). It is open for a minute, or
-//!   with `-- 1hrs` for an hour.
+//! - The load on the master from 20 clients that stream views, as open browser tabs do.
+//! - Page load times, and the browser's CPU and memory usage (`tests/ui/measure`). The tab stays open for a
+//!   minute, or for an hour with `-- 1hrs`.
 //!
-//! The short form has no browser.
+//! The smoke test does not start a browser.
 
 use std::error::Error;
 use std::io::{self, Read, Write};
@@ -15,10 +15,9 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use benches::daemons;
-use benches::http::Connection;
-use benches::large::LargeCluster;
-use benches::{Reach, chosen_parts, is_full, ms, note, percentile, print_load, row, sized};
+use mesos_benches::http::Connection;
+use mesos_benches::large::LargeCluster;
+use mesos_benches::{Target, chosen_parts, daemons, is_full, ms, note, percentile, print_load, row, sized};
 use serde::Deserialize;
 
 const N_READERS: usize = 20;
@@ -27,9 +26,9 @@ fn main() {
     daemons::run(bench)
 }
 
-/// What `tests/ui/measure` prints.
+/// The output of `tests/ui/measure`.
 #[derive(Deserialize)]
-struct Measured {
+struct BrowserMetrics {
     first: f64,
     pages: std::collections::BTreeMap<String, f64>,
     late: f64,
@@ -49,11 +48,11 @@ fn bench() -> Result<(), Box<dyn Error>> {
         done.store(true, Ordering::Relaxed);
         outcome
     });
-    cluster.end();
+    cluster.stop();
     outcome
 }
 
-/// Changes the status of 1,000 tasks each second, on agents in turn.
+/// Sends 1,000 status updates per second, round-robin over the agents.
 fn update(cluster: &LargeCluster, done: &AtomicBool) {
     let begin = Instant::now();
     let mut n = 0;
@@ -66,13 +65,13 @@ fn update(cluster: &LargeCluster, done: &AtomicBool) {
     }
 }
 
-/// What a reader costs the master: one that follows the summary and a part of the tasks, and reads all.
+/// Measures the master's cost per client that streams the summary and one page of tasks.
 fn readers(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
     let span = Duration::from_millis(sized(10_000));
     let busy = || -> io::Result<f64> {
-        let (start, before) = (Instant::now(), cluster.master.processor_time()?);
+        let (start, before) = (Instant::now(), cluster.master.cpu_time()?);
         std::thread::sleep(span);
-        let used = cluster.master.processor_time()? - before;
+        let used = cluster.master.cpu_time()? - before;
         Ok(100.0 * used.as_secs_f64() / start.elapsed().as_secs_f64())
     };
     let idle = (busy()?, cluster.master.resident_bytes()?);
@@ -98,12 +97,12 @@ fn readers(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
         watched
     })?;
     let each = |more: f64| more / N_READERS as f64;
-    note("processor time of the master without readers", idle.0, "% of a core");
+    note("CPU time of the master without readers", idle.0, "% of a core");
     note("  with 20 readers", watched.0, "% of a core");
-    row("  for each", each(watched.0 - idle.0), "% of a core", Reach::AtMost(1.0));
+    row("  for each", each(watched.0 - idle.0), "% of a core", Target::AtMost(1.0));
     let more = watched.1 as f64 - idle.1 as f64;
-    row("  its memory", each(more / 1e6).max(0.001), "MB", Reach::AtMost(1.0));
-    row("/health meanwhile, median", watched.2, "ms", Reach::AtMost(1.0));
+    row("  its memory", each(more / 1e6).max(0.001), "MB", Target::AtMost(1.0));
+    row("/health meanwhile, median", watched.2, "ms", Target::AtMost(1.0));
     Ok(())
 }
 
@@ -119,24 +118,24 @@ fn health(cluster: &LargeCluster) -> io::Result<f64> {
 }
 
 fn browser(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
-    let measure = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/ui/measure");
-    let open = api::duration::parse(chosen_parts().first().map_or("1mins", String::as_str))?;
+    let measure = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/e2e/ui/measure");
+    let open = mesos_api::duration::parse(chosen_parts().first().map_or("1mins", String::as_str))?;
     let output = Command::new(measure)
         .args([cluster.master.address.to_string(), open.as_secs().to_string()])
         .stderr(Stdio::inherit())
         .output()?;
     if !output.status.success() {
-        return Err(format!("tests/ui/measure: {}", output.status).into());
+        return Err(format!("tests/e2e/ui/measure: {}", output.status).into());
     }
-    let measured: Measured = serde_json::from_slice(&output.stdout)?;
-    row("the first page, until it can be read", measured.first, "ms", Reach::AtMost(400.0));
+    let measured: BrowserMetrics = serde_json::from_slice(&output.stdout)?;
+    row("the first page, until it can be read", measured.first, "ms", Target::AtMost(400.0));
     for (page, took) in &measured.pages {
-        row(&format!("  then {page}"), *took, "ms", Reach::AtMost(100.0));
+        row(&format!("  then {page}"), *took, "ms", Target::AtMost(100.0));
     }
-    row("the oldest of new events is drawn after", measured.late, "ms", Reach::AtMost(1000.0));
-    row("an open page: the browser's thread", measured.busy, "% of a core", Reach::AtMost(5.0));
-    row("  its longest block", measured.blocked, "ms", Reach::AtMost(50.0));
-    row("  heap", measured.heap_after, "MB", Reach::AtMost(60.0));
+    row("the oldest of new events is drawn after", measured.late, "ms", Target::AtMost(1000.0));
+    row("an open page: the browser's thread", measured.busy, "% of a core", Target::AtMost(5.0));
+    row("  its longest block", measured.blocked, "ms", Target::AtMost(50.0));
+    row("  heap", measured.heap_after, "MB", Target::AtMost(60.0));
     note("  heap when it was opened", measured.heap_before, "MB");
     Ok(())
 }

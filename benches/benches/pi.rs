@@ -1,16 +1,16 @@
-//! `cargo bench -p mesos-benches --bench pi`: how many points of π, and lines of particles, one core computes in a
-//! second.
+//! `cargo bench -p mesos-benches --bench pi`: single-core throughput of the π kernel (points per second) and
+//! the particle tally (lines per second).
 
 use std::hint::black_box;
 
-use benches::{Reach, best_of, rate, row, sized, timed};
-use frameworks::particles::chunk::tally_data;
-use frameworks::particles::generate::generate;
-use frameworks::pi::kernel::Kernel;
+use mesos_benches::{Target, best_of, rate, row, sized, timed};
+use mesos_particles::chunk::tally_data;
+use mesos_particles::generate::generate;
+use mesos_pi::kernel::Kernel;
 
 fn main() {
     let (n_points, n_lines) = (sized(200_000_000), sized(500_000));
-    // Warms up, and checks: a kernel that counts nothing would be the fastest.
+    // Warm up and verify the result: a kernel that counts nothing would be the fastest.
     for kernel in Kernel::supported() {
         assert_eq!(kernel.count_inside(7, 0..1_000_000), 784_566);
     }
@@ -21,7 +21,7 @@ fn main() {
             &format!("pi, {}: points/s on one core", kernel.name()),
             points,
             "million",
-            Reach::AtLeast(400.0),
+            Target::AtLeast(400.0),
         );
     }
 
@@ -34,6 +34,6 @@ fn main() {
         "particles: lines/s on one core, read, solved and tallied",
         particles,
         "million",
-        Reach::AtLeast(1.0),
+        Target::AtLeast(1.0),
     );
 }

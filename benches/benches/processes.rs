@@ -1,15 +1,16 @@
-//! `cargo bench -p mesos-benches --bench processes`: time to start and end a process, and the memory it takes.
+//! `cargo bench -p mesos-benches --bench processes`: the time to spawn and terminate a libprocess process,
+//! and its memory usage.
 
 use std::sync::mpsc;
 
-use benches::{Reach, TIMEOUT, best_of, resident_bytes, row, sized, timed};
 use libprocess::{Context, Id, Node, Process, Runtime, Upid};
+use mesos_benches::{TIMEOUT, Target, best_of, resident_bytes, row, sized, timed};
 
 struct Idle;
 
 impl Process for Idle {}
 
-/// Spawns processes, links to them, terminates them, and reports when the last has ended.
+/// Spawns processes, links to them, terminates them, and reports when the last one has exited.
 struct Parent {
     n_children: usize,
     children: Vec<Upid>,
@@ -55,7 +56,7 @@ fn main() {
     parent.dispatch(|_, _| ()).wait(TIMEOUT).expect("spawned");
     let each = resident_bytes().saturating_sub(before) as f64 / n_children as f64;
     parent.call(Parent::terminate_all);
-    finished.recv_timeout(TIMEOUT).expect("all processes end");
+    finished.recv_timeout(TIMEOUT).expect("all processes exit");
 
     let took = best_of(10, || {
         timed(|| {
@@ -63,11 +64,11 @@ fn main() {
                 parent.spawn_all(ctx);
                 parent.terminate_all(ctx);
             });
-            finished.recv_timeout(TIMEOUT).expect("all processes end");
+            finished.recv_timeout(TIMEOUT).expect("all processes exit");
         })
     });
     let ms = took.as_secs_f64() * 1e3;
-    row("spawn, link and terminate 10,000 processes", ms, "ms", Reach::AtMost(20.0));
-    row("memory of an idle process and the link to it", each, "bytes", Reach::AtMost(1024.0));
+    row("spawn, link and terminate 10,000 processes", ms, "ms", Target::AtMost(20.0));
+    row("memory of an idle process and the link to it", each, "bytes", Target::AtMost(1024.0));
     std::process::exit(0);
 }

@@ -4,8 +4,8 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use benches::{Reach, TIMEOUT, best_of, rate, row, sized, timed};
 use libprocess::{Context, Id, Node, Process, Runtime, Upid};
+use mesos_benches::{TIMEOUT, Target, best_of, rate, row, sized, timed};
 use serde::{Deserialize, Serialize};
 
 const N_CLIENTS: u64 = 8;
@@ -118,7 +118,7 @@ fn main() {
         let node = node(n_workers);
         let took = best_of(5, || run(&node, layout, n_requests));
         let per_second = rate(N_CLIENTS * n_requests, took) / 1e6;
-        row(what, per_second, "million/s", Reach::AtLeast(6.0));
+        row(what, per_second, "million/s", Target::AtLeast(6.0));
     }
     std::process::exit(0);
 }

@@ -1,23 +1,28 @@
-//! `cargo bench -p mesos-benches --bench scale [-- AGENTS… | connections]`: masters with 100,000 agents and a million tasks, or with other numbers
-//! of agents. Needs the release binary: `cargo build --release` first.
+//! `cargo bench -p mesos-benches --bench scale [-- AGENTS… | connections]`: masters with 100,000 agents (or
+//! `AGENTS`) and ten tasks per agent. Needs the release binary: run `cargo build --release` first.
 //!
-//! Three masters are processes of their own. This process emulates the agents, each with ten cpus, and runs ten frameworks that use
-//! every cpu. Nine of ten tasks never end. The others take 30 s on average, as in the Mesos paper. All share the cores of this machine.
+//! Three masters run as separate processes. This process emulates the agents, with ten CPUs each, and runs
+//! ten frameworks that use every CPU. 90% of the tasks never finish; the rest take 30 s on average, as in the
+//! Mesos paper (Hindman et al., NSDI 2011). All processes share this machine's cores.
 //!
-//! - Overhead (figure 10 of the paper): from the start of a new framework until its one task, which takes no time, has finished.
-//! - Lists: what the web page asks for.
+//! - Overhead (figure 10 of the paper): from starting a new framework until its single zero-length task has
+//!   finished.
+//! - Views: the requests that the web UI makes.
 //! - Failover: the leader is killed.
-//! - Placements: the short tasks take 4 s, so that more end than the master can replace. Each has two updates, which are acknowledged.
-//!   Left out for other numbers of agents.
-//! - Connections: the agents above share 1,000. Here 8,000 have one each, to a single master. The limit of open files allows no more.
+//! - Placements: the short tasks take 4 s, so they finish faster than the master can replace them. Each sends
+//!   two status updates, which are acknowledged. Skipped if `AGENTS` is given.
+//! - Connections: the agents above share 1,000 connections. Here 8,000 agents have one each, to a single
+//!   master. The file descriptor limit allows no more.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use benches::daemons::{self, eventually};
-use benches::emulated::{Frameworks, Group, Load, Racks};
-use benches::http::get_json;
-use benches::{Reach, Result, chosen_parts, is_full, ms, note, percentile, print_load, rate, row, sized};
+use mesos_benches::daemons::eventually;
+use mesos_benches::emulated::{Frameworks, Group, Load, Racks};
+use mesos_benches::http::get_json;
+use mesos_benches::{
+    Result, Target, chosen_parts, daemons, is_full, ms, note, percentile, print_load, rate, row, sized,
+};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -54,18 +59,18 @@ fn bench(n_agents: usize) -> Result<()> {
         eventually("tasks start", || load.n_started.load(Relaxed) >= n_tasks / 10 * tenth)?;
     }
     note("all tasks start", ms(start) / 1e3, "s");
-    // Tasks that have ended meanwhile are replaced first.
+    // Let the frameworks replace the tasks that finished in the meantime.
     std::thread::sleep(Duration::from_millis(sized(10_000)));
     overhead(&masters, &frameworks)?;
-    row("memory of the leader", gigabytes(&masters)?, "GB", Reach::AtMost(3.0));
+    row("memory of the leader", gigabytes(&masters)?, "GB", Target::AtMost(3.0));
     lists(&masters)?;
 
     let killed = masters.kill_leader();
     let took = frameworks.first_offer(killed)?.as_secs_f64();
-    row("from the death of the leader to the first offer", took, "s", Reach::AtMost(5.0));
+    row("from killing the leader to the first offer", took, "s", Target::AtMost(5.0));
     masters.find_leader()?;
     agents.wait_for_all(&masters)?;
-    note("  until all agents are back", ms(killed) / 1e3, "s");
+    note("  until all agents have reregistered", ms(killed) / 1e3, "s");
     note("  memory of the new leader", gigabytes(&masters)?, "GB");
     let n_running = masters.metric("master/tasks_running");
     assert!(n_running >= Some(load.n_lasting as f64), "only {n_running:?} tasks run after the failover");
@@ -73,9 +78,9 @@ fn bench(n_agents: usize) -> Result<()> {
     if chosen_parts().is_empty() {
         placements(&masters, load)?;
     }
-    masters.end();
-    frameworks.end();
-    agents.end();
+    masters.stop();
+    frameworks.stop();
+    agents.stop();
     Ok(())
 }
 
@@ -85,16 +90,16 @@ fn gigabytes(masters: &Group) -> Result<f64> {
 
 fn overhead(masters: &Group, frameworks: &Frameworks) -> Result<()> {
     let n_started = || frameworks.load.n_started.load(Relaxed);
-    let (start, used, before) = (Instant::now(), masters.leader().processor_time()?, n_started());
+    let (start, used, before) = (Instant::now(), masters.leader().cpu_time()?, n_started());
     let mut took = Vec::new();
     for _ in 0..sized(300) {
         took.push(frameworks.overhead()?.as_secs_f64() * 1e3);
-        // So that this takes longer than a round of pings.
+        // Make the measurement span more than one round of pings.
         std::thread::sleep(Duration::from_millis(50));
     }
-    let used = masters.leader().processor_time()? - used;
+    let used = masters.leader().cpu_time()? - used;
     note("overhead of a launch, median", percentile(&mut took, 0.5), "ms");
-    row("  99th percentile", percentile(&mut took, 0.99), "ms", Reach::AtMost(50.0));
+    row("  99th percentile", percentile(&mut took, 0.99), "ms", Target::AtMost(50.0));
     note("  other launches meanwhile", rate(n_started() - before, start.elapsed()), "tasks/s");
     note("  the leader uses", used.div_duration_f64(start.elapsed()), "cores");
     Ok(())
@@ -107,7 +112,7 @@ fn lists(masters: &Group) -> Result<()> {
             let start = Instant::now();
             get_json(masters.leader().address, path)?;
             took.push(ms(start));
-            // Masters answer two requests for metrics a second.
+            // The metrics endpoint is rate-limited to two requests per second.
             std::thread::sleep(Duration::from_millis(sized(500)));
         }
         note(&format!("GET {path}, median"), percentile(&mut took, 0.5), "ms");
@@ -121,28 +126,24 @@ fn placements(masters: &Group, load: &Load) -> Result<()> {
     let (start, before) = (Instant::now(), load.n_started.load(Relaxed));
     std::thread::sleep(Duration::from_millis(sized(60_000)));
     let per_second = rate(load.n_started.load(Relaxed) - before, start.elapsed());
-    row("placements, for a minute", per_second, "tasks/s", Reach::AtLeast(10_000.0));
+    row("placements, for a minute", per_second, "tasks/s", Target::AtLeast(10_000.0));
     note("  memory of the leader", gigabytes(masters)?, "GB");
     Ok(())
 }
 
-/// What an agent costs a master if it has a connection of its own.
+/// Measures the master's cost per agent when each agent has its own connection.
 fn connections() -> Result<()> {
     let n_agents = if is_full() { 8_000 } else { 5 };
     println!("{n_agents} agents with a connection each");
     let masters = Group::of(1, &["--allocation_interval=10ms"])?;
-    let (master, before) = (masters.leader(), masters.leader().own_bytes()?);
+    let (master, before) = (masters.leader(), masters.leader().anonymous_bytes()?);
     let kilobytes_each =
-        || master.own_bytes().map(|now| (now as f64 - before as f64) / 1e3 / n_agents as f64);
+        || master.anonymous_bytes().map(|now| (now as f64 - before as f64) / 1e3 / n_agents as f64);
     let agents = Racks::of(n_agents, &masters, n_agents, "cpus:10;mem:10240")?;
-    let (start, used) = (Instant::now(), master.processor_time()?);
+    let (start, used) = (Instant::now(), master.cpu_time()?);
     // Two rounds of pings.
     std::thread::sleep(Duration::from_millis(sized(30_000)));
-    note(
-        "the idle master uses",
-        (master.processor_time()? - used).div_duration_f64(start.elapsed()),
-        "cores",
-    );
+    note("the idle master uses", (master.cpu_time()? - used).div_duration_f64(start.elapsed()), "cores");
     note("  memory for each agent", kilobytes_each()?, "KB");
     let frameworks =
         Frameworks::start(&masters, 10, Load { mean_ms: sized(4_000).into(), ..Load::default() })?;
@@ -150,8 +151,8 @@ fn connections() -> Result<()> {
         eventually("tasks start", || frameworks.load.n_started.load(Relaxed) >= n_each * n_agents as u64)?;
     }
     note("  with ten tasks, after it has run fifty", kilobytes_each()?, "KB");
-    masters.end();
-    frameworks.end();
-    agents.end();
+    masters.stop();
+    frameworks.stop();
+    agents.stop();
     Ok(())
 }

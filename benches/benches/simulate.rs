@@ -1,13 +1,14 @@
 //! `cargo bench -p mesos-benches --bench simulate`: how long `mesos simulate` takes for a day of a busy cluster.
 
-use benches::{Reach, note, row, sized, timed};
-use simulate::scenario::Scenario;
+use mesos_benches::{Target, note, row, sized, timed};
+use mesos_simulate::scenario::Scenario;
 
-/// The allocator of the `mesos` command.
+/// The same global allocator as in the `mesos` binary.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A day of so many agents with 16 cpus. Five teams have jobs of 100 tasks, which use four fifths of the cpus.
+/// Returns a one-day scenario with `n_agents` agents of 16 CPUs. Five teams submit jobs of 100 tasks, for 80%
+/// CPU utilization.
 fn day(n_agents: u32, n_jobs: u32) -> String {
     let mut text = format!(
         "end = \"1days\"\n[[agents]]\nname = \"node\"\ncount = {n_agents}\nresources = \"cpus:16;mem:65536\"\n"
@@ -27,10 +28,10 @@ fn main() {
     let (n_agents, n_jobs) = (sized(1_000u32), sized(1_000u32));
     let scenario = Scenario::parse(&day(n_agents, n_jobs), &[]).expect("a good scenario");
     let mut outcome = None;
-    let took = timed(|| outcome = simulate::run(&scenario, &mut |_| {}).ok());
+    let took = timed(|| outcome = mesos_simulate::run(&scenario, &mut |_| {}).ok());
     let outcome = outcome.expect("a run");
     let n_tasks: u64 = outcome.frameworks.iter().map(|it| it.n_finished).sum();
     assert!(n_tasks > u64::from(n_jobs) * 5 * 80, "only {n_tasks} tasks have finished");
     note("tasks that finished within the day", n_tasks as f64, "tasks");
-    row("a day of 1,000 agents with 500,000 tasks, simulated", took.as_secs_f64(), "s", Reach::AtMost(60.0));
+    row("a day of 1,000 agents with 500,000 tasks, simulated", took.as_secs_f64(), "s", Target::AtMost(60.0));
 }

@@ -1,27 +1,32 @@
-//! `cargo bench -p mesos-benches --bench soak [-- 8hrs]`: whether anything grows in a cluster that never rests. Takes an hour, or the
-//! time given, and draws `soak.svg` beside the binary. Needs the release binary: `cargo build --release` first.
+//! `cargo bench -p mesos-benches --bench soak [-- 8hrs]`: looks for leaks in a cluster under constant churn.
+//! Runs for an hour, or the given duration, and writes `soak.svg` next to the binary. Needs the release
+//! binary: run `cargo build --release` first.
 //!
-//! Three masters with services and one agent are processes of their own; 200 more agents are emulated. All are full of tasks that take
-//! two seconds. In each round an agent is replaced, a framework comes and goes, an app is upgraded, and the lists are read.
+//! Three masters with the services scheduler and one agent run as separate processes; 200 more agents are
+//! emulated. All agents are saturated with two-second tasks. Each round replaces an agent, registers and
+//! tears down a framework, upgrades an app, and reads the views.
 //!
-//! A master drops its state when it loses the lead, which would hide a leak. So the leader changes only in the first half.
+//! A master drops its state when it loses leadership, which would hide a leak, so the leader changes only in
+//! the first half.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use benches::daemons::{self, Daemon, eventually, free_port, scratch};
-use benches::emulated::{Frameworks, Group, Load, Racks};
-use benches::http::{get_json, request};
-use benches::plot::{Curve, over_time};
-use benches::{Reach, Result, chosen_parts, is_full, note, percentile, print_load, row, sized};
-use frameworks::picture::{BLUE, svg, write};
+use mesos_benches::daemons::{Daemon, eventually, free_port, scratch};
+use mesos_benches::emulated::{Frameworks, Group, Load, Racks};
+use mesos_benches::http::{get_json, request};
+use mesos_benches::plot::{Curve, over_time};
+use mesos_benches::{
+    Result, Target, chosen_parts, daemons, is_full, note, percentile, print_load, row, sized,
+};
+use mesos_plot::{BLUE, svg, write};
 use plotters::style::Color as _;
 use serde_json::json;
 
 const ROUND: Duration = Duration::from_millis(250);
 const ROUNDS_PER_LEADER: usize = 60;
-/// What is measured in each round.
+/// The values sampled in each round.
 const CAPTIONS: [&str; 6] = [
     "memory of all masters, MB",
     "memory of the agent, MB",
@@ -37,7 +42,7 @@ fn main() {
 
 fn bench() -> Result<()> {
     let usual = Duration::from_secs(if is_full() { 3600 } else { 1 });
-    let length = chosen_parts().first().map_or(Ok(usual), |text| api::duration::parse(text))?;
+    let length = chosen_parts().first().map_or(Ok(usual), |text| mesos_api::duration::parse(text))?;
     print_load();
     let mut masters = Group::start(&["--services", "--services_port=0", "--allocation_interval=10ms"])?;
     let racks = Racks::start(&masters, sized(200), "cpus:10;mem:10240")?;
@@ -74,15 +79,15 @@ fn bench() -> Result<()> {
     report(&curves, start.elapsed().as_secs_f64())
 }
 
-/// Replaces the instances of an app, and waits for that.
+/// Starts a rolling upgrade of an app and waits for it to finish.
 fn upgrade(leader: SocketAddr, round: usize) -> Result<()> {
     let app = json!({
         "cmd": "sleep infinity", "instances": 2, "cpus": 1, "mem": 1024, "portDefinitions": [], "backoffSeconds": 0,
         "env": {"ROUND": round.to_string()},
     });
-    // The scheduler of a new leader is starting.
+    // Retry: after a leader change the scheduler may still be starting.
     eventually("the app is changed", || request(leader, "PUT", "/services/v2/apps/soak", &app).is_ok())?;
-    Ok(eventually("the upgrade ends", || {
+    Ok(eventually("the upgrade finishes", || {
         get_json(leader, "/services/v2/deployments").is_ok_and(|it| it == json!([]))
     })?)
 }
@@ -103,7 +108,8 @@ fn sample(masters: &Group, agent: &Daemon, frameworks: &Frameworks) -> Result<[f
     ])
 }
 
-/// In each half, compares the last third with the one before. In the first third, histories and caches fill.
+/// In each half of the run, compares the last third with the middle third. The first third is warm-up, while
+/// histories and caches fill.
 fn report(curves: &[Curve; 6], end: f64) -> Result<()> {
     for (caption, curve) in CAPTIONS.iter().zip(curves) {
         let median = |sixth: f64| {
@@ -111,12 +117,12 @@ fn report(curves: &[Curve; 6], end: f64) -> Result<()> {
             percentile(&mut within.map(|(_, value)| *value).collect::<Vec<_>>(), 0.5)
         };
         note(caption, median(6.0), "at the end");
-        row("  growth while leaders change", median(3.0) / median(2.0), "times", Reach::AtMost(1.1));
-        row("  growth under one leader", median(6.0) / median(5.0), "times", Reach::AtMost(1.1));
+        row("  growth while leaders change", median(3.0) / median(2.0), "times", Target::AtMost(1.1));
+        row("  growth under one leader", median(6.0) / median(5.0), "times", Target::AtMost(1.1));
     }
     let picture = svg(|head, body| {
-        write(head, "A cluster that never rests".to_owned(), (8, 0), 26)?;
-        write(head, "In the first half, the leader changes again and again.".to_owned(), (8, 40), 17)?;
+        write(head, "Soak test".to_owned(), (8, 0), 26)?;
+        write(head, "In the first half, the leader changes repeatedly.".to_owned(), (8, 40), 17)?;
         for ((area, caption), curve) in body.split_evenly((3, 2)).iter().zip(CAPTIONS).zip(curves) {
             over_time(area, caption, end, vec![(curve.clone(), BLUE.stroke_width(1))])?;
         }

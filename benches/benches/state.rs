@@ -1,16 +1,17 @@
-//! `cargo bench -p mesos-benches --bench state`: how fast a master answers `/state` for a large cluster. Needs the
-//! release binary: `cargo build --release` first.
+//! `cargo bench -p mesos-benches --bench state`: `/state` latency in a large cluster. Needs the release
+//! binary: run `cargo build --release` first.
 //!
-//! The master is a process of its own. This process emulates the agents and a driver. The agents reregister with
-//! running tasks, then half of these finish, and the driver acknowledges it. All clients share the cores with the
-//! master.
+//! The master runs as a separate process. This process emulates the agents and a scheduler driver. The agents
+//! reregister with running tasks; half of the tasks then finish, and the driver acknowledges the updates. All
+//! clients share the cores with the master.
 //!
-//! - 1,000 agents, 100,000 running and 100,000 completed tasks: five clients ask for `/state` without a pause, while a
-//!   sixth asks for `/health` every 2 ms. First a task's status is updated ten times a second, so that the master
-//!   cannot send the same answer for long; then nothing changes.
-//! - 10,000 agents with as many tasks in all: one client asks for `/state` 10 times, each time after a status update,
-//!   so that the master makes a new document. The median counts.
-//! - The same cluster: parts of lists, each after a status update, and the first row of `mesos tasks`.
+//! - 1,000 agents, 100,000 running and 100,000 completed tasks: five clients poll `/state` back to back,
+//!   while a sixth polls `/health` every 2 ms. First with ten status updates per second, which invalidate the
+//!   cached response; then with no changes.
+//! - 10,000 agents with the same number of tasks: one client requests `/state` 10 times, each time after a
+//!   status update so that the master renders a new response. The median is reported.
+//! - The same cluster: paginated views, each after a status update, and the time to the first row of `mesos
+//!   tasks`.
 
 use std::error::Error;
 use std::io::{self, BufRead, BufReader};
@@ -19,10 +20,9 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use benches::daemons;
-use benches::http::Connection;
-use benches::large::LargeCluster;
-use benches::{Reach, note, percentile, print_load, row, sized};
+use mesos_benches::http::Connection;
+use mesos_benches::large::LargeCluster;
+use mesos_benches::{Target, daemons, note, percentile, print_load, row, sized};
 
 fn main() {
     daemons::run(bench)
@@ -38,12 +38,12 @@ fn bench() -> Result<(), Box<dyn Error>> {
     for (what, changing) in [("the state changing", true), ("nothing changing", false)] {
         let (mut health, n_documents) = poll(&cluster, duration, changing)?;
         let what = format!("/health while five poll /state, {what}");
-        row(&format!("{what}, p50"), percentile(&mut health, 0.5), "ms", Reach::AtMost(2.0));
+        row(&format!("{what}, p50"), percentile(&mut health, 0.5), "ms", Target::AtMost(2.0));
         note("  p99", percentile(&mut health, 0.99), "ms");
         note("  the slowest", percentile(&mut health, 1.0), "ms");
         note("  documents the five got", n_documents as f64 / duration.as_secs_f64(), "per second");
     }
-    cluster.end();
+    cluster.stop();
 
     let cluster = LargeCluster::start(sized(10_000))?;
     let mut connection = Connection::open(cluster.master.address)?;
@@ -58,16 +58,16 @@ fn bench() -> Result<(), Box<dyn Error>> {
         "/state with 10,000 agents, one client, median",
         percentile(&mut took, 0.5),
         "s",
-        Reach::AtMost(0.25),
+        Target::AtMost(0.25),
     );
     note("  the slowest", percentile(&mut took, 1.0), "s");
     drop(connection);
     windows(&cluster)?;
-    cluster.end();
+    cluster.stop();
     Ok(())
 }
 
-/// How long the master takes for parts of its lists, and a person waits for the first row.
+/// Measures the latency of paginated views, and the CLI's time to its first row.
 fn windows(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
     let mut connection = Connection::open(cluster.master.address)?;
     let mut body = Vec::new();
@@ -86,7 +86,7 @@ fn windows(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
             connection.get(path, &mut body)?;
             took.push(start.elapsed().as_secs_f64() * 1e3);
         }
-        row(what, percentile(&mut took, 0.5), "ms", Reach::AtMost(bound));
+        row(what, percentile(&mut took, 0.5), "ms", Target::AtMost(bound));
     }
     for what in ["agents", "tasks"] {
         let mut took = Vec::new();
@@ -99,13 +99,18 @@ fn windows(cluster: &LargeCluster) -> Result<(), Box<dyn Error>> {
             took.push(start.elapsed().as_secs_f64());
             command.wait()?;
         }
-        row(&format!("`mesos {what}` to its first row"), percentile(&mut took, 0.5), "s", Reach::AtMost(0.2));
+        row(
+            &format!("`mesos {what}` to its first row"),
+            percentile(&mut took, 0.5),
+            "s",
+            Target::AtMost(0.2),
+        );
     }
     Ok(())
 }
 
-/// Five clients poll `/state` for `duration`. Gives the milliseconds of each `/health` meanwhile, and the number of
-/// documents that the five got.
+/// Polls `/state` with five clients for `duration`. Returns the `/health` latencies in milliseconds, and the
+/// number of `/state` responses.
 fn poll(cluster: &LargeCluster, duration: Duration, changing: bool) -> io::Result<(Vec<f64>, usize)> {
     let done = AtomicBool::new(false);
     let n_documents = AtomicUsize::new(0);
@@ -140,7 +145,7 @@ fn poll(cluster: &LargeCluster, duration: Duration, changing: bool) -> io::Resul
     })
 }
 
-/// Asks for `/health` every 2 ms. Gives the milliseconds of each answer.
+/// Requests `/health` every 2 ms and returns the latencies in milliseconds.
 fn poll_health(to: SocketAddr, duration: Duration) -> io::Result<Vec<f64>> {
     let mut connection = Connection::open(to)?;
     let (mut took, mut body) = (Vec::new(), Vec::new());

@@ -1,20 +1,20 @@
-//! Emulated agents: processes that send a master what agents send, and run nothing.
+//! Emulated agents: libprocess processes that speak the agent protocol but run no tasks.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use api::internal::{
+use libprocess::{Context, Id, Node, Pid, Process, Runtime, Time, Upid};
+use mesos_api::internal::{
     PingSlaveMessage, PongSlaveMessage, ReregisterSlaveMessage, SlaveReregisteredMessage, StatusUpdate,
     StatusUpdateAcknowledgementMessage, StatusUpdateMessage, SubmitSchedulerRequest, SubmitSchedulerResponse,
 };
-use api::resources::Resources;
-use api::v1::{
+use mesos_api::resources::Resources;
+use mesos_api::v1::{
     AgentId, AgentInfo, FrameworkId, FrameworkInfo, Resource, Task, TaskId, TaskState, TaskStatus, agent_info,
 };
-use detector::ComeBack;
-use libprocess::{Context, Id, Node, Pid, Process, Runtime, Time, Upid};
+use mesos_detector::RetryAfter;
 
 use crate::Result;
 
@@ -33,11 +33,11 @@ pub struct Counters {
     pub n_pings: AtomicUsize,
     /// The longest time between two pings of one agent, in microseconds.
     pub ping_gap_us_max: AtomicU64,
-    /// `ComeBack` messages received.
-    pub n_put_off: AtomicUsize,
+    /// `RetryAfter` messages received.
+    pub n_deferred: AtomicUsize,
 }
 
-/// The description of the `n`th agent, as it sends it and as the registry holds it.
+/// Returns the `AgentInfo` of the `n`th agent, as it is sent to the master and stored in the registry.
 pub fn info(n: usize) -> AgentInfo {
     AgentInfo {
         id: Some(id(n)),
@@ -55,13 +55,13 @@ fn resources(text: &str) -> Vec<Resource> {
     Resources::parse(text, "*").map(|resources| resources.to_messages()).unwrap_or_default()
 }
 
-/// The framework that all tasks belong to.
+/// Returns the `FrameworkInfo` of the framework that owns all tasks.
 pub fn framework() -> FrameworkInfo {
     let id = Some(FrameworkId::from(FRAMEWORK));
     FrameworkInfo { id, user: "root".into(), name: "bench".into(), ..FrameworkInfo::default() }
 }
 
-/// The capabilities of an agent.
+/// Returns the capabilities that every emulated agent advertises.
 pub fn capabilities() -> Vec<agent_info::Capability> {
     use agent_info::capability::Type::*;
     [MultiRole, HierarchicalRole, ReservationRefinement]
@@ -73,7 +73,7 @@ fn task_id(n: usize, nth: usize) -> TaskId {
     format!("task-{n}-{nth}").into()
 }
 
-/// The reregistration of the `n`th agent with `n_tasks` running tasks.
+/// Builds the reregistration message of the `n`th agent, with `n_tasks` running tasks.
 fn reregistration(n: usize, n_tasks: usize) -> ReregisterSlaveMessage {
     let each = resources("cpus:0.1;mem:32");
     let task = |nth: usize| {
@@ -111,7 +111,7 @@ struct Agent {
     n_tasks: usize,
     master: Upid,
     counters: Arc<Counters>,
-    /// The first message, made before the time is taken. Encoding it is part of the time.
+    /// The first reregistration, built before timing starts. Encoding it is timed.
     prepared: Option<Box<ReregisterSlaveMessage>>,
     is_reregistered: bool,
     last_ping: Option<Time>,
@@ -129,7 +129,7 @@ impl Agent {
         }
     }
 
-    /// Sends a status update of the `nth` task. The framework has to acknowledge that a task finished.
+    /// Sends a status update for the `nth` task. Only TASK_FINISHED requires an acknowledgement.
     fn report(&mut self, nth: usize, state: TaskState, ctx: &mut Context<Self>) {
         let uuid = (state == TaskState::TaskFinished).then(|| ctx.uuid().as_bytes().to_vec());
         let timestamp = ctx.now().as_secs_f64();
@@ -166,8 +166,8 @@ impl Agent {
         ctx.reply(PongSlaveMessage {});
     }
 
-    fn come_back(&mut self, message: ComeBack, ctx: &mut Context<Self>) {
-        self.counters.n_put_off.fetch_add(1, Ordering::Relaxed);
+    fn come_back(&mut self, message: RetryAfter, ctx: &mut Context<Self>) {
+        self.counters.n_deferred.fetch_add(1, Ordering::Relaxed);
         ctx.delay(Duration::from_millis(message.after_ms), Self::reregister);
     }
 }
@@ -181,7 +181,7 @@ impl Process for Agent {
     }
 }
 
-/// Links its node to the master before the agents need the link, as the detector of a real agent does.
+/// Connects its node to the master before the agents need the link, as a real agent's master detector does.
 struct Linker {
     master: Upid,
     counters: Arc<Counters>,
@@ -197,22 +197,26 @@ impl Process for Linker {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install(Self::linked);
         ctx.link(&self.master);
-        // Any request will do: the answer tells that the link works.
+        // Any request will do: the response shows that the link is up.
         ctx.send(&self.master, SubmitSchedulerRequest { name: "linker".into() });
     }
 }
 
-/// Agents on nodes of this process. The nodes have two threads of their own.
+/// A set of emulated agents on in-process nodes, which share two dedicated threads.
 pub struct Fleet {
-    /// Counted by all agents.
+    /// Counters shared by all agents.
     pub counters: Arc<Counters>,
     nodes: Vec<Node>,
     agents: Vec<Pid<Agent>>,
 }
 
 impl Fleet {
-    /// Starts agents with these numbers and `n_tasks` running tasks each, spread over `n_nodes` nodes. They send
-    /// nothing before [`Fleet::reregister`].
+    /// Starts the agents `numbers` with `n_tasks` running tasks each, spread over `n_nodes` nodes. They send
+    /// nothing until [`Fleet::reregister`] is called.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the runtime, a node or a process cannot be started.
     pub fn start(master: &Upid, n_nodes: usize, numbers: Range<usize>, n_tasks: usize) -> Result<Fleet> {
         let counters = Arc::new(Counters::default());
         let runtime = Runtime::new(2)?;
@@ -264,12 +268,12 @@ impl Fleet {
         }
     }
 
-    /// Makes the first agent report again that its last task runs.
+    /// Makes the first agent resend TASK_RUNNING for its last task.
     pub fn repeat_status(&self) {
         self.agents[0].call(|agent, ctx| agent.report(agent.n_tasks - 1, TaskState::TaskRunning, ctx));
     }
 
-    /// Makes an agent report a change of its last task. The nth call is for the nth agent, and then from the first again.
+    /// Makes an agent report a state change of its last task. `nth` selects the agent, round-robin.
     pub fn change_status(&self, nth: usize) {
         let agent = &self.agents[nth % self.agents.len()];
         let starts = (nth / self.agents.len()).is_multiple_of(2);
@@ -277,8 +281,8 @@ impl Fleet {
         agent.call(move |agent, ctx| agent.report(agent.n_tasks - 1, state, ctx));
     }
 
-    /// Ends the nodes and their agents.
-    pub fn end(self) {
+    /// Shuts down the nodes and their agents.
+    pub fn stop(self) {
         let ended: Vec<_> = self.nodes.iter().map(Node::shutdown).collect();
         for ended in ended {
             let _ = ended.wait(Duration::from_secs(10));

@@ -1,4 +1,4 @@
-//! Starts masters and agents as processes of their own, and ends them with the bench.
+//! Runs masters and agents as child processes, and stops them when the benchmark exits.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -14,14 +14,14 @@ use nix::unistd::Pid;
 
 use crate::{TIMEOUT, is_full};
 
-/// The time that a daemon has to end after SIGTERM. An agent waits for its executors.
-const END_TIMEOUT: Duration = Duration::from_secs(15);
+/// The grace period for a daemon to exit before it gets SIGKILL. An agent waits for its executors.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Daemons to end, newest last.
+/// Running daemons, newest last.
 static RUNNING: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
-/// Held while the bench ends. After an interruption the bench itself fails too, and must not clean up again.
-static ENDING: Mutex<()> = Mutex::new(());
+/// Held during cleanup. A signal also makes the benchmark itself fail, and cleanup must not run twice.
+static CLEANUP: Mutex<()> = Mutex::new(());
 
 /// Directories to remove.
 static SCRATCH: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
@@ -30,11 +30,12 @@ fn lock<T>(mutex: &'static Mutex<T>) -> MutexGuard<'static, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Ends all daemons, newest first so that agents end before their masters, and removes all directories.
+/// Stops all daemons, newest first so that agents exit before their masters, and removes all scratch
+/// directories.
 fn clean_up() {
     let running = std::mem::take(&mut *lock(&RUNNING));
     for pid in running.into_iter().rev() {
-        end(pid);
+        stop(pid);
     }
     for path in std::mem::take(&mut *lock(&SCRATCH)) {
         // Tasks outlive an agent that was killed.
@@ -47,16 +48,16 @@ fn clean_up() {
     }
 }
 
-fn end(pid: Pid) {
-    let deadline = Instant::now() + END_TIMEOUT;
+fn stop(pid: Pid) {
+    let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
     let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    // An agent that gets SIGTERM leaves its tasks running.
+    // SIGTERM would leave an agent's tasks running.
     let is_agent = line.split(|byte| *byte == 0).nth(1) == Some(b"agent");
     let _ = kill(pid, if is_agent { Signal::SIGUSR1 } else { Signal::SIGTERM });
-    // `waitpid` fails when the child has already ended.
+    // `waitpid` fails if the child has already been reaped.
     while matches!(waitpid(pid, Some(WaitPidFlag::WNOHANG)), Ok(WaitStatus::StillAlive)) {
         if Instant::now() > deadline {
-            eprintln!("process {pid} has not ended {END_TIMEOUT:?} after SIGTERM; killing it");
+            eprintln!("process {pid} has not exited {SHUTDOWN_TIMEOUT:?} after SIGTERM; killing it");
             let _ = kill(pid, Signal::SIGKILL);
             let _ = waitpid(pid, None);
             return;
@@ -65,7 +66,7 @@ fn end(pid: Pid) {
     }
 }
 
-/// The processes of containers whose sandbox is in this directory.
+/// Returns the PIDs of container processes whose sandbox is under `directory`.
 pub fn processes_in(directory: &Path) -> Vec<u32> {
     let marker = format!("MESOS_DIRECTORY={}", directory.display());
     let is_in = |pid: &u32| {
@@ -77,7 +78,7 @@ pub fn processes_in(directory: &Path) -> Vec<u32> {
     pids.filter(is_in).collect()
 }
 
-/// Runs a bench, and cleans up when it ends, fails, panics or is interrupted.
+/// Runs a benchmark and exits. Cleans up on success, error, panic, SIGINT and SIGTERM.
 pub fn run(bench: impl FnOnce() -> Result<(), Box<dyn std::error::Error>>) -> ! {
     let watching = tokio::runtime::Builder::new_current_thread().enable_io().build().map(|runtime| {
         std::thread::spawn(move || {
@@ -92,7 +93,7 @@ pub fn run(bench: impl FnOnce() -> Result<(), Box<dyn std::error::Error>>) -> ! 
                     _ = interrupt.recv() => {}
                     _ = terminate.recv() => {}
                 }
-                let _ending = lock(&ENDING);
+                let _cleanup = lock(&CLEANUP);
                 clean_up();
                 std::process::exit(130);
             });
@@ -102,7 +103,7 @@ pub fn run(bench: impl FnOnce() -> Result<(), Box<dyn std::error::Error>>) -> ! 
         eprintln!("cannot handle signals; Ctrl-C will leave processes behind: {error}");
     }
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(bench));
-    let _ending = lock(&ENDING);
+    let _cleanup = lock(&CLEANUP);
     clean_up();
     std::process::exit(match outcome {
         Ok(Ok(())) => 0,
@@ -115,16 +116,20 @@ pub fn run(bench: impl FnOnce() -> Result<(), Box<dyn std::error::Error>>) -> ! 
     });
 }
 
-/// A new directory, which is removed when the bench ends.
+/// Creates a temporary directory that is removed when the benchmark exits.
 pub fn scratch() -> io::Result<PathBuf> {
     let path = tempfile::Builder::new().prefix("mesos-bench-").tempdir()?.keep();
     lock(&SCRATCH).push(path.clone());
     Ok(path)
 }
 
-/// The `mesos` binary of the same profile as this bench.
+/// Returns the path of the `mesos` binary from the same build profile as this benchmark.
+///
+/// # Errors
+///
+/// `NotFound` if the binary has not been built.
 pub fn binary() -> io::Result<PathBuf> {
-    // The bench is `target/release/deps/NAME`, or `target/debug/deps/NAME` in the short form.
+    // The benchmark is `target/release/deps/NAME`, or `target/debug/deps/NAME` as a smoke test.
     let bench = std::env::current_exe()?;
     let path = bench.ancestors().nth(2).unwrap_or(Path::new("target/release")).join("mesos");
     if !path.is_file() {
@@ -135,7 +140,8 @@ pub fn binary() -> io::Result<PathBuf> {
     Ok(path)
 }
 
-/// The `mesos` command, without environment variables that would change its flags, and without output.
+/// Builds a `mesos` command with null stdin and stdout, and without the `MESOS_*` and `LIBPROCESS_*`
+/// variables that would override flags.
 pub fn mesos(arguments: &[&str]) -> io::Result<Command> {
     let mut command = Command::new(binary()?);
     let ours =
@@ -151,12 +157,12 @@ pub fn mesos(arguments: &[&str]) -> io::Result<Command> {
 #[derive(Debug)]
 pub struct Daemon {
     pid: Pid,
-    /// The address at which it listens.
+    /// The listen address.
     pub address: SocketAddr,
 }
 
 impl Daemon {
-    /// Starts `mesos` with these arguments. Does not wait for it.
+    /// Spawns `mesos` with `arguments`, without waiting for it to be ready.
     pub fn start(arguments: &[&str], port: u16) -> io::Result<Daemon> {
         let port_flag = format!("--port={port}");
         let mut arguments = arguments.to_vec();
@@ -167,7 +173,7 @@ impl Daemon {
         Ok(Daemon { pid, address: SocketAddr::from(([127, 0, 0, 1], port)) })
     }
 
-    /// Starts a master with these flags, and waits until it serves.
+    /// Starts a master with `flags` and waits until it serves requests.
     pub fn master(flags: &[&str]) -> io::Result<Daemon> {
         let mut arguments = vec!["master"];
         arguments.extend_from_slice(flags);
@@ -176,8 +182,8 @@ impl Daemon {
         Ok(daemon)
     }
 
-    /// Starts a master of a group with these flags. Does not wait for it.
-    pub fn one_of_several(flags: &[&str], port: u16) -> io::Result<Daemon> {
+    /// Starts one master of a multi-master group, without waiting for it to be ready.
+    pub fn group_master(flags: &[&str], port: u16) -> io::Result<Daemon> {
         let mut arguments = vec!["master"];
         arguments.extend_from_slice(flags);
         Daemon::start(&arguments, port)
@@ -188,7 +194,7 @@ impl Daemon {
         Daemon::agent_at(free_port()?, master, flags)
     }
 
-    /// Likewise, at this port. An agent that takes over the tasks of an earlier one needs the same.
+    /// Like `agent`, but on a given port. A restarted agent needs its previous port to recover its tasks.
     pub fn agent_at(port: u16, master: &Daemon, flags: &[&str]) -> io::Result<Daemon> {
         let master_flag = format!("--master={}", master.address);
         let mut arguments = vec!["agent", &master_flag, "--registration_backoff_factor=10ms"];
@@ -201,13 +207,13 @@ impl Daemon {
         Ok(daemon)
     }
 
-    /// The resident memory of the daemon, in bytes.
+    /// Returns the daemon's resident set size in bytes.
     pub fn resident_bytes(&self) -> io::Result<u64> {
         self.bytes_of("VmRSS:")
     }
 
-    /// The same without the pages of the program, which all its processes share.
-    pub fn own_bytes(&self) -> io::Result<u64> {
+    /// Returns the daemon's anonymous resident memory in bytes, which excludes the executable's shared pages.
+    pub fn anonymous_bytes(&self) -> io::Result<u64> {
         self.bytes_of("RssAnon:")
     }
 
@@ -218,20 +224,21 @@ impl Daemon {
         Ok(kib.ok_or_else(|| io::Error::other(format!("/proc does not show {field}")))? * 1024)
     }
 
-    /// The number of its threads.
+    /// Returns the daemon's thread count.
     pub fn n_threads(&self) -> io::Result<usize> {
         Ok(std::fs::read_dir(format!("/proc/{}/task", self.pid))?.count())
     }
 
-    /// The number of its open files and sockets.
+    /// Returns the daemon's number of open file descriptors.
     pub fn n_descriptors(&self) -> io::Result<usize> {
         Ok(std::fs::read_dir(format!("/proc/{}/fd", self.pid))?.count())
     }
 
-    /// The processor time that the daemon has used.
-    pub fn processor_time(&self) -> io::Result<Duration> {
+    /// Returns the daemon's user and system CPU time.
+    pub fn cpu_time(&self) -> io::Result<Duration> {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid))?;
-        // The name, in parentheses, may have spaces. User and system time are the 12th and 13th value after it.
+        // The parenthesized `comm` field may contain spaces. `utime` and `stime` are the 12th and 13th fields
+        // after it. See proc(5).
         let values = stat.rsplit_once(')').map_or("", |(_, values)| values);
         let ticks: u64 =
             values.split_whitespace().skip(11).take(2).filter_map(|it| it.parse::<u64>().ok()).sum();
@@ -239,37 +246,49 @@ impl Daemon {
         Ok(Duration::from_secs_f64(ticks as f64 / per_second as f64))
     }
 
-    /// Kills the daemon, as a crash would.
+    /// Kills the daemon with SIGKILL, to simulate a crash.
     pub fn kill(self) {
         let _ = kill(self.pid, Signal::SIGKILL);
         let _ = waitpid(self.pid, None);
         lock(&RUNNING).retain(|pid| *pid != self.pid);
     }
 
-    /// Ends the daemon.
-    pub fn end(self) {
-        end(self.pid);
+    /// Shuts the daemon down gracefully.
+    pub fn stop(self) {
+        stop(self.pid);
         lock(&RUNNING).retain(|pid| *pid != self.pid);
     }
 }
 
-/// A port that is not in use, and was not given before. It is below those that the kernel gives to sockets without a port.
+/// Returns an unused port that this process has not handed out before, below the kernel's ephemeral port
+/// range.
+///
+/// # Errors
+///
+/// `AddrInUse` if no port is free.
 pub fn free_port() -> io::Result<u16> {
     static N_GIVEN: AtomicU32 = AtomicU32::new(0);
     const FIRST: u32 = 18_000;
     const N: u32 = 10_000;
-    // Each bench starts at another port.
+    // Start each benchmark process at a different offset.
     let next = || (FIRST + (std::process::id() * 97 + N_GIVEN.fetch_add(1, Ordering::Relaxed)) % N) as u16;
     let mut ports = std::iter::repeat_with(next).take(N as usize);
     ports.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).ok_or(io::ErrorKind::AddrInUse.into())
 }
 
-/// Waits until `is_true`, for [`TIMEOUT`] at most.
+/// Polls `is_true` until it holds.
+///
+/// # Errors
+///
+/// `TimedOut` after [`TIMEOUT`].
 pub fn eventually(what: &str, mut is_true: impl FnMut() -> bool) -> io::Result<()> {
     let deadline = Instant::now() + TIMEOUT;
     while !is_true() {
         if Instant::now() > deadline {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, format!("not within {TIMEOUT:?}: {what}")));
+            return Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                format!("timed out after {TIMEOUT:?} waiting until {what}"),
+            ));
         }
         std::thread::sleep(Duration::from_millis(5));
     }

@@ -1,4 +1,4 @@
-//! Images of containers, and a registry for them in this process.
+//! Builds container images and serves them from an in-process registry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,7 +17,7 @@ const MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 const CONFIG: &str = "application/vnd.docker.container.image.v1+json";
 const LAYER: &str = "application/vnd.docker.image.rootfs.diff.tar.gzip";
 
-/// Programs of this machine with their libraries, by their paths.
+/// Returns the paths of the given host programs and their shared libraries.
 pub fn programs(paths: &[&str]) -> io::Result<BTreeSet<String>> {
     let mut files = BTreeSet::new();
     for path in paths {
@@ -29,9 +29,9 @@ pub fn programs(paths: &[&str]) -> io::Result<BTreeSet<String>> {
     Ok(files)
 }
 
-/// A layer with these files of this machine, and one with this content.
+/// Builds an image layer from the host files `files`, plus one file that holds `content`.
 pub fn layer(files: &BTreeSet<String>, content: &[u8]) -> io::Result<Vec<u8>> {
-    // Packed as all layers in registries, but not smaller.
+    // Use the gzip format that registries serve, but without compression.
     let mut layer = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::none()));
     for path in files {
         layer.append_path_with_name(fs::canonicalize(path)?, path.trim_start_matches('/'))?;
@@ -51,12 +51,12 @@ fn hash(bytes: &[u8]) -> String {
     digest(&SHA256, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// What is served, by its path: a media type and the content.
+/// The media type and body served at each URL path.
 type Documents = BTreeMap<String, (&'static str, Arc<Vec<u8>>)>;
 
-/// A registry that has its images in memory.
+/// An in-memory image registry.
 pub struct Registry {
-    /// Where it listens.
+    /// The listen address.
     pub address: SocketAddr,
     documents: Arc<Mutex<Documents>>,
 }
@@ -70,14 +70,14 @@ impl Registry {
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let documents = documents.clone();
-                // A client may leave.
+                // The client may disconnect early.
                 std::thread::spawn(move || drop(serve(stream, &documents)));
             }
         });
         Ok(registry)
     }
 
-    /// Adds `NAME:1`.
+    /// Adds the image `NAME:1`.
     pub fn add(&self, name: &str, layers: Vec<Vec<u8>>) {
         let named = |kind, bytes: Vec<u8>| (format!("sha256:{}", hash(&bytes)), kind, bytes);
         let described = |(digest, kind, bytes): &(String, &'static str, Vec<u8>)| json!({ "mediaType": kind, "size": bytes.len(), "digest": digest });
@@ -101,7 +101,7 @@ impl Registry {
         }
     }
 
-    /// Forgets all images.
+    /// Removes all images.
     pub fn clear(&self) {
         self.documents.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }

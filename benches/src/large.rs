@@ -1,4 +1,4 @@
-//! A master with very many agents and tasks. The agents and a driver are emulated by this process.
+//! A master with a large number of agents and tasks. This process emulates the agents and a scheduler driver.
 
 use std::error::Error;
 use std::io;
@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use api::internal::*;
-use api::v1::Filters;
 use libprocess::{Context, Node, Process, Upid};
+use mesos_api::internal::*;
+use mesos_api::v1::Filters;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -19,7 +19,7 @@ use crate::{note, sized};
 
 /// A master, a driver, and emulated agents.
 pub struct LargeCluster {
-    /// The master, a process of its own.
+    /// The master, in its own OS process.
     pub master: Daemon,
     driver: Node,
     /// All agents.
@@ -29,12 +29,12 @@ pub struct LargeCluster {
 }
 
 impl LargeCluster {
-    /// Starts a master with this many agents, and 100,000 running and as many completed tasks.
+    /// Starts a master with `n_agents` agents, 100,000 running tasks and 100,000 completed tasks.
     pub fn start(n_agents: usize) -> Result<LargeCluster, Box<dyn Error>> {
         LargeCluster::with_tasks(n_agents, sized(100_000))
     }
 
-    /// The same with this many running, and as many completed ones.
+    /// Like `start`, with `n_tasks` running and `n_tasks` completed tasks.
     pub fn with_tasks(n_agents: usize, n_tasks: usize) -> Result<LargeCluster, Box<dyn Error>> {
         let master = Daemon::master(&["--registry=in_memory", "--max_completed_tasks_per_framework=100000"])?;
         let to = Upid::new("master", master.address);
@@ -58,8 +58,8 @@ impl LargeCluster {
             "{n_agents} agents, {n_tasks} running and {n_tasks} completed tasks: started in {took:.1} s"
         );
 
-        let n_put_off = agents.counters.n_put_off.load(Ordering::Relaxed);
-        note("  agents told to come back later", n_put_off as f64, "times");
+        let n_deferred = agents.counters.n_deferred.load(Ordering::Relaxed);
+        note("  reregistrations deferred", n_deferred as f64, "times");
 
         let mut body = Vec::new();
         let start = Instant::now();
@@ -71,17 +71,17 @@ impl LargeCluster {
         Ok(LargeCluster { master, driver, agents, n_updates })
     }
 
-    /// Changes the state of the master: a status update passes through it.
+    /// Changes the master's state by sending a status update, and waits until the driver receives it.
     pub fn change(&self) -> io::Result<()> {
         let before = self.n_updates.load(Ordering::Relaxed);
         self.agents.repeat_status();
         eventually("a status update reaches the driver", || self.n_updates.load(Ordering::Relaxed) > before)
     }
 
-    /// Ends everything.
-    pub fn end(self) {
-        self.master.end();
-        self.agents.end();
+    /// Stops the master, the agents and the driver.
+    pub fn stop(self) {
+        self.master.stop();
+        self.agents.stop();
         let _ = self.driver.shutdown().wait(Duration::from_secs(10));
     }
 }
@@ -128,7 +128,7 @@ struct Driver {
 }
 
 impl Driver {
-    /// The answer to `ReregisterFrameworkMessage` of a master that did not know the framework.
+    /// The reply to `ReregisterFrameworkMessage` from a master that did not know the framework.
     fn registered(&mut self, _: FrameworkRegisteredMessage, _: &mut Context<Self>) {
         self.registered.store(true, Ordering::Relaxed);
     }

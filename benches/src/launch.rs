@@ -2,19 +2,19 @@
 
 use std::io;
 
-use api::resources::Resources;
-use api::v1::scheduler::call;
-use api::v1::scheduler::event::Type;
-use api::v1::{CommandInfo, Filters, Offer, OfferId, Resource, TaskInfo, offer};
+use mesos_api::resources::Resources;
+use mesos_api::v1::scheduler::call;
+use mesos_api::v1::scheduler::event::Type;
+use mesos_api::v1::{CommandInfo, Filters, Offer, OfferId, Resource, TaskInfo, offer};
 
 use crate::scheduler::{Scheduler, of};
 
-/// Resources as `--resources` names them.
+/// Parses resources in `--resources` syntax.
 pub fn resources(text: &str) -> Vec<Resource> {
     Resources::parse(text, "*").map(|resources| resources.to_messages()).unwrap_or_default()
 }
 
-/// A task with a shell command.
+/// Builds a task that runs a shell command.
 pub fn task(offer: &Offer, id: String, command: &str, needs: &str) -> TaskInfo {
     TaskInfo {
         name: id.clone(),
@@ -26,14 +26,15 @@ pub fn task(offer: &Offer, id: String, command: &str, needs: &str) -> TaskInfo {
     }
 }
 
-/// The next offer. What a launch leaves of it is offered again at once.
+/// Waits for the next offer. Whatever a launch leaves unused is offered again immediately.
 fn next_offer(scheduler: &mut Scheduler) -> io::Result<Offer> {
     let offers = scheduler.wait(Type::Offers)?.offers;
     let offer = offers.and_then(|offers| offers.offers.into_iter().next());
     offer.ok_or_else(|| io::Error::other("the event OFFERS has no offer"))
 }
 
-/// An offer with at least these resources. They may come in several offers, which are then given back together.
+/// Waits for an offer that contains `needs`. If the resources arrive split across offers, declines those
+/// offers together so that they merge.
 pub fn offer_of(scheduler: &mut Scheduler, needs: &str) -> io::Result<Offer> {
     let needs = Resources::parse(needs, "*").map_err(io::Error::other)?;
     let (mut parts, mut all) = (Vec::new(), Resources::default());
@@ -42,24 +43,24 @@ pub fn offer_of(scheduler: &mut Scheduler, needs: &str) -> io::Result<Offer> {
         let resources = Resources::try_from(&offer.resources).unwrap_or_default().unallocated();
         if resources.contains(&needs) {
             if !parts.is_empty() {
-                give_back(scheduler, parts)?;
+                decline(scheduler, parts)?;
             }
             return Ok(offer);
         }
         parts.push(offer.id);
         all += &resources;
         if all.contains(&needs) {
-            give_back(scheduler, std::mem::take(&mut parts))?;
+            decline(scheduler, std::mem::take(&mut parts))?;
             all = Resources::default();
         }
     }
 }
 
-/// Their resources are offered again at once, as one offer.
-fn give_back(scheduler: &mut Scheduler, offer_ids: Vec<OfferId>) -> io::Result<()> {
+/// Declines offers without a filter, so that their resources are offered again immediately as one offer.
+fn decline(scheduler: &mut Scheduler, offer_ids: Vec<OfferId>) -> io::Result<()> {
     let filters = Some(Filters { refuse_seconds: Some(0.0) });
     let decline = call::Decline { offer_ids, filters };
-    scheduler.call(api::v1::scheduler::Call { decline: Some(decline), ..of(call::Type::Decline) })
+    scheduler.call(mesos_api::v1::scheduler::Call { decline: Some(decline), ..of(call::Type::Decline) })
 }
 
 /// Launches tasks on an offer.
@@ -69,15 +70,19 @@ pub fn accept(scheduler: &mut Scheduler, offer: Offer, task_infos: Vec<TaskInfo>
         launch: Some(offer::operation::Launch { task_infos }),
         ..offer::Operation::default()
     };
-    carry_out(scheduler, offer, launch)
+    accept_operation(scheduler, offer, launch)
 }
 
-/// Has the master carry out an operation on an offer.
-pub fn carry_out(scheduler: &mut Scheduler, offer: Offer, operation: offer::Operation) -> io::Result<()> {
+/// Accepts an offer with a single operation.
+pub fn accept_operation(
+    scheduler: &mut Scheduler,
+    offer: Offer,
+    operation: offer::Operation,
+) -> io::Result<()> {
     let accept = call::Accept {
         offer_ids: vec![offer.id],
         operations: vec![operation],
         filters: Some(Filters { refuse_seconds: Some(0.0) }),
     };
-    scheduler.call(api::v1::scheduler::Call { accept: Some(accept), ..of(call::Type::Accept) })
+    scheduler.call(mesos_api::v1::scheduler::Call { accept: Some(accept), ..of(call::Type::Accept) })
 }

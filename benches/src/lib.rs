@@ -1,7 +1,7 @@
-//! What the benches share: sizes, timing, and rows that show a figure beside its bound.
+//! Shared benchmark helpers: workload sizing, timing, and printing results against their bounds.
 //!
-//! `cargo bench -p mesos-benches --bench NAME` measures, and takes minutes. `cargo test --workspace --bench '*'` runs
-//! every bench in a short form: a hundredth of the sizes, all checks, no figures.
+//! `cargo bench -p mesos-benches --bench NAME` measures, and takes minutes. `cargo test --workspace --bench
+//! '*'` runs every benchmark as a smoke test: a hundredth of the size, with all checks but no results.
 
 pub mod agents;
 pub mod allocator;
@@ -13,34 +13,36 @@ pub mod images;
 pub mod large;
 pub mod launch;
 pub mod peers;
+pub mod pipeline;
 pub mod plot;
 pub mod scheduler;
 
 use std::ops::Div;
 use std::time::{Duration, Instant};
 
-/// The result of a bench, or of a part of it.
+/// The result of a benchmark or one of its parts.
 pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// The longest a bench waits for anything.
+/// The timeout for every wait in a benchmark.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Whether this run measures. `cargo bench` passes `--bench` to each bench, `cargo test` does not.
+/// Returns whether this is a full run rather than a smoke test. `cargo bench` passes `--bench`; `cargo test`
+/// does not.
 pub fn is_full() -> bool {
     std::env::args().any(|argument| argument == "--bench")
 }
 
-/// `full` in a run that measures. In the short form a hundredth of it, and at least 2.
+/// Returns `full` in a full run. In a smoke test, returns a hundredth of it, but at least 2.
 pub fn sized<N: Ord + Div<Output = N> + From<u8>>(full: N) -> N {
     if is_full() { full } else { (full / N::from(100)).max(N::from(2)) }
 }
 
-/// The parts of a bench that the command line names: `cargo bench ... -- PART PART`.
+/// Returns the parts selected on the command line: `cargo bench ... -- PART PART`.
 pub fn chosen_parts() -> Vec<String> {
     std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect()
 }
 
-/// Whether the command line names this part, or none.
+/// Returns whether `part` is selected. All parts are selected by default.
 pub fn runs(part: &str) -> bool {
     let chosen = chosen_parts();
     chosen.is_empty() || chosen.iter().any(|it| it == part)
@@ -51,7 +53,7 @@ pub fn ms(start: Instant) -> f64 {
     start.elapsed().as_secs_f64() * 1e3
 }
 
-/// The shortest time of a few runs: other load on the machine only makes a run slower.
+/// Returns the shortest time of `n_runs` runs, because background load can only slow a run down.
 pub fn best_of(n_runs: usize, mut measure: impl FnMut() -> Duration) -> Duration {
     let n_runs = if is_full() { n_runs } else { 1 };
     (0..n_runs).map(|_| measure()).min().unwrap_or_default()
@@ -69,50 +71,50 @@ pub fn rate(n_events: u64, took: Duration) -> f64 {
     n_events as f64 / took.as_secs_f64()
 }
 
-/// The bound of a figure.
+/// The bound that a measurement should meet.
 #[derive(Clone, Copy)]
-pub enum Reach {
-    /// A larger figure is better.
+pub enum Target {
+    /// Higher is better.
     AtLeast(f64),
-    /// A smaller figure is better.
+    /// Lower is better.
     AtMost(f64),
 }
 
-/// Prints a figure, its bound, and their ratio: 1.00 or more means that the bound is reached.
-pub fn row(what: &str, measured: f64, unit: &str, reach: Reach) {
+/// Prints a measurement, its bound, and their ratio. A ratio of 1.00 or more meets the bound.
+pub fn row(what: &str, measured: f64, unit: &str, reach: Target) {
     if !is_full() {
         return;
     }
     let (bound, ratio) = match reach {
-        Reach::AtLeast(bound) => (bound, measured / bound),
-        Reach::AtMost(bound) => (bound, bound / measured),
+        Target::AtLeast(bound) => (bound, measured / bound),
+        Target::AtMost(bound) => (bound, bound / measured),
     };
     let verdict = if ratio >= 1.0 { "reached" } else { "not reached" };
     println!("{what:<64} {measured:>14.3} {unit:<12} bound {bound:>12.3}   {ratio:>5.2}x  {verdict}");
 }
 
-/// Prints a figure that has no bound.
+/// Prints a measurement that has no bound.
 pub fn note(what: &str, measured: f64, unit: &str) {
     if is_full() {
         println!("{what:<64} {measured:>14.3} {unit:<12}");
     }
 }
 
-/// The value at the part `p` of the sorted values: 0.5 is the median.
+/// Sorts `values` and returns the `p`-quantile (0.5 is the median), or NaN if `values` is empty.
 pub fn percentile(values: &mut [f64], p: f64) -> f64 {
     values.sort_by(f64::total_cmp);
     let index = (p * values.len().saturating_sub(1) as f64).round() as usize;
     values.get(index).copied().unwrap_or(f64::NAN)
 }
 
-/// Prints the load of the machine: other programs make figures worse.
+/// Prints the load average, because background load skews the results.
 pub fn print_load() {
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     println!("load of this machine: {} ({cores} cores)", load.trim());
 }
 
-/// The resident memory of this process in bytes, as the kernel counts it.
+/// Returns this process's resident set size in bytes.
 pub fn resident_bytes() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let pages: u64 = statm.split(' ').nth(1).and_then(|pages| pages.parse().ok()).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! Other programs that run containers or copy images, to compare with.
+//! Other container runtimes and image tools, used as baselines.
 
 use std::error::Error;
 use std::io;
@@ -13,13 +13,11 @@ use serde_json::{Value, json};
 
 use crate::images::programs;
 
-/// Says by name if a program is missing.
-pub fn is_there(program: &str) -> bool {
+/// Returns whether `program` is installed, and prints a notice if not.
+pub fn is_installed(program: &str) -> bool {
     let found = Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
     if found.is_err() {
-        println!(
-            "{program} is not installed, so nothing is compared with it: it is in Debian's package {program}"
-        );
+        println!("{program} is not installed, skipping the comparison (Debian package: {program})");
     }
     found.is_ok()
 }
@@ -32,10 +30,10 @@ fn run(command: &mut Command) -> io::Result<f64> {
         return Ok(took);
     }
     let why = String::from_utf8_lossy(&done.stderr).into_owned();
-    Err(io::Error::other(format!("{command:?} fails: {why}")))
+    Err(io::Error::other(format!("{command:?} failed: {why}")))
 }
 
-/// Makes a bundle of the Open Container Initiative that runs `program`, with namespaces like those of our containers.
+/// Creates an OCI bundle that runs `program` in the same kinds of namespaces as our containers.
 pub fn make_bundle(directory: &Path, program: &str) -> Result<(), Box<dyn Error>> {
     let root = directory.join("rootfs");
     for path in programs(&[program])? {
@@ -48,17 +46,18 @@ pub fn make_bundle(directory: &Path, program: &str) -> Result<(), Box<dyn Error>
     let mut config: Value = serde_json::from_slice(&std::fs::read(&file)?)?;
     config["process"]["terminal"] = json!(false);
     config["process"]["args"] = json!([program]);
-    // Ours have the network of the machine, unless they ask for another one.
+    // Our containers use the host network by default.
     if let Some(namespaces) = config["linux"]["namespaces"].as_array_mut() {
         namespaces.retain(|it| it["type"] != "network");
     }
     Ok(std::fs::write(file, config.to_string())?)
 }
 
-/// Milliseconds for each of `n` runs of a bundle by `runtime`.
+/// Runs a bundle `n` times with `runtime` and returns the milliseconds per run.
 pub fn run_bundle(runtime: &'static str, bundle: &Path, n: usize) -> io::Result<Vec<f64>> {
     let bundle = bundle.to_owned();
-    // `crun` refuses control groups of both versions at once. Only this thread, and what it starts, do not see those of version 2.
+    // `crun` rejects hybrid cgroup v1/v2 hosts, so hide the v2 hierarchy in a mount namespace private to this
+    // thread and its children.
     let runs = std::thread::spawn(move || -> io::Result<Vec<f64>> {
         let none = None::<&str>;
         unshare(CloneFlags::CLONE_NEWNS)?;
@@ -71,10 +70,10 @@ pub fn run_bundle(runtime: &'static str, bundle: &Path, n: usize) -> io::Result<
             .map(|n| run(Command::new(runtime).arg("run").arg("--bundle").arg(&bundle).arg(id(n))))
             .collect()
     });
-    runs.join().map_err(|_| io::Error::other("the thread for it has failed"))?
+    runs.join().map_err(|_| io::Error::other("the runner thread panicked"))?
 }
 
-/// Milliseconds that `skopeo` needs to copy an image into a directory.
+/// Returns the milliseconds that `skopeo` takes to copy an image into a directory.
 pub fn copy_image(registry: SocketAddr, name: &str, to: &Path) -> io::Result<f64> {
     let mut skopeo = Command::new("skopeo");
     skopeo.args(["--insecure-policy", "copy", "--src-tls-verify=false"]);

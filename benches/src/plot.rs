@@ -1,12 +1,12 @@
-//! Draws values over time.
+//! Plots time series.
 
-use frameworks::picture::{Area, FAINT, GRID, INK, Result, short};
+use mesos_plot::{Area, FAINT, GRID, INK, Result, short};
 use plotters::prelude::*;
 
-/// A value over time, in seconds.
+/// A time series of `(seconds, value)` points.
 pub type Curve = Vec<(f64, f64)>;
 
-/// A chart from zero to `end` seconds.
+/// Draws a line chart from zero to `end` seconds.
 pub fn over_time(area: &Area<'_>, caption: &str, end: f64, lines: Vec<(Curve, ShapeStyle)>) -> Result {
     let top = lines.iter().flat_map(|(curve, _)| curve).map(|point| point.1).fold(1.0, f64::max) * 1.1;
     let mut chart = ChartBuilder::on(area)

@@ -1,14 +1,12 @@
-//! Whom daemons serve with default settings: not web pages of other sites, and in `mesos local` not other users. `tests/failover`
-//! has the test with another machine.
-
-mod support;
+//! Default access control: daemons reject cross-site requests, and `mesos local` rejects other users. The
+//! test with a remote host is in `tests/failover`.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use support::{Local, SOON, eventually, free_port, get, get_json, mesos, request};
+use mesos_testkit::{Local, SOON, eventually, free_port, get, get_json, mesos, request};
 
-/// A local cluster, and the ports of its master, its agent and its services.
+/// Starts a local cluster. Returns it with its master, agent and services ports.
 fn local(flags: &[&str]) -> (Local, [u16; 3]) {
     let services = free_port();
     let flag = format!("--services_port={services}");
@@ -20,7 +18,7 @@ fn local(flags: &[&str]) -> (Local, [u16; 3]) {
 }
 
 #[test]
-fn every_route_refuses_pages_of_other_sites() {
+fn every_route_rejects_cross_site_requests() {
     let (_local, [master, agent, services]) = local(&[]);
     let routes = [
         (master, "GET", "/state"),
@@ -87,11 +85,8 @@ fn a_replaced_flag_names_its_successor() {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn mesos_local_refuses_other_users_but_runs_their_executors() {
-    if !nix::unistd::geteuid().is_root() {
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "needs root");
-        return eprintln!("skipped: needs root, to be two users");
-    }
     let nobody = nix::unistd::User::from_name("nobody").expect("users").expect("the user nobody");
     let dir = tempfile::tempdir().expect("a directory");
     let open = std::os::unix::fs::PermissionsExt::from_mode(0o755);

@@ -1,6 +1,4 @@
-//! People run services by commands: an app, its upgrade, a directory of definitions, and why one waits. Others find them by name.
-
-mod support;
+//! The app commands end to end: run, upgrade, deploy from files, `why`, and service discovery.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpStream, UdpSocket};
@@ -8,45 +6,44 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use mesos_testkit::{Daemon, Local, SOON, capture, eventually, free_port, get, get_json};
 use serde_json::{Value, json};
-use support::{Daemon, Local, SOON, eventually, free_port, get, get_json};
 
-/// A cluster that keeps services running.
-struct World {
+/// A cluster with the service scheduler.
+struct AppsFixture {
     cluster: Local,
-    /// Where the API is: at the master, or at a `mesos service`.
+    /// The API's port, on the master or on a `mesos service`.
     port: u16,
     base: &'static str,
 }
 
-impl World {
-    /// Tests run beside each other on one machine, so each needs its own `ports`.
-    fn start(ports: &str) -> World {
+impl AppsFixture {
+    /// Tests run concurrently on one host, so each needs its own `ports`.
+    fn start(ports: &str) -> AppsFixture {
         let resources = format!("--resources=cpus:4;mem:4096;disk:1000;ports:[{ports}]");
         let cluster = Local::start(&[&resources, &format!("--services_port={}", free_port())]);
-        World { port: cluster.port, cluster, base: "/services" }
+        AppsFixture { port: cluster.port, cluster, base: "/services" }
     }
 
-    /// Runs `mesos WORDS`. Returns the exit code, and what it wrote to stdout and stderr.
+    /// Runs `mesos WORDS`. Returns the exit code and the combined stdout and stderr.
     fn run(&self, words: &[&str]) -> (i32, String) {
-        let mut command = support::mesos();
+        let mut command = mesos_testkit::mesos();
         command.args(words).env("MESOS_MASTER", format!("127.0.0.1:{}", self.cluster.port));
         if self.base.is_empty() {
             command.env("MESOS_SERVICE", format!("127.0.0.1:{}", self.port));
         }
-        let done = command.stdin(Stdio::null()).output().expect("it runs");
-        let text = [done.stdout, done.stderr].concat();
-        (done.status.code().unwrap_or(-1), String::from_utf8_lossy(&text).trim_end().to_owned())
+        capture(command.stdin(Stdio::null())).into_trimmed()
     }
 
-    /// The same. The command has to exit with this code, and to say this.
+    /// Like `run`, but asserts the exit code and that the output contains `said`.
     fn check(&self, words: &[&str], code: i32, said: &str) -> String {
         let (exit, text) = self.run(words);
-        assert!(exit == code && text.contains(said), "mesos {}: exit code {exit}\n{text}", words.join(" "));
+        assert_eq!(exit, code, "mesos {}: exit code {exit}\n{text}", words.join(" "));
+        assert!(text.contains(said), "mesos {}: exit code {exit}\n{text}", words.join(" "));
         text
     }
 
-    /// The ports of the instances of an app.
+    /// Returns the ports of an app's instances.
     fn ports(&self, app: &str) -> Vec<u16> {
         let tasks = get_json(self.port, &format!("{}/v2/apps/{app}/tasks", self.base));
         let ports =
@@ -54,7 +51,7 @@ impl World {
         ports.map(|port| u16::try_from(port).expect("a port")).collect()
     }
 
-    /// What the instances of an app serve.
+    /// Returns the page that each instance of an app serves.
     fn served(&self, app: &str) -> Vec<String> {
         let text = |port| get(port, "/index.html").map(|(_, text)| text.trim().to_owned());
         self.ports(app).into_iter().filter_map(text).collect()
@@ -69,11 +66,11 @@ fn serves(text: &str) -> String {
 }
 
 #[test]
-fn an_app_is_run_upgraded_taken_back_and_removed() {
-    let world = World::start("29000-29099");
+fn app_is_run_upgraded_rolled_back_and_removed() {
+    let world = AppsFixture::start("29000-29099");
     world.check(&["apps"], 0, "no apps");
     let (one, two) = (serves("one"), serves("two"));
-    world.check(&["run", "web"], 2, "Give a command after `--`");
+    world.check(&["run", "web"], 2, "pass a command after `--`");
     let run = ["run", "web", SMALL[0], SMALL[1], "--instances=2", "--check=/index.html", "--", &one];
     world.check(
         &[&run[..2], &["--dry-run"], &run[2..]].concat(),
@@ -87,29 +84,27 @@ fn an_app_is_run_upgraded_taken_back_and_removed() {
     assert_eq!(world.served("web"), ["one", "one"]);
 
     let upgrade = world.check(&["apps", "update", "web", "--env=A=1", "--", &two], 0, "/web: 2 running at");
-    assert!(
-        upgrade.contains("~ /web  replaces 2 instances") && upgrade.contains("env.A: – → 1"),
-        "{upgrade}"
-    );
+    assert!(upgrade.contains("~ /web  replaces 2 instances"), "{upgrade}");
+    assert!(upgrade.contains("env.A: – → 1"), "{upgrade}");
     assert_eq!(world.served("web"), ["two", "two"]);
     world.check(&["apps", "rollback", "web"], 0, "env.A: 1 → –");
     assert_eq!(world.served("web"), ["one", "one"]);
     world.check(&["apps", "scale", "web", "1"], 0, "instances: 2 → 1");
-    world.check(&["apps", "scale", "web", "1"], 0, "is so already");
+    world.check(&["apps", "scale", "web", "1"], 0, "unchanged");
     world.check(&["apps", "restart", "web"], 0, "/web: 1 running");
-    let shown = world.check(&["apps", "show", "web"], 0, "running   1 of 1");
+    let shown = world.check(&["apps", "show", "web"], 0, "1 of 1");
     assert_eq!(shown.matches(".instance-").count(), 1, "{shown}");
     world.check(&["apps", "show", "wob"], 3, "no app `wob`; there are /web");
     world.check(&["logs", "app:/web"], 0, "GET /index.html");
 
-    world.check(&["apps", "remove", "web"], 2, "/web: 1 instance will end; say --yes to do it");
-    world.check(&["apps", "remove", "web", "--yes"], 0, "/web: ended");
+    world.check(&["apps", "remove", "web"], 2, "/web: 1 instance will be stopped; pass --yes to confirm");
+    world.check(&["apps", "remove", "web", "--yes"], 0, "/web: removed");
     world.check(&["apps"], 0, "no apps");
 }
 
 #[test]
-fn repeating_a_deployment_that_does_not_run_is_no_success() {
-    let world = World::start("29900-29909");
+fn repeating_a_failed_deployment_fails() {
+    let world = AppsFixture::start("29900-29909");
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("app.json").display().to_string();
     let app = json!({"id": "big", "cmd": "sleep 1000", "cpus": 900, "mem": 32});
@@ -123,7 +118,7 @@ fn repeating_a_deployment_that_does_not_run_is_no_success() {
 
 #[test]
 fn misspelled_fields_and_lost_output_are_errors() {
-    let world = World::start("29910-29919");
+    let world = AppsFixture::start("29910-29919");
     world.check(
         &["api", "UPDATE_QUOTA", r#"{"quota_configs":[{"role":"a","limit":{}}]}"#],
         2,
@@ -136,21 +131,24 @@ fn misspelled_fields_and_lost_output_are_errors() {
     );
     let full = std::fs::File::create("/dev/full").expect("/dev/full");
     let master = format!("--master=127.0.0.1:{}", world.port);
-    let listed =
-        support::mesos().args(["agents", "-o", "json", &master]).stdout(full).output().expect("it runs");
+    let listed = mesos_testkit::mesos()
+        .args(["agents", "-o", "json", &master])
+        .stdout(full)
+        .output()
+        .expect("it runs");
     assert_eq!(listed.status.code(), Some(1), "{listed:?}");
 }
 
 #[test]
-fn files_say_what_runs() {
-    let world = World::start("29100-29199");
+fn deploy_applies_definition_files() {
+    let world = AppsFixture::start("29100-29199");
     let dir = tempfile::tempdir().expect("a directory");
     let write = |name: &str, value: &Value| {
         std::fs::write(dir.path().join(name), value.to_string()).expect("it is written");
     };
     let path = |name: &str| dir.path().join(name).display().to_string();
     let app = |id: &str| json!({"id": id, "cmd": "sleep 1000", "cpus": 0.1, "mem": 32});
-    // As Marathon's `/v2/groups` has them.
+    // The format of Marathon's `/v2/groups`.
     let mut web = app("/shop/web");
     web["dependencies"] = json!(["/shop/db"]);
     web["tasksRunning"] = 3.into();
@@ -165,51 +163,56 @@ fn files_say_what_runs() {
     world.check(&["deploy", &groups, "--dry-run"], 8, "+ /cron ");
     let text = world.check(&["deploy", &groups], 0, "/shop/web: 1 running");
     assert!(text.contains("/pair: 1 of 1 running"), "{text}");
-    let text = world.check(&["deploy", &groups], 0, "/shop/web  is so already");
-    assert!(text.contains("/pair      is so already"), "{text}");
+    let text = world.check(&["deploy", &groups], 0, "/shop/web  unchanged");
+    assert!(text.contains("/pair      unchanged"), "{text}");
 
     std::fs::remove_file(dir.path().join("wrong.json")).expect("it is there");
     std::fs::remove_file(&groups).expect("it is there");
     write("cron.json", &json!([app("/cron"), app("/shop/db")]));
     let folder = dir.path().display().to_string();
-    world.check(&["deploy", &folder], 0, "/cron     is so already");
-    world.check(&["deploy", &folder, "--prune=/shop"], 2, "1 app end; say --yes");
-    world.check(&["deploy", &folder, "--prune=/shop", "--yes"], 0, "/shop/web: ended");
+    world.check(&["deploy", &folder], 0, "/cron     unchanged");
+    world.check(&["deploy", &folder, "--prune=/shop"], 2, "1 app to remove; pass --yes");
+    world.check(&["deploy", &folder, "--prune=/shop", "--yes"], 0, "/shop/web: removed");
     world.check(&["apps", "-o", "name"], 0, "/cron\n/shop/db");
 }
 
 #[test]
 fn an_app_that_waits_says_why() {
-    let world = World::start("29200-29299");
+    let world = AppsFixture::start("29200-29299");
     let run = ["run", "greedy", "--cpus=1000", "--mem=32", "--timeout=4secs", "--", "sleep 1000"];
-    let text = world.check(&run, 7, "not complete after");
+    let text = world.check(&run, 7, "timed out after");
     assert!(text.contains("/greedy: 0 of 1 running; too little cpus: it needs 1,000, they offer"), "{text}");
     let text = world.check(&["why", "app:greedy"], 0, "/greedy has waited");
-    assert!(text.contains("1  too little cpus  it needs 1,000") && text.contains("marathon"), "{text}");
+    assert!(text.contains("1  too little cpus  it needs 1,000"), "{text}");
+    assert!(text.contains("marathon"), "{text}");
     world.check(&["apps", "state:waiting"], 0, "/greedy  waiting");
-    world.check(&["apps", "scale", "greedy", "2"], 6, "another change is going on; --force replaces it");
+    world.check(
+        &["apps", "scale", "greedy", "2"],
+        6,
+        "another deployment is in progress; --force overrides it",
+    );
 
     let fails = ["run", "fails", SMALL[0], SMALL[1], "--", "exit 17"];
     let text = world.check(&fails, 1, "the last failure, on ");
     assert!(text.contains("17"), "{text}");
-    world.check(&["why", "app:/fails"], 0, "One has failed");
+    world.check(&["why", "app:/fails"], 0, "An instance failed");
 }
 
-/// What a resolver gets from the name server at this port.
+/// Queries the DNS server on this port.
 fn resolved(port: u16, name: &str, kind: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/support/resolve.py");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/e2e/resolve.py");
     let done = Command::new("python3").arg(path).args([&*port.to_string(), name, kind]).output();
     String::from_utf8_lossy(&done.expect("python runs").stdout).trim().to_owned()
 }
 
 #[test]
-fn an_app_is_found_by_its_name_wherever_it_runs() {
+fn dns_resolves_an_app_wherever_it_runs() {
     let (port, dns_port) = (free_port(), free_port());
     let resources = "--resources=cpus:4;mem:4096;disk:1000;ports:[29300-29399]";
     let cluster = Local::start(&[resources, "--services=false"]);
-    let world = World { cluster, port, base: "" };
+    let world = AppsFixture { cluster, port, base: "" };
     let service = || {
-        let service = Daemon::start(support::mesos().args([
+        let service = Daemon::start(mesos_testkit::mesos().args([
             "service",
             "--ip=127.0.0.1",
             &format!("--master=127.0.0.1:{}", world.cluster.port),
@@ -242,7 +245,7 @@ fn an_app_is_found_by_its_name_wherever_it_runs() {
     let at = |apps: Value| apps[0]["instances"][0]["endpoints"][0].as_str().unwrap_or_default().to_owned();
     while at(events()) != first {}
 
-    // The names outlive their scheduler, and the instance moves.
+    // DNS records survive a scheduler restart, and follow the instance when it moves.
     running.signal("-KILL");
     running.wait(SOON);
     let _running = service();
@@ -256,13 +259,13 @@ fn an_app_is_found_by_its_name_wherever_it_runs() {
     eventually(SOON, "its new port is known", is_moved);
     while at(events()) != second {}
 
-    // What is no question gets no answer, and harms nobody.
+    // A malformed query is ignored and does no harm.
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
     socket.send_to(&[0xff; 4000], ("127.0.0.1", dns_port)).expect("it is sent");
     assert_eq!(found("cluster-50.marathon.mesos", "A"), "127.0.0.1");
 }
 
-/// Follows the endpoints. The result reads the next event, which has a list of apps.
+/// Subscribes to the endpoints stream. The returned closure reads the next event, a list of apps.
 fn endpoints(port: u16) -> impl FnMut() -> Value {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
     stream.set_read_timeout(Some(Duration::from_secs(30))).expect("it has a timeout");
@@ -276,8 +279,8 @@ fn endpoints(port: u16) -> impl FnMut() -> Value {
 }
 
 #[test]
-fn data_is_named_before_it_is_deleted_and_nothing_done_is_no_success() {
-    let world = World::start("29700-29709");
+fn data_loss_is_announced_and_no_ops_fail() {
+    let world = AppsFixture::start("29700-29709");
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("db.json");
     let app = r#"{"id": "db", "cmd": "exec sleep 1000", "instances": 1, "container": {"type": "MESOS", "volumes": [
@@ -297,7 +300,7 @@ fn data_is_named_before_it_is_deleted_and_nothing_done_is_no_success() {
     world.check(&["apps", "stop", "db"], 2, "mesos apps scale APP 0");
     world.check(&["apps", "sacle", "db", "2"], 2, "has no command `sacle`");
     world.check(&["tasks", "frobnicate", "db"], 2, "has no command `frobnicate`");
-    world.check(&["apps", "update", "db"], 2, "say what to change");
+    world.check(&["apps", "update", "db"], 2, "nothing to update");
     world.check(&["deploy", &file, "--prune=/none"], 3, "has no apps");
     world.check(&["apps", "show", "db", "-o", "json"], 0, r#""id":"/db""#);
     world.check(&["apps", "remove", "db", "--yes"], 0, deleted);

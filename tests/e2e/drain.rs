@@ -1,12 +1,8 @@
 //! An operator drains an agent that runs tasks.
 
-#[path = "support/framework.rs"]
-mod framework;
-mod support;
-
-use framework::Framework;
+use mesos_testkit::framework::Framework;
+use mesos_testkit::{Cluster, SOON, eventually, get_json, post};
 use serde_json::json;
-use support::{Cluster, SOON, eventually, get_json, post};
 
 fn call(cluster: &Cluster, kind: &str, agent: &str) -> (u16, String) {
     let mut call = json!({ "type": kind });
@@ -16,14 +12,12 @@ fn call(cluster: &Cluster, kind: &str, agent: &str) -> (u16, String) {
 }
 
 fn agents(cluster: &Cluster, words: &[&str]) -> (Option<i32>, String) {
-    let mut command = support::mesos();
-    let done =
-        command.arg("agents").args(words).env("MESOS_MASTER", cluster.address()).output().expect("it runs");
-    (done.status.code(), String::from_utf8_lossy(&done.stdout).into_owned())
+    let output = cluster.run(&[&["agents"], words].concat());
+    (output.code, output.stdout)
 }
 
 #[test]
-fn an_operator_takes_an_agent_out_and_back() {
+fn operator_drains_and_reactivates_an_agent() {
     let cluster = Cluster::start();
     let framework = Framework::start(cluster.port);
     framework.launch("web", "sleep 1000");
@@ -31,7 +25,8 @@ fn an_operator_takes_an_agent_out_and_back() {
     assert_eq!(agents(&cluster, &["drain", "nobody"]).0, Some(3));
     assert_eq!(agents(&cluster, &["drain", "S0"]).0, Some(2), "a program has to say --yes");
     let (code, said) = agents(&cluster, &["drain", "S0", "--yes", "--grace=5secs"]);
-    assert!(code == Some(0) && said.contains("drained after"), "{said}");
+    assert_eq!(code, Some(0), "{said}");
+    assert!(said.contains("drained after"), "{said}");
     framework.until("web", "TASK_KILLED");
     assert_eq!(agents(&cluster, &["reactivate", "S0"]).0, Some(0));
     assert_eq!(agents(&cluster, &["deactivate", "S0"]).0, Some(0));
@@ -39,7 +34,7 @@ fn an_operator_takes_an_agent_out_and_back() {
 }
 
 #[test]
-fn the_tasks_of_a_drained_agent_end_and_none_comes_until_it_is_active_again() {
+fn drain_kills_tasks_and_blocks_launches_until_reactivation() {
     let cluster = Cluster::start();
     let framework = Framework::start(cluster.port);
     framework.launch("one", "sleep 1000");

@@ -1,16 +1,14 @@
-//! `examples/`: programs that add parts of their own to the `mesos` command.
-
-#[path = "support/framework.rs"]
-mod framework;
-mod support;
+//! Runs the programs in `examples/`, which extend the `mesos` command.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use framework::Framework;
+use mesos_testkit::framework::Framework;
+use mesos_testkit::{
+    Daemon, SOON, agent_command, eventually, free_port, get_json, master_command, post, program,
+};
 use serde_json::json;
-use support::{Daemon, SOON, agent_command, eventually, free_port, get_json, master_command, post, program};
 
 fn example(name: &str) -> PathBuf {
     let example = Path::new(env!("CARGO_BIN_EXE_mesos")).with_file_name("examples").join(name);
@@ -19,7 +17,7 @@ fn example(name: &str) -> PathBuf {
 }
 
 #[test]
-fn a_program_decides_in_place_of_mesos() {
+fn custom_policies_replace_the_built_in_ones() {
     let (example, dir, port) = (example("own_rules"), tempfile::tempdir().expect("a directory"), free_port());
     let mut master = program(&example);
     master.args(master_command(port, dir.path()).get_args()).arg("--authenticate_http_readwrite");
@@ -68,14 +66,15 @@ fn a_program_adds_hooks_and_a_process_to_the_command() {
     framework.until("web", "TASK_RUNNING");
     framework.until("check", "TASK_FINISHED");
     eventually(SOON, "the process counts", || get_json(port, "/tasks-per-user") == json!({ "root": 1 }));
-    framework.launch_group(vec![framework::task("grouped", "true")]);
+    framework.launch_group(vec![mesos_testkit::framework::task("grouped", "true")]);
     framework.until("grouped", "TASK_FINISHED");
     let tasks = get_json(port, "/tasks")["tasks"].clone();
     let labels = tasks.as_array().into_iter().flatten().map(|task| &task["labels"]).collect::<Vec<_>>();
     assert_eq!(labels, [&json!([{ "key": "owner", "value": "root" }]); 3]);
     eventually(SOON, "the hook hears of the end", || {
         let log = fs::read_to_string(&log).expect("a log");
-        log.lines().any(|line| ["has ended", "check", "TASK_FINISHED"].iter().all(|it| line.contains(it)))
+        log.lines()
+            .any(|line| ["task terminated", "check", "TASK_FINISHED"].iter().all(|it| line.contains(it)))
     });
 
     drop(framework);

@@ -1,13 +1,13 @@
-//! Agents and frameworks find the next leader: with real daemons.
-
-mod support;
+//! Agents and frameworks find the new leader after a failover, with real daemons.
 
 use std::process::Stdio;
 use std::time::Duration;
 
-use support::{Daemon, SOON, eventually, free_port, get_json, mesos};
+use mesos_testkit::{
+    Daemon, SOON, address_list, eventually, eventually_some, free_port, get_json, group_master_command, mesos,
+};
 
-/// The longest run of `mesos pi` while two leaders are killed.
+/// Timeout for `mesos pi` while two leaders are killed.
 const DONE: Duration = Duration::from_secs(120);
 
 struct Group {
@@ -25,18 +25,14 @@ impl Group {
     }
 
     fn list(&self) -> String {
-        self.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
+        address_list(&self.ports)
     }
 
     fn master(&self, n: usize) -> Daemon {
-        Daemon::start(mesos().args([
-            "master",
-            "--ip=127.0.0.1",
-            &format!("--port={}", self.ports[n]),
-            &format!("--masters={}", self.list()),
-            &format!("--work_dir={}", self.dir.path().join(format!("master-{n}")).display()),
-            "--logging_level=ERROR",
-        ]))
+        let work_dir = self.dir.path().join(format!("master-{n}"));
+        Daemon::start(
+            group_master_command(self.ports[n], &self.list(), &work_dir).arg("--logging_level=ERROR"),
+        )
     }
 
     fn agent(&self, name: &str, masters: &str) -> Daemon {
@@ -51,17 +47,14 @@ impl Group {
         ]))
     }
 
-    /// Waits for a master that serves, has `n_agents` agents, and whose state fulfils `also`.
+    /// Waits for a leader that has `n_agents` agents and whose state satisfies `also`.
     fn leader(&self, n_agents: u64, what: &str, also: impl Fn(&serde_json::Value) -> bool) -> usize {
-        let mut leader = None;
-        eventually(SOON, what, || {
-            leader = (0..self.ports.len()).find(|n| {
+        eventually_some(SOON, what, || {
+            (0..self.ports.len()).find(|n| {
                 let state = get_json(self.ports[*n], "/state");
                 state["activated_slaves"].as_u64() == Some(n_agents) && also(&state)
-            });
-            leader.is_some()
-        });
-        leader.expect("found")
+            })
+        })
     }
 }
 

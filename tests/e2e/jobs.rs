@@ -1,20 +1,16 @@
-//! Jobs of `mesos service`, and arrays of `mesos submit`, by the commands for them.
-
-mod support;
+//! The `mesos jobs` and `mesos submit` commands end to end.
 
 use std::process::{Command, Stdio};
 
-use support::{Daemon, Local, SOON, eventually, free_port, get_json};
+use mesos_testkit::{Daemon, Local, SOON, capture, eventually, free_port, get_json};
 
-/// Runs `mesos WORDS` in a directory. Returns the exit code, and what it wrote to stdout and stderr.
+/// Runs `mesos WORDS` in a directory. Returns the exit code and the combined stdout and stderr.
 fn mesos(cluster: &Local, directory: &std::path::Path, words: &[&str]) -> (i32, String) {
-    let done = command(cluster, directory, words).output().expect("it runs");
-    let text = [done.stdout, done.stderr].concat();
-    (done.status.code().unwrap_or(-1), String::from_utf8_lossy(&text).trim_end().to_owned())
+    capture(&mut command(cluster, directory, words)).into_trimmed()
 }
 
 fn command(cluster: &Local, directory: &std::path::Path, words: &[&str]) -> Command {
-    let mut command = support::mesos();
+    let mut command = mesos_testkit::mesos();
     command.args(words).env("MESOS_MASTER", format!("127.0.0.1:{}", cluster.port));
     command.current_dir(directory).stdin(Stdio::null());
     command
@@ -38,7 +34,7 @@ fn jobs_run_by_schedule_after_others_and_by_hand() {
         service
     };
     let (code, text) = mesos(&cluster, path, &["jobs"]);
-    assert_eq!((code, text.contains("no scheduler of jobs runs")), (3, true), "{text}");
+    assert_eq!((code, text.contains("no job scheduler runs")), (3, true), "{text}");
     let mut service = start();
     let ran = path.join("ran");
     let note = |what: &str| format!("--command=echo {what} >> {}", ran.display());
@@ -47,7 +43,7 @@ fn jobs_run_by_schedule_after_others_and_by_hand() {
         (vec!["jobs", "add", "first", &note("first")], 0, "first: changed"),
         (vec!["jobs", "add", "second", &note("second"), "--after=first"], 0, "second: added"),
         (vec!["jobs", "add", "third", "--command=x", "--after=none"], 2, "job `none` does not exist"),
-        (vec!["jobs", "add", "third", "--command=x", "--cron=* *"], 2, "has to have 5 fields"),
+        (vec!["jobs", "add", "third", "--command=x", "--cron=* *"], 2, "must have 5 fields"),
         (vec!["jobs", "add", "long", "--command=sleep 1000", "--cron=0 0 1 1 *"], 0, "long: added"),
         (vec!["jobs", "run", "none"], 3, "Job 'none' does not exist"),
         (vec!["jobs", "remove", "none", "--dry-run"], 3, "Job 'none' does not exist"),
@@ -58,21 +54,22 @@ fn jobs_run_by_schedule_after_others_and_by_hand() {
         (vec!["jobs", "run", "first", "long"], 0, "long: run "),
     ] {
         let (is, text) = mesos(&cluster, path, &words);
-        assert!(is == code && text.contains(said), "{words:?}: {is}, {text}");
+        assert_eq!(is, code, "{words:?}: {is}, {text}");
+        assert!(text.contains(said), "{words:?}: {is}, {text}");
     }
     let has_run = || std::fs::read_to_string(&ran).is_ok_and(|text| text == "first\nsecond\n");
     eventually(SOON, "the second job runs after the first", has_run);
     let job = |name: &str| get_json(port, &format!("/v1/jobs/{name}?embed=historySummary&embed=activeRuns"));
     eventually(SOON, "the long one runs", || job("long")["activeRuns"][0]["status"] == "ACTIVE");
 
-    // Its scheduler dies, and finds the run again.
+    // The scheduler is killed, and recovers the run after a restart.
     service.signal("-KILL");
     service.wait(SOON);
     let _service = start();
     assert_eq!(job("first")["historySummary"]["successCount"], 1);
     assert_eq!(job("long")["activeRuns"][0]["status"], "ACTIVE");
     let (code, text) = mesos(&cluster, path, &["jobs", "stop", "long"]);
-    assert_eq!((code, text.contains("say --yes")), (2, true), "{text}");
+    assert_eq!((code, text.contains("pass --yes")), (2, true), "{text}");
     assert_eq!(
         mesos(&cluster, path, &["jobs", "stop", "long", "--yes"]),
         (0, "long: 1 run stopped".to_owned())
@@ -81,11 +78,12 @@ fn jobs_run_by_schedule_after_others_and_by_hand() {
     let (_, list) = mesos(&cluster, path, &["jobs", "-o", "name"]);
     assert_eq!(list, "first\nlong\nsecond");
     let (_, shown) = mesos(&cluster, path, &["jobs", "show", "second"]);
-    assert!(shown.contains("after first") && shown.contains("finished"), "{shown}");
+    assert!(shown.contains("after first"), "{shown}");
+    assert!(shown.contains("finished"), "{shown}");
     assert_eq!(mesos(&cluster, path, &["jobs", "remove", "long", "--yes"]), (0, "long: removed".to_owned()));
 
     let own = br#"{"id": "own", "run": {"cmd": "old", "cpus": 1, "mem": 32, "disk": 0, "user": "nobody", "env": {"A": "1"}}}"#;
-    let created = support::post(port, "/v1/jobs", &[("Content-Type", "application/json")], own);
+    let created = mesos_testkit::post(port, "/v1/jobs", &[("Content-Type", "application/json")], own);
     assert_eq!(created.expect("an answer").0, 201);
     assert_eq!(
         mesos(&cluster, path, &["jobs", "add", "own", "--command=new"]),
@@ -96,7 +94,7 @@ fn jobs_run_by_schedule_after_others_and_by_hand() {
 }
 
 #[test]
-fn an_array_goes_on_after_its_death_and_others_wait_for_it() {
+fn killed_array_resumes_and_dependents_wait_for_it() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path();
     let cluster = Local::start(&["--resources=cpus:2;mem:2048"]);
@@ -110,35 +108,31 @@ fn an_array_goes_on_after_its_death_and_others_wait_for_it() {
     let run = |words: &[String]| mesos(&cluster, path, &words.iter().map(String::as_str).collect::<Vec<_>>());
     let outcomes = || std::fs::read_to_string(path.join("a.results/results.jsonl")).unwrap_or_default();
 
-    // Step 500 waits for a file, so the array cannot end before it is killed.
+    // Array task 500 waits for a file, so the array cannot finish before it is killed.
     let words = submit(
         &["--name=a", "--array=1-1000"],
         "echo {} >> ran; [ {} = 7 ] && echo seven; [ {} != 500 ] || while [ ! -e go ]; do sleep 0.01; done",
     );
     let mut first =
         Daemon::start(&mut command(&cluster, path, &words.iter().map(String::as_str).collect::<Vec<_>>()));
-    eventually(SOON, "many steps have ended", || outcomes().lines().count() > 300);
+    eventually(SOON, "many array tasks have finished", || outcomes().lines().count() > 300);
     first.signal("-KILL");
     first.wait(SOON);
     std::fs::write(path.join("go"), "").expect("written");
     let (code, text) = run(&words);
-    assert!(
-        code == 0 && text.contains("had succeeded before") && text.contains("1,000 succeeded, 0 failed"),
-        "{text}"
-    );
+    assert_eq!(code, 0, "{text}");
+    assert!(text.contains("had succeeded before"), "{text}");
+    assert!(text.contains("1,000 succeeded, 0 failed"), "{text}");
     assert_eq!(std::fs::read_to_string(path.join("a.results/7.out")).expect("its output"), "seven\n");
     let n_runs = std::fs::read_to_string(path.join("ran")).expect("written").lines().count();
-    assert!(
-        (1000..1700).contains(&n_runs),
-        "{n_runs} steps have run: only those that were under way run twice"
-    );
+    assert!((1000..1700).contains(&n_runs), "{n_runs} array tasks ran: only interrupted ones may run twice");
     assert!(run(&words).1.contains("had succeeded before; remove a.results"));
 
     let (code, text) = run(&submit(&["--name=b", "--after=a", "--array=1-3"], "exit $(({} - 1))"));
     assert_eq!(code, 1, "{text}");
     assert!(text.ends_with("failed: 2 (status 1), 3 (status 2)"), "{text}");
     let (code, text) = run(&submit(&["--name=c", "--after=b"], "true"));
-    assert_eq!((code, text.contains("only 1 of 3 steps of `b` have succeeded")), (6, true), "{text}");
+    assert_eq!((code, text.contains("only 1 of 3 array tasks of `b` have succeeded")), (6, true), "{text}");
     let (code, text) = run(&submit(&["--name=d", "--chdir=/no/such/directory"], "true"));
     assert_eq!((code, text.contains("no agent has the directory `/no/such/directory`")), (1, true), "{text}");
     assert_eq!(run(&submit(&["--name=d", "--chdir=/"], "true")).0, 0);
@@ -152,7 +146,7 @@ fn a_job_of_chronos_fails_when_it_takes_too_long() {
     eventually(SOON, "the scheduler serves", || get_json(cluster.port, "/jobs/v1/jobs").is_array());
     let job = br#"{"name": "slow", "command": "sleep 1000", "schedule": "R1//PT1H", "retries": 0, "maxCompletionTime": 1}"#;
     let (status, why) =
-        support::post(cluster.port, "/jobs/v1/scheduler/iso8601", &[], job).expect("an answer");
+        mesos_testkit::post(cluster.port, "/jobs/v1/scheduler/iso8601", &[], job).expect("an answer");
     assert_eq!(status, 204, "{why}");
     eventually(SOON, "it has failed", || {
         get_json(cluster.port, "/jobs/v1/scheduler/jobs")[0]["errorCount"] == 1

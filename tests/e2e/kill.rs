@@ -1,36 +1,16 @@
 //! Kills one process of a running cluster: task, executor, agent, driver, or master.
 
-mod support;
-
 use std::process::Stdio;
 use std::time::Duration;
 
-use support::{Cluster, Daemon, SOON, eventually, get_json, mesos, processes_with};
+use mesos_testkit::{
+    Cluster, Daemon, SOON, eventually, eventually_some, get_json, mesos, processes_with, signal, sleepers,
+    unique_sleep,
+};
 
-/// A sleep command that no other test runs.
-fn unique_sleep(salt: u32) -> String {
-    format!("sleep {}.{}", 5000 + salt, std::process::id())
-}
-
-fn kill(pid: u32, signal: &str) {
-    let status = std::process::Command::new("kill").args([signal, &pid.to_string()]).status();
-    assert!(status.expect("kill runs").success());
-}
-
-/// The process of that sleep, not a shell or an executor that has it on its command line.
-fn sleeper(command: &str) -> Option<u32> {
-    processes_with(command).into_iter().find(|pid| {
-        std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|comm| comm.trim() == "sleep")
-    })
-}
-
+#[track_caller]
 fn wait_for_sleeper(command: &str) -> u32 {
-    let mut pid = None;
-    eventually(SOON, "the task runs", || {
-        pid = sleeper(command);
-        pid.is_some()
-    });
-    pid.expect("found")
+    eventually_some(SOON, "the task runs", || sleepers(command).first().copied())
 }
 
 fn no_process_left(marker: &str) {
@@ -40,9 +20,9 @@ fn no_process_left(marker: &str) {
 #[test]
 fn a_killed_task_fails() {
     let cluster = Cluster::start();
-    let command = unique_sleep(1);
+    let command = unique_sleep();
     let mut execute = cluster.execute("task", &command);
-    kill(wait_for_sleeper(&command), "-KILL");
+    signal(wait_for_sleeper(&command), "-KILL");
     assert_eq!(execute.wait(SOON).code(), Some(1));
     let output = execute.output();
     assert!(output.contains("TASK_FAILED"), "{output}");
@@ -52,13 +32,13 @@ fn a_killed_task_fails() {
 #[test]
 fn a_killed_executor_fails_its_task_and_leaves_no_process() {
     let cluster = Cluster::start();
-    let command = unique_sleep(2);
+    let command = unique_sleep();
     let mut execute = cluster.execute("executor", &command);
     let task = wait_for_sleeper(&command);
     let stat = std::fs::read_to_string(format!("/proc/{task}/stat")).expect("it runs");
     let parent: u32 =
         stat.rsplit(')').next().and_then(|rest| rest.split(' ').nth(2)?.parse().ok()).expect("ppid");
-    kill(parent, "-KILL");
+    signal(parent, "-KILL");
     assert_eq!(execute.wait(SOON).code(), Some(1));
     assert!(execute.output().contains("TASK_FAILED"));
     no_process_left(&command);
@@ -67,7 +47,7 @@ fn a_killed_executor_fails_its_task_and_leaves_no_process() {
 #[test]
 fn a_killed_agent_loses_its_tasks_within_the_ping_timeout() {
     let mut cluster = Cluster::start();
-    let command = unique_sleep(3);
+    let command = unique_sleep();
     let mut execute = cluster.execute("agent", &command);
     wait_for_sleeper(&command);
     let port = get_json(cluster.port, "/slaves")["slaves"][0]["port"].as_u64().expect("a port") as u16;
@@ -76,16 +56,16 @@ fn a_killed_agent_loses_its_tasks_within_the_ping_timeout() {
     assert_eq!(execute.wait(Duration::from_secs(30)).code(), Some(1));
     let output = execute.output();
     assert!(output.contains("TASK_LOST") || output.contains("TASK_UNREACHABLE"), "{output}");
-    // The framework has ended. The next agent learns that from the master.
-    let mut again = support::agent_command_at(port, cluster.port, cluster.dir.path());
-    cluster.agent = support::Daemon::start(&mut again);
+    // The framework is gone. The restarted agent learns that from the master.
+    let mut again = mesos_testkit::agent_command_at(port, cluster.port, cluster.dir.path());
+    cluster.agent = mesos_testkit::Daemon::start(&mut again);
     no_process_left(&command);
 }
 
 #[test]
-fn the_tasks_of_a_killed_driver_end() {
+fn tasks_of_a_killed_driver_are_killed() {
     let cluster = Cluster::start();
-    let command = unique_sleep(4);
+    let command = unique_sleep();
     let mut execute = cluster.execute("driver", &command);
     wait_for_sleeper(&command);
     execute.signal("-KILL");
@@ -99,27 +79,27 @@ fn the_tasks_of_a_killed_driver_end() {
 #[test]
 fn a_restarted_master_finds_its_agents_frameworks_and_tasks() {
     let mut cluster = Cluster::start();
-    let command = unique_sleep(5);
+    let command = unique_sleep();
     let mut execute = cluster.execute("master", &command);
     let task = wait_for_sleeper(&command);
     cluster.master.signal("-KILL");
     cluster.master.wait(SOON);
-    cluster.master = support::master(cluster.port, cluster.dir.path());
+    cluster.master = mesos_testkit::master(cluster.port, cluster.dir.path());
     cluster.wait_for_agents(1);
     eventually(SOON, "the framework and its task are known again", || {
         let state = get_json(cluster.port, "/state");
         state["frameworks"][0]["active"] == true
             && state["frameworks"][0]["tasks"][0]["state"] == "TASK_RUNNING"
     });
-    assert_eq!(sleeper(&command), Some(task), "the task still runs");
+    assert_eq!(sleepers(&command).first().copied(), Some(task), "the task still runs");
     assert!(execute.is_running());
-    kill(task, "-TERM");
+    signal(task, "-TERM");
     assert_eq!(execute.wait(SOON).code(), Some(1));
     assert!(execute.output().contains("TASK_FAILED"));
 }
 
 #[test]
-fn a_master_with_a_full_disk_ends_with_an_error_and_loses_nothing() {
+fn master_with_a_full_disk_exits_with_an_error_and_loses_nothing() {
     let mut cluster = Cluster::start();
     let id = get_json(cluster.port, "/slaves")["slaves"][0]["id"].clone();
     assert!(id.is_string());
@@ -127,7 +107,7 @@ fn a_master_with_a_full_disk_ends_with_an_error_and_loses_nothing() {
     cluster.master.wait(SOON);
 
     // Limits files to 512 bytes. The log is already larger.
-    let command = support::master_command(cluster.port, cluster.dir.path());
+    let command = mesos_testkit::master_command(cluster.port, cluster.dir.path());
     let script = r#"ulimit -f 1; trap "" XFSZ; exec "$@" 2>&1"#;
     let mut limited = std::process::Command::new("sh");
     limited.args(["-c", script, "sh"]).arg(command.get_program()).args(command.get_args());
@@ -135,16 +115,17 @@ fn a_master_with_a_full_disk_ends_with_an_error_and_loses_nothing() {
     let status = limited.wait(SOON);
     let output = limited.output();
     assert!(!status.success(), "{output}");
-    assert!(output.contains("/registry/") && output.contains("File too large"), "{output}");
+    assert!(output.contains("/registry/"), "{output}");
+    assert!(output.contains("File too large"), "{output}");
     assert!(output.contains("start this master again"), "{output}");
 
-    cluster.master = support::master(cluster.port, cluster.dir.path());
+    cluster.master = mesos_testkit::master(cluster.port, cluster.dir.path());
     cluster.wait_for_agents(1);
     assert_eq!(get_json(cluster.port, "/slaves")["slaves"][0]["id"], id, "the agent keeps its id");
 }
 
 #[test]
-fn ctrl_c_ends_pi_and_leaves_no_process() {
+fn ctrl_c_stops_pi_and_leaves_no_process() {
     let points = 1_000_000_000_000 + u64::from(std::process::id());
     let mut pi = Daemon::start(
         mesos()
@@ -159,7 +140,7 @@ fn ctrl_c_ends_pi_and_leaves_no_process() {
         };
         processes_with("pi-executor")
             .into_iter()
-            // The init process of its container is between them.
+            // The container's init process is between them.
             .filter(|executor| parent_of(*executor).and_then(parent_of) == Some(pi.pid()))
             .collect()
     };

@@ -1,15 +1,13 @@
-//! A master refuses huge requests, and goes on serving with little memory.
-
-mod support;
+//! A master rejects huge requests and keeps serving with bounded memory.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::sync::mpsc::{Sender, channel};
 
-use api::internal::{RegisterSlaveMessage, ShutdownMessage};
-use api::v1::AgentInfo;
 use libprocess::{Context, Message, Node, Process, Upid};
-use support::{Daemon, SOON, eventually, free_port, get_json, master, post};
+use mesos_api::internal::{RegisterSlaveMessage, ShutdownMessage};
+use mesos_api::v1::AgentInfo;
+use mesos_testkit::{Daemon, SOON, eventually, free_port, get_json, master, post};
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 const SCHEDULER: &str = "/api/v1/scheduler";
@@ -28,7 +26,7 @@ impl Master {
         Master { port, process, _dir: dir }
     }
 
-    /// The peak of its resident memory in megabytes.
+    /// Returns the peak RSS in MB.
     fn peak_mb(&self) -> u64 {
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", self.process.pid())).expect("it runs");
@@ -36,7 +34,7 @@ impl Master {
         line.split_whitespace().nth(1).and_then(|kb| kb.parse::<u64>().ok()).expect("a number") / 1024
     }
 
-    /// Checks that the master serves, and that its memory peak is below `mb`.
+    /// Asserts that the master is serving and that its peak RSS is below `mb`.
     fn check(&mut self, mb: u64) {
         let state = get_json(self.port, "/state");
         assert_eq!(state["activated_slaves"], 0, "the master serves");
@@ -116,14 +114,14 @@ fn an_accept_with_a_huge_offer_id_or_many_tasks_is_refused() {
         status == 400 && body.contains("There are 20000 tasks; at most 10000 are accepted"),
         "{status} {body}"
     );
-    // Below the limits each task gets its own answer.
+    // Within the limits, each task gets its own status update.
     let (status, body) = accept(&"o".repeat(255), &tasks[..5_000]);
     assert_eq!((status, body.as_str()), (202, ""));
     after("\"t4999\"", '"');
     master.check(400);
 }
 
-/// Registers as an agent with a huge hostname, and passes on the master's answer.
+/// Registers as an agent with a huge hostname, and forwards the master's reply.
 struct FakeAgent {
     master: Upid,
     answers: Sender<String>,
@@ -153,11 +151,11 @@ fn an_agent_with_a_huge_hostname_is_refused() {
     let why = answers.recv_timeout(SOON).expect("the master answers");
     assert_eq!(why, "The agent's hostname has 62914560 bytes; at most 255 are accepted");
 
-    // Larger than a native message may be, so it goes over Apache's wire.
+    // Too large for a native message, so send it over the Apache Mesos protocol.
     let path = format!("/master/{}", RegisterSlaveMessage::name());
     let from = agent.upid().to_string();
     let mut body = Vec::new();
-    registration(67_000_000).encode(&mut body);
+    registration(67_000_000).encode(&mut body).unwrap();
     post(master.port, &path, &[("Libprocess-From", &from)], &body);
     master.check(1_000);
     let _ = node.shutdown().wait(SOON);

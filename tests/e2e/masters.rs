@@ -1,12 +1,10 @@
-//! Groups of real masters: failover, and changes with `mesos masters`.
-
-mod support;
+//! Groups of real masters: failover, and membership changes with `mesos masters`.
 
 use std::process::Stdio;
 
-use support::{
-    Cluster, Daemon, SOON, eventually, eventually_is, free_port, get, get_json, master_command, mesos, post,
-    processes_with,
+use mesos_testkit::{
+    Cluster, Daemon, SOON, address_list, capture, eventually, eventually_is, eventually_some, free_port, get,
+    get_json, group_master_command, master_command, mesos, post, processes_with, unique_sleep,
 };
 
 struct Masters {
@@ -28,7 +26,7 @@ impl Masters {
     }
 
     fn list(&self) -> String {
-        self.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
+        address_list(&self.ports)
     }
 
     fn master(&self, n: usize) -> Daemon {
@@ -36,14 +34,8 @@ impl Masters {
     }
 
     fn master_of(&self, n: usize, list: &str) -> Daemon {
-        Daemon::start(mesos().args([
-            "master",
-            "--ip=127.0.0.1",
-            &format!("--port={}", self.ports[n]),
-            &format!("--masters={list}"),
-            &format!("--work_dir={}", self.dir.path().join(format!("master-{n}")).display()),
-            "--logging_level=WARNING",
-        ]))
+        let work_dir = self.dir.path().join(format!("master-{n}"));
+        Daemon::start(group_master_command(self.ports[n], list, &work_dir).arg("--logging_level=WARNING"))
     }
 
     fn agent(&self) -> Daemon {
@@ -63,17 +55,16 @@ impl Masters {
         format!("127.0.0.1:{}", self.ports[n])
     }
 
-    /// Runs `mesos masters` with these arguments. Gives its exit code, stdout and stderr.
+    /// Runs `mesos masters` with these arguments. Returns the exit code, stdout and stderr.
     fn change(&self, words: &[&str]) -> (Option<i32>, String, String) {
         let list = format!("--master={}", self.list());
-        // `restore` asks no master.
+        // `restore` contacts no master.
         let list = (words.first() != Some(&"restore")).then_some(list);
-        let done = mesos().arg("masters").args(words).args(list).output().expect("it runs");
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        (done.status.code(), text(&done.stdout), text(&done.stderr))
+        capture(mesos().arg("masters").args(words).args(list)).into_parts()
     }
 
-    /// Hands the lead over, and returns what the command lists. A master that is still catching up refuses at first.
+    /// Transfers leadership and returns the command's listing. Retries, because a master that is still
+    /// catching up refuses.
     fn transfer(&self, to: usize) -> String {
         let mut listed = String::new();
         eventually_is(SOON, "the lead is handed over", Ok(()), || {
@@ -84,7 +75,7 @@ impl Masters {
         listed
     }
 
-    /// The address and the role of each master that the command lists.
+    /// Parses the address and role of each listed master.
     fn roles(&self, listed: &str) -> Vec<(String, String)> {
         let rows = listed.lines().filter(|line| line.starts_with("127.0.0.1:"));
         let word = |line: &str, n| line.split_whitespace().nth(n).unwrap_or_default().to_owned();
@@ -97,15 +88,12 @@ impl Masters {
 
     /// Waits until one of these masters serves with `n_agents` agents.
     fn leader_among(&self, candidates: &[usize], n_agents: u64) -> usize {
-        let mut leader = None;
-        eventually(SOON, "a master serves, with its agents", || {
-            leader = candidates
+        eventually_some(SOON, "a master serves, with its agents", || {
+            candidates
                 .iter()
                 .copied()
-                .find(|n| get_json(self.ports[*n], "/state")["activated_slaves"].as_u64() == Some(n_agents));
-            leader.is_some()
-        });
-        leader.expect("found")
+                .find(|n| get_json(self.ports[*n], "/state")["activated_slaves"].as_u64() == Some(n_agents))
+        })
     }
 }
 
@@ -114,7 +102,7 @@ fn a_task_survives_killed_and_stopped_leaders() {
     let mut masters = Masters::start();
     let mut agent = masters.agent();
     masters.leader_among(&[0, 1, 2], 1);
-    let command = format!("sleep 600{}", std::process::id());
+    let command = unique_sleep();
     let list = masters.list();
     let mut execute = Daemon::start(
         mesos()
@@ -122,7 +110,7 @@ fn a_task_survives_killed_and_stopped_leaders() {
             .stdout(Stdio::null())
             .stderr(Stdio::inherit()),
     );
-    // On a busy machine the lead may change at any time, so each step looks for the leader anew.
+    // On a busy host leadership may change at any time, so each step looks up the leader again.
     let ports = masters.ports.clone();
     let leader_with_task = |but: Option<usize>| {
         let has_task = |n: &usize| {
@@ -132,12 +120,9 @@ fn a_task_survives_killed_and_stopped_leaders() {
                 && framework["active"] == true
                 && framework["tasks"][0]["state"] == "TASK_RUNNING"
         };
-        let mut leader = None;
-        eventually(SOON, "a master serves, with the agent, the framework and its task", || {
-            leader = (0..3).filter(|n| Some(*n) != but).find(has_task);
-            leader.is_some()
-        });
-        leader.expect("found")
+        eventually_some(SOON, "a master serves, with the agent, the framework and its task", || {
+            (0..3).filter(|n| Some(*n) != but).find(has_task)
+        })
     };
     let all_are_there = |masters: &Masters| {
         eventually_is(SOON, "one serves, and two stand by", [200, 307, 307], || {
@@ -169,13 +154,13 @@ fn a_task_survives_killed_and_stopped_leaders() {
 
     assert!(execute.is_running(), "the task still runs");
     assert!(!processes_with(&command).is_empty());
-    // It would outlive an agent that is killed.
+    // The task would outlive a killed agent.
     agent.signal("-USR1");
     agent.wait(SOON);
 }
 
 #[test]
-fn followed_lists_go_on_with_the_next_leader() {
+fn watched_lists_resume_after_failover() {
     let masters = Masters::start();
     let first = masters.leader_among(&[0, 1, 2], 0);
     let follow = |list: &str| {
@@ -223,7 +208,7 @@ fn masters_are_added_removed_and_replaced() {
     assert_eq!(code, Some(0), "{error}");
     assert!(masters.roles(&listed).contains(&(masters.at(3), "standby".into())), "{listed}");
 
-    // Removes the leader, which hands over first.
+    // Remove the leader, which transfers leadership first.
     let (code, listed, error) = masters.change(&["remove", &masters.at(second)]);
     assert_eq!(code, Some(0), "{error}");
     let roles = masters.roles(&listed);
@@ -249,7 +234,8 @@ fn masters_are_added_removed_and_replaced() {
 
     let (code, listed, error) = masters.change(&["remove", "127.0.0.1:1"]);
     assert_eq!((code, listed.as_str()), (Some(1), ""));
-    assert!(error.contains("127.0.0.1:1 is no member") && error.contains(&masters.at(3)), "{error}");
+    assert!(error.contains("127.0.0.1:1 is not a member"), "{error}");
+    assert!(error.contains(&masters.at(3)), "{error}");
 }
 
 #[test]
@@ -276,7 +262,7 @@ fn a_new_group_starts_from_the_copy_of_one_registry() {
     if leader != 0 {
         let (code, _, error) = masters.change(&restore);
         assert_eq!(code, Some(1));
-        assert!(error.contains("is there already"), "{error}");
+        assert!(error.contains("already exists"), "{error}");
     }
     for n in 0..3 {
         let _ = std::fs::remove_dir_all(registry(n));
@@ -300,7 +286,7 @@ fn a_new_group_starts_from_the_copy_of_one_registry() {
 }
 
 #[test]
-fn the_registry_of_a_running_master_is_imported_and_its_tasks_go_on() {
+fn tasks_survive_import_from_a_running_master() {
     let mut cluster = Cluster::start();
     let end = cluster.dir.path().join("end");
     let script = format!("until [ -e {} ]; do sleep 0.05; done; exit 5", end.display());
@@ -315,7 +301,7 @@ fn the_registry_of_a_running_master_is_imported_and_its_tasks_go_on() {
     let json = [("Content-Type", "application/json")];
     assert_eq!(post(cluster.port, "/api/v1", &json, weight).expect("an answer").0, 200);
     let dir = cluster.dir.path().join("new");
-    // Masters of Apache Mesos answer the same.
+    // Apache Mesos masters respond in the same format.
     let from = format!("--from={}", cluster.address());
     let work_dir = format!("--work_dir={}", dir.join("master").display());
     let done =
@@ -335,7 +321,7 @@ fn the_registry_of_a_running_master_is_imported_and_its_tasks_go_on() {
 }
 
 #[test]
-fn changes_of_masters_are_refused_from_web_pages() {
+fn cross_site_membership_changes_are_rejected() {
     let dir = tempfile::tempdir().expect("a directory");
     let open = free_port();
     let _open = Daemon::start(&mut master_command(open, &dir.path().join("open")));
@@ -354,7 +340,8 @@ fn changes_of_masters_are_refused_from_web_pages() {
             (vec![json, ("Host", &page[7..]), ("Origin", &page)], 409, "127.0.0.1:1"),
         ] {
             let (answered, text) = post(open, &path, &headers, b"").expect("an answer");
-            assert!(answered == status && text.contains(why), "{change} {headers:?}: {answered} {text}");
+            assert_eq!(answered, status, "{change} {headers:?}: {answered} {text}");
+            assert!(text.contains(why), "{change} {headers:?}: {answered} {text}");
         }
     }
 }
@@ -363,7 +350,7 @@ fn changes_of_masters_are_refused_from_web_pages() {
 fn a_single_master_adds_one_that_knows_it_by_host_name() {
     let dir = tempfile::tempdir().expect("a directory");
     let (lone, other) = (free_port(), free_port());
-    let _lone = support::master(lone, &dir.path().join("lone"));
+    let _lone = mesos_testkit::master(lone, &dir.path().join("lone"));
     let _other = Daemon::start(mesos().args([
         "master",
         "--ip=127.0.0.1",
@@ -380,12 +367,12 @@ fn a_single_master_adds_one_that_knows_it_by_host_name() {
     assert!(added.status.success(), "{}", String::from_utf8_lossy(&added.stderr));
 }
 
-/// On machines with several addresses a master may announce another one than the list has.
+/// On a multi-homed host a master may advertise a different address than the one in the list.
 #[test]
 fn masters_that_announce_other_addresses_form_a_group() {
     let dir = tempfile::tempdir().expect("a directory");
     let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
-    let list = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
+    let list = address_list(&ports);
     let start = |port: &u16| {
         Daemon::start(mesos().args([
             "master",
@@ -404,7 +391,7 @@ fn masters_that_announce_other_addresses_form_a_group() {
 }
 
 #[test]
-fn a_master_that_is_not_in_its_own_list_ends_with_an_error() {
+fn master_missing_from_its_own_list_exits_with_an_error() {
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_port();
     let refused = mesos()
@@ -419,10 +406,8 @@ fn a_master_that_is_not_in_its_own_list_ends_with_an_error() {
         .expect("it runs");
     let text = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(1), "{text}");
-    assert!(
-        text.contains(&format!("127.0.0.1:{port}")) && text.contains("127.0.0.1:1,localhost:2"),
-        "{text}"
-    );
+    assert!(text.contains(&format!("127.0.0.1:{port}")), "{text}");
+    assert!(text.contains("127.0.0.1:1,localhost:2"), "{text}");
 }
 
 #[test]
@@ -432,5 +417,6 @@ fn masters_list_without_a_master_fails_with_an_error() {
         mesos().args(["masters", "list", &format!("--master=127.0.0.1:{port}")]).output().expect("it runs");
     assert_eq!(asked.status.code(), Some(5));
     let text = String::from_utf8_lossy(&asked.stderr);
-    assert!(asked.stdout.is_empty() && text.contains(&format!("127.0.0.1:{port}")), "{text}");
+    assert!(asked.stdout.is_empty(), "{text}");
+    assert!(text.contains(&format!("127.0.0.1:{port}")), "{text}");
 }

@@ -1,81 +1,80 @@
-//! An operator changes the cluster by commands: weights, quotas, reservations, volumes, maintenance, and the end of a framework.
+//! Operator commands: weights, quotas, reservations, volumes, maintenance and framework teardown.
 
-#[path = "support/framework.rs"]
-mod framework;
-mod support;
+use mesos_testkit::framework::Framework;
+use mesos_testkit::{Cluster, Local, SOON, capture, eventually, get_json};
 
-use framework::Framework;
-use support::{Cluster, Local, SOON, eventually, get_json};
-
-/// Runs `mesos WORDS`. Returns the exit code, and what it wrote to stdout and stderr.
+/// Runs `mesos WORDS`. Returns the exit code and the combined stdout and stderr.
 fn mesos(cluster: &Cluster, words: &str) -> (i32, String) {
     run(cluster.port, &words.split(' ').collect::<Vec<_>>())
 }
 
 fn run(port: u16, words: &[&str]) -> (i32, String) {
-    let mut command = support::mesos();
-    let done = command
-        .args(words)
-        .env("MESOS_MASTER", format!("127.0.0.1:{port}"))
-        .stdin(std::process::Stdio::null())
-        .output()
-        .expect("it runs");
-    let text = [done.stdout, done.stderr].concat();
-    (done.status.code().unwrap_or(-1), String::from_utf8_lossy(&text).trim_end().to_owned())
+    let mut command = mesos_testkit::mesos();
+    capture(
+        command
+            .args(words)
+            .env("MESOS_MASTER", format!("127.0.0.1:{port}"))
+            .stdin(std::process::Stdio::null()),
+    )
+    .into_trimmed()
 }
 
 #[test]
-fn an_operator_changes_roles_and_what_belongs_to_them() {
+fn operator_changes_weights_quotas_reservations_and_volumes() {
     let cluster = Cluster::start();
     let host =
         get_json(cluster.port, "/slaves")["slaves"][0]["hostname"].as_str().expect("a name").to_owned();
     for (words, code, said) in [
         ("roles weight eng=2 --dry-run", 8, "eng: weight 1 → 2"),
         ("roles weight eng=2", 0, "eng: weight 1 → 2"),
-        ("roles weight eng=2", 0, "eng: weight 2, as before"),
+        ("roles weight eng=2", 0, "eng: weight 2, unchanged"),
         (
             "quota set eng --guarantee=cpus:1;mem:100 --limit=cpus:3",
             0,
-            "eng: guarantee cpus – → 1, mem – → 100; limit cpus – → 3. Held now: –\nBack with: mesos quota remove eng",
+            "eng: guarantee cpus – → 1, mem – → 100; limit cpus – → 3. In use: –\nTo undo: mesos quota remove eng",
         ),
         ("quota set eng --limit=cpus:2", 0, "eng: limit cpus 3 → 2"),
-        ("quota set eng --guarantee=mem:99999999", 6, "Add --force to guarantee it nevertheless"),
+        ("quota set eng --guarantee=mem:99999999", 6, "Add --force"),
         ("quota", 0, "eng   cpus:1; mem:100  cpus:2"),
         ("quota -o jsonl", 0, r#""limits":{"cpus":2.0}"#),
         (
             "quota set eng --limit=gpus:0",
             0,
-            "Back with: mesos quota remove eng && mesos quota set eng --guarantee 'cpus:1;mem:100' --limit cpus:2",
+            "To undo: mesos quota remove eng && mesos quota set eng --guarantee 'cpus:1;mem:100' --limit cpus:2",
         ),
         (
             "quota set eng --limit=gpus:1",
             0,
-            "Back with: mesos quota set eng --guarantee 'cpus:1;mem:100' --limit 'cpus:2;gpus:0'",
+            "To undo: mesos quota set eng --guarantee 'cpus:1;mem:100' --limit 'cpus:2;gpus:0'",
         ),
-        ("quota remove eng", 0, "eng: no quota\nBack with: mesos quota set eng --guarantee"),
+        ("quota remove eng", 0, "eng: no quota\nTo undo: mesos quota set eng --guarantee"),
         ("quota remove eng", 6, "Role 'eng' has no quota set"),
         (
             "reservations add HOST disk:100;cpus:1 --role=eng --dry-run",
             8,
-            "HOST: disk:100;cpus:1 only for eng",
+            "HOST: reserve disk:100;cpus:1 for eng",
         ),
         ("reservations", 0, "no reservations"),
         ("reservations add HOST disk:100;cpus:1 --role=eng", 0, "HOST: reserved disk:100;cpus:1 for eng"),
         ("volumes create HOST data --disk=10 --role=eng", 0, "HOST: volume data of 10 MB for eng"),
-        ("volumes grow HOST data +20", 0, "HOST: volume data has 20 MB more"),
-        ("volumes shrink HOST data 5", 0, "HOST: volume data has 5 MB less"),
+        ("volumes grow HOST data +20", 0, "HOST: volume data grew by 20 MB"),
+        ("volumes shrink HOST data 5", 0, "HOST: volume data shrank by 5 MB"),
         ("reservations", 0, "disk:25 (volume data)"),
         ("reservations role:eng HOST", 0, "disk:25 (volume data)"),
         ("reservations role:other", 0, ""),
         ("reservations state:x", 2, "`state:x` is unknown"),
         ("volumes", 0, "data    25 MB  eng"),
-        // Of disk that nobody has reserved.
+        // From unreserved disk.
         ("volumes create HOST --role=ops --disk=30 --id=logs", 0, "HOST: volume logs of 30 MB for ops"),
-        ("volumes destroy HOST logs --yes", 0, "HOST: volume logs is gone. Its disk stays reserved for ops"),
-        ("reservations remove HOST disk:30 --role=ops", 0, "is for all roles again"),
-        ("volumes destroy HOST data", 2, "say --yes to do it"),
-        ("volumes destroy HOST data --yes", 0, "HOST: volume data is gone"),
-        ("reservations remove HOST disk:100;cpus:1 --role=eng", 0, "is for all roles again"),
+        (
+            "volumes destroy HOST logs --yes",
+            0,
+            "HOST: volume logs destroyed. Its disk stays reserved for ops",
+        ),
+        ("reservations remove HOST disk:30 --role=ops", 0, "unreserved disk:"),
+        ("volumes destroy HOST data", 2, "pass --yes to confirm"),
+        ("volumes destroy HOST data --yes", 0, "HOST: volume data destroyed"),
+        ("reservations remove HOST disk:100;cpus:1 --role=eng", 0, "unreserved disk:"),
         ("reservations remove HOST cpus:1 --role=eng", 3, "HOST has no cpus reserved for eng"),
         ("volumes create HOST soon --disk=5 --role=ops --no-wait", 0, "HOST: volume soon of 5 MB for ops"),
         ("reservations add HOST cpus:1 --role=ops --no-wait", 0, "HOST: reserved cpus:1 for ops"),
@@ -83,12 +82,13 @@ fn an_operator_changes_roles_and_what_belongs_to_them() {
     ] {
         let (words, said) = (words.replace("HOST", &host), said.replace("HOST", &host));
         let (exit, text) = mesos(&cluster, &words);
-        assert!(exit == code && text.contains(&said), "mesos {words}: exit code {exit}\n{text}");
+        assert_eq!(exit, code, "mesos {words}: exit code {exit}\n{text}");
+        assert!(text.contains(&said), "mesos {words}: exit code {exit}\n{text}");
     }
 }
 
 #[test]
-fn an_operator_ends_a_framework_and_takes_a_machine_down() {
+fn operator_tears_down_a_framework_and_starts_maintenance() {
     let cluster = Cluster::start();
     let framework = Framework::start(cluster.port);
     framework.launch("web", "sleep 1000");
@@ -97,7 +97,8 @@ fn an_operator_ends_a_framework_and_takes_a_machine_down() {
     let id = state["frameworks"][0]["id"].as_str().expect("an id").to_owned();
     assert_eq!(mesos(&cluster, &format!("frameworks teardown {id}")).0, 2, "a program has to say --yes");
     let (code, said) = mesos(&cluster, &format!("frameworks teardown {id} --yes"));
-    assert!(code == 0 && said.ends_with("ended, with 1 task"), "{said}");
+    assert_eq!(code, 0, "{said}");
+    assert!(said.ends_with("torn down, with 1 task"), "{said}");
     let completed = || get_json(cluster.port, "/frameworks")["completed_frameworks"][0]["id"] == *id;
     eventually(SOON, "it has ended", completed);
 
@@ -105,7 +106,8 @@ fn an_operator_ends_a_framework_and_takes_a_machine_down() {
     assert_eq!(code, 0, "{said}");
     assert!(mesos(&cluster, "maintenance").1.contains("planned"));
     let (code, said) = mesos(&cluster, "agents drain S0 --yes");
-    assert!(code == 6 && said.contains("mesos maintenance start"), "{said}");
+    assert_eq!(code, 6, "{said}");
+    assert!(said.contains("mesos maintenance start"), "{said}");
     let (code, said) = mesos(&cluster, "maintenance start S0 --yes");
     assert_eq!(code, 0, "{said}");
     assert!(mesos(&cluster, "maintenance").1.contains("down"));
@@ -123,14 +125,14 @@ fn several_machines_are_changed_at_once() {
     let run = |words: &[&str]| run(cluster.port, words);
     assert_eq!(run(&["agents", "-o", "name"]).1, "127.0.0.1\n127.0.0.2\n127.0.0.3");
     for (words, code, said) in [
-        (&["agents", "drain", "rack:r7"][..], 2, "0 tasks will be ended; say --yes"),
+        (&["agents", "drain", "rack:r7"][..], 2, "0 tasks will be killed; pass --yes"),
         (&["agents", "drain", "rack:r7", "--dry-run"], 8, "127.0.0.1, 127.0.0.2, 127.0.0.3: 0 tasks"),
         (&["agents", "drain", "rack:r8"], 3, "no agents match `rack:r8`"),
         (&["agents", "drain", "127.0.0.9"], 3, "no agent `127.0.0.9`; there are 127.0.0.1, 127.0.0.2"),
         (
             &["agents", "drain", "127.0.0.2", "S0", "--grace=1min", "--yes"],
             0,
-            "Back with: mesos agents reactivate",
+            "To undo: mesos agents reactivate",
         ),
         (&["agents", "state:drained", "-o", "jsonl"], 0, "127.0.0.2"),
         (&["agents", "reactivate", "state:drained", "--yes"], 0, "127.0.0.2: active"),
@@ -151,24 +153,49 @@ fn several_machines_are_changed_at_once() {
         (
             &["maintenance", "start", "127.0.0.2"],
             0,
-            "127.0.0.2: down. Back with: mesos maintenance stop 127.0.0.2",
+            "127.0.0.2: down. To undo: mesos maintenance stop 127.0.0.2",
         ),
         (&["maintenance", "--no-header"], 0, "planned  127.0.0.3"),
         (&["maintenance", "cancel", "127.0.0.3"], 0, "127.0.0.3: no maintenance"),
     ] {
         let (exit, text) = run(words);
-        assert!(exit == code && text.contains(said), "mesos {words:?}: exit code {exit}\n{text}");
+        assert_eq!(exit, code, "mesos {words:?}: exit code {exit}\n{text}");
+        assert!(text.contains(said), "mesos {words:?}: exit code {exit}\n{text}");
     }
     eventually(SOON, "only its agent ends", || get_json(cluster.port, "/state")["activated_slaves"] == 2);
 
-    // A machine needs no window to go down, and may be drained before.
+    // A machine can go down without a window, and may be drained first.
     assert_eq!(run(&["agents", "drain", "127.0.0.3"]).0, 0);
     let (code, said) = run(&["maintenance", "start", "127.0.0.3"]);
-    assert!(code == 0 && said.contains("127.0.0.3: down"), "{said}");
+    assert_eq!(code, 0, "{said}");
+    assert!(said.contains("127.0.0.3: down"), "{said}");
     assert!(run(&["maintenance"]).1.contains("sat 19 Dec 02:00–06:00"), "other windows stay");
     let down = "! 2 machines are down for maintenance  127.0.0.2 and 127.0.0.3";
     eventually(SOON, "the status names them", || run(&["status"]).1.contains(down));
     assert_eq!(run(&["status", "not:maintenance"]).0, 0);
     assert_eq!(run(&["maintenance", "stop", "127.0.0.2", "127.0.0.3"]).0, 0);
     eventually(SOON, "there is no problem", || run(&["status"]).0 == 0);
+}
+
+#[test]
+fn a_server_that_is_not_a_master_is_an_error() {
+    use std::io::{Read, Write};
+
+    for body in ["", "{}", "<html>"] {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = listener.local_addr().expect("an address").to_string();
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                let _ = stream.read(&mut [0; 4096]);
+                let _ = write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+                // Closing with an unread request body would reset the connection.
+                let _ = stream.read_to_end(&mut Vec::new());
+            }
+        });
+        for words in [&["roles", "weight", "a=2", "-y"][..], &["api", "GET_HEALTH"]] {
+            let output =
+                mesos_testkit::mesos().args(words).env("MESOS_MASTER", &address).output().expect("it runs");
+            assert_eq!(output.status.code(), Some(1), "{words:?} with `{body}`: {output:?}");
+        }
+    }
 }

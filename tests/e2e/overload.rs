@@ -1,18 +1,16 @@
 //! Real daemons under overload: too many connections, half-sent requests, a log without a reader.
 
-#[path = "support/framework.rs"]
-mod framework;
-mod support;
-
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::fd::AsFd;
 use std::process::Stdio;
 use std::time::Duration;
 
-use framework::Framework;
+use mesos_testkit::framework::Framework;
+use mesos_testkit::{
+    Cluster, Daemon, SOON, after, eventually, free_port, get, master_command, wait_for_master,
+};
 use nix::fcntl::{FcntlArg, fcntl};
-use support::{Cluster, Daemon, SOON, after, eventually, free_port, get, master_command};
 
 fn connect(port: u16) -> TcpStream {
     let stream = TcpStream::connect(("127.0.0.1", port)).expect("connected");
@@ -21,7 +19,7 @@ fn connect(port: u16) -> TcpStream {
     stream
 }
 
-/// The status of the next answer. `None` if the connection was closed.
+/// Reads the status of the next response. Returns `None` if the connection was closed.
 fn status(stream: &mut TcpStream) -> Option<String> {
     let mut bytes = [0; 4096];
     let n = stream.read(&mut bytes).ok()?;
@@ -33,15 +31,10 @@ fn health(stream: &mut TcpStream) -> Option<String> {
     status(stream)
 }
 
-fn wait_for_master(port: u16) {
-    // `/health` answers before the master starts.
-    eventually(SOON, "the master answers", || get(port, "/state").is_some_and(|(status, _)| status == 200));
-}
-
 #[test]
 fn connections_without_a_request_are_closed_first_when_there_are_too_many() {
     let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
-    // The limit of open files leaves 192 connections.
+    // This file descriptor limit leaves room for 192 connections.
     let _master = Daemon::start(&mut after("ulimit -n 256", &master_command(port, dir.path())));
     wait_for_master(port);
     let mut client = connect(port);
@@ -66,7 +59,7 @@ fn connections_without_a_request_are_closed_first_when_there_are_too_many() {
     assert_eq!(health(&mut client).as_deref(), Some("200"));
 }
 
-/// What the kernel counts for a process, in kB.
+/// Reads a field of `/proc/PID/status`, in kB.
 fn memory(of: &Daemon, what: &str) -> u64 {
     let memory = std::fs::read_to_string(format!("/proc/{}/status", of.pid())).expect("it runs");
     let found = memory.lines().find_map(|line| line.strip_prefix(what)).expect("it is counted");
@@ -93,10 +86,10 @@ fn a_thousand_subscribers_of_whom_a_tenth_never_read_cost_little() {
     let mut readers: Vec<_> = (0..1_000).map(subscribe).collect();
     let _silent = readers.split_off(900);
     let mut all_have = |what: &str| {
-        for (stream, heard) in &mut readers {
-            let _ = stream.read_to_end(heard);
+        for (stream, received) in &mut readers {
+            let _ = stream.read_to_end(received);
         }
-        readers.iter().all(|(_, heard)| String::from_utf8_lossy(heard).contains(what))
+        readers.iter().all(|(_, received)| String::from_utf8_lossy(received).contains(what))
     };
     eventually(SOON, "all have the state", || all_have("SUBSCRIBED"));
     for task in ["second", "third", "the-last"] {
@@ -126,14 +119,14 @@ fn half_sent_bodies_take_a_limited_part_of_the_memory() {
         .collect();
     assert_eq!(status(&mut senders[0]).as_deref(), Some("503"), "the oldest was closed");
     let most = memory(&master, "VmHWM:");
-    // The budget is 512 MB. A buffer that grows is copied, so for a moment there can be twice as much.
+    // The budget is 512 MB. Growing a buffer copies it, so usage can briefly double.
     assert!(most < 1_150_000, "of 1,440 MB that were sent, {most} kB were held at once");
 
     assert_eq!(get(port, "/health").map(|(status, _)| status), Some(200));
 }
 
 #[test]
-fn a_master_whose_log_has_no_reader_serves_and_ends_on_sigterm() {
+fn master_with_blocked_stderr_serves_and_exits_on_sigterm() {
     let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
     let (_log, mut stderr) = std::io::pipe().expect("a pipe");
     let size = fcntl(stderr.as_fd(), FcntlArg::F_SETPIPE_SZ(4096)).expect("a small pipe");
@@ -158,7 +151,7 @@ fn an_agent_raises_its_own_file_limit_but_not_that_of_its_tasks() {
     let mut cluster = Cluster::start();
     cluster.agent.signal("-KILL");
     cluster.agent.wait(SOON);
-    let agent = support::agent_command(cluster.port, cluster.dir.path());
+    let agent = mesos_testkit::agent_command(cluster.port, cluster.dir.path());
     cluster.agent = Daemon::start(&mut after("ulimit -S -n 777", &agent));
     let mut execute = cluster.execute("limits", "test $(ulimit -S -n) = 777");
     assert!(execute.wait(Duration::from_secs(30)).success(), "{}", execute.output());

@@ -1,17 +1,18 @@
-//! Raft messages from a node that is no master are ignored by real masters.
+//! Real masters ignore Raft messages from a node that is not a master.
 #![allow(clippy::unwrap_used)] // A test fails by panicking.
-
-mod support;
 
 use std::net::SocketAddr;
 use std::sync::mpsc;
 
 use libprocess::{Context, Message, Node, Pid, Process, Upid};
+use mesos_testkit::{
+    Daemon, SOON, address_list, eventually, eventually_some, free_port, get, get_json, group_master_command,
+    master, mesos, wait_for_master,
+};
 use serde::{Deserialize, Serialize};
-use support::{Daemon, SOON, eventually, free_port, get, get_json, master, mesos};
 
 #[derive(Serialize, Deserialize, Message)]
-#[message(name = "mesos.raft.Message")]
+#[message(name = "mesos.raft.Message", codec = libprocess::codec::bincode)]
 struct RaftMessage {
     group: u64,
     bytes: Vec<u8>,
@@ -25,7 +26,7 @@ enum Purpose {
 }
 
 #[derive(Serialize, Deserialize, Message)]
-#[message(name = "mesos.raft.Hello")]
+#[message(name = "mesos.raft.Hello", codec = libprocess::codec::bincode)]
 struct Hello {
     nonce: u64,
     own: String,
@@ -35,7 +36,7 @@ struct Hello {
 }
 
 #[derive(Debug, Serialize, Deserialize, Message)]
-#[message(name = "mesos.raft.Introduction")]
+#[message(name = "mesos.raft.Introduction", codec = libprocess::codec::bincode)]
 struct Introduction {
     nonce: u64,
     id: u64,
@@ -86,7 +87,7 @@ impl Connection {
         drop(self.pid.dispatch(move |_, ctx| ctx.send(&registrar, message)));
     }
 
-    /// Asks the registrar to introduce itself. Its answer comes after it has handled all earlier messages.
+    /// Asks the registrar to introduce itself. It replies only after handling all earlier messages.
     fn ask(&self, purpose: Purpose, group: u64) -> Introduction {
         let masters = self.masters.clone();
         let own = masters.first().cloned().unwrap_or_default();
@@ -94,10 +95,10 @@ impl Connection {
         self.answers.recv_timeout(SOON).expect("the registrar introduces itself")
     }
 
-    /// Sends the heartbeat of a leader.
+    /// Sends a leader's heartbeat.
     fn heartbeat(&self, to: &Introduction, from: u64, term: u64, commit: u64) {
         let mut bytes = Vec::new();
-        // The fields of Raft's message in protobuf: type, receiver, sender, term, commit.
+        // Protobuf fields of a Raft message: type, receiver, sender, term, commit.
         for (field, mut value) in [(1, 8), (2, to.id), (3, from), (4, term), (8, commit)] {
             bytes.push(field << 3);
             while value >= 0x80 {
@@ -118,28 +119,18 @@ fn term(port: u16) -> u64 {
 fn heartbeats_of_other_processes_do_not_change_the_term() {
     let dir = tempfile::tempdir().unwrap();
     let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
-    let list = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
+    let list = address_list(&ports);
     let _masters: Vec<Daemon> = ports
         .iter()
         .map(|port| {
             let work_dir = dir.path().join(port.to_string());
-            Daemon::start(mesos().args([
-                "master",
-                "--ip=127.0.0.1",
-                &format!("--port={port}"),
-                &format!("--masters={list}"),
-                &format!("--work_dir={}", work_dir.display()),
-                "--logging_level=ERROR",
-            ]))
+            Daemon::start(group_master_command(*port, &list, &work_dir).arg("--logging_level=ERROR"))
         })
         .collect();
-    // A master that names the leader has the group, and its term.
-    let mut standby = None;
-    eventually(SOON, "a master stands by", || {
-        standby = ports.iter().copied().find(|port| get(*port, "/state").is_some_and(|it| it.0 == 307));
-        standby.is_some()
+    // A master that redirects to the leader has joined the group and knows its term.
+    let standby = eventually_some(SOON, "a master stands by", || {
+        ports.iter().copied().find(|port| get(*port, "/state").is_some_and(|it| it.0 == 307))
     });
-    let standby = standby.unwrap();
     let before = term(standby);
     let connection = Connection::with(standby, &[]);
     let known = connection.ask(Purpose::Knowing, 0);
@@ -157,7 +148,7 @@ fn a_single_master_ignores_heartbeats_and_joins_no_unknown_group() {
     let dir = tempfile::tempdir().unwrap();
     let port = free_port();
     let mut lone = master(port, dir.path());
-    eventually(SOON, "it leads", || get(port, "/state").is_some_and(|(status, _)| status == 200));
+    wait_for_master(port);
     let connection = Connection::with(port, &[]);
     let known = connection.ask(Purpose::TakingIn, 77);
     let before = term(port);

@@ -1,20 +1,17 @@
-//! A cluster with the keys of `mesos keys init`: TLS between all its parts, and accounts.
-
-mod support;
+//! A cluster secured with `mesos keys init`: TLS between all components, and authentication.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use support::{Daemon, SOON, eventually, free_port, mesos};
+use mesos_testkit::{Daemon, SOON, address_list, capture, eventually, free_port, mesos};
 
 fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
-/// Runs a command. Gives its exit code and what it prints.
+/// Runs a command. Returns the exit code and the output.
 fn run(words: &[&str]) -> (Option<i32>, String) {
-    let output = mesos().args(words).stdin(Stdio::null()).output().expect("it runs");
-    (output.status.code(), text(&output))
+    capture(mesos().args(words).stdin(Stdio::null())).into_combined()
 }
 
 fn curl(words: &[&str]) -> String {
@@ -38,7 +35,7 @@ impl Secure {
         let (code, made) = run(&["keys", "init", &keys]);
         assert_eq!(code, Some(0), "{made}");
         let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
-        let masters = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
+        let masters = address_list(&ports);
         let mut cluster = Secure { masters, keys, running: Vec::new(), dir };
         for port in ports {
             let masters = format!("--masters={}", cluster.masters);
@@ -75,7 +72,7 @@ impl Secure {
     }
 }
 
-/// Ends the tasks, too.
+/// Also kills the tasks.
 impl Drop for Secure {
     fn drop(&mut self) {
         if let Some(agent) = self.running.last_mut().filter(|_| !std::thread::panicking()) {
@@ -92,7 +89,8 @@ fn masters_an_agent_and_frameworks_work_together_over_tls() {
     assert_eq!(code, Some(0), "{said}");
     assert!(said.contains("TASK_FINISHED"), "{said}");
     let (code, said) = cluster.run(&["pi", "--tasks=2", "--points=1000"]);
-    assert!(code == Some(0) && said.contains("pi = 3."), "{said}");
+    assert_eq!(code, Some(0), "{said}");
+    assert!(said.contains("pi = 3."), "{said}");
     let (_, said) = cluster.run(&["logs", "command"]);
     assert!(said.contains("hello"), "{said}");
     let flags = [format!("--master={}", cluster.masters), format!("--keys={}", cluster.keys)];
@@ -104,58 +102,66 @@ fn masters_an_agent_and_frameworks_work_together_over_tls() {
     let said = text(&inside.output().expect("it runs"));
     assert!(said.contains("inside"), "{said}");
 
-    // Browsers and other tools.
-    let authority = format!("{}/authority.crt", cluster.keys);
+    // curl trusts the master only with the cluster's CA certificate.
+    let ca = format!("{}/authority.crt", cluster.keys);
     let health = format!("https://{}/health", cluster.first());
-    assert_eq!(curl(&["--cacert", &authority, "-o", "/dev/null", "-w", "%{http_code}", &health]), "200");
-    assert!(curl(&[&health]).contains("certificate"), "curl does not know this authority");
+    assert_eq!(curl(&["--cacert", &ca, "-o", "/dev/null", "-w", "%{http_code}", &health]), "200");
+    assert!(curl(&[&health]).contains("certificate"), "curl does not trust this CA");
     let state = format!("https://{}/state", cluster.first());
     let client = |kind: &str| format!("{}/client.{kind}", cluster.keys);
     let (certificate, key) = (client("crt"), client("key"));
-    let as_admin = ["--cacert", &authority, "--location", "--cert", &certificate, "--key", &key, &state];
+    let as_admin = ["--cacert", &ca, "--location", "--cert", &certificate, "--key", &key, &state];
     assert!(curl(&as_admin).contains("activated_slaves"));
-    assert!(curl(&["--cacert", &authority, "--location", &state]).contains("401"));
+    assert!(curl(&["--cacert", &ca, "--location", &state]).contains("401"));
     assert!(curl(&[&format!("http://{}/health", cluster.first())]).contains("TLS only"));
 }
 
 #[test]
-fn wrong_or_missing_keys_are_named_at_once() {
+fn wrong_or_missing_keys_are_reported_immediately() {
     let cluster = Secure::start(&[("LIBPROCESS_SSL_REQUIRE_CLIENT_CERT", "true")]);
     let master = format!("--master={}", cluster.masters);
     for command in ["agents", "masters"] {
         let (code, said) = run(&[command, &master]);
-        assert!(code == Some(4) && said.contains("--keys"), "{said}");
+        assert_eq!(code, Some(4), "{said}");
+        assert!(said.contains("--keys"), "{said}");
     }
     let (code, said) = run(&["execute", "--command=true", &master]);
-    assert!(code == Some(4) && said.contains("--keys"), "a driver would try for ever: {said}");
+    assert_eq!(code, Some(4), "a driver would try for ever: {said}");
+    assert!(said.contains("--keys"), "a driver would try for ever: {said}");
     let other = cluster.dir.path().join("other").display().to_string();
     assert_eq!(run(&["keys", "init", &other]).0, Some(0));
     let (code, said) = run(&["agents", &master, &format!("--keys={other}")]);
-    assert!(code == Some(5) && said.contains("another authority"), "{said}");
+    assert_eq!(code, Some(5), "{said}");
+    assert!(said.contains("unknown CA"), "{said}");
     let (code, said) = run(&["agents", &master, "--keys=/nowhere"]);
-    assert!(code == Some(1) && said.contains("mesos keys init"), "{said}");
-    // With the right authority, but a certificate of another one.
+    assert_eq!(code, Some(1), "{said}");
+    assert!(said.contains("mesos keys init"), "{said}");
+    // The right CA certificate, but a client certificate from another CA.
     let mixed = Path::new(&other);
     std::fs::copy(Path::new(&cluster.keys).join("authority.crt"), mixed.join("authority.crt"))
         .expect("copied");
     let (code, said) = run(&["agents", &master, &format!("--keys={other}")]);
-    assert!(code == Some(4) && said.contains("certificate"), "{said}");
+    assert_eq!(code, Some(4), "{said}");
+    assert!(said.contains("certificate"), "{said}");
     let (code, said) = run(&["keys", "init", &other]);
-    assert!(code == Some(1) && said.contains("mesos keys renew"), "{said}");
+    assert_eq!(code, Some(1), "{said}");
+    assert!(said.contains("mesos keys renew"), "{said}");
     let (code, said) = run(&["keys", "renew", &cluster.keys, "--host=m7"]);
-    assert!(code == Some(0) && said.contains("localhost") && said.contains("m7"), "{said}");
+    assert_eq!(code, Some(0), "{said}");
+    assert!(said.contains("localhost"), "{said}");
+    assert!(said.contains("m7"), "{said}");
     let (code, said) = cluster.run(&["agents"]);
     assert_eq!(code, Some(0), "{said}");
 }
 
 #[test]
-fn who_changes_services_needs_an_account() {
+fn changing_services_requires_authentication() {
     let cluster = Secure::start(&[("MESOS_SERVICES", "true"), ("MESOS_SERVICES_PORT", "0")]);
-    let [authority, certificate, key] =
+    let [ca, certificate, key] =
         ["authority.crt", "client.crt", "client.key"].map(|file| format!("{}/{file}", cluster.keys));
     let apps = format!("https://{}/services/v2/apps", cluster.first());
     let ask = |more: &[&str]| {
-        let all = ["--cacert", &authority, "--location", "-H", "Content-Type: application/json", &apps];
+        let all = ["--cacert", &ca, "--location", "-H", "Content-Type: application/json", &apps];
         curl(&[&all[..], more].concat())
     };
     let app = ["-d", r#"{"id":"web","cmd":"exec sleep 600","cpus":0.1,"mem":32}"#];

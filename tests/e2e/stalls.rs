@@ -1,16 +1,12 @@
-//! Real processes are stopped with SIGSTOP for longer than it takes to notice their silence, and no work is given up.
-//! `tests/stalls/run` has the stalls of a minute, network outages, and more kinds of frameworks.
-
-#[path = "support/framework.rs"]
-mod framework;
-mod support;
+//! No task is lost when a real process is stopped with SIGSTOP for longer than its peers take to notice.
+//! `tests/stalls/run` covers one-minute stalls, network outages, and more kinds of frameworks.
 
 use std::process::Command;
 use std::time::Duration;
 
-use api::v1::{CommandInfo, HealthCheck, TaskInfo, health_check};
-use framework::{Framework, task};
-use support::{Cluster, SOON, eventually, free_port};
+use mesos_api::v1::{CommandInfo, HealthCheck, TaskInfo, health_check};
+use mesos_testkit::framework::{Framework, task};
+use mesos_testkit::{Cluster, SOON, eventually, free_port};
 
 /// A peer counts as unresponsive after 4 s.
 const STALL: Duration = Duration::from_secs(7);
@@ -19,7 +15,7 @@ const STALL: Duration = Duration::from_secs(7);
 enum Victim {
     Master,
     Agent,
-    /// With their tasks and checks, as in a frozen container.
+    /// Including their tasks and checks, as in a frozen container.
     Executors,
     Scheduler,
 }
@@ -39,7 +35,8 @@ fn signal(pids: &[u32], signal: &str) {
     Command::new("kill").arg(signal).args(pids.iter().map(u32::to_string)).output().expect("kill runs");
 }
 
-/// The task is killed when a single check fails. A check is nearly always running, and times out during the stall.
+/// Adds a health check that kills the task on its first failure. A check is nearly always in progress, so one
+/// times out during the stall.
 fn checked(mut task: TaskInfo) -> TaskInfo {
     task.health_check = Some(HealthCheck {
         r#type: Some(health_check::Type::Command as i32),
@@ -56,7 +53,10 @@ fn checked(mut task: TaskInfo) -> TaskInfo {
 #[expect(clippy::disallowed_methods, reason = "the pause is the fault")]
 fn stall(victim: Victim) {
     let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
-    let (master, agent) = (support::patient_master(port, dir.path()), support::agent(port, dir.path()));
+    let (master, agent) = (
+        mesos_testkit::master_with_long_agent_timeout(port, dir.path()),
+        mesos_testkit::agent(port, dir.path()),
+    );
     let cluster = Cluster { port, master, agent, dir };
     let file = |name: &str| cluster.dir.path().join(name);
     let wait_for = |name: &str| format!("until [ -e {} ]; do sleep 0.2; done", file(name).display());
@@ -94,9 +94,9 @@ fn stall(victim: Victim) {
     assert!(execute.wait(SOON).success(), "{victim:?}: {}", execute.output());
 }
 
-/// One test, so that the stalls run side by side on any number of cores.
+/// A single test, so that the stalls run concurrently on any number of cores.
 #[test]
-fn a_stall_of_any_process_gives_up_no_work() {
+fn stall_of_any_process_loses_no_tasks() {
     std::thread::scope(|scope| {
         for victim in [Victim::Master, Victim::Agent, Victim::Executors, Victim::Scheduler] {
             let thread = std::thread::Builder::new().name(format!("{victim:?}"));

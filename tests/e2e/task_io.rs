@@ -1,25 +1,22 @@
-//! Commands that work with tasks, on a real cluster, in a pipe.
-
-#[path = "support/framework.rs"]
-mod framework;
-mod support;
+//! The task commands (`logs`, `files`, `cp`, `exec`, `attach`, `execute`) against a real cluster, with piped
+//! output.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Stdio;
 use std::sync::mpsc;
 
-use api::v1::{ContainerInfo, TtyInfo, container_info, tty_info};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use framework::Framework;
+use mesos_api::v1::{ContainerInfo, TtyInfo, container_info, tty_info};
+use mesos_testkit::framework::Framework;
+use mesos_testkit::{
+    Cluster, Daemon, SOON, agent_command, agent_command_at, eventually, get_json, mesos, unique_sleep,
+};
 use serde_json::json;
-use support::{Cluster, Daemon, SOON, agent_command, agent_command_at, eventually, get_json, mesos};
 
 fn run(cluster: &Cluster, words: &[&str]) -> (Option<i32>, String, String) {
-    let done = mesos().args(words).env("MESOS_MASTER", cluster.address()).output().expect("it runs");
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    (done.status.code(), text(&done.stdout), text(&done.stderr))
+    cluster.run(words).into_parts()
 }
 
 #[test]
@@ -58,15 +55,71 @@ fn the_output_and_files_of_tasks_are_read() {
     let copied = |name: &str| std::fs::read_to_string(copies.join(name)).expect("a copy");
     assert_eq!([copied("stdout"), copied("sub/file")], ["one\ntwo\n", "in\n"]);
     let (code, _, said) = run(&cluster, &["cp", "writes:stdout", &to]);
-    assert!(code == Some(6) && said.contains("stdout` will be overwritten; say --yes"), "{said}");
+    assert_eq!(code, Some(6), "{said}");
+    assert!(said.contains("stdout` will be overwritten; pass --yes"), "{said}");
     assert_eq!(run(&cluster, &["cp", "writes:stdout", &to, "--yes"]).0, Some(0));
     assert_eq!(run(&cluster, &["cp", "writes:none", &to]).0, Some(3));
     assert_eq!(run(&cluster, &["cp", "writes", &to]).0, Some(2));
     assert_eq!(run(&cluster, &["logs", "nobody"]).0, Some(3));
+
+    // A directory is copied as far as possible, with its permissions.
+    let script =
+        r#"mkdir odd; cd odd; touch "$(printf 'a\377')" z; chmod 700 z; mkfifo fifo; ln -s none link"#;
+    assert_eq!(run(&cluster, &["exec", "-i=false", "writes", "--", "sh", "-c", script]).0, Some(0));
+    let (code, _, stderr) = run(&cluster, &["cp", "writes:odd", &to]);
+    assert_eq!(code, Some(1), "{stderr}");
+    for skipped in ["not UTF-8", "`odd/fifo`", "`odd/link`"] {
+        assert!(stderr.contains(skipped), "{stderr}");
+    }
+    assert_eq!(run(&cluster, &["cp", "writes:odd/z", &to]).0, Some(0));
+    for name in ["odd/z", "z"] {
+        let metadata = std::fs::metadata(copies.join(name)).expect("a copy");
+        assert_eq!(std::os::unix::fs::MetadataExt::mode(&metadata) & 0o777, 0o700, "{name}");
+    }
+
+    // A stalled agent is named, and does not prevent a debug bundle.
+    let bundle = copies.join("debug.tar.gz");
+    cluster.agent.signal("-STOP");
+    let files = run(&cluster, &["files", "writes"]);
+    let debug = run(&cluster, &["debug", "--for=0s", &format!("--out={}", bundle.display())]);
+    cluster.agent.signal("-CONT");
+    assert!(files.0 == Some(5) && files.2.starts_with("mesos: agent "), "{files:?}");
+    assert!(debug.0 == Some(0) && debug.2.contains("skipping agent-") && bundle.exists(), "{debug:?}");
 }
 
 #[test]
-fn a_command_runs_beside_a_task() {
+fn commands_fail_if_their_output_is_lost() {
+    let cluster = Cluster::start();
+    let framework = Framework::start(cluster.port);
+    framework.launch("web", "echo hello; exec sleep 1000");
+    eventually(SOON, "its output", || run(&cluster, &["logs", "web"]).1 == "hello\n");
+    let run_into = |stdout: Stdio, words: &[&str]| {
+        let mut command = mesos();
+        command.args(words).env("MESOS_MASTER", cluster.address()).stdin(Stdio::null()).stdout(stdout);
+        let output = command.output().expect("it runs");
+        (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    let closed_pipe = || Stdio::from(std::io::pipe().expect("a pipe").1);
+    // These commands kill what they have started, so they must not report success.
+    for words in
+        [&["execute", "--command=while echo a; do sleep 0.1; done"][..], &["exec", "web", "--", "yes"]]
+    {
+        let (code, stderr) = run_into(closed_pipe(), words);
+        assert_eq!(code, Some(141), "{words:?}: {stderr}");
+    }
+    assert_eq!(run_into(closed_pipe(), &["logs", "web"]).0, Some(0));
+    for words in [&["logs", "web"][..], &["files", "web:stdout"], &["cp", "web:stdout", "-"]] {
+        let full = std::fs::File::options().write(true).open("/dev/full").expect("/dev/full");
+        let (code, stderr) = run_into(full.into(), words);
+        assert_eq!(code, Some(1), "{words:?}: {stderr}");
+        assert!(stderr.contains("os error 28"), "{words:?} names ENOSPC: {stderr}");
+    }
+    let (code, _, stderr) = run(&cluster, &["execute", "--command=rm stdout; ln -s /etc/passwd stdout"]);
+    assert_eq!(code, Some(9), "{stderr}");
+}
+
+#[test]
+fn exec_runs_a_command_in_a_task_container() {
     let cluster = Cluster::start();
     let framework = Framework::start(cluster.port);
     framework.launch("web", "export COLOR=green; touch here; exec sleep 1000");
@@ -76,14 +129,16 @@ fn a_command_runs_beside_a_task() {
     let done = run(&cluster, &["exec", "-i=false", "web", "--", "sh", "-c", script]);
     assert_eq!(done, (Some(7), "green\n".to_owned(), "bad\n".to_owned()));
     assert_eq!(run(&cluster, &["exec", "web", "--", "/no/such/program"]).0, Some(1));
-    // Mesos's own command needs no `--`.
+    // The Apache Mesos CLI syntax needs no `--`.
     let done = run(&cluster, &["task", "exec", "web", "echo", "y", "--tty", "-t", "--", "z"]);
     assert_eq!(done, (Some(0), "y --tty -t -- z\n".to_owned(), String::new()));
     let master = format!("--master={}", cluster.address());
     assert_eq!(run(&cluster, &["exec", "web", &master, "--", "echo", "y"]).1, "y\n");
     assert_eq!(run(&cluster, &["exec", "nobody", "--", "true"]).0, Some(3));
     let (code, _, why) = run(&cluster, &["attach", "web"]);
-    assert!(code == Some(3) && why.contains("no terminal") && why.contains("mesos exec web"), "{why}");
+    assert_eq!(code, Some(3), "{why}");
+    assert!(why.contains("no terminal"), "{why}");
+    assert!(why.contains("mesos exec web"), "{why}");
 
     // No byte is lost or changed, in either direction.
     let data: Vec<u8> = (0..3_000_000u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
@@ -91,9 +146,23 @@ fn a_command_runs_beside_a_task() {
     std::fs::write(&path, &data).expect("written");
     let input = std::fs::File::open(&path).expect("opened");
     let copied = mesos().args(["exec", &master, "web", "--", "cat"]).stdin(input).output().expect("it runs");
-    assert!(copied.status.success() && copied.stdout == data, "{} bytes", copied.stdout.len());
+    assert!(copied.status.success(), "{} bytes", copied.stdout.len());
+    assert!(copied.stdout == data, "{} bytes", copied.stdout.len());
 
-    // In a terminal, the command has one of the same size.
+    // Reading a directory fails, which is not EOF.
+    let directory = std::fs::File::open(cluster.dir.path()).expect("opened");
+    let failed =
+        mesos().args(["exec", &master, "web", "--", "cat"]).stdin(directory).output().expect("it runs");
+    assert_eq!(failed.status.code(), Some(125), "{failed:?}");
+    assert!(String::from_utf8_lossy(&failed.stderr).contains("could not read stdin"), "{failed:?}");
+
+    // A full stderr is a failure of the session, not a panic.
+    let full = std::fs::File::options().write(true).open("/dev/full").expect("/dev/full");
+    let words = ["exec", master.as_str(), "web", "--", "sh", "-c", "echo hi >&2"];
+    let status = mesos().args(words).stdin(Stdio::null()).stderr(full).status().expect("it runs");
+    assert_eq!(status.code(), Some(125));
+
+    // On a terminal, the command gets a TTY of the same size.
     let line = format!("stty rows 33 cols 91; {} exec {master} web", env!("CARGO_BIN_EXE_mesos"));
     let mut terminal = std::process::Command::new("script");
     terminal.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -102,20 +171,20 @@ fn a_command_runs_beside_a_task() {
     input.write_all(b"stty size; exit 5\n").expect("written");
     let done = terminal.wait_with_output().expect("it ends");
     let shown = String::from_utf8_lossy(&done.stdout);
-    assert!(done.status.code() == Some(5) && shown.contains("33 91"), "{:?} {shown}", done.status);
+    assert_eq!(done.status.code(), Some(5), "{:?} {shown}", done.status);
+    assert!(shown.contains("33 91"), "{:?} {shown}", done.status);
     drop(input);
 
-    // Closing the window ends the command.
-    let sleep = format!("8123.{}", std::process::id());
-    let mut window = Daemon::start(mesos().args(["exec", &master, "web", "--", "sleep", &sleep]));
-    let sleep = format!("sleep {sleep}");
-    eventually(SOON, "the command runs", || !support::processes_with(&sleep).is_empty());
+    // Closing the client kills the command.
+    let sleep = unique_sleep();
+    let mut window = Daemon::start(mesos().args(["exec", &master, "web", "--"]).args(sleep.split(' ')));
+    eventually(SOON, "the command runs", || !mesos_testkit::processes_with(&sleep).is_empty());
     window.signal("-KILL");
     window.wait(SOON);
-    eventually(SOON, "the command ends", || support::processes_with(&sleep).is_empty());
+    eventually(SOON, "the command ends", || mesos_testkit::processes_with(&sleep).is_empty());
 }
 
-/// A stream of records to or from the agent.
+/// Opens a RecordIO stream to or from the agent.
 fn stream_to(port: u16, headers: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("connected");
     stream.set_read_timeout(Some(SOON)).expect("set");
@@ -129,7 +198,7 @@ fn write_record(to: &mut TcpStream, call: &serde_json::Value) {
     write!(to, "{:x}\r\n{record}\r\n", record.len()).expect("written");
 }
 
-/// Reads to the end of this.
+/// Reads up to and including `wanted`.
 fn read_until(from: &mut impl Read, wanted: &str) -> String {
     let (mut read, mut byte) = (Vec::new(), [0]);
     while !read.ends_with(wanted.as_bytes()) {
@@ -140,7 +209,7 @@ fn read_until(from: &mut impl Read, wanted: &str) -> String {
 }
 
 #[test]
-fn people_and_programs_attach_to_the_terminal_of_a_task() {
+fn cli_and_api_attach_to_a_task_terminal() {
     let mut cluster = Cluster::start();
     let port = get_json(cluster.port, "/slaves")["slaves"][0]["port"].as_u64().expect("a port") as u16;
     let framework = Framework::start(cluster.port);
@@ -154,7 +223,7 @@ fn people_and_programs_attach_to_the_terminal_of_a_task() {
     framework.launch_in(Some(container), "talks", script);
     framework.until("talks", "TASK_RUNNING");
     eventually(SOON, "its first line", || run(&cluster, &["logs", "talks"]).1 == "31 97\r\n");
-    // The terminal outlives another container, and the agent.
+    // The terminal survives another container's exit and an agent restart.
     assert_eq!(run(&cluster, &["exec", "talks", "--", "true"]).0, Some(0));
     cluster.agent.signal("-KILL");
     cluster.agent.wait(SOON);
@@ -197,7 +266,8 @@ fn people_and_programs_attach_to_the_terminal_of_a_task() {
     let mut reads = stream_to(port, &headers);
     reads.write_all(output.as_bytes()).expect("written");
     let head = read_until(&mut reads, "\r\n\r\n").to_lowercase();
-    assert!(head.contains("200 ok") && head.contains("content-type: application/recordio"), "{head}");
+    assert!(head.contains("200 ok"), "{head}");
+    assert!(head.contains("content-type: application/recordio"), "{head}");
     let headers = "Content-Type: application/recordio\r\nMessage-Content-Type: application/json\r\n\
                    Transfer-Encoding: chunked\r\n";
     let mut writes = stream_to(port, headers);
@@ -218,10 +288,10 @@ fn people_and_programs_attach_to_the_terminal_of_a_task() {
     writes.write_all(b"0\r\n\r\n").expect("written");
     assert!(read_until(&mut writes, "\r\n\r\n").contains("200 OK"));
 
-    // Ctrl-P Ctrl-Q leaves, and the task goes on.
+    // Ctrl-P Ctrl-Q detaches, and the task keeps running.
     input.write_all(&[16, 17]).expect("written");
     assert!(window.wait().expect("it ends").success());
-    assert_eq!(framework.heard("talks"), ["TASK_STARTING", "TASK_RUNNING"]);
+    assert_eq!(framework.states("talks"), ["TASK_STARTING", "TASK_RUNNING"]);
 }
 
 #[test]
@@ -265,24 +335,23 @@ fn output_is_kept_in_files_of_limited_size_and_read_as_one() {
     assert!(read == expected, "{} of {} bytes", read.len(), expected.len());
     // The newest file has fewer lines.
     let last = run(&cluster, &["logs", "--stdout", "--tail=20000", "talks"]).1;
-    assert!(last.starts_with("10002\n") && expected.ends_with(&last), "{} bytes", last.len());
+    assert!(last.starts_with("10002\n"), "{} bytes", last.len());
+    assert!(expected.ends_with(&last), "{} bytes", last.len());
     let (_, files, _) = run(&cluster, &["files", "talks"]);
-    assert!(files.contains("stdout.2") && !files.contains("stdout.3"), "{files}");
+    assert!(files.contains("stdout.2"), "{files}");
+    assert!(!files.contains("stdout.3"), "{files}");
     assert_eq!(run(&cluster, &["logs", "-f", "--stdout", "talks"]).1, expected);
-    // The end of one container leaves the output of others open.
-    assert_eq!(framework.heard("stays"), ["TASK_STARTING", "TASK_RUNNING"]);
+    // One container's exit does not close the output of others.
+    assert_eq!(framework.states("stays"), ["TASK_STARTING", "TASK_RUNNING"]);
 }
 
 #[test]
-fn execute_shows_what_its_tasks_write() {
+fn execute_streams_task_output() {
     let cluster = Cluster::start();
     let (code, out, error) = run(&cluster, &["execute", "--command=echo one; echo bad >&2; exit 3"]);
-    assert!(
-        (code, out.as_str()) == (Some(1), "one\n")
-            && error.contains("\nbad\nTASK_FAILED")
-            && error.contains("exited with status 3"),
-        "{out}{error}"
-    );
+    assert_eq!((code, out.as_str()), (Some(1), "one\n"), "{out}{error}");
+    assert!(error.contains("\nbad\nTASK_FAILED"), "{out}{error}");
+    assert!(error.contains("exited with status 3"), "{out}{error}");
     let small = "--resources=cpus:0.1;mem:32";
     let file = cluster.dir.path().join("greeting");
     std::fs::write(&file, "hi\n").expect("written");
@@ -301,13 +370,14 @@ fn execute_shows_what_its_tasks_write() {
     lines.sort_unstable();
     assert_eq!((code, lines), (Some(0), vec!["pair.1 | a", "pair.2 | b"]), "{error}");
     let (code, _, error) = run(&cluster, &["execute", "--command=sleep 1000", "--kill_after=50ms"]);
-    assert!(code == Some(1) && error.contains("TASK_KILLED"), "{error}");
+    assert_eq!(code, Some(1), "{error}");
+    assert!(error.contains("TASK_KILLED"), "{error}");
 
-    // Also of what is reserved for its role.
+    // Resources reserved for the role are usable too.
     assert_eq!(run(&cluster, &["reservations", "add", "S0", "cpus:4", "--role=eng"]).0, Some(0));
     assert_eq!(run(&cluster, &["execute", "--role=eng", "--command=true"]).0, Some(0));
 
-    // In a terminal, the task gets it.
+    // On a terminal, the task is attached to it.
     let line = format!(
         "stty rows 33 cols 91; {} execute --master={} --role=eng --tty --command='stty size; read word; echo got $word'",
         env!("CARGO_BIN_EXE_mesos"),
@@ -320,6 +390,8 @@ fn execute_shows_what_its_tasks_write() {
     input.write_all(b"it\n").expect("written");
     let done = terminal.wait_with_output().expect("it ends");
     let shown = String::from_utf8_lossy(&done.stdout);
-    assert!(done.status.success() && shown.contains("33 91") && shown.contains("got it"), "{shown}");
+    assert!(done.status.success(), "{shown}");
+    assert!(shown.contains("33 91"), "{shown}");
+    assert!(shown.contains("got it"), "{shown}");
     drop(input);
 }

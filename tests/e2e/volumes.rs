@@ -1,31 +1,31 @@
-//! Frameworks and operators reserve resources and make persistent volumes.
-
-mod support;
+//! Frameworks and operators reserve resources and create persistent volumes.
 
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::v1::offer::Operation;
-use api::v1::{FrameworkInfo, Offer, Resource, TaskStatus};
-use frameworks::driver::{Scheduler, SchedulerCalls, SchedulerDriver, ids_of, refuse_for};
 use libprocess::Node;
+use mesos_api::v1::offer::Operation;
+use mesos_api::v1::{FrameworkInfo, Offer, Resource, TaskStatus};
+use mesos_driver::{Scheduler, SchedulerCalls, SchedulerDriver, ids_of, refuse_for};
+use mesos_testkit::{
+    Cluster, Daemon, SOON, agent_command, agent_command_at, eventually, get_json, mesos, post,
+};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use support::{Cluster, Daemon, SOON, agent_command, agent_command_at, eventually, get_json, mesos, post};
 
 #[derive(Default)]
 struct Shared {
     /// The operations of the next ACCEPT.
     next: Vec<Operation>,
     offered: Vec<Resource>,
-    heard: Vec<TaskStatus>,
+    updates: Vec<TaskStatus>,
 }
 
-struct Keeper(Arc<Mutex<Shared>>);
+struct VolumeScheduler(Arc<Mutex<Shared>>);
 
-impl Scheduler for Keeper {
+impl Scheduler for VolumeScheduler {
     fn resource_offers(&mut self, calls: &mut SchedulerCalls<'_, Self>, offers: Vec<Offer>) {
         let mut shared = self.0.lock();
         shared.offered = offers.iter().flat_map(|offer| offer.resources.clone()).collect();
@@ -44,13 +44,13 @@ impl Scheduler for Keeper {
     }
 
     fn status_update(&mut self, _: &mut SchedulerCalls<'_, Self>, status: TaskStatus) {
-        self.0.lock().heard.push(status);
+        self.0.lock().updates.push(status);
     }
 }
 
 struct Framework {
     node: Node,
-    driver: SchedulerDriver<Keeper>,
+    driver: SchedulerDriver<VolumeScheduler>,
     shared: Arc<Mutex<Shared>>,
 }
 
@@ -62,8 +62,9 @@ impl Framework {
             "user": "root", "name": "a database", "roles": ["db"], "checkpoint": true, "principal": "dba",
             "capabilities": [{"type": "MULTI_ROLE"}, {"type": "RESERVATION_REFINEMENT"}, {"type": "SHARED_RESOURCES"}],
         }));
-        let masters: detector::Masters = format!("127.0.0.1:{port}").parse().expect("a master");
-        let driver = SchedulerDriver::start(&node, Keeper(shared.clone()), info, masters).expect("started");
+        let masters: mesos_detector::Masters = format!("127.0.0.1:{port}").parse().expect("a master");
+        let driver =
+            SchedulerDriver::start(&node, VolumeScheduler(shared.clone()), info, masters).expect("started");
         Framework { node, driver, shared }
     }
 
@@ -74,8 +75,8 @@ impl Framework {
 
     fn until(&self, id: &str, state: &str) {
         eventually(SOON, &format!("{id} is {state}"), || {
-            let heard = &self.shared.lock().heard;
-            heard.iter().any(|it| it.task_id.value == id && it.state().as_str_name() == state)
+            let updates = &self.shared.lock().updates;
+            updates.iter().any(|it| it.task_id.value == id && it.state().as_str_name() == state)
         });
     }
 
@@ -89,13 +90,13 @@ impl Framework {
 impl Drop for Framework {
     fn drop(&mut self) {
         self.driver.stop(false);
-        let _ = self.driver.join_for(SOON);
+        let _ = self.driver.join_timeout(SOON);
         let _ = self.node.shutdown().wait(SOON);
     }
 }
 
-fn read<M: api::schema::Described>(value: &Value) -> M {
-    api::json::from_slice(value.to_string().as_bytes()).expect("a message")
+fn read<M: mesos_api::schema::Described>(value: &Value) -> M {
+    mesos_api::json::from_slice(value.to_string().as_bytes()).expect("a message")
 }
 
 fn reserved(name: &str, amount: f64) -> Value {
@@ -128,12 +129,9 @@ fn directory(cluster: &Cluster, id: &str) -> PathBuf {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn the_volume_of_a_user_is_closed_to_other_users() {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
-    if !nix::unistd::geteuid().is_root() {
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "needs root");
-        return eprintln!("skipped: needs root, to switch users");
-    }
     let cluster = Cluster::start();
     fs::set_permissions(cluster.dir.path(), fs::Permissions::from_mode(0o755)).expect("opened");
     let framework = Framework::start(cluster.port);
@@ -182,10 +180,10 @@ fn the_data_of_a_volume_outlives_its_tasks_and_the_agent() {
     });
 }
 
-/// A task of a group, under an executor that stays.
+/// Launches a task in a task group, under a long-lived executor.
 fn launch_in_group(id: &str, command: &str, resources: &[Value]) -> Value {
     let mut launched = launch(id, command, resources);
-    // With a container of its own, the volume is mounted there.
+    // The task has its own container, so the volume is mounted there.
     launched["launch"]["task_infos"][0]["container"] = json!({"type": "MESOS"});
     let scalar = |name: &str, value: f64| json!({"name": name, "type": "SCALAR", "scalar": {"value": value}});
     let own = [scalar("cpus", 0.1), scalar("mem", 32.0), scalar("disk", 10.0)];
@@ -196,12 +194,8 @@ fn launch_in_group(id: &str, command: &str, resources: &[Value]) -> Value {
 }
 
 #[test]
-fn a_mounted_volume_goes_with_its_task_and_can_be_read_from_outside() {
-    let test = "a_mounted_volume_goes_with_its_task_and_can_be_read_from_outside";
-    if !nix::unistd::geteuid().is_root() {
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "{test}: needs root");
-        return eprintln!("skipped {test}: needs root");
-    }
+#[ignore = "needs root: cargo xtask privileged"]
+fn volume_is_unmounted_with_its_task_and_readable_from_outside() {
     let mut cluster = Cluster::start();
     cluster.agent.signal("-USR1");
     cluster.agent.wait(SOON);
@@ -225,7 +219,7 @@ fn a_mounted_volume_goes_with_its_task_and_can_be_read_from_outside() {
     eventually(SOON, "the file in the volume is shown", || read() == "kept\n");
     let executor = get_json(cluster.port, "/slaves")["slaves"][0]["port"].as_u64().expect("a port") as u16;
     let executor = get_json(executor, "/containers")[0]["status"]["executor_pid"].as_u64().expect("its pid");
-    // With a namespace for processes, the executor is the child of that process.
+    // With a PID namespace, the executor is a child of that process.
     let children =
         fs::read_to_string(format!("/proc/{executor}/task/{executor}/children")).expect("children");
     let inner = children.split_whitespace().next().expect("the executor").to_owned();
@@ -241,11 +235,8 @@ fn a_mounted_volume_goes_with_its_task_and_can_be_read_from_outside() {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_shared_volume_keeps_its_group_for_all_users() {
-    if !nix::unistd::geteuid().is_root() {
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "--volume_gid_range needs root");
-        return eprintln!("skipped: --volume_gid_range needs root");
-    }
     let mut cluster = Cluster::start();
     cluster.agent.signal("-USR1");
     cluster.agent.wait(SOON);
@@ -276,7 +267,7 @@ fn a_shared_volume_keeps_its_group_for_all_users() {
 #[test]
 fn operators_reserve_and_make_volumes_of_what_is_free() {
     let cluster = Cluster::start();
-    // Everything is offered, so the offer has to be taken back first.
+    // Everything is offered, so the master must rescind the offer first.
     let framework = Framework::start(cluster.port);
     framework.accept(&[]);
     let agent = get_json(cluster.port, "/slaves")["slaves"][0]["id"].as_str().expect("an id").to_owned();
@@ -290,7 +281,7 @@ fn operators_reserve_and_make_volumes_of_what_is_free() {
     assert_eq!(call("CREATE_VOLUMES", "volumes", &[volume("w")]), (202, String::new()));
     eventually(SOON, "its directory exists", || directory(&cluster, "w").exists());
     let (status, why) = call("CREATE_VOLUMES", "volumes", &[volume("w")]);
-    assert_eq!((status, why.contains("exists already")), (400, true), "{why}");
+    assert_eq!((status, why.contains("already exists")), (400, true), "{why}");
     let (status, why) = call("RESERVE_RESOURCES", "resources", &[reserved("disk", 1e9)]);
     assert_eq!((status, why.contains("tasks leave only")), (409, true), "{why}");
     eventually(SOON, "the volume is offered", || framework.is_offered("w"));

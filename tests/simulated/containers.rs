@@ -1,15 +1,17 @@
-//! The machine of a simulated agent. Its containers are executors with the real driver, whose tasks only sleep. They and the
-//! disk outlive the agent.
+//! The host of a simulated agent. Its containers are executors that use the real driver and whose tasks only
+//! sleep. The containers and the disk outlive the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent::{Ceiling, ContainerConfig, Containerizer, Host, Machine, Report, ReportKind, Termination, Usage};
-use api::v1::{ContainerId, Resource, TaskId, TaskInfo, TaskState};
-use frameworks::driver::{Executor, ExecutorCalls, ExecutorEnvironment, ExecutorProcess};
 use libprocess::sim::{SimNode, Simulation};
 use libprocess::{Context, Deferred, Future, Id, Pid, Process, Upid};
+use mesos_agent::{
+    ContainerConfig, Containerizer, Host, Machine, Report, ReportKind, ResourceLimits, Termination, Usage,
+};
+use mesos_api::v1::{ContainerId, Resource, TaskId, TaskInfo, TaskState};
+use mesos_driver::{Executor, ExecutorCalls, ExecutorEnvironment, ExecutorProcess};
 use nix::sys::signal::Signal;
 use parking_lot::Mutex;
 use rand::Rng as _;
@@ -23,12 +25,12 @@ pub const RESOURCES: &str = "cpus:4;mem:1024;disk:100";
 /// The tasks of an agent.
 #[derive(Default)]
 pub struct Tasks {
-    /// Tasks run until they are killed. Otherwise they end after some seconds.
-    pub are_endless: bool,
+    /// Whether tasks run until killed. Otherwise they finish after a few seconds.
+    pub run_forever: bool,
     pub n_started: usize,
-    /// Also those before a reboot.
+    /// Every task ever started, including before a reboot.
     pub started: BTreeSet<TaskId>,
-    /// The cpus of each task that runs.
+    /// The CPUs of each running task.
     running: BTreeMap<TaskId, f64>,
     /// Tasks whose executor was shut down.
     pub ended_early: Vec<TaskId>,
@@ -42,12 +44,12 @@ impl Tasks {
     }
 }
 
-/// What outlives the agents of a machine: its disk and its containers.
+/// The state that survives agent restarts: the disk and the containers.
 #[derive(Clone)]
 pub struct Computer {
     pub tasks: Arc<Mutex<Tasks>>,
     pub disk: Arc<MemoryDisk>,
-    /// Runs on a node of its own.
+    /// Runs on a separate node.
     containers: Pid<Containers>,
     n_boots: u64,
 }
@@ -59,16 +61,16 @@ impl Computer {
         Computer { tasks, disk: Arc::default(), containers, n_boots: 1 }
     }
 
-    /// The machine was restarted: nothing runs any more.
+    /// Reboots the host, which kills every container.
     pub fn reboot(&mut self, sim: &mut Simulation, node: SimNode, rng: &mut StdRng) {
         self.disk.cut_power(rng);
-        let Tasks { are_endless, started, .. } = std::mem::take(&mut *self.tasks.lock());
-        self.tasks = Arc::new(Mutex::new(Tasks { are_endless, started, ..Tasks::default() }));
+        let Tasks { run_forever, started, .. } = std::mem::take(&mut *self.tasks.lock());
+        self.tasks = Arc::new(Mutex::new(Tasks { run_forever, started, ..Tasks::default() }));
         self.containers = Containers::start(sim, node, &self.tasks);
         self.n_boots += 1;
     }
 
-    /// One of the executors dies without a last update.
+    /// Crashes a random executor without a terminal update.
     pub fn crash_executor(&self) {
         self.containers.call(|containers, ctx| {
             let nth = ctx.rng().random_range(0..containers.running.len().max(1));
@@ -82,7 +84,7 @@ impl Computer {
         sim.with(&self.containers, |containers| containers.running.len()).expect("it runs")
     }
 
-    /// The machine for the next agent.
+    /// Returns the `Host` for the next agent process.
     pub fn host(&self) -> Host {
         let (containers, countdown) = (self.containers.clone(), self.disk.countdown.clone());
         Host {
@@ -98,7 +100,7 @@ impl Computer {
     }
 }
 
-/// Ends with its agent. The containers go on.
+/// Terminates with its agent. The containers keep running.
 struct AgentSide;
 
 impl Process for AgentSide {}
@@ -130,7 +132,7 @@ impl Containerizer for Simulated {
         self.call(move |containers, _| containers.recover(config.id, report));
     }
 
-    fn update(&self, _: &ContainerId, _: Vec<Resource>, _: Ceiling) -> Future<()> {
+    fn update(&self, _: &ContainerId, _: Vec<Resource>, _: ResourceLimits) -> Future<()> {
         Future::ready(())
     }
 
@@ -157,7 +159,7 @@ impl Containerizer for Simulated {
 }
 
 struct Containers {
-    /// Each with the agent that wants to know of its end.
+    /// Each container's executor, and the callback that reports its termination to the agent.
     running: BTreeMap<ContainerId, (Pid<ExecutorProcess<Sleeper>>, Deferred<Report>)>,
     tasks: Arc<Mutex<Tasks>>,
 }
@@ -202,7 +204,7 @@ impl Containers {
     }
 }
 
-/// Runs one task, which ends by itself after `life`.
+/// Runs one task, which finishes after `life`.
 struct Sleeper {
     life: Duration,
     task: Option<TaskId>,
@@ -237,7 +239,7 @@ impl Executor for Sleeper {
         }
         self.task = Some(task.task_id.clone());
         calls.report(task.task_id, TaskState::TaskRunning, None).expect("a state that executors may report");
-        if !self.tasks.lock().are_endless {
+        if !self.tasks.lock().run_forever {
             calls.after(self.life, |sleeper, calls| sleeper.ends(calls, TaskState::TaskFinished));
         }
     }

@@ -1,16 +1,17 @@
-//! The disk of a simulated agent. A power cut loses or tears what was not synced.
+//! The disk of a simulated agent. A power cut loses or tears writes that were not fsynced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use agent::{CheckpointError, Disk, Write};
+use mesos_agent::{CheckpointError, Disk, Write};
 use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-/// Counts down to the death of an agent. There is a point before and after each write and each call to the containerizer.
+/// Counts crash points until the agent crashes. There is one before and after each write and each
+/// containerizer call.
 #[derive(Clone, Default)]
 pub struct Countdown(Arc<Mutex<Option<usize>>>);
 
@@ -23,7 +24,7 @@ impl Countdown {
         *self.0.lock() == Some(0)
     }
 
-    /// Does something for the agent, unless that has died.
+    /// Runs `act` between two crash points, unless the agent has crashed.
     pub fn around(&self, act: impl FnOnce()) {
         self.pass();
         if !self.is_over() {

@@ -1,20 +1,20 @@
-//! A framework with the real driver. It keeps a number of tasks running, and regularly reconciles them.
+//! A framework that uses the real driver. It keeps a number of tasks running and reconciles them
+//! periodically.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::resources::Resources;
-use api::v1::{
+use libprocess::Time;
+use mesos_api::resources::Resources;
+use mesos_api::v1::{
     AgentId, CommandInfo, FrameworkId, MasterInfo, Offer, TaskId, TaskInfo, TaskState, TaskStatus,
 };
-use frameworks::driver::{Scheduler, SchedulerCalls};
-
-use libprocess::Time;
+use mesos_driver::{Scheduler, SchedulerCalls};
 
 const RECONCILE: Duration = Duration::from_secs(5);
 
 /// The last known state of a task.
-pub struct Belief {
+pub struct KnownTask {
     pub state: TaskState,
     pub agent_id: AgentId,
     pub launched: Time,
@@ -23,11 +23,11 @@ pub struct Belief {
 pub struct Framework {
     /// The number of tasks to keep running.
     pub want: usize,
-    /// A task that is staging for longer is killed.
+    /// A task that stays in staging for longer is killed.
     pub staging_max: Duration,
-    pub tasks: BTreeMap<TaskId, Belief>,
-    /// The updates from agents, and all terminal ones.
-    pub heard: Vec<TaskStatus>,
+    pub tasks: BTreeMap<TaskId, KnownTask>,
+    /// The status updates that came from agents, plus all terminal updates.
+    pub received_updates: Vec<TaskStatus>,
     pub n_launched: usize,
     pub n_ended: usize,
     pub n_offers: usize,
@@ -41,7 +41,7 @@ impl Framework {
             want,
             staging_max: RECONCILE,
             tasks: BTreeMap::new(),
-            heard: Vec::new(),
+            received_updates: Vec::new(),
             n_launched: 0,
             n_ended: 0,
             n_offers: 0,
@@ -64,9 +64,9 @@ impl Framework {
         }
     }
 
-    fn reconcile_for_ever(&mut self, calls: &mut SchedulerCalls<'_, Self>) {
+    fn reconcile_periodically(&mut self, calls: &mut SchedulerCalls<'_, Self>) {
         self.reconcile(calls);
-        calls.after(RECONCILE, Self::reconcile_for_ever);
+        calls.after(RECONCILE, Self::reconcile_periodically);
     }
 }
 
@@ -74,7 +74,7 @@ impl Scheduler for Framework {
     fn registered(&mut self, calls: &mut SchedulerCalls<'_, Self>, _: &FrameworkId, _: &MasterInfo) {
         self.connected = true;
         if !std::mem::replace(&mut self.began, true) {
-            self.reconcile_for_ever(calls);
+            self.reconcile_periodically(calls);
         }
     }
 
@@ -102,7 +102,7 @@ impl Scheduler for Framework {
                 .map(|_| {
                     self.n_launched += 1;
                     let task_id = TaskId::from(format!("t{:05}", self.n_launched));
-                    let belief = Belief {
+                    let belief = KnownTask {
                         state: TaskState::TaskStaging,
                         agent_id: offer.agent_id.clone(),
                         launched: calls.now(),
@@ -120,7 +120,7 @@ impl Scheduler for Framework {
                     }
                 })
                 .collect();
-            let filters = Some(frameworks::driver::refuse_for(Duration::from_secs(1)));
+            let filters = Some(mesos_driver::refuse_for(Duration::from_secs(1)));
             if tasks.is_empty() {
                 calls.decline(vec![offer.id], filters);
             } else {
@@ -131,7 +131,7 @@ impl Scheduler for Framework {
 
     fn status_update(&mut self, _: &mut SchedulerCalls<'_, Self>, status: TaskStatus) {
         if status.uuid.is_some() || status.state().is_terminal() {
-            self.heard.push(status.clone());
+            self.received_updates.push(status.clone());
         }
         let state = status.state();
         if state.is_terminal() {

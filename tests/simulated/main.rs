@@ -14,18 +14,18 @@ mod world;
 use std::ops::Range;
 use std::time::Duration;
 
-use world::{Summary, World};
+use world::{SimulatedCluster, Summary};
 
 /// How long faults are injected.
 const FAULTS_FOR: Duration = Duration::from_secs(40);
 
-/// How long a healed cluster may take until every agent is registered, every update is acknowledged and the framework
-/// has offers. An agent may wait for as long as the faults lasted before it tries to register again.
+/// How long a healed cluster may take to converge: every agent registered, every update acknowledged, and the
+/// framework receiving offers. An agent's registration backoff may be as long as the faults lasted.
 const HEALING_MAX: Duration = Duration::from_secs(120);
 
 /// Runs one cluster.
 fn run_cluster(seed: u64) -> Summary {
-    let mut world = World::new(seed);
+    let mut world = SimulatedCluster::new(seed);
     let end = world.sim.now() + FAULTS_FOR;
     // No faults at first.
     world.run_for(Duration::from_secs(3));
@@ -37,7 +37,7 @@ fn run_cluster(seed: u64) -> Summary {
             world.mark_gone();
         }
     }
-    // Some clusters run long enough for a new leader to give up an agent that has not reregistered.
+    // Some clusters run long enough for a new leader to time out an agent that has not reregistered.
     if seed % 50 == 49 {
         world.heal();
         world.run_for(Duration::from_secs(5));
@@ -62,7 +62,7 @@ fn run_cluster(seed: u64) -> Summary {
     }
 }
 
-/// The seeds that the environment names, or that many.
+/// Returns the seeds selected by the environment, or else `n` seeds.
 fn seeds(n: u64) -> Range<u64> {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     match number("CLUSTER_SEED") {
@@ -72,7 +72,7 @@ fn seeds(n: u64) -> Range<u64> {
 }
 
 #[test]
-fn what_an_operator_was_told_holds_at_the_next_leader() {
+fn acknowledged_operator_calls_survive_failover() {
     seeds(8).for_each(operator::run);
 }
 

@@ -1,25 +1,26 @@
-//! An operator whose leader dies while it carries out a request, or right after. What he was told is done is so at the next one.
+//! The leader crashes during or just after an operator call. Every acknowledged call must be visible on the
+//! next leader.
 
 use std::time::Duration;
 
 use libprocess::http::StatusCode;
 use serde_json::{Value, json};
 
-use crate::world::{N_AGENTS, World};
+use crate::world::{N_AGENTS, SimulatedCluster};
 
 /// Most requests take a few milliseconds.
 const DIES_WITHIN_MS: u64 = 40;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A request, and how a leader shows that it is done.
+/// An operator call, and how to verify that it took effect.
 struct Request {
     call: Value,
-    /// The call that shows it.
+    /// The call that reads the result.
     read: &'static str,
-    /// Is in the answer, or is not any more.
+    /// Text that must be present in the response, or absent, depending on `is_there`.
     text: String,
     is_there: bool,
-    /// It is done, too, if this agent is gone.
+    /// The call also counts as applied if this agent is gone.
     or_gone: Option<String>,
 }
 
@@ -28,7 +29,7 @@ fn request(kind: &str, part: Value, read: &'static str, text: impl Into<String>,
     Request { call, read, text: text.into(), is_there, or_gone: None }
 }
 
-/// All that operators ask for, in an order in which each one is possible.
+/// Returns every kind of operator call, in an order in which each is valid.
 fn requests(agents: &[String]) -> Vec<Request> {
     let id = |n: usize| json!({ "value": agents[n] });
     let disk = |mb: u32| {
@@ -97,16 +98,16 @@ fn requests(agents: &[String]) -> Vec<Request> {
         request("DRAIN_AGENT", of(2), agent, "drain_info", true),
         request("REACTIVATE_AGENT", of(2), agent, "drain_info", false),
         request("MARK_AGENT_GONE", of(3), agent, &*agents[3], false),
-        // The first two have outlived all leaders.
+        // The effects of the first two calls have survived every failover.
         request("UPDATE_WEIGHTS", json!({ "weight_infos": [] }), "GET_WEIGHTS", "2.5", true),
         request("REMOVE_QUOTA", json!({ "role": "db" }), "GET_QUOTA", r#""role":"db""#, false),
     ]
 }
 
-impl World {
-    /// Lets time pass until a master leads and knows all agents.
+impl SimulatedCluster {
+    /// Advances time until a leader has all agents registered.
     fn wait_for_leader(&mut self) {
-        let end = self.sim.now() + PATIENCE;
+        let end = self.sim.now() + TIMEOUT;
         while !self.is_complete() {
             assert!(self.sim.now() < end, "no leader, or agents are missing (seed {})", self.sim.seed().0);
             self.run_for(Duration::from_millis(20));
@@ -116,20 +117,20 @@ impl World {
     fn shows(&mut self, request: &Request) -> bool {
         loop {
             self.wait_for_leader();
-            if let Some((StatusCode::OK, said)) = self.call(&json!({ "type": request.read }), PATIENCE) {
+            if let Some((StatusCode::OK, said)) = self.call(&json!({ "type": request.read }), TIMEOUT) {
                 let is_gone = request.or_gone.as_ref().is_some_and(|id| !said.contains(id));
                 return is_gone || said.contains(&request.text) == request.is_there;
             }
         }
     }
 
-    /// Repeats a request until it is done. The leader dies once.
-    fn carry_out(&mut self, request: &Request) {
+    /// Retries a call until it is applied, crashing the leader once.
+    fn apply_with_failover(&mut self, request: &Request) {
         let seed = self.sim.seed().0;
         let dies_after = Duration::from_millis(self.draw(0..DIES_WITHIN_MS));
         let mut answer = self.call(&request.call, dies_after);
         self.replace_leader();
-        let end = self.sim.now() + PATIENCE;
+        let end = self.sim.now() + TIMEOUT;
         loop {
             let is_done = matches!(answer, Some((StatusCode::OK | StatusCode::ACCEPTED, _)));
             let is_shown = self.shows(request);
@@ -138,34 +139,34 @@ impl World {
                 return;
             }
             assert!(self.sim.now() < end, "seed {seed}: {} is answered with {answer:?}", request.call);
-            answer = self.call(&request.call, PATIENCE);
+            answer = self.call(&request.call, TIMEOUT);
         }
     }
 }
 
 /// Runs one cluster.
 pub fn run(seed: u64) {
-    let mut world = World::new(seed);
+    let mut world = SimulatedCluster::new(seed);
     world.run_for(Duration::from_secs(3));
     world.wait_for_leader();
     let agents: Vec<_> = (0..N_AGENTS).map(|n| world.agent_id(n).expect("it is registered")).collect();
-    world.asked_gone.push(agents[3].clone());
+    world.mark_gone_requested.push(agents[3].clone());
     let ids: Vec<_> = agents.iter().map(ToString::to_string).collect();
     for request in requests(&ids) {
-        world.carry_out(&request);
+        world.apply_with_failover(&request);
     }
-    world.asked_gone.push(agents[2].clone());
-    drain_for_good(&mut world, &ids[2]);
+    world.mark_gone_requested.push(agents[2].clone());
+    drain_and_mark_gone(&mut world, &ids[2]);
     guarantee(&mut world);
 }
 
-/// A later leader finishes the drain, and marks the agent as gone.
-fn drain_for_good(world: &mut World, id: &str) {
+/// A later leader finishes the drain and marks the agent as gone.
+fn drain_and_mark_gone(world: &mut SimulatedCluster, id: &str) {
     let part =
         json!({ "agent_id": { "value": id }, "max_grace_period": { "seconds": 7 }, "mark_gone": true });
     let drain = request("DRAIN_AGENT", part.clone(), "GET_AGENTS", r#""nanoseconds":7000000000"#, true);
-    world.carry_out(&Request { or_gone: Some(id.to_owned()), ..drain });
-    let (gone, end) = (request("DRAIN_AGENT", part, "GET_AGENTS", id, false), world.sim.now() + PATIENCE);
+    world.apply_with_failover(&Request { or_gone: Some(id.to_owned()), ..drain });
+    let (gone, end) = (request("DRAIN_AGENT", part, "GET_AGENTS", id, false), world.sim.now() + TIMEOUT);
     while !world.shows(&gone) {
         assert!(world.sim.now() < end, "seed {}: the drained agent is not gone", world.sim.seed().0);
         world.run_for(Duration::from_millis(100));
@@ -173,17 +174,17 @@ fn drain_for_good(world: &mut World, id: &str) {
 }
 
 /// Each new leader checks guarantees against the agents. Only top-level roles have any.
-fn guarantee(world: &mut World) {
+fn guarantee(world: &mut SimulatedCluster) {
     let of = |role: &str, cpus: u32, force: bool| {
         let configs = json!([{ "role": role, "guarantees": { "cpus": { "value": cpus } } }]);
         let part = json!({ "quota_configs": configs, "force": force });
         request("UPDATE_QUOTA", part, "GET_QUOTA", format!(r#""value":{cpus}.0"#), true)
     };
-    world.carry_out(&of("eng", 2, false));
+    world.apply_with_failover(&of("eng", 2, false));
     for refused in [of("eng", 999, false), of("eng/ml", 1, true)] {
-        let answer = world.call(&refused.call, PATIENCE);
+        let answer = world.call(&refused.call, TIMEOUT);
         assert!(matches!(answer, Some((StatusCode::BAD_REQUEST, _))), "{}: {answer:?}", refused.call);
         assert!(!world.shows(&refused));
     }
-    world.carry_out(&of("eng", 999, true));
+    world.apply_with_failover(&of("eng", 999, true));
 }

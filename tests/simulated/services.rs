@@ -1,18 +1,18 @@
-//! Services whose leaders die again and again: each instance is started once, and none is forgotten.
+//! Services under repeated leader crashes: each instance starts exactly once, and none is lost.
 
 use std::time::Duration;
 
 use libprocess::http::Method;
 use serde_json::{Value, json};
 
-use crate::world::World;
+use crate::world::SimulatedCluster;
 
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 const INSTANCES: usize = 9;
 
-/// Sends a change until a leader has accepted it, or says that it is there already.
-pub fn change(world: &mut World, method: &Method, path: &str, body: &Value) {
-    let end = world.sim.now() + PATIENCE;
+/// Retries a change until a leader accepts it or reports that it already exists.
+pub fn change(world: &mut SimulatedCluster, method: &Method, path: &str, body: &Value) {
+    let end = world.sim.now() + TIMEOUT;
     loop {
         let answer = world.ask(method.clone(), path, &body.to_string(), Duration::from_secs(5));
         match answer {
@@ -23,14 +23,14 @@ pub fn change(world: &mut World, method: &Method, path: &str, body: &Value) {
     }
 }
 
-/// Lets leaders die at random moments, and then waits until the deployment is complete.
-fn complete(world: &mut World, n_deaths: u64, n_instances: usize) {
+/// Crashes leaders at random times, then waits for the deployment to finish.
+fn complete(world: &mut SimulatedCluster, n_deaths: u64, n_instances: usize) {
     for _ in 0..n_deaths {
         let pause = Duration::from_millis(world.draw(1..3_000));
         world.run_for(pause);
         world.replace_leader();
     }
-    let end = world.sim.now() + PATIENCE;
+    let end = world.sim.now() + TIMEOUT;
     loop {
         let deployments = world.ask(Method::GET, "/services/v2/deployments", "", Duration::from_secs(5));
         let is_complete =
@@ -44,10 +44,10 @@ fn complete(world: &mut World, n_deaths: u64, n_instances: usize) {
     }
 }
 
-/// A cluster with a leader and all agents.
-pub fn cluster(seed: u64) -> World {
-    let mut world = World::with_services(seed);
-    let end = world.sim.now() + PATIENCE;
+/// Returns a cluster with a leader and all agents registered.
+pub fn cluster(seed: u64) -> SimulatedCluster {
+    let mut world = SimulatedCluster::with_services(seed);
+    let end = world.sim.now() + TIMEOUT;
     while !world.is_complete() {
         assert!(world.sim.now() < end, "seed {seed}: no leader with all agents");
         world.run_for(Duration::from_millis(100));
@@ -61,7 +61,7 @@ pub fn run(seed: u64) {
     change(&mut world, &Method::POST, "/services/v2/apps", &app);
     complete(&mut world, 3, INSTANCES);
     assert_eq!(world.tasks(), (INSTANCES, INSTANCES), "seed {seed}: some were started twice");
-    // All are replaced, and the agents have room for seven more.
+    // Replaces every instance. The agents have room for seven more.
     change(&mut world, &Method::PUT, "/services/v2/apps/web", &json!({ "cmd": "sleep well" }));
     complete(&mut world, 3, INSTANCES);
     assert_eq!(world.tasks().1, 2 * INSTANCES, "seed {seed}: some were started twice");

@@ -1,14 +1,14 @@
-//! Stalls and network outages of every kind of node give up no work. The daemons have their default timeouts, and the
-//! framework has neither checkpointing nor a failover timeout.
+//! No task is lost when any kind of node stalls or is partitioned. The daemons use their default timeouts,
+//! and the framework has neither checkpointing nor a failover timeout.
 
 use std::time::Duration;
 
-use api::v1::{FrameworkInfo, TaskState};
-use detector::Masters;
-use frameworks::driver::{SchedulerOptions, SchedulerProcess};
 use libprocess::sim::{Seed, SimNode, Simulation};
 use libprocess::{Address, Pid};
-use master::{Contender, MemoryDisk, Storage};
+use mesos_api::v1::{FrameworkInfo, TaskState};
+use mesos_detector::Masters;
+use mesos_driver::{SchedulerOptions, SchedulerProcess};
+use mesos_master::{Contender, MemoryDisk, Storage};
 use uuid::Uuid;
 
 use crate::containers::{self, Computer};
@@ -31,7 +31,7 @@ enum Fault {
     Outage,
 }
 
-struct Cluster {
+struct StallFixture {
     sim: Simulation,
     masters: Vec<(SimNode, Pid<Contender>)>,
     agent: SimNode,
@@ -45,45 +45,45 @@ fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-impl Cluster {
+impl StallFixture {
     /// A cluster whose tasks are about to be launched.
-    fn new(seed: u64, n_masters: u8) -> Cluster {
+    fn new(seed: u64, n_masters: u8) -> StallFixture {
         let mut sim = Simulation::new(Seed(seed));
         sim.log_nothing();
         let addresses: Vec<Address> = (1..=n_masters).map(|n| ([10, 0, 0, n], 5050).into()).collect();
         let list = addresses.iter().map(Address::to_string).collect::<Vec<_>>().join(",");
         let mut masters = Vec::new();
         for (n, address) in (1..).zip(&addresses) {
-            let node = sim.node_with_delegate(*address, master::PROCESS_ID);
-            let flags = master::Flags {
+            let node = sim.node_with_delegate(*address, mesos_master::PROCESS_ID);
+            let flags = mesos_master::Flags {
                 masters: addresses.iter().filter(|_| n_masters > 1).map(|it| (*it).into()).collect(),
-                registry: master::RegistryKind::InMemory,
-                ..master::Flags::default()
+                registry: mesos_master::RegistryKind::InMemory,
+                ..mesos_master::Flags::default()
             };
             let storage = Storage::MemoryDisk(MemoryDisk::default());
-            let prepared = master::prepare_with(*address, Uuid::from_u128(n), flags, storage).unwrap();
-            masters.push((node, sim.spawn(node, detector::CONTENDER, prepared.contender).unwrap()));
+            let prepared = mesos_master::prepare_with(*address, Uuid::from_u128(n), flags, storage).unwrap();
+            masters.push((node, sim.spawn(node, mesos_detector::CONTENDER, prepared.contender).unwrap()));
         }
         let [agent, executors, scheduler] =
             ["10.0.1.1:5051", "10.0.1.1:9000", "10.0.2.1:9000"].map(|it| sim.node(it.parse().unwrap()));
         let computer = Computer::new(&mut sim, executors);
-        computer.tasks.lock().are_endless = true;
-        let mut flags = agent::Flags::new(list.clone(), "/agent");
+        computer.tasks.lock().run_forever = true;
+        let mut flags = mesos_agent::Flags::new(list.clone(), "/agent");
         flags.hostname = Some("host".to_owned());
         flags.resources = Some(containers::RESOURCES.to_owned());
-        let prepared = agent::prepare(sim.address(agent), flags, computer.host()).unwrap();
+        let prepared = mesos_agent::prepare(sim.address(agent), flags, computer.host()).unwrap();
         sim.spawn(agent, "slave(1)", prepared.agent).unwrap();
         let info = FrameworkInfo { user: "root".into(), name: "stalls".into(), ..Default::default() };
         let list: Masters = list.parse().unwrap();
         let (process, _) =
             SchedulerProcess::new(Framework::new(N_TASKS), info, list, SchedulerOptions::default());
         let framework = sim.spawn(scheduler, "scheduler", process).unwrap();
-        Cluster { sim, masters, agent, executors, scheduler, computer, framework }
+        StallFixture { sim, masters, agent, executors, scheduler, computer, framework }
     }
 
-    /// A cluster whose tasks run.
-    fn running(seed: u64, n_masters: u8) -> Cluster {
-        let mut cluster = Cluster::new(seed, n_masters);
+    /// A cluster with running tasks.
+    fn running(seed: u64, n_masters: u8) -> StallFixture {
+        let mut cluster = StallFixture::new(seed, n_masters);
         // Faults begin at different points between two pings.
         cluster.sim.run_for(secs(15 + seed % 15));
         cluster.assert_undisturbed("at the start");
@@ -123,7 +123,7 @@ impl Cluster {
         self.sim.network().heal();
     }
 
-    /// The tasks that were launched first still run, and their framework knows it.
+    /// Asserts that the original tasks are still running and that the framework knows it.
     #[track_caller]
     fn assert_undisturbed(&mut self, when: &str) {
         let known = self.with_framework(|it| {
@@ -134,7 +134,7 @@ impl Cluster {
         assert_eq!((known, n_running), ((true, N_TASKS, N_TASKS), N_TASKS), "{when}");
     }
 
-    /// A task can be killed, and another one is launched for it.
+    /// Asserts that a task can be killed and replaced.
     #[track_caller]
     fn assert_usable(&mut self, when: &str) {
         self.framework.call(|process, ctx| {
@@ -147,7 +147,7 @@ impl Cluster {
 }
 
 #[test]
-fn stalls_and_outages_of_up_to_a_minute_give_up_no_work() {
+fn stalls_and_outages_of_up_to_a_minute_lose_no_tasks() {
     use Victim::*;
     let victims =
         [(1, Leader), (3, Leader), (3, Standby), (1, Agent), (3, Agent), (1, Executors), (1, Scheduler)];
@@ -157,7 +157,7 @@ fn stalls_and_outages_of_up_to_a_minute_give_up_no_work() {
             for span in [5, 21, 60] {
                 seed += 1;
                 let when = format!("{fault:?} of {victim:?} for {span} s, {n_masters} masters, seed {seed}");
-                let mut cluster = Cluster::running(seed, n_masters);
+                let mut cluster = StallFixture::running(seed, n_masters);
                 cluster.inject(fault, victim, secs(span));
                 // Longer than the timeouts that the fault may have started.
                 cluster.sim.run_for(secs(100));
@@ -172,8 +172,8 @@ fn stalls_and_outages_of_up_to_a_minute_give_up_no_work() {
 fn a_task_is_launched_although_a_node_stalls_while_its_executor_starts() {
     for (seed, victim) in (0..).zip([Victim::Agent, Victim::Executors, Victim::Leader]) {
         for fault in [Fault::Stop, Fault::Outage] {
-            let mut cluster = Cluster::new(seed, 1);
-            // The framework kills tasks that are staging for long.
+            let mut cluster = StallFixture::new(seed, 1);
+            // The framework would kill tasks that stay in staging for long.
             cluster.with_framework(|it| it.staging_max = Duration::MAX);
             let computer = cluster.computer.clone();
             cluster.sim.run_until(secs(30), |sim| computer.n_containers(sim) > 0).unwrap();
@@ -187,7 +187,7 @@ fn a_task_is_launched_although_a_node_stalls_while_its_executor_starts() {
 #[test]
 fn executors_reconnect_to_an_agent_that_has_not_restarted() {
     for (seed, stall) in (0..).zip([0, 60]) {
-        let mut cluster = Cluster::running(seed, 1);
+        let mut cluster = StallFixture::running(seed, 1);
         cluster.sim.network().reset(cluster.agent, cluster.executors);
         cluster.inject(Fault::Stop, Victim::Agent, secs(stall));
         cluster.sim.run_for(secs(1_000));
@@ -198,7 +198,7 @@ fn executors_reconnect_to_an_agent_that_has_not_restarted() {
 
 #[test]
 fn executors_without_checkpointing_exit_at_once_with_their_agent() {
-    let mut cluster = Cluster::running(0, 1);
+    let mut cluster = StallFixture::running(0, 1);
     cluster.sim.crash(cluster.agent);
     cluster.sim.run_for(secs(1));
     assert_eq!(cluster.computer.n_containers(&mut cluster.sim), 0);
@@ -206,7 +206,7 @@ fn executors_without_checkpointing_exit_at_once_with_their_agent() {
 
 #[test]
 fn a_driver_that_stays_silent_is_disconnected_after_75_seconds() {
-    let mut cluster = Cluster::running(0, 1);
+    let mut cluster = StallFixture::running(0, 1);
     cluster.sim.stop(cluster.scheduler);
     cluster.sim.run_for(secs(75));
     assert_eq!(cluster.computer.tasks.lock().running().count(), N_TASKS);
@@ -216,7 +216,7 @@ fn a_driver_that_stays_silent_is_disconnected_after_75_seconds() {
 
 #[test]
 fn an_unresponsive_agent_is_not_offered() {
-    let mut cluster = Cluster::running(0, 1);
+    let mut cluster = StallFixture::running(0, 1);
     cluster.sim.stop(cluster.agent);
     cluster.sim.run_for(secs(6));
     let n_offers = cluster.with_framework(|it| it.n_offers);

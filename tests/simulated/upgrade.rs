@@ -1,22 +1,23 @@
-//! Upgrades with random strategies, while masters, agents, instances and the scheduler die. After each event of the simulation, the
-//! tasks that really run are compared with the limits of the strategy.
+//! Upgrades with random strategies while masters, agents, instances and the scheduler crash. After each
+//! simulation event, the running tasks are checked against the strategy's limits.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use api::v1::TaskId;
 use libprocess::http::Method;
+use mesos_api::v1::TaskId;
 use serde_json::json;
 
 use crate::containers::Computer;
-use crate::services::{PATIENCE, change, cluster};
-use crate::world::{N_AGENTS, World};
+use crate::services::{TIMEOUT, change, cluster};
+use crate::world::{N_AGENTS, SimulatedCluster};
 
 struct Upgrade {
-    world: World,
+    world: SimulatedCluster,
     computers: Vec<Computer>,
-    /// The health capacity, less the instances that have crashed: a kill may be under way at that moment.
+    /// The minimum health capacity minus the crashed instances, since a kill may have been in flight at the
+    /// crash.
     least: usize,
     most: usize,
 }
@@ -26,7 +27,7 @@ impl Upgrade {
         self.computers.iter().flat_map(|it| it.tasks.lock().running().cloned().collect::<Vec<_>>()).collect()
     }
 
-    /// Lets time pass, at most until a task starts or ends.
+    /// Advances time by `span`, or until a task starts or terminates.
     fn watch(&mut self, span: Duration) {
         let count = || self.computers.iter().map(|it| it.tasks.lock().running().count()).sum::<usize>();
         let before = count();
@@ -35,9 +36,9 @@ impl Upgrade {
         assert!(limits.contains(&n), "seed {seed}: {n} instances run, not {limits:?}");
     }
 
-    /// Waits until `n` tasks run, none of them is `old`, and a leader says that nothing is being deployed.
+    /// Waits until `n` tasks are running, none of them in `old`, and a leader reports no deployments.
     fn complete(&mut self, n: usize, old: &BTreeSet<TaskId>) {
-        let (end, seed) = (self.world.sim.now() + PATIENCE, self.world.sim.seed().0);
+        let (end, seed) = (self.world.sim.now() + TIMEOUT, self.world.sim.seed().0);
         loop {
             let tasks = self.tasks();
             if tasks.len() == n && tasks.is_disjoint(old) {
@@ -56,7 +57,7 @@ impl Upgrade {
         let agent = self.world.draw(0..N_AGENTS as u64) as usize;
         match self.world.draw(0..8) {
             0 | 1 => self.world.replace_leader(),
-            // Only the scheduler ends.
+            // Only the scheduler stops.
             2 => drop(self.world.ask(Method::DELETE, "/services/v2/leader", "", Duration::ZERO)),
             3..6 => self.world.restart_agent(agent),
             _ => {
@@ -70,11 +71,11 @@ impl Upgrade {
     }
 }
 
-/// Returns the number of faults that came while old instances ran.
+/// Returns the number of faults injected while old instances were running.
 fn run(seed: u64) -> u64 {
     let mut world = cluster(seed);
     let n = world.draw(1..7) as usize;
-    // In hundredths.
+    // In percent.
     let health = [0, 30, 50, 80, 100][world.draw(0..5) as usize];
     let over = [0, 0, 34, 50, 100][world.draw(0..5) as usize];
     let app = json!({
@@ -87,12 +88,12 @@ fn run(seed: u64) -> u64 {
     upgrade.complete(n, &BTreeSet::new());
     let old = upgrade.tasks();
     upgrade.least = (n * health).div_ceil(100);
-    // One more only if the strategy allows neither a kill nor a launch.
+    // One extra instance is allowed only if the strategy permits neither a kill nor a launch.
     upgrade.most = (n + n * over / 100).max(upgrade.least + 1);
     change(&mut upgrade.world, &Method::PUT, "/services/v2/apps/web", &json!({"env": {"VERSION": "2"}}));
     let mut n_faults = 0;
     for _ in 0..upgrade.world.draw(1..6) {
-        // Most faults come soon after a step, while its messages are under way.
+        // Most faults hit soon after a step, while its messages are in flight.
         for longest in [2_000_000, 20_000] {
             let span = Duration::from_micros(upgrade.world.draw(1..longest));
             upgrade.watch(span);
@@ -106,7 +107,7 @@ fn run(seed: u64) -> u64 {
     n_faults
 }
 
-/// Runs these seeds on all processors.
+/// Runs these seeds on all CPUs.
 pub fn run_all(seeds: Range<u64>) {
     let n_threads = std::thread::available_parallelism().map_or(1, usize::from);
     let start = |part| {

@@ -7,18 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use agent::Agent;
-use api::v1::{AgentId, FrameworkInfo};
-use detector::Masters;
-use frameworks::driver::{SchedulerOptions, SchedulerProcess};
-use frameworks::host::{Options, Seat};
-use frameworks::services::{self, Host};
 use libprocess::http::{Body, HeaderValue, Method, StatusCode, header};
 use libprocess::sim::{Seed, SimNode, Simulation};
 use libprocess::{Address, Pid, Time};
-use master::MemoryDisk;
-use master::Storage;
-use master::{Contender, Flags, Master, OperatorRequest, Reader};
+use mesos_agent::Agent;
+use mesos_api::v1::{AgentId, FrameworkInfo};
+use mesos_detector::Masters;
+use mesos_driver::{SchedulerOptions, SchedulerProcess};
+use mesos_master::{Contender, Flags, Master, MemoryDisk, OperatorRequest, Reader, Storage};
+use mesos_services as services;
+use mesos_services::Host;
+use mesos_services::host::{HaMode, Options};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -31,7 +30,7 @@ use crate::framework::Framework;
 pub const N_MASTERS: usize = 3;
 pub const N_AGENTS: usize = 4;
 
-/// A master gives up an agent after `MAX_PINGS` pings without an answer.
+/// A master marks an agent unreachable after `MAX_PINGS` unanswered pings.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_PINGS: u32 = 5;
 
@@ -52,18 +51,18 @@ struct MasterNode {
 
 struct AgentNode {
     node: SimNode,
-    /// Where its executors run.
+    /// The node that runs the agent's executors.
     executors: SimNode,
     computer: Computer,
     up: Option<Pid<Agent>>,
-    /// Its last id.
+    /// The agent's most recent ID.
     id: Option<AgentId>,
-    /// It has ended because the operator marked it as gone.
+    /// Whether the agent exited because the operator marked it as gone.
     gone: bool,
     failure: Arc<OnceLock<String>>,
 }
 
-pub struct World {
+pub struct SimulatedCluster {
     pub sim: Simulation,
     rng: StdRng,
     masters: Vec<MasterNode>,
@@ -71,13 +70,13 @@ pub struct World {
     framework_node: SimNode,
     framework: Pid<SchedulerProcess<Framework>>,
     /// Agents that the operator has marked as gone.
-    pub asked_gone: Vec<AgentId>,
+    pub mark_gone_requested: Vec<AgentId>,
     /// Agents that a leader has reported as gone.
     gone: BTreeSet<AgentId>,
     last_leader: Option<(usize, String)>,
     n_leaders: usize,
     n_lives: u64,
-    /// Whether the scheduler of services runs beside the masters.
+    /// Whether the masters run the service scheduler.
     has_services: bool,
 }
 
@@ -92,20 +91,21 @@ fn flags() -> Flags {
         agent_ping_timeout: PING_TIMEOUT.into(),
         max_agent_ping_timeouts: MAX_PINGS,
         agent_reregister_timeout: Duration::from_secs(600).into(),
-        registry: master::RegistryKind::InMemory,
+        registry: mesos_master::RegistryKind::InMemory,
         // The simulated network can lose an offer without closing the connection.
         offer_timeout: Some(Duration::from_secs(10).into()),
         ..Flags::default()
     }
 }
 
-impl World {
-    pub fn new(seed: u64) -> World {
+impl SimulatedCluster {
+    pub fn new(seed: u64) -> SimulatedCluster {
         let mut sim = Simulation::new(Seed(seed));
         sim.keep_no_log();
         let masters = (1..=N_MASTERS)
             .map(|n| {
-                let node = sim.node_with_delegate(([10, 0, 0, n as u8], 5050).into(), master::PROCESS_ID);
+                let node =
+                    sim.node_with_delegate(([10, 0, 0, n as u8], 5050).into(), mesos_master::PROCESS_ID);
                 MasterNode { node, disk: MemoryDisk::default(), contender: None }
             })
             .collect();
@@ -137,14 +137,14 @@ impl World {
         let (process, _) =
             SchedulerProcess::new(Framework::new(10), info, self::masters(), SchedulerOptions::default());
         let framework = sim.spawn(framework_node, "scheduler", process).expect("a scheduler");
-        let mut world = World {
+        let mut world = SimulatedCluster {
             sim,
             rng: StdRng::seed_from_u64(seed),
             masters,
             agents,
             framework_node,
             framework,
-            asked_gone: Vec::new(),
+            mark_gone_requested: Vec::new(),
             gone: BTreeSet::new(),
             last_leader: None,
             n_leaders: 0,
@@ -152,7 +152,7 @@ impl World {
             has_services: false,
         };
         for n in 0..N_MASTERS {
-            // The clocks run at different rates. The lease allows for a difference of a tenth.
+            // The clocks drift. The lease tolerates a rate difference of 10%.
             let rate = world.rng.random_range(0.96..1.04);
             world.sim.clock(world.masters[n].node).rate(rate);
             world.start_master(n);
@@ -161,20 +161,20 @@ impl World {
         world
     }
 
-    /// A cluster that runs only services, whose tasks do not end by themselves.
-    pub fn with_services(seed: u64) -> World {
-        let mut world = World::new(seed);
+    /// A cluster that runs only services, whose tasks never exit on their own.
+    pub fn with_services(seed: u64) -> SimulatedCluster {
+        let mut world = SimulatedCluster::new(seed);
         world.has_services = true;
         for n in 0..N_MASTERS {
             world.crash_master(n);
             world.start_master(n);
         }
         world.with_framework(|framework| framework.want = 0);
-        world.agents.iter().for_each(|agent| agent.computer.tasks.lock().are_endless = true);
+        world.agents.iter().for_each(|agent| agent.computer.tasks.lock().run_forever = true);
         world
     }
 
-    /// How many tasks run, and how many were ever started.
+    /// Returns the number of running tasks, and the number ever started.
     pub fn tasks(&self) -> (usize, usize) {
         let count = |agent: &AgentNode| {
             let tasks = agent.computer.tasks.lock();
@@ -193,11 +193,11 @@ impl World {
         let reader = Reader::new(contender);
         let store = reader.store(services::ID);
         let options = Options {
-            seat: Seat::BesideMaster,
+            ha_mode: HaMode::Embedded,
             store,
             url: String::new(),
             admit: Box::new(move |request| reader.admit(request)),
-            told: Box::new(|_| {}),
+            on_event: Box::new(|_| {}),
         };
         let host = Host::new(options, None);
         self.sim.spawn(*node, services::ID, host).expect("a process");
@@ -210,8 +210,8 @@ impl World {
         let address = self.sim.address(*node);
         let id = Uuid::from_u128((u128::from(self.sim.seed().0) << 64) | u128::from(self.n_lives));
         let storage = Storage::MemoryDisk(disk.clone());
-        let prepared = master::prepare_with(address, id, flags(), storage).expect("good flags");
-        *contender = self.sim.spawn(*node, detector::CONTENDER, prepared.contender).ok();
+        let prepared = mesos_master::prepare_with(address, id, flags(), storage).expect("good flags");
+        *contender = self.sim.spawn(*node, mesos_detector::CONTENDER, prepared.contender).ok();
         if self.has_services {
             self.start_services(n);
         }
@@ -223,12 +223,12 @@ impl World {
             return;
         }
         self.sim.restart(it.node);
-        let mut flags = agent::Flags::new(masters().to_string(), "/agent");
+        let mut flags = mesos_agent::Flags::new(masters().to_string(), "/agent");
         flags.hostname = Some(format!("host-{n}"));
         flags.resources = Some(containers::RESOURCES.to_owned());
         flags.registration_backoff_factor = Duration::from_millis(250).into();
         let prepared =
-            agent::prepare(self.sim.address(it.node), flags, it.computer.host()).expect("good flags");
+            mesos_agent::prepare(self.sim.address(it.node), flags, it.computer.host()).expect("good flags");
         it.failure = prepared.failure;
         it.up = self.sim.spawn(it.node, "slave(1)", prepared.agent).ok();
     }
@@ -247,13 +247,13 @@ impl World {
         }
     }
 
-    /// An agent dies, and starts again at once. Its tasks go on.
+    /// Crashes an agent and restarts it immediately. Its tasks keep running.
     pub fn restart_agent(&mut self, n: usize) {
         self.crash_agent(n);
         self.start_agent(n);
     }
 
-    /// Restarts the machine of an agent.
+    /// Reboots an agent's host.
     fn cut_power(&mut self, n: usize) {
         self.crash_agent(n);
         let it = &mut self.agents[n];
@@ -262,7 +262,7 @@ impl World {
         it.computer.reboot(&mut self.sim, it.executors, &mut self.rng);
     }
 
-    /// The leader dies, and its machine starts again.
+    /// Crashes the leader and restarts it.
     pub fn replace_leader(&mut self) {
         if let Some((leader, _)) = self.acting().pop() {
             self.crash_master(leader);
@@ -270,7 +270,7 @@ impl World {
         }
     }
 
-    /// Whether a master leads, and all agents of its registry are back.
+    /// Returns whether there is a leader and every agent in its registry has reregistered.
     pub fn is_complete(&mut self) -> bool {
         let Some((leader, _)) = self.acting().pop() else { return false };
         let Some(master) = self.master(leader) else { return false };
@@ -278,12 +278,12 @@ impl World {
         self.sim.with(&master, is_complete).unwrap_or(false)
     }
 
-    /// Calls the operator API of the leader. `None` if it does not answer within that time.
+    /// Calls the leader's operator API. Returns `None` on timeout.
     pub fn call(&mut self, call: &Value, within: Duration) -> Option<(StatusCode, String)> {
         self.ask(Method::POST, "/api/v1", &call.to_string(), within)
     }
 
-    /// Sends a request to the leader. `None` if it does not answer within that time.
+    /// Sends a request to the leader. Returns `None` on timeout.
     pub fn ask(
         &mut self,
         method: Method,
@@ -332,7 +332,7 @@ impl World {
         self.sim.with(&contender, |contender| contender.master()).flatten()
     }
 
-    /// The masters that may act, by number, each with the id under which it leads.
+    /// Returns the index and leader ID of each master that may act as leader.
     fn acting(&mut self) -> Vec<(usize, String)> {
         (0..N_MASTERS)
             .filter_map(|n| {
@@ -346,7 +346,7 @@ impl World {
             .collect()
     }
 
-    /// Checks the invariants that are cheap to check.
+    /// Checks the cheap invariants.
     fn check(&mut self) {
         let acting = self.acting();
         assert!(acting.len() <= 1, "{acting:?} act as leaders at the same time");
@@ -363,8 +363,8 @@ impl World {
         }
     }
 
-    /// Checks the other invariants, which takes longer.
-    fn check_closely(&mut self) {
+    /// Checks the expensive invariants.
+    fn check_expensive_invariants(&mut self) {
         for (n, it) in self.agents.iter_mut().enumerate() {
             let Some(agent) = &it.up else { continue };
             let id = self.sim.with(agent, |agent| {
@@ -373,7 +373,7 @@ impl World {
             });
             let has_ended = id.is_none();
             it.id = id.flatten().or(it.id.take());
-            let asked = it.id.as_ref().is_some_and(|id| self.asked_gone.contains(id));
+            let asked = it.id.as_ref().is_some_and(|id| self.mark_gone_requested.contains(id));
             let early = &it.computer.tasks.lock().ended_early;
             assert!(asked || !has_ended && early.is_empty(), "agent {n} ended {early:?} without a request");
             if has_ended {
@@ -382,15 +382,15 @@ impl World {
         }
         let Some((n, _)) = self.acting().pop() else { return };
         let Some(master) = self.master(n) else { return };
-        let World { sim, gone, asked_gone, .. } = self;
+        let SimulatedCluster { sim, gone, mark_gone_requested, .. } = self;
         let checked = sim.with(&master, |master| {
-            // It may not have read its registry yet.
+            // The master may not have recovered its registry yet.
             if master.is_behind() {
                 return Ok(());
             }
             let back: Vec<_> = gone.iter().filter(|id| master.has_agent(id) || !master.is_gone(id)).collect();
             assert!(back.is_empty(), "{back:?} were gone, but are not any more");
-            gone.extend(asked_gone.iter().filter(|id| master.is_gone(id)).cloned());
+            gone.extend(mark_gone_requested.iter().filter(|id| master.is_gone(id)).cloned());
             master.check_invariants()
         });
         if let Some(Err(broken)) = checked {
@@ -413,7 +413,7 @@ impl World {
         while self.sim.now() < end {
             self.step(end);
         }
-        self.check_closely();
+        self.check_expensive_invariants();
     }
 
     pub fn draw(&mut self, range: std::ops::Range<u64>) -> u64 {
@@ -424,8 +424,8 @@ impl World {
         self.sim.with(&self.framework, |process| f(process.scheduler())).expect("the framework runs")
     }
 
-    /// What is still wrong after all faults are healed. `None` when every agent is registered, every update is
-    /// acknowledged, and the framework knows all running tasks.
+    /// Describes what has not converged after the faults were healed. Returns `None` once every agent is
+    /// registered, every update is acknowledged, and the framework knows all running tasks.
     pub fn not_healed_yet(&mut self) -> Option<String> {
         let acting = self.acting();
         let [(leader, _)] = &acting[..] else { return Some(format!("leaders: {acting:?}")) };

@@ -1,12 +1,13 @@
-//! `cargo bench -p mesos-benches --bench actors`: libprocess beside actix, ractor and kameo.
+//! `cargo bench -p mesos-benches --bench actors`: compares libprocess with actix, ractor and kameo.
 //!
-//! Each library has the same actor, a player, in a file of its own. All mailboxes are unbounded.
+//! Each library implements the same ping-pong actor, a player, in its own file. All mailboxes are unbounded.
 //!
-//! - Two players hit balls to each other: one ball shows the latency of a message, a thousand show the throughput.
-//! - A life: a thread outside of the library starts a player and sends it a ball, and the player ends.
+//! - Ping-pong: two players pass balls back and forth. One ball measures message latency, a thousand measure
+//!   throughput.
+//! - Lifecycle: a thread outside the library spawns a player and sends it a ball, and the player terminates.
 //!
-//! With two threads, libprocess and actix have one player on each. ractor and kameo leave that to tokio, which may keep
-//! both on one.
+//! With two threads, libprocess and actix pin one player to each. ractor and kameo leave placement to tokio,
+//! which may run both on one thread.
 
 mod with_actix;
 mod with_kameo;
@@ -16,20 +17,21 @@ mod with_ractor;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use benches::{TIMEOUT, best_of, is_full, print_load, sized, timed};
+use mesos_benches::{TIMEOUT, best_of, is_full, print_load, sized, timed};
 
 const N_RUNS: usize = 5;
 
-/// A player tells here of each ball that has no hits left.
+/// Notified by a player for each ball that has no hits left.
 type Done = mpsc::Sender<()>;
 
-/// An actor library with its threads. A player returns a ball that has hits left. One without a partner ends instead.
+/// An actor library and its threads. A player returns a ball that has hits left; a player without a partner
+/// terminates instead.
 trait Library {
     type Player: Clone;
 
     fn with_threads(n_threads: usize) -> Self;
 
-    /// Starts a player, on that thread if the library lets its user choose.
+    /// Spawns a player, on `thread` if the library supports pinning.
     fn start(&self, thread: usize, done: Done) -> Self::Player;
 
     fn introduce(&self, player: &Self::Player, partner: Self::Player);
@@ -37,7 +39,8 @@ trait Library {
     fn serve(&self, player: &Self::Player, n_hits: u64);
 }
 
-/// The time of a message with one ball and with a thousand, and that of a life.
+/// Returns the time per message with one ball, the time per message with 1,000 balls, and the time per actor
+/// lifecycle.
 fn measure<L: Library>(n_threads: usize) -> [Duration; 3] {
     let library = L::with_threads(n_threads);
     let (done, finished) = mpsc::channel();
@@ -78,7 +81,7 @@ fn main() {
             measure::<with_ractor::Ractor>(n_threads),
             measure::<with_kameo::Kameo>(n_threads),
         ];
-        for (n, what) in ["one ball", "1,000 balls", "a life"].iter().enumerate().filter(|_| is_full()) {
+        for (n, what) in ["one ball", "1,000 balls", "lifecycle"].iter().enumerate().filter(|_| is_full()) {
             let beside = |peer: &[Duration; 3]| {
                 format!(" {:>10} ({:>4.1}x)", peer[n].as_nanos(), peer[n].div_duration_f64(ours[n]))
             };
@@ -86,6 +89,6 @@ fn main() {
             println!("{:<32} {:>10}{peers}", format!("{what}, {threads}"), ours[n].as_nanos());
         }
     }
-    // The players that have a partner never end.
+    // Players that have a partner never terminate.
     std::process::exit(0);
 }

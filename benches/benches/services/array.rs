@@ -1,17 +1,17 @@
-//! What a step of `mesos submit` costs, beside HyperQueue.
+//! Measures the per-task overhead of `mesos submit`, compared with HyperQueue.
 
 use std::error::Error;
 use std::io;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use benches::daemons::{self, Daemon, scratch};
-use benches::{Reach, is_full, note, row, sized, timed};
+use mesos_benches::daemons::{Daemon, scratch};
+use mesos_benches::{Target, daemons, is_full, note, row, sized, timed};
 
-/// The most milliseconds that a step may cost.
+/// The bound on the time per array task, in milliseconds.
 const STEP_MS_MAX: f64 = 1.5;
 
-/// Submits `n` programs to a HyperQueue of its own with two cores, and prints the milliseconds for each.
+/// Submits `n` programs to a local two-core HyperQueue cluster and prints the milliseconds per program.
 const HYPERQUEUE: &str = "
 import sys, time
 from hyperqueue import Job, LocalCluster
@@ -36,11 +36,11 @@ pub(crate) fn bench() -> Result<(), Box<dyn Error>> {
     let took = timed(|| submitted = submit(&work, &master, n));
     submitted?;
     let results = std::fs::read_to_string(work.join("true.results/results.jsonl"))?;
-    assert_eq!(results.matches("\"exit\":0").count(), n as usize, "each step has one result");
+    assert_eq!(results.matches("\"exit\":0").count(), n as usize, "each task has one result");
     let each = took.as_secs_f64() * 1e3 / f64::from(n);
-    row("an array of `true` on two cores: time for each step", each, "ms", Reach::AtMost(STEP_MS_MAX));
+    row("an array of `true` on two cores: time per task", each, "ms", Target::AtMost(STEP_MS_MAX));
     if is_full() {
-        // With all of them it takes a quarter of an hour.
+        // The full array would take a quarter of an hour.
         match hyperqueue(&work, n / 50) {
             Ok(each) => note("2,000 of them by HyperQueue", each, "ms"),
             Err(error) => println!(
@@ -55,7 +55,7 @@ pub(crate) fn bench() -> Result<(), Box<dyn Error>> {
 fn submit(work: &Path, master: &Daemon, n: u32) -> io::Result<()> {
     let (master, array) = (format!("--master={}", master.address), format!("--array=1-{n}"));
     let status = daemons::mesos(&["submit", &master, &array, "--", "true"])?.current_dir(work).status()?;
-    if status.success() { Ok(()) } else { Err(io::Error::other("mesos submit has failed")) }
+    if status.success() { Ok(()) } else { Err(io::Error::other("mesos submit failed")) }
 }
 
 fn hyperqueue(work: &Path, n: u32) -> Result<f64, Box<dyn Error>> {
@@ -69,6 +69,6 @@ fn hyperqueue(work: &Path, n: u32) -> Result<f64, Box<dyn Error>> {
     run(Command::new("python3").args(["-m", "venv"]).arg(&environment))?;
     run(Command::new(environment.join("bin/pip")).args(["install", "-q", "hyperqueue"]))?;
     let said = run(Command::new(environment.join("bin/python")).args(["-c", HYPERQUEUE, &n.to_string()]))?;
-    // HyperQueue logs there, too.
-    Ok(said.lines().rev().find_map(|line| line.trim().parse().ok()).ok_or("it has printed no time")?)
+    // HyperQueue also logs to stdout.
+    Ok(said.lines().rev().find_map(|line| line.trim().parse().ok()).ok_or("no timing in the output")?)
 }

@@ -1,9 +1,11 @@
-//! `cargo bench -p mesos-benches --bench services [-- start | many | array]`: services and jobs. Needs the release binary:
-//! `cargo build --release` first.
+//! `cargo bench -p mesos-benches --bench services [-- start | many | array]`: the services and jobs
+//! schedulers. Needs the release binary: run `cargo build --release` first.
 //!
-//! - `start`: an app is scaled from 0 to 1,000 instances of `sleep` on 20 real agents. Then the leader of three masters is killed.
-//! - `many`: 10,000 apps with 100,000 instances on 1,000 emulated agents. The memory is that of the leading master with its scheduler.
-//! - `array`: 100,000 steps of `true` on one agent with two cores, from the start of `mesos submit` to its end. The same by
+//! - `start`: scales an app from 0 to 1,000 `sleep` instances on 20 real agents, then kills the leader of
+//!   three masters.
+//! - `many`: 10,000 apps with 100,000 instances on 1,000 emulated agents. Memory is measured on the leading
+//!   master, which hosts the scheduler.
+//! - `array`: wall time of `mesos submit` for 100,000 `true` array tasks on one two-core agent. Compared with
 //!   HyperQueue's `LocalCluster` from PyPI, if it can be installed.
 
 mod array;
@@ -11,10 +13,10 @@ mod array;
 use std::io;
 use std::time::Instant;
 
-use benches::daemons::{self, Daemon, eventually, free_port, scratch};
-use benches::emulated::{Frameworks, Group, Load, Racks};
-use benches::http::{Connection, get_json, request};
-use benches::{Reach, Result, ms, note, percentile, print_load, row, runs, sized};
+use mesos_benches::daemons::{Daemon, eventually, free_port, scratch};
+use mesos_benches::emulated::{Frameworks, Group, Load, Racks};
+use mesos_benches::http::{Connection, get_json, request};
+use mesos_benches::{Result, Target, daemons, ms, note, percentile, print_load, row, runs, sized};
 use serde_json::{Value, json};
 
 const FLAGS: [&str; 2] = ["--services", "--services_port=0"];
@@ -35,12 +37,12 @@ fn get(masters: &Group, path: &str) -> Value {
     get_json(masters.leader().address, &format!("/services/v2/{path}")).unwrap_or_default()
 }
 
-/// Waits until the scheduler serves, and has no deployment.
+/// Waits until the scheduler is serving and has no running deployment.
 fn settle(masters: &Group) -> io::Result<()> {
     eventually("no deployment is left", || get(masters, "deployments") == json!([]))
 }
 
-/// The milliseconds until the apps are as defined.
+/// Deploys `apps` and returns the milliseconds until the deployment finishes.
 fn deploy(masters: &Group, apps: Vec<Value>) -> io::Result<f64> {
     settle(masters)?;
     let start = Instant::now();
@@ -48,7 +50,8 @@ fn deploy(masters: &Group, apps: Vec<Value>) -> io::Result<f64> {
     settle(masters).map(|()| ms(start))
 }
 
-/// Kills the leader, and returns when that was. The next one has to know the instances of `/app-0`.
+/// Kills the leader and returns the time of the kill. Waits until the new leader reports the instances of
+/// `/app-0`.
 fn fail_over(masters: &mut Group, n_instances: usize) -> io::Result<Instant> {
     let killed = masters.kill_leader();
     masters.find_leader()?;
@@ -56,10 +59,10 @@ fn fail_over(masters: &mut Group, n_instances: usize) -> io::Result<Instant> {
         get(masters, "apps/app-0")["app"]["tasksRunning"] == n_instances
     })?;
     row(
-        "  from the death of the leader until the next one serves /v2",
+        "  from killing the leader until the next one serves /v2",
         ms(killed) / 1e3,
         "s",
-        Reach::AtMost(2.0),
+        Target::AtMost(2.0),
     );
     Ok(killed)
 }
@@ -75,10 +78,10 @@ fn start() -> Result<()> {
     eventually("all agents are registered", || masters.count("agents", "") == Some(n_agents))?;
     deploy(&masters, vec![app("/app-0", 0)])?;
     let took = deploy(&masters, vec![app("/app-0", sized(1_000))])?;
-    row("from 0 to 1,000 instances on 20 agents", took / 1e3, "s", Reach::AtMost(10.0));
+    row("from 0 to 1,000 instances on 20 agents", took / 1e3, "s", Target::AtMost(10.0));
     fail_over(&mut masters, sized(1_000))?;
-    masters.end();
-    agents.into_iter().for_each(Daemon::end);
+    masters.stop();
+    agents.into_iter().for_each(Daemon::stop);
     Ok(())
 }
 
@@ -96,22 +99,22 @@ fn many() -> Result<()> {
         lists.push(ms(start) / 1e3);
         changes.push(deploy(&masters, vec![app(&format!("/app-{n}"), 11)])?);
     }
-    row("  memory", masters.leader().resident_bytes()? as f64 / 1e6, "MB", Reach::AtMost(500.0));
-    row("  GET /v2/apps", percentile(&mut lists, 0.5), "s", Reach::AtMost(0.5));
+    row("  memory", masters.leader().resident_bytes()? as f64 / 1e6, "MB", Target::AtMost(500.0));
+    row("  GET /v2/apps", percentile(&mut lists, 0.5), "s", Target::AtMost(0.5));
     row(
         "  one app is changed, until its new instance runs",
         percentile(&mut changes, 0.5),
         "ms",
-        Reach::AtMost(50.0),
+        Target::AtMost(50.0),
     );
 
     let other = Frameworks::start(&masters, 1, Load::default())?;
     let took = other.first_offer(fail_over(&mut masters, 10)?)?;
-    row("  until another framework has an offer", took.as_secs_f64(), "s", Reach::AtMost(2.0));
+    row("  until another framework has an offer", took.as_secs_f64(), "s", Target::AtMost(2.0));
     agents.wait_for_all(&masters)?;
     assert_eq!(masters.count("tasks", "state:running"), Some(10 * apps.len() + changes.len()));
-    masters.end();
-    other.end();
-    agents.end();
+    masters.stop();
+    other.stop();
+    agents.stop();
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Runs a job of Spark on a new cluster, and measures what its executor uses.
+//! Runs a Spark job on a new cluster and samples the executor's resource usage.
 
 use std::error::Error;
 use std::fs::{self, File};
@@ -8,35 +8,36 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use benches::daemons::{self, Daemon, scratch};
-use benches::http::get_json;
+use mesos_benches::daemons;
+use mesos_benches::daemons::{Daemon, scratch};
+use mesos_benches::http::get_json;
 use serde_json::Value;
 
-/// The agent measures its containers no more often.
+/// The agent does not refresh container statistics more often than this.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The executor at one time.
+/// The executor's resource usage at one point in time.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Sample {
     /// Seconds since the start of the job.
     pub(crate) at: f64,
     pub(crate) cpus_allocated: f64,
     pub(crate) memory_allocated: f64,
-    /// Since its start.
-    processor_seconds: f64,
-    /// In MB, as all memory here.
+    /// CPU time since the executor started.
+    cpu_seconds: f64,
+    /// In MB, like all memory values here.
     pub(crate) memory_used: f64,
 }
 
 pub(crate) struct Run {
-    /// Seconds, with the start of Spark.
+    /// Wall time in seconds, including Spark's startup.
     pub(crate) took: f64,
     pub(crate) samples: Vec<Sample>,
-    /// What the job has printed.
+    /// The job's stdout.
     pub(crate) output: String,
 }
 
-/// Counts the words of `text` on a cluster with so many CPUs.
+/// Runs a word count over `text` on a cluster with `n_cpus` CPUs.
 pub(crate) fn count(spark: &Path, program: &Path, text: &Path, n_cpus: usize) -> Result<Run, Box<dyn Error>> {
     let library = daemons::binary()?.with_file_name("libmesos.so");
     if !library.is_file() {
@@ -67,11 +68,11 @@ pub(crate) fn count(spark: &Path, program: &Path, text: &Path, n_cpus: usize) ->
         .stdout(Stdio::piped())
         .stderr(File::create(&log)?)
         .spawn()?;
-    let has_ended = AtomicBool::new(false);
+    let has_exited = AtomicBool::new(false);
     let (done, took, samples) = thread::scope(|scope| {
         let samples = scope.spawn(|| {
             let mut samples = vec![Sample::default()];
-            while !has_ended.load(Ordering::Relaxed) {
+            while !has_exited.load(Ordering::Relaxed) {
                 thread::sleep(INTERVAL);
                 samples.extend(sample(&master, &agent, start));
             }
@@ -79,20 +80,20 @@ pub(crate) fn count(spark: &Path, program: &Path, text: &Path, n_cpus: usize) ->
         });
         let done = job.wait_with_output();
         let took = start.elapsed().as_secs_f64();
-        has_ended.store(true, Ordering::Relaxed);
+        has_exited.store(true, Ordering::Relaxed);
         (done, took, samples.join())
     });
-    agent.end();
-    master.end();
+    agent.stop();
+    master.stop();
     let done = done?;
     if !done.status.success() {
         return Err(format!("Spark: {}\n{}", done.status, fs::read_to_string(log)?).into());
     }
-    let samples = samples.map_err(|_| "the measurement has failed")?;
+    let samples = samples.map_err(|_| "the sampling thread panicked")?;
     Ok(Run { took, samples, output: String::from_utf8_lossy(&done.stdout).into_owned() })
 }
 
-/// Zeros while there is no executor. `None` if master or agent do not answer.
+/// Returns zeros while there is no executor, and `None` if the master or the agent does not respond.
 fn sample(master: &Daemon, agent: &Daemon, start: Instant) -> Option<Sample> {
     let containers = get_json(agent.address, "/monitor/statistics").ok()?;
     let at = start.elapsed().as_secs_f64();
@@ -104,26 +105,26 @@ fn sample(master: &Daemon, agent: &Daemon, start: Instant) -> Option<Sample> {
         at,
         cpus_allocated: number(allocated, "cpus"),
         memory_allocated: number(allocated, "mem"),
-        processor_seconds: number(used, "cpus_user_time_secs") + number(used, "cpus_system_time_secs"),
+        cpu_seconds: number(used, "cpus_user_time_secs") + number(used, "cpus_system_time_secs"),
         memory_used: number(used, "mem_rss_bytes") / 1e6,
     })
 }
 
 impl Run {
-    pub(crate) fn processor_seconds(&self) -> f64 {
-        most(self.samples.iter().map(|sample| sample.processor_seconds))
+    pub(crate) fn cpu_seconds(&self) -> f64 {
+        most(self.samples.iter().map(|sample| sample.cpu_seconds))
     }
 
-    /// The CPUs in use between samples, each with the time of the later one.
+    /// Returns the CPU usage between consecutive samples, each with the time of the later sample.
     pub(crate) fn cpus_used(&self) -> impl Iterator<Item = (f64, f64)> + Clone {
         self.samples.windows(2).map(|pair| {
-            let used = pair[1].processor_seconds - pair[0].processor_seconds;
+            let used = pair[1].cpu_seconds - pair[0].cpu_seconds;
             (pair[1].at, used.max(0.0) / (pair[1].at - pair[0].at))
         })
     }
 }
 
-/// The largest of values that are not negative.
+/// Returns the maximum of non-negative values.
 pub(crate) fn most(values: impl Iterator<Item = f64>) -> f64 {
     values.fold(0.0, f64::max)
 }

@@ -1,9 +1,10 @@
-//! `cargo bench -p mesos-benches --bench spark`: counts the words of a text of 200 MB with Spark, on an agent with one CPU and on one with
-//! two. Shows time, CPUs and memory of both runs side by side, draws them, and says whether twice the CPUs made it faster. Takes a
-//! minute (`-- count`). Then it compares a scheduler in Java with one in Rust (`-- drivers`).
+//! `cargo bench -p mesos-benches --bench spark`: runs a Spark word count over 200 MB of text, on an agent
+//! with one CPU and on an agent with two. Prints and plots the time, CPU and memory usage of both runs, and
+//! the speedup. Takes a minute (`-- count`). Then compares a Java scheduler with a Rust scheduler (`--
+//! drivers`).
 //!
-//! Needs a JDK, the release build (`cargo build --release --workspace`), and Spark 3.5 in `SPARK_HOME`: `tests/jvm/spark DIRECTORY`
-//! downloads it to `DIRECTORY/spark`. The short form does nothing without Spark.
+//! Needs a JDK, the release build (`cargo build --release --workspace`), and Spark 3.5 in `SPARK_HOME`:
+//! `tests/jvm/spark DIRECTORY` downloads it to `DIRECTORY/spark`. The smoke test is skipped without Spark.
 
 mod drivers;
 mod job;
@@ -14,9 +15,9 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use benches::daemons::{self, scratch};
-use benches::{Reach, is_full, print_load, row, runs, sized};
 use job::{Run, count, most};
+use mesos_benches::daemons::scratch;
+use mesos_benches::{Target, daemons, is_full, print_load, row, runs, sized};
 
 fn main() {
     daemons::run(bench)
@@ -24,7 +25,8 @@ fn main() {
 
 fn bench() -> Result<(), Box<dyn Error>> {
     let Some(spark) = std::env::var_os("SPARK_HOME").map(PathBuf::from) else {
-        let missing = "SPARK_HOME is not set; `tests/jvm/spark DIRECTORY` downloads Spark to DIRECTORY/spark";
+        let missing =
+            "SPARK_HOME is not set; `tests/compat/jvm/spark DIRECTORY` downloads Spark to DIRECTORY/spark";
         if is_full() {
             return Err(missing.into());
         }
@@ -51,15 +53,15 @@ fn count_words(spark: &Path, program: &Path, text: &Path) -> Result<(), Box<dyn 
     let two = count(spark, program, text, 2)?;
     for run in [&one, &two] {
         if !run.output.contains(&expected) {
-            return Err(format!("the words are counted wrongly: {} instead of {expected}", run.output).into());
+            return Err(format!("wrong word count: {} instead of {expected}", run.output).into());
         }
     }
-    row("word count with 1 CPU", one.took, "s", Reach::AtMost(17.0));
-    row("  with 2 CPUs", two.took, "s", Reach::AtMost(10.5));
+    row("word count with 1 CPU", one.took, "s", Target::AtMost(17.0));
+    row("  with 2 CPUs", two.took, "s", Target::AtMost(10.5));
     compare(&one, &two);
     let picture = plot::svg([&one, &two])?;
     if is_full() {
-        // Beside the folder of the profile.
+        // Next to the build profile's directory.
         let path = daemons::binary()?.with_file_name("../spark.svg");
         std::fs::write(&path, picture)?;
         println!("drawn: {}", path.canonicalize()?.display());
@@ -69,7 +71,7 @@ fn count_words(spark: &Path, program: &Path, text: &Path) -> Result<(), Box<dyn 
 
 fn compile(spark: &Path, work: &Path, program: &Path) -> Result<(), Box<dyn Error>> {
     let sources = ["WordCount", "Burst", "Events", "Tasks"]
-        .map(|name| format!("{}/../tests/jvm/{name}.java", env!("CARGO_MANIFEST_DIR")));
+        .map(|name| format!("{}/../tests/compat/jvm/{name}.java", env!("CARGO_MANIFEST_DIR")));
     let classes = work.join("classes");
     let jars = spark.join("jars/*");
     succeed(Command::new("javac").arg("-nowarn").arg("-d").arg(&classes).arg("-cp").arg(jars).args(sources))?;
@@ -91,7 +93,7 @@ fn compare(one: &Run, two: &Run) {
     };
     line("time", "s", &|run| run.took);
     line("CPUs allocated", "", &|run| most(run.samples.iter().map(|sample| sample.cpus_allocated)));
-    line("CPUs used, on average", "", &|run| run.processor_seconds() / run.took);
+    line("CPUs used, on average", "", &|run| run.cpu_seconds() / run.took);
     line("CPUs used at most", "", &|run| most(run.cpus_used().map(|it| it.1)));
     line("memory allocated", "MB", &|run| most(run.samples.iter().map(|sample| sample.memory_allocated)));
     line("memory used at most", "MB", &|run| most(run.samples.iter().map(|sample| sample.memory_used)));

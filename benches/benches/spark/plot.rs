@@ -1,14 +1,14 @@
-//! Draws two runs side by side, as SVG: the CPUs and the memory over time, allocated and used.
+//! Plots allocated and used CPUs and memory of two runs over time, as SVG.
 
-use benches::plot::{Curve, over_time};
-use frameworks::picture::{Area, BLUE, ORANGE, PlotError, Result as Drawn, svg as picture, write};
+use mesos_benches::plot::{Curve, over_time};
+use mesos_plot::{Area, BLUE, ORANGE, PlotError, Result as Drawn, svg as picture, write};
 use plotters::prelude::*;
 
 use super::job::{Run, Sample, most};
 
 const COLORS: [RGBColor; 2] = [BLUE, ORANGE];
 
-/// The picture as the text of an SVG file.
+/// Returns the plot as an SVG document.
 pub(crate) fn svg(runs: [&Run; 2]) -> Result<String, PlotError> {
     let curves = |value: fn(&Sample) -> f64| {
         runs.map(|run| run.samples.iter().map(|sample| (sample.at, value(sample))).collect())

@@ -1,4 +1,4 @@
-//! The text whose words are counted.
+//! Generates the input for the word count.
 
 use std::collections::BTreeSet;
 use std::io::{BufWriter, Write};
@@ -10,7 +10,8 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 const N_WORDS: usize = 50_000;
 const LINE: usize = 80;
 
-/// Writes lines of random words. Some are much more frequent than others, as in a language. Returns what a word count has to print.
+/// Writes lines of random words with a skewed frequency distribution, as in natural language. Returns the
+/// expected output of the word count.
 pub(crate) fn write(path: &Path, n_bytes: usize) -> std::io::Result<String> {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);
     let words: Vec<String> = (0..N_WORDS)
@@ -34,7 +35,7 @@ pub(crate) fn write(path: &Path, n_bytes: usize) -> std::io::Result<String> {
         written += word.len() + 1;
     }
     file.flush()?;
-    // Short words may occur twice among them.
+    // The vocabulary may contain a short word twice.
     let distinct: BTreeSet<&String> = words.iter().zip(is_used).filter(|it| it.1).map(|it| it.0).collect();
     Ok(format!("words = {count}, distinct = {} ", distinct.len()))
 }

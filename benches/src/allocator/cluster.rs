@@ -1,11 +1,11 @@
-//! An allocator with an emulated cluster, which remembers only the outstanding offers.
+//! An allocator with an emulated cluster that tracks only the outstanding offers.
 
 use std::time::Duration;
 
-use allocator::{Allocation, Allocator, FrameworkOptions, Options};
-use api::resources::{Entry, Ranges, Resources, Value};
-use api::v1::{AgentId, AgentInfo, Filters, FrameworkId, FrameworkInfo, agent_info, framework_info};
 use libprocess::Time;
+use mesos_allocator::{Allocation, Allocator, FrameworkOptions, Options};
+use mesos_api::resources::{Entry, Ranges, Resources, Value};
+use mesos_api::v1::{AgentId, AgentInfo, Filters, FrameworkId, FrameworkInfo, agent_info, framework_info};
 use rand::SeedableRng;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
@@ -17,13 +17,13 @@ pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 /// The resources of an agent.
 pub const AGENT: &str = "cpus:24;mem:4096;disk:4096;ports:[31000-32000]";
 
-/// An allocator, its time, and the outstanding offers.
+/// An allocator, its clock, and the outstanding offers.
 pub struct Cluster {
-    /// The allocator that is measured.
+    /// The allocator under test.
     pub allocator: Allocator,
     /// Outstanding offers.
     pub offers: Vec<Offer>,
-    /// In the order in which they were added.
+    /// Framework IDs, in the order in which they were added.
     pub frameworks: Vec<FrameworkId>,
     agents: usize,
     now: Time,
@@ -33,33 +33,33 @@ pub struct Cluster {
 
 /// An outstanding offer.
 pub struct Offer {
-    /// The framework that has it.
+    /// The framework that holds the offer.
     pub framework: FrameworkId,
-    /// The agent whose resources it offers.
+    /// The agent that the resources belong to.
     pub agent: AgentId,
-    /// Allocated to a role.
+    /// The offered resources, allocated to a role.
     pub resources: Resources,
 }
 
-/// The content of an agent's registration.
+/// The data that an agent registers with.
 pub struct NewAgent {
-    /// The id that the master gave it.
+    /// The agent ID.
     pub id: AgentId,
-    /// Has only a hostname.
+    /// Only the hostname is set.
     pub info: AgentInfo,
     /// All resources of the agent.
     pub total: Resources,
-    /// The part of them that each framework uses.
+    /// The resources in use, per framework.
     pub used: Vec<(FrameworkId, Resources)>,
 }
 
 impl Cluster {
-    /// An empty cluster.
+    /// Creates an empty cluster with default options.
     pub fn new() -> Cluster {
         Cluster::with(Options::default())
     }
 
-    /// An empty cluster, and an allocator with these options.
+    /// Creates an empty cluster whose allocator uses `options`.
     pub fn with(options: Options) -> Cluster {
         Cluster {
             interval: options.allocation_interval,
@@ -72,7 +72,11 @@ impl Cluster {
         }
     }
 
-    /// Adds `n` frameworks, the `n`th in `role(n)`. Gives the time for all.
+    /// Adds `n` frameworks, framework `i` in `role(i)`, and returns the CPU time taken.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the allocator rejects a framework.
     pub fn add_frameworks(
         &mut self,
         n: usize,
@@ -93,7 +97,7 @@ impl Cluster {
         Ok(took)
     }
 
-    /// A new agent, for [`Cluster::add_agents`].
+    /// Builds an agent to pass to [`Cluster::add_agents`].
     pub fn new_agent(&mut self, total: Resources, used: Vec<(FrameworkId, Resources)>) -> NewAgent {
         let n = self.agents;
         self.agents += 1;
@@ -101,25 +105,30 @@ impl Cluster {
         NewAgent { id: AgentId::from(format!("agent{n}")), info, total, used }
     }
 
-    /// `n` new agents with `total` each. On each agent one framework uses `used`; the frameworks take turns.
+    /// Builds `n` agents with `total` resources each. On each agent one framework, chosen round-robin, uses
+    /// `used`.
     pub fn new_agents(&mut self, n: usize, total: &Resources, used: &Resources) -> Vec<NewAgent> {
         (0..n)
             .map(|n| {
                 let used = match used.is_empty() {
                     true => Vec::new(),
-                    false => vec![(self.in_turn(n), used.clone())],
+                    false => vec![(self.framework_for(n), used.clone())],
                 };
                 self.new_agent(total.clone(), used)
             })
             .collect()
     }
 
-    /// The framework that uses the `n`th agent.
-    pub fn in_turn(&self, n: usize) -> FrameworkId {
+    /// Returns the framework that uses the `n`th agent.
+    pub fn framework_for(&self, n: usize) -> FrameworkId {
         self.frameworks[n % self.frameworks.len()].clone()
     }
 
-    /// Adds agents and runs one cycle for them. Gives the time for both.
+    /// Adds agents, runs one allocation cycle, and returns the CPU time of both.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the allocator rejects an agent.
     pub fn add_agents(&mut self, agents: Vec<NewAgent>) -> Result<Duration> {
         let capabilities = agent_capabilities();
         let (added, done) = timed(|| {
@@ -131,14 +140,14 @@ impl Cluster {
         Ok(added + self.cycle())
     }
 
-    /// Runs a cycle for the agents that changed. Gives its time.
+    /// Runs an allocation cycle for the agents that changed and returns its CPU time.
     pub fn cycle(&mut self) -> Duration {
         let (took, allocation) = timed(|| self.allocator.cycle(self.now, &mut self.rng));
         self.take_offers(allocation);
         took
     }
 
-    /// Runs the next regular cycle, for all agents. Gives its time.
+    /// Advances the clock by one interval, runs a cycle for all agents, and returns its CPU time.
     pub fn next_interval(&mut self) -> Duration {
         self.now += self.interval;
         let (took, allocation) = timed(|| {
@@ -160,8 +169,12 @@ impl Cluster {
         }
     }
 
-    /// All frameworks decline all offers with these filters. Gives the time.
-    pub fn give_back(&mut self, filters: Option<&Filters>) -> Result<Duration> {
+    /// Declines all outstanding offers with `filters` and returns the CPU time taken.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the allocator cannot recover the resources.
+    pub fn decline_with(&mut self, filters: Option<&Filters>) -> Result<Duration> {
         let offers = std::mem::take(&mut self.offers);
         let (took, done) = timed(|| {
             offers.iter().try_for_each(|it| {
@@ -178,17 +191,17 @@ impl Cluster {
         Ok(self.allocator.recover_resources(self.now, framework, agent, resources, None, false)?)
     }
 
-    /// All frameworks decline all offers, with the longest filter.
+    /// Declines all outstanding offers with the longest possible filter.
     pub fn decline(&mut self) -> Result<Duration> {
-        self.give_back(Some(&Filters { refuse_seconds: Some(f64::from(i32::MAX)) }))
+        self.decline_with(Some(&Filters { refuse_seconds: Some(f64::from(i32::MAX)) }))
     }
 
-    /// The pairs of framework and agent with a refusal in force.
+    /// Returns the number of framework-agent pairs with an active offer filter.
     pub fn n_filtered(&self) -> usize {
         self.allocator.roles().filter_map(|role| self.allocator.n_refusals(role)).sum()
     }
 
-    /// Checks the invariants of the allocator: the time of a wrong result means nothing.
+    /// Checks the allocator's invariants, because timing an incorrect run is meaningless.
     pub fn check(&self) -> Result<()> {
         Ok(self.allocator.check_invariants()?)
     }
@@ -217,7 +230,7 @@ pub fn resources(text: &str) -> Result<Resources> {
     Ok(Resources::parse(text, "*")?)
 }
 
-/// The ports from 31000 to 32000 in `n` ranges: single ports with gaps between them, then one long range.
+/// Returns ports between 31000 and 32000 in `n` ranges: non-adjacent single ports, then one long range.
 pub fn fragmented_ports(n: u64) -> Result<Entry> {
     let last = 31_000 + 2 * (n - 1);
     let single = (31_000..last).step_by(2).map(|port| (port, port));
@@ -225,14 +238,18 @@ pub fn fragmented_ports(n: u64) -> Result<Entry> {
     Ok(Entry::new("ports", Value::Ranges(ranges)))
 }
 
-/// `text` and ports in `n_ports` ranges, allocated to `role`.
+/// Returns the resources in `text` plus `n_ports` port ranges, allocated to `role`.
 pub fn used(text: &str, n_ports: u64, role: &str) -> Result<Resources> {
     let mut used = resources(text)?;
     used.push(fragmented_ports(n_ports)?);
     Ok(used.allocated(role))
 }
 
-/// Fails if a workload did not do what it should: its time would mean nothing.
+/// Checks a count that a workload produced, because timing an incorrect run is meaningless.
+///
+/// # Errors
+///
+/// Fails if `measured` differs from `expected`.
 pub fn expect(what: &str, measured: usize, expected: usize) -> Result<()> {
     match measured == expected {
         true => Ok(()),

@@ -1,7 +1,7 @@
-//! Workloads that measure events: agents that register or change, frameworks that revive.
+//! Workloads that measure event handling: agent registration, agent updates and REVIVE calls.
 
-use api::resources::{Entry, Resources};
-use api::v1::framework_info::capability::Type;
+use mesos_api::resources::{Entry, Resources};
+use mesos_api::v1::framework_info::capability::Type;
 
 use super::cluster::{AGENT, Cluster, Result, expect, resources};
 use super::figures::{Figures, timed};
@@ -22,14 +22,15 @@ pub(super) fn add_and_update(to: &mut Figures, n_agents: usize, n_frameworks: us
     let infos: Vec<_> = agents.iter().map(|agent| (agent.id.clone(), agent.info.clone())).collect();
     let took = cluster.add_agents(agents)?;
     expect("offers of new agents", cluster.offers.len(), n_agents)?;
-    to.note(format!("{name}: add all, and their cycle"), took, n_agents, 0).beside(upstream.0, reach.0);
+    to.note(format!("{name}: add all, and their cycle"), took, n_agents, 0)
+        .with_baseline(upstream.0, reach.0);
 
-    let revocable = api::v1::Resource {
+    let revocable = mesos_api::v1::Resource {
         name: "cpus".to_owned(),
-        r#type: api::v1::value::Type::Scalar.into(),
-        scalar: Some(api::v1::value::Scalar { value: 10.0 }),
+        r#type: mesos_api::v1::value::Type::Scalar.into(),
+        scalar: Some(mesos_api::v1::value::Scalar { value: 10.0 }),
         revocable: Some(Default::default()),
-        ..api::v1::Resource::default()
+        ..mesos_api::v1::Resource::default()
     };
     let more: Resources = total.into_iter().chain([Entry::try_from(&revocable)?]).collect();
     let totals = vec![more; n_agents];
@@ -43,11 +44,12 @@ pub(super) fn add_and_update(to: &mut Figures, n_agents: usize, n_frameworks: us
     done?;
     let took = updated + cluster.cycle();
     expect("offers of updated agents", cluster.offers.len(), n_agents)?;
-    to.note(format!("{name}: update all, and their cycle"), took, n_agents, 0).beside(upstream.1, reach.1);
+    to.note(format!("{name}: update all, and their cycle"), took, n_agents, 0)
+        .with_baseline(upstream.1, reach.1);
     cluster.check()
 }
 
-/// Adds agents, whose resources are all offered, then revives every framework while nothing is left to offer.
+/// Adds agents and offers all their resources, then revives every framework while nothing is left to offer.
 pub(super) fn backlog(to: &mut Figures, n_agents: usize, n_frameworks: usize) -> Result<()> {
     let name = format!("AllocatorBacklog: {n_agents} x {n_frameworks}");
     let mut cluster = Cluster::new();
@@ -56,9 +58,9 @@ pub(super) fn backlog(to: &mut Figures, n_agents: usize, n_frameworks: usize) ->
     let agents = cluster.new_agents(n_agents, &resources(AGENT)?, &Resources::new());
     let took = cluster.add_agents(agents)?;
     expect("offers of new agents", cluster.offers.len(), n_agents)?;
-    to.note(format!("{name}: add agents, and their cycle"), took, n_agents, 0).beside(386.0, 40.0);
+    to.note(format!("{name}: add agents, and their cycle"), took, n_agents, 0).with_baseline(386.0, 40.0);
 
-    // One cycle for each. Apache Mesos runs one cycle for several revivals that arrive together.
+    // One cycle per REVIVE. Apache Mesos batches calls that arrive together into one cycle.
     let everywhere = std::collections::BTreeSet::new();
     cluster.offers.clear();
     let ids = cluster.frameworks.clone();
@@ -69,6 +71,7 @@ pub(super) fn backlog(to: &mut Figures, n_agents: usize, n_frameworks: usize) ->
         took += revived + cluster.cycle();
     }
     expect("offers after the revivals", cluster.offers.len(), 0)?;
-    to.note(format!("{name}: revive every framework, a cycle after each"), took, 0, 0).beside(1_634.0, 100.0);
+    to.note(format!("{name}: revive every framework, a cycle after each"), took, 0, 0)
+        .with_baseline(1_634.0, 100.0);
     cluster.check()
 }

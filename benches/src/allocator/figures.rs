@@ -1,4 +1,4 @@
-//! Figures of the allocator's workloads, and the table that shows them.
+//! Results of the allocator workloads, and the table that prints them.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use nix::time::{ClockId, clock_gettime};
 
 use super::heap;
 
-/// The processor time that `work` takes in this thread. Other load on the machine hardly changes it.
+/// Runs `work` and returns its thread CPU time, which background load barely affects, and its result.
 pub fn timed<T>(work: impl FnOnce() -> T) -> (Duration, T) {
-    let start = processor_time();
+    let start = cpu_time();
     let result = work();
-    (processor_time() - start, result)
+    (cpu_time() - start, result)
 }
 
-fn processor_time() -> Duration {
+fn cpu_time() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default()
 }
 
@@ -30,25 +30,25 @@ pub struct Figure {
 }
 
 impl Figure {
-    /// Adds the time of Apache Mesos and the bound, in milliseconds.
-    pub fn beside(&mut self, upstream_ms: f64, reach_ms: f64) {
+    /// Sets Apache Mesos's time and the bound, both in milliseconds.
+    pub fn with_baseline(&mut self, upstream_ms: f64, reach_ms: f64) {
         self.upstream_ms = Some(upstream_ms);
         self.reach_ms = Some(reach_ms);
     }
 
-    /// Adds the bound, in milliseconds, where the time of Apache Mesos is not known.
+    /// Sets the bound in milliseconds, for a workload without an Apache Mesos measurement.
     pub fn within(&mut self, reach_ms: f64) {
         self.reach_ms = Some(reach_ms);
     }
 }
 
-/// The figures of one workload, in the order of their measurement.
+/// The results of one workload, in measurement order.
 #[derive(Debug, Default)]
 pub struct Figures(Vec<Figure>);
 
 impl Figures {
-    /// Notes a time, the offers made in it, and the pairs of framework and agent with a refusal in force. Adds the
-    /// memory peak until now.
+    /// Records a duration, the offers made during it, the number of active offer filters, and the peak heap
+    /// usage so far.
     pub fn note(
         &mut self,
         what: impl Into<String>,
@@ -69,7 +69,7 @@ impl Figures {
         &mut self.0[at]
     }
 
-    /// Keeps the better value of each figure, from two runs of the same workload.
+    /// Merges another run of the same workload, keeping the lower time and peak memory of each row.
     pub fn keep_best(&mut self, other: Figures) {
         if self.0.is_empty() {
             *self = other;
@@ -90,7 +90,7 @@ impl Figures {
             println!(
                 "{:<80} {:>11} {:>7} {:>8} {:>7.1} {:>8} {:>6} {:>8}",
                 figure.what,
-                shown(ms),
+                format_ms(ms),
                 figure.n_offers,
                 figure.n_filtered,
                 figure.peak_bytes as f64 / 1e6,
@@ -102,7 +102,7 @@ impl Figures {
     }
 }
 
-/// Prints the names of the columns.
+/// Prints the table header.
 pub fn print_head() {
     println!(
         "{:<80} {:>11} {:>7} {:>8} {:>7} {:>8} {:>6} {:>8}",
@@ -117,8 +117,8 @@ pub fn print_head() {
     );
 }
 
-/// Four significant digits, down to nanoseconds.
-fn shown(ms: f64) -> String {
+/// Formats milliseconds with about four significant digits.
+fn format_ms(ms: f64) -> String {
     let decimals = if ms >= 100.0 {
         1
     } else if ms >= 1.0 {

@@ -1,6 +1,6 @@
-//! Counts the heap memory in use and its peak, byte by byte.
+//! Tracks current and peak heap usage in bytes.
 //!
-//! Resident memory would include freed memory of earlier workloads.
+//! Resident set size would include memory that earlier workloads have freed.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 static IN_USE: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);
 
-/// The system's allocator with counters. Only for programs with one thread: the counters are not updated atomically,
-/// which makes them cheap.
+/// A counting wrapper around the system allocator. For single-threaded programs only: to keep them cheap,
+/// counter updates are not atomic.
 #[derive(Debug)]
 pub struct Counting;
 
@@ -25,7 +25,7 @@ fn remove(bytes: usize) {
     IN_USE.store(IN_USE.load(Ordering::Relaxed).saturating_sub(bytes), Ordering::Relaxed);
 }
 
-// SAFETY: every call goes unchanged to the system's allocator, which keeps the contract.
+// SAFETY: every call is forwarded unchanged to `System`, which upholds the `GlobalAlloc` contract.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         add(layout.size());
@@ -53,12 +53,12 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// The most bytes in use since the last [`restart_peak`].
+/// Returns the peak heap usage in bytes since the last [`restart_peak`].
 pub fn peak_bytes() -> usize {
     PEAK.load(Ordering::Relaxed)
 }
 
-/// Sets the peak to the memory in use now.
+/// Resets the peak to the current usage.
 pub fn restart_peak() {
     PEAK.store(IN_USE.load(Ordering::Relaxed), Ordering::Relaxed);
 }

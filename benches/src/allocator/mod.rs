@@ -1,4 +1,4 @@
-//! The workloads of the bench `allocator`.
+//! Workloads of the `allocator` benchmark.
 
 pub mod cluster;
 mod events;
@@ -9,19 +9,19 @@ mod rounds;
 mod sorter;
 mod tasks;
 
-use ::allocator::sorter::SorterKind::{Drf, Random};
 use cluster::Result;
 use figures::Figures;
+use mesos_allocator::sorter::SorterKind::{Drf, Random};
 
 use crate::sized;
 
-/// One workload: a cluster that it builds, measures and checks.
+/// A workload, which builds a cluster, measures it and verifies the result.
 pub struct Workload {
-    /// Filters look for a part of this.
+    /// The name that command-line filters match against.
     pub name: &'static str,
-    /// The best run counts.
+    /// The number of runs. The best run is reported.
     pub n_runs: usize,
-    /// Runs the workload once and notes its figures.
+    /// Runs the workload once and records its results.
     pub run: fn(&mut Figures) -> Result<()>,
 }
 

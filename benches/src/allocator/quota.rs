@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use allocator::sorter::SorterKind;
-use allocator::{Options, Quota};
-use api::resources::{Limits, Name, Quantities, Resources, Scalar};
+use mesos_allocator::sorter::SorterKind;
+use mesos_allocator::{Options, Quota};
+use mesos_api::resources::{Limits, Name, Quantities, Resources, Scalar};
 
 use super::cluster::{Cluster, Result, expect, resources};
 use super::figures::{Figures, timed};
@@ -12,7 +12,7 @@ use super::figures::{Figures, timed};
 /// The resources of each agent.
 const AGENT: &str = "cpus:2;mem:2048;disk:2048";
 
-/// Guarantee and limit of `cpus`, with 1024 MB of mem and disk for each cpu.
+/// Returns a quota whose guarantee and limit are `cpus` CPUs, with 1024 MB of memory and disk per CPU.
 fn quota(cpus: u64) -> Quota {
     let amounts = [(Name::CPUS, cpus), (Name::MEM, cpus * 1024), (Name::DISK, cpus * 1024)];
     let amounts = amounts.map(|(name, amount)| (name, Scalar::from_units(amount)));
@@ -59,7 +59,7 @@ pub(super) fn large_and_small(
     let mut note = |what: &str, took: Duration, n_offers: usize, upstream: f64, reach: f64| {
         let figure = to.note(format!("{name}: {what}"), took, n_offers, 0);
         if bounded {
-            figure.beside(upstream, reach);
+            figure.with_baseline(upstream, reach);
         }
     };
     note("add frameworks", added, 0, 22_600.0, 100.0);
@@ -69,7 +69,7 @@ pub(super) fn large_and_small(
     cluster.check()
 }
 
-/// The same cycle without quotas, and with a quota of two agents for each role.
+/// Compares a cycle without quotas to a cycle with a quota of two agents per role.
 pub(super) fn quota_or_not(to: &mut Figures, sorter: SorterKind, n_roles: usize) -> Result<()> {
     let n_agents = 2 * n_roles;
     for with_quota in [false, true] {
@@ -89,8 +89,8 @@ pub(super) fn quota_or_not(to: &mut Figures, sorter: SorterKind, n_roles: usize)
         let name = format!("NonQuotaVsQuota, {sorter:?}: {n_agents} x {}: {which}", 2 * n_roles);
         let figure = to.note(format!("{name}, first cycle"), took, n_offers, 0);
         match (with_quota, n_roles, sorter) {
-            (true, 1_000, SorterKind::Drf) => figure.beside(115.0, 20.0),
-            (true, 1_000, SorterKind::Random) => figure.beside(708.0, 30.0),
+            (true, 1_000, SorterKind::Drf) => figure.with_baseline(115.0, 20.0),
+            (true, 1_000, SorterKind::Random) => figure.with_baseline(708.0, 30.0),
             _ => {}
         }
         to.note(format!("{name}, idle cycle"), again, 0, 0);

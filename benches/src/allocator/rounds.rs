@@ -1,17 +1,17 @@
-//! Workloads that measure cycles, one after the other.
+//! Workloads that measure consecutive allocation cycles.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::resources::{Entry, Resources};
-use api::v1::framework_info::capability::Type;
-use api::v1::resource::{DiskInfo, ReservationInfo, disk_info, reservation_info};
-use api::v1::{Label, Labels, Volume, value, volume};
+use mesos_api::resources::{Entry, Resources};
+use mesos_api::v1::framework_info::capability::Type;
+use mesos_api::v1::resource::{DiskInfo, ReservationInfo, disk_info, reservation_info};
+use mesos_api::v1::{Label, Labels, Volume, value, volume};
 
 use super::cluster::{AGENT, Cluster, Result, expect, fragmented_ports, resources, used};
 use super::figures::{Figures, timed};
 
-/// Agents that are partly used, with the rest of their resources offered.
+/// Builds a cluster of partly used agents whose remaining resources are offered.
 fn cluster_in_use(n_agents: usize, n_frameworks: usize, mem: u32) -> Result<Cluster> {
     let mut cluster = Cluster::new();
     cluster.add_frameworks(n_frameworks, &[], |_| "*".to_owned())?;
@@ -42,7 +42,7 @@ pub(super) fn decline(to: &mut Figures, n_agents: usize, n_frameworks: usize, no
             let n_filtered = cluster.n_filtered();
             expect("refusals in between", n_filtered, (noted + 1) * n_agents)?;
             let what = format!("{name}: cycle in round {noted}");
-            to.note(what, took, n_offers, n_filtered).beside(upstream.0, reach.0);
+            to.note(what, took, n_offers, n_filtered).with_baseline(upstream.0, reach.0);
         }
         if n_offers == 0 {
             idle.push(took);
@@ -52,7 +52,7 @@ pub(super) fn decline(to: &mut Figures, n_agents: usize, n_frameworks: usize, no
     expect("refusals at last", n_filtered, n_frameworks * n_agents)?;
     let what = format!("{name}: cycle with all filtered, the slowest of {}", idle.len());
     let slowest = idle.iter().skip(1).max().copied().unwrap_or_default();
-    to.note(what, slowest, 0, n_filtered).beside(upstream.1, reach.1);
+    to.note(what, slowest, 0, n_filtered).with_baseline(upstream.1, reach.1);
     to.note(format!("{name}: the first of these, after the last declines"), idle[0], 0, n_filtered);
     to.note(format!("{name}: one decline, mean"), declines / n_declined as u32, 0, n_filtered);
     cluster.check()
@@ -64,7 +64,7 @@ pub(super) fn suppress(to: &mut Figures, n_agents: usize, n_frameworks: usize) -
     let mut cluster = cluster_in_use(n_agents, n_frameworks, 1024)?;
     let ids = cluster.frameworks.clone();
     for (round, suppressed) in ids.chunks(n_frameworks / 5).enumerate() {
-        cluster.give_back(None)?;
+        cluster.decline_with(None)?;
         let (suppressing, done) = timed(|| {
             suppressed.iter().try_for_each(|id| cluster.allocator.suppress_offers(id, &BTreeSet::new()))
         });
@@ -75,7 +75,7 @@ pub(super) fn suppress(to: &mut Figures, n_agents: usize, n_frameworks: usize) -
         let percent = (round + 1) * 20;
         let figure = to.note(format!("{name}: cycle, {percent} % suppressed"), took, n_offers, 0);
         if round == 0 {
-            figure.beside(524.0, 30.0);
+            figure.with_baseline(524.0, 30.0);
             let each = suppressing / suppressed.len() as u32;
             to.note(format!("{name}: one SUPPRESS, mean"), each, 0, 0);
         }
@@ -92,7 +92,7 @@ pub(super) fn suppress_nearly_all(to: &mut Figures, n_agents: usize, n_framework
     }
     let mut took = Duration::ZERO;
     for _ in 0..5 {
-        cluster.give_back(None)?;
+        cluster.decline_with(None)?;
         took += cluster.next_interval();
         expect("offers to the others", cluster.offers.len(), n_agents)?;
     }
@@ -122,7 +122,7 @@ pub(super) fn labels(to: &mut Figures, n_agents: usize, n_frameworks: usize) -> 
                 total += &reserved;
             }
             let used = plain.clone() + &reserved.allocated("role1");
-            let used = vec![(cluster.in_turn(n), used)];
+            let used = vec![(cluster.framework_for(n), used)];
             agents.push(cluster.new_agent(total, used));
         }
         cluster.add_agents(agents)?;
@@ -141,7 +141,7 @@ pub(super) fn labels(to: &mut Figures, n_agents: usize, n_frameworks: usize) -> 
         expect("offers after the first", n_offers, n_agents * (n_frameworks - 1))?;
         let n_rounds = 2 * n_frameworks as u32;
         to.note(format!("{name}, mean of {n_rounds}"), took / n_rounds, n_offers, n_filtered)
-            .beside(151.0, 8.0);
+            .with_baseline(151.0, 8.0);
         let n_rounds = n_frameworks as u32 - 1;
         to.note(format!("{name}, mean of {n_rounds} that offer"), offering / n_rounds, n_offers, n_filtered);
         cluster.check()?;
@@ -189,7 +189,7 @@ pub(super) fn volumes(to: &mut Figures, n_agents: usize, n_frameworks: usize, sh
     let used = used.allocated("*");
     let mut agents = Vec::new();
     for n in 0..n_agents {
-        let used = vec![(cluster.in_turn(n), used.clone())];
+        let used = vec![(cluster.framework_for(n), used.clone())];
         let mut total = plain.clone();
         total.push(volume(n, shared == Shared::All || (shared == Shared::Half && n % 2 == 0))?);
         agents.push(cluster.new_agent(total, used));
@@ -199,11 +199,11 @@ pub(super) fn volumes(to: &mut Figures, n_agents: usize, n_frameworks: usize, sh
     to.note(format!("{name}: add agents, and their cycle"), added, n_agents, 0);
     let (mut took, mut back) = (Duration::ZERO, Duration::ZERO);
     for _ in 0..6 {
-        back += cluster.give_back(None)?;
+        back += cluster.decline_with(None)?;
         took += cluster.next_interval();
         expect("offers of all again", cluster.offers.len(), n_agents)?;
     }
-    to.note(format!("{name}: cycle, mean of 6"), took / 6, n_agents, 0).beside(300.0, 30.0);
+    to.note(format!("{name}: cycle, mean of 6"), took / 6, n_agents, 0).with_baseline(300.0, 30.0);
     to.note(format!("{name}: decline all, mean of 6"), back / 6, 0, 0);
     cluster.check()
 }
@@ -217,7 +217,7 @@ fn reserved_to_test() -> ReservationInfo {
 }
 
 fn volume(n: usize, shared: bool) -> Result<Entry> {
-    let volume = api::v1::Resource {
+    let volume = mesos_api::v1::Resource {
         name: "disk".to_owned(),
         r#type: value::Type::Scalar.into(),
         scalar: Some(value::Scalar { value: 1024.0 }),
@@ -232,7 +232,7 @@ fn volume(n: usize, shared: bool) -> Result<Entry> {
             source: None,
         })),
         shared: shared.then(Default::default),
-        ..api::v1::Resource::default()
+        ..mesos_api::v1::Resource::default()
     };
     Ok(Entry::try_from(&volume)?)
 }
@@ -241,12 +241,12 @@ fn volume(n: usize, shared: bool) -> Result<Entry> {
 pub(super) fn full(to: &mut Figures, n_agents: usize, n_frameworks: usize) -> Result<()> {
     let name = format!("Full: {n_agents} x {n_frameworks}: cycle, all free, nothing filtered");
     let mut cluster = cluster_in_use(n_agents, n_frameworks, 2014)?;
-    cluster.give_back(None)?;
+    cluster.decline_with(None)?;
     let took = cluster.next_interval();
     expect("offers of all", cluster.offers.len(), n_agents)?;
     let figure = to.note(name, took, n_agents, 0);
     match n_agents {
-        20_000 => figure.beside(3_800.0, 150.0),
+        20_000 => figure.with_baseline(3_800.0, 150.0),
         _ => figure.within(1_000.0),
     }
     Ok(())

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use allocator::sorter::{Amounts, Pool, Sorter};
-use api::resources::Resources;
+use mesos_allocator::sorter::{Amounts, Pool, Sorter};
+use mesos_api::resources::Resources;
 
 use super::cluster::{Result, expect, fragmented_ports, resources};
 use super::figures::{Figures, timed};
@@ -13,8 +13,8 @@ pub(super) fn flat(to: &mut Figures, n_agents: usize, n_clients: usize) -> Resul
     let paths = (0..n_clients).map(|n| n.to_string()).collect();
     let name = format!("Sorter, DRF, flat: {n_agents} x {n_clients}");
     let [allocate, unallocate] = measure(to, &name, n_agents, paths)?;
-    to.note(format!("{name}: allocate all"), allocate, 0, 0).beside(76.0, 20.0);
-    to.note(format!("{name}: unallocate all"), unallocate, 0, 0).beside(1_946.0, 20.0);
+    to.note(format!("{name}: allocate all"), allocate, 0, 0).with_baseline(76.0, 20.0);
+    to.note(format!("{name}: unallocate all"), unallocate, 0, 0).with_baseline(1_946.0, 20.0);
     Ok(())
 }
 
@@ -42,7 +42,7 @@ fn grow(paths: &mut Vec<String>, parent: &str, height: usize, branching: usize) 
     }
 }
 
-/// Notes the times of sorting. Gives the times to allocate and to unallocate all resources.
+/// Records the sorting times. Returns the times to allocate and to unallocate all resources.
 fn measure(to: &mut Figures, name: &str, n_agents: usize, paths: Vec<String>) -> Result<[Duration; 2]> {
     let mut pool = Pool::default();
     let mut sorter = Sorter::default();
@@ -68,7 +68,7 @@ fn measure(to: &mut Figures, name: &str, n_agents: usize, paths: Vec<String>) ->
     let (again, ()) = timed(|| sorter.refresh(&pool));
     to.note(format!("{name}: sort when sorted"), again, 0, 0);
 
-    // As a cycle does: allocates to one client, then asks for the order.
+    // Mimic a cycle: allocate to one client, then read the order.
     let one = amounts(&mut pool, &used);
     let (each, n) = timed(|| {
         let mut n = 0;
@@ -93,7 +93,7 @@ fn measure(to: &mut Figures, name: &str, n_agents: usize, paths: Vec<String>) ->
     Ok([allocate, unallocate])
 }
 
-/// The form in which the sorter takes resources.
+/// Converts resources to the sorter's representation.
 fn amounts(pool: &mut Pool, resources: &Resources) -> Amounts {
     let mut amounts = Amounts::default();
     for entry in resources {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use allocator::Conversion;
-use api::resources::{Entry, Ranges, Resources, Value};
-use api::v1::resource::{ReservationInfo, reservation_info};
-use api::v1::{Label, Labels};
+use mesos_allocator::Conversion;
+use mesos_api::resources::{Entry, Ranges, Resources, Value};
+use mesos_api::v1::resource::{ReservationInfo, reservation_info};
+use mesos_api::v1::{Label, Labels};
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
@@ -13,7 +13,8 @@ use super::cluster::{Cluster, Result, expect, resources};
 use super::figures::{Figures, timed};
 use crate::sized;
 
-/// One agent has reservations of many roles. One framework removes its reservations and makes them again.
+/// One agent holds reservations for many roles. One framework repeatedly unreserves and reserves its
+/// resources.
 pub(super) fn update_allocation(to: &mut Figures, n_roles: usize) -> Result<()> {
     const N_TIMES: u32 = 20;
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(7);
@@ -36,7 +37,7 @@ pub(super) fn update_allocation(to: &mut Figures, n_roles: usize) -> Result<()> 
         };
         let reserved: Resources = plain.into_iter().map(&mut reserve).collect();
         total += &reserved;
-        used.push((cluster.in_turn(n), reserved.allocated(role.as_str())));
+        used.push((cluster.framework_for(n), reserved.allocated(role.as_str())));
     }
     let n_entries = total.len();
     expect("entries", n_entries, 4 * n_roles)?;
@@ -65,7 +66,7 @@ pub(super) fn update_allocation(to: &mut Figures, n_roles: usize) -> Result<()> 
     let name = format!("UpdateAllocation: {n_entries} resource objects");
     let figure = to.note(format!("{name}: one RESERVE, mean"), reserving / N_TIMES, 0, 0);
     if n_entries == 800 {
-        figure.beside(9.7, 0.5);
+        figure.with_baseline(9.7, 0.5);
     }
     to.note(format!("{name}: one UNRESERVE, mean"), unreserving / N_TIMES, 0, 0);
     cluster.check()
@@ -76,7 +77,7 @@ struct Profile {
     n_frameworks: usize,
     n_tasks: usize,
     task: &'static str,
-    /// Tasks launched with one offer, at most.
+    /// The maximum number of tasks launched per offer.
     n_per_offer: usize,
 }
 

@@ -1,43 +1,45 @@
-//! Frameworks on the real driver: some keep a cluster full, others measure how long one task takes.
+//! Frameworks that use the real scheduler driver: fillers keep the cluster saturated, and probes measure
+//! launch latency.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use api::resources::{Name, Resources};
-use api::v1::{FrameworkInfo, MasterInfo, Offer, TaskState, TaskStatus};
-use detector::Masters;
-use frameworks::driver::{Scheduler, SchedulerCalls, SchedulerDriver, ids_of, refuse_for};
 use libprocess::{Node, Runtime};
+use mesos_api::resources::{Name, Resources};
+use mesos_api::v1::{FrameworkInfo, MasterInfo, Offer, TaskState, TaskStatus};
+use mesos_detector::Masters;
+use mesos_driver::{Scheduler, SchedulerCalls, SchedulerDriver, ids_of, refuse_for};
 
 use super::Group;
 use crate::launch::task;
 use crate::{Result, TIMEOUT};
 
-/// What every task needs.
+/// The resources of every task.
 const SLOT: &str = "cpus:1;mem:1024";
 
-/// What the frameworks that keep a cluster full launch, and what they count.
+/// The workload of the filler frameworks, and their counters.
 #[derive(Default)]
 pub struct Load {
-    /// So many tasks, the first ones, never end.
+    /// The number of initial tasks that never finish.
     pub n_lasting: u64,
-    /// The mean time of the others, in milliseconds. With 0 there are none.
+    /// The mean duration of the remaining tasks, in milliseconds. With 0, offers are declined.
     pub mean_ms: AtomicU64,
-    /// Tasks that were launched.
+    /// The number of tasks launched.
     pub n_launched: AtomicU64,
-    /// Tasks that were reported to run.
+    /// The number of tasks that reached TASK_RUNNING.
     pub n_started: AtomicU64,
 }
 
-/// All frameworks, on one thread.
+/// All frameworks. They share one thread.
 pub struct Frameworks {
-    /// Shared by those that keep the cluster full.
+    /// The workload shared by the filler frameworks.
     pub load: Arc<Load>,
-    /// The first one is for those that measure, then one for each of the others.
+    /// The first node runs the probes; each filler has its own node.
     nodes: Vec<Node>,
     masters: Masters,
-    /// When each got its first offer after it reregistered.
+    /// The time of each filler's first offer after reregistration.
     first_offers: mpsc::Receiver<Instant>,
 }
 
@@ -53,7 +55,11 @@ fn info(name: &str) -> FrameworkInfo {
 }
 
 impl Frameworks {
-    /// Starts `n` frameworks that launch a task on each cpu that they are offered.
+    /// Starts `n` frameworks that launch a task on every offered CPU.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a node or driver cannot start, or the frameworks do not register in time.
     pub fn start(group: &Group, n: usize, load: Load) -> Result<Frameworks> {
         let runtime = Runtime::new(1)?;
         let node = |_| Ok(Node::builder().listen("127.0.0.1:0").runtime(runtime.clone()).start()?);
@@ -73,7 +79,7 @@ impl Frameworks {
         Ok(Frameworks { load, nodes, masters: group.list(), first_offers })
     }
 
-    /// The time from `since` to the first offer of a new leader.
+    /// Returns the time from `since` to a new leader's first offer.
     pub fn first_offer(&self, since: Instant) -> Result<Duration> {
         loop {
             if let Some(took) = self.first_offers.recv_timeout(TIMEOUT)?.checked_duration_since(since) {
@@ -82,17 +88,17 @@ impl Frameworks {
         }
     }
 
-    /// The overhead of a launch, as the Mesos paper defines it: a new framework registers, gets an offer, launches a task that
-    /// takes no time, and hears that it has finished.
+    /// Measures launch overhead as the Mesos paper defines it: a new framework registers, receives an offer,
+    /// launches a zero-length task, and receives TASK_FINISHED.
     pub fn overhead(&self) -> Result<Duration> {
         let ((finished, end), start) = (mpsc::channel(), Instant::now());
         let probe = Probe { has_launched: false, finished };
         SchedulerDriver::start(&self.nodes[0], probe, info("probe"), self.masters.clone())?;
-        Ok(end.recv_timeout(TIMEOUT).map_err(|_| "the task of a new framework does not finish")? - start)
+        Ok(end.recv_timeout(TIMEOUT).map_err(|_| "the task of a new framework did not finish")? - start)
     }
 
-    /// Ends all frameworks.
-    pub fn end(self) {
+    /// Shuts down all frameworks.
+    pub fn stop(self) {
         self.nodes.iter().for_each(|node| _ = node.shutdown().wait(TIMEOUT));
     }
 }
@@ -163,7 +169,7 @@ impl Scheduler for Probe {
             let _ = self.finished.send(Instant::now());
             calls.stop(false);
         } else if status.state().is_terminal() {
-            // Its agent has left.
+            // The task's agent has left the cluster.
             self.has_launched = false;
             calls.revive(Vec::new());
         }

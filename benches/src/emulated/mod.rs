@@ -1,4 +1,4 @@
-//! A cluster of three real masters, with agents and frameworks that this process emulates. Tasks only sleep.
+//! A cluster of three real masters, with agents and frameworks emulated in this process. Tasks only sleep.
 
 mod frameworks;
 mod masters;

@@ -1,12 +1,13 @@
-//! Emulated agents in racks. A rack has one connection to each master, because a process cannot open one for each agent.
+//! Emulated agents, grouped into racks. The agents of a rack share one connection per master, because of the
+//! file descriptor limit.
 
 use std::time::Duration;
 
-use api::v1::AgentInfo;
-use detector::{Follower, Leader};
 use libprocess::{Context, Id, Node, Pid, Process, Runtime};
+use mesos_api::v1::AgentInfo;
+use mesos_detector::{Follower, Leader};
+use mesos_simulate::EmulatedAgent;
 use rand::Rng as _;
-use simulate::EmulatedAgent;
 
 use super::Group;
 use crate::daemons::eventually;
@@ -15,19 +16,19 @@ use crate::{Result, TIMEOUT};
 
 const RACKS_MAX: usize = 1_000;
 
-/// All agents, on one thread.
+/// All emulated agents. They share one thread.
 pub struct Racks {
     racks: Vec<(Node, Pid<Rack>)>,
     n_agents: usize,
 }
 
 impl Racks {
-    /// Starts agents that each have these resources, and waits until they are registered.
+    /// Starts `n_agents` agents with the resources `each`, and waits until they are registered.
     pub fn start(group: &Group, n_agents: usize, each: &str) -> Result<Racks> {
         Racks::of(n_agents.min(RACKS_MAX), group, n_agents, each)
     }
 
-    /// The same with a chosen number of racks.
+    /// Like `start`, with `n_racks` racks.
     pub fn of(n_racks: usize, group: &Group, n_agents: usize, each: &str) -> Result<Racks> {
         let runtime = Runtime::new(1)?;
         let mut racks = Racks { racks: Vec::new(), n_agents };
@@ -50,19 +51,19 @@ impl Racks {
         Ok(eventually("all agents are registered", is_complete)?)
     }
 
-    /// The agents of a rack leave the cluster, and as many new ones join it.
+    /// Replaces the agents of the `nth` rack with the same number of new agents.
     pub fn replace(&self, nth: usize) {
         self.racks[nth % self.racks.len()].1.call(Rack::fill);
     }
 
-    /// Ends all agents.
-    pub fn end(self) {
+    /// Shuts down all agents.
+    pub fn stop(self) {
         let ended: Vec<_> = self.racks.iter().map(|(node, _)| node.shutdown()).collect();
         ended.into_iter().for_each(|ended| _ = ended.wait(TIMEOUT));
     }
 }
 
-/// Follows the leader for the agents of its node.
+/// Detects the leading master on behalf of the agents on its node.
 struct Rack {
     follower: Follower,
     infos: Vec<AgentInfo>,
@@ -73,7 +74,7 @@ impl Process for Rack {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         self.fill(ctx);
         if let Err(error) = self.follower.start(ctx, Self::leader_is) {
-            eprintln!("the detector of a rack does not start: {error}");
+            eprintln!("cannot start a rack's master detector: {error}");
         }
     }
 }

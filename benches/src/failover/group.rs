@@ -1,4 +1,4 @@
-//! Measures a reregistration storm on a group of three masters: are heartbeats and pings late?
+//! Measures whether a reregistration storm delays heartbeats and pings in a group of three masters.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,27 +19,28 @@ use crate::{is_full, sized};
 /// The time between two pings of an agent.
 pub const PING_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The figures of one storm.
+/// The results of one storm.
 pub struct Figures {
     /// From the first reregistration sent to the last one acknowledged.
     pub seconds: f64,
-    /// The longest time that the leader received nothing from one of the other masters.
+    /// The longest time for which the leader received nothing from one of the other masters.
     pub heartbeat_gap_ms: f64,
     /// The longest time between two pings of an agent that was registered before the storm.
     pub ping_gap_seconds: f64,
-    /// The longest time between two answers of the leader to `/master/masters`.
+    /// The longest time between two of the leader's responses to `/master/masters`.
     pub answer_gap_ms: f64,
 }
 
-/// Runs a storm. The masters are processes of their own, the agents are in this one. A thousand agents are registered
-/// and pinged before it.
+/// Runs a storm with the masters in their own OS processes and the agents in this process. 1,000 agents are
+/// registered and pinged beforehand.
 ///
 /// # Errors
-/// Among others, if another master becomes the leader, or the leader loses an agent.
+///
+/// Fails if setup fails, leadership changes, or the leader loses an agent.
 pub fn in_a_group(storm: Storm, work: &Path) -> Result<Figures> {
     let work_dir = tempfile::tempdir_in(work)?;
     let group = Group::start(work_dir.path(), storm.n_agents)?;
-    let leader = Upid::new(master::PROCESS_ID, group.leader());
+    let leader = Upid::new(mesos_master::PROCESS_ID, group.leader());
     let n_early = sized(1_000);
     let early = Fleet::start(&leader, 10, 0..n_early, storm.n_tasks)?;
     let late = Fleet::start(&leader, storm.n_nodes, n_early..storm.n_agents, storm.n_tasks)?;
@@ -70,7 +71,7 @@ pub fn in_a_group(storm: Storm, work: &Path) -> Result<Figures> {
         }
         Ok(())
     })?;
-    // Until then every early agent has a ping from after the storm, so that the longest gap is counted.
+    // Wait until every early agent has been pinged after the storm, so that the longest gap is recorded.
     let n_pings_before = n_pings();
     eventually("the early agents are pinged after the storm", || n_pings() >= n_pings_before + 2 * n_early)?;
     let metrics = get_json(group.leader(), "/metrics/snapshot")?;
@@ -79,19 +80,19 @@ pub fn in_a_group(storm: Storm, work: &Path) -> Result<Figures> {
         return Err(format!("{active} of {} agents are active, {lost} were removed", storm.n_agents).into());
     }
     let ping_gap = Duration::from_micros(early.counters.ping_gap_us_max.load(Ordering::Relaxed));
-    group.end();
-    early.end();
-    late.end();
+    group.stop();
+    early.stop();
+    late.stop();
     Ok(Figures { seconds, heartbeat_gap_ms, ping_gap_seconds: ping_gap.as_secs_f64(), answer_gap_ms })
 }
 
-/// The leader's answer to `/master/masters`.
+/// The leader's response to `/master/masters`.
 struct Status {
     term: u64,
     leader: String,
     heartbeat_gap_ms: f64,
     n_voters: usize,
-    /// The other masters have the whole log.
+    /// Whether the other masters have replicated the whole log.
     caught_up: bool,
 }
 
@@ -113,7 +114,7 @@ impl Status {
     }
 }
 
-/// Three masters. The first starts with a registry, and the other two are added to its group.
+/// Three masters. The first starts with a prepared registry, and the other two join its group.
 struct Group(Vec<Daemon>);
 
 impl Group {
@@ -127,7 +128,7 @@ impl Group {
         for (n, port) in ports.iter().enumerate() {
             let masters = format!("--masters={}", list.join(","));
             let work_dir = format!("--work_dir={}", work.join(n.to_string()).display());
-            group.0.push(Daemon::one_of_several(&[&masters, &work_dir, &ping], *port)?);
+            group.0.push(Daemon::group_master(&[&masters, &work_dir, &ping], *port)?);
         }
         eventually("the first master leads", || {
             let metrics = get_json(group.leader(), "/metrics/snapshot").unwrap_or_default();
@@ -151,17 +152,12 @@ impl Group {
     }
 
     fn add(&self, master: &str) -> io::Result<()> {
-        let mut connection = Connection::open(self.leader())?;
-        connection.post(&format!("/master/masters/add?master={master}"), &JSON, b"")?;
-        let mut body = Vec::new();
-        match connection.read_response(&mut body)?.status {
-            200 => Ok(()),
-            _ => Err(io::Error::other(format!("{master}: {}", String::from_utf8_lossy(&body)))),
-        }
+        let path = format!("/master/masters/add?master={master}");
+        Connection::open(self.leader())?.request("POST", &path, &JSON, b"", &mut Vec::new())
     }
 
-    /// Ends the standbys first: otherwise one of them would be elected.
-    fn end(self) {
+    /// Kills the standbys first, so that none of them is elected.
+    fn stop(self) {
         self.0.into_iter().rev().for_each(Daemon::kill);
     }
 }

@@ -1,14 +1,14 @@
-//! The parts of the bench `failover`.
+//! Scenarios of the `failover` benchmark.
 
 pub mod group;
 pub mod registry;
+pub mod scheduling_delay;
 pub mod storm;
-pub mod turns;
 
 use crate::Result;
 
-/// The processor time that this process has used, in seconds.
-pub fn processor_seconds() -> f64 {
+/// Returns this process's user and system CPU time in seconds. See getrusage(2).
+pub fn cpu_seconds() -> f64 {
     use nix::sys::resource::{UsageWho, getrusage};
     let seconds = |time: nix::sys::time::TimeVal| time.tv_sec() as f64 + time.tv_usec() as f64 / 1e6;
     getrusage(UsageWho::RUSAGE_SELF)

@@ -1,18 +1,18 @@
-//! Measures registrars without masters, and writes registries for other benches.
+//! Benchmarks registrars without masters, and prepares registries for other benchmarks.
 
 use std::path::Path;
 use std::sync::mpsc;
 use std::time::Instant;
 
-use api::v1::MasterInfo;
 use libprocess::{Context, Future, Id, Node, Pid, Process, Promise};
-use master::{InitialGroup, Kind, Registrar, Storage};
+use mesos_api::v1::MasterInfo;
+use mesos_master::{InitialGroup, Registrar, RegistryOperation, Storage};
 
 use super::Result;
 use crate::daemons::eventually;
 use crate::{TIMEOUT, agents};
 
-/// Operations under way while [`prepare`] writes a registry.
+/// The number of operations in flight while [`prepare`] writes a registry.
 const BATCH: usize = 5_000;
 
 /// Writes a registry with `n_agents` agents into `directory`.
@@ -25,7 +25,7 @@ pub fn prepare(directory: &Path, n_agents: usize) -> Result<()> {
     registrar.dispatch(move |it, ctx| it.recover(info, ctx)).flatten().wait(TIMEOUT)??;
     for first in (0..n_agents).step_by(BATCH) {
         let admitted = (first..n_agents.min(first + BATCH)).map(|n| {
-            let operation = Kind::AdmitAgent(agents::info(n)).into();
+            let operation = RegistryOperation::AdmitAgent(agents::info(n)).into();
             registrar.dispatch(move |it, ctx| it.apply(operation, ctx)).flatten()
         });
         for outcome in Future::all(admitted).wait(TIMEOUT)? {
@@ -35,7 +35,7 @@ pub fn prepare(directory: &Path, n_agents: usize) -> Result<()> {
     node.terminate(&registrar);
     node.wait(&registrar).wait(TIMEOUT)?;
     node.shutdown().wait(TIMEOUT)?;
-    // Its last write may end after the process.
+    // The last write may complete after the registrar has terminated.
     eventually("the registry is closed", || !is_open(directory))?;
     Ok(())
 }
@@ -46,20 +46,23 @@ fn is_open(directory: &Path) -> bool {
     open.filter_map(|entry| std::fs::read_link(entry.path()).ok()).any(|file| file.starts_with(directory))
 }
 
-/// Three registrars on nodes of this process. They have real connections and share one disk.
+/// Three in-process registrars with real connections and one shared disk.
 pub struct Group {
     nodes: Vec<Node>,
     leader: Pid<Registrar>,
     leader_node: usize,
 }
 
-/// Asks for operations as a master does, with a fixed number under way.
+/// Like the error of [`Result`], but it can cross threads.
+type ApplyError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Submits registry operations as a master does, with a fixed number in flight.
 struct Client {
     registrar: Pid<Registrar>,
     next_agent: usize,
     n_to_send: usize,
     n_to_finish: usize,
-    done: Option<Promise<std::result::Result<(), String>>>,
+    done: Option<Promise<std::result::Result<(), ApplyError>>>,
 }
 
 impl Client {
@@ -68,7 +71,7 @@ impl Client {
         n: usize,
         concurrently: usize,
         ctx: &mut Context<Self>,
-    ) -> Future<std::result::Result<(), String>> {
+    ) -> Future<std::result::Result<(), ApplyError>> {
         let (promise, future) = Promise::new();
         (self.n_to_send, self.n_to_finish, self.done) = (n, n, Some(promise));
         for _ in 0..concurrently {
@@ -83,14 +86,14 @@ impl Client {
         }
         self.n_to_send -= 1;
         self.next_agent += 1;
-        let operation = Kind::AdmitAgent(agents::info(self.next_agent)).into();
+        let operation = RegistryOperation::AdmitAgent(agents::info(self.next_agent)).into();
         let applied = ctx.dispatch(&self.registrar, move |it, ctx| it.apply(operation, ctx)).flatten();
         ctx.then(applied, |this, result, ctx| {
-            let failed = match result {
+            let failed: Option<ApplyError> = match result {
                 Ok(Ok(Ok(()))) => None,
-                Ok(Ok(Err(refused))) => Some(refused.to_string()),
-                Ok(Err(error)) => Some(error.to_string()),
-                Err(abandoned) => Some(abandoned.to_string()),
+                Ok(Ok(Err(refused))) => Some(refused.into()),
+                Ok(Err(error)) => Some(error.into()),
+                Err(abandoned) => Some(abandoned.into()),
             };
             this.n_to_finish -= 1;
             match failed {
@@ -122,7 +125,7 @@ impl Group {
             let info = MasterInfo { id: nth.to_string(), ..MasterInfo::default() };
             let sender = sender.clone();
             registrar.dispatch(move |it, ctx| it.recover(info, ctx)).flatten().settled(move |result| {
-                // The other registrars never lead; their result is an error at the end.
+                // The other registrars never become leader; their futures fail at shutdown.
                 if let Ok(Ok(_)) = result {
                     let _ = sender.send(nth);
                 }
@@ -134,23 +137,31 @@ impl Group {
         Ok(Group { nodes, leader, leader_node })
     }
 
-    /// Milliseconds of each of `n` operations, one at a time.
+    /// Applies `n` operations sequentially and returns the latency of each in milliseconds.
     pub fn one_at_a_time(&self, n: usize) -> Result<Vec<f64>> {
         let client = self.client(0)?;
         let mut took = Vec::new();
         for _ in 0..n {
             let start = Instant::now();
-            client.dispatch(|it, ctx| it.run(1, 1, ctx)).flatten().wait(TIMEOUT)??;
+            client
+                .dispatch(|it, ctx| it.run(1, 1, ctx))
+                .flatten()
+                .wait(TIMEOUT)?
+                .map_err(std::io::Error::other)?;
             took.push(start.elapsed().as_secs_f64() * 1e3);
         }
         Ok(took)
     }
 
-    /// Operations per second, of `n` in all, with `concurrently` of them under way.
+    /// Applies `n` operations with `concurrently` in flight and returns the operations per second.
     pub fn concurrent(&self, n: usize, concurrently: usize) -> Result<f64> {
         let client = self.client(1 << 32)?;
         let start = Instant::now();
-        client.dispatch(move |it, ctx| it.run(n, concurrently, ctx)).flatten().wait(TIMEOUT)??;
+        client
+            .dispatch(move |it, ctx| it.run(n, concurrently, ctx))
+            .flatten()
+            .wait(TIMEOUT)?
+            .map_err(std::io::Error::other)?;
         Ok(n as f64 / start.elapsed().as_secs_f64())
     }
 
@@ -160,8 +171,8 @@ impl Group {
         Ok(self.nodes[self.leader_node].spawn(Id::prefix("client"), client)?)
     }
 
-    /// Ends the nodes.
-    pub fn end(self) -> Result<()> {
+    /// Shuts down the nodes.
+    pub fn stop(self) -> Result<()> {
         let ended: Vec<_> = self.nodes.iter().map(Node::shutdown).collect();
         ended.into_iter().try_for_each(|ended| ended.wait(TIMEOUT))?;
         Ok(())

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use libprocess::{Node, Runtime, Upid};
 
-use super::turns::Turns;
-use super::{Result, processor_seconds, registry};
+use super::scheduling_delay::SchedulingProbes;
+use super::{Result, cpu_seconds, registry};
 use crate::agents::Fleet;
 use crate::daemons::{Daemon, eventually};
 use crate::http::Connection;
@@ -17,7 +17,7 @@ use crate::{TIMEOUT, sized};
 /// The size of a storm.
 #[derive(Clone, Copy)]
 pub struct Storm {
-    /// Agents in all.
+    /// The total number of agents.
     pub n_agents: usize,
     /// Running tasks of each agent.
     pub n_tasks: usize,
@@ -26,28 +26,28 @@ pub struct Storm {
 }
 
 impl Storm {
-    /// See [`sized`].
+    /// Scales the storm down for the smoke test. See [`sized`].
     pub fn sized(self) -> Storm {
         let Storm { n_agents, n_tasks, n_nodes } = self;
         Storm { n_agents: sized(n_agents), n_tasks, n_nodes: sized(n_nodes) }
     }
 }
 
-/// The figures of one storm.
+/// The results of one storm.
 pub struct Figures {
     /// From the first reregistration sent to the last one acknowledged.
     pub seconds: f64,
-    /// Processor time that this process used meanwhile.
-    pub processor_seconds: f64,
-    /// The longest time that a process on the master's workers, or a request, waited.
+    /// This process's CPU time during the storm.
+    pub cpu_seconds: f64,
+    /// The longest scheduling delay on the master's workers, or the longest wait for an HTTP response.
     pub longest_wait_ms: f64,
-    /// `ComeBack` messages that the agents received.
-    pub n_put_off: usize,
-    /// The resident memory of the master afterwards, in bytes, where it is a process of its own.
+    /// `RetryAfter` messages that the agents received.
+    pub n_deferred: usize,
+    /// The master's resident set size after the storm, in bytes, if it runs in its own OS process.
     pub resident_bytes: Option<u64>,
 }
 
-/// A storm with the master and all agents in this process, on different nodes.
+/// Runs a storm with the master and all agents in this process, on separate nodes.
 pub fn in_one_process(storm: Storm, work: &Path) -> Result<Figures> {
     let work_dir = tempfile::tempdir_in(work)?;
     registry::prepare(&work_dir.path().join("registry"), storm.n_agents)?;
@@ -55,11 +55,11 @@ pub fn in_one_process(storm: Storm, work: &Path) -> Result<Figures> {
     let node = Node::builder()
         .listen("127.0.0.1:0")
         .runtime(runtime.clone())
-        .delegate(master::PROCESS_ID)
+        .delegate(mesos_master::PROCESS_ID)
         .start()?;
-    let flags = master::Flags { work_dir: Some(work_dir.path().to_owned()), ..Default::default() };
-    let master = master::start(&node, flags)?;
-    let address = Upid::new(master::PROCESS_ID, node.address());
+    let flags = mesos_master::Flags { work_dir: Some(work_dir.path().to_owned()), ..Default::default() };
+    let master = mesos_master::start(&node, flags)?;
+    let address = Upid::new(mesos_master::PROCESS_ID, node.address());
     let fleet = Fleet::start(&address, storm.n_nodes, 0..storm.n_agents, storm.n_tasks)?;
     let mut n_recovered = None;
     let recovered = eventually("the master has read its registry", || {
@@ -72,8 +72,8 @@ pub fn in_one_process(storm: Storm, work: &Path) -> Result<Figures> {
     }
     recovered?;
     eventually("every node is linked to the master", || fleet.is_linked())?;
-    let turns = Turns::start(&node, &runtime)?;
-    let processor_before = processor_seconds();
+    let turns = SchedulingProbes::start(&node, &runtime)?;
+    let processor_before = cpu_seconds();
     turns.longest_ms();
     let start = Instant::now();
     fleet.reregister();
@@ -81,28 +81,28 @@ pub fn in_one_process(storm: Storm, work: &Path) -> Result<Figures> {
     let seconds = start.elapsed().as_secs_f64();
     let figures = Figures {
         seconds,
-        processor_seconds: processor_seconds() - processor_before,
+        cpu_seconds: cpu_seconds() - processor_before,
         longest_wait_ms: turns.longest_ms(),
-        n_put_off: fleet.counters.n_put_off.load(Ordering::Relaxed),
+        n_deferred: fleet.counters.n_deferred.load(Ordering::Relaxed),
         resident_bytes: None,
     };
     let n_agents = master.pid.dispatch(|it, _| it.n_agents()).wait(TIMEOUT)?;
     if n_agents != storm.n_agents {
         return Err(format!("the master has {n_agents} agents, not {}", storm.n_agents).into());
     }
-    // The master ends before the agents: it would handle the loss of each.
+    // Stop the master first, or it would handle the loss of every agent.
     node.shutdown().wait(TIMEOUT)?;
-    fleet.end();
+    fleet.stop();
     Ok(figures)
 }
 
-/// A storm with the master as a process of its own, and the agents in this process. The longest wait is that between
-/// two answers to `/health`, asked for every 2 ms.
+/// Runs a storm with the master in its own OS process and the agents in this process. The longest wait is the
+/// longest gap between two responses to `/health`, which is polled every 2 ms.
 pub fn with_a_process(storm: Storm, work: &Path) -> Result<Figures> {
     let work_dir = tempfile::tempdir_in(work)?;
     registry::prepare(&work_dir.path().join("registry"), storm.n_agents)?;
     let master = Daemon::master(&[&format!("--work_dir={}", work_dir.path().display())])?;
-    let address = Upid::new(master::PROCESS_ID, master.address);
+    let address = Upid::new(mesos_master::PROCESS_ID, master.address);
     let fleet = Fleet::start(&address, storm.n_nodes, 0..storm.n_agents, storm.n_tasks)?;
     eventually("every node is linked to the master", || fleet.is_linked())?;
     let mut connection = Connection::open(master.address)?;
@@ -121,20 +121,20 @@ pub fn with_a_process(storm: Storm, work: &Path) -> Result<Figures> {
     })?;
     let figures = Figures {
         seconds,
-        processor_seconds: f64::NAN,
+        cpu_seconds: f64::NAN,
         longest_wait_ms,
-        n_put_off: fleet.counters.n_put_off.load(Ordering::Relaxed),
+        n_deferred: fleet.counters.n_deferred.load(Ordering::Relaxed),
         resident_bytes: Some(master.resident_bytes()?),
     };
     master.kill();
-    fleet.end();
+    fleet.stop();
     Ok(figures)
 }
 
-/// The time between two observations of a storm.
+/// The polling interval during a storm.
 pub(super) const INTERVAL: Duration = Duration::from_millis(2);
 
-/// Runs `storm`, and calls `observe` from another thread at each interval until it ends, at least once.
+/// Runs `storm` while another thread calls `observe` every `INTERVAL`, at least once.
 pub(super) fn observed<T>(
     storm: impl FnOnce() -> Result<T>,
     mut observe: impl FnMut() -> io::Result<()> + Send,

@@ -1,4 +1,4 @@
-"""Jobs through chronos-python and dcos-metronome, which know the same jobs.
+"""Tests jobs with chronos-python and dcos-metronome. Both clients see the same jobs.
 
 Usage: jobs.py PATH-OF-MESOS MASTER FOLDER
 """

@@ -1,4 +1,4 @@
-"""Deployments through marathon-python, while the scheduler of services is killed and started again.
+"""Tests deployments with marathon-python while the service scheduler is killed and restarted.
 
 Usage: services.py PATH-OF-MESOS MASTER FOLDER
 """

@@ -1,6 +1,6 @@
-"""Masters that announce themselves in a real ZooKeeper, as kazoo reads it, and agents that look there for their master.
+"""Tests that masters register in a real ZooKeeper, as verified with kazoo, and that agents detect the leader there.
 
-Usage: zookeeper.py PATH-OF-MESOS FOLDER. Needs Debian's package `zookeeper`.
+Usage: zookeeper.py PATH-OF-MESOS FOLDER. Requires Debian's `zookeeper` package.
 """
 
 import json

@@ -21,8 +21,8 @@ import org.apache.mesos.Protos.Value;
 import org.apache.mesos.SchedulerDriver;
 
 /**
- * Runs many short tasks in one executor, and shows how long that takes. Prints when half of them have finished: a master may end then. Tasks
- * that are lost with it run again. Usage: java Burst MASTERS TASKS
+ * Runs many short tasks in one executor, and reports the elapsed time. Prints a line when half have finished, so the caller can kill a master. Tasks
+ * lost in the failover are relaunched. Usage: java Burst MASTERS TASKS
  */
 public class Burst extends Events {
     private static final double CPUS = 0.01;

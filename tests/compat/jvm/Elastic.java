@@ -9,7 +9,7 @@ import org.apache.spark.util.LongAccumulator;
 import scala.Tuple2;
 
 /**
- * Checks that executors come when there is work and end when there is none, and that their results outlive them. Usage: Elastic FILE,
+ * Checks that executors start when there is work and exit when idle, and that their results outlive them. Usage: Elastic FILE,
  * which must not exist
  */
 public class Elastic {

@@ -12,7 +12,7 @@ import org.apache.mesos.Protos.TaskStatus;
 import org.apache.mesos.Scheduler;
 import org.apache.mesos.SchedulerDriver;
 
-/** A scheduler that keeps what it hears, for a test that waits for it. */
+/** A scheduler that records its callbacks, so that a test can wait for them. */
 public class Events implements Scheduler {
     private final BlockingQueue<Object[]> events = new LinkedBlockingQueue<>();
     /** An offer may come before the event that the test waits for. If it were dropped, its resources would never be offered again. */

@@ -24,7 +24,7 @@ import org.apache.mesos.SchedulerDriver;
 
 /**
  * Uses every method of MesosSchedulerDriver, and waits for every callback of Scheduler. Prints what its caller has to do: restart the
- * master and the agent, end the agent. Usage: java Frameworks HOST:PORT
+ * master and the agent, stop the agent. Usage: java Frameworks HOST:PORT
  */
 public class Frameworks {
     private static final Filters NOW = Filters.newBuilder().setRefuseSeconds(0).build();

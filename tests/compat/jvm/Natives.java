@@ -1,7 +1,7 @@
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 
-/** Prints the native methods of classes: the two names of which a library must export one. */
+/** Prints the short and long JNI symbol of each native method in the given classes. A library must export one of the two. */
 public class Natives {
     public static void main(String[] classes) throws ClassNotFoundException {
         for (String name : classes) {

@@ -7,7 +7,7 @@ import java.util.concurrent.TimeUnit;
 import org.apache.mesos.state.Variable;
 import org.apache.mesos.state.ZooKeeperState;
 
-/** Keeps variables in a ZooKeeper, as Chronos does. Usage: java State HOST:PORT */
+/** Stores variables in ZooKeeper, as Chronos does. Usage: java State HOST:PORT */
 public class State {
     public static void main(String[] arguments) throws Exception {
         ZooKeeperState state = state(arguments[0], "/test/state");

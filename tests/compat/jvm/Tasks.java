@@ -10,7 +10,7 @@ import org.apache.mesos.Protos.TaskInfo;
 import org.apache.mesos.Protos.TaskState;
 import org.apache.mesos.Protos.TaskStatus;
 
-/** An executor whose tasks run until they are killed. A task named `short` finishes at once, and one named `throws` ends the executor. */
+/** An executor whose tasks run until they are killed. A task named `short` finishes immediately, and a task named `throws` aborts the executor. */
 public class Tasks implements Executor {
     public static void main(String[] arguments) {
         System.exit(new MesosExecutorDriver(new Tasks()).run() == Status.DRIVER_STOPPED ? 0 : 1);

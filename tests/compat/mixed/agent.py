@@ -1,4 +1,4 @@
-"""An agent as Apache Mesos has it, as far as a master, a scheduler or an executor can tell. Its tasks are real processes."""
+"""A fake Apache Mesos agent, as seen by masters, schedulers and executors. Its tasks are real processes."""
 
 import uuid
 

@@ -1,4 +1,4 @@
-"""Messages of Apache Mesos as dicts, encoded and decoded by `messages.txt`, with the checks of Apache's protobuf library."""
+"""Encodes and decodes Apache Mesos messages as dicts, using the schema in `messages.txt` and the same validation as Apache's protobuf library."""
 
 import os
 import struct

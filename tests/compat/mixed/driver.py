@@ -1,4 +1,4 @@
-"""A scheduler with the driver of Apache Mesos. It runs one task after another, and keeps what it hears of them."""
+"""A scheduler that emulates the Apache Mesos driver. It runs tasks sequentially and records their status updates."""
 
 import os
 import sys

@@ -1,4 +1,4 @@
-"""An executor with the driver of Apache Mesos. An agent starts it. A task lasts until the file exists that its data names."""
+"""An executor that emulates the Apache Mesos driver, launched by an agent. A task runs until the file named in its data exists."""
 
 import os
 import sys

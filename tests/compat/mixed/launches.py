@@ -1,4 +1,4 @@
-"""How the pretended master checks tasks, and passes them to agents."""
+"""Task validation and forwarding to agents in the fake master."""
 
 
 def first(*checks):

@@ -1,4 +1,4 @@
-"""A master as Apache Mesos has it, as far as an agent or a scheduler can tell. It offers all that is free to each in turn."""
+"""A fake Apache Mesos master, as seen by agents and schedulers. It offers all free resources to frameworks round-robin."""
 
 import re
 import struct

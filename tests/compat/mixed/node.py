@@ -1,4 +1,4 @@
-"""A node of Apache's libprocess: processes that send each other messages as HTTP requests, and links that tell of a peer's end."""
+"""An Apache libprocess node: processes exchange messages as HTTP requests, and links report when a peer exits."""
 
 import email.utils
 import json

@@ -1,4 +1,4 @@
-"""Ports for the daemons of a check."""
+"""Port allocation for the daemons under test."""
 
 import itertools
 import os

@@ -1,4 +1,4 @@
-"""What an agent has left, for the pretended master."""
+"""Tracks an agent's available resources for the fake master."""
 
 import json
 

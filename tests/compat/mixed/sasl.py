@@ -1,4 +1,4 @@
-"""CRAM-MD5 between processes of Apache Mesos: the side that asks, and the side of a master."""
+"""CRAM-MD5 authentication as in Apache Mesos: the client side and the master side."""
 
 import hmac
 import itertools

@@ -1,4 +1,4 @@
-"""The half of the pretended master that schedulers see: registration, offers, and calls."""
+"""The scheduler-facing part of the fake master: registration, offers, and calls."""
 
 import time
 

@@ -1,4 +1,4 @@
-"""The half of the pretended agent that runs tasks and executors, and reports their states."""
+"""The part of the fake agent that runs tasks and executors, and reports their states."""
 
 import os
 import shlex

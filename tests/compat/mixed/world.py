@@ -1,4 +1,4 @@
-"""A cluster for one case: daemons of ours as processes, and pretended ones of Apache Mesos in this program."""
+"""The cluster for one test case: our daemons as subprocesses, and fake Apache Mesos daemons in this process."""
 
 import json
 import os

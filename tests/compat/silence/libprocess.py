@@ -1,6 +1,6 @@
 """A minimal libprocess node as in Apache Mesos: each message is an HTTP request with a protobuf body.
 
-A link is one connection that stays open. When it is closed, the peer counts as dead.
+A link is one connection that stays open. When it is closed, the peer is considered dead.
 """
 
 import http.server

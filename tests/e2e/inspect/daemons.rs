@@ -1,13 +1,14 @@
-//! What masters and agents show of themselves: logs, memory, and the paths of Mesos's early years.
+//! Daemon introspection: logs, memory statistics and legacy endpoints.
 
 use std::fs::{File, read_to_string};
 
-use crate::run;
-use crate::support::{
+use mesos_testkit::{
     Cluster, Daemon, SOON, agent_command_at, eventually, free_port, get, get_json, master_command, mesos,
 };
 
-/// A cluster that logs to `logs/`, and the port of its agent. The master is quiet.
+use super::run;
+
+/// Starts a cluster that logs to `logs/`, with a quiet master. Returns it with the agent's port.
 fn start() -> (Cluster, u16) {
     let (dir, port, agent_port) = (tempfile::tempdir().expect("a directory"), free_port(), free_port());
     let flags = [format!("--log_dir={}/logs", dir.path().display()), "--logbufsecs=1".to_owned()];
@@ -26,7 +27,7 @@ fn start() -> (Cluster, u16) {
 #[test]
 fn logs_in_log_dir_are_read_through_the_master() {
     let (cluster, agent_port) = start();
-    let warning = "--logbufsecs (the log is written at once)";
+    let warning = "--logbufsecs (the log is not buffered)";
     for (whose, port) in [("--leader", cluster.port), ("--agent=S0", agent_port)] {
         eventually(SOON, whose, || run(&cluster, &["logs", whose]).1.contains(warning));
         assert_eq!(get_json(port, "/state")["log_dir"].as_str(), cluster.dir.path().join("logs").to_str());
@@ -37,10 +38,10 @@ fn logs_in_log_dir_are_read_through_the_master() {
 }
 
 #[test]
-fn flags_that_end_a_daemon_at_once_say_why() {
+fn rejected_flags_are_explained() {
     for (words, code, why) in [
         (["master", "--log_dir=/dev/null/logs"], 1, "choose another --log_dir"),
-        (["agent", "--egress_burst=1MB"], 2, "this agent does not limit traffic"),
+        (["agent", "--egress_burst=1MB"], 2, "the agent does not shape traffic"),
         (["agent", "--version"], 0, env!("CARGO_PKG_VERSION")),
     ] {
         let done = mesos().args(words).output().expect("it runs");

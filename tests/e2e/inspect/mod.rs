@@ -1,27 +1,25 @@
-//! Commands that show a cluster, on a real one, in a pipe.
+//! The read-only commands against a real cluster, with piped output.
 
-#[path = "look/daemons.rs"]
 mod daemons;
-mod support;
-#[path = "look/terminal.rs"]
 mod terminal;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Stdio;
 
-use support::{Cluster, Daemon, SOON, eventually, free_port, get, master, mesos};
+use mesos_testkit::{
+    Cluster, Daemon, SOON, capture, eventually, free_port, get, master, mesos, unique_sleep,
+};
 
-/// Runs `mesos` on the cluster. Gives its exit code, stdout and stderr.
+/// Runs `mesos` against the cluster. Returns the exit code, stdout and stderr.
 fn run(cluster: &Cluster, words: &[&str]) -> (Option<i32>, String, String) {
-    let done = mesos()
-        .args(words)
-        .arg(format!("--master={}", cluster.address()))
-        .env("XDG_CONFIG_HOME", cluster.dir.path())
-        .output()
-        .expect("it runs");
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    (done.status.code(), text(&done.stdout), text(&done.stderr))
+    capture(
+        mesos()
+            .args(words)
+            .arg(format!("--master={}", cluster.address()))
+            .env("XDG_CONFIG_HOME", cluster.dir.path()),
+    )
+    .into_parts()
 }
 
 fn columns(line: &str) -> Vec<&str> {
@@ -31,7 +29,7 @@ fn columns(line: &str) -> Vec<&str> {
 #[test]
 fn lists_show_what_runs_and_what_failed() {
     let cluster = Cluster::start();
-    let sleep = format!("sleep 7000.{}", std::process::id());
+    let sleep = unique_sleep();
     let _web = cluster.execute("web", &sleep);
     assert_eq!(run(&cluster, &["tasks", "web", "--until=state:running", "--timeout=1mins"]).0, Some(0));
     cluster.execute("backup", "echo no tape >&2; exit 3").wait(SOON);
@@ -40,8 +38,10 @@ fn lists_show_what_runs_and_what_failed() {
     assert_eq!((code, error.as_str()), (Some(0), ""));
     let lines: Vec<_> = out.lines().collect();
     assert_eq!(columns(lines[0]), ["STATE", "AGE", "NAME", "HOST", "CPUS", "MEM", "ID"]);
-    assert!(lines[1].starts_with("failed") && lines[1].ends_with("backup  exited with status 3"), "{out}");
-    assert!(lines[2].starts_with("running") && lines[2].ends_with("web"), "{out}");
+    assert!(lines[1].starts_with("failed"), "{out}");
+    assert!(lines[1].ends_with("backup  exited with status 3"), "{out}");
+    assert!(lines[2].starts_with("running"), "{out}");
+    assert!(lines[2].ends_with("web"), "{out}");
 
     assert_eq!(run(&cluster, &["tasks", "state:failed", "-o", "name"]).1, "backup\n");
     let (_, json, _) = run(&cluster, &["tasks", "-o", "json", "name:web"]);
@@ -52,11 +52,10 @@ fn lists_show_what_runs_and_what_failed() {
         assert_eq!(serde_json::from_str::<serde_json::Value>(&json).expect("JSON")["state"], state);
     }
     let (_, shown, _) = run(&cluster, &["tasks", "show", "backup"]);
-    assert!(shown.contains("exited with status 3") && shown.contains("failed"), "{shown}");
-    assert!(
-        shown.contains("sandbox  /frameworks/") && shown.contains("/executors/backup/runs/latest"),
-        "{shown}"
-    );
+    assert!(shown.contains("exited with status 3"), "{shown}");
+    assert!(shown.contains("failed"), "{shown}");
+    assert!(shown.contains("sandbox  /frameworks/"), "{shown}");
+    assert!(shown.contains("/executors/backup/runs/latest"), "{shown}");
     eventually(SOON, "its framework has ended", || {
         run(&cluster, &["why", "backup"]).1.starts_with("Task backup failed")
     });
@@ -66,7 +65,7 @@ fn lists_show_what_runs_and_what_failed() {
         "{why}"
     );
     assert!(run(&cluster, &["why", "task:web", "-o", "json"]).1.contains(r#""answer":"Task web is running"#));
-    // The words of Mesos's own command.
+    // The syntax of the Apache Mesos CLI.
     assert!(run(&cluster, &["task", "inspect", "backup"]).1.contains("exited with status 3"));
     assert!(run(&cluster, &["framework", "inspect", "web"]).1.contains("connected"));
     assert!(run(&cluster, &["agent", "inspect", "S0"]).1.contains("active"));
@@ -74,7 +73,8 @@ fn lists_show_what_runs_and_what_failed() {
     let (_, agents, _) = run(&cluster, &["agents", "--no-header"]);
     assert_eq!(columns(&agents)[1..4], ["active", "1", "1/4"], "{agents}");
     let (_, frameworks, _) = run(&cluster, &["frameworks", "state:connected"]);
-    assert!(frameworks.contains("web") && !frameworks.contains("backup"), "{frameworks}");
+    assert!(frameworks.contains("web"), "{frameworks}");
+    assert!(!frameworks.contains("backup"), "{frameworks}");
 
     let ui = format!("http://{}/#/tasks?filter=state:failed\n", cluster.address());
     assert_eq!(run(&cluster, &["ui", "tasks", "state:failed"]).1, ui);
@@ -88,15 +88,13 @@ fn lists_show_what_runs_and_what_failed() {
     terminal.env("MESOS", env!("CARGO_BIN_EXE_mesos")).env("MESOS_MASTER", cluster.address());
     let mut terminal =
         terminal.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("`script` of util-linux");
-    // `script` ends with its input.
+    // `script` exits when its stdin closes.
     let input = terminal.stdin.take();
     let shown = terminal.wait_with_output().expect("it ends").stdout;
     drop(input);
     let shown = String::from_utf8_lossy(&shown).into_owned();
-    assert!(
-        shown.contains("FRAMEWORK") && shown.lines().all(|line| line.trim_end().chars().count() <= 80),
-        "{shown}"
-    );
+    assert!(shown.contains("FRAMEWORK"), "{shown}");
+    assert!(shown.lines().all(|line| line.trim_end().chars().count() <= 80), "{shown}");
 
     let (code, status, _) = run(&cluster, &["status"]);
     assert_eq!(code, Some(8), "{status}");
@@ -110,16 +108,21 @@ fn errors_say_what_to_do_and_have_their_exit_codes() {
     let cluster = Cluster::start();
     for (words, code, why) in [
         (&["agents", "show", "m77"][..], 3, "no agent `m77`"),
-        (&["tasks", "state:bogus"], 2, "`bogus` is no state here; there are staging, starting, running"),
+        (
+            &["tasks", "state:bogus"],
+            2,
+            "`bogus` is not a valid state; expected one of staging, starting, running",
+        ),
         (&["tasks", "stat:failed"], 2, "`stat:` is unknown; a filter has words, and id:, name:"),
-        (&["tasks", "--sort=wait"], 2, "`wait` is no column; sort by one of id"),
+        (&["tasks", "--sort=wait"], 2, "`wait` is not a column; sort by one of id"),
         (&["why", "spark"], 3, "no framework or agent is called `spark`"),
         (&["agents", "--until=state:drained", "--timeout=10ms"], 7, "0 of 1 agents match `state:drained`"),
-        (&["agents", "--context=prod"], 2, "name two clusters"),
+        (&["agents", "--context=prod"], 2, "are mutually exclusive"),
         (&["agent", "list"], 2, "`mesos agents` lists them"),
     ] {
         let (found, _, error) = run(&cluster, words);
-        assert!(found == Some(code) && error.contains(why), "{words:?}: {found:?} {error}");
+        assert_eq!(found, Some(code), "{words:?}: {found:?} {error}");
+        assert!(error.contains(why), "{words:?}: {found:?} {error}");
     }
     let (code, out, _) = run(&cluster, &["status"]);
     assert_eq!((code, out.lines().count()), (Some(0), 2), "without problems: {out}");
@@ -157,7 +160,7 @@ fn a_task_that_cannot_start_is_explained_at_once() {
 }
 
 #[test]
-fn events_are_followed_until_nobody_reads_them() {
+fn events_stream_until_stdout_closes() {
     let cluster = Cluster::start();
     let log = cluster.dir.path().join("events.log");
     let mut follows = Daemon::start(
@@ -171,7 +174,7 @@ fn events_are_followed_until_nobody_reads_them() {
         seen().contains(r#""name":"seen""#) && seen().contains(r#""state":"finished""#)
     });
     assert!(follows.is_running());
-    // Each state of a task once.
+    // Each task state appears once.
     let text = seen();
     let events = text.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
     let mut states: Vec<_> = events.map(|it| (it["link"].to_string(), it["state"].to_string())).collect();
@@ -185,9 +188,9 @@ fn events_are_followed_until_nobody_reads_them() {
 fn events_name_the_host_of_an_agent_that_is_unreachable_or_gone() {
     let cluster = Cluster::start();
     let host = run(&cluster, &["agents", "-o", "name"]).1;
-    // Asking for events also has the master record them.
+    // Querying events also makes the master start recording them.
     let hosts = |state: &str| {
-        let events = support::get_json(cluster.port, &format!("/views/events?filter=state:{state}"));
+        let events = mesos_testkit::get_json(cluster.port, &format!("/views/events?filter=state:{state}"));
         events["rows"][0]["name"].as_str().map(|name| format!("{name}\n"))
     };
     assert_eq!(hosts("unreachable"), None);
@@ -218,7 +221,7 @@ fn a_followed_list_shows_the_rows_that_leave_its_filter() {
 }
 
 #[test]
-fn what_is_watched_is_told_when_it_changes() {
+fn watch_prints_changes() {
     let cluster = Cluster::start();
     let watch = |name: &str, words: &[&str]| {
         let log = cluster.dir.path().join(name);
@@ -248,14 +251,14 @@ fn a_followed_list_has_one_line_for_each_change() {
                 "-o",
                 "jsonl",
                 "state:finished",
-                // The reason may come after the state, which is a change of its own.
+                // The reason may arrive after the state, as a separate change.
                 "reason:exited with status 0",
                 &format!("--master={}", cluster.address()),
             ])
             .stdout(std::fs::File::create(&log).expect("a file")),
     );
     let seen = || std::fs::read_to_string(&log).unwrap_or_default();
-    // Each new task is the first of the list, and moves the others.
+    // Each new task is inserted at the top and shifts the other rows.
     for name in ["one", "two", "three"] {
         cluster.execute(name, "true").wait(SOON);
         eventually(SOON, "it is seen", || seen().contains(&format!(r#""name":"{name}""#)));
@@ -267,9 +270,7 @@ fn a_followed_list_has_one_line_for_each_change() {
 fn contexts_name_clusters() {
     let cluster = Cluster::start();
     let run = |words: &[&str]| {
-        let done = mesos().args(words).env("XDG_CONFIG_HOME", cluster.dir.path()).output().expect("it runs");
-        let (out, error) = (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
-        (done.status.code(), format!("{out}{error}"))
+        capture(mesos().args(words).env("XDG_CONFIG_HOME", cluster.dir.path())).into_combined()
     };
     let address = cluster.address();
     assert_eq!(
@@ -280,14 +281,31 @@ fn contexts_name_clusters() {
     assert!(run(&["agents"]).1.contains("active"), "the first context is chosen");
     assert!(run(&["--context", "test", "agents"]).1.contains("active"));
     let (code, said) = run(&["--context", "test", "agents", "deactivate", "S0"]);
-    assert!(code == Some(0) && said.contains("deactivated"), "{said}");
+    assert_eq!(code, Some(0), "{said}");
+    assert!(said.contains("deactivated"), "{said}");
     assert!(run(&["agents", "--context=test", "reactivate", "S0"]).1.contains("active"));
     assert_eq!(run(&["--context", "test", "execute", "--command=true"]).0, Some(0));
     let (code, why) = run(&["agents", "--context=dev"]);
-    assert!(code == Some(3) && why.contains("no context `dev`; there are prod, test"), "{why}");
+    assert_eq!(code, Some(3), "{why}");
+    assert!(why.contains("no context `dev`; there are prod, test"), "{why}");
     let config = cluster.dir.path().join("mesos/config.toml");
-    let mode = std::os::unix::fs::MetadataExt::mode(&std::fs::metadata(config).expect("a file"));
+    let mode = std::os::unix::fs::MetadataExt::mode(&std::fs::metadata(&config).expect("a file"));
     assert_eq!(mode & 0o777, 0o600);
+
+    // An update keeps the other settings, and is written through a symlink.
+    let target = cluster.dir.path().join("dotfile.toml");
+    std::fs::rename(&config, &target).expect("renamed");
+    std::os::unix::fs::symlink(&target, &config).expect("a link");
+    let secret = cluster.dir.path().join("secret");
+    std::fs::write(&secret, "password").expect("written");
+    let secret = format!("--secret-file={}", secret.display());
+    let account = ["contexts", "add", "prod", "--master=m1:1", "--principal=alice", &secret];
+    assert_eq!(run(&account).0, Some(0));
+    assert_eq!(run(&["contexts", "add", "prod", "--master=m2:1"]).0, Some(0));
+    assert_eq!(run(&["contexts", "add", "prod", "--master=m2:1", "--token-file=/missing"]).0, Some(2));
+    let text = std::fs::read_to_string(&target).expect("a file");
+    assert!(["m2:1", "alice", "/secret"].iter().all(|it| text.contains(it)), "{text}");
+    assert_eq!(run(&["contexts", "add", "", "--master=m2:1"]).0, Some(2));
 }
 
 #[test]
@@ -298,18 +316,39 @@ fn packages_get_a_manual_page_for_each_command() {
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_mesos"), bin.join("mesos")).expect("a link");
     let script = |name: &str, action: &str| {
         let mut shell = std::process::Command::new("sh");
-        shell.arg(format!("{}/packaging/{name}", env!("CARGO_MANIFEST_DIR"))).arg(action);
+        shell.arg(format!("{}/../packaging/{name}", env!("CARGO_MANIFEST_DIR"))).arg(action);
         assert!(shell.env("DPKG_ROOT", root.path()).status().expect("it runs").success());
     };
     // `configure` would add a user to this machine.
     script("postinst", "abort-upgrade");
     for name in ["mesos", "mesos-agents", "mesos-agents-drain"] {
         let page = std::fs::read_to_string(dir.join(format!("{name}.1"))).expect("a page");
-        assert!(page.contains(".TH") && page.contains(".SH SYNOPSIS"), "{page}");
+        assert!(page.contains(".TH"), "{page}");
+        assert!(page.contains(".SH SYNOPSIS"), "{page}");
     }
     assert!(!dir.join("mesos-pi-executor.1").exists(), "hidden commands have none");
     script("postrm", "remove");
     assert_eq!(std::fs::read_dir(&dir).expect("a directory").count(), 0);
+}
+
+#[test]
+fn the_actors_of_a_master_and_of_an_agent_are_listed() {
+    let cluster = Cluster::start();
+    assert_eq!(run(&cluster, &["agents", "--until=state:active", "--timeout=1mins"]).0, Some(0));
+    let (_, agents, _) = run(&cluster, &["agents", "-o", "jsonl"]);
+    let agent: serde_json::Value = serde_json::from_str(&agents).expect("one agent");
+    let by = |field: &str| agent[field].as_str().expect(field);
+    for (node, actor) in [(None, "master"), (Some(by("id")), "slave(1)"), (Some(by("address")), "slave(1)")] {
+        let arguments: Vec<&str> = ["actors", "--for=10ms"].into_iter().chain(node).collect();
+        let (code, table, error) = run(&cluster, &arguments);
+        assert_eq!(code, Some(0), "{error}");
+        assert!(table.lines().any(|row| row.split(' ').next() == Some(actor)), "{table}");
+    }
+    for (flag, start) in [("--messages", "FROM"), ("--json", "{")] {
+        let (_, output, error) = run(&cluster, &["actors", "--for=10ms", flag]);
+        assert!(output.starts_with(start), "{output}{error}");
+    }
+    assert_eq!(run(&cluster, &["actors", "nowhere"]).0, Some(3));
 }
 
 #[test]
@@ -321,7 +360,8 @@ fn the_state_of_a_cluster_is_collected_without_secrets() {
     assert_eq!(run(&cluster, &["tasks", "web", "--until=state:running", "--timeout=1mins"]).0, Some(0));
     let file = cluster.dir.path().join("debug.tar.gz");
     let (code, said, error) = run(&cluster, &["debug", "--for=10ms", &format!("--out={}", file.display())]);
-    assert!(code == Some(0) && said.contains("from 1 master and 1 agent"), "{said}{error}");
+    assert_eq!(code, Some(0), "{said}{error}");
+    assert!(said.contains("from 1 master and 1 agent"), "{said}{error}");
     let unpack = |what: &str| {
         let unpacked = std::process::Command::new("tar").arg(what).arg(&file).output().expect("tar");
         String::from_utf8_lossy(&unpacked.stdout).into_owned()
@@ -333,7 +373,8 @@ fn the_state_of_a_cluster_is_collected_without_secrets() {
         assert!(names.contains(name), "no {name} in\n{names}");
     }
     let all = unpack("-xzOf");
-    assert!(all.contains("sleep 901") && !all.contains("hidden"));
+    assert!(all.contains("sleep 901"), "{all:?}");
+    assert!(!all.contains("hidden"), "{all:?}");
 }
 
 #[test]
@@ -346,7 +387,7 @@ fn completions_are_valid_for_a_shell() {
     assert!(bash.wait().expect("it ends").success());
 }
 
-/// Opens `/live`, as a page does. Gives the connection and the first bytes of the answer.
+/// Opens `/live` as the web UI does. Returns the connection and the first bytes of the response.
 fn page(port: u16) -> (TcpStream, String) {
     let mut page = TcpStream::connect(("127.0.0.1", port)).expect("the master listens");
     page.set_read_timeout(Some(SOON)).expect("a timeout");
@@ -361,14 +402,14 @@ fn page(port: u16) -> (TcpStream, String) {
     (page, String::from_utf8_lossy(&answer).into_owned())
 }
 
-/// A text as a client's frame, with a mask of zeros.
+/// Encodes a client WebSocket text frame with a zero mask.
 fn frame(text: &str) -> Vec<u8> {
     let length = u8::try_from(text.len()).expect("a short text");
     [&[0x81, 0x80 | length, 0, 0, 0, 0], text.as_bytes()].concat()
 }
 
 #[test]
-fn pages_cannot_overload_a_master() {
+fn web_ui_clients_cannot_overload_a_master() {
     let dir = tempfile::tempdir().expect("a directory");
     let port = free_port();
     let daemon = master(port, dir.path());
@@ -384,9 +425,9 @@ fn pages_cannot_overload_a_master() {
     let (mut refused, _) = page(port);
     let mut why = Vec::new();
     refused.read_to_end(&mut why).expect("it is closed");
-    assert!(String::from_utf8_lossy(&why).contains("500 pages are open"));
+    assert!(String::from_utf8_lossy(&why).contains("500 live views are open"));
 
-    // One that asks all the time, and never reads. The master stops reading, or closes the connection.
+    // A client that keeps sending and never reads. The master stops reading or closes the connection.
     let silent = &mut pages[0];
     silent.set_write_timeout(Some(std::time::Duration::from_secs(1))).expect("a timeout");
     let asks = frame(r#"{"id":1,"view":"nothing is called that"}"#).repeat(1000);
@@ -397,7 +438,8 @@ fn pages_cannot_overload_a_master() {
     let (status, _) = get(port, &format!("/views/tasks?filter={}", "x".repeat(1 << 20))).unwrap_or_default();
     assert_ne!(status, 200, "a filter of a megabyte is refused, or the connection is closed");
     let (status, why) = get(port, &format!("/views/tasks?filter={}", "x".repeat(5000))).expect("an answer");
-    assert!(status == 400 && why.contains("a filter may have 4000 bytes"), "{status} {why}");
+    assert_eq!(status, 400, "{status} {why}");
+    assert!(why.contains("a filter may have 4000 bytes"), "{status} {why}");
 
     drop(pages);
     eventually(SOON, "there is room again", || {
@@ -406,4 +448,22 @@ fn pages_cannot_overload_a_master() {
         let mut first = [0; 20];
         page.read_exact(&mut first).is_ok() && String::from_utf8_lossy(&first).contains(r#"{"id":1"#)
     });
+}
+
+#[test]
+fn concurrently_added_contexts_are_all_kept() {
+    let home = tempfile::tempdir().expect("a directory");
+    let contexts = || {
+        let mut command = mesos_testkit::mesos();
+        command.arg("contexts").env("HOME", home.path()).env("XDG_CONFIG_HOME", home.path());
+        command.stdout(std::process::Stdio::piped());
+        command
+    };
+    let add = |n| contexts().args(["add", &format!("c{n}"), "--master=a:1"]).spawn().expect("it starts");
+    for child in (0..8).map(add).collect::<Vec<_>>() {
+        let output = child.wait_with_output().expect("it exits");
+        assert!(output.status.success(), "{output:?}");
+    }
+    let listed = String::from_utf8(contexts().output().expect("it runs").stdout).expect("text");
+    assert_eq!(listed.matches("a:1").count(), 8, "{listed}");
 }

@@ -4,10 +4,10 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Stdio};
 
+use mesos_testkit::{Cluster, Daemon, SOON, eventually, free_port, mesos, program};
 use tempfile::NamedTempFile;
 
-use crate::run;
-use crate::support::{Cluster, Daemon, SOON, eventually, free_port, mesos, program};
+use super::run;
 
 const CTRL_C: &str = "\x03";
 
@@ -70,12 +70,12 @@ fn output_fits_on_a_terminal_and_is_whole_in_a_pipe() {
     let cluster = Cluster::start();
     let long = "long-".repeat(13) + "name";
     let mut events = Terminal::start(&cluster.address(), "events");
-    // In two rounds, because later rows keep the columns of the first.
+    // Two rounds, because later rows reuse the column widths of the first.
     eventually(SOON, "events are shown", || {
         cluster.execute(&long, "true").wait(SOON);
         events.text().contains("long-")
     });
-    // It never answers its offer.
+    // This framework never responds to its offer.
     let body = serde_json::json!({ "type": "SUBSCRIBE", "subscribe": { "framework_info": { "user": "root", "name": long } } });
     let url = format!("http://{}/api/v1/scheduler", cluster.address());
     let mut curl = program(Path::new("curl"));
@@ -130,7 +130,7 @@ fn top_begins_with_a_filter_and_follows_keys() {
     assert!(top.text().contains("\x1b[?1049l"), "the screen is restored");
 
     let mut wrong = Terminal::start(&cluster.address(), "top state:bogus");
-    wrong.shows("`bogus` is no state here");
+    wrong.shows("`bogus` is not a valid state");
     assert_eq!(wrong.exit_code(), Some(2));
 }
 

@@ -1,18 +1,18 @@
-//! The files of tasks stay within their limits: cache, output and sandboxes.
+//! Disk usage limits: the fetcher cache, task output and sandboxes.
 
 use std::fs;
 
-use api::v1::command_info::Uri;
+use mesos_api::v1::command_info::Uri;
+use mesos_testkit::framework::{Framework, task};
+use mesos_testkit::{SOON, eventually, get_json, unique_sleep};
 
-use crate::framework::{Framework, task};
-use crate::support::{SOON, eventually, get_json};
-use crate::{Restarting, unique_sleep};
+use super::Restarting;
 
 #[test]
-fn a_full_cache_evicts_the_file_that_was_used_longest_ago() {
+fn full_cache_evicts_least_recently_used_file() {
     let it = Restarting::with(&["--fetcher_cache_size=2KB"]);
     let framework = Framework::start(it.cluster.port);
-    // The source changes in each round, so the content tells in which one it was downloaded.
+    // The source changes each round, so the content shows in which round it was downloaded.
     for (round, (name, downloaded)) in (0..).zip([("a", 0), ("b", 1), ("a", 0), ("c", 3), ("a", 0), ("b", 5)])
     {
         let (id, source) = (format!("t{round}"), it.cluster.dir.path().join(name));
@@ -27,7 +27,7 @@ fn a_full_cache_evicts_the_file_that_was_used_longest_ago() {
 }
 
 #[test]
-fn huge_output_takes_only_the_room_of_its_limits() {
+fn huge_output_stays_within_its_size_limit() {
     let size = std::env::var("OUTPUT_SIZE").unwrap_or_else(|_| "200M".to_owned());
     let it = Restarting::with(&["--max_stdout_size=1MB", "--logrotate_stdout_options=rotate 2"]);
     let framework = Framework::start(it.cluster.port);
@@ -50,7 +50,8 @@ fn the_virtual_paths_are_listed_with_their_real_ones() {
     framework.until("t", "TASK_FINISHED");
     let listed = get_json(it.agent_port, "/files/debug");
     let (name, real) = listed.as_object().and_then(|all| all.iter().next()).expect("a path");
-    assert!(name.starts_with("/frameworks/") && name.ends_with("/executors/t/runs/latest"), "{listed}");
+    assert!(name.starts_with("/frameworks/"), "{listed}");
+    assert!(name.ends_with("/executors/t/runs/latest"), "{listed}");
     assert_eq!(real.as_str(), it.sandbox("t").canonicalize().expect("a sandbox").to_str());
 }
 
@@ -58,7 +59,7 @@ fn the_virtual_paths_are_listed_with_their_real_ones() {
 fn the_sandbox_of_a_nested_container_is_deleted_while_its_executor_runs() {
     let it = Restarting::with(&["--gc_non_executor_container_sandboxes", "--gc_delay=10ms"]);
     let framework = Framework::start(it.cluster.port);
-    framework.launch_group(vec![task("stays", &unique_sleep(20)), task("ends", "true")]);
+    framework.launch_group(vec![task("stays", &unique_sleep()), task("ends", "true")]);
     framework.until("stays", "TASK_RUNNING");
     framework.until("ends", "TASK_FINISHED");
     let tasks = it.sandbox("executor of stays").join("tasks");

@@ -1,29 +1,29 @@
-//! The flags of recovery, and damaged checkpoints.
+//! Recovery flags and corrupt checkpoints.
 
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use api::internal::ReconnectExecutorMessage;
-use api::v1::task_status::Reason;
 use libprocess::{Context, Node, Process};
+use mesos_api::internal::ReconnectExecutorMessage;
+use mesos_api::v1::task_status::Reason;
+use mesos_testkit::framework::{Framework, task};
+use mesos_testkit::{SOON, eventually, post, processes_with, unique_sleep};
 use serde_json::{Value, json};
 
-use crate::framework::{Framework, task};
-use crate::support::{SOON, eventually, post, processes_with};
-use crate::{Restarting, unique_sleep};
+use super::Restarting;
 
 impl Restarting {
-    /// Runs the task `t`, and kills the agent under it.
+    /// Runs the task `t`, then kills its agent.
     fn killed_under(&mut self, command: &str) -> Framework {
         let framework = Framework::start(self.cluster.port);
         framework.launch("t", command);
         framework.until("t", "TASK_RUNNING");
-        self.end_agent("-KILL");
+        self.stop_agent("-KILL");
         framework
     }
 
-    /// A checkpoint of the container of `t`.
+    /// Returns the path of a checkpoint of the container of `t`.
     fn checkpoint(&self, name: &str) -> PathBuf {
         let work = self.cluster.dir.path().join("agent");
         work.join("meta").join(self.sandbox("t").strip_prefix(&work).expect("inside")).join(name)
@@ -31,8 +31,8 @@ impl Restarting {
 }
 
 #[test]
-fn a_cleanup_ends_the_tasks_and_the_next_agent_has_another_id() {
-    let (mut it, command) = (Restarting::start(), unique_sleep(10));
+fn cleanup_kills_tasks_and_resets_the_agent_id() {
+    let (mut it, command) = (Restarting::start(), unique_sleep());
     let (before, _) = it.agents();
     let _framework = it.killed_under(&command);
     assert!(!processes_with(&command).is_empty());
@@ -45,16 +45,15 @@ fn a_cleanup_ends_the_tasks_and_the_next_agent_has_another_id() {
 
 #[test]
 fn a_damaged_checkpoint_is_named_and_stops_only_a_strict_agent() {
-    let (mut it, command) = (Restarting::start(), unique_sleep(11));
+    let (mut it, command) = (Restarting::start(), unique_sleep());
     let framework = it.killed_under(&command);
     let damaged = it.cluster.dir.path().join("agent/meta/slaves/latest/drain.config");
     fs::write(damaged, [0xff; 8]).expect("written");
     let refused = it.agent_command().output().expect("it runs");
     let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(
-        !refused.status.success() && said.contains("drain.config") && said.contains("--strict=false"),
-        "{said}"
-    );
+    assert!(!refused.status.success(), "{said}");
+    assert!(said.contains("drain.config"), "{said}");
+    assert!(said.contains("--strict=false"), "{said}");
     it.start_agent_with(&["--strict=false"]);
     it.until_registered();
     assert_eq!(it.metric("slave/recovery_errors"), Some(1.0));
@@ -67,7 +66,7 @@ fn after_a_reboot_a_task_with_torn_checkpoints_is_gone() {
     for torn in ["tasks/t/task.updates", "tasks/t/task.info"] {
         let mut it = Restarting::start();
         let (before, _) = it.agents();
-        let framework = it.killed_under(&unique_sleep(12));
+        let framework = it.killed_under(&unique_sleep());
         fs::write(it.checkpoint(torn), [0xff; 8]).expect("written");
         fs::remove_file(it.checkpoint("pids/libprocess.pid")).expect("removed");
         fs::write(it.cluster.dir.path().join("agent/meta/boot_id"), "earlier").expect("written");
@@ -80,7 +79,7 @@ fn after_a_reboot_a_task_with_torn_checkpoints_is_gone() {
 #[test]
 fn a_container_keeps_the_directories_of_an_earlier_one_with_its_id() {
     let mut it = Restarting::start();
-    let (port, id, command) = (it.agent_port, json!({ "value": "again" }), unique_sleep(90));
+    let (port, id, command) = (it.agent_port, json!({ "value": "again" }), unique_sleep());
     let call = |call: Value| {
         let headers = [("Content-Type", "application/json")];
         assert_eq!(post(port, "/api/v1", &headers, call.to_string().as_bytes()).expect("an answer").0, 200);
@@ -89,7 +88,7 @@ fn a_container_keeps_the_directories_of_an_earlier_one_with_its_id() {
     let launch = json!({ "type": "LAUNCH_CONTAINER", "launch_container": container });
     call(launch.clone());
     eventually(SOON, "it runs", || !processes_with(&command).is_empty());
-    it.end_agent("-KILL");
+    it.stop_agent("-KILL");
     eventually(SOON, "it ends", || {
         let pids = processes_with(&command);
         pids.iter().for_each(|pid| _ = Command::new("kill").arg(pid.to_string()).status());
@@ -108,8 +107,8 @@ fn a_container_keeps_the_directories_of_an_earlier_one_with_its_id() {
 }
 
 #[test]
-fn tasks_end_when_no_agent_comes_within_the_recovery_timeout() {
-    let (mut it, command) = (Restarting::with(&["--recovery_timeout=200ms"]), unique_sleep(13));
+fn tasks_are_killed_after_the_recovery_timeout() {
+    let (mut it, command) = (Restarting::with(&["--recovery_timeout=200ms"]), unique_sleep());
     let group = Framework::start(it.cluster.port);
     group.launch_group(vec![task("member", &command)]);
     group.until("member", "TASK_RUNNING");
@@ -117,30 +116,30 @@ fn tasks_end_when_no_agent_comes_within_the_recovery_timeout() {
     eventually(SOON, "both tasks end", || processes_with(&command).is_empty());
 }
 
-/// Counts the requests to reconnect, and answers none.
-struct Silent(usize);
+/// An executor that counts reconnect requests and never responds.
+struct UnresponsiveExecutor(usize);
 
-impl Silent {
+impl UnresponsiveExecutor {
     fn reconnect(&mut self, _: ReconnectExecutorMessage, _: &mut Context<Self>) {
         self.0 += 1;
     }
 }
 
-impl Process for Silent {
+impl Process for UnresponsiveExecutor {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install(Self::reconnect);
     }
 }
 
 #[test]
-fn a_silent_executor_is_asked_again_until_its_time_is_over() {
+fn reconnect_is_retried_until_the_timeout() {
     let mut it = Restarting::start();
-    let framework = it.killed_under(&unique_sleep(14));
+    let framework = it.killed_under(&unique_sleep());
     let node = Node::builder().listen("127.0.0.1:0").start().expect("a node");
     // The real executor would reconnect by itself.
     let executor = fs::read_to_string(it.checkpoint("pids/forked.pid")).expect("its pid");
     assert!(Command::new("kill").args(["-STOP", executor.trim()]).status().expect("kill runs").success());
-    let silent = node.spawn("silent", Silent(0)).expect("a process");
+    let silent = node.spawn("silent", UnresponsiveExecutor(0)).expect("a process");
     fs::write(it.checkpoint("pids/libprocess.pid"), silent.upid().to_string()).expect("written");
     it.start_agent_with(&[
         "--executor_reregistration_retry_interval=20ms",

@@ -1,23 +1,21 @@
-//! Agents are killed and started again while tasks run.
+//! Agent recovery: agents are killed and restarted while tasks run.
 
-#[path = "recovery/files.rs"]
 mod files;
-#[path = "recovery/flags.rs"]
 mod flags;
-#[path = "support/framework.rs"]
-mod framework;
-mod support;
 
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use framework::Framework;
+use mesos_testkit::framework::Framework;
+use mesos_testkit::{
+    Cluster, Daemon, SOON, agent_command_at, eventually, eventually_ok, get_json, post, processes_with,
+    unique_sleep,
+};
 use serde_json::{Value, json};
-use support::{Cluster, Daemon, SOON, agent_command_at, eventually, get_json, post, processes_with};
 
-/// A cluster whose agent keeps its address.
+/// A cluster whose agent restarts at the same address.
 struct Restarting {
     cluster: Cluster,
     agent_port: u16,
@@ -30,16 +28,16 @@ impl Restarting {
         Restarting { cluster, agent_port: agent_port.try_into().expect("a port") }
     }
 
-    fn end_agent(&mut self, signal: &str) {
+    fn stop_agent(&mut self, signal: &str) {
         self.cluster.agent.signal(signal);
         self.cluster.agent.wait(SOON);
     }
 
-    /// A cluster whose agent has more flags.
+    /// Starts a cluster whose agent has additional flags.
     fn with(flags: &[&str]) -> Restarting {
         let mut it = Restarting::start();
         it.until_registered();
-        it.end_agent("-TERM");
+        it.stop_agent("-TERM");
         it.start_agent_with(flags);
         it.until_registered();
         it
@@ -61,7 +59,7 @@ impl Restarting {
         agent_command_at(self.agent_port, self.cluster.port, self.cluster.dir.path())
     }
 
-    /// The ids of all agents that the master knows, and whether one of them is connected.
+    /// Returns the IDs of all agents that the master knows, and whether any is connected.
     fn agents(&self) -> (Vec<String>, bool) {
         let slaves = get_json(self.cluster.port, "/slaves")["slaves"].as_array().cloned().unwrap_or_default();
         let ids = slaves.iter().filter_map(|slave| slave["id"].as_str()).map(str::to_owned).collect();
@@ -88,15 +86,11 @@ impl Restarting {
     }
 }
 
-fn unique_sleep(salt: u32) -> String {
-    format!("sleep {}.{}", 7000 + salt, std::process::id())
-}
-
 #[test]
-fn tasks_go_on_when_their_agent_is_killed_or_stopped() {
+fn tasks_survive_agent_kill_and_stop() {
     let mut it = Restarting::start();
     let (framework, plain) = (Framework::start(it.cluster.port), Framework::plain(it.cluster.port));
-    let (stays, lost) = (unique_sleep(1), unique_sleep(2));
+    let (stays, lost) = (unique_sleep(), unique_sleep());
     framework.launch("stays", &format!("{stays} & wait"));
     framework.launch("ends", "until [ -e go ]; do sleep 0.05; done; exit 3");
     plain.launch("lost", &lost);
@@ -108,7 +102,7 @@ fn tasks_go_on_when_their_agent_is_killed_or_stopped() {
     eventually(SOON, "the shell has forked", || processes_with(&stays).iter().any(sleeps));
     let running = processes_with(&stays);
     for signal in ["-KILL", "-TERM"] {
-        it.end_agent(signal);
+        it.stop_agent(signal);
         assert_eq!(processes_with(&stays), running, "after {signal}");
         it.start_agent();
         it.until_registered();
@@ -118,8 +112,8 @@ fn tasks_go_on_when_their_agent_is_killed_or_stopped() {
     eventually(SOON, "a framework without checkpoints loses its task", || processes_with(&lost).is_empty());
     plain.until("lost", "TASK_LOST");
 
-    // A task that ends while there is no agent.
-    it.end_agent("-KILL");
+    // A task that exits while the agent is down.
+    it.stop_agent("-KILL");
     fs::write(it.sandbox("ends").join("go"), "").expect("written");
     it.start_agent();
     let ended = framework.until("ends", "TASK_FAILED");
@@ -128,19 +122,19 @@ fn tasks_go_on_when_their_agent_is_killed_or_stopped() {
     framework.kill("stays");
     framework.until("stays", "TASK_KILLED");
     assert!(processes_with(&stays).is_empty());
-    assert_eq!(framework.heard("stays"), ["TASK_STARTING", "TASK_RUNNING", "TASK_KILLED"]);
-    assert_eq!(framework.heard("ends"), ["TASK_STARTING", "TASK_RUNNING", "TASK_FAILED"]);
+    assert_eq!(framework.states("stays"), ["TASK_STARTING", "TASK_RUNNING", "TASK_KILLED"]);
+    assert_eq!(framework.states("ends"), ["TASK_STARTING", "TASK_RUNNING", "TASK_FAILED"]);
 }
 
 #[test]
-fn sigusr1_ends_the_tasks_and_unregisters_the_agent() {
+fn sigusr1_kills_tasks_and_unregisters_the_agent() {
     let mut it = Restarting::start();
     let framework = Framework::start(it.cluster.port);
-    let command = unique_sleep(3);
+    let command = unique_sleep();
     framework.launch("ends", &command);
     framework.until("ends", "TASK_RUNNING");
     let (before, _) = it.agents();
-    it.end_agent("-USR1");
+    it.stop_agent("-USR1");
     assert!(processes_with(&command).is_empty());
     eventually(SOON, "the master has removed the agent", || it.agents().0.is_empty());
     it.start_agent();
@@ -154,7 +148,7 @@ fn an_agent_that_is_killed_at_any_moment_runs_no_task_twice_and_loses_none() {
     let n_kills: u32 = std::env::var("AGENT_KILLS").map_or(12, |n| n.parse().expect("a number"));
     let mut it = Restarting::start();
     let framework = Framework::start(it.cluster.port);
-    let stays = unique_sleep(4);
+    let stays = unique_sleep();
     framework.launch("stays", &stays);
     framework.until("stays", "TASK_RUNNING");
     let running = processes_with(&stays);
@@ -165,9 +159,9 @@ fn an_agent_that_is_killed_at_any_moment_runs_no_task_twice_and_loses_none() {
             let command = format!("echo {id} >> {}; sleep 0.{part}", ran.display());
             framework.launch(&id, &command);
         }
-        // Another moment of the launches each time.
+        // Kill the agent at a different point of the launches each time.
         std::thread::sleep(Duration::from_millis(u64::from(25 * (n % 12))));
-        it.end_agent("-KILL");
+        it.stop_agent("-KILL");
         it.start_agent();
         it.until_registered();
     }
@@ -177,25 +171,25 @@ fn an_agent_that_is_killed_at_any_moment_runs_no_task_twice_and_loses_none() {
     for n in 0..n_kills {
         for part in 0..3 {
             let id = format!("task-{n}-{part}");
-            eventually(SOON, &format!("{id} ends"), || {
-                let last = framework.heard(&id).last().cloned().unwrap_or_default();
-                ["TASK_FINISHED", "TASK_FAILED", "TASK_DROPPED", "TASK_GONE", "TASK_LOST"].contains(&&*last)
+            eventually_ok(SOON, &format!("{id} ends"), || match framework.updates(&id).last() {
+                Some(last) if last.state().is_terminal() => Ok(()),
+                _ => Err(format!("its updates were {:?}", framework.updates(&id))),
             });
-            let heard = framework.heard(&id);
+            let received = framework.states(&id);
             let n_ran = ran().lines().filter(|line| *line == id).count();
             assert!(n_ran <= 1, "{id} ran {n_ran} times");
-            match heard.last().map(String::as_str) {
-                Some("TASK_FINISHED") => assert_eq!(n_ran, 1, "{id}: {heard:?}"),
-                Some("TASK_DROPPED") => assert_eq!(n_ran, 0, "{id}: {heard:?}"),
-                // It was being started.
+            match received.last().map(String::as_str) {
+                Some("TASK_FINISHED") => assert_eq!(n_ran, 1, "{id}: {received:?}"),
+                Some("TASK_DROPPED") => assert_eq!(n_ran, 0, "{id}: {received:?}"),
+                // The task was still starting.
                 Some("TASK_GONE") => {}
-                _ => panic!("{id}: {heard:?}"),
+                _ => panic!("{id}: {:?}", framework.updates(&id)),
             }
             let order = ["TASK_STARTING", "TASK_RUNNING", "TASK_FINISHED"];
             let places: Vec<_> =
-                heard.iter().filter_map(|it| order.iter().position(|state| state == it)).collect();
-            assert!(places.is_sorted_by(|one, next| one < next), "{id}: {heard:?}");
-            n_finished += usize::from(heard.last().is_some_and(|it| it == "TASK_FINISHED"));
+                received.iter().filter_map(|it| order.iter().position(|state| state == it)).collect();
+            assert!(places.is_sorted_by(|one, next| one < next), "{id}: {received:?}");
+            n_finished += usize::from(received.last().is_some_and(|it| it == "TASK_FINISHED"));
         }
     }
     assert!(n_finished > 0, "some tasks were not hit");
@@ -218,10 +212,10 @@ fn a_container_without_an_executor_outlives_the_agent() {
     let sandbox = machine.cluster.dir.path().join("agent/containers/alone");
     let output = || std::fs::read_to_string(sandbox.join("stdout")).unwrap_or_default();
     eventually(SOON, "it runs as its user", || output() == "nobody\n");
-    machine.end_agent("-KILL");
+    machine.stop_agent("-KILL");
     machine.start_agent();
     machine.until_registered();
-    // What runs inside it later has the same user.
+    // A nested container launched later runs as the same user.
     let inner = json!({ "value": "inner", "parent": id });
     let command = json!({ "value": "id -un" });
     let launch = json!({ "container_id": inner, "command": command });
@@ -235,10 +229,10 @@ fn a_container_without_an_executor_outlives_the_agent() {
     let (_, ended) = call(json!({ "type": "WAIT_CONTAINER", "wait_container": { "container_id": id } }));
     assert_eq!(ended["wait_container"]["exit_status"], 9, "{ended}");
     assert_eq!(call(show).1["get_containers"], json!({}));
-    // The next agent removes its sandbox, although no checkpoint tells of it any more.
+    // The restarted agent removes the sandbox, although no checkpoint refers to it any more.
     let checkpoints = machine.cluster.dir.path().join("agent/meta/containers/alone");
     eventually(SOON, "its checkpoints are removed", || !checkpoints.exists());
-    machine.end_agent("-KILL");
+    machine.stop_agent("-KILL");
     assert!(sandbox.exists());
     machine.start_agent_with(&["--gc_delay=10ms"]);
     eventually(SOON, "its sandbox is removed", || !sandbox.exists());

@@ -1,8 +1,8 @@
-//! Who may change which services: beside a master, and at `mesos service`.
+//! Authorization of service changes, in a master and in `mesos service`.
 
 use super::*;
 
-/// Flags with which `admin` may change everything, and `alice` the group `/shop`.
+/// Returns flags that let `admin` change everything, and `alice` only the group `/shop`.
 fn accounts(dir: &std::path::Path) -> [String; 2] {
     let accounts = ["admin", "alice"].map(|name| json!({"principal": name, "secret": "s"}));
     let file = dir.join("accounts");
@@ -16,7 +16,7 @@ fn accounts(dir: &std::path::Path) -> [String; 2] {
 }
 
 fn status(port: u16, who: &str, method: &str, path: &str, body: &Value) -> Option<u16> {
-    let account = auth::Account::new(who, "s").basic();
+    let account = mesos_auth::Account::new(who, "s").basic();
     let headers = [JSON, ("Authorization", &account)];
     request(port, method, path, &headers, body.to_string().as_bytes()).map(|(status, _)| status)
 }
@@ -27,15 +27,15 @@ fn wait_for(port: u16) {
     });
 }
 
-/// There is no agent, so no deployment ends.
+/// There is no agent, so no deployment finishes.
 fn check_groups(port: u16) {
     wait_for(port);
     let app = |id: &str| json!({"id": id, "cmd": "true"});
     let container =
         json!({"name": "a", "exec": {"command": {"shell": "true"}}, "resources": {"cpus": 1, "mem": 32}});
     for (who, method, path, body, expected) in [
-        ("stranger", "GET", "/v2/apps", json!({}), 401),
-        ("stranger", "POST", "/v1/jobs", json!({}), 401),
+        ("unknown", "GET", "/v2/apps", json!({}), 401),
+        ("unknown", "POST", "/v1/jobs", json!({}), 401),
         ("alice", "POST", "/v2/apps", app("/shop/eu/web"), 201),
         ("alice", "POST", "/v2/apps", app("/shopping/web"), 403),
         ("alice", "POST", "/v2/apps", app("/shop/../web"), 403),
@@ -60,7 +60,7 @@ fn check_groups(port: u16) {
 }
 
 #[test]
-fn groups_say_who_may_deploy_into_them() {
+fn deployments_are_authorized_by_group() {
     let dir = tempfile::tempdir().expect("a directory");
     let [accounts, acls] = accounts(dir.path());
     let (_master, port) = lone_master(&[&accounts, &acls, "--authenticate_http_readwrite"]);
@@ -68,9 +68,9 @@ fn groups_say_who_may_deploy_into_them() {
 }
 
 #[test]
-fn schedulers_without_a_master_beside_them_have_their_own_accounts() {
+fn standalone_schedulers_have_their_own_credentials() {
     let (dir, master) = (tempfile::tempdir().expect("a directory"), free_port());
-    let _master = support::master(master, dir.path());
+    let _master = mesos_testkit::master(master, dir.path());
     let flags = accounts(dir.path());
     let start = || {
         let (mut service, port) = (mesos(), free_port());
@@ -80,7 +80,7 @@ fn schedulers_without_a_master_beside_them_have_their_own_accounts() {
         (service, port)
     };
     let _works = start();
-    // This one passes the requests on, with their accounts.
+    // The standby proxies requests with their credentials.
     let (_standby, port) = start();
     check_groups(port);
 }

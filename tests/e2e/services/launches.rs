@@ -1,7 +1,8 @@
-//! What instances get at their launch, and when they count as ready.
+//! Instance launches: secrets, volumes and readiness.
+
+use mesos_testkit::{Local, agent_command};
 
 use super::*;
-use crate::support::{Local, agent_command};
 
 fn create(port: u16, app: &Value) {
     eventually(SOON, "the scheduler serves", || get_json(port, "/services/v2/deployments").is_array());
@@ -68,8 +69,8 @@ fn a_secret_reaches_its_task_and_never_the_masters() {
 }
 
 #[test]
-fn a_local_cluster_says_that_the_port_of_services_is_taken_and_goes_on() {
-    // Another program may have 8080 now and free it later, so the test takes a port of its own.
+fn local_cluster_warns_if_the_services_port_is_in_use() {
+    // Another process may hold 8080 now and release it later, so the test occupies a port of its own.
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let taken_port = taken.local_addr().expect("an address").port().to_string();
     let (log, port) = (tempfile::NamedTempFile::new().expect("a file"), free_port());
@@ -78,7 +79,7 @@ fn a_local_cluster_says_that_the_port_of_services_is_taken_and_goes_on() {
     let mut local = Daemon::start(local.stdout(Stdio::null()).stderr(log.reopen().expect("a file")));
     eventually(SOON, "it names the port and the flag", || {
         let said = std::fs::read_to_string(log.path()).expect("text");
-        said.contains(&taken_port) && said.contains("--services_port names another")
+        said.contains(&taken_port) && said.contains("choose another with --services_port")
     });
     create(port, &json!({"id": "web", "cmd": "exec sleep 1000", "cpus": 0.1}));
     eventually(SOON, "the app runs", || get_json(port, "/services/v2/apps/web")["app"]["tasksRunning"] == 1);

@@ -1,14 +1,15 @@
-//! The scheduler of services beside the masters, and the store of the masters: with real daemons.
+//! The service scheduler in the masters, and the masters' key-value store, with real daemons.
 
 mod access;
 mod launches;
-#[path = "../support/mod.rs"]
-mod support;
 
 use std::process::Stdio;
 
+use mesos_testkit::{
+    Cluster, Daemon, SOON, address_list, eventually, eventually_some, free_port, get, get_json,
+    group_master_command, master_command, mesos, request,
+};
 use serde_json::{Value, json};
-use support::{Cluster, Daemon, SOON, eventually, free_port, get, get_json, master_command, mesos, request};
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
@@ -16,7 +17,7 @@ fn send(port: u16, method: &str, path: &str, body: &Value) -> (u16, String) {
     request(port, method, path, &[JSON], body.to_string().as_bytes()).expect("an answer")
 }
 
-/// A master without agents, and the port of its services.
+/// Starts a master without agents. Returns it with its services port.
 fn lone_master(flags: &[&str]) -> (Daemon, u16) {
     let port = free_port();
     let mut master = mesos();
@@ -25,7 +26,7 @@ fn lone_master(flags: &[&str]) -> (Daemon, u16) {
     (Daemon::start(master.args(flags)), port)
 }
 
-/// Three masters that keep services running.
+/// Three masters that run the service scheduler.
 struct Masters {
     ports: Vec<u16>,
     services_ports: [u16; 3],
@@ -47,35 +48,28 @@ impl Masters {
     }
 
     fn list(&self) -> String {
-        self.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
+        address_list(&self.ports)
     }
 
     fn master(&self, n: usize) -> Daemon {
-        Daemon::start(mesos().args([
-            "master",
-            "--ip=127.0.0.1",
+        let work_dir = self.dir.path().join(format!("master-{n}"));
+        Daemon::start(group_master_command(self.ports[n], &self.list(), &work_dir).args([
             "--services",
             &format!("--services_port={}", self.services_ports[n]),
-            &format!("--port={}", self.ports[n]),
-            &format!("--masters={}", self.list()),
-            &format!("--work_dir={}", self.dir.path().join(format!("master-{n}")).display()),
             "--logging_level=WARNING",
         ]))
     }
 
-    /// Waits for a master that leads and has one agent.
+    /// Waits for a leader with one agent.
     fn leader(&self) -> usize {
-        let mut leader = None;
-        eventually(SOON, "a master leads, with the agent", || {
-            leader = self.ports.iter().position(|port| get_json(*port, "/state")["activated_slaves"] == 1);
-            leader.is_some()
-        });
-        leader.expect("found")
+        eventually_some(SOON, "a master leads, with the agent", || {
+            self.ports.iter().position(|port| get_json(*port, "/state")["activated_slaves"] == 1)
+        })
     }
 }
 
 #[test]
-fn the_next_leader_goes_on_with_a_deployment() {
+fn new_leader_resumes_a_deployment() {
     const N: u64 = 30;
     let mut masters = Masters::start();
     let agent_port = free_port();
@@ -109,7 +103,7 @@ fn the_next_leader_goes_on_with_a_deployment() {
     let standby = masters.ports[(first + 1) % 3];
     assert_eq!(get(standby, "/services/v2/apps").expect("an answer").0, 307);
 
-    // While so many executors start, the lead may change by itself. Only the leader answers.
+    // Leadership may change spontaneously while this many executors start. Only the leader responds.
     let ports = masters.ports.clone();
     let ask = |path: &str| ports.iter().map(|port| get_json(*port, path)).find(|it| !it.is_null());
     let running = || ask("/services/v2/apps/web")?["app"]["tasksRunning"].as_u64();
@@ -120,7 +114,7 @@ fn the_next_leader_goes_on_with_a_deployment() {
     eventually(SOON, "the deployment is complete", || {
         ask("/services/v2/deployments") == Some(json!([])) && running() == Some(N)
     });
-    // None was started twice, and none is forgotten.
+    // No instance was started twice or lost.
     let state = get_json(agent_port, "/state");
     let executors = |kind: &str| state["frameworks"][0][kind].as_array().map_or(0, Vec::len);
     assert_eq!((executors("executors"), executors("completed_executors")), (30, 0));
@@ -156,7 +150,7 @@ fn frameworks_keep_entries_with_the_masters() {
     let (status, answer) = change(json!({"sets": {}}));
     assert_eq!((status, answer.contains("unknown field `sets`")), (400, true), "{answer}");
 
-    // A restarted master has the entries, and tells who waits of a change.
+    // A restarted master still has the entries, and notifies watchers of a change.
     master.signal("-KILL");
     master.wait(SOON);
     let _master = start();
@@ -171,7 +165,7 @@ fn frameworks_keep_entries_with_the_masters() {
 }
 
 #[test]
-fn of_several_schedulers_one_works_and_another_takes_over() {
+fn standby_scheduler_takes_over() {
     let mut cluster = Cluster::start();
     let start = |port: u16| {
         let mut service = mesos();
@@ -200,7 +194,7 @@ fn of_several_schedulers_one_works_and_another_takes_over() {
     first.signal("-KILL");
     first.wait(SOON);
     eventually(SOON, "the second one takes over", || running(other));
-    // The first one comes back, and the second one leaves.
+    // The first scheduler restarts, and the second exits.
     let mut first = start(one);
     eventually(SOON, "the first one stands by", || get(one, "/v2/events").is_some_and(|(it, _)| it == 302));
     second.signal("-TERM");
@@ -219,7 +213,7 @@ fn of_several_schedulers_one_works_and_another_takes_over() {
 }
 
 #[test]
-fn a_full_store_refuses_changes_and_the_scheduler_goes_on() {
+fn full_store_rejects_changes_and_the_scheduler_keeps_running() {
     let port = free_port();
     let flags = [
         "--ip=127.0.0.1",
@@ -239,7 +233,8 @@ fn a_full_store_refuses_changes_and_the_scheduler_goes_on() {
         )
     };
     let (status, why) = (0..20).map(create).find(|(status, _)| *status != 201).expect("a refusal");
-    assert!(status == 507 && why.contains("--max_store_entries"), "{status} {why}");
+    assert_eq!(status, 507, "{status} {why}");
+    assert!(why.contains("--max_store_entries"), "{status} {why}");
     for app in ["a0", "a1"] {
         assert_eq!(send(port, "DELETE", &format!("/services/v2/apps/{app}"), &Value::Null).0, 200);
     }
@@ -247,7 +242,7 @@ fn a_full_store_refuses_changes_and_the_scheduler_goes_on() {
 }
 
 #[test]
-fn a_long_change_is_whole_or_absent_after_a_restart() {
+fn large_change_is_atomic_across_a_restart() {
     let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
     let flags = ["--services", "--services_port=0", "--max_store_size=5MB"];
     let start = || {
@@ -288,7 +283,7 @@ fn a_dump_of_marathon_keeps_its_groups_and_gets_the_role_of_the_scheduler() {
             assert!(done.status.success(), "{done:?}");
             String::from_utf8_lossy(&done.stderr).into_owned()
         };
-        assert_eq!(deploy(&[]).contains("the role slave_public is left out of 1 app"), role == "*");
+        assert_eq!(deploy(&[]).contains("the role slave_public is dropped from 1 app"), role == "*");
         let root = get_json(port, "/v2/groups");
         let (lb, shop) = (&root["apps"][0], &root["groups"][0]);
         assert_eq!(json!([lb["role"], lb["acceptedResourceRoles"]]), json!([role, [role]]));
@@ -296,7 +291,7 @@ fn a_dump_of_marathon_keeps_its_groups_and_gets_the_role_of_the_scheduler() {
             json!([shop["enforceRole"], shop["dependencies"], shop["apps"][0]["role"]]),
             json!([true, ["/lb"], "shop"])
         );
-        // It fails if anything would change.
+        // A dry run fails if anything would change.
         deploy(&["--dry-run"]);
     }
 }
@@ -304,7 +299,7 @@ fn a_dump_of_marathon_keeps_its_groups_and_gets_the_role_of_the_scheduler() {
 #[test]
 fn metrics_and_logging_have_the_shapes_of_marathon() {
     let port = free_port();
-    let cluster = support::Local::start(&[&format!("--services_port={port}")]);
+    let cluster = mesos_testkit::Local::start(&[&format!("--services_port={port}")]);
     eventually(SOON, "the scheduler serves", || get_json(port, "/v2/deployments").is_array());
     assert_eq!(send(port, "POST", "/v2/apps", &json!({"id": "a", "cmd": "x", "instances": 0})).0, 201);
     assert_eq!(get_json(port, "/metrics")["gauges"]["marathon.apps.active.gauge"], json!({"value": 1}));

@@ -1,30 +1,30 @@
-//! Makes a valid body for every message of a cluster, with the ids of existing agents, frameworks and tasks.
+//! Builds a valid body for every cluster message, using the IDs of existing agents, frameworks and tasks.
 
 use std::net::SocketAddr;
 
-use api::schema::{Field, Kind, Label, Schema};
-use api::v1::agent::{Call, call};
-use api::v1::{CommandInfo, ContainerId};
-use detector::{ComeBack, Leader, LeaderIs, WatchLeader};
 use libprocess::{Message, Upid};
+use mesos_api::schema::{Field, Kind, Label, Schema};
+use mesos_api::v1::agent::{Call, call};
+use mesos_api::v1::{CommandInfo, ContainerId};
+use mesos_detector::{Leader, LeaderIs, RetryAfter, WatchLeader};
 use serde::Serialize;
 
-/// The ids and addresses that a stranger may know.
+/// The IDs and addresses that an attacker may know.
 #[derive(Clone)]
-pub(crate) struct Facts {
+pub(crate) struct KnownIds {
     pub(crate) master: Upid,
     pub(crate) agent_id: String,
     pub(crate) framework_id: String,
     pub(crate) task_id: String,
     pub(crate) uuid: Vec<u8>,
-    /// The command of tasks that the stranger tries to launch.
+    /// The command of the tasks that the attacker tries to launch.
     pub(crate) command: String,
-    /// The ids of the masters' group and of its only member.
+    /// The ID of the masters' Raft group. `member` is the ID of its only member.
     pub(crate) group: u64,
     pub(crate) member: u64,
 }
 
-impl Facts {
+impl KnownIds {
     /// All bodies to try for the message `name`: one for each type of call.
     pub(crate) fn bodies(&self, name: &str) -> Vec<Vec<u8>> {
         let Some(schema) = Schema::find(name) else { return vec![self.native(name)] };
@@ -38,7 +38,7 @@ impl Facts {
         }
     }
 
-    /// A message with all its fields, up to a depth of 5.
+    /// Encodes a message with every field set, up to a depth of 5.
     fn message(&self, schema: &Schema, kind: Option<i32>, depth: usize) -> Vec<u8> {
         let mut out = Vec::new();
         for field in schema.fields {
@@ -85,40 +85,42 @@ impl Facts {
         }
     }
 
-    /// Asks a registrar to introduce itself, to add it to another group.
+    /// Encodes a `Hello` that tries to add the registrar to another group.
     pub(crate) fn hello(&self, out: &mut Vec<u8>) {
         encode(&(1u64, "127.0.0.1:1", 1u8, 9u64, vec!["127.0.0.1:1"]), out);
     }
 
-    /// Reads the ids of the group and the member from the answer of a registrar.
+    /// Reads the group and member IDs from a registrar's reply.
     pub(crate) fn learn_group(&mut self, introduction: &[u8]) {
         type Introduction =
             (u64, u64, SocketAddr, bool, Option<u64>, Vec<String>, u64, u64, Vec<(u64, String)>);
         let introduction: Introduction =
-            libprocess::codec::decode("Introduction", introduction).expect("an introduction");
+            libprocess::codec::bincode::decode("Introduction", introduction).expect("an introduction");
         (self.member, self.group) = (introduction.1, introduction.6);
     }
 
-    /// The body of a message that only daemons of this project send.
+    /// Encodes a message that exists only in this implementation.
     fn native(&self, name: &str) -> Vec<u8> {
-        let stranger = Leader {
+        let attacker = Leader {
             pid: Upid::new("master", ([127, 0, 0, 1], 1).into()),
             id: "x".into(),
             hostname: "x".into(),
         };
         let mut out = Vec::new();
         match name {
-            "mesos.WatchLeader" => WatchLeader {}.encode(&mut out),
-            "mesos.ComeBack" => ComeBack { after_ms: 600_000 }.encode(&mut out),
+            "mesos.WatchLeader" => WatchLeader {}.encode(&mut out).unwrap(),
+            "mesos.ComeBack" => RetryAfter { after_ms: 600_000 }.encode(&mut out).unwrap(),
             "mesos.LeaderIs" => {
-                let contender = Upid::new(detector::CONTENDER, self.master.address());
+                let contender = Upid::new(mesos_detector::CONTENDER, self.master.address());
                 let (term, masters) = (1 << 40, vec!["127.0.0.1:1".to_owned()]);
-                LeaderIs { contender, term, leader: Some(stranger), masters, spread_ms: 0 }.encode(&mut out);
+                LeaderIs { contender, term, leader: Some(attacker), masters, spread_ms: 0 }
+                    .encode(&mut out)
+                    .unwrap();
             }
-            // A container inside that of a task.
+            // A container nested in the task's container.
             "mesos.agent.Ask" => {
                 let launch = call::LaunchContainer {
-                    container_id: ContainerId::from(self.task_id.clone()).child("stranger"),
+                    container_id: ContainerId::from(self.task_id.clone()).child("attacker"),
                     command: Some(CommandInfo { value: Some(self.command.clone()), ..Default::default() }),
                     ..Default::default()
                 };
@@ -154,7 +156,7 @@ impl Facts {
 }
 
 fn encode(value: &impl Serialize, out: &mut Vec<u8>) {
-    libprocess::codec::encode(value, out);
+    libprocess::codec::bincode::encode(value, out).unwrap();
 }
 
 fn append_bytes(out: &mut Vec<u8>, tag: u64, bytes: &[u8]) {

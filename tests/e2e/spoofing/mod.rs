@@ -1,10 +1,8 @@
-//! Messages of a stranger change nothing: a node outside the cluster sends every message to every process, with its own
-//! and with false senders, over native links and over Apache's wire.
+//! Spoofed messages have no effect. A node outside the cluster sends every message to every process, with
+//! real and forged senders, over native links and over the Apache Mesos protocol.
 #![allow(clippy::disallowed_methods, reason = "a test waits with a deadline")]
 
 mod messages;
-#[path = "../support/mod.rs"]
-mod support;
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -13,16 +11,17 @@ use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use api::v1::TaskState;
-use frameworks::execute::{self, Event};
-use frameworks::work::Cancel;
 use libprocess::{Context, Node, Pid, Process, Upid};
-use messages::Facts;
+use mesos_api::v1::TaskState;
+use mesos_batch::execute;
+use mesos_batch::execute::Event;
+use mesos_driver::run::Cancel;
+use mesos_testkit::{SOON, eventually, get_json};
+use messages::KnownIds;
 use serde_json::{Value, json};
-use support::{SOON, eventually, get_json};
 
-/// Messages that register a new framework or agent. Any node may send them. Until there are accounts, a framework can even
-/// take over the id of another one; this test does not try that.
+/// Messages that register a new framework or agent, which any node may send. Without authentication a
+/// framework can even take over another's ID; this test does not try that.
 const JOINING: [&str; 5] = [
     "mesos.internal.RegisterFrameworkMessage",
     "mesos.internal.ReregisterFrameworkMessage",
@@ -35,39 +34,42 @@ fn node(delegate: &str) -> Node {
     Node::builder().listen("127.0.0.1:0").delegate(delegate).start().expect("a node")
 }
 
-/// A cluster whose nodes are all in this process, with one task that sleeps.
-struct Cluster {
-    master: (Node, master::Handle),
-    agent: (Node, agent::Handle),
+/// An in-process cluster with one sleeping task.
+struct InProcessCluster {
+    master: (Node, mesos_master::Handle),
+    agent: (Node, mesos_agent::Handle),
     framework: Node,
     events: Receiver<Event>,
     cancel: Cancel,
     dir: tempfile::TempDir,
 }
 
-impl Cluster {
-    fn start() -> Cluster {
+impl InProcessCluster {
+    fn start() -> InProcessCluster {
         let dir = tempfile::tempdir().expect("a directory");
-        let master_node = node(master::PROCESS_ID);
-        let flags = master::Flags { work_dir: Some(dir.path().join("master")), ..master::Flags::default() };
-        let master = master::start(&master_node, flags).expect("a master");
+        let master_node = node(mesos_master::PROCESS_ID);
+        let flags = mesos_master::Flags {
+            work_dir: Some(dir.path().join("master")),
+            ..mesos_master::Flags::default()
+        };
+        let master = mesos_master::start(&master_node, flags).expect("a master");
         let agent_node = node("slave(1)");
-        let mut flags = agent::Flags::new(master_node.address().to_string(), dir.path().join("agent"));
+        let mut flags = mesos_agent::Flags::new(master_node.address().to_string(), dir.path().join("agent"));
         flags.launcher = PathBuf::from(env!("CARGO_BIN_EXE_mesos"));
         flags.resources = Some("cpus:4;mem:2048;disk:1024".to_owned());
         flags.registration_backoff_factor = Duration::from_millis(10).into();
-        let agent = agent::start(&agent_node, flags).expect("an agent");
+        let agent = mesos_agent::start(&agent_node, flags).expect("an agent");
         let (framework, cancel, (sender, events)) = (node(""), Cancel::new(), channel());
         let task = execute::shell_task("sleeper", "sleep 1000", "cpus:1;mem:32").expect("a task");
         let options = execute::Options::new("sleeper", vec![task]);
-        let masters: detector::Masters = master_node.address().to_string().parse().expect("masters");
+        let masters: mesos_detector::Masters = master_node.address().to_string().parse().expect("masters");
         let (driver, cancelled) = (framework.clone(), cancel.clone());
         std::thread::spawn(move || {
             let follow = move |event: &Event| drop(sender.send(event.clone()));
             let _ = execute::run(&driver, masters, options, follow, &cancelled);
         });
         let (master, agent) = ((master_node, master), (agent_node, agent));
-        let cluster = Cluster { master, agent, framework, events, cancel, dir };
+        let cluster = InProcessCluster { master, agent, framework, events, cancel, dir };
         cluster.wait_for(TaskState::TaskRunning);
         cluster
     }
@@ -81,28 +83,28 @@ impl Cluster {
         }
     }
 
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> KnownIds {
         let state = get_json(self.master.0.address().port(), "/state");
         let text = |value: &Value| value.as_str().expect("a text").to_owned();
         let framework = &state["frameworks"][0];
-        Facts {
+        KnownIds {
             master: self.master.1.pid.upid().clone(),
             agent_id: text(&state["slaves"][0]["id"]),
             framework_id: text(&framework["id"]),
             task_id: text(&framework["tasks"][0]["id"]),
             uuid: vec![7; 16],
-            command: format!("touch {}", self.harm().display()),
+            command: format!("touch {}", self.attack_marker().display()),
             group: 0,
             member: 0,
         }
     }
 
-    /// A file that exists if a command of the stranger has run.
-    fn harm(&self) -> PathBuf {
+    /// A file that exists only if one of the attacker's commands has run.
+    fn attack_marker(&self) -> PathBuf {
         self.dir.path().join("harm")
     }
 
-    /// The state that the stranger must not change.
+    /// The state that the attacker must not change.
     fn state(&self) -> Value {
         let port = |node: &Node| node.address().port();
         let state = get_json(port(&self.master.0), "/state");
@@ -134,17 +136,17 @@ impl Cluster {
     }
 }
 
-/// Sends messages, and passes on the ends of links and the introduction of a registrar.
-struct Stranger {
+/// Sends messages, and forwards `exited` events and a registrar's introduction to the test.
+struct Attacker {
     ended: Sender<Upid>,
     introduced: Sender<Vec<u8>>,
     introduction: String,
 }
 
-impl Process for Stranger {
+impl Process for Attacker {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install_raw(self.introduction.clone(), |stranger: &mut Self, _, _, body, _| {
-            let _ = stranger.introduced.send(body.to_vec());
+        ctx.install_raw(self.introduction.clone(), |attacker: &mut Self, _, _, body, _| {
+            let _ = attacker.introduced.send(body.to_vec());
         });
     }
 
@@ -153,10 +155,10 @@ impl Process for Stranger {
     }
 }
 
-/// Sends a message over a native link and waits until it has arrived. For that it asks for a link to a process that does not
-/// exist: the answer comes after the message was received.
+/// Sends a message over a native link and waits for its delivery. It links to a nonexistent process, whose
+/// `exited` event arrives only after the message was received.
 fn send_native(
-    stranger: &Pid<Stranger>,
+    attacker: &Pid<Attacker>,
     ends: &Receiver<Upid>,
     from: &Upid,
     to: &Upid,
@@ -165,14 +167,14 @@ fn send_native(
 ) {
     let (from, to, name, body) = (from.clone(), to.clone(), name.to_owned(), body.to_vec());
     let last = Upid::new("nobody", to.address());
-    stranger.call(move |_, ctx| {
+    attacker.call(move |_, ctx| {
         ctx.send_raw_as(&from, &to, &name, body.into());
         ctx.link(&last);
     });
     ends.recv_timeout(SOON).expect("an end");
 }
 
-/// Sends a message over Apache's wire. Gives the status of the answer.
+/// Sends a message over the Apache Mesos protocol. Returns the HTTP status.
 fn send_apache(connection: &mut TcpStream, from: &Upid, to: &Upid, name: &str, body: &[u8]) -> u16 {
     let id = to.id();
     let head = format!(
@@ -194,8 +196,8 @@ fn send_apache(connection: &mut TcpStream, from: &Upid, to: &Upid, name: &str, b
 }
 
 #[test]
-fn messages_with_false_senders_change_nothing() {
-    let cluster = Cluster::start();
+fn spoofed_messages_have_no_effect() {
+    let cluster = InProcessCluster::start();
     let mut facts = cluster.facts();
     let before = cluster.state();
     assert_eq!(before["tasks"][0][1], "TASK_RUNNING", "{before:#}");
@@ -203,27 +205,27 @@ fn messages_with_false_senders_change_nothing() {
     let nodes = [&cluster.master.0, &cluster.agent.0, &cluster.framework];
     let known: Vec<Upid> =
         nodes.iter().flat_map(|node| node.processes()).filter(|it| !it.id().starts_with('_')).collect();
-    let stranger_node = node("");
+    let attacker_node = node("");
     let ((ended, ends), (introduced, introductions)) = (channel(), channel());
     let registrar = known.iter().find(|it| it.id().starts_with("registrar")).expect("a registrar");
     let names = cluster.master.0.messages_of(registrar).wait(SOON).expect("names");
     let named = |end: &str| names.iter().find(|name| name.ends_with(end)).expect("a message").clone();
-    let stranger = Stranger { ended, introduced, introduction: named("Introduction") };
-    let stranger = stranger_node.spawn("master", stranger).expect("spawned");
+    let attacker = Attacker { ended, introduced, introduction: named("Introduction") };
+    let attacker = attacker_node.spawn("master", attacker).expect("spawned");
     // Any node may ask a registrar for its group.
     let mut hello = Vec::new();
     facts.hello(&mut hello);
-    send_native(&stranger, &ends, stranger.upid(), registrar, &named("Hello"), &hello);
+    send_native(&attacker, &ends, attacker.upid(), registrar, &named("Hello"), &hello);
     facts.learn_group(&introductions.recv_timeout(SOON).expect("an introduction"));
-    let joining = Facts { framework_id: "another".to_owned(), ..facts.clone() };
-    // A sender at a port without a listener: the receiver cannot ask whether it makes links.
+    let joining = KnownIds { framework_id: "another".to_owned(), ..facts.clone() };
+    // A sender whose port has no listener, so the receiver cannot probe it for native link support.
     let unknown = Upid::new("master", SocketAddr::from(([127, 0, 0, 1], 1)));
     let (mut n_sent, mut all_names) = (0, BTreeSet::new());
     for node in nodes {
         let mut connection = TcpStream::connect(node.address()).expect("connected");
         connection.set_read_timeout(Some(SOON)).expect("set");
         for process in node.processes() {
-            // Only its id and address, as other nodes know it.
+            // Keep only the ID and address, as remote nodes see the process.
             let to = Upid::new(process.id(), process.address());
             for name in node.messages_of(&process).wait(SOON).expect("names") {
                 all_names.insert(name.clone());
@@ -231,26 +233,26 @@ fn messages_with_false_senders_change_nothing() {
                     for claimed in &known {
                         let status = send_apache(&mut connection, claimed, &to, &name, &body);
                         assert_eq!(status, 426, "{name} to {to} from the false sender {claimed}");
-                        send_native(&stranger, &ends, claimed, &to, &name, &body);
+                        send_native(&attacker, &ends, claimed, &to, &name, &body);
                         n_sent += 2;
                     }
                 }
                 let joins = JOINING.contains(&name.as_str());
                 for body in if joins { &joining } else { &facts }.bodies(&name) {
                     send_apache(&mut connection, &unknown, &to, &name, &body);
-                    send_native(&stranger, &ends, stranger.upid(), &to, &name, &body);
+                    send_native(&attacker, &ends, attacker.upid(), &to, &name, &body);
                     n_sent += 2;
                 }
                 assert_eq!(cluster.state(), before, "after {name} to {to}");
             }
         }
     }
-    println!("{n_sent} messages of strangers");
+    println!("{n_sent} messages from the attacker");
     // Daemons of different versions exchange messages by these names. New names may be added, but none may change.
     let all_names: String = all_names.iter().map(|name| format!("{name}\n")).collect();
     assert_eq!(all_names, include_str!("names.txt"), "the names of messages have changed");
     assert!(n_sent > 1000, "{n_sent}");
-    assert!(!cluster.harm().exists(), "a command of the stranger has run");
+    assert!(!cluster.attack_marker().exists(), "a command of the attacker has run");
     // The framework was never disconnected.
     assert!(cluster.events.try_iter().all(|event| !matches!(event, Event::Connected(false))));
     cluster.cancel.cancel();

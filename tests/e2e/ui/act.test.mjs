@@ -1,4 +1,4 @@
-// Logs, files and shells of tasks, and changes of the cluster: the browser reaches the master only.
+// Task logs, files and shells, and cluster actions. The browser connects only to the master.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -33,7 +33,7 @@ after(async () => {
   await cluster?.stop()
 })
 
-test('a log is followed, searched, and read from where somebody stopped', async () => {
+test('a log can be followed and searched, and resumes at the last read position', async () => {
   const page = await open(browser, cluster, at(await task('talks'), 'log'))
   const log = page.getByRole('log', { name: 'Log of talks' })
   await log.getByText('<b>not bold</b>', { exact: true }).waitFor()
@@ -59,7 +59,7 @@ test('a log is followed, searched, and read from where somebody stopped', async 
   await page.context().close()
 })
 
-test('a line has an address, and a file that is cut begins anew', async () => {
+test('a log line has a permalink, and a truncated file is reloaded', async () => {
   cluster.task('cuts', 'seq 1 3000; sleep 1; while [ ! -e cut ]; do sleep 0.05; done; : > stdout; echo anew; exec sleep 3003')
   const row = await task('cuts')
   const page = await open(browser, cluster, at(row, 'log'))
@@ -71,13 +71,13 @@ test('a line has an address, and a file that is cut begins anew', async () => {
   await linked.context().close()
   const sandbox = execFileSync('sh', ['-c', `find ${cluster.dir} -path '*/${row.id}/runs/*' -name stdout`], { encoding: 'utf8' }).trim().split('\n')[0]
   await writeFile(sandbox.replace(/stdout$/, 'cut'), '')
-  await log.getByText(/is shorter than before/).waitFor()
+  await log.getByText(/was truncated/).waitFor()
   await log.getByText('anew', { exact: true }).waitFor()
   assert.deepEqual(page.complaints, [])
   await page.context().close()
 })
 
-test('a long log takes a bounded part of the page, and its beginning can be reached', async () => {
+test('a long log renders a bounded number of lines, and its start is reachable', async () => {
   const page = await open(browser, cluster, at(await task('floods'), 'log'))
   const log = page.getByRole('log', { name: 'Log of floods' })
   await log.getByText('400000', { exact: true }).waitFor()
@@ -87,9 +87,9 @@ test('a long log takes a bounded part of the page, and its beginning can be reac
   await page.context().close()
 })
 
-test('several tasks have one log', async () => {
+test('the logs of several tasks are merged', async () => {
   const page = await open(browser, cluster, '#/tasks?filter=state:running')
-  await page.getByRole('link', { name: 'Log of these' }).click()
+  await page.getByRole('link', { name: 'Combined log' }).click()
   const log = page.getByRole('log')
   await log.getByText(/^talks line \d+/).first().waitFor()
   await log.getByText('floods 400000', { exact: true }).waitFor()
@@ -112,7 +112,7 @@ test('files are listed, shown and downloaded', async () => {
   await page.context().close()
 })
 
-test('a shell runs beside a task, and ends with its page', async () => {
+test('a shell runs in a task, and exits when its page closes', async () => {
   const page = await open(browser, cluster, at(await task('floods'), 'shell'))
   const screen = page.locator('.xterm-rows')
   await screen.getByText(/[#$]/).first().waitFor()
@@ -136,7 +136,7 @@ test('a shell runs beside a task, and ends with its page', async () => {
   await until('it has ended', () => !processes(`^${sleep}`))
 })
 
-test('no other page can run commands', async () => {
+test('cross-origin pages cannot run commands', async () => {
   const { agent_id } = await task('floods')
   const ask = origin => fetch(`http://${cluster.masters[0]}/relay/exec/${agent_id}`, { headers: origin && { Origin: origin } })
   assert.equal((await ask('http://evil.example')).status, 403)
@@ -146,26 +146,26 @@ test('no other page can run commands', async () => {
 const dialog = (page, name) => page.getByRole('dialog', { name })
 const toast = (page, text) => page.locator('.toast', { hasText: text }).waitFor()
 
-test('an agent is drained after its name was typed, and taken back', async () => {
+test('an agent is drained after typing its name, and reactivated', async () => {
   const { agent_id, agent } = await task('floods')
   const page = await open(browser, cluster, `#/agents/${agent_id}`)
   await page.getByRole('button', { name: 'Drain…' }).click()
   const asks = dialog(page, `Drain ${agent}?`)
-  await asks.getByText('will be ended').waitFor()
+  await asks.getByText('will be killed').waitFor()
   await asks.getByText(`mesos agents drain ${agent}`).waitFor()
   await page.screenshot({ path: `${shots}/drain-dark.png` })
   const drain = asks.getByRole('button', { name: 'Drain' })
   assert.ok(await drain.isDisabled())
-  await asks.getByLabel('Time for tasks').fill('soon')
-  await asks.getByLabel('To go on').fill(agent)
+  await asks.getByLabel('Maximum grace period').fill('soon')
+  await asks.getByLabel('To confirm').fill(agent)
   await drain.click()
   await asks.getByRole('alert').getByText("'soon' is not a duration").waitFor()
-  await asks.getByLabel('Time for tasks').fill('1secs')
+  await asks.getByLabel('Maximum grace period').fill('1secs')
   await drain.click()
   await toast(page, `${agent} is draining.`)
   await until('it is drained', async () => (await cluster.get(`/views/agents?filter=id:${agent_id}`)).rows[0].state === 'drained')
   await page.locator('.toast').getByRole('button', { name: 'Reactivate' }).click()
-  await toast(page, `${agent} is offered again.`)
+  await toast(page, `${agent} is reactivated.`)
   await page.locator('.head').getByText('active', { exact: true }).waitFor()
   assert.deepEqual(page.complaints, [])
   await page.context().close()
@@ -173,22 +173,22 @@ test('an agent is drained after its name was typed, and taken back', async () =>
 
 test('several agents are deactivated and reactivated together', async () => {
   const page = await open(browser, cluster, '#/agents')
-  for (const name of ['a1', 'a2']) await page.getByRole('checkbox', { name: `Pick ${name}` }).check()
+  for (const name of ['a1', 'a2']) await page.getByRole('checkbox', { name: `Select ${name}` }).check()
   await page.getByRole('button', { name: 'Deactivate…' }).click()
   await dialog(page, 'Deactivate 2 agents?').getByText('a1, a2').waitFor()
   await page.screenshot({ path: `${shots}/picked-dark.png` })
   await dialog(page, 'Deactivate 2 agents?').getByRole('button', { name: 'Deactivate' }).click()
   await toast(page, '2 agents are deactivated.')
   await until('both are', async () => await page.getByText('deactivated', { exact: true }).count() === 2)
-  for (const name of ['a1', 'a2']) await page.getByRole('checkbox', { name: `Pick ${name}` }).check()
+  for (const name of ['a1', 'a2']) await page.getByRole('checkbox', { name: `Select ${name}` }).check()
   await page.getByRole('button', { name: 'Reactivate…' }).click()
   await dialog(page, 'Reactivate 2 agents?').getByRole('button', { name: 'Reactivate' }).click()
-  await toast(page, '2 agents are offered again.')
+  await toast(page, '2 agents are reactivated.')
   assert.deepEqual(page.complaints, [])
   await page.context().close()
 })
 
-test('reservations, volumes, quotas, weights and maintenance are changed, and a refusal is in the words of the master', async () => {
+test('reservations, volumes, quotas, weights and maintenance are changed, and errors from the master are shown verbatim', async () => {
   const agent = (await cluster.get('/views/agents?filter=host:a1')).rows[0]
   const page = await open(browser, cluster, `#/agents/${agent.id}/reservations`, { scheme: 'light' })
   const fill = async (name, values, button) => {
@@ -196,10 +196,10 @@ test('reservations, volumes, quotas, weights and maintenance are changed, and a 
     await dialog(page, name).getByRole('button', { name: button }).click()
   }
   await page.getByRole('button', { name: 'Reserve…' }).click()
-  await fill('Reserve resources of a1', { 'For the role': 'eng', Resources: 'cpus:9999' }, 'Reserve')
-  await dialog(page, 'Reserve resources of a1').getByRole('alert').getByText(/cpus/).waitFor()
+  await fill('Reserve resources on a1', { 'Role': 'eng', Resources: 'cpus:9999' }, 'Reserve')
+  await dialog(page, 'Reserve resources on a1').getByRole('alert').getByText(/cpus/).waitFor()
   page.complaints.length = 0
-  await fill('Reserve resources of a1', { Resources: 'cpus:2;disk:5000' }, 'Reserve')
+  await fill('Reserve resources on a1', { Resources: 'cpus:2;disk:5000' }, 'Reserve')
   await toast(page, 'reserved for eng')
   await page.getByRole('button', { name: 'Create volume…' }).click()
   await fill('Create a volume on a1', { Name: 'data1', 'Size, MB': '1000' }, 'Create volume')
@@ -209,20 +209,20 @@ test('reservations, volumes, quotas, weights and maintenance are changed, and a 
   await page.getByRole('cell', { name: '1,500' }).waitFor()
   await page.screenshot({ path: `${shots}/reserved-light.png` })
   await page.getByRole('button', { name: 'Destroy…' }).click()
-  await fill('Destroy volume data1?', { 'To go on': 'data1' }, 'Destroy')
-  await toast(page, 'data1 is deleted')
+  await fill('Destroy volume data1?', { 'To confirm': 'data1' }, 'Destroy')
+  await toast(page, 'data1 destroyed')
   await page.getByRole('button', { name: 'Unreserve…' }).click()
-  await fill('Give resources of eng back?', {}, 'Unreserve')
-  await toast(page, 'for all roles again')
+  await fill('Unreserve resources of eng?', {}, 'Unreserve')
+  await toast(page, 'on a1 unreserved')
 
   await page.evaluate(() => { location.hash = '#/roles' })
   await page.getByRole('button', { name: 'Set up a role…' }).click()
-  await fill('Weight and quota of a role', { 'Name of the role': 'web', Weight: '3', Guaranteed: 'cpus:4', Limit: 'cpus:8' }, 'Set up a role')
+  await fill('Role weight and quota', { 'Role name': 'web', Weight: '3', Guaranteed: 'cpus:4', Limit: 'cpus:8' }, 'Set up a role')
   const web = page.getByRole('row', { name: /web.*3.*cpus:4.*cpus:8/ })
   await web.getByRole('button', { name: 'Change…' }).click()
   await dialog(page, 'Role web').getByText('No framework has this role now.').waitFor()
   await dialog(page, 'Role web').getByLabel('Guaranteed').fill('cpus:4000')
-  await dialog(page, 'Role web').getByText(/4,000 cpus are guaranteed then, but the agents have/).waitFor()
+  await dialog(page, 'Role web').getByText(/4,000 cpus would be guaranteed in total, but the agents have/).waitFor()
   await page.screenshot({ path: `${shots}/role-light.png` })
   await dialog(page, 'Role web').getByRole('button', { name: 'Cancel' }).click()
 
@@ -232,27 +232,27 @@ test('reservations, volumes, quotas, weights and maintenance are changed, and a 
   await page.getByRole('row', { name: /a1/ }).getByRole('button', { name: 'Start…' }).waitFor()
   await page.screenshot({ path: `${shots}/calendar-light.png` })
   await page.getByRole('row', { name: /a1/ }).getByRole('button', { name: 'Cancel…' }).click()
-  await fill('Cancel the maintenance of a1?', {}, 'Cancel the maintenance')
-  await toast(page, 'a1 has no maintenance')
+  await fill('Cancel maintenance of a1?', {}, 'Cancel maintenance')
+  await toast(page, 'Maintenance of a1 canceled')
   assert.deepEqual(page.complaints, [])
   await page.context().close()
 })
 
-test('a framework is ended, and the log tells how its task ended', async () => {
+test('a framework is torn down, and the log shows the terminal state of its task', async () => {
   cluster.task('ends', `echo hello; exec sleep 3005.${process.pid}`)
   const row = await task('ends')
   const page = await open(browser, cluster, at(row, 'log'))
-  await page.getByRole('button', { name: 'End framework…' }).click()
-  const asks = dialog(page, `End ${row.framework}?`)
-  await asks.getByLabel('To go on').fill(row.framework)
-  await asks.getByRole('button', { name: 'End framework' }).click()
-  await toast(page, 'is ended')
+  await page.getByRole('button', { name: 'Tear down framework…' }).click()
+  const asks = dialog(page, `Tear down ${row.framework}?`)
+  await asks.getByLabel('To confirm').fill(row.framework)
+  await asks.getByRole('button', { name: 'Tear down framework' }).click()
+  await toast(page, 'were torn down')
   await page.getByRole('log').getByText(/— killed.* —/).waitFor()
   await page.getByText('complete', { exact: true }).waitFor()
   await page.context().close()
 })
 
-test('pages inside a task are accessible in both themes, and fit on a phone', async () => {
+test('task pages are accessible in both themes, and fit on a phone', async () => {
   cluster.task('again', `echo hello; echo oops >&2; exec sleep 3002.${process.pid}`)
   const row = await task('again')
   const findings = []
@@ -270,14 +270,14 @@ test('pages inside a task are accessible in both themes, and fit on a phone', as
     }
     await page.evaluate(hash => { location.hash = hash }, `#/agents/${row.agent_id}`)
     await page.getByRole('button', { name: 'Drain…' }).click()
-    await page.getByRole('dialog').getByText('will be ended').waitFor()
+    await page.getByRole('dialog').getByText('will be killed').waitFor()
     await page.screenshot({ path: `${shots}/drain-${scheme}-${width}.png` })
     await page.context().close()
   }
   assert.deepEqual(findings, [])
 })
 
-test('what somebody may not do has no button', async () => {
+test('unauthorized actions have no button', async () => {
   const nobody = objects => [{ principals: { type: 'ANY' }, [objects]: { type: 'NONE' } }]
   const acls = { drain_agents: nobody('agents'), access_sandboxes: nobody('users'), launch_nested_container_sessions_as_user: nobody('users') }
   const closed = await Cluster.start({ agents: 1, flags: [`--acls=${JSON.stringify(acls)}`] })

@@ -1,4 +1,4 @@
-// Apps on the page: they are run, scaled, changed, taken back and removed, and say why they wait.
+// Apps in the web UI: run, scale, change, roll back and remove, and why instances are pending.
 
 import assert from 'node:assert/strict'
 import { mkdir, readFile } from 'node:fs/promises'
@@ -50,7 +50,7 @@ const heading = (page, name) => page.getByRole('heading', { level: 1, name, exac
 
 const pages = {
   apps: ['#/apps', 'Apps', '/shop/web'], app: [at('/shop/web'), '/shop/web', '3 of 3'], versions: [at('/shop/web', '/versions'), '/shop/web', 'current'],
-  definition: [at('/shop/web', '/definition'), '/shop/web', '"instances": 3'], 'why-app': [at('/greedy', '/why'), '/greedy', 'Too little cpus'], deployments: ['#/deployments', 'Deployments', '/greedy'],
+  definition: [at('/shop/web', '/definition'), '/shop/web', '"instances": 3'], 'why-app': [at('/greedy', '/why'), '/greedy', 'Insufficient CPUs'], deployments: ['#/deployments', 'Deployments', '/greedy'],
   jobs: ['#/jobs', 'Jobs', /^failed$/], job: ['#/jobs/backup', 'backup', /^succeeded$/],
 }
 
@@ -75,13 +75,13 @@ for (const [scheme, width] of [['light', 1400], ['dark', 1400], ['light', 390], 
   })
 }
 
-test('an app is run, scaled, changed, taken back and removed', async () => {
+test('an app is run, scaled, updated, rolled back and deleted', async () => {
   const page = await open(browser, cluster, '#/apps')
   const dialog = page.getByRole('dialog')
   await page.getByRole('button', { name: 'Run an app…' }).click()
   await dialog.getByLabel('Definition').fill('{"id": ')
   await dialog.getByRole('button', { name: 'Run', exact: true }).click()
-  await dialog.getByText('This is not JSON').waitFor()
+  await dialog.getByText('Invalid JSON').waitFor()
   await dialog.getByLabel('Definition').fill(JSON.stringify({ ...sleeps, id: 'page' }))
   await dialog.getByRole('button', { name: 'Run', exact: true }).click()
   await page.getByRole('link', { name: '/page' }).click()
@@ -99,21 +99,21 @@ test('an app is run, scaled, changed, taken back and removed', async () => {
   const text = await dialog.getByLabel('Definition').inputValue()
   await dialog.getByLabel('Definition').fill(JSON.stringify({ ...JSON.parse(text), env: { MODE: 'fast' } }))
   await dialog.getByText('env.MODE: – → fast').waitFor()
-  await dialog.getByText('2 instances will be replaced, step by step.').waitFor()
+  await dialog.getByText('2 instances will be replaced in a rolling update.').waitFor()
   await page.screenshot({ path: `${shots}/change-app.png` })
   await dialog.getByRole('button', { name: 'Deploy' }).click()
   await until('it has changed', async () => (await services('/apps/page')).app.env.MODE === 'fast')
   await running('/page', 2)
 
   await page.getByRole('link', { name: 'Versions' }).click()
-  await page.getByRole('button', { name: 'Go back to it…' }).first().click()
+  await page.getByRole('button', { name: 'Roll back…' }).first().click()
   await dialog.getByText('env.MODE: fast → –').waitFor()
-  await dialog.getByRole('button', { name: 'Go back to it' }).click()
+  await dialog.getByRole('button', { name: 'Roll back' }).click()
   await until('it is as before', async () => (await services('/apps/page')).app.env.MODE === undefined)
   await running('/page', 2)
 
   await page.getByRole('button', { name: 'Remove…' }).click()
-  await dialog.getByLabel('To go on, type').fill('/page')
+  await dialog.getByLabel('To confirm, type').fill('/page')
   await dialog.getByRole('button', { name: 'Remove' }).click()
   await page.getByText('No such app.').waitFor()
   // The browser logs the 404 of an app that has ended.
@@ -136,21 +136,21 @@ test('dialogs name the persistent volumes whose data is lost', async () => {
     await page.screenshot({ path: `${shots}/${shot}.png` })
     await dialog.getByRole('button', { name: 'Cancel' }).click()
   }
-  await check(at('/store'), page.getByRole('button', { name: 'Remove…' }), 'volumes of /store is deleted: files (10 MB)', 'remove-data')
-  await check('#/deployments', page.getByRole('row', { name: /\/huge/ }).getByRole('button', { name: 'Take back…' }), 'volumes of /huge is deleted', 'roll-back-data')
+  await check(at('/store'), page.getByRole('button', { name: 'Remove…' }), 'volumes of /store will be deleted: files (10 MB)', 'remove-data')
+  await check('#/deployments', page.getByRole('row', { name: /\/huge/ }).getByRole('button', { name: 'Roll back…' }), 'volumes of /huge will be deleted', 'roll-back-data')
   const [{ slaveId }] = (await services('/apps/store')).app.tasks
-  await check(`#/agents/${slaveId}`, page.getByRole('button', { name: 'Mark gone…' }), /persistent volumes is lost: .*store/, 'gone-data')
+  await check(`#/agents/${slaveId}`, page.getByRole('button', { name: 'Mark gone…' }), /persistent volumes will be lost: .*store/, 'gone-data')
   for (const id of ['/store', '/huge']) await services(`/apps${id}?force=true`, {}, 'DELETE')
   assert.deepEqual(page.complaints, [])
   await page.context().close()
 })
 
-test('a job is run by hand, its log is one click away, and it is removed', async () => {
+test('a job is run manually, its log is one click away, and it is removed', async () => {
   await cluster.mesos('jobs', 'add', 'count', '--command=echo counted $((6 * 7))')
   const page = await open(browser, cluster, '#/jobs')
   const dialog = page.locator('dialog[open]')
   await page.getByRole('link', { name: 'count' }).click()
-  await page.getByText('It has not run yet.').waitFor()
+  await page.getByText('This job has not run yet.').waitFor()
   await page.getByRole('button', { name: 'Run now' }).click()
   await dialog.getByRole('button', { name: 'Run now' }).click()
   await page.getByRole('row', { name: /succeeded/ }).getByRole('link', { name: /^Log of/ }).click()
@@ -164,7 +164,7 @@ test('a job is run by hand, its log is one click away, and it is removed', async
   await page.context().close()
 })
 
-test('the page of a task kills an instance of an app, and a run of a job', async () => {
+test('the task page kills an app instance and a job run', async () => {
   const page = await open(browser, cluster)
   const dialog = page.getByRole('dialog')
   const first = async filter => (await cluster.get(`/views/tasks?filter=${encodeURIComponent(filter)}`)).rows[0]
@@ -174,7 +174,7 @@ test('the page of a task kills an instance of an app, and a run of a job', async
     await page.getByText(task.id, { exact: true }).first().waitFor()
     await page.getByRole('button', { name: 'Kill…' }).click()
     if (scales) await dialog.getByLabel('Do not replace it').check()
-    await dialog.getByLabel('To go on, type').fill(name)
+    await dialog.getByLabel('To confirm, type').fill(name)
     await page.screenshot({ path: `${shots}/kill-${name}.png` })
     await dialog.getByRole('button', { name: 'Kill', exact: true }).click()
     await until(`${name} is killed`, () => first(`id:${task.id} state:killed`))

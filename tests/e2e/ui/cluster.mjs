@@ -1,4 +1,4 @@
-// Real masters and agents, and a browser that fails a test on any error.
+// Starts real masters and agents, and a browser that records every error.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -10,7 +10,7 @@ import { chromium } from 'playwright-core'
 
 export const SOON = 30_000
 
-/** Waits until `look` gives something true, and returns that. */
+/** Polls `look` until it returns a truthy value, and returns that value. */
 export async function until(what, look) {
   const deadline = Date.now() + SOON
   let last
@@ -21,10 +21,10 @@ export async function until(what, look) {
   throw new Error(`not within ${SOON / 1000} s: ${what} (${last})`)
 }
 
-/** A daemon may not have taken its port yet. */
+/** Ports already handed out, which their daemons may not have bound yet. */
 const given = new Set()
 
-/** Below the ports that the system gives to outgoing connections: one of these could take it before the daemon does. */
+/** Picks a port below the ephemeral range, so that an outgoing connection cannot take it before the daemon binds it. */
 async function freePort() {
   for (;;) {
     const port = 10_000 + Math.floor(20_000 * Math.random())
@@ -42,7 +42,7 @@ async function freePort() {
 export class Cluster {
   #processes = new Map()
 
-  /** With `accounts`, names and secrets, nobody sees anything without one of them. */
+  /** `accounts` maps principals to secrets, and makes all HTTP access require authentication. */
   static async start({ masters = 1, agents = 3, name = 'prod', flags = [], accounts } = {}) {
     const cluster = new Cluster()
     cluster.dir = await mkdtemp(join(tmpdir(), 'mesos-ui-'))
@@ -66,7 +66,7 @@ export class Cluster {
     try {
       await until('all agents are registered', async () => (await cluster.get('/views/summary')).agents === agents)
     } catch (error) {
-      // The test would wait for its daemons.
+      // Otherwise the running daemons would keep the test process alive.
       await cluster.stop()
       throw error
     }
@@ -84,7 +84,7 @@ export class Cluster {
     this.#processes.delete(name)
   }
 
-  /** Runs a command of `mesos`, which has to succeed. */
+  /** Runs a `mesos` subcommand, and throws if it fails. */
   async mesos(...words) {
     const [status] = await once(spawn(process.env.MESOS, [...words, `--master=${this.masters.join(',')}`], { stdio: ['ignore', 'ignore', 'inherit'] }), 'exit')
     if (status !== 0) throw new Error(`mesos ${words.join(' ')} exits with ${status}`)
@@ -123,8 +123,8 @@ const quiet = ['--disable-background-networking', '--disable-component-update', 
 
 export const startBrowser = () => chromium.launch({ executablePath: process.env.CHROMIUM, args: quiet })
 
-/** Opens a page. What the browser complains of is in `page.complaints`. A stranger is not shown anything live. */
-export async function open(browser, cluster, hash = '', { scheme = 'dark', width = 1400, height = 900, isStranger = false } = {}) {
+/** Opens a page, and collects browser errors in `page.complaints`. With `isAnonymous`, does not wait for live data. */
+export async function open(browser, cluster, hash = '', { scheme = 'dark', width = 1400, height = 900, isAnonymous = false } = {}) {
   const context = await browser.newContext({ viewport: { width, height }, colorScheme: scheme, reducedMotion: 'reduce' })
   const page = await context.newPage()
   page.setDefaultTimeout(SOON)
@@ -135,6 +135,6 @@ export async function open(browser, cluster, hash = '', { scheme = 'dark', width
     if (!cluster.masters.includes(new URL(request.url()).host)) page.complaints.push(`asked ${request.url()}`)
   })
   await page.goto(`http://${cluster.masters[0]}/${hash}`)
-  if (!isStranger) await page.getByText('live', { exact: true }).waitFor()
+  if (!isAnonymous) await page.getByText('live', { exact: true }).waitFor()
   return page
 }

@@ -1,4 +1,4 @@
-// How long people wait for pages, and what an open page costs. The cluster should change all the time meanwhile.
+// Measures page load latency and the cost of an open page. Run it against a cluster that changes constantly.
 
 import { startBrowser } from './cluster.mjs'
 

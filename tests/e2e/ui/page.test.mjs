@@ -72,7 +72,7 @@ for (const scheme of ['light', 'dark']) {
   })
 }
 
-test('numbers are those of /state', async () => {
+test('numbers match /state', async () => {
   const state = await cluster.get('/state')
   const page = await open(browser, cluster, '#/agents')
   const running = state.frameworks.flatMap(framework => framework.tasks)
@@ -85,8 +85,8 @@ test('numbers are those of /state', async () => {
   await page.context().close()
 })
 
-// To renew them: tests/ui/run target/debug/mesos shots && cp shots/pictures/* docs/pictures
-test('pictures for the README and the book', async () => {
+// To renew them: tests/e2e/ui/run target/debug/mesos shots && cp shots/pictures/* docs/pictures
+test('screenshots for the README and the book', async () => {
   const shown = { overview: '.plot polyline[points*=" "]', tasks: 'tbody tr:nth-child(8)', agents: 'tbody tr:nth-child(6)', why: 'main table tbody tr' }
   for (const [name, drawn] of Object.entries(shown)) {
     for (const scheme of name === 'overview' ? ['light', 'dark'] : ['light']) {
@@ -98,7 +98,7 @@ test('pictures for the README and the book', async () => {
   }
 })
 
-test('pages are reached by keys only', async () => {
+test('pages are reachable by keyboard', async () => {
   const page = await open(browser, cluster)
   for (const [key, title] of [['a', 'Agents'], ['t', 'Tasks'], ['f', 'Frameworks'], ['r', 'Roles'], ['s', 'Offers'], ['e', 'Events'], ['m', 'Map']]) {
     await page.keyboard.press('g')
@@ -126,15 +126,15 @@ test('pages are reached by keys only', async () => {
   await page.getByRole('rowheader').first().waitFor()
   await page.keyboard.press('j')
   await page.keyboard.press('w')
-  await page.getByRole('heading', { name: 'Why not on one agent?' }).waitFor()
+  await page.getByRole('heading', { name: 'Check a specific agent' }).waitFor()
   await page.keyboard.press('/')
   await page.keyboard.type('a3')
   await page.keyboard.press('Enter')
   await heading(page, 'a3')
   await page.keyboard.press('?')
-  const settings = page.getByRole('dialog', { name: 'Keys and settings' })
-  await settings.getByLabel('Keys of one character').uncheck()
-  await settings.getByLabel('Lists have pages').check()
+  const settings = page.getByRole('dialog', { name: 'Keyboard shortcuts and settings' })
+  await settings.getByLabel('Single-key shortcuts').uncheck()
+  await settings.getByLabel('Paginate lists').check()
   await page.keyboard.press('Escape')
   await page.keyboard.press('?')
   await page.keyboard.press('g')
@@ -145,7 +145,7 @@ test('pages are reached by keys only', async () => {
   await page.context().close()
 })
 
-test("the links of Mesos's own page go on working", async () => {
+test("links to the Apache Mesos web UI keep working", async () => {
   const page = await open(browser, cluster)
   for (const [hash, title, at] of [
     [`#/slaves/${agent.id}`, 'a2', `#/agents/${agent.id}`],
@@ -173,7 +173,7 @@ test("the links of Mesos's own page go on working", async () => {
   await page.context().close()
 })
 
-test('a failed task is among the problems without a reload, and a name is never HTML', async () => {
+test('a failed task appears under problems without a reload, and names are escaped', async () => {
   const page = await open(browser, cluster)
   const name = '<img src=x onerror=console.error(1)>'
   await cluster.task(name, 'exit 4')
@@ -184,7 +184,7 @@ test('a failed task is among the problems without a reload, and a name is never 
   await page.context().close()
 })
 
-test('many tabs show the same, and the master refuses no one below its bound', async () => {
+test('many tabs show the same state, and none is rejected below the limit', async () => {
   const all = await Promise.all(Array.from({ length: 10 }, () => open(browser, cluster, '#/tasks')))
   const done = cluster.task('everywhere', 'true')
   await Promise.all(all.map(page => page.getByRole('link', { name: 'everywhere' }).first().waitFor()))
@@ -192,7 +192,7 @@ test('many tabs show the same, and the master refuses no one below its bound', a
   await Promise.all(all.map(page => page.context().close()))
 })
 
-test('the page goes where the leader is: when it hands over, and when it dies', async () => {
+test('the web UI follows the leader after a transfer and after a crash', async () => {
   const group = await Cluster.start({ masters: 3, agents: 1, name: 'group' })
   try {
     const leader = await group.leader()

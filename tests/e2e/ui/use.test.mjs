@@ -1,4 +1,4 @@
-// The map, lists that change while somebody looks at them, what tasks use, and signing in.
+// The map, live lists, task resource usage, and signing in.
 
 import assert from 'node:assert/strict'
 import { mkdir, readFile } from 'node:fs/promises'
@@ -24,7 +24,7 @@ after(async () => {
 
 const heading = (page, name) => page.getByRole('heading', { level: 1, name, exact: true }).waitFor()
 
-test('the map draws only cells that have changed, and a frame lists its agents', async () => {
+test('the map draws only cells that have changed, and a selection lists its agents', async () => {
   const page = await open(browser, cluster, '#/map')
   await page.waitForFunction(() => document.querySelector('.map canvas')?.dataset.drawn === '6')
   await page.evaluate(() => {
@@ -55,7 +55,7 @@ test('the map draws only cells that have changed, and a frame lists its agents',
   await page.context().close()
 })
 
-test('a filter can be typed while tasks come and go', async () => {
+test('a filter can be typed while the task list updates', async () => {
   const page = await open(browser, cluster, '#/tasks')
   const ended = cluster.run('task pi', ['pi', `--master=${cluster.masters[0]}`, '--tasks=300', '--points=300'])
   await page.getByRole('rowheader').nth(20).waitFor()
@@ -69,7 +69,7 @@ test('a filter can be typed while tasks come and go', async () => {
   await page.context().close()
 })
 
-test('lists can have pages, and are gone through by keys', async () => {
+test('lists are paginated, and navigable by keyboard', async () => {
   const page = await open(browser, cluster, '#/tasks?filter=framework:pi')
   await page.evaluate(() => { localStorage.pages = 'yes' })
   await page.reload()
@@ -77,12 +77,12 @@ test('lists can have pages, and are gone through by keys', async () => {
   assert.equal(await page.getByRole('rowheader').count(), 50)
   await page.keyboard.press(']')
   await page.getByText('51 to 100 of 300').waitFor()
-  await page.getByRole('button', { name: 'Earlier' }).click()
+  await page.getByRole('button', { name: 'Previous' }).click()
   await page.getByText('1 to 50 of 300').waitFor()
   await page.context().close()
 })
 
-test('what a task uses is measured against its limits', async () => {
+test('task usage is shown against its limits', async () => {
   cluster.task('burns', 'while :; do :; done', '--resources=cpus:2;mem:256')
   let row
   await until('it runs', async () => (row = (await cluster.get('/views/tasks?filter=id:burns+state:running')).rows[0]))
@@ -97,11 +97,11 @@ test('what a task uses is measured against its limits', async () => {
   await page.context().close()
 })
 
-test('where accounts are on, people sign in, and see what they may', async () => {
+test('with authentication, users sign in and see only what they are authorized to see', async () => {
   const acls = { drain_agents: [{ principals: { values: ['alice'] }, agents: { type: 'NONE' } }] }
   const closed = await Cluster.start({ agents: 1, accounts: { admin: 'a', alice: 's' }, flags: [`--acls=${JSON.stringify(acls)}`] })
   try {
-    const page = await open(browser, closed, '#/agents', { isStranger: true })
+    const page = await open(browser, closed, '#/agents', { isAnonymous: true })
     await heading(page, 'Sign in')
     await page.screenshot({ path: `${shots}/login-dark.png` })
     await page.evaluate(axe)
@@ -112,7 +112,7 @@ test('where accounts are on, people sign in, and see what they may', async () =>
       await page.getByRole('button', { name: 'Sign in' }).click()
     }
     await signIn('alice', 'guessed')
-    await page.getByRole('alert').getByText('no account with this name and this secret').waitFor()
+    await page.getByRole('alert').getByText('Invalid principal or secret').waitFor()
     page.complaints.length = 0
     await signIn('alice', 's')
     await page.getByRole('link', { name: 'a1' }).click()

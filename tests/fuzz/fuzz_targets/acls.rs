@@ -1,16 +1,18 @@
-//! Fuzzes the reader of access control lists. Clients of which the lists say the same must have the same rights.
+//! Fuzzes the ACL parser. Two principals with the same ACL scope must have the same permissions.
 #![no_main]
 
 use std::sync::Arc;
 
-use auth::{Acls, Action, Rights};
+use mesos_auth::Acls;
+use mesos_auth::Action;
+use mesos_auth::Permissions;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &str| {
     let Ok(acls) = text.parse::<Acls>() else { return };
     let acls = Arc::new(acls);
-    let rights = |name| Rights::named(Some(acls.clone()), name);
-    let clients = [rights(None), rights(Some("a")), rights(Some("b"))];
+    let permissions = |name| Permissions::named(Some(acls.clone()), name);
+    let clients = [permissions(None), permissions(Some("a")), permissions(Some("b"))];
     for (one, other) in [(0, 1), (1, 2)] {
         let (one, other) = (&clients[one], &clients[other]);
         if one.scope() == other.scope() {

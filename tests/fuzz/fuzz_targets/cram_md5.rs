@@ -1,7 +1,9 @@
-//! Fuzzes the answers to CRAM-MD5 challenges. Only the right one counts.
+//! Fuzzes responses to CRAM-MD5 challenges (RFC 2195). Only the correct response may authenticate.
 #![no_main]
 
-use auth::{Account, Accounts, fuzzing};
+use mesos_auth::Account;
+use mesos_auth::Accounts;
+use mesos_auth::fuzzing;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: (&[u8], &[u8], &str)| {
@@ -10,7 +12,7 @@ fuzz_target!(|input: (&[u8], &[u8], &str)| {
     let right = fuzzing::answer(&account, challenge);
     let accounts: Accounts = [account].into_iter().collect();
     assert_eq!(fuzzing::answered(&accounts, challenge, &right).as_deref(), Some(name));
-    // The digits may be capitals.
+    // The hex digest may be upper case.
     if let Some(proven) = fuzzing::answered(&accounts, challenge, answer) {
         assert!(proven == name && answer.eq_ignore_ascii_case(&right));
     }

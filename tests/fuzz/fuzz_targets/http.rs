@@ -1,5 +1,5 @@
-//! Fuzzes HTTP decoding. The end of a request must not depend on how its bytes are split, and decompression must stop
-//! at the limit.
+//! Fuzzes HTTP decoding. Request framing must not depend on how the input is chunked, and decompression must
+//! stop at the size limit.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

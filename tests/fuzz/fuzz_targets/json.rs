@@ -1,8 +1,9 @@
-//! Fuzzes the JSON of API calls. A call that can be decoded must be the same after encoding and decoding it again.
+//! Fuzzes JSON decoding of API calls. Every call that decodes must survive a round trip.
 #![no_main]
 
-use api::schema::Described;
-use api::{json, v1};
+use mesos_api::schema::Described;
+use mesos_api::json;
+use mesos_api::v1;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &[u8]| {

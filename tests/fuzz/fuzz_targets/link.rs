@@ -1,5 +1,5 @@
-//! Fuzzes the frames of a link. They must not depend on how the bytes are split. The first byte is the size of the
-//! pieces.
+//! Fuzzes link framing. The decoded frames must not depend on how the input is chunked. The first byte is the
+//! chunk size.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -2,7 +2,8 @@
 //! the chunks.
 #![no_main]
 
-use api::recordio::{Decoder, RecordIoError};
+use mesos_api::recordio::Decoder;
+use mesos_api::recordio::RecordIoError;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {

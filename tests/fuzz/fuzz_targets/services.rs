@@ -1,7 +1,8 @@
-//! Fuzzes the APIs of services and jobs with sequences of requests, within limits of time, stack and memory.
+//! Fuzzes the services and jobs APIs with request sequences, under time, stack and memory limits.
 #![no_main]
 
-use frameworks::fuzzing::{CountingAllocator, services_and_jobs};
+use mesos_batch::fuzzing::CountingAllocator;
+use mesos_batch::fuzzing::services_and_jobs;
 use libfuzzer_sys::fuzz_target;
 
 #[global_allocator]

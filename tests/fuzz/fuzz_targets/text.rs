@@ -1,7 +1,10 @@
 //! Fuzzes the parsers of durations, sizes, ids and roles.
 #![no_main]
 
-use api::{byte_size, duration, ids, roles};
+use mesos_api::byte_size;
+use mesos_api::duration;
+use mesos_api::ids;
+use mesos_api::roles;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|text: &str| {

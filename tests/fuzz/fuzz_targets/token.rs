@@ -1,8 +1,8 @@
-//! Fuzzes the reader of tokens. Only one with the right signature counts, whatever it claims.
+//! Fuzzes token verification. A token without a valid signature must be rejected, whatever its claims.
 #![no_main]
 
-use auth::fuzzing;
-use auth::token::Key;
+use mesos_auth::fuzzing;
+use mesos_auth::token::Key;
 use libfuzzer_sys::fuzz_target;
 use libprocess::Time;
 
@@ -10,7 +10,7 @@ fuzz_target!(|text: &str| {
     let (key, now) = (Key::new("0123456789abcdef"), Time::from_secs_f64(1e9));
     assert!(key.check(text, now).is_err(), "forged");
     if let Ok(client) = fuzzing::claims(&key, text, now) {
-        // A name comes with an end.
+        // A token with a subject must have an `exp` claim.
         assert!(client.name.is_none_or(|name| !name.is_empty() && client.claims.contains_key("exp")));
     }
 });

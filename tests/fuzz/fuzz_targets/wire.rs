@@ -1,8 +1,11 @@
-//! Fuzzes the check of protobuf messages. A message that passes it must be decodable, also after encoding it again.
+//! Fuzzes protobuf validation. A message that passes `wire::check` must decode, also after re-encoding.
 #![no_main]
 
-use api::schema::Described;
-use api::{internal, v0, v1, wire};
+use mesos_api::schema::Described;
+use mesos_api::internal;
+use mesos_api::v0;
+use mesos_api::v1;
+use mesos_api::wire;
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|body: &[u8]| {

@@ -1,5 +1,5 @@
-# When the alerts of docs/monitoring fire. Each value is one minute later than the one before.
-rule_files: [../../docs/monitoring/alerts.yml]
+# Unit tests for the alerts in docs/monitoring. Samples are one minute apart.
+rule_files: [../../../docs/monitoring/alerts.yml]
 evaluation_interval: 1m
 
 tests:

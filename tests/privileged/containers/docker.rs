@@ -1,5 +1,5 @@
-//! Containers of a real Docker engine, with a real registry. Both run in namespaces of their own, so that nothing is left of
-//! them.
+//! Tests against a real Docker engine and registry. Both run in their own namespaces, so they leave nothing
+//! behind.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -7,50 +7,45 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use api::v1::container_info::docker_info::{Network, PortMapping};
-use api::v1::container_info::{self, DockerInfo};
-use api::v1::value::{self, Range, Ranges, Scalar};
-use api::v1::{
-    CheckInfo, CommandInfo, ContainerInfo, ExecutorInfo, HealthCheck, Parameter, Resource, TaskInfo, Volume,
-    check_info, health_check, volume,
-};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
+use mesos_api::v1::container_info::DockerInfo;
+use mesos_api::v1::container_info::docker_info::{Network, PortMapping};
+use mesos_api::v1::value::{Range, Ranges, Scalar};
+use mesos_api::v1::{
+    CheckInfo, CommandInfo, ContainerInfo, ExecutorInfo, HealthCheck, Parameter, Resource, TaskInfo, Volume,
+    check_info, container_info, health_check, value, volume,
+};
+use mesos_testkit::framework::Framework;
+use mesos_testkit::{Cluster, Daemon, SOON, agent_command_at, eventually, get, get_json};
 use serde_json::{Value, json};
 
-use super::framework::Framework;
-use super::support::{Cluster, Daemon, SOON, agent_command_at, eventually, get, get_json, mesos};
 use super::{cluster, root_of};
 
-/// Has the directory of the test, in the process that runs it.
+/// The environment variable that passes the test's directory to the re-executed test process.
 const INSIDE: &str = "DOCKER_TEST_DIRECTORY";
 const IMAGE: &str = "127.0.0.1:5000/test:1";
-/// alice, secret
+/// The htpasswd entry for user `alice` with password `secret`.
 pub(super) const ACCOUNT: &str = "alice:$2b$04$yzh5OjjVM7N31ST2aJ2kV.wStx/cwZqDb31e/ERaKPz3FtluSF.Qq\n";
 const CREDENTIALS: &str = r#"{"username":"alice","password":"secret"}"#;
 const PORT: u16 = 31_077;
 
-/// Runs the test again in its own namespaces for networks, mounts and processes. Returns its directory there, and `None` here.
+/// Re-executes the test in new network, mount and PID namespaces. Returns the test's directory in the child,
+/// and `None` in the parent.
 fn enter(test: &str) -> Option<PathBuf> {
     if let Ok(directory) = std::env::var(INSIDE) {
         run("ip", &["link", "set", "lo", "up"]);
+        fs::write(Path::new(&directory).join("started"), "").expect("written");
         return Some(directory.into());
     }
-    let needs = ["/usr/sbin/dockerd", "/usr/bin/docker-registry", "/bin/busybox"];
-    let missing = needs.iter().find(|path| !Path::new(path).exists());
-    let missing = missing.map(|it| (*it).to_owned());
-    if let Some(missing) = missing.or((!nix::unistd::geteuid().is_root()).then(|| "root".to_owned())) {
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "{test}: needs {missing}");
-        eprintln!("skipped {test}: needs {missing}");
-        return None;
-    }
+    ["/usr/sbin/dockerd", "/usr/bin/docker-registry", "/bin/busybox"].into_iter().for_each(super::require);
     let directory = tempfile::tempdir().expect("a directory");
     let own = std::env::current_exe().expect("this program");
     let own = own.to_str().expect("its path");
     let namespaces = ["--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"];
     let status = Command::new("unshare")
         .args(namespaces)
-        .args([own, "--exact", test, "--nocapture"])
+        .args([own, "--ignored", "--exact", test, "--nocapture"])
         .env(INSIDE, directory.path())
         .status();
     for hierarchy in fs::read_dir("/sys/fs/cgroup").expect("control groups").flatten() {
@@ -59,10 +54,11 @@ fn enter(test: &str) -> Option<PathBuf> {
         inner.filter(|it| it.is_dir()).chain([group.clone()]).for_each(|it| drop(fs::remove_dir(it)));
     }
     assert!(status.expect("unshare runs").success(), "see above");
+    assert!(directory.path().join("started").exists(), "no test is named {test}");
     None
 }
 
-/// The control group of the engine's containers.
+/// Returns the parent cgroup of the engine's containers.
 fn group_of(directory: &Path) -> String {
     format!("mesos-tests-docker{}", directory.file_name().unwrap_or_default().to_string_lossy())
 }
@@ -94,7 +90,7 @@ impl Engine {
             "storage": { "filesystem": { "rootdirectory": path("registry") } },
             "auth": { "htpasswd": { "realm": "test", "path": path("accounts") } },
         });
-        // JSON is YAML, too.
+        // JSON is valid YAML.
         fs::write(directory.join("registry.yml"), registry.to_string()).expect("written");
         let mut registry = Command::new("/usr/bin/docker-registry");
         registry.args(["serve", &path("registry.yml")]).stdout(Stdio::null()).stderr(Stdio::null());
@@ -107,7 +103,7 @@ impl Engine {
         engine
     }
 
-    /// The status and body of an answer.
+    /// Sends a request and returns the response's status and body.
     fn ask(&self, method: &str, path: &str, headers: &str, body: &[u8]) -> Option<(u16, String)> {
         let mut stream = UnixStream::connect(&self.socket).ok()?;
         let length = body.len();
@@ -123,11 +119,12 @@ impl Engine {
 
     fn must(&self, method: &str, path: &str, headers: &str, body: &[u8]) -> String {
         let (status, answer) = self.ask(method, path, headers, body).expect("an answer");
-        assert!(status < 300 && !answer.contains("errorDetail"), "{method} {path}: {status} {answer}");
+        assert!(status < 300, "{method} {path}: {status} {answer}");
+        assert!(!answer.contains("errorDetail"), "{method} {path}: {status} {answer}");
         answer
     }
 
-    /// Puts an image with the shell and tools of busybox into the registry, and removes it here.
+    /// Pushes a busybox image to the registry and removes the local copy.
     fn make_image(&self) {
         let mut files = tar::Builder::new(Vec::new());
         files.append_path_with_name("/bin/busybox", "bin/busybox").expect("added");
@@ -167,7 +164,7 @@ fn in_docker(
     ContainerInfo { docker: Some(docker), ..container }
 }
 
-/// An executor that uses the HTTP API with a shell and `wget`: it finishes its task at once.
+/// An executor that calls the HTTP API with a shell and `wget`, and finishes its task immediately.
 const EXECUTOR: &str = r#"
 call() { wget -q -O - --header 'Content-Type: application/json' --post-data "$1" http://$MESOS_AGENT_ENDPOINT/api/v1/executor; }
 who="\"framework_id\":{\"value\":\"$MESOS_FRAMEWORK_ID\"},\"executor_id\":{\"value\":\"$MESOS_EXECUTOR_ID\"}"
@@ -179,6 +176,7 @@ until grep -q ACKNOWLEDGED events; do sleep 0.1; done
 "#;
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn tasks_run_in_docker_containers() {
     let test = "docker::tasks_run_in_docker_containers";
     let Some(directory) = enter(test) else { return };
@@ -189,12 +187,9 @@ fn tasks_run_in_docker_containers() {
     let accounts = format!("--docker_config={accounts}");
     let dns = r#"--default_container_dns={"docker":[{"network_mode":"BRIDGE","dns":{"nameservers":["192.0.2.1"]}}]}"#;
     let flags = ["--containerizers=docker,mesos", &socket, &accounts, "--docker_remove_delay=0ns", dns];
-    let Some((mut cluster, port)) = cluster("docker", &flags) else { return };
+    let (mut cluster, port) = cluster("docker", &flags);
     let framework = Framework::start(cluster.port);
-    let read = |command: &[&str]| {
-        let done = mesos().args(command).env("MESOS_MASTER", cluster.address()).output().expect("it runs");
-        String::from_utf8_lossy(&done.stdout).into_owned()
-    };
+    let read = |command: &[&str]| cluster.run(command).stdout;
 
     fs::write(directory.join("file"), "of the host\n").expect("written");
     let data = Volume {
@@ -253,7 +248,8 @@ fn tasks_run_in_docker_containers() {
     let seen = read(&["logs", "--stdout", "serves"]);
     let lines: Vec<_> = seen.lines().collect();
     assert_eq!(&lines[..3], ["of the host", "read-only", "green inside"], "{seen}");
-    assert!(lines.contains(&"stdout") && lines.last() == Some(&"0"), "{seen}");
+    assert!(lines.contains(&"stdout"), "{seen}");
+    assert_eq!(lines.last(), Some(&"0"), "{seen}");
     assert!(read(&["files", "serves:stderr"]).contains("error\n"));
     eventually(SOON, "its memory and threads are counted", || {
         let usage = get_json(port, "/containers")[0]["statistics"].clone();
@@ -275,15 +271,15 @@ fn tasks_run_in_docker_containers() {
         docker.port_mappings = vec![PortMapping { host_port: 22, container_port: 80, protocol: None }];
     });
     framework.launch_in(Some(closed), "closed", "true");
-    assert!(framework.until("closed", "TASK_FAILED").message().contains("not among the resources"));
+    assert!(framework.until("closed", "TASK_FAILED").message().contains("`ports` resource"));
 
     framework.launch_with("custom", "", |task| {
-        let color = api::v1::environment::Variable {
+        let color = mesos_api::v1::environment::Variable {
             name: "COLOR".into(),
             value: Some("blue".into()),
             ..Default::default()
         };
-        let environment = Some(api::v1::Environment { variables: vec![color] });
+        let environment = Some(mesos_api::v1::Environment { variables: vec![color] });
         task.command = None;
         task.executor = Some(ExecutorInfo {
             executor_id: "shell".into(),
@@ -314,7 +310,8 @@ pub(super) fn ports(port: u16) -> Resource {
     }
 }
 
-/// Containers go on while there is no agent. Those that have lost the process beside them are stopped by the next agent.
+/// Containers keep running while the agent is down. The next agent stops those that have lost their
+/// supervisor.
 fn survive_a_killed_agent(
     cluster: &mut Cluster,
     port: u16,
@@ -341,5 +338,5 @@ fn survive_a_killed_agent(
     framework.until("orphan", "TASK_FAILED");
     eventually(SOON, "the orphan is removed", || engine.containers().len() == 1);
     assert_eq!(get(PORT, "/index.html").map(|(_, body)| body).as_deref(), Some("served\n"));
-    assert_eq!(framework.heard("serves").last().map(String::as_str), Some("TASK_RUNNING"));
+    assert_eq!(framework.states("serves").last().map(String::as_str), Some("TASK_RUNNING"));
 }

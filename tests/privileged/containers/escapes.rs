@@ -1,26 +1,27 @@
-//! Attempts to get out of a container, among them those that worked elsewhere, by their names.
+//! Container escape attempts, including known CVEs of other runtimes.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
-use api::v1::CommandInfo;
+use mesos_api::v1::CommandInfo;
+use mesos_testkit::{SOON, eventually, mesos, processes_with};
 use nix::sys::stat::{major, minor};
 
-use super::support::{SOON, eventually, mesos, processes_with};
 use super::{Framework, TestImage, cluster, container, until_end};
 
-/// Those that Docker gives.
+/// Docker's default capabilities.
 pub(super) const CAPABILITIES: &str = r#"--bounding_capabilities={"capabilities":["CHOWN","DAC_OVERRIDE","FOWNER","FSETID","KILL",
     "MKNOD","NET_BIND_SERVICE","NET_RAW","SETFCAP","SETGID","SETPCAP","SETUID","SYS_CHROOT"]}"#;
 
-/// A script that names each attempt which succeeds.
+/// Returns a script that prints the name of each attempt that succeeds.
 fn attempts(all: &[(&str, String)]) -> String {
     let tried =
         all.iter().map(|(name, command)| format!("({command}) > /dev/null 2>&1 && echo '{name} works'\n"));
     tried.collect::<String>() + "echo end; sleep 1000"
 }
 
-/// Makes a system call that the kernel refuses to this user (EPERM), or does not have. Otherwise, it would complain of the arguments.
+/// Returns a command that makes a system call. The expected result is EPERM or ENOSYS; a permitted call would
+/// fail on its arguments instead.
 fn system_call(numbers: [u32; 2], arguments: &str) -> String {
     let number = numbers[usize::from(cfg!(target_arch = "aarch64"))];
     format!(
@@ -29,14 +30,15 @@ fn system_call(numbers: [u32; 2], arguments: &str) -> String {
 }
 
 #[test]
-fn root_in_an_image_does_not_get_out() {
-    let test = "root_in_an_image_does_not_get_out";
+#[ignore = "needs root: cargo xtask privileged"]
+fn root_in_an_image_cannot_escape() {
+    let test = "root_in_an_image_cannot_escape";
     let images = tempfile::tempdir().expect("a directory");
     let programs = ["sh", "cat", "ls", "sleep", "head", "grep", "mknod", "mount", "perl", "wc"];
     let programs = programs.map(|name| format!("/bin/{name}"));
     let mut image = TestImage::with(&programs.each_ref().map(String::as_str));
     image.save(&images.path().join("test:1.tar"));
-    // CVE-2024-21626: the image starts in a directory of the host that the launcher has left open.
+    // CVE-2024-21626: the image's working directory is a host file descriptor that the launcher leaked.
     let leaked = 3..=12;
     for number in leaked.clone() {
         image.config["config"]["WorkingDir"] = format!("/proc/self/fd/{number}").into();
@@ -44,7 +46,7 @@ fn root_in_an_image_does_not_get_out() {
     }
     let registry = format!("--docker_registry={}", images.path().display());
     let isolation = "--isolation=filesystem/linux,docker/runtime,namespaces/pid,namespaces/ipc,cgroups/devices,linux/capabilities";
-    let Some((cluster, _)) = cluster(test, &[isolation, CAPABILITIES, &registry]) else { return };
+    let (cluster, _) = cluster(test, &[isolation, CAPABILITIES, &registry]);
     let framework = Framework::start(cluster.port);
     let directory = cluster.dir.path().display();
     let disk = fs::metadata("/").expect("a root directory").dev();
@@ -67,7 +69,7 @@ fn root_in_an_image_does_not_get_out() {
     let seen = until_end(&cluster, "root");
     assert!(!seen.contains("works"), "{seen}");
     assert!(seen.contains("exe: Read-only file system"), "the launcher's program is protected: {seen}");
-    // What is started inside cannot gain rights by the files of the image either.
+    // Nested containers also cannot gain privileges through the image's setuid binaries.
     let exec = ["exec", "-i=false", "root", "--", "grep", "NoNewPrivs", "/proc/self/status"];
     let seen = mesos().args(exec).env("MESOS_MASTER", cluster.address()).output().expect("it runs");
     assert_eq!(String::from_utf8_lossy(&seen.stdout).trim(), "NoNewPrivs:\t1");
@@ -78,18 +80,19 @@ fn root_in_an_image_does_not_get_out() {
         framework.launch_in(container(&format!("leaked:{number}")), &format!("leaked{number}"), &script);
     }
     for task in leaked.map(|number| format!("leaked{number}")) {
-        let mut heard = Vec::new();
+        let mut received = Vec::new();
         eventually(SOON, "it runs or has failed", || {
-            heard = framework.heard(&task);
-            heard.iter().any(|state| state == "TASK_RUNNING" || state == "TASK_FAILED")
+            received = framework.states(&task);
+            received.iter().any(|state| state == "TASK_RUNNING" || state == "TASK_FAILED")
         });
-        if !heard.contains(&"TASK_FAILED".to_owned()) {
+        if !received.contains(&"TASK_FAILED".to_owned()) {
             assert_eq!(until_end(&cluster, &task), "end\n", "{task}");
         }
     }
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn the_links_of_an_image_do_not_lead_to_the_host() {
     let test = "the_links_of_an_image_do_not_lead_to_the_host";
     let (images, host) =
@@ -102,7 +105,7 @@ fn the_links_of_an_image_do_not_lead_to_the_host() {
         header.set_uid(0);
         header.set_gid(0);
         header.set_mtime(0);
-        // The library refuses to write what an attacker would.
+        // The `tar` crate rejects the paths that an attacker would use.
         header.as_gnu_mut().expect("its kind").name[..path.len()].copy_from_slice(path.as_bytes());
         if let Some(link) = link {
             header.set_entry_type(tar::EntryType::Symlink);
@@ -122,11 +125,11 @@ fn the_links_of_an_image_do_not_lead_to_the_host() {
     save("through", &[("out", true), ("out/file", false)]);
     let up = format!("{}{}/file", "../".repeat(20), host.path().display());
     save("up", &[(up.trim_end_matches('/'), false)]);
-    // The places of our own mounts.
+    // Symlinks at the agent's own mount points.
     save("mounts", &[("dev", true), ("mnt", true), ("proc", true), ("etc/hosts", true)]);
     let registry = format!("--docker_registry={}", images.path().display());
     let isolation = "--isolation=filesystem/linux,docker/runtime,namespaces/pid";
-    let Some((cluster, _)) = cluster(test, &[isolation, &registry]) else { return };
+    let (cluster, _) = cluster(test, &[isolation, &registry]);
     let framework = Framework::start(cluster.port);
     for name in ["through", "up", "mounts"] {
         framework.launch_in(container(&format!("{name}:1")), name, "echo > /dev/file; echo > file");
@@ -136,17 +139,18 @@ fn the_links_of_an_image_do_not_lead_to_the_host() {
         assert!(failed.message().contains("cannot unpack the image"), "{}", failed.message());
     }
     eventually(SOON, "the last one has ended", || {
-        framework.heard("mounts").iter().any(|state| state == "TASK_FINISHED" || state == "TASK_FAILED")
+        framework.states("mounts").iter().any(|state| state == "TASK_FINISHED" || state == "TASK_FAILED")
     });
     assert_eq!(fs::read_dir(host.path()).expect("it is there").count(), 0, "nothing was written to the host");
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn another_user_does_not_reach_the_tasks_of_others() {
     let test = "another_user_does_not_reach_the_tasks_of_others";
     let isolation = "--isolation=filesystem/linux,namespaces/pid,namespaces/ipc,linux/nnp";
-    let Some((cluster, _)) = cluster(test, &[isolation]) else { return };
-    // Only the directories of the agent itself protect it here.
+    let (cluster, _) = cluster(test, &[isolation]);
+    // Only the permissions of the agent's own directories protect the victim here.
     fs::set_permissions(cluster.dir.path(), fs::Permissions::from_mode(0o755)).expect("changed");
     let framework = Framework::start(cluster.port);
     framework.launch("victim", "echo private > file; echo end; exec sleep 1357");

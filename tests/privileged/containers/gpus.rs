@@ -1,11 +1,11 @@
-//! `gpu/nvidia`, with a library that pretends to be that of a driver with two GPUs. Their device files are real, but the kernel has
-//! nothing behind them.
+//! Tests `gpu/nvidia` with a fake NVML library that reports two GPUs. The device nodes are real, but no
+//! kernel driver backs them.
 
-use api::v1::framework_info::capability;
+use mesos_api::v1::framework_info::capability;
 
 use super::*;
 
-/// Device files with their numbers. Removed at the end.
+/// The device nodes. Removed on drop.
 struct DeviceFiles;
 
 impl DeviceFiles {
@@ -33,13 +33,12 @@ impl Drop for DeviceFiles {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_task_can_open_only_its_own_gpus() {
     let test = "a_task_can_open_only_its_own_gpus";
-    if Path::new("/dev/nvidiactl").exists() {
-        return eprintln!("skipped {test}: this machine has a real driver");
-    }
+    assert!(!Path::new("/dev/nvidiactl").exists(), "this test needs a machine without an NVIDIA driver");
     let directory = tempfile::tempdir().expect("a directory");
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/containers/nvml.c");
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/privileged/containers/nvml.c");
     let library = directory.path().join("libnvidia-ml.so.1");
     let made = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status();
     assert!(made.expect("cc runs").success());
@@ -47,9 +46,9 @@ fn a_task_can_open_only_its_own_gpus() {
         let isolation = "--isolation=cgroups/devices,gpu/nvidia";
         command.arg(isolation).env("LD_LIBRARY_PATH", directory.path());
     };
-    // Only root may make device files.
-    let _files = nix::unistd::geteuid().is_root().then(DeviceFiles::new);
-    let Some((mut cluster, port)) = cluster_with(test, &change) else { return };
+    // Only root may create device nodes.
+    let _files = DeviceFiles::new();
+    let (mut cluster, port) = cluster_with(test, &change);
     let framework = Framework::with(cluster.port, &[capability::Type::GpuResources]);
     let master = cluster.address();
     let launch = |id: &str| {
@@ -66,16 +65,16 @@ fn a_task_can_open_only_its_own_gpus() {
             errors = String::from_utf8_lossy(&done.stdout).into_owned();
             errors.contains("nvidia0") && errors.contains("nvidia1")
         });
-        // The kernel has no driver for the one that it may open.
+        // Opening the allowed device fails with ENXIO, because the kernel has no driver for it.
         ["nvidia0", "nvidia1"].map(|name| errors.contains(&format!("{name}: No such device or address")))
     };
     assert_eq!(get_json(cluster.port, "/slaves")["slaves"][0]["resources"]["gpus"], 2.0);
     assert_eq!([launch("first"), launch("second")], [[true, false], [false, true]]);
 
-    // The next agent finds out which GPU each task has.
+    // The next agent recovers each task's GPU assignment.
     cluster.agent.signal("-KILL");
     cluster.agent.wait(SOON);
-    let mut command = support::agent_command_at(port, cluster.port, cluster.dir.path());
+    let mut command = mesos_testkit::agent_command_at(port, cluster.port, cluster.dir.path());
     change(command.arg("--executor_reregistration_timeout=15secs"));
     cluster.agent = Daemon::start(command.arg(format!("--cgroups_root={}", root_of(test))));
     framework.kill("second");

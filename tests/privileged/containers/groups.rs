@@ -1,23 +1,24 @@
-//! The tasks of a group: what they share, and what they do not.
+//! What the tasks of a task group share, and what is isolated.
 
 use std::fs;
 
+use mesos_testkit::framework::task;
 use serde_json::json;
 
 use super::escapes::CAPABILITIES;
-use super::framework::task;
 use super::{Framework, TestImage, cluster, container, described, until_end};
 
 #[test]
-fn neither_a_task_of_a_group_nor_its_first_check_gets_out_of_the_image() {
-    let test = "neither_a_task_of_a_group_nor_its_first_check_gets_out_of_the_image";
+#[ignore = "needs root: cargo xtask privileged"]
+fn group_task_and_its_first_check_cannot_escape_the_image() {
+    let test = "group_task_and_its_first_check_cannot_escape_the_image";
     let host = tempfile::tempdir().expect("a directory");
     TestImage::with(&["/bin/sh", "/bin/cat", "/bin/sleep"]).save(&host.path().join("test:1.tar"));
     let secret = host.path().join("secret");
     fs::write(&secret, "of the host\n").expect("written");
     let registry = format!("--docker_registry={}", host.path().display());
     let isolation = "--isolation=filesystem/linux,docker/runtime,namespaces/pid,linux/capabilities";
-    let Some((cluster, _)) = cluster(test, &[isolation, CAPABILITIES, &registry]) else { return };
+    let (cluster, _) = cluster(test, &[isolation, CAPABILITIES, &registry]);
     let framework = Framework::start(cluster.port);
     let secret = secret.display();
     let check = json!({
@@ -28,7 +29,7 @@ fn neither_a_task_of_a_group_nor_its_first_check_gets_out_of_the_image() {
     let members = ids.map(|id| {
         let mut member = task(id, &format!("cat /proc/[0-9]*/root{secret}; echo end; sleep 1000"));
         member.container = container("test:1");
-        member.health_check = Some(api::json::from_value(&check).expect("a check"));
+        member.health_check = Some(mesos_api::json::from_value(&check).expect("a check"));
         member
     });
     framework.launch_group(members.into());
@@ -43,11 +44,12 @@ fn neither_a_task_of_a_group_nor_its_first_check_gets_out_of_the_image() {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_task_of_a_group_can_hide_its_processes_and_cannot_write_below_a_read_only_volume() {
     let test = "a_task_of_a_group_can_hide_its_processes";
-    let Some((cluster, _)) = cluster(test, &["--isolation=filesystem/linux,namespaces/pid"]) else { return };
+    let (cluster, _) = cluster(test, &["--isolation=filesystem/linux,namespaces/pid"]);
     let framework = Framework::start(cluster.port);
-    // `/dev/shm` is a mount of its own.
+    // `/dev/shm` is a separate mount.
     let mut member =
         task("own", "echo $PPID; test -d devices/shm -a ! -w devices/shm && echo kept; echo end; sleep 1000");
     let volume = json!({ "mode": "RO", "container_path": "devices", "host_path": "/dev" });
@@ -58,8 +60,9 @@ fn a_task_of_a_group_can_hide_its_processes_and_cannot_write_below_a_read_only_v
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn without_mounts_the_tasks_of_a_group_share_a_directory_by_links() {
-    let Some((cluster, _)) = cluster("a_group_shares_by_links", &["--isolation=posix/cpu"]) else { return };
+    let (cluster, _) = cluster("a_group_shares_by_links", &["--isolation=posix/cpu"]);
     let framework = Framework::start(cluster.port);
     let source = json!({ "type": "SANDBOX_PATH", "sandbox_path": { "type": "PARENT", "path": "common" } });
     let volumes = json!({ "volumes": [{ "mode": "RW", "container_path": "data", "source": source }] });

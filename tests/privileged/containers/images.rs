@@ -7,7 +7,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-/// An image of two layers, made of this machine's shell. The second one removes a file of the first, and replaces another.
+/// A two-layer image built from the host's shell. The second layer deletes one file of the first and replaces
+/// another.
 pub(crate) struct TestImage {
     pub(crate) layers: [Vec<u8>; 2],
     pub(crate) config: Value,
@@ -57,7 +58,7 @@ impl TestImage {
         }
     }
 
-    /// As `docker save` writes it.
+    /// Writes the image in `docker save` format.
     pub(crate) fn save(&self, path: &Path) {
         let mut archive = tar::Builder::new(fs::File::create(path).expect("made"));
         let manifest = json!([{ "Config": "config.json", "RepoTags": ["test:1"], "Layers": ["a/layer.tar", "b/layer.tar"] }]);

@@ -1,19 +1,19 @@
-//! Limits and secrets that single tasks ask for.
+//! Isolation features and secrets that individual tasks request.
 
 use std::fs;
 use std::path::Path;
 
-use api::v1::environment::{self, variable};
-use api::v1::value::{Range, Ranges, Scalar, Type};
-use api::v1::volume::{self, source};
-use api::v1::{
+use mesos_api::v1::environment::variable;
+use mesos_api::v1::value::{Range, Ranges, Scalar, Type};
+use mesos_api::v1::volume::source;
+use mesos_api::v1::{
     ContainerInfo, Environment, LinuxInfo, Resource, SeccompInfo, Secret, TaskInfo, Volume, container_info,
-    secret,
+    environment, secret, volume,
 };
+use mesos_testkit::framework::task;
+use mesos_testkit::{SOON, eventually, eventually_is, get, get_json, mesos, post};
 use serde_json::json;
 
-use super::framework::task;
-use super::support::{SOON, eventually, eventually_is, get, get_json, mesos, post};
 use super::{Framework, cluster, until_end};
 
 fn with_linux(linux: LinuxInfo) -> Option<ContainerInfo> {
@@ -43,6 +43,7 @@ fn set_variable(task: &mut TaskInfo, name: &str, secret: Secret) {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn only_the_task_itself_sees_its_secrets() {
     let test = "only_the_task_itself_sees_its_secrets";
     let secrets = tempfile::tempdir().expect("a directory");
@@ -50,7 +51,7 @@ fn only_the_task_itself_sees_its_secrets() {
     fs::write(secrets.path().join("db/password"), "hidden1").expect("written");
     let directory = format!("--secret_dir={}", secrets.path().display());
     let isolation = "--isolation=filesystem/linux,volume/secret";
-    let Some((cluster, port)) = cluster(test, &[isolation, &directory]) else { return };
+    let (cluster, port) = cluster(test, &[isolation, &directory]);
     let framework = Framework::start(cluster.port);
     let script = "test \"$PASSWORD$TOKEN$(cat key deep/key)\" = hidden1hidden2hidden3hidden1 && echo complete
         (echo > key) 2>&1 | grep -o 'Read-only file system'; stat -f -c %T key; echo end; sleep 1000";
@@ -73,7 +74,7 @@ fn only_the_task_itself_sees_its_secrets() {
         task.container.as_mut().expect("set").volumes = files.into();
     });
     assert_eq!(until_end(&cluster, "has"), "complete\nRead-only file system\nramfs\nend\n");
-    // Nobody else does: neither other containers, nor those who look at the cluster, nor the disk.
+    // The secrets are not visible to other containers, through the API, or on disk.
     let files =
         mesos().args(["files", "has:key"]).env("MESOS_MASTER", cluster.address()).output().expect("it runs");
     assert_eq!(String::from_utf8_lossy(&files.stdout), "");
@@ -85,7 +86,7 @@ fn only_the_task_itself_sees_its_secrets() {
             calls.iter().map(|call| post(at, "/api/v1", &json, call.as_bytes()).expect("an answer").1),
         );
         for text in seen {
-            // Also in base64.
+            // Check the base64 encoding too.
             assert!(!text.contains("hidden") && !text.contains("aGlkZGVu"), "{text}");
         }
     }
@@ -98,6 +99,7 @@ fn only_the_task_itself_sees_its_secrets() {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_profile_limits_system_calls() {
     let test = "a_profile_limits_system_calls";
     let profiles = tempfile::tempdir().expect("a directory");
@@ -106,12 +108,12 @@ fn a_profile_limits_system_calls() {
         let profile = json!({ "defaultAction": "SCMP_ACT_ALLOW", "syscalls": [rule] });
         fs::write(profiles.path().join(name), profile.to_string()).expect("written");
     };
-    // EXDEV and EMLINK, which `mkdir` does not return by itself here.
+    // EXDEV and EMLINK, which `mkdir` would not otherwise return here.
     profile("default.json", 18);
     profile("other.json", 31);
     let directory = format!("--seccomp_config_dir={}", profiles.path().display());
     let flags = ["--isolation=linux/seccomp", &directory, "--seccomp_profile_name=default.json"];
-    let Some((cluster, _)) = cluster(test, &flags) else { return };
+    let (cluster, _) = cluster(test, &flags);
     let framework = Framework::start(cluster.port);
     let launch = |id: &str, seccomp: Option<SeccompInfo>| {
         let container = with_linux(LinuxInfo { seccomp, ..Default::default() });
@@ -126,16 +128,17 @@ fn a_profile_limits_system_calls() {
     assert!(until_end(&cluster, "other").contains("Too many links"));
     assert_eq!(until_end(&cluster, "free"), "end\n");
     assert!(framework.until("wrong", "TASK_FAILED").message().contains("is not the name of a file"));
-    // What a person starts in a container has its limits.
+    // A `mesos exec` command inherits the container's profile.
     let exec = ["exec", "-i=false", "other", "--", "sh", "-c", "LC_ALL=C mkdir new 2>&1"];
     let done = mesos().args(exec).env("MESOS_MASTER", cluster.address()).output().expect("it runs");
     assert!(String::from_utf8_lossy(&done.stdout).contains("Too many links"), "{done:?}");
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_task_of_a_group_has_limits_of_its_own() {
     let test = "a_task_of_a_group_has_limits_of_its_own";
-    let Some((cluster, port)) = cluster(test, &["--isolation=cgroups/cpu,cgroups/mem"]) else { return };
+    let (cluster, port) = cluster(test, &["--isolation=cgroups/cpu,cgroups/mem"]);
     let framework = Framework::start(cluster.port);
     let member = |id: &str, command: &str, limit: f64| {
         let mut task = task(id, command);
@@ -147,13 +150,13 @@ fn a_task_of_a_group_has_limits_of_its_own() {
     framework.launch_group(vec![member("eats", eats, 48.0), member("well", "sleep 1000", 512.0)]);
     framework.until("eats", "TASK_RUNNING");
     framework.until("well", "TASK_RUNNING");
-    // A task is reported as running a moment before it has entered its group.
+    // A task is reported as running just before it has joined its cgroup.
     eventually_is(SOON, "both use memory, and one has its limit", (2, 2, 1), || {
         let all = get_json(port, "/containers?show_nested=true");
         let is_inner = |it: &&serde_json::Value| it["status"]["container_id"]["parent"].is_object();
         let inner: Vec<_> = all.as_array().into_iter().flatten().filter(is_inner).collect();
         let each = |name: &'static str| inner.iter().filter_map(move |it| it["statistics"][name].as_u64());
-        // The kernel adds up resident pages in batches, so a small group may have none yet.
+        // The kernel batches its page accounting, so a small cgroup may still report zero.
         let n_using = each("mem_total_bytes").filter(|used| *used > 0).count();
         (inner.len(), n_using, each("mem_limit_bytes").filter(|limit| *limit == 48 << 20).count())
     });
@@ -171,7 +174,7 @@ fn a_task_of_a_group_has_limits_of_its_own() {
     super::remove_roots(test);
 }
 
-/// The directories with this name.
+/// Collects the directories with this name.
 pub(super) fn find(below: &Path, name: &str, found: &mut Vec<std::path::PathBuf>) {
     for entry in fs::read_dir(below).into_iter().flatten().flatten() {
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
@@ -184,6 +187,7 @@ pub(super) fn find(below: &Path, name: &str, found: &mut Vec<std::path::PathBuf>
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_task_listens_only_on_its_ports() {
     let test = "a_task_listens_only_on_its_ports";
     let flags = [
@@ -191,7 +195,7 @@ fn a_task_listens_only_on_its_ports() {
         "--enforce_container_ports=true",
         "--container_ports_watch_interval=50ms",
     ];
-    let Some((cluster, _)) = cluster(test, &flags) else { return };
+    let (cluster, _) = cluster(test, &flags);
     let framework = Framework::start(cluster.port);
     let listen = |port: u16| format!("exec python3 -m http.server --bind 127.0.0.1 {port}");
     framework.launch_with("has", &listen(31_077), |task| {
@@ -208,10 +212,11 @@ fn a_task_listens_only_on_its_ports() {
     let failed = framework.until("has not", "TASK_FAILED");
     assert_eq!(failed.reason().as_str_name(), "REASON_CONTAINER_LIMITATION", "{failed:?}");
     assert!(failed.message().starts_with("Listening on port 31078"), "{}", failed.message());
-    assert_eq!(framework.heard("has").last().map(String::as_str), Some("TASK_RUNNING"));
+    assert_eq!(framework.states("has").last().map(String::as_str), Some("TASK_RUNNING"));
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn the_operator_sets_defaults_and_forbids_to_share_namespaces() {
     let test = "the_operator_sets_defaults_and_forbids_to_share_namespaces";
     let flags = [
@@ -221,7 +226,7 @@ fn the_operator_sets_defaults_and_forbids_to_share_namespaces() {
         "--default_container_shm_size=3MB",
         r#"--default_container_info={"type":"MESOS","volumes":[{"mode":"RO","host_path":"/etc","container_path":"given"}]}"#,
     ];
-    let Some((cluster, port)) = cluster(test, &flags) else { return };
+    let (cluster, port) = cluster(test, &flags);
     assert_eq!(get_json(port, "/flags")["flags"]["launcher"], "linux");
     let framework = Framework::start(cluster.port);
     let script = "ls given/passwd; grep -c '/dev/shm .*size=3072k' /proc/mounts
@@ -229,8 +234,10 @@ fn the_operator_sets_defaults_and_forbids_to_share_namespaces() {
     framework.launch("plain", script);
     assert_eq!(super::until_end(&cluster, "plain"), "given/passwd\n1\nprotected\nend\n");
     let pid = LinuxInfo { share_pid_namespace: Some(true), ..Default::default() };
-    let ipc =
-        LinuxInfo { ipc_mode: Some(api::v1::linux_info::IpcMode::ShareParent as i32), ..Default::default() };
+    let ipc = LinuxInfo {
+        ipc_mode: Some(mesos_api::v1::linux_info::IpcMode::ShareParent as i32),
+        ..Default::default()
+    };
     for (kind, linux) in [("pid", pid), ("ipc", ipc)] {
         framework.launch_in(with_linux(linux), kind, "true");
         let failed = framework.until(kind, "TASK_FAILED");
@@ -239,12 +246,11 @@ fn the_operator_sets_defaults_and_forbids_to_share_namespaces() {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_task_in_the_network_none_reaches_only_itself() {
     let test = "a_task_in_the_network_none_reaches_only_itself";
-    if !super::has(test, "/usr/lib/cni/loopback") {
-        return;
-    }
-    let Some((cluster, port)) = cluster(test, &["--isolation=filesystem/linux,network/cni"]) else { return };
+    super::require("/usr/lib/cni/loopback");
+    let (cluster, port) = cluster(test, &["--isolation=filesystem/linux,network/cni"]);
     let framework = Framework::start(cluster.port);
     let none = || super::described(serde_json::json!({ "network_infos": [{ "name": "none" }] }));
     let script = format!(
@@ -253,13 +259,14 @@ fn a_task_in_the_network_none_reaches_only_itself() {
     let mut member = task("member", &script);
     member.container = none();
     framework.launch_group(vec![member]);
-    // 7 means that curl cannot connect.
+    // curl exits with 7 if it cannot connect.
     assert_eq!(super::until_end(&cluster, "member"), "lo:\n7\nend\n");
     framework.launch_in(none(), "alone", &script);
     assert!(framework.until("alone", "TASK_FAILED").message().contains("in a task group"));
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn the_help_says_what_each_isolator_needs() {
     let help = mesos().args(["agent", "--help"]).output().expect("it runs").stdout;
     let help = String::from_utf8_lossy(&help);

@@ -1,75 +1,53 @@
-//! What containers can and cannot do, with isolators that need root.
+//! End-to-end tests of the isolators that need root.
 
-#[path = "containers/cgroups.rs"]
 mod cgroups;
-#[path = "containers/docker.rs"]
 mod docker;
-#[path = "containers/escapes.rs"]
 mod escapes;
-#[path = "support/framework.rs"]
-mod framework;
-#[path = "containers/gpus.rs"]
 mod gpus;
-#[path = "containers/groups.rs"]
 mod groups;
-#[path = "containers/images.rs"]
 mod images;
-#[path = "containers/many.rs"]
+mod isolation_features;
 mod many;
-#[path = "containers/oversubscription.rs"]
 mod oversubscription;
-#[path = "containers/registries.rs"]
 mod registries;
-#[path = "containers/restarts.rs"]
 mod restarts;
-mod support;
-#[path = "containers/tenants.rs"]
 mod tenants;
-#[path = "containers/users.rs"]
 mod users;
-#[path = "containers/volumes.rs"]
 mod volumes;
-#[path = "containers/wishes.rs"]
-mod wishes;
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use api::v1::value::Scalar;
-use api::v1::{
+use images::TestImage;
+use mesos_api::v1::value::Scalar;
+use mesos_api::v1::{
     ContainerInfo, Image, NetworkInfo, RLimitInfo, Resource, Volume, container_info, image, network_info,
     r_limit_info, volume,
 };
-use framework::Framework;
-use images::TestImage;
-use serde_json::json;
-use support::{
-    Cluster, Daemon, SOON, agent_command, eventually, eventually_is, free_port, get_json, mesos,
-    patient_master, post,
+use mesos_testkit::framework::Framework;
+use mesos_testkit::{
+    Cluster, Daemon, SOON, agent_command, eventually, eventually_is, eventually_ok, free_port, get_json,
+    master_with_long_agent_timeout, mesos, post,
 };
+use serde_json::json;
 
-/// Held by the tests that raise the load of the machine, or read it.
+/// Held by tests that raise or measure the host's load.
 static LOAD: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
-/// A cluster whose agent has these flags. `None` if the machine cannot have them. In CI that fails the test.
-fn cluster(test: &str, flags: &[&str]) -> Option<(Cluster, u16)> {
+/// Starts a cluster whose agent has these flags. Returns it and the agent's port.
+fn cluster(test: &str, flags: &[&str]) -> (Cluster, u16) {
     cluster_with(test, &|command| {
         command.args(flags);
     })
 }
 
-/// The same with any change of the agent's command.
-fn cluster_with(test: &str, change: &dyn Fn(&mut Command)) -> Option<(Cluster, u16)> {
-    let is_root = nix::unistd::geteuid().is_root();
-    if !is_root {
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "{test}: needs root");
-        eprintln!("skipped {test}: needs root");
-        return None;
-    }
+/// Like `cluster`, but `change` may modify the agent's command freely.
+fn cluster_with(test: &str, change: &dyn Fn(&mut Command)) -> (Cluster, u16) {
+    assert!(nix::unistd::geteuid().is_root(), "{test} needs root");
     let root = format!("--cgroups_root={}", root_of(test));
     let (port, dir) = (free_port(), tempfile::tempdir().expect("a directory"));
-    let master = patient_master(port, dir.path());
+    let master = master_with_long_agent_timeout(port, dir.path());
     let mut command = agent_command(port, dir.path());
     change(&mut command);
     let cluster = Cluster { port, master, agent: Daemon::start(command.arg(root)), dir };
@@ -80,15 +58,15 @@ fn cluster_with(test: &str, change: &dyn Fn(&mut Command)) -> Option<(Cluster, u
         port = active.and_then(|slave| slave["port"].as_u64()).unwrap_or(0) as u16;
         port > 0
     });
-    Some((cluster, port))
+    (cluster, port)
 }
 
-/// Where the control groups of a test are. An agent removes what is not its own there.
+/// Returns a test's own `--cgroups_root`, because an agent removes unknown cgroups under its root.
 fn root_of(test: &str) -> String {
     format!("mesos-tests-{}-{test}", std::process::id())
 }
 
-/// The control groups of a test's containers.
+/// Returns the cgroups of a test's containers.
 fn groups(test: &str) -> Vec<String> {
     let root = root_of(test);
     let mut found = Vec::new();
@@ -100,7 +78,7 @@ fn groups(test: &str) -> Vec<String> {
     found
 }
 
-/// Removes the group around them.
+/// Removes a test's root cgroups.
 fn remove_roots(test: &str) {
     for hierarchy in fs::read_dir("/sys/fs/cgroup").expect("control groups").flatten() {
         let root = hierarchy.path().join(root_of(test));
@@ -121,43 +99,36 @@ fn container(name: &str) -> Option<ContainerInfo> {
     })
 }
 
-/// A container of the type MESOS with these fields.
+/// Returns a `MESOS` container with these fields.
 fn described(mut fields: serde_json::Value) -> Option<ContainerInfo> {
     fields["type"] = "MESOS".into();
-    Some(api::json::from_value(&fields).expect("a container"))
+    Some(mesos_api::json::from_value(&fields).expect("a container"))
 }
 
-/// Whether the machine has a program, or another file. In CI it has to.
-fn has(test: &str, program: &str) -> bool {
-    let is_there = Path::new(program).exists();
-    if !is_there {
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "{test}: needs {program}");
-        eprintln!("skipped {test}: needs {program}");
-    }
-    is_there
+/// Fails the test if a program or another file is missing.
+#[track_caller]
+fn require(path: &str) {
+    assert!(Path::new(path).exists(), "this test needs {path}");
 }
 
-/// What a task has written, once the last line is `end`.
+/// Returns a task's output once its last line is `end`.
+#[track_caller]
 fn until_end(cluster: &Cluster, task: &str) -> String {
-    let mut seen = String::new();
-    eventually(SOON, &format!("the output of {task}"), || {
-        let logs = mesos().args(["logs", "--stdout", task]).env("MESOS_MASTER", cluster.address()).output();
-        seen = String::from_utf8_lossy(&logs.expect("it runs").stdout).into_owned();
-        seen.ends_with("end\n")
-    });
-    seen
+    eventually_ok(SOON, &format!("the output of {task}"), || {
+        let seen = cluster.run(&["logs", "--stdout", task]).stdout;
+        if seen.ends_with("end\n") { Ok(seen) } else { Err(seen) }
+    })
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_task_runs_in_an_image() {
     let test = "a_task_runs_in_an_image";
     let images = tempfile::tempdir().expect("a directory");
     TestImage::new().save(&images.path().join("test:1.tar"));
     let registry = format!("--docker_registry={}", images.path().display());
     let isolation = "--isolation=filesystem/linux,docker/runtime,namespaces/pid,cgroups/mem";
-    let Some((cluster, port)) = cluster(test, &[isolation, "--image_providers=docker", &registry]) else {
-        return;
-    };
+    let (cluster, port) = cluster(test, &[isolation, "--image_providers=docker", &registry]);
     let framework = Framework::start(cluster.port);
     let script =
         "cat /etc/name; echo; echo $COLOR; ls /etc/old; ls /; echo changed > /etc/name; cat /etc/name
@@ -168,10 +139,7 @@ fn a_task_runs_in_an_image() {
     let failed = framework.until("no image", "TASK_FAILED");
     assert!(failed.message().contains("none:1.tar"), "{failed:?}");
     framework.until("inside", "TASK_RUNNING");
-    let read = |command: &[&str]| {
-        let done = mesos().args(command).env("MESOS_MASTER", cluster.address()).output().expect("it runs");
-        String::from_utf8_lossy(&done.stdout).into_owned()
-    };
+    let read = |command: &[&str]| cluster.run(command).stdout;
     let mut seen = String::new();
     eventually(SOON, "its output", || {
         seen = read(&["logs", "--stdout", "inside"]);
@@ -180,11 +148,14 @@ fn a_task_runs_in_an_image() {
     let lines: Vec<_> = seen.lines().collect();
     assert_eq!(&lines[..2], ["two", "of the image"], "{seen}");
     assert!(seen.contains("hostname: Read-only file system"), "{seen}");
-    assert!(lines.contains(&"changed") && lines.contains(&"stdout") && !seen.contains("/etc/old"), "{seen}");
-    assert!(!lines.contains(&"work") && !lines.contains(&"root"), "the host is not there: {seen}");
+    assert!(lines.contains(&"changed"), "{seen}");
+    assert!(lines.contains(&"stdout"), "{seen}");
+    assert!(!seen.contains("/etc/old"), "{seen}");
+    assert!(!lines.contains(&"work"), "the host is not there: {seen}");
+    assert!(!lines.contains(&"root"), "the host is not there: {seen}");
     assert_eq!(read(&["exec", "-i=false", "inside", "--", "cat", "/etc/name"]), "changed\n");
     assert_eq!(read(&["files", "inside:file"]), "in\n");
-    // The next container sees the image as it was.
+    // The next container sees the unmodified image.
     framework.launch_in(container("test:1"), "next", "cat /etc/name");
     framework.until("next", "TASK_FINISHED");
     assert_eq!(read(&["logs", "--stdout", "next"]), "two");
@@ -207,6 +178,7 @@ fn a_task_runs_in_an_image() {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_task_gets_what_it_was_given_and_no_more() {
     let test = "a_task_gets_what_it_was_given_and_no_more";
     let flags = [
@@ -215,14 +187,14 @@ fn a_task_gets_what_it_was_given_and_no_more() {
         "--enforce_container_disk_quota",
         "--container_disk_watch_interval=100ms",
     ];
-    let Some((cluster, port)) = cluster(test, &flags) else { return };
+    let (cluster, port) = cluster(test, &flags);
     let framework = Framework::start(cluster.port);
-    // It reads without a line's end, and keeps all.
+    // The input has no newline, so `tail` buffers all of it.
     framework.launch("eats", "head -c 300m /dev/zero | tail; sleep 1000");
     let ended = framework.until("eats", "TASK_FAILED");
     assert_eq!(ended.reason().as_str_name(), "REASON_CONTAINER_LIMITATION_MEMORY", "{ended:?}");
     assert!(ended.message().starts_with("Memory limit exceeded: Requested: 64MB"), "{}", ended.message());
-    // The same with a limit above what it has.
+    // The same command succeeds with a limit above its request.
     framework.launch_with("bursts", "head -c 300m /dev/zero | tail > /dev/null", |task| {
         task.limits = [("mem".to_owned(), Scalar { value: f64::INFINITY })].into();
     });
@@ -242,7 +214,7 @@ fn a_task_gets_what_it_was_given_and_no_more() {
         task.resources.push(Resource { name: "disk".into(), scalar, ..task.resources[0].clone() });
     });
     let ended = framework.until("fills", "TASK_FAILED");
-    // It may be measured while it grows.
+    // The usage may be measured while it is still growing.
     assert!(ended.message().ends_with("MB) exceeds quota (20MB)"), "{ended:?}");
     framework.kill("spins");
     framework.until("spins", "TASK_KILLED");
@@ -252,10 +224,11 @@ fn a_task_gets_what_it_was_given_and_no_more() {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_task_sees_only_itself_and_its_volumes() {
     let test = "a_task_sees_only_itself_and_its_volumes";
     let isolation = "--isolation=filesystem/linux,namespaces/pid,namespaces/ipc,linux/nnp,posix/rlimits";
-    let Some((cluster, _)) = cluster(test, &[isolation]) else { return };
+    let (cluster, _) = cluster(test, &[isolation]);
     let framework = Framework::start(cluster.port);
     let host = cluster.dir.path().join("host");
     fs::create_dir(&host).expect("made");
@@ -281,10 +254,7 @@ fn a_task_sees_only_itself_and_its_volumes() {
         ls -d /proc/[0-9]* | wc -l; ls /dev/shm | wc -l; grep NoNewPrivs /proc/self/status; ( sleep 1234 & ); sleep 1000";
     framework.launch_in(Some(container), "sees", script);
     framework.until("sees", "TASK_RUNNING");
-    let read = |command: &[&str]| {
-        let done = mesos().args(command).env("MESOS_MASTER", cluster.address()).output().expect("it runs");
-        String::from_utf8_lossy(&done.stdout).into_owned()
-    };
+    let read = |command: &[&str]| cluster.run(command).stdout;
     let mut seen = String::new();
     eventually(SOON, "its output", || {
         seen = read(&["logs", "--stdout", "sees"]);
@@ -293,21 +263,22 @@ fn a_task_sees_only_itself_and_its_volumes() {
     let lines: Vec<_> = seen.lines().collect();
     let n_processes: u32 = lines[3].trim().parse().expect("a number");
     assert_eq!((lines[0], lines[1], lines[2], lines[4]), ("of the host", "read-only", "77", "0"), "{seen}");
-    assert!(n_processes < 8 && lines[5].ends_with('1'), "{seen}");
+    assert!(n_processes < 8, "{seen}");
+    assert!(lines[5].ends_with('1'), "{seen}");
     assert_eq!(fs::read_to_string(host.join("new")).expect("written"), "new\n");
-    // A person sees what the task sees.
+    // `mesos exec` sees the same mounts and processes as the task.
     assert_eq!(read(&["exec", "-i=false", "sees", "--", "cat", "read/file"]), "of the host");
     assert!(
         read(&["exec", "-i=false", "sees", "--", "sh", "-c", "ls -d /proc/[0-9]* | wc -l"]).trim().len() == 1
     );
     framework.kill("sees");
     framework.until("sees", "TASK_KILLED");
-    eventually(SOON, "nothing is left", || support::processes_with("sleep 1234").is_empty());
+    eventually(SOON, "nothing is left", || mesos_testkit::processes_with("sleep 1234").is_empty());
     let mounts = fs::read_to_string("/proc/self/mounts").expect("mounts");
     assert!(!mounts.contains(&cluster.dir.path().display().to_string()), "{mounts}");
 }
 
-/// A pair of interfaces with an address, which containers can reach and `127.0.0.1` is not. Removed at the end.
+/// A veth pair that gives the host a non-loopback address which containers can reach. Removed on drop.
 struct Address(&'static str);
 
 impl Address {
@@ -334,12 +305,10 @@ fn ip(arguments: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn tasks_have_networks_of_their_own() {
     let test = "tasks_have_networks_of_their_own";
-    if nix::unistd::geteuid().is_root() && !Path::new("/usr/lib/cni/bridge").exists() {
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "{test}: needs containernetworking-plugins");
-        return eprintln!("skipped {test}: needs Debian's package containernetworking-plugins");
-    }
+    require("/usr/lib/cni/bridge");
     let directory = tempfile::tempdir().expect("a directory");
     let networks = directory.path().join("networks");
     fs::create_dir(&networks).expect("made");
@@ -349,11 +318,11 @@ fn tasks_have_networks_of_their_own() {
     let ports = json!({ "type": "portmap", "capabilities": { "portMappings": true } });
     let team = json!({ "cniVersion": "1.0.0", "name": "team", "plugins": [bridge, ports] });
     fs::write(networks.join("team.conflist"), team.to_string()).expect("written");
-    let _address = nix::unistd::geteuid().is_root().then(|| Address::new("mesostest1", Address::IP));
+    let _address = Address::new("mesostest1", Address::IP);
     let configured = format!("--network_cni_config_dir={}", networks.display());
     let isolation = "--isolation=filesystem/linux,network/cni";
     let own = format!("--ip={}", Address::IP);
-    let Some((cluster, port)) = cluster(test, &[isolation, &configured, &own]) else { return };
+    let (cluster, port) = cluster(test, &[isolation, &configured, &own]);
     let framework = Framework::start(cluster.port);
     let launch = |id: &str, network: &str, command: &str| {
         let port = network_info::PortMapping { host_port: 31_099, container_port: 80, protocol: None };
@@ -379,7 +348,8 @@ fn tasks_have_networks_of_their_own() {
     let status = framework.until("serves", "TASK_RUNNING").container_status.expect("a status");
     let found = &status.network_infos[0];
     let own = found.ip_addresses[0].ip_address.clone().expect("an address");
-    assert!(found.name() == "team" && own.starts_with("10.213.0."), "{found:?}");
+    assert_eq!(found.name(), "team", "{found:?}");
+    assert!(own.starts_with("10.213.0."), "{found:?}");
     let read = |from: &str| {
         let curl = ["--silent", "--max-time", "1", "--noproxy", "*", &format!("http://{from}")];
         let done = Command::new("curl").args(curl).output().expect("curl runs");

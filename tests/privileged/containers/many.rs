@@ -1,17 +1,16 @@
 //! Many containers at once.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
-use api::v1::value::Scalar;
-use api::v1::{ContainerInfo, NetworkInfo, container_info};
+use mesos_api::v1::value::Scalar;
+use mesos_api::v1::{ContainerInfo, NetworkInfo, container_info};
+use mesos_testkit::{SOON, eventually};
 use serde_json::json;
 
-use super::support::{SOON, eventually};
-use super::{Address, Framework, TestImage, cluster, container, groups, ip, remove_roots};
+use super::{Address, Framework, TestImage, cluster, container, groups, ip, remove_roots, require};
 
-/// A sixth of them have a network of their own, and a sixth an image.
+/// The number of containers. One sixth have their own network, and one sixth have an image.
 const N: usize = 500;
 const BRIDGE: &str = "mesostest2";
 
@@ -22,13 +21,10 @@ fn connected() -> String {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn five_hundred_containers_leave_nothing_behind() {
     let test = "five_hundred_containers_leave_nothing_behind";
-    let is_root = nix::unistd::geteuid().is_root();
-    if is_root && !Path::new("/usr/lib/cni/bridge").exists() {
-        assert!(std::env::var("CI").as_deref() != Ok("true"), "{test}: needs containernetworking-plugins");
-        return eprintln!("skipped {test}: needs Debian's package containernetworking-plugins");
-    }
+    require("/usr/lib/cni/bridge");
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name);
     fs::create_dir(path("networks")).expect("made");
@@ -39,16 +35,16 @@ fn five_hundred_containers_leave_nothing_behind() {
     let bridge = json!({ "cniVersion": "1.0.0", "name": "many", "type": "bridge", "bridge": BRIDGE,
         "isGateway": true, "ipam": addresses });
     fs::write(path("networks/many.conf"), bridge.to_string()).expect("written");
-    let _address = is_root.then(|| Address::new("mesostest3", "10.214.0.2"));
+    let _address = Address::new("mesostest3", "10.214.0.2");
     let isolation =
         "--isolation=filesystem/linux,docker/runtime,namespaces/pid,namespaces/ipc,cgroups/all,network/cni";
     let configured = format!("--network_cni_config_dir={}", path("networks").display());
     let registry = format!("--docker_registry={}", path("images").display());
-    // The time in which a container waits for its turn counts, too.
-    let patience = "--executor_registration_timeout=10mins";
-    let flags = [isolation, &configured, &registry, "--ip=10.214.0.2", patience];
+    // The time spent waiting for a launch permit counts toward this timeout.
+    let timeout = "--executor_registration_timeout=10mins";
+    let flags = [isolation, &configured, &registry, "--ip=10.214.0.2", timeout];
     let _alone = super::LOAD.lock();
-    let Some((cluster, _)) = cluster(test, &flags) else { return };
+    let (cluster, _) = cluster(test, &flags);
 
     let framework = Framework::start(cluster.port);
     for n in 0..N {
@@ -64,7 +60,7 @@ fn five_hundred_containers_leave_nothing_behind() {
         framework.launch_with(&format!("{n}"), "true", |task| {
             task.container = container;
             task.limits = [("mem".to_owned(), Scalar { value: f64::INFINITY })].into();
-            // All fit at once.
+            // Small enough that all tasks fit at once.
             for (resource, amount) in task.resources.iter_mut().zip([0.005, 4.0]) {
                 resource.scalar = Some(Scalar { value: amount });
             }
@@ -84,7 +80,7 @@ fn five_hundred_containers_leave_nothing_behind() {
     }
     let mounts = fs::read_to_string("/proc/self/mountinfo").expect("mounts");
     assert!(!mounts.contains(&cluster.dir.path().display().to_string()), "{mounts}");
-    // A namespace ends with its processes, unless it is mounted or open.
+    // A namespace is destroyed with its last process, unless it is bind-mounted or held open.
     let open = fs::read_dir(format!("/proc/{}/fd", cluster.agent.pid())).expect("its files").flatten();
     let open: Vec<_> = open.filter_map(|it| fs::read_link(it.path()).ok()).collect();
     let is_namespace = |it: &std::path::PathBuf| {

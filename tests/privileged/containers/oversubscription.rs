@@ -1,12 +1,12 @@
-//! Tasks on revocable resources use what others have and do not need, and end first.
+//! Tasks on revocable resources use other tasks' unused allocations, and are killed first.
 
-use api::v1::framework_info::capability;
-use api::v1::resource::RevocableInfo;
-use api::v1::{TaskInfo, value};
+use mesos_api::v1::framework_info::capability;
+use mesos_api::v1::resource::RevocableInfo;
+use mesos_api::v1::{TaskInfo, value};
 
 use super::*;
 
-/// Changes a task so that it uses so many processors, revocable or not.
+/// Sets a task's CPUs, optionally as revocable.
 fn cpus(amount: f64, revocable: Option<RevocableInfo>) -> impl FnOnce(&mut TaskInfo) {
     move |task| {
         task.resources[0].scalar = Some(value::Scalar { value: amount });
@@ -15,8 +15,9 @@ fn cpus(amount: f64, revocable: Option<RevocableInfo>) -> impl FnOnce(&mut TaskI
 }
 
 #[test]
-fn tasks_on_revocable_resources_end_first_when_the_load_rises() {
-    let test = "tasks_on_revocable_resources_end_first_when_the_load_rises";
+#[ignore = "needs root: cargo xtask privileged"]
+fn revocable_tasks_are_killed_first_when_the_load_rises() {
+    let test = "revocable_tasks_are_killed_first_when_the_load_rises";
     let _alone = LOAD.lock();
     let averages = fs::read_to_string("/proc/loadavg").expect("the load");
     let load: f64 = averages.split(' ').nth(1).and_then(|word| word.parse().ok()).expect("a number");
@@ -26,9 +27,9 @@ fn tasks_on_revocable_resources_end_first_when_the_load_rises() {
         "--oversubscribed_resources_interval=100ms",
         &format!("--qos_controller=load:load_threshold_5min={}", load + 1.0),
     ];
-    let Some((cluster, port)) = cluster(test, &flags) else { return };
+    let (cluster, port) = cluster(test, &flags);
     let framework = Framework::with(cluster.port, &[capability::Type::RevocableResources]);
-    // Without the others, nothing would be left for a third task.
+    // Without revocable resources, nothing would be left for a third task.
     framework.launch_with("owner", "sleep 1000", cpus(3.9, None));
     framework.until("owner", "TASK_RUNNING");
     framework.launch_with("guest", "sleep 1000", cpus(1.5, Some(RevocableInfo {})));
@@ -48,9 +49,9 @@ fn tasks_on_revocable_resources_end_first_when_the_load_rises() {
     assert!(ended.message().contains("the load average over 5 minutes is"), "{}", ended.message());
     framework.kill("busy");
     framework.until("busy", "TASK_KILLED");
-    assert_eq!(framework.heard("owner").last().map(String::as_str), Some("TASK_RUNNING"));
+    assert_eq!(framework.states("owner").last().map(String::as_str), Some("TASK_RUNNING"));
     assert_eq!(get_json(port, "/metrics/snapshot")["slave/executors_preempted"], 1.0);
-    // They are offered to the next one.
+    // The revocable resources are offered again.
     assert_eq!(get_json(cluster.port, "/slaves")["slaves"][0]["resources"]["cpus_revocable"], 2.0);
     assert_eq!(get_json(port, "/state")["oversubscription"]["resources"]["cpus_revocable"], 2.0);
 }

@@ -7,13 +7,13 @@ use std::process::{Command, Stdio};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use mesos_testkit::{Daemon, SOON, eventually, free_port};
 use serde_json::{Value, json};
 
 use super::docker::ACCOUNT;
-use super::support::{Daemon, SOON, eventually, free_port};
-use super::{Framework, TestImage, cluster_with, container, described, has};
+use super::{Framework, TestImage, cluster_with, container, described, require};
 
-/// Starts a registry, and returns it with its host. All have the same images.
+/// Starts a registry and returns it with its host. All registries share the same storage.
 fn registry(directory: &Path, has_tls: bool, has_accounts: bool) -> (Daemon, String) {
     let host = format!("127.0.0.1:{}", free_port());
     let mut settings = json!({ "version": "0.1", "http": { "addr": host },
@@ -39,7 +39,7 @@ fn output(command: &mut Command) -> Vec<u8> {
     done.stdout
 }
 
-/// Uploads `test:1`. One of its layers is packed with zstd, the other with gzip.
+/// Pushes `test:1`, with one layer compressed with zstd and the other with gzip.
 fn push(directory: &Path, host: &str) {
     let file = directory.join("upload");
     let curl =
@@ -78,11 +78,11 @@ fn push(directory: &Path, host: &str) {
 }
 
 #[test]
-fn images_come_from_registries_with_and_without_tls_and_accounts() {
-    let test = "images_come_from_registries_with_and_without_tls_and_accounts";
-    if !has(test, "/usr/bin/docker-registry") || !has(test, "/usr/bin/zstd") {
-        return;
-    }
+#[ignore = "needs root: cargo xtask privileged"]
+fn images_are_pulled_with_and_without_tls_and_credentials() {
+    let test = "images_are_pulled_with_and_without_tls_and_credentials";
+    require("/usr/bin/docker-registry");
+    require("/usr/bin/zstd");
     let directory = tempfile::tempdir().expect("a directory");
     let directory = directory.path();
     let keys = || rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
@@ -104,15 +104,13 @@ fn images_come_from_registries_with_and_without_tls_and_accounts() {
                 format!("--docker_registry_mirrors={mirrors}"),
             ]);
             command.env("SSL_CERT_FILE", directory.join(trusted));
-        })?;
-        Some((Framework::start(cluster.port), cluster))
+        });
+        (Framework::start(cluster.port), cluster)
     };
     let script = "read name < /etc/name; test $name = two";
 
     for (scheme, host) in [("http", closed), ("https", tls_closed)] {
-        let Some((ref framework, _)) = agent(&format!("{scheme}://{host}"), "", "certificate") else {
-            return;
-        };
+        let (ref framework, _) = agent(&format!("{scheme}://{host}"), "", "certificate");
         let launch = |password: &str| {
             let accounts = json!({ "auths": { host: { "username": "alice", "password": password } } });
             let config =
@@ -122,19 +120,17 @@ fn images_come_from_registries_with_and_without_tls_and_accounts() {
         };
         launch("wrong");
         let failed = framework.until("wrong", "TASK_FAILED");
-        assert!(failed.message().contains("wants an account"), "{failed:?}");
+        assert!(failed.message().contains("requires credentials"), "{failed:?}");
         launch("secret");
         framework.until("secret", "TASK_FINISHED");
     }
 
-    // The first mirror refuses, and so would the registry.
-    let Some((ref framework, _)) = agent(tls_closed, &format!("http://{closed},{tls}"), "certificate") else {
-        return;
-    };
+    // The first mirror rejects the pull, as the registry itself would.
+    let (ref framework, _) = agent(tls_closed, &format!("http://{closed},{tls}"), "certificate");
     framework.launch_in(container("test:1"), "mirrored", script);
     framework.until("mirrored", "TASK_FINISHED");
 
-    let Some((ref framework, _)) = agent(tls, "", "other") else { return };
+    let (ref framework, _) = agent(tls, "", "other");
     framework.launch_in(container("test:1"), "unknown", script);
     framework.launch_in(container(&format!("{open}/test:1")), "open", script);
     framework.until("open", "TASK_FINISHED");

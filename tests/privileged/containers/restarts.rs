@@ -1,14 +1,17 @@
-//! An agent with all isolators is killed while containers start, run and end. `tests/vm` adds XFS and GPUs.
+//! Kills an agent with all isolators while containers are starting, running and exiting. `tests/vm` adds XFS
+//! and GPUs.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
+use mesos_testkit::{
+    Daemon, SOON, agent_command_at, eventually, eventually_is, mesos, processes_with, unique_sleep,
+};
 use serde_json::json;
 
-use super::support::{Daemon, SOON, agent_command_at, eventually, eventually_is, mesos, processes_with};
 use super::{
-    Address, Framework, TestImage, cluster, container, described, groups, has, ip, remove_roots, root_of,
+    Address, Framework, TestImage, cluster, container, described, groups, ip, remove_roots, require, root_of,
     until_end,
 };
 
@@ -17,11 +20,11 @@ const ISOLATION: &str = "--isolation=filesystem/linux,docker/runtime,namespaces/
     network/ports,disk/du,linux/nnp,linux/capabilities,linux/seccomp,posix/rlimits,volume/secret,volume/image";
 
 #[test]
-fn the_next_agent_finds_or_removes_all_that_isolators_have_made() {
-    let test = "the_next_agent_finds_or_removes_all_that_isolators_have_made";
-    if !has(test, "/usr/lib/cni/bridge") || !has(test, "/sys/fs/cgroup/freezer") {
-        return;
-    }
+#[ignore = "needs root: cargo xtask privileged"]
+fn restarted_agent_recovers_or_cleans_up_all_isolator_state() {
+    let test = "restarted_agent_recovers_or_cleans_up_all_isolator_state";
+    require("/usr/lib/cni/bridge");
+    require("/sys/fs/cgroup/freezer");
     let directory = tempfile::tempdir().expect("a directory");
     let here = directory.path().display();
     TestImage::new().save(&directory.path().join("test:1.tar"));
@@ -30,7 +33,7 @@ fn the_next_agent_finds_or_removes_all_that_isolators_have_made() {
     let bridge = json!({ "cniVersion": "1.0.0", "name": "own", "type": "bridge", "bridge": BRIDGE,
         "isGateway": true, "ipam": addresses });
     fs::write(directory.path().join("own.conf"), bridge.to_string()).expect("written");
-    let _address = nix::unistd::geteuid().is_root().then(|| Address::new("mesostest5", "10.214.0.3"));
+    let _address = Address::new("mesostest5", "10.214.0.3");
     let flags = [
         ISOLATION,
         "--ip=10.214.0.3",
@@ -40,7 +43,7 @@ fn the_next_agent_finds_or_removes_all_that_isolators_have_made() {
         &format!("--seccomp_config_dir={here}"),
         &format!("--docker_registry={here}"),
     ];
-    let Some((mut cluster, port)) = cluster(test, &flags) else { return };
+    let (mut cluster, port) = cluster(test, &flags);
     let framework = Framework::start(cluster.port);
     let image = json!({ "type": "DOCKER", "docker": { "name": "test:1" } });
     let container = described(json!({ "mesos": { "image": image }, "network_infos": [{ "name": "own" }],
@@ -50,13 +53,14 @@ fn the_next_agent_finds_or_removes_all_that_isolators_have_made() {
         echo max > /sys/fs/cgroup/pids/pids.max || echo protected; echo end; sleep 1000";
     framework.launch_in(container.clone(), "stays", script);
     let seen = until_end(&cluster, "stays");
-    assert!(seen.starts_with("nameserver 192.0.2.1\n8192\n") && seen.ends_with("protected\nend\n"), "{seen}");
+    assert!(seen.starts_with("nameserver 192.0.2.1\n8192\n"), "{seen}");
+    assert!(seen.ends_with("protected\nend\n"), "{seen}");
     assert!(seen.contains(":pids:/\n"), "it has a namespace for control groups: {seen}");
 
     let work_dir = cluster.dir.path().join("agent");
     let count = |path: &str| fs::read_dir(work_dir.join(path)).map_or(0, Iterator::count);
     let n_controllers = groups(test).len();
-    // How many containers have each thing, in the order of a launch.
+    // Counts the containers that have each kind of isolator state, in launch order.
     let things = || {
         let taken = fs::read_dir(directory.path().join("own")).expect("it is used").flatten();
         let links =
@@ -79,7 +83,7 @@ fn the_next_agent_finds_or_removes_all_that_isolators_have_made() {
         cluster.agent.signal("-KILL");
         cluster.agent.wait(SOON);
         fs::write(directory.path().join(&id), "").expect("written");
-        // As if the agent was killed while it had frozen them.
+        // Simulate an agent that was killed while the cgroups were frozen.
         for group in groups(test).iter().filter(|it| step.is_none() && it.contains("freezer")) {
             fs::write(format!("{group}/freezer.state"), "FROZEN").expect("frozen");
         }
@@ -110,15 +114,14 @@ fn the_next_agent_finds_or_removes_all_that_isolators_have_made() {
 }
 
 #[test]
-fn a_network_is_left_only_after_the_plugin_of_a_killed_agent_has_ended() {
-    let test = "a_network_is_left_only_after_the_plugin_of_a_killed_agent_has_ended";
-    if !has(test, "/usr/lib/cni/loopback") {
-        return;
-    }
+#[ignore = "needs root: cargo xtask privileged"]
+fn cni_del_waits_for_the_plugin_of_a_killed_agent() {
+    let test = "cni_del_waits_for_the_plugin_of_a_killed_agent";
+    require("/usr/lib/cni/loopback");
     let directory = tempfile::tempdir().expect("a directory");
     let (here, path) = (directory.path().display(), |name: &str| directory.path().join(name));
     let read = |name: &str| fs::read_to_string(path(name)).unwrap_or_default();
-    // It also ends when its directory is gone, so that a failed test leaves nothing behind.
+    // The plugin also exits when its directory is gone, so that a failed test leaves nothing behind.
     let plugin = format!(
         "#!/bin/sh
         echo $CNI_COMMAND begins >> {here}/calls
@@ -129,14 +132,14 @@ fn a_network_is_left_only_after_the_plugin_of_a_killed_agent_has_ended() {
     fs::set_permissions(path("slow"), Permissions::from_mode(0o755)).expect("executable");
     fs::create_dir(path("networks")).expect("made");
     fs::write(path("networks/slow.conf"), r#"{"name":"slow","type":"slow"}"#).expect("written");
-    let _address = nix::unistd::geteuid().is_root().then(|| Address::new("mesostest6", "10.214.0.4"));
+    let _address = Address::new("mesostest6", "10.214.0.4");
     let flags = [
         "--isolation=filesystem/linux,network/cni",
         "--ip=10.214.0.4",
         &format!("--network_cni_config_dir={here}/networks"),
         &format!("--network_cni_plugins_dir={here}:/usr/lib/cni"),
     ];
-    let Some((mut cluster, port)) = cluster(test, &flags) else { return };
+    let (mut cluster, port) = cluster(test, &flags);
     let framework = Framework::start(cluster.port);
     framework.launch_in(described(json!({ "network_infos": [{ "name": "slow" }] })), "waits", "true");
     eventually(SOON, "the plugin runs", || read("calls") == "ADD begins\n");
@@ -154,20 +157,19 @@ fn a_network_is_left_only_after_the_plugin_of_a_killed_agent_has_ended() {
 }
 
 #[test]
-fn addresses_are_given_back_after_a_reboot() {
-    let test = "addresses_are_given_back_after_a_reboot";
-    if !has(test, "/usr/lib/cni/ptp") {
-        return;
-    }
+#[ignore = "needs root: cargo xtask privileged"]
+fn addresses_are_released_after_a_reboot() {
+    let test = "addresses_are_released_after_a_reboot";
+    require("/usr/lib/cni/ptp");
     let directory = tempfile::tempdir().expect("a directory");
     let addresses = json!({ "type": "host-local", "dataDir": directory.path(), "subnet": "10.215.0.0/24",
         "routes": [{ "dst": "0.0.0.0/0" }] });
     let network = json!({ "cniVersion": "1.0.0", "name": "own", "type": "ptp", "ipam": addresses });
     fs::write(directory.path().join("own.conf"), network.to_string()).expect("written");
-    let _address = nix::unistd::geteuid().is_root().then(|| Address::new("mesostest7", "10.214.0.5"));
+    let _address = Address::new("mesostest7", "10.214.0.5");
     let configured = format!("--network_cni_config_dir={}", directory.path().display());
     let flags = ["--isolation=filesystem/linux,network/cni", "--ip=10.214.0.5", &configured];
-    let Some((mut cluster, port)) = cluster(test, &flags) else { return };
+    let (mut cluster, port) = cluster(test, &flags);
     let framework = Framework::start(cluster.port);
     framework.launch_in(described(json!({ "network_infos": [{ "name": "own" }] })), "runs", "sleep 1000");
     framework.until("runs", "TASK_RUNNING");
@@ -176,7 +178,7 @@ fn addresses_are_given_back_after_a_reboot() {
     cluster.agent.signal("-KILL");
     cluster.agent.wait(SOON);
 
-    // What a reboot leaves: another id of the boot, and no mounts.
+    // Simulate a reboot: a different boot ID and no mounts.
     let work_dir = cluster.dir.path().join("agent");
     fs::write(work_dir.join("meta/boot_id"), "earlier").expect("written");
     let networks = || fs::read_dir(work_dir.join("networks")).expect("a directory").flatten();
@@ -195,16 +197,17 @@ fn addresses_are_given_back_after_a_reboot() {
 }
 
 #[test]
-fn the_next_agent_ends_a_container_with_an_image_and_without_checkpoints() {
-    let test = "the_next_agent_ends_a_container_with_an_image_and_without_checkpoints";
+#[ignore = "needs root: cargo xtask privileged"]
+fn restarted_agent_kills_uncheckpointed_container_with_image() {
+    let test = "restarted_agent_kills_uncheckpointed_container_with_image";
     let images = tempfile::tempdir().expect("a directory");
     TestImage::new().save(&images.path().join("test:1.tar"));
     let registry = format!("--docker_registry={}", images.path().display());
     let flags =
         ["--isolation=filesystem/linux,docker/runtime", &registry, "--executor_shutdown_grace_period=2mins"];
-    let Some((mut cluster, port)) = cluster(test, &flags) else { return };
+    let (mut cluster, port) = cluster(test, &flags);
     let framework = Framework::plain(cluster.port);
-    let marker = format!("sleep 900{}", std::process::id());
+    let marker = unique_sleep();
     framework.launch_in(container("test:1"), "deaf", &format!("trap '' TERM; echo end; {marker}; :"));
     until_end(&cluster, "deaf");
     assert!(!processes_with(&marker).is_empty());

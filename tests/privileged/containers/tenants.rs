@@ -1,17 +1,17 @@
-//! A task of an unprivileged user gets nothing done with root's permissions.
+//! An unprivileged task cannot make the agent act with root's permissions on its behalf.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
-use api::v1::{CommandInfo, ExecutorInfo, TaskInfo};
+use mesos_api::v1::{CommandInfo, ExecutorInfo, TaskInfo};
+use mesos_testkit::framework::task;
+use mesos_testkit::{SOON, eventually, get_json, mesos, post};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::escapes::CAPABILITIES;
-use super::framework::task;
-use super::support::{SOON, eventually, get_json, mesos, post};
-use super::{Framework, TestImage, cluster, described, has, until_end};
+use super::{Framework, TestImage, cluster, described, require, until_end};
 
 /// A directory that only root may write, with the world-writable `hidden/open` behind a directory that only root may enter.
 fn host() -> TempDir {
@@ -46,6 +46,7 @@ fn names_in(directory: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn volumes_are_opened_and_created_with_the_permissions_of_the_task() {
     let test = "volumes_are_opened_and_created_with_the_permissions_of_the_task";
     let (directory, other, images) = (host(), host(), tempfile::tempdir().expect("a directory"));
@@ -61,7 +62,7 @@ fn volumes_are_opened_and_created_with_the_permissions_of_the_task() {
         &format!("--docker_registry={}", images.path().display()),
         &format!("--allowed_host_paths={}", allowed.display()),
     ];
-    let Some((cluster, _)) = cluster(test, &flags) else { return };
+    let (cluster, _) = cluster(test, &flags);
     let framework = Framework::start(cluster.port);
     let (denied, unreachable) = ("Permission denied", "--allowed_host_paths");
     let refused = [
@@ -88,10 +89,10 @@ fn volumes_are_opened_and_created_with_the_permissions_of_the_task() {
         let failed = framework.until(&format!("t{n}"), "TASK_FAILED");
         assert!(failed.message().contains(why), "{volumes:?}: {}", failed.message());
     }
-    // The launcher's links in `/dev` do not appear in a volume there.
+    // The launcher does not create its `/dev` symlinks in a volume mounted there.
     launch(&framework, "dev", "true", container(Some("plain:1"), &[volume(host, "/dev")]));
     eventually(SOON, "it has terminated", || {
-        framework.heard("dev").iter().any(|state| state == "TASK_FINISHED" || state == "TASK_FAILED")
+        framework.states("dev").iter().any(|state| state == "TASK_FINISHED" || state == "TASK_FAILED")
     });
     assert_eq!((names_in(host), names_in(&open)), (vec!["hidden".to_owned()], vec!["file".to_owned()]));
 
@@ -108,9 +109,10 @@ fn volumes_are_opened_and_created_with_the_permissions_of_the_task() {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_task_of_a_group_and_its_checks_and_shells_have_only_the_privileges_of_its_user() {
     let test = "a_task_of_a_group_has_only_the_privileges_of_its_user";
-    let Some((cluster, _)) = cluster(test, &["--isolation=linux/capabilities", CAPABILITIES]) else { return };
+    let (cluster, _) = cluster(test, &["--isolation=linux/capabilities", CAPABILITIES]);
     let framework = Framework::start(cluster.port);
     let shown = "echo $(id -un) $(grep CapEff /proc/self/status)";
     let expected = "nobody CapEff: 0000000000000000";
@@ -118,7 +120,7 @@ fn a_task_of_a_group_and_its_checks_and_shells_have_only_the_privileges_of_its_u
     as_nobody(&mut member);
     let check = json!({ "type": "COMMAND", "command": { "value": format!("test \"$({shown})\" = '{expected}'") },
         "delay_seconds": 0, "grace_period_seconds": 0 });
-    member.health_check = Some(api::json::from_value(&check).expect("a check"));
+    member.health_check = Some(mesos_api::json::from_value(&check).expect("a check"));
     framework.launch_group(vec![member]);
     assert_eq!(until_end(&cluster, "member"), format!("{expected}\nend\n"));
     assert_eq!(framework.until_it("member", "is checked", |it| it.healthy.is_some()).healthy, Some(true));
@@ -127,8 +129,8 @@ fn a_task_of_a_group_and_its_checks_and_shells_have_only_the_privileges_of_its_u
     assert_eq!(String::from_utf8_lossy(&exec.output().expect("it runs").stdout).trim(), expected);
 }
 
-/// An executor on Apache's wire protocol that opens a connection for each message. It writes its address to a file, and registers
-/// when the file `go` exists.
+/// An executor that speaks Apache Mesos's libprocess protocol and opens a connection per message. It writes
+/// its address to a file, and registers once the file `go` exists.
 const EXECUTOR: &str = r#"
 import http.client, os, socket, threading, time
 field = lambda number, data: bytes([number << 3 | 2, len(data)]) + data
@@ -157,12 +159,11 @@ time.sleep(1000)
 "#;
 
 #[test]
-fn only_its_container_speaks_for_an_executor_with_a_driver() {
-    let test = "only_its_container_speaks_for_an_executor_with_a_driver";
-    let Some((cluster, port)) = cluster(test, &["--executor_shutdown_grace_period=100ms"]) else { return };
-    if !has(test, "/usr/bin/python3") {
-        return;
-    }
+#[ignore = "needs root: cargo xtask privileged"]
+fn driver_executor_cannot_be_spoofed_from_outside_its_container() {
+    let test = "driver_executor_cannot_be_spoofed_from_outside_its_container";
+    let (cluster, port) = cluster(test, &["--executor_shutdown_grace_period=100ms"]);
+    require("/usr/bin/python3");
     let shared = tempfile::tempdir().expect("a directory");
     fs::write(shared.path().join("executor.py"), EXECUTOR).expect("written");
     let framework = Framework::start(cluster.port);
@@ -191,7 +192,8 @@ fn only_its_container_speaks_for_an_executor_with_a_driver() {
     fs::write(shared.path().join("go"), "").expect("written");
     framework.until("t", "TASK_RUNNING");
     forge("ReregisterExecutorMessage", [id(1, "e"), id(2, framework_id)].concat());
-    // The agent would answer an unknown executor with a shutdown, at the address of the real one.
+    // The agent would respond to an unknown executor with a shutdown message, sent to the real executor's
+    // address.
     forge("RegisterExecutorMessage", [id(1, framework_id), id(2, "unknown")].concat());
     forge(
         "ExecutorToFrameworkMessage",
@@ -201,5 +203,5 @@ fn only_its_container_speaks_for_an_executor_with_a_driver() {
     let update =
         [id(1, framework_id), failed, vec![0x29, 0, 0, 0, 0, 0, 0, 0, 0], field(6, &[7; 16])].concat();
     forge("StatusUpdateMessage", field(1, &update));
-    assert_eq!(framework.heard("t"), ["TASK_RUNNING"]);
+    assert_eq!(framework.states("t"), ["TASK_RUNNING"]);
 }

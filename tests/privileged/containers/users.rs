@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-use api::v1::{ContainerInfo, Volume, container_info, volume};
+use mesos_api::v1::{ContainerInfo, Volume, container_info, volume};
 
 use super::images::TestImage;
 use super::{Framework, cluster_with, container, until_end};
@@ -14,10 +14,11 @@ use super::{Framework, cluster_with, container, until_end};
 /// `nobody`
 const USER: u32 = 65534;
 
-/// The same agent as this user, with a program and a work directory that he may use.
+/// Returns the agent command for `nobody`, with a binary and a work directory that this user can access.
 fn as_nobody(command: &Command, directory: &Path) -> Command {
     let program = directory.join("mesos");
-    // A child of another test could inherit a file that this process writes, and keep it from being executed.
+    // Copy in a child process. Otherwise another test's child could inherit the write descriptor, and exec
+    // would fail with ETXTBSY.
     assert!(Command::new("cp").arg(command.get_program()).arg(&program).status().expect("it runs").success());
     fs::set_permissions(directory, Permissions::from_mode(0o755)).expect("opened");
     let work_dir = directory.join("work");
@@ -31,13 +32,14 @@ fn as_nobody(command: &Command, directory: &Path) -> Command {
 }
 
 #[test]
-fn an_agent_without_the_rights_of_root_keeps_tasks_apart() {
-    let test = "an_agent_without_the_rights_of_root_keeps_tasks_apart";
+#[ignore = "needs root: cargo xtask privileged"]
+fn unprivileged_agent_isolates_tasks() {
+    let test = "unprivileged_agent_isolates_tasks";
     let directory = tempfile::tempdir().expect("a directory");
     let images = directory.path().join("images");
     fs::create_dir(&images).expect("made");
     TestImage::new().save(&images.join("test:1.tar"));
-    let started = cluster_with(test, &|command| {
+    let (cluster, _) = cluster_with(test, &|command| {
         command.args([
             "--isolation=filesystem/linux,docker/runtime,namespaces/pid,namespaces/ipc",
             "--image_providers=docker",
@@ -45,7 +47,6 @@ fn an_agent_without_the_rights_of_root_keeps_tasks_apart() {
         ]);
         *command = as_nobody(command, directory.path());
     });
-    let Some((cluster, _)) = started else { return };
     let framework = Framework::start(cluster.port);
     let launch = |id: &str, container: Option<ContainerInfo>, script: &str| {
         framework.launch_with(id, script, |task| {
@@ -78,7 +79,7 @@ fn an_agent_without_the_rights_of_root_keeps_tasks_apart() {
         "cat /etc/name; echo; ls /etc/old; ls /work; id -u; echo end; sleep 1000",
     );
     assert_eq!(until_end(&cluster, "image"), "two\n65534\nend\n");
-    // What starts inside later enters the same namespaces.
+    // A nested container joins the same namespaces.
     let mut inside = super::mesos();
     inside
         .args(["exec", "-i=false", "image", "--", "cat", "/etc/name"])

@@ -5,24 +5,25 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::os::unix::fs::symlink;
 
-use api::v1::command_info::Uri;
+use mesos_api::v1::command_info::Uri;
+use mesos_testkit::framework::task;
+use mesos_testkit::{SOON, eventually, get_json, mesos, post};
 use serde_json::json;
 
-use super::framework::task;
-use super::support::{SOON, eventually, get_json, mesos, post};
-use super::wishes::find;
+use super::isolation_features::find;
 use super::{Framework, TestImage, cluster, described, until_end};
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn the_link_in_a_volume_does_not_lead_to_the_host() {
     let test = "the_link_in_a_volume_does_not_lead_to_the_host";
-    let Some((cluster, _)) = cluster(test, &["--isolation=filesystem/linux"]) else { return };
+    let (cluster, _) = cluster(test, &["--isolation=filesystem/linux"]);
     let framework = Framework::start(cluster.port);
     let volume = |path: &str| {
         described(json!({ "volumes": [{ "mode": "RO", "host_path": path, "container_path": "seen" }] }))
     };
     framework.launch_in(volume("a/../.."), "up", "true");
-    assert!(framework.until("up", "TASK_FAILED").message().contains("leads out of the sandbox"));
+    assert!(framework.until("up", "TASK_FAILED").message().contains("escapes the sandbox"));
 
     // URIs are fetched after the agent has checked the volume, and before the launcher mounts it.
     let server = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -53,6 +54,7 @@ fn the_link_in_a_volume_does_not_lead_to_the_host() {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn images_have_volumes_and_are_volumes() {
     let test = "images_have_volumes_and_are_volumes";
     for backend in ["overlay", "copy"] {
@@ -65,7 +67,7 @@ fn images_have_volumes_and_are_volumes() {
             &format!("--image_provisioner_backend={backend}"),
             &format!("--host_path_volume_force_creation=/nowhere:{host}/allowed"),
         ];
-        let Some((cluster, port)) = cluster(test, &flags) else { return };
+        let (cluster, port) = cluster(test, &flags);
         let execute = |below: &str| {
             let mut execute = mesos();
             execute.args([
@@ -107,10 +109,11 @@ fn images_have_volumes_and_are_volumes() {
 }
 
 #[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn two_users_write_to_a_volume_of_their_executor() {
     let test = "two_users_write_to_a_volume_of_their_executor";
     let flags = ["--isolation=filesystem/linux", "--volume_gid_range=[40000-40001]"];
-    let Some((cluster, port)) = cluster(test, &flags) else { return };
+    let (cluster, port) = cluster(test, &flags);
     let framework = Framework::start(cluster.port);
     let source = json!({ "type": "SANDBOX_PATH", "sandbox_path": { "type": "PARENT", "path": "common" } });
     let users = ["nobody", "daemon"];

@@ -2,7 +2,7 @@
 
 Usage: switch.py FD... Each line on stdin configures the network and is answered with "ok":
 {"delay": SECONDS, "loss": SHARE, "cuts": [[FROM, TO], ...]}. Frames from port FROM to port TO of a cut are dropped. Ports
-are numbered from 1, in the order of the file descriptors. Ends at the end of stdin.
+are numbered from 1, in the order of the file descriptors. Exits on EOF.
 
 `tc netem` could do the same, but many kernels are built without it.
 """

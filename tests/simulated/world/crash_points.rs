@@ -1,28 +1,29 @@
-//! An agent dies at each point of one history: before and after each write, and each call to the containerizer.
+//! Crashes an agent at every crash point of one scenario: before and after each write and each containerizer
+//! call.
 
 use std::path::Path;
 use std::time::Duration;
 
-use agent::Disk as _;
-use api::v1::TaskState::{TaskKilled, TaskLost, TaskRunning};
-use api::v1::task_status::Reason;
+use mesos_agent::Disk as _;
+use mesos_api::v1::TaskState::{TaskKilled, TaskLost, TaskRunning};
+use mesos_api::v1::task_status::Reason;
 use serde_json::{Value, json};
 
-use super::{N_AGENTS, World};
+use super::{N_AGENTS, SimulatedCluster};
 
 const STEP: Duration = Duration::from_millis(100);
 
 /// A cluster with one agent.
 struct History {
-    world: World,
+    world: SimulatedCluster,
     point: usize,
     cuts_power: bool,
     has_died: bool,
 }
 
 impl History {
-    /// Repeats a step until it returns true. Restarts the agent when it has died.
-    fn until(&mut self, what: &str, mut step: impl FnMut(&mut World) -> bool) {
+    /// Repeats a step until it returns true, restarting the agent if it crashes.
+    fn until(&mut self, what: &str, mut step: impl FnMut(&mut SimulatedCluster) -> bool) {
         let world = &mut self.world;
         let end = world.sim.now() + Duration::from_secs(60);
         loop {
@@ -45,7 +46,7 @@ impl History {
         }
     }
 
-    /// Repeats a call of an operator until the master shows its result.
+    /// Retries an operator call until the master shows its result.
     fn operate(&mut self, call: &Value, result: &str) {
         self.until(result, |world| {
             let is_done = agents(world).contains(result);
@@ -62,7 +63,7 @@ impl History {
             world.with_framework(|it| it.tasks.values().any(|task| task.state == TaskRunning))
         });
         self.world.with_framework(|it| it.want = 0);
-        // A kill can be lost with the agent, so frameworks repeat it.
+        // A kill can be lost in an agent crash, so frameworks retry it.
         self.until("its end", |world| {
             let is_over = world.with_framework(|it| it.tasks.is_empty());
             world.framework.call(|process, ctx| {
@@ -83,34 +84,34 @@ impl History {
         let started = self.world.agents[0].computer.tasks.lock().started.clone();
         assert!(!started.is_empty());
         for id in started {
-            let mut heard = self.world.with_framework(|it| it.heard.clone());
-            heard.retain(|it| it.task_id == id);
-            heard.dedup_by_key(|it| it.uuid.clone());
-            let states: Vec<_> = heard.iter().map(|it| it.state()).collect();
+            let mut received_updates = self.world.with_framework(|it| it.received_updates.clone());
+            received_updates.retain(|it| it.task_id == id);
+            received_updates.dedup_by_key(|it| it.uuid.clone());
+            let states: Vec<_> = received_updates.iter().map(|it| it.state()).collect();
             if self.cuts_power {
-                let end = heard.iter().find(|it| it.state().is_terminal()).expect("it has ended");
+                let end = received_updates.iter().find(|it| it.state().is_terminal()).expect("it has ended");
                 let is_lost = (end.state(), end.reason()) == (TaskLost, Reason::AgentRestarted);
                 assert!(is_lost || end.state() == TaskKilled, "point {}: {end:?}", self.point);
             } else {
-                assert_eq!(states, [TaskRunning, TaskKilled], "point {}: {heard:?}", self.point);
+                assert_eq!(states, [TaskRunning, TaskKilled], "point {}: {received_updates:?}", self.point);
             }
         }
     }
 }
 
-fn agents(world: &mut World) -> String {
+fn agents(world: &mut SimulatedCluster) -> String {
     world.call(&json!({ "type": "GET_AGENTS" }), STEP).expect("an answer").1
 }
 
-/// Returns false if the history has fewer points.
+/// Returns false if the scenario has fewer crash points.
 fn dies_at(point: usize, cuts_power: bool) -> bool {
-    let mut world = World::new(point as u64);
+    let mut world = SimulatedCluster::new(point as u64);
     for n in 1..N_AGENTS {
         world.crash_agent(n);
         world.agents[n].gone = true;
     }
     world.with_framework(|it| it.want = 0);
-    world.agents[0].computer.tasks.lock().are_endless = true;
+    world.agents[0].computer.tasks.lock().run_forever = true;
     let disk = world.agents[0].computer.disk.clone();
     let mut it = History { world, point, cuts_power, has_died: false };
     it.until("the registration", |_| disk.read(Path::new("/agent/meta/boot_id")).unwrap().is_some());
@@ -132,7 +133,7 @@ fn dies_at(point: usize, cuts_power: bool) -> bool {
 
     it.world.cut_power(0);
     it.until("the agent after a power cut", |_| true);
-    // This one does not know of the reboot, and is strict with all files.
+    // This agent is unaware of the reboot, so it recovers every file strictly.
     it.world.restart_agent(0);
     it.until("the next agent", |_| true);
     assert_eq!(it.world.agent_id(0), Some(id), "point {point}");

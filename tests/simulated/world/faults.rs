@@ -1,8 +1,8 @@
-//! Random faults, and their end.
+//! Injects and heals random faults.
 
 use super::*;
 
-impl World {
+impl SimulatedCluster {
     fn nodes(&self) -> Vec<SimNode> {
         let masters = self.masters.iter().map(|it| it.node);
         masters.chain(self.agents.iter().map(|it| it.node)).chain([self.framework_node]).collect()
@@ -32,7 +32,7 @@ impl World {
             }),
             19 => self.agents[a].computer.crash_executor(),
             15 => self.sim.stop(self.agents[a].node),
-            // Cuts the leader off from the other masters only, or from the agents and the framework only.
+            // Partitions the leader either from the other masters, or from the agents and the framework.
             7 | 8 => {
                 if let Some((leader, _)) = self.acting().pop() {
                     let one = self.masters[leader].node;
@@ -100,7 +100,7 @@ impl World {
         }
     }
 
-    /// The operator marks an agent as gone, but not more than half of them.
+    /// Marks an agent as gone, up to half of all agents.
     pub fn mark_gone(&mut self) {
         let Some((leader, _)) = self.acting().pop() else { return };
         let Some(master) = self.master(leader) else { return };
@@ -114,7 +114,7 @@ impl World {
             self.sim
                 .dispatch(&master, move |master, ctx| master.operate(OperatorRequest::MarkGone(marked), ctx)),
         );
-        self.asked_gone.push(id);
+        self.mark_gone_requested.push(id);
     }
 
     pub fn heal(&mut self) {

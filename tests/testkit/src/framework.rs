@@ -1,48 +1,60 @@
 //! A framework that launches the tasks of a test and records their status updates.
-#![allow(dead_code, reason = "each test file uses its part")]
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::resources::Resources;
-use api::v1::framework_info::{Capability, capability};
-use api::v1::{
+use libprocess::Node;
+use mesos_api::resources::Resources;
+use mesos_api::v1::framework_info::{Capability, capability};
+use mesos_api::v1::{
     CommandInfo, ContainerInfo, ExecutorInfo, FrameworkInfo, Offer, Resource, TaskGroupInfo, TaskInfo,
     TaskStatus, executor_info, offer, value,
 };
-use frameworks::driver::{Scheduler, SchedulerCalls, SchedulerDriver, ids_of, refuse_for};
-use libprocess::Node;
+use mesos_driver::{Scheduler, SchedulerCalls, SchedulerDriver, ids_of, refuse_for};
 use parking_lot::Mutex;
 
-use super::support::{SOON, eventually, processes_with};
+use crate::{SOON, eventually, eventually_ok, processes_with};
 
 /// Shared by the test and the scheduler.
 #[derive(Default)]
 struct Shared {
     to_launch: Vec<TaskInfo>,
-    /// To launch together.
+    /// Tasks to launch as a task group.
     group: Vec<TaskInfo>,
-    heard: Vec<TaskStatus>,
+    updates: Vec<TaskStatus>,
 }
 
 struct Launcher(Arc<Mutex<Shared>>);
 
 impl Scheduler for Launcher {
     fn resource_offers(&mut self, calls: &mut SchedulerCalls<'_, Self>, offers: Vec<Offer>) {
-        // An agent offers revocable resources later than its own.
-        let offered = Resources::from_checked(offers.iter().flat_map(|it| &it.resources)).unallocated();
-        let is_offered =
-            |task: &TaskInfo| offered.contains(&Resources::from_checked(&task.resources).revocable());
+        // An offer may hold only what one terminated task has freed, or lack the agent's revocable resources. The master
+        // answers a task that does not fit with TASK_ERROR, so such a task waits for a later offer.
+        let mut remaining = Resources::from_checked(offers.iter().flat_map(|it| &it.resources)).unallocated();
+        let mut take = |needed: Resources| {
+            let fits = remaining.contains(&needed);
+            if fits {
+                remaining -= &needed;
+            }
+            fits
+        };
         let mut shared = self.0.lock();
-        let (mut tasks, later): (Vec<_>, _) = shared.to_launch.drain(..).partition(is_offered);
-        shared.to_launch = later;
+        let of_executor = vec![scalar("cpus", 0.1), scalar("mem", 32.0), scalar("disk", 10.0)];
+        let of_group = shared.group.iter().flat_map(|task| &task.resources).chain(&of_executor);
+        let (mut group, mut tasks) = (Vec::new(), Vec::new());
+        if !shared.group.is_empty() && take(Resources::from_checked(of_group)) {
+            group = std::mem::take(&mut shared.group);
+        } else {
+            let queued = std::mem::take(&mut shared.to_launch).into_iter();
+            (tasks, shared.to_launch) =
+                queued.partition(|task| take(Resources::from_checked(&task.resources)));
+        }
         drop(shared);
         for task in &mut tasks {
             task.agent_id = offers[0].agent_id.clone();
         }
-        // A short filter: tests launch one task after the other.
+        // Use a short offer filter, because tests launch tasks one after another.
         let filters = Some(refuse_for(Duration::from_millis(50)));
-        let mut group = std::mem::take(&mut self.0.lock().group);
         if group.is_empty() {
             return calls.launch(ids_of(&offers), tasks, filters);
         }
@@ -51,7 +63,7 @@ impl Scheduler for Launcher {
             r#type: Some(executor_info::Type::Default as i32),
             executor_id: format!("executor of {}", group[0].name).into(),
             framework_id: calls.framework_id().cloned(),
-            resources: vec![scalar("cpus", 0.1), scalar("mem", 32.0), scalar("disk", 10.0)],
+            resources: of_executor,
             ..Default::default()
         };
         let launch = offer::Operation {
@@ -66,7 +78,7 @@ impl Scheduler for Launcher {
     }
 
     fn status_update(&mut self, _calls: &mut SchedulerCalls<'_, Self>, status: TaskStatus) {
-        self.0.lock().heard.push(status);
+        self.0.lock().updates.push(status);
     }
 }
 
@@ -80,7 +92,7 @@ fn scalar(name: &str, amount: f64) -> Resource {
 }
 
 /// A small task with a shell command.
-pub(crate) fn task(id: &str, command: &str) -> TaskInfo {
+pub fn task(id: &str, command: &str) -> TaskInfo {
     TaskInfo {
         name: id.into(),
         task_id: id.into(),
@@ -91,25 +103,26 @@ pub(crate) fn task(id: &str, command: &str) -> TaskInfo {
 }
 
 /// A framework with its driver.
-pub(crate) struct Framework {
+pub struct Framework {
     node: Node,
     driver: SchedulerDriver<Launcher>,
     shared: Arc<Mutex<Shared>>,
 }
 
 impl Framework {
-    /// A framework that checkpoints and is aware of partitions.
-    pub(crate) fn start(master_port: u16) -> Framework {
+    /// Starts a checkpointing, partition-aware framework.
+    pub fn start(master_port: u16) -> Framework {
         Framework::with(master_port, &[])
     }
 
-    /// The same with more capabilities.
-    pub(crate) fn with(master_port: u16, capabilities: &[capability::Type]) -> Framework {
+    /// Like `start`, with additional capabilities.
+    pub fn with(master_port: u16, capabilities: &[capability::Type]) -> Framework {
         Framework::start_with(master_port, true, capabilities)
     }
 
-    /// A framework without both: its tasks are lost when their agent is disconnected.
-    pub(crate) fn plain(master_port: u16) -> Framework {
+    /// Starts a framework that neither checkpoints nor is partition-aware. Its tasks are lost when their
+    /// agent disconnects.
+    pub fn plain(master_port: u16) -> Framework {
         Framework::start_with(master_port, false, &[])
     }
 
@@ -126,62 +139,66 @@ impl Framework {
             capabilities,
             ..Default::default()
         };
-        let masters: detector::Masters = format!("127.0.0.1:{master_port}").parse().expect("a master");
+        let masters: mesos_detector::Masters = format!("127.0.0.1:{master_port}").parse().expect("a master");
         let driver = SchedulerDriver::start(&node, Launcher(shared.clone()), info, masters).expect("started");
         Framework { node, driver, shared }
     }
 
     /// Launches a task with a shell command.
-    pub(crate) fn launch(&self, id: &str, command: &str) {
+    pub fn launch(&self, id: &str, command: &str) {
         self.launch_in(None, id, command);
     }
 
-    /// The same in a container with special wishes.
-    pub(crate) fn launch_in(&self, container: Option<ContainerInfo>, id: &str, command: &str) {
+    /// Like `launch`, with a `ContainerInfo`.
+    pub fn launch_in(&self, container: Option<ContainerInfo>, id: &str, command: &str) {
         self.launch_with(id, command, |task| task.container = container);
     }
 
-    /// The same, with a change of its description.
-    pub(crate) fn launch_with(&self, id: &str, command: &str, change: impl FnOnce(&mut TaskInfo)) {
+    /// Like `launch`, but lets `change` modify the `TaskInfo` first.
+    pub fn launch_with(&self, id: &str, command: &str, change: impl FnOnce(&mut TaskInfo)) {
         let mut task = task(id, command);
         change(&mut task);
         self.shared.lock().to_launch.push(task);
     }
 
-    /// Launches tasks together, under the default executor.
-    pub(crate) fn launch_group(&self, tasks: Vec<TaskInfo>) {
+    /// Launches a task group under the default executor.
+    pub fn launch_group(&self, tasks: Vec<TaskInfo>) {
         self.shared.lock().group = tasks;
     }
 
-    pub(crate) fn kill(&self, id: &str) {
+    /// Asks the master to kill a task. Does not wait for the status update.
+    pub fn kill(&self, id: &str) {
         let id = id.into();
         self.driver.with(|_, calls| calls.kill(id, None, None)).wait(SOON).expect("killed");
     }
 
-    /// All states of a task until now, without repeated updates.
-    pub(crate) fn heard(&self, id: &str) -> Vec<String> {
-        let mut heard: Vec<TaskStatus> = self.shared.lock().heard.clone();
-        heard.retain(|status| status.task_id.value == id);
-        heard.dedup_by(|one, other| one.uuid.is_some() && one.uuid == other.uuid);
-        heard.iter().map(|status| status.state().as_str_name().to_owned()).collect()
+    /// Returns a task's status updates so far, without duplicates.
+    pub fn updates(&self, id: &str) -> Vec<TaskStatus> {
+        let mut updates: Vec<TaskStatus> = self.shared.lock().updates.clone();
+        updates.retain(|status| status.task_id.value == id);
+        updates.dedup_by(|one, other| one.uuid.is_some() && one.uuid == other.uuid);
+        updates
+    }
+
+    /// Returns a task's states so far, without duplicate updates.
+    pub fn states(&self, id: &str) -> Vec<String> {
+        self.updates(id).iter().map(|status| status.state().as_str_name().to_owned()).collect()
     }
 
     /// Waits until a task reaches a state, and returns the update.
     #[track_caller]
-    pub(crate) fn until(&self, id: &str, state: &str) -> TaskStatus {
+    pub fn until(&self, id: &str, state: &str) -> TaskStatus {
         self.until_it(id, &format!("is {state}"), |status| status.state().as_str_name() == state)
     }
 
-    /// Waits for an update of a task that is as the test wants it.
+    /// Waits for a status update of the task that satisfies `is_it`.
     #[track_caller]
-    pub(crate) fn until_it(&self, id: &str, what: &str, is_it: impl Fn(&TaskStatus) -> bool) -> TaskStatus {
-        let mut found = None;
-        eventually(SOON, &format!("{id} {what}"), || {
-            let shared = self.shared.lock();
-            found = shared.heard.iter().find(|it| it.task_id.value == id && is_it(it)).cloned();
-            found.is_some()
-        });
-        found.expect("found")
+    pub fn until_it(&self, id: &str, what: &str, is_it: impl Fn(&TaskStatus) -> bool) -> TaskStatus {
+        eventually_ok(SOON, &format!("{id} {what}"), || {
+            let found =
+                self.shared.lock().updates.iter().find(|it| it.task_id.value == id && is_it(it)).cloned();
+            found.ok_or_else(|| format!("its states were {:?}", self.states(id)))
+        })
     }
 }
 
@@ -189,8 +206,8 @@ impl Drop for Framework {
     fn drop(&mut self) {
         let id = self.driver.with(|_, calls| calls.framework_id().cloned()).wait(SOON).ok().flatten();
         self.driver.stop(false);
-        let _ = self.driver.join_for(SOON);
-        // Otherwise a test could kill the agent first, and the executors would wait for the next one.
+        let _ = self.driver.join_timeout(SOON);
+        // Otherwise a test could kill the agent first, leaving the executors waiting for its recovery.
         if let (Some(id), false) = (id, std::thread::panicking()) {
             eventually(SOON, "its executors end", || processes_with(&id.value).is_empty());
         }

@@ -1,9 +1,9 @@
-"""Kills an agent in a loop, under command tasks, task groups, and executors on pymesos and on our driver.
+"""Repeatedly kills an agent that runs command tasks, task groups, and executors built on pymesos and on our driver.
 
 Usage: kills.py PATH-OF-MESOS DIRECTORY KILLS
 
-Each kind has a task that must outlive all kills. Short tasks are launched and killed meanwhile. Every other kill hits the
-agent while it starts.
+Each kind has a task that must survive all kills. Short tasks are launched and killed meanwhile. Every other kill hits the
+agent during startup.
 """
 
 import collections

@@ -1,7 +1,7 @@
 """Finds the leading master for pymesos, without ZooKeeper.
 
-pymesos follows a redirect to the leader by itself. When that leader dies, pymesos tries the same address forever, unless
-`change_master` gives it another one. Normally its detector for ZooKeeper does that.
+pymesos follows a redirect to the leader by itself. When that leader dies, pymesos retries the same address forever, unless
+`change_master` gives it another one. Normally its ZooKeeper detector does that.
 """
 
 import http.client

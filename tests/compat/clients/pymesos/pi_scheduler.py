@@ -6,7 +6,7 @@ pi_executor.py runs the tasks. It sends each result as a framework message, and 
 with 0 if pi is correct; with 1 if it is not, or after a timeout.
 
 Registers with the first MASTER, then follows the leader. Calls to a master that dies are lost, so the scheduler regularly
-asks for the states of its tasks.
+reconciles its tasks.
 """
 
 import math

@@ -8,7 +8,7 @@ import org.apache.mesos.Protos.FrameworkInfo;
 import org.apache.mesos.Protos.Offer;
 import org.apache.mesos.Protos.Status;
 
-/** A framework with two roles, which wants offers for one of them at a time, as newer jars allow. Usage: java Later HOST:PORT */
+/** A framework with two roles that requests offers for one of them at a time, as newer jars allow. Usage: java Later HOST:PORT */
 public class Later {
     private static final List<String> A = Collections.singletonList("a");
     private static final List<String> B = Collections.singletonList("b");

@@ -7,8 +7,8 @@ import org.apache.mesos.Protos.OfferID;
 import org.apache.mesos.Protos.Status;
 
 /**
- * What Mesos 1.9 and 1.11 have added to this class. Spark's jar is older, so this takes the place of its class: the library finds fields and
- * methods by their names. The test calls nothing on the driver that its callbacks get, so this is no SchedulerDriver.
+ * The additions of Mesos 1.9 and 1.11 to this class. Spark's jar is older, so this class shadows Spark's copy: the library looks up fields and
+ * methods by name. The test never uses the driver passed to its callbacks, so this class does not implement SchedulerDriver.
  */
 public class MesosSchedulerDriver {
     /** In place of `org.apache.mesos.scheduler.Protos.OfferConstraints`. This one is empty. */

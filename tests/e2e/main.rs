@@ -1,0 +1,23 @@
+//! End-to-end tests: the `mesos` binary, with real daemons on the loopback interface.
+
+mod access;
+mod agent;
+mod apps;
+mod drain;
+mod extend;
+mod failover;
+mod inspect;
+mod jobs;
+mod kill;
+mod limits;
+mod masters;
+mod operators;
+mod overload;
+mod raft_spoofing;
+mod recovery;
+mod secure;
+mod services;
+mod spoofing;
+mod stalls;
+mod task_io;
+mod volumes;

@@ -1,0 +1,16 @@
+//! Shared test utilities.
+//!
+//! Without features, the crate has no dependencies and provides only the functions that poll with a deadline,
+//! so any crate's tests can use it. The `cluster` feature adds the harness that starts real daemons, runs the
+//! CLI and launches tasks.
+#![allow(clippy::disallowed_methods, reason = "a test waits with a deadline")]
+
+#[cfg(feature = "cluster")]
+mod cluster;
+#[cfg(feature = "cluster")]
+pub mod framework;
+mod wait;
+
+#[cfg(feature = "cluster")]
+pub use cluster::*;
+pub use wait::{SOON, eventually, eventually_is, eventually_ok, eventually_some};
