@@ -1,0 +1,103 @@
+//! The task runner. `cargo xtask` lists the tasks, and `cargo xtask NAME [ARGUMENT…]` runs one.
+//!
+//! It is a crate without dependencies, so contributors have nothing to install. See
+//! <https://github.com/matklad/cargo-xtask>.
+
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, ExitCode};
+
+/// A task: a shell script that runs in the root of the repository, with the task's arguments as `"$@"`.
+struct Task {
+    name: &'static str,
+    about: &'static str,
+    script: &'static str,
+}
+
+/// A task that builds the `mesos` binary and passes it to the `run` script of a test suite.
+macro_rules! suite {
+    ($name:literal, $directory:literal, $about:literal) => {
+        Task {
+            name: $name,
+            about: $about,
+            script: concat!("cargo build; tests/", $directory, "/run target/debug/mesos \"$@\""),
+        }
+    };
+}
+
+const TASKS: &[Task] = &[
+    Task { name: "ci", about: "Run every check (root; installs Debian packages)", script: ".ci/run" },
+    Task {
+        name: "lint",
+        about: "Check formatting, clippy and rustdoc",
+        script: "cargo fmt --all --check
+                 cargo clippy --quiet --workspace --all-targets -- -D warnings
+                 RUSTDOCFLAGS='-D warnings' cargo doc --quiet --workspace --no-deps",
+    },
+    Task {
+        name: "deny",
+        about: "Check the licences and sources of dependencies (needs cargo-deny)",
+        script: "cargo deny check licenses bans sources",
+    },
+    Task {
+        name: "privileged",
+        about: "Run the ignored tests in their own namespaces (root)",
+        script: "tests/privileged/run \"$@\"",
+    },
+    suite!("clients", "compat/clients", "Test with third-party clients of Mesos and Marathon"),
+    suite!("mixed", "compat/mixed", "Test with peers that speak Apache Mesos's wire protocol"),
+    suite!("silence", "compat/silence", "Test that idle connections stay open"),
+    Task {
+        name: "jvm",
+        about: "Test libmesos.so with Java frameworks and Spark; takes the path of Spark",
+        script: "cargo build --workspace
+                 tests/compat/jvm/run target/debug/mesos target/debug/libmesos.so \"$@\"",
+    },
+    suite!("ui", "e2e/ui", "Test the web UI in Chromium"),
+    suite!("failover", "privileged/failover", "Test master failover across network namespaces (root)"),
+    suite!("stalls", "privileged/stalls", "Test stalled processes and network outages (root)"),
+    suite!("vm", "privileged/vm", "Test cgroup v2, disk quotas and systemd in QEMU (root)"),
+    Task {
+        name: "book",
+        about: "Check the links of the documentation and run its listings (root)",
+        script: "cargo test --workspace --no-run; cargo build --workspace
+                 tests/privileged/book/run target/debug/mesos \"$@\"",
+    },
+    Task {
+        name: "vendor-ui",
+        about: "Download the web UI's pinned libraries",
+        script: "master/ui/vendor.sh",
+    },
+];
+
+fn usage() -> String {
+    let tasks: Vec<_> = TASKS.iter().map(|task| format!("  {:12}{}", task.name, task.about)).collect();
+    format!("Usage: cargo xtask TASK [ARGUMENT…]\n\nTasks:\n{}", tasks.join("\n"))
+}
+
+fn main() -> ExitCode {
+    let mut arguments = std::env::args_os().skip(1);
+    let Some(name) = arguments.next().filter(|name| !matches!(name.to_str(), Some("help" | "-h" | "--help")))
+    else {
+        println!("{}", usage());
+        return ExitCode::SUCCESS;
+    };
+    let Some(task) = TASKS.iter().find(|task| name == task.name) else {
+        eprintln!("xtask: unknown task `{}`\n\n{}", name.display(), usage());
+        return ExitCode::from(2);
+    };
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", task.script, task.name]).args(arguments);
+    // Build scripts watch these variables. If a nested cargo inherited them, it would rebuild dependencies.
+    for (name, _) in std::env::vars_os() {
+        if name
+            .to_str()
+            .is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_"))
+        {
+            shell.env_remove(name);
+        }
+    }
+    let error = shell.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).exec();
+    eprintln!("xtask: cannot run sh: {error}");
+    ExitCode::FAILURE
+}
