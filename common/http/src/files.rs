@@ -432,6 +432,6 @@ mod tests {
         std::os::unix::fs::symlink(".", root.join("cycle")).unwrap();
         assert!(format_mode(browse(&files, "").unwrap()[0].mode()).starts_with('l'));
         let paths: Vec<_> = browse(&files, "/").unwrap().into_iter().map(|info| info.path).collect();
-        assert_eq!(paths, ["/link", "/pipe", "/stdout"]);
+        assert_eq!(paths, ["/cycle", "/link", "/pipe", "/stdout"]);
     }
 }

@@ -85,7 +85,10 @@ fn a_discarded_loop_stops() {
     let endless = sim.spawn(a, "idle", Idle).unwrap().dispatch(|_, ctx| {
         ctx.repeat(
             |_, ctx| ctx.sleep(SECOND),
-            move |_, (), _| ControlFlow::<(), _>::Continue(sender.send(()).unwrap()),
+            move |_, (), _| {
+                sender.send(()).unwrap();
+                ControlFlow::<()>::Continue(())
+            },
         )
     });
     let endless = endless.flatten();

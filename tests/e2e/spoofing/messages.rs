@@ -108,14 +108,14 @@ impl KnownIds {
         };
         let mut out = Vec::new();
         match name {
-            "mesos.WatchLeader" => WatchLeader {}.encode(&mut out).unwrap(),
-            "mesos.ComeBack" => RetryAfter { after_ms: 600_000 }.encode(&mut out).unwrap(),
+            "mesos.WatchLeader" => WatchLeader {}.encode(&mut out).expect("encoded"),
+            "mesos.ComeBack" => RetryAfter { after_ms: 600_000 }.encode(&mut out).expect("encoded"),
             "mesos.LeaderIs" => {
                 let contender = Upid::new(mesos_detector::CONTENDER, self.master.address());
                 let (term, masters) = (1 << 40, vec!["127.0.0.1:1".to_owned()]);
                 LeaderIs { contender, term, leader: Some(attacker), masters, spread_ms: 0 }
                     .encode(&mut out)
-                    .unwrap();
+                    .expect("encoded");
             }
             // A container nested in the task's container.
             "mesos.agent.Ask" => {
@@ -156,7 +156,7 @@ impl KnownIds {
 }
 
 fn encode(value: &impl Serialize, out: &mut Vec<u8>) {
-    libprocess::codec::bincode::encode(value, out).unwrap();
+    libprocess::codec::bincode::encode(value, out).expect("encoded");
 }
 
 fn append_bytes(out: &mut Vec<u8>, tag: u64, bytes: &[u8]) {

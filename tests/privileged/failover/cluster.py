@@ -90,7 +90,8 @@ class Agent(Daemon):
         ], nice=10)
 
     def id(self):
-        state = self.machine.json(AGENT_PORT, "/state") or {}
+        # The state lists thousands of finished tasks. With a short timeout, a busy agent would only get more requests.
+        state = self.machine.json(AGENT_PORT, "/state", SOON) or {}
         return state.get("id")
 
 

@@ -143,8 +143,8 @@ class Machine:
         finally:
             connection.close()
 
-    def json(self, port, path):
-        answer = self.ask(port, path)
+    def json(self, port, path, timeout=1.0):
+        answer = self.ask(port, path, timeout)
         return json.loads(answer[2]) if answer and answer[0] == 200 else None
 
     def remove(self):
