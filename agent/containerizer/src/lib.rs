@@ -7,6 +7,7 @@
 
 mod container;
 mod containerizer;
+mod digest;
 pub mod dns;
 pub mod docker;
 pub mod environment;

@@ -59,3 +59,24 @@ fn a_file_that_many_tasks_want_is_downloaded_once() {
     );
     cluster.stop();
 }
+
+#[test]
+fn a_file_with_a_digest_is_verified_and_cached_by_its_content() {
+    // The digest of "abc", from FIPS 180-2.
+    const DIGEST: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+    let cluster = AgentFixture::start();
+    let source = tempfile::tempdir().unwrap();
+    std::fs::write(source.path().join("forged"), "abd").unwrap();
+    std::fs::write(source.path().join("genuine"), "abc").unwrap();
+    use TaskState::{TaskFailed, TaskFinished};
+    for (name, state) in [("forged", TaskFailed), ("genuine", TaskFinished), ("missing", TaskFinished)] {
+        let mut task = shell(name, "true");
+        let value = format!("{}/{name}#sha256={DIGEST}", source.path().display());
+        task.command.as_mut().unwrap().uris =
+            vec![command_info::Uri { value, cache: Some(true), ..Default::default() }];
+        cluster.run(&framework(), task);
+        cluster.until_state(name, state);
+    }
+    assert_eq!(std::fs::read_to_string(cluster.sandbox("missing").join("missing")).unwrap(), "abc");
+    cluster.stop();
+}

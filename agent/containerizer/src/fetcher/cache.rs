@@ -43,7 +43,14 @@ enum CacheEntry {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct CacheKey {
     user: Option<String>,
-    uri: String,
+    content: Content,
+}
+
+/// Identifies a file. A file with a digest is downloaded once, whichever server offers it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Content {
+    Uri(String),
+    Sha256(String),
 }
 
 /// The actor that manages the cache.
@@ -75,7 +82,11 @@ impl Cache {
         uri: String,
         ctx: &mut Context<Self>,
     ) -> Future<CacheResult> {
-        let key = CacheKey { user: container.user.clone(), uri };
+        let content = match super::split_digest(&uri) {
+            (_, Some(digest)) => Content::Sha256(digest.to_ascii_lowercase()),
+            (_, None) => Content::Uri(uri.clone()),
+        };
+        let key = CacheKey { user: container.user.clone(), content };
         if let Some(entry) = self.entries.shift_remove(&key) {
             // Reinsert the entry to mark it as most recently used.
             let (_, entry) = (self.entries.insert(key.clone(), entry), self.entries.get_mut(&key));
@@ -92,7 +103,7 @@ impl Cache {
         let (promise, future) = Promise::new();
         self.entries.insert(key.clone(), CacheEntry::Downloading(vec![promise]));
         self.n_files += 1;
-        let config = self.download_of(&key);
+        let config = self.download_of(&key, &uri);
         let (settings, own) = (self.settings.clone(), config.clone());
         let started = ctx
             .blocking(move || launch::fetch_to_cache(&settings, &own, launch::open_stderr(&container).ok()));
@@ -115,7 +126,7 @@ impl Cache {
                 });
             }
             Ok(Err(error)) => {
-                tracing::warn!(uri = key.uri, error = %with_causes(&error), "cannot download to the cache");
+                tracing::warn!(uri, error = %with_causes(&error), "cannot download to the cache");
                 cache.downloaded(key, None);
             }
             Err(_) => cache.downloaded(key, None),
@@ -159,8 +170,9 @@ impl Cache {
     }
 
     /// Returns the config of a pseudo-container, without a command, for the download process.
-    fn download_of(&self, key: &CacheKey) -> ContainerConfig {
-        let name: Vec<char> = key.uri.rsplit('/').next().unwrap_or_default().chars().collect();
+    fn download_of(&self, key: &CacheKey, uri: &str) -> ContainerConfig {
+        let name: Vec<char> =
+            super::split_digest(uri).0.rsplit('/').next().unwrap_or_default().chars().collect();
         let name: String = match name.len() {
             0..=20 => name.iter().collect(),
             length => {
@@ -169,7 +181,7 @@ impl Cache {
             }
         };
         let uri = Uri {
-            value: key.uri.clone(),
+            value: uri.to_owned(),
             executable: Some(false),
             extract: Some(false),
             cache: None,

@@ -91,6 +91,8 @@ pub(crate) enum FetchError {
     Copy { uri: String, to: PathBuf, source: io::Error },
     #[error("could not download `{uri}`: {reason}")]
     Download { uri: String, reason: DownloadError },
+    #[error("`{uri}` has the SHA-256 digest {actual}, not {expected}")]
+    Digest { uri: String, expected: String, actual: String },
     #[error("could not extract `{archive}`{reason}")]
     Extract { archive: PathBuf, reason: String, source: io::Error },
 }
@@ -107,6 +109,8 @@ pub fn main(request: &FetchRequest) -> ExitCode {
 }
 
 fn fetch(item: &Item, request: &FetchRequest) -> Result<(), FetchError> {
+    let (uri, digest) = split_digest(&item.uri);
+    let item = &Item { uri: uri.to_owned(), ..item.clone() };
     let source = source(&item.uri, request.frameworks_home.as_deref())?;
     let to = request.sandbox.join(target(item)?);
     let failed = |source| FetchError::Copy { uri: item.uri.clone(), to: to.clone(), source };
@@ -133,6 +137,14 @@ fn fetch(item: &Item, request: &FetchRequest) -> Result<(), FetchError> {
             copied.map_err(|reason| FetchError::Download { uri: item.uri.clone(), reason })?;
         }
     }
+    // A cached file was verified when it was downloaded.
+    if let Some(expected) = digest.filter(|_| item.cached.is_none()) {
+        let actual = crate::digest::hash(&to).map_err(failed)?;
+        if !actual.eq_ignore_ascii_case(expected) {
+            fs::remove_file(&to).map_err(failed)?;
+            return Err(FetchError::Digest { uri: item.uri.clone(), expected: expected.to_owned(), actual });
+        }
+    }
     if item.executable {
         return fs::set_permissions(&to, fs::Permissions::from_mode(0o755)).map_err(failed);
     }
@@ -140,6 +152,11 @@ fn fetch(item: &Item, request: &FetchRequest) -> Result<(), FetchError> {
         extract(&to, &name, directory)?;
     }
     Ok(())
+}
+
+/// Splits `URI#sha256=HEX` into the URI and the digest that its content must have. The syntax is that of PEP 503.
+fn split_digest(uri: &str) -> (&str, Option<&str>) {
+    uri.rsplit_once("#sha256=").map_or((uri, None), |(uri, digest)| (uri, Some(digest)))
 }
 
 /// Where a URI is fetched from.

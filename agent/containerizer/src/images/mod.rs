@@ -3,7 +3,6 @@
 
 mod address;
 mod copy;
-mod digest;
 mod error;
 mod layer;
 mod manifest;

@@ -11,7 +11,6 @@ use serde::Deserialize;
 use serde_json::Value;
 use ureq::http::{Response, StatusCode};
 
-use super::digest::{hash_of, name_of};
 use super::error::{PullError, RegistryError};
 use super::manifest::{Descriptor, ImageConfig, Manifest};
 use super::progress::Progress;
@@ -19,6 +18,7 @@ use super::reference::Reference;
 use super::store::Store;
 use super::stream::BlobStream;
 use super::{ImageSettings, address, layer};
+use crate::digest::{hash_of, name_of};
 use crate::fetcher::download;
 
 const MANIFESTS: &str = "application/vnd.docker.distribution.manifest.v2+json, \
@@ -282,8 +282,8 @@ mod tests {
 
     use mesos_api::error::with_causes;
 
-    use super::super::digest::hash;
     use super::*;
+    use crate::digest::hash;
 
     /// Starts a fake registry that serves these paths to requests with the token. The first request for each
     /// path fails. Returns its address.

@@ -11,13 +11,13 @@ use mesos_checkpoint::Write;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::digest::{NAME_LENGTH, hash};
 use super::error::PullError;
 use super::manifest::{ArchiveManifest, ImageConfig, Manifest};
 use super::progress::Progress;
 use super::reference::Reference;
 use super::registry::ImageRegistry;
 use super::{Image, ImageSettings, address, layer};
+use crate::digest::{NAME_LENGTH, hash};
 
 /// The most layers that an image may have for the kernel to mount it.
 const LAYERS_MAX: usize = 128;

@@ -7,7 +7,7 @@ use ring::digest::{Context as Hash, SHA256};
 use ureq::BodyReader;
 use ureq::http::StatusCode;
 
-use super::digest::digits;
+use crate::digest::digits;
 use crate::fetcher::download;
 
 /// The maximum number of consecutive attempts without progress.

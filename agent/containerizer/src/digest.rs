@@ -1,4 +1,4 @@
-//! The SHA-256 digests that name and verify layers.
+//! The SHA-256 digests that name and verify image layers and fetched files.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -7,16 +7,16 @@ use std::path::Path;
 use ring::digest::{Context as Hash, Digest, SHA256};
 
 /// The number of hex digits in a layer's name. Full digests would not fit in the overlayfs mount options.
-pub(super) const NAME_LENGTH: usize = 24;
+pub(crate) const NAME_LENGTH: usize = 24;
 
 /// Returns the layer name for a digest, or `None` if it is not a SHA-256 digest.
-pub(super) fn name_of(digest: &str) -> Option<&str> {
+pub(crate) fn name_of(digest: &str) -> Option<&str> {
     let hash = digest.strip_prefix("sha256:")?;
     hash.bytes().all(|byte| byte.is_ascii_hexdigit()).then(|| hash.get(..NAME_LENGTH))?
 }
 
 /// Returns the SHA-256 of a file in hex.
-pub(super) fn hash(file: &Path) -> io::Result<String> {
+pub(crate) fn hash(file: &Path) -> io::Result<String> {
     let mut file = File::open(file)?;
     let (mut hash, mut piece) = (Hash::new(&SHA256), vec![0; 1 << 20]);
     loop {
@@ -28,10 +28,10 @@ pub(super) fn hash(file: &Path) -> io::Result<String> {
     Ok(digits(hash.finish()))
 }
 
-pub(super) fn hash_of(bytes: &[u8]) -> String {
+pub(crate) fn hash_of(bytes: &[u8]) -> String {
     digits(ring::digest::digest(&SHA256, bytes))
 }
 
-pub(super) fn digits(digest: Digest) -> String {
+pub(crate) fn digits(digest: Digest) -> String {
     digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
