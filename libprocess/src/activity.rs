@@ -1,5 +1,6 @@
 //! What processes are doing: the handler that each one is running, and on demand the messages that each one handles.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -75,11 +76,54 @@ impl Flow {
             };
             return Flow { to: to.clone(), name: handler.name().to_owned(), from: None };
         };
-        // Every `ask` has its own sender.
-        let from =
-            if crate::ask::token(from.id()).is_some() { from.sibling("__ask__") } else { from.clone() };
-        Flow { to: to.clone(), name: quoted(name).to_string(), from: Some(from) }
+        Flow::between(from, to, name)
     }
+
+    pub(crate) fn between(from: &Upid, to: &Upid, name: &str) -> Flow {
+        // Every `ask` has its own reply address.
+        let merged = |upid: &Upid| match crate::ask::token(upid.id()) {
+            Some(_) => upid.sibling("__ask__"),
+            None => upid.clone(),
+        };
+        Flow { to: merged(to), name: quoted(name).to_string(), from: Some(merged(from)) }
+    }
+}
+
+thread_local! {
+    /// The process whose handler is being recorded on this thread.
+    static RECORDED: RefCell<Option<Upid>> = const { RefCell::new(None) };
+}
+
+/// Attributes this thread's dispatches to a process until it is dropped. A dispatch does not carry its sender.
+pub(crate) struct RecordedHandler(());
+
+impl RecordedHandler {
+    pub(crate) fn enter(process: &Upid) -> RecordedHandler {
+        RECORDED.set(Some(process.clone()));
+        RecordedHandler(())
+    }
+}
+
+impl Drop for RecordedHandler {
+    fn drop(&mut self) {
+        RECORDED.set(None);
+    }
+}
+
+/// Records a dispatch to another process, if a recorded handler makes it. `type_name` names its closure or its argument.
+pub(crate) fn record_dispatch(to: &Upid, type_name: &str) {
+    let from = RECORDED.try_with(|recorded| recorded.borrow().clone()).ok().flatten();
+    if let Some(from) = from.filter(|from| from != to)
+        && let Some(node) = from.node()
+    {
+        node.recorder.record_sent(&Flow::between(&from, to, last_identifier(type_name)));
+    }
+}
+
+/// Returns `flush` for `app::Writer<T>::flush::{{closure}}`.
+fn last_identifier(type_name: &str) -> &str {
+    let mut words = type_name.rsplit(|c: char| !c.is_alphanumeric() && c != '_');
+    words.find(|word| !matches!(*word, "" | "closure")).unwrap_or(HandlerId::DISPATCH.name())
 }
 
 #[derive(Clone, Copy, Default)]
@@ -91,7 +135,9 @@ pub(crate) struct FlowTotals {
 #[derive(Default)]
 pub(crate) struct Recording {
     pub(crate) flows: BTreeMap<Flow, FlowTotals>,
-    /// Events that did not fit into `flows`.
+    /// The numbers of messages to other nodes, and of dispatches to other processes.
+    pub(crate) sent: BTreeMap<Flow, u64>,
+    /// Events that did not fit into `flows` or `sent`.
     pub(crate) n_omitted: u64,
 }
 
@@ -127,6 +173,16 @@ impl Recorder {
         let recording = recordings.remove(&key).unwrap_or_default();
         self.is_on.store(!recordings.is_empty(), Ordering::Relaxed);
         recording
+    }
+
+    pub(crate) fn record_sent(&self, flow: &Flow) {
+        for recording in self.recordings.lock().1.values_mut() {
+            if recording.sent.len() >= MAX_FLOWS && !recording.sent.contains_key(flow) {
+                recording.n_omitted += 1;
+            } else {
+                *recording.sent.entry(flow.clone()).or_default() += 1;
+            }
+        }
     }
 
     pub(crate) fn record(&self, flow: &Flow, started: Time, finished: Time) {

@@ -41,7 +41,7 @@ pub struct Context<P: Process> {
     pub(crate) held: Option<BackpressureGuard>,
     /// The only remote process whose messages are accepted. `None` accepts all.
     only_sender: Option<Upid>,
-    installed: Vec<Registration<P>>,
+    pub(crate) installed: Vec<Registration<P>>,
     rng: Option<Box<Rng>>,
     timers: ProcessTimers,
     pub(crate) work: OwnedWork,
@@ -483,6 +483,7 @@ pub struct Deferred<A> {
 impl<A> Deferred<A> {
     /// Enqueues the call. Returns false if the process has exited.
     pub fn call(&self, argument: A) -> bool {
+        crate::activity::record_dispatch(&self.process, std::any::type_name::<A>());
         self.process.post((self.event)(argument).in_current_trace())
     }
 

@@ -43,8 +43,8 @@ impl ExitReason {
         matches!(self, ExitReason::Finished | ExitReason::Terminated)
     }
 
-    /// Returns the form that is sent to other nodes.
-    pub(crate) fn truncated(&self) -> ExitReason {
+    /// Returns the form that is sent to other nodes, with at most 200 characters of the message.
+    pub fn truncated(&self) -> ExitReason {
         match self {
             ExitReason::Failed(text) => ExitReason::Failed(quoted(text).to_string()),
             ExitReason::Panicked(text) => ExitReason::Panicked(quoted(text).to_string()),

@@ -31,9 +31,18 @@ pub(crate) struct Groups {
     watchers: BTreeMap<String, Vec<Deferred<Vec<Upid>>>>,
     /// Tells the [`GroupSync`] that this node's own membership has changed.
     announce: Option<Deferred<()>>,
+    /// Whether any group has been joined, read or watched on this node.
+    is_used: bool,
 }
 
 impl Groups {
+    fn mark_used(&mut self) -> &mut Groups {
+        if !std::mem::replace(&mut self.is_used, true) {
+            self.announce.iter().for_each(|announce| _ = announce.call(()));
+        }
+        self
+    }
+
     fn members(&self, group: &str) -> Vec<Upid> {
         let ids = self.by_node.iter().filter_map(|(node, membership)| Some((*node, membership.get(group)?)));
         ids.flat_map(|(node, ids)| ids.iter().map(move |id| Upid::new(id.as_str(), node))).collect()
@@ -77,7 +86,7 @@ impl Groups {
 
 impl NodeInner {
     pub(crate) fn group_members(&self, group: &str) -> Vec<Upid> {
-        self.groups.lock().members(group)
+        self.groups.lock().mark_used().members(group)
     }
 
     pub(crate) fn leave_all_groups(&self, process: &Upid) {
@@ -93,7 +102,7 @@ impl<P: Process> Context<P> {
     /// Adds this process to the named group, until it leaves or exits. Other nodes see it if they run [`GroupSync`].
     pub fn join(&mut self, group: &str) {
         self.upid().mark_listed();
-        self.node().groups.lock().set_member(group, self.upid(), true);
+        self.node().groups.lock().mark_used().set_member(group, self.upid(), true);
     }
 
     /// Removes this process from the named group.
@@ -121,7 +130,7 @@ impl<P: Process> Context<P> {
     ) {
         let watcher = self.defer(f);
         let mut groups = self.node().groups.lock();
-        watcher.call(groups.members(group));
+        watcher.call(groups.mark_used().members(group));
         let watchers = groups.watchers.entry(group.to_owned()).or_default();
         watchers.retain(Deferred::is_alive);
         watchers.push(watcher);
@@ -149,6 +158,7 @@ pub struct GroupSync {
     /// Nodes that peers have named since the last interval.
     greeted: BTreeSet<Address>,
     is_announcement_queued: bool,
+    is_lazy: bool,
 }
 
 impl GroupSync {
@@ -158,7 +168,25 @@ impl GroupSync {
     /// Creates the process. `seeds` are nodes to contact; they may be down, or include this node.
     pub fn new(seeds: impl IntoIterator<Item = Address>) -> GroupSync {
         let seeds = seeds.into_iter().collect();
-        GroupSync { seeds, peers: BTreeMap::new(), greeted: BTreeSet::new(), is_announcement_queued: false }
+        GroupSync {
+            seeds,
+            peers: BTreeMap::new(),
+            greeted: BTreeSet::new(),
+            is_announcement_queued: false,
+            is_lazy: false,
+        }
+    }
+
+    /// Like [`new`](Self::new), but contacts no seed until a group is joined, read or watched on this node. Nodes that do
+    /// not use groups then stay out of the full mesh of connections. The first read finds no remote members.
+    pub fn lazy(seeds: impl IntoIterator<Item = Address>) -> GroupSync {
+        GroupSync { is_lazy: true, ..GroupSync::new(seeds) }
+    }
+
+    fn announce_to_all(&self, ctx: &mut Context<Self>) {
+        let contacts_seeds = !self.is_lazy || ctx.node().groups.lock().is_used;
+        let seeds = self.seeds.iter().filter(|_| contacts_seeds);
+        self.announce(self.peers.keys().chain(seeds).copied().collect::<BTreeSet<_>>(), ctx);
     }
 
     fn announce(&self, to: impl IntoIterator<Item = Address>, ctx: &mut Context<Self>) {
@@ -175,7 +203,7 @@ impl GroupSync {
         if !std::mem::replace(&mut self.is_announcement_queued, true) {
             ctx.pid().call(|sync, ctx| {
                 sync.is_announcement_queued = false;
-                sync.announce(sync.peers.keys().copied(), ctx);
+                sync.announce_to_all(ctx);
             });
         }
     }
@@ -191,7 +219,7 @@ impl GroupSync {
             }
         }
         self.greeted.clear();
-        self.announce(self.peers.keys().chain(&self.seeds).copied().collect::<BTreeSet<_>>(), ctx);
+        self.announce_to_all(ctx);
         ctx.delay(ANNOUNCE_INTERVAL, Self::tick);
     }
 

@@ -111,6 +111,7 @@ pub(crate) enum Registration<P: Process> {
         name: String,
         handler: Raw<P>,
     },
+    Fallback(Raw<P>),
     Delegate {
         name: String,
         to: Upid,
@@ -153,7 +154,7 @@ impl Hasher for TypeIdHasher {
     }
 }
 
-/// The handler tables of a process. For a wire name, typed handlers come first, then raw ones, then delegates.
+/// The handler tables of a process. For a wire name, typed handlers come first, then raw ones, then delegates, then the fallback.
 pub(crate) struct Handlers<P: Process> {
     typed: HashMap<TypeId, usize, BuildHasherDefault<TypeIdHasher>>,
     named: HashMap<&'static str, usize>,
@@ -165,6 +166,7 @@ pub(crate) struct Handlers<P: Process> {
 struct Others<P: Process> {
     raw: HashMap<String, Raw<P>>,
     delegates: HashMap<String, Upid>,
+    fallback: Option<Raw<P>>,
     #[cfg(feature = "http")]
     routes: HashMap<String, Route<P>>,
 }
@@ -174,6 +176,7 @@ impl<P: Process> Default for Others<P> {
         Others {
             raw: HashMap::default(),
             delegates: HashMap::default(),
+            fallback: None,
             #[cfg(feature = "http")]
             routes: HashMap::default(),
         }
@@ -206,6 +209,9 @@ impl<P: Process> Handlers<P> {
                 Registration::Raw { name, handler } => {
                     self.others.get_or_insert_default().raw.insert(name, handler);
                 }
+                Registration::Fallback(handler) => {
+                    self.others.get_or_insert_default().fallback = Some(handler)
+                }
                 Registration::Delegate { name, to } => {
                     self.others.get_or_insert_default().delegates.insert(name, to);
                 }
@@ -226,7 +232,11 @@ impl<P: Process> Handlers<P> {
     }
 
     fn raw(&self, name: &str) -> Option<&Raw<P>> {
-        self.others.as_ref()?.raw.get(name)
+        let others = self.others.as_ref()?;
+        others
+            .raw
+            .get(name)
+            .or_else(|| others.fallback.as_ref().filter(|_| !others.delegates.contains_key(name)))
     }
 
     fn delegate(&self, name: &str) -> Option<&Upid> {

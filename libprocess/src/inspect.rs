@@ -15,7 +15,10 @@ pub struct Activity {
     pub processes: Vec<ProcessActivity>,
     /// The handled events, by receiver, name and sender. At most 10,000 entries.
     pub flows: Vec<FlowActivity>,
-    /// The number of events that did not fit into `flows`.
+    /// The traffic whose sender `flows` cannot show: messages to other nodes, and dispatches. At most 10,000 entries.
+    #[serde(default)]
+    pub sent: Vec<SentActivity>,
+    /// The number of events that did not fit into `flows` or `sent`.
     pub omitted: u64,
 }
 
@@ -45,4 +48,17 @@ pub struct FlowActivity {
     pub count: u64,
     /// The total time in their handlers.
     pub handler_seconds: f64,
+}
+
+/// The messages of one name that a process sent to a process on another node, or its dispatches to a local process.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SentActivity {
+    /// The ID of the sender.
+    pub from: String,
+    /// The receiver, as `id@ip:port`.
+    pub to: String,
+    /// The wire name of a message. For a dispatch, the function that made it, or the type of its argument.
+    pub name: String,
+    /// The number of messages or dispatches.
+    pub count: u64,
 }

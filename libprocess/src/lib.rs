@@ -37,6 +37,7 @@ mod node;
 pub mod open_files;
 mod panic;
 mod process;
+mod proxy;
 mod quoted;
 #[cfg(feature = "http")]
 mod recent;
@@ -82,11 +83,11 @@ pub use limiter::{Limiter, Sequence};
 pub use mailbox::Mailbox;
 pub use message::{Ask, DecodeError, EncodeError, Message};
 pub use metrics::Metrics;
-pub use node::{ClockHandle, Node, NodeBuilder, SpawnError, StartError};
+pub use node::{ClockHandle, Node, NodeBuilder, NodeRef, SpawnError, StartError};
 pub use process::Process;
 pub use quoted::{QUOTED_MAX, Quoted, quoted};
 pub use subprocess::Subprocess;
-pub use supervision::{RestartPolicy, Supervised};
+pub use supervision::{RestartHistory, RestartPolicy, Supervised};
 pub use time::Time;
 #[cfg(feature = "http")]
 pub use tls::Tls;

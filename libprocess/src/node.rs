@@ -5,6 +5,7 @@ mod builder;
 mod env;
 mod handle;
 mod lifecycle;
+mod reference;
 mod routing;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -15,6 +16,7 @@ use std::time::Duration;
 pub use builder::{NodeBuilder, StartError};
 pub use handle::{ClockHandle, Node};
 use parking_lot::{Mutex, RwLock};
+pub use reference::NodeRef;
 #[cfg(feature = "http")]
 use {crate::access::AccessPolicy, crate::http};
 

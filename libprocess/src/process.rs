@@ -185,6 +185,7 @@ fn observe(node: &NodeInner, upid: &Upid, event: Event, handle: &mut dyn FnMut(E
     let _scope = trace::Scope::enter(upid, &event, parent);
     let recorded =
         node.recorder.is_on().then(|| (activity::Flow::of(upid, &event), node.environment().now()));
+    let _handler = recorded.is_some().then(|| activity::RecordedHandler::enter(upid));
     let flow = handle(event);
     if let Some((flow, started)) = recorded {
         node.recorder.record(&flow, started, node.environment().now());

@@ -34,6 +34,39 @@ impl Default for RestartPolicy {
     }
 }
 
+/// Applies a [`RestartPolicy`] to the exits of one process. Use it to write a custom supervisor.
+#[derive(Clone, Debug)]
+pub struct RestartHistory {
+    policy: RestartPolicy,
+    /// The times of the restarts within the policy's window, oldest first.
+    restarts: VecDeque<Time>,
+}
+
+impl RestartHistory {
+    /// Creates a history without restarts.
+    pub fn new(policy: RestartPolicy) -> RestartHistory {
+        RestartHistory { policy, restarts: VecDeque::new() }
+    }
+
+    /// Returns whether the policy asks for a restart after this exit.
+    pub fn wants_restart(&self, reason: &ExitReason) -> bool {
+        self.policy.always || !reason.is_normal()
+    }
+
+    /// Records a restart, and returns the delay before it. Returns `None` if it would exceed the policy's limit.
+    pub fn record_restart(&mut self, now: Time) -> Option<Duration> {
+        self.restarts.retain(|&restart| now.saturating_since(restart) < self.policy.window);
+        if self.restarts.len() >= self.policy.max_restarts {
+            return None;
+        }
+        if self.restarts.is_empty() {
+            self.policy.backoff.reset();
+        }
+        self.restarts.push_back(now);
+        Some(self.policy.backoff.next_delay())
+    }
+}
+
 /// A supervised process. Send to it, or link to it, like to a [`Upid`]: it keeps its ID across restarts.
 /// Messages that arrive between an exit and the restart are [undeliverable](crate::Undeliverable::NoProcess).
 #[derive(Clone, Debug)]
@@ -116,7 +149,7 @@ impl NodeInner {
             Ok(node.spawn_child(child_of(supervisor), id, create())?.upid().clone())
         });
         let parent = owner.as_ref().map(|owner| Parent { upid: owner.upid.clone(), is_notified: false });
-        let supervisor = Supervisor { owner, policy, respawn, restarts: VecDeque::new() };
+        let supervisor = Supervisor { owner, respawn, history: RestartHistory::new(policy) };
         let supervisor = self.spawn_child(parent, Id::prefix("__supervisor__"), supervisor)?.upid().clone();
         let spawned = self.spawn_child(child_of(&supervisor), id, first);
         let spawned = spawned.inspect_err(|_| self.terminate(&supervisor, true))?;
@@ -127,27 +160,19 @@ impl NodeInner {
 
 struct Supervisor {
     owner: Option<Owner>,
-    policy: RestartPolicy,
     respawn: Respawn,
-    /// The times of the restarts within the policy's window, oldest first.
-    restarts: VecDeque<Time>,
+    history: RestartHistory,
 }
 
 impl Supervisor {
     fn restart_later(&mut self, child: Upid, reason: &ExitReason, ctx: &mut Context<Self>) {
-        let (now, RestartPolicy { max_restarts, window, .. }) = (ctx.now(), self.policy);
-        self.restarts.retain(|&restart| now.saturating_since(restart) < window);
-        if self.restarts.len() >= max_restarts {
+        let Some(delay) = self.history.record_restart(ctx.now()) else {
+            let RestartPolicy { max_restarts, window, .. } = self.history.policy;
             let why = format!(
                 "{child} {reason}, and has reached its limit of {max_restarts} restarts in {window:?}"
             );
             return self.give_up(why, ctx);
-        }
-        if self.restarts.is_empty() {
-            self.policy.backoff.reset();
-        }
-        self.restarts.push_back(now);
-        let delay = self.policy.backoff.next_delay();
+        };
         tracing::warn!(process = %child, ?delay, "restarting a process that {reason}");
         ctx.delay(delay, move |supervisor, ctx| supervisor.restart(child, ctx));
     }
@@ -173,7 +198,7 @@ impl Supervisor {
 impl Process for Supervisor {
     fn exited(&mut self, child: &Upid, ctx: &mut Context<Self>) {
         let reason = ctx.exit_reason().cloned().unwrap_or(ExitReason::Unknown);
-        if self.policy.always || !reason.is_normal() {
+        if self.history.wants_restart(&reason) {
             return self.restart_later(child.clone(), &reason, ctx);
         }
         if let Some(owner) = &self.owner {

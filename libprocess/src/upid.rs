@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::activity::HandlerId;
+use crate::activity::{HandlerId, record_dispatch};
 use crate::context::Context;
 use crate::event::{Event, QueueContents};
 use crate::exit::ExitReason;
@@ -241,7 +241,7 @@ impl Upid {
         }
     }
 
-    fn node(&self) -> Option<Arc<NodeInner>> {
+    pub(crate) fn node(&self) -> Option<Arc<NodeInner>> {
         self.local()?.node.upgrade()
     }
 
@@ -472,6 +472,12 @@ impl<P: Process> Pid<P> {
         &self.upid
     }
 
+    /// Returns a future that resolves when this instance has exited and its ID is free. Unlike [`Node::wait`](crate::Node::wait),
+    /// it does not wait for a later process with the same ID.
+    pub fn exited(&self) -> Future<()> {
+        self.upid.node().map_or(Future::ready(()), |node| node.wait_for_instances([&self.upid]).map(drop))
+    }
+
     /// Runs `f` on the process, as one event. The future is abandoned if the process exits first. A panic in `f`
     /// terminates the process, and fails the future with the panic's message.
     pub fn dispatch<R: Send + 'static>(
@@ -479,7 +485,8 @@ impl<P: Process> Pid<P> {
         f: impl FnOnce(&mut P, &mut Context<P>) -> R + Send + 'static,
     ) -> Future<R> {
         let (promise, future) = Promise::new();
-        self.call(move |process, ctx| match catch_panic(|| f(process, ctx)) {
+        record_dispatch(&self.upid, std::any::type_name_of_val(&f));
+        self.post_call(move |process, ctx| match catch_panic(|| f(process, ctx)) {
             Ok(value) => promise.set(value),
             Err(panic) => {
                 promise.settle(Err(panic.clone().into()));
@@ -491,6 +498,11 @@ impl<P: Process> Pid<P> {
 
     /// Like [`dispatch`](Self::dispatch), without a result.
     pub fn call(&self, f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static) {
+        record_dispatch(&self.upid, std::any::type_name_of_val(&f));
+        self.post_call(f);
+    }
+
+    fn post_call(&self, f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static) {
         self.upid.post(Event::call(f).in_current_trace());
     }
 }

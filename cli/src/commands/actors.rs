@@ -245,6 +245,7 @@ mod tests {
                 flow("contender@10.0.0.1:5050", "mesos.LeaderIs", 1),
                 flow("slave(1)@10.0.0.2:5051", "mesos.internal.PongSlaveMessage", 3000),
             ],
+            sent: Vec::new(),
             omitted: 0,
         };
         let words = |table: String| {

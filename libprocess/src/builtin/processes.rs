@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::event::{QueueContents, QueuedEvent};
 use crate::future::Future;
 use crate::http::{Answer, Request, Response, RouteOptions, StatusCode};
-use crate::inspect::{Activity, FlowActivity, ProcessActivity};
+use crate::inspect::{Activity, FlowActivity, ProcessActivity, SentActivity};
 use crate::node::NodeInner;
 use crate::process::Process;
 use crate::quoted::quoted;
@@ -122,8 +122,21 @@ fn activity(node: Arc<NodeInner>, request: Request) -> Answer {
                 count: totals.n_events,
                 handler_seconds: totals.handler_time.as_secs_f64(),
             });
+            let sent = recording.sent.into_iter().map(|(flow, count)| SentActivity {
+                from: flow.from.map(|from| from.id().to_owned()).unwrap_or_default(),
+                to: quoted(&flow.to).to_string(),
+                name: flow.name,
+                count,
+            });
             let (processes, flows) = (queues.into_iter().map(process).collect(), flows.collect());
-            let activity = Activity { address, seconds, processes, flows, omitted: recording.n_omitted };
+            let activity = Activity {
+                address,
+                seconds,
+                processes,
+                flows,
+                sent: sent.collect(),
+                omitted: recording.n_omitted,
+            };
             request.json(json!(activity).to_string())
         })
     });

@@ -59,6 +59,11 @@ impl Node {
         self.inner.address()
     }
 
+    /// Returns a reference for code that also runs in a simulation.
+    pub fn reference(&self) -> super::NodeRef {
+        super::NodeRef(self.inner.clone())
+    }
+
     /// Returns this node's metrics. Metrics added through this handle have no owning process and live as long
     /// as the node.
     pub fn metrics(&self) -> Metrics {

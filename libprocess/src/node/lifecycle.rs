@@ -172,15 +172,24 @@ impl NodeInner {
         if let Some(parent) = parent.filter(|parent| parent.is_notified && !linkers.contains(&parent.upid)) {
             linkers.push(parent.upid.clone());
         }
+        self.notify_exit(upid, &reason, linkers);
+        waiting.into_iter().flatten().for_each(|promise| promise.set(()));
+    }
+
+    /// See [`Context::report_exit`].
+    pub(crate) fn report_exit(&self, upid: &Upid, reason: &ExitReason) {
+        let linkers = self.links.lock().take_linkers(upid);
+        self.fail_asks_to(upid, reason);
+        self.notify_exit(upid, reason, linkers);
+    }
+
+    fn notify_exit(&self, upid: &Upid, reason: &ExitReason, linkers: Vec<Upid>) {
         // Other nodes are told first, so that the notice cannot follow a message of a process that was restarted.
         if let Some(transport) = self.transport.get() {
-            transport.local_exited(upid, &reason);
+            transport.local_exited(upid, reason);
         }
         for linker in linkers {
             linker.post(Event::exited(upid, reason.clone()));
-        }
-        for promise in waiting.into_iter().flatten() {
-            promise.set(());
         }
     }
 
@@ -201,7 +210,7 @@ impl NodeInner {
         future
     }
 
-    fn wait_for_instances<'a>(&self, all: impl IntoIterator<Item = &'a Upid>) -> Future<Vec<()>> {
+    pub(crate) fn wait_for_instances<'a>(&self, all: impl IntoIterator<Item = &'a Upid>) -> Future<Vec<()>> {
         Future::all(
             all.into_iter().map(|upid| self.wait_while(upid, |node| node.is_instance_registered(upid))),
         )

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use bytes::Bytes;
 
 use super::NodeInner;
+use crate::activity::Flow;
 use crate::ask;
 use crate::event::{Event, WireMessage};
 use crate::message::{AnyMessage, EncodeError, Message};
@@ -105,6 +106,9 @@ impl NodeInner {
     }
 
     fn transmit(&self, header: Header<'_>, body: &[u8]) {
+        if self.recorder.is_on() {
+            self.recorder.record_sent(&Flow::between(header.from, header.to, header.name));
+        }
         let sent = match self.transport() {
             // A reply to a message that was sent from outside any process.
             _ if header.to.address() == NOWHERE => Err(Undeliverable::NoProcess),

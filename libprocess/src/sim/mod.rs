@@ -158,6 +158,12 @@ impl Simulation {
         self.world.address(node.0)
     }
 
+    /// Returns a reference for code that also runs on real nodes, or `None` if the node is down. Do not use the reference
+    /// after the node has crashed.
+    pub fn reference(&self, node: SimNode) -> Option<crate::NodeRef> {
+        self.world.inner(node.0).map(crate::NodeRef)
+    }
+
     /// Spawns a process on a node.
     ///
     /// # Errors
