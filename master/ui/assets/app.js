@@ -12,7 +12,7 @@ const pages = [
   [['', 'Overview', 'problems', 'o'], ['map', 'Map', '', 'm']],
   [['apps', 'Apps', '', 'p'], ['deployments', 'Deployments', '', 'd'], ['jobs', 'Jobs', '', '']],
   [['agents', 'Agents', 'agents', 'a'], ['tasks', 'Tasks', 'tasks', 't'], ['frameworks', 'Frameworks', 'frameworks', 'f'], ['roles', 'Roles', 'roles', 'r'], ['offers', 'Offers', 'offers', 's']],
-  [['maintenance', 'Maintenance', 'machines', ''], ['masters', 'Masters', 'masters', ''], ['events', 'Events', '', 'e'], ['flags', 'Flags', '', '']],
+  [['maintenance', 'Maintenance', 'machines', ''], ['masters', 'Masters', 'masters', ''], ['events', 'Events', '', 'e'], ['actors', 'Actors', '', ''], ['flags', 'Flags', '', '']],
 ]
 
 /** The detail page of each list. */

@@ -33,6 +33,7 @@ const pages = () => ({
   tasks: ['#/tasks', 'Tasks'], task: [`#/tasks/${framework.id}/spark`, 'spark'], frameworks: ['#/frameworks', 'Frameworks'],
   framework: [`#/frameworks/${framework.id}`, 'spark'], why: [`#/frameworks/${framework.id}/why`, 'spark'], roles: ['#/roles', 'Roles'],
   offers: ['#/offers', 'Offers'], maintenance: ['#/maintenance', 'Maintenance'], masters: ['#/masters', 'Masters'], events: ['#/events', 'Events'], flags: ['#/flags', 'Flags'],
+  actors: ['#/actors', 'Actors'],
 })
 
 const heading = (page, name) => page.getByRole('heading', { level: 1, name, exact: true }).waitFor()
@@ -216,5 +217,34 @@ test('the web UI follows the leader after a transfer and after a crash', async (
     await page.context().close()
   } finally {
     await group.stop()
+  }
+})
+
+test('the actors pages show how an offer and a task travel', async () => {
+  const small = await Cluster.start({ agents: 1 })
+  try {
+    const { id } = (await small.get('/views/agents')).rows[0]
+    const journeys = {
+      actors: [/allocator → master: .*Allocation/, /master → scheduler ↗: .*ResourceOffers/, /scheduler ↗ → master: .*Call/, /master → agent ↗: .*RunTask/],
+      [`agents/${id}/actors`]: [/master ↗ → agent: .*RunTask/, /agent → containerizer/, /executor ↗ → agent: .*StatusUpdate/],
+    }
+    for (const [n, [path, hops]] of Object.entries(journeys).entries()) {
+      const page = await open(browser, small, `#/${path}`, { width: 1280, height: 900 })
+      await page.getByRole('table', { name: 'Actors' }).waitFor()
+      // A message can fall between two recordings, so tasks run until every hop was seen.
+      await until('every hop is drawn', async () => {
+        await small.task('hello', 'true')
+        const arrows = await page.locator('.traffic .arrow title').allTextContents()
+        return hops.every(hop => arrows.some(arrow => hop.test(arrow)))
+      })
+      await page.screenshot({ path: `${shots}/${n === 0 ? 'pictures/actors' : 'agent-actors'}-light.png` })
+      await page.evaluate(axe)
+      const { violations } = await page.evaluate(() => window.axe.run(document, { resultTypes: ['violations'] }))
+      assert.deepEqual(violations.map(({ id }) => id), [])
+      assert.deepEqual(page.complaints, [])
+      await page.context().close()
+    }
+  } finally {
+    await small.stop()
   }
 })

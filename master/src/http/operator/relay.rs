@@ -8,6 +8,7 @@
 //! | `/relay/exec/AGENT?framework_id=…&task_id=…` | a WebSocket for an exec session, or for the task's terminal |
 //! | `/relay/agents/AGENT/containers?…`, `…/flags` | the same endpoint of the agent |
 //! | `/relay/masters/HOST:PORT/flags` | the flags of another master |
+//! | `/relay/agents/AGENT/activity`, `/relay/masters/HOST:PORT/activity` | one second of that daemon's `/__processes__/activity` |
 //!
 //! The agent authorizes the request as if it came from the client. The master checks its own ACLs first,
 //! because an agent may have none.
@@ -43,6 +44,7 @@ fn anonymous_authorization() -> HeaderValue {
 
 /// The virtual path of the agent's log.
 const LOG: &str = "/slave/log";
+const ACTIVITY: &str = "/__processes__/activity";
 
 impl Master {
     /// `/relay/files/AGENT/…`
@@ -97,7 +99,7 @@ impl Master {
                 permissions.allow(Action::GetEndpoint, Some("/containers"))
                     && permissions.allow(Action::ViewContainer, None)
             }
-            "flags" => permissions.allow(Action::ViewFlags, None),
+            "flags" | "activity" => permissions.allow(Action::ViewFlags, None),
             _ => return Response::new(StatusCode::NOT_FOUND).into(),
         };
         if !may_see || request.query.contains_key("jsonp") {
@@ -107,12 +109,16 @@ impl Master {
             Ok(agent) => agent.pid.address(),
             Err(refused) => return refused.into(),
         };
-        let mut outgoing = Outgoing::get(format!("/{what}?{}", request.query_string));
+        let mut outgoing = Outgoing::get(if what == "activity" {
+            ACTIVITY.to_owned()
+        } else {
+            format!("/{what}?{}", request.query_string)
+        });
         self.add_authorization(&request, &mut outgoing.headers, ctx);
         ctx.forward(to, outgoing).map(sanitize_response).into()
     }
 
-    /// `/relay/masters/HOST:PORT/flags`
+    /// `/relay/masters/HOST:PORT/…`
     pub(crate) fn relay_masters(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
@@ -121,13 +127,13 @@ impl Master {
         let group = self.leadership.iter().flat_map(|it| &it.masters);
         let master =
             group.filter(|master| *master == name).find_map(|master| master.parse::<HostPort>().ok());
-        let Some(master) = master.filter(|_| what == "flags") else {
+        let Some(master) = master.filter(|_| what == "flags" || what == "activity") else {
             return Response::new(StatusCode::NOT_FOUND).into();
         };
         if !self.permissions(&request).allow(Action::ViewFlags, None) || request.query.contains_key("jsonp") {
             return forbidden().into();
         }
-        let mut outgoing = Outgoing::get("/flags");
+        let mut outgoing = Outgoing::get(if what == "activity" { ACTIVITY } else { "/flags" });
         outgoing.headers.insert(header::AUTHORIZATION, self.account(&request, ctx));
         let (promise, answered) = Promise::new();
         let resolved = ctx.blocking(move || master.resolve());

@@ -1,4 +1,4 @@
-// Agent detail page: utilization, tasks, executors, reservations, log and flags.
+// Agent detail page: utilization, tasks, executors, reservations, log, actors and flags.
 
 import { useDocument, useView } from '../live.js'
 import { Age, Bar, Empty, Facts, TimeLeft, Page, State, Tabs, address, html } from '../parts.js'
@@ -7,6 +7,7 @@ import { AgentActions } from '../actions/agent.js'
 import { usePermissions } from '../actions/change.js'
 import { Schedule } from '../actions/maintenance.js'
 import { Resources } from '../actions/resources.js'
+import { Activity } from '../activity.js'
 import { FlagTable } from '../flags.js'
 import { Log } from '../task/log.js'
 import { useContainers } from '../usage.js'
@@ -91,7 +92,7 @@ export default function Agent({ path: [, id, tab = 'tasks'] }) {
   const hasLog = flags?.flags?.external_log_file && may('access_mesos_logs')
   if (!row) return html`<${Page} title="Agent" command="mesos agents">${shown && html`<${Empty} title="No such agent.">It may have registered with a new ID: <a href="#/agents">all agents</a>.<//>`}<//>`
   const name = row.host ?? row.id
-  const tabs = { tasks: 'Tasks', executors: isHere && 'Executors', reservations: isHere && 'Reservations', log: hasLog && 'Log', flags: flags?.flags && 'Flags' }
+  const tabs = { tasks: 'Tasks', executors: isHere && 'Executors', reservations: isHere && 'Reservations', log: hasLog && 'Log', actors: flags?.flags && 'Actors', flags: flags?.flags && 'Flags' }
   const at = Object.entries(tabs).filter(([, name]) => name)
   return html`<${Page} title=${name} note=${html`<${State} of=${row.state} />${lasts(row) && html` for <${Age} at=${row.since} />`}`} command=${`mesos agents show ${name}`} actions=${html`<${AgentActions} row=${row}><${Schedule} host=${row.host} /><//>`}>
     <${Facts} of=${[['Zone', row.zone], ['Address', row.address], ...Object.entries(row.attributes ?? {}), ['Version', row.version], ['ID', row.id]]} />
@@ -101,6 +102,7 @@ export default function Agent({ path: [, id, tab = 'tasks'] }) {
       <${Tabs} label="Agent tabs" at=${tabs[tab]} of=${at.map(([tab, name]) => [name, address(`agents/${id}${tab === 'tasks' ? '' : `/${tab}`}`)])} />
       ${tab === 'executors' ? html`<${Executors} id=${id} containers=${containers} />`
         : tab === 'reservations' ? html`<div class="stack"><${Resources} id=${id} name=${name} version=${row.since} /></div>`
+        : tab === 'actors' ? html`<div class="stack"><${Activity} path=${`/relay/agents/${encodeURIComponent(id)}/activity`} /></div>`
         : tab === 'flags' ? flags && html`<${FlagTable} flags=${flags} />`
         : tab === 'log' ? hasLog ? html`<${Log} files=${[{ agent: id, name: 'log', path: LOG }]} label="Log of ${name}" />`
           : flags && html`<${Empty} title="The log is not available.">The agent has no <code>--log_dir</code>, or you are not authorized to read its log.<//>`

@@ -1,0 +1,152 @@
+// What the actors of one daemon are doing: a diagram of who sends to whom, and tables of the actors and their messages.
+
+import { useEffect, useState } from './vendor/hooks.mjs'
+import { Empty, State, html } from './parts.js'
+import { number } from './words.js'
+
+/** The number of one-second recordings that the rates cover. An arrow stays that long after its last message. */
+const WINDOW = 15
+const RETRY_DELAY = 2000
+const MAX_ROWS = 200
+const MAX_BOXES = 14
+const [WIDTH, HEIGHT, BOX_HEIGHT] = [1040, 480, 28]
+
+/** Requests one recording after another, while the browser tab is visible. */
+function useRecordings(path, isPaused) {
+  const [state, set] = useState({ recordings: [] })
+  useEffect(() => {
+    if (isPaused) return
+    let isStopped = false
+    const record = async () => {
+      if (isStopped) return
+      if (document.hidden) return setTimeout(record, RETRY_DELAY)
+      try {
+        const response = await fetch(path)
+        if (!response.ok) throw new Error((await response.text()).trim() || `${response.status} ${response.statusText}`)
+        const recording = await response.json()
+        record()
+        if (!isStopped) set(({ recordings }) => ({ recordings: [...recordings, recording].slice(-WINDOW) }))
+      } catch ({ message }) {
+        if (!isStopped) set({ recordings: [], error: message })
+        setTimeout(record, RETRY_DELAY)
+      }
+    }
+    record()
+    return () => { isStopped = true }
+  }, [path, isPaused])
+  return state
+}
+
+/** Merges actors of one kind, such as all agents or all containers. The kinds on other nodes end with an arrow. */
+function kindOf(pid, own) {
+  const [id, address = own] = pid.split('@')
+  const kind = id.replace(/\(.*\)$|-[0-9a-f-]{36}$/, '').replace(/^slave$/, 'agent') || 'outside'
+  return address === own ? kind : `${kind} ↗`
+}
+
+const shortName = name => name.split(/\.|::/).at(-1).replace(/(.)Message$/, '$1')
+
+/** Adds up `entries` by `keyOf`. `age` is the number of recordings since the latest event. */
+function totals(entries, keyOf) {
+  const all = new Map()
+  for (const entry of entries) {
+    const total = all.get(keyOf(entry)) ?? { ...entry, count: 0, handler_seconds: undefined, parts: [] }
+    total.count += entry.count
+    if (entry.handler_seconds !== undefined) total.handler_seconds = (total.handler_seconds ?? 0) + entry.handler_seconds
+    total.age = Math.min(total.age, entry.age)
+    total.parts.push(entry)
+    all.set(keyOf(entry), total)
+  }
+  return all
+}
+
+/** The traffic between kinds of actors, by sender, receiver and name. */
+function messagesOf(recordings) {
+  const entries = recordings.flatMap(({ address, flows, sent = [] }, n) => [...flows, ...sent].filter(({ from }) => from).map(flow =>
+    ({ ...flow, from: kindOf(flow.from, address), to: kindOf(flow.to, address), name: shortName(flow.name), age: recordings.length - 1 - n })))
+  return [...totals(entries, ({ from, to, name }) => `${from} ${to} ${name}`)].sort(([one], [other]) => one.localeCompare(other)).map(([, total]) => total)
+}
+
+/** Puts the master or agent in the middle, and the busiest other kinds around it. */
+function layout(arrows) {
+  const ends = totals(arrows.flatMap(({ from, to, count }) => [{ kind: from, count }, { kind: to, count }]), ({ kind }) => kind)
+  const kinds = [...ends.values()].sort((one, other) => other.count - one.count).slice(0, MAX_BOXES).map(({ kind }) => kind)
+  const hub = kinds.find(kind => kind === 'master' || kind === 'agent')
+  const box = (kind, x, y) => [kind, { kind, x: WIDTH / 2 + x, y: HEIGHT / 2 + y, width: 7 * kind.length + 24 }]
+  const ring = kinds.filter(kind => kind !== hub).sort().map((kind, n, { length }) => {
+    const angle = 2 * Math.PI * n / length
+    return box(kind, (WIDTH / 2 - 110) * Math.cos(angle), (HEIGHT / 2 - 24) * Math.sin(angle))
+  })
+  return new Map(hub ? [box(hub, 0, 0), ...ring] : ring)
+}
+
+/** The point just outside `box`, in the direction of `point`. */
+function edgeOf(box, point) {
+  const [dx, dy] = [point.x - box.x, point.y - box.y]
+  const part = Math.min((box.width / 2 + 4) / Math.abs(dx), (BOX_HEIGHT / 2 + 4) / Math.abs(dy))
+  return `${box.x + dx * part} ${box.y + dy * part}`
+}
+
+/** Bends to its right, so that it does not cover the arrow in the opposite direction. Its label names the latest messages. */
+function Arrow({ from, to, arrow: { parts, age } }) {
+  const length = Math.hypot(to.x - from.x, to.y - from.y)
+  const aside = distance => ({ x: (from.x + to.x) / 2 + distance * (from.y - to.y) / length, y: (from.y + to.y) / 2 + distance * (to.x - from.x) / length })
+  const [bend, label] = [aside(24), aside(21)]
+  const names = [...parts].sort((one, other) => one.age - other.age || one.count - other.count).map(({ name }) => name)
+  // The label runs along the arrow, and is never upside down.
+  const degrees = Math.atan((to.y - from.y) / (to.x - from.x)) * 180 / Math.PI
+  const text = names.join(', ')
+  const room = Math.floor((length - 60) / 7)
+  return html`<g class=${age === 0 ? 'arrow active' : 'arrow'}>
+    <title>${`${from.kind} → ${to.kind}: ${text}`}</title>
+    <path d=${`M ${edgeOf(from, bend)} Q ${bend.x} ${bend.y} ${edgeOf(to, bend)}`} marker-end="url(#arrowhead)" />
+    <text transform=${`translate(${label.x} ${label.y}) rotate(${degrees})`}>${text.length > room ? `${text.slice(0, room)}…` : text}</text>
+  </g>`
+}
+
+function Diagram({ messages }) {
+  const arrows = [...totals(messages.filter(({ from, to }) => from !== to), ({ from, to }) => `${from} ${to}`).values()]
+  const boxes = layout(arrows)
+  return html`<div class="scroll" tabindex="0"><svg class="traffic" viewBox=${`0 0 ${WIDTH} ${HEIGHT}`} role="img" aria-label="Who sends to whom. The table of messages has the same data.">
+    <marker id="arrowhead" viewBox="0 0 8 8" refX="7" refY="4" markerWidth="9" markerHeight="9" markerUnits="userSpaceOnUse" orient="auto"><polygon points="0 0 8 4 0 8" /></marker>
+    ${arrows.length === 0 && html`<text x=${WIDTH / 2} y=${HEIGHT / 2}>No messages yet. Launch a task to watch its offer travel.</text>`}
+    ${arrows.filter(({ from, to }) => boxes.has(from) && boxes.has(to)).map(arrow => html`
+      <${Arrow} key=${`${arrow.from} ${arrow.to}`} from=${boxes.get(arrow.from)} to=${boxes.get(arrow.to)} arrow=${arrow} />`)}
+    ${[...boxes.values()].map(({ kind, x, y, width }) => html`<g key=${kind} class=${kind.endsWith('↗') ? 'actor remote' : 'actor'}>
+      <rect x=${x - width / 2} y=${y - BOX_HEIGHT / 2} width=${width} height=${BOX_HEIGHT} rx="5" /><text x=${x} y=${y}>${kind}</text></g>`)}
+  </svg></div>`
+}
+
+/** The columns from `firstNumber` on are aligned to the right. */
+const Table = ({ title, heads, firstNumber, rows }) => rows.length > 0 && html`<section>
+  <h2>${title}${rows.length > MAX_ROWS && ` (${MAX_ROWS} of ${number(rows.length)})`}</h2>
+  <div class="scroll" tabindex="0"><table aria-label=${title}>
+    <thead><tr>${heads.map((head, n) => html`<th scope="col" class=${n >= firstNumber ? 'n' : ''}>${head}</th>`)}</tr></thead>
+    <tbody>${rows.slice(0, MAX_ROWS).map(row => html`<tr>${row.map((cell, n) => html`<td class=${n >= firstNumber ? 'n' : ''}>${cell}</td>`)}</tr>`)}</tbody>
+  </table></div></section>`
+
+export function Activity({ path }) {
+  const [isPaused, pause] = useState(false)
+  const { recordings, error } = useRecordings(path, isPaused)
+  if (error) return html`<${Empty} title="The actors are not available.">${error}<//>`
+  const seconds = recordings.reduce((sum, { seconds }) => sum + seconds, 0)
+  const messages = messagesOf(recordings)
+  const handled = totals(recordings.flatMap(({ flows }) => flows), ({ to }) => to)
+  const rates = ({ count = 0, handler_seconds }) => [number(count / seconds), handler_seconds === undefined ? '–' : `${number(Math.round(1e6 * handler_seconds / count))} µs`]
+  const actors = (recordings.at(-1)?.processes ?? []).map(process => ({ ...handled.get(process.id), ...process }))
+  const weight = ({ blocked_in, handler_seconds = 0 }) => blocked_in ? seconds : handler_seconds
+  const actorRow = actor => [
+    html`${actor.id} ${actor.blocked_in && html`<${State} of="warning">blocked in ${shortName(actor.blocked_in)}<//>`}`,
+    number(actor.queued ?? undefined), ...rates(actor), `${(100 * weight(actor) / seconds).toFixed(1)} %`, number(actor.dropped),
+  ]
+  return html`<section>
+      <div class="head-of"><h2>Who sends to whom</h2><button onClick=${() => pause(!isPaused)}>${isPaused ? 'Resume' : 'Pause'}</button></div>
+      <p class="muted">Over the last ${Math.round(seconds)} s. Moving arrows had messages in the last second. ↗ marks actors on other nodes.
+        ${recordings.some(({ omitted }) => omitted > 0) && ' Some events are omitted, because they had too many senders.'}</p>
+      <${Diagram} messages=${messages} />
+    </section>
+    <${Table} title="Actors" heads=${['Actor', 'Queued', 'Events/s', 'Handler time', 'Busy', 'Dropped']} firstNumber=${1}
+      rows=${actors.sort((one, other) => weight(other) - weight(one)).map(actorRow)} />
+    <${Table} title="Messages" heads=${['From', 'To', 'Message', 'Messages/s', 'Handler time']} firstNumber=${3}
+      rows=${messages.map(message => [message.from, message.to, message.name, ...rates(message)])} />`
+}
