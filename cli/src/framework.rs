@@ -9,10 +9,9 @@ use clap::Args;
 use libprocess::Node;
 use mesos_batch::arrays::ArrayError;
 use mesos_batch::execute::ExecuteError;
-use mesos_compute::WorkError;
 use mesos_detector::Masters;
 use mesos_driver::bind_node_with;
-use mesos_driver::run::{AuthFailure, Cancel};
+use mesos_driver::run::{AuthFailure, Cancel, ExecutorCommand, RunError};
 use mesos_particles::ParticlesError;
 use mesos_pi::PiError;
 
@@ -53,6 +52,15 @@ impl FrameworkFlags {
         keys::install_credentials(self.keys.as_deref(), self.credential.as_deref())?;
         client::named(self.master.as_ref(), self.context.as_deref())
     }
+}
+
+/// Returns the command that runs this program as an executor. The agents of `masters` download the program, because their
+/// `mesos` may have another path or version. The agent of a temporary cluster runs it in place.
+pub(crate) fn executor_command(argument: &str, masters: Option<&Masters>) -> anyhow::Result<ExecutorCommand> {
+    Ok(match masters {
+        Some(masters) => ExecutorCommand::ship(argument, masters)?,
+        None => ExecutorCommand::this_program(argument)?,
+    })
 }
 
 /// Calls `run` with a node for the framework, the masters, and a `Cancel` triggered by Ctrl-C. Without
@@ -127,8 +135,8 @@ fn rejection(error: &anyhow::Error) -> Option<&str> {
     match (error.downcast_ref(), error.downcast_ref(), error.downcast_ref(), error.downcast_ref()) {
         (Some(ArrayError::Refused(message)), ..)
         | (_, Some(ExecuteError::Refused(message)), ..)
-        | (.., Some(PiError::Work(WorkError::Refused(message))), _)
-        | (.., Some(ParticlesError::Work(WorkError::Refused(message)))) => Some(message),
+        | (.., Some(PiError::Run(RunError::Refused(message))), _)
+        | (.., Some(ParticlesError::Run(RunError::Refused(message)))) => Some(message),
         _ => None,
     }
 }

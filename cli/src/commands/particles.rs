@@ -6,12 +6,11 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{ArgAction, Args, Subcommand};
-use mesos_driver::run::ExecutorCommand;
 use mesos_particles as particles;
 use mesos_particles::generate::generate;
 use mesos_particles::plot;
 
-use crate::framework::{FrameworkFlags, run_framework};
+use crate::framework::{FrameworkFlags, executor_command, run_framework};
 use crate::output::outln;
 use crate::output_file;
 use crate::progress::StderrProgress;
@@ -93,7 +92,7 @@ pub(crate) fn run(flags: ParticlesFlags) -> anyhow::Result<ExitCode> {
         input,
         tasks: flags.tasks.into(),
         strict: flags.strict,
-        executor: ExecutorCommand::this_program("particles-executor")?,
+        executor: executor_command("particles-executor", masters.as_ref())?,
         account: http::account().cloned(),
     };
     let summary = run_framework(masters, true, |node, masters, cancel| {

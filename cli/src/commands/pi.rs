@@ -4,11 +4,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use mesos_driver::run::ExecutorCommand;
 use mesos_pi as pi;
 use mesos_pi::plot;
 
-use crate::framework::{FrameworkFlags, run_framework};
+use crate::framework::{FrameworkFlags, executor_command, run_framework};
 use crate::output::outln;
 use crate::output_file;
 use crate::progress::StderrProgress;
@@ -47,7 +46,7 @@ pub(crate) fn run(flags: PiFlags) -> anyhow::Result<ExitCode> {
         tasks: flags.tasks.into(),
         points_per_task: flags.points,
         seed: flags.seed,
-        executor: ExecutorCommand::this_program("pi-executor")?,
+        executor: executor_command("pi-executor", masters.as_ref())?,
         account: http::account().cloned(),
     };
     let summary = run_framework(masters, true, |node, masters, cancel| {

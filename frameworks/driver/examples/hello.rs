@@ -1,14 +1,15 @@
 //! A complete framework that launches five tasks, each of which says hello, and then exits.
 //!
-//! `hello m1:5050,m2:5050,m3:5050` starts the scheduler. Agents start the same program as the executor.
+//! `hello m1:5050,m2:5050,m3:5050` starts the scheduler. Agents download the same program, and start it as the executor.
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use mesos_api::resources::Resources;
 use mesos_api::v1::{
-    CommandInfo, ExecutorInfo, FrameworkId, FrameworkInfo, MasterInfo, Offer, TaskInfo, TaskState, TaskStatus,
+    ExecutorInfo, FrameworkId, FrameworkInfo, MasterInfo, Offer, TaskInfo, TaskState, TaskStatus,
 };
+use mesos_driver::run::ExecutorCommand;
 use mesos_driver::{
     Executor, ExecutorCalls, ExecutorDriver, Masters, OfferRemainder, Outcome, Scheduler, SchedulerCalls,
     SchedulerDriver, bind_node_for,
@@ -18,7 +19,7 @@ use mesos_driver::{
 const TASK: &str = "cpus:0.1;mem:16";
 
 struct Hello {
-    program: String,
+    program: ExecutorCommand,
     n_launched: usize,
     n_finished: usize,
     n_tasks: usize,
@@ -67,12 +68,7 @@ impl Hello {
             // On one agent, all tasks with this executor id run in one process.
             executor: Some(ExecutorInfo {
                 executor_id: "hello".into(),
-                command: Some(CommandInfo {
-                    shell: Some(false),
-                    value: Some(self.program.clone()),
-                    arguments: vec![self.program.clone(), "--executor".to_owned()],
-                    ..Default::default()
-                }),
+                command: Some(self.program.to_command_info()),
                 ..Default::default()
             }),
             data: Some(format!("number {}", self.n_launched).into_bytes()),
@@ -112,11 +108,11 @@ fn run(arguments: &[String]) -> Result<Outcome, Box<dyn std::error::Error>> {
         None => Err("usage: hello MASTER:PORT,...".into()),
         Some("--executor") => Ok(ExecutorDriver::run(Greeter)?),
         Some(masters) => {
-            let program = std::env::current_exe()?.display().to_string();
+            let masters: Masters = masters.parse()?;
+            let program = ExecutorCommand::ship("--executor", &masters)?;
             let scheduler = Hello { program, n_launched: 0, n_finished: 0, n_tasks: 5 };
             let framework =
-                FrameworkInfo { user: "root".to_owned(), name: "hello".to_owned(), ..Default::default() };
-            let masters: Masters = masters.parse()?;
+                FrameworkInfo { user: mesos_driver::user(), name: "hello".to_owned(), ..Default::default() };
             let node = bind_node_for(&masters)?;
             let outcome = SchedulerDriver::start(&node, scheduler, framework, masters)?.join();
             // Flush the last messages to the master.

@@ -7,7 +7,7 @@
 //! TLS needs the cargo feature `tls`, which is off by default. Without it, [`bind_node_for`] and [`node_from_env`] return an
 //! error if a `LIBPROCESS_SSL_*` variable asks for TLS.
 //!
-//! A complete framework, scheduler and executor in one program:
+//! A complete framework, scheduler and executor in one program. It needs the cargo feature `ship`:
 //!
 //! ```no_run
 #![doc = include_str!("../examples/hello.rs")]
@@ -15,11 +15,15 @@
 
 mod address;
 mod backoff;
+mod command;
 mod executor;
 mod fit;
 mod outcome;
+mod queue;
 pub mod run;
 mod scheduler;
+#[cfg(feature = "ship")]
+mod ship;
 pub mod state;
 pub mod store;
 mod user;
@@ -30,10 +34,14 @@ pub use executor::{
     ExecutorProcess, InvalidUpdate,
 };
 pub use fit::OfferRemainder;
+pub use mesos_auth::Account;
 pub use mesos_detector::Masters;
 pub use outcome::Outcome;
+pub use queue::{QueueError, QueueEvent, TaskQueue};
 pub use scheduler::{
     InvalidFramework, ReconciliationSchedule, Scheduler, SchedulerCalls, SchedulerDriver, SchedulerOptions,
     SchedulerProcess, ids_of, refuse_for,
 };
+#[cfg(feature = "ship")]
+pub use ship::ShipError;
 pub use user::user;

@@ -1,54 +1,20 @@
 //! Runs a scheduler to completion from a blocking program, with cancellation and progress reports.
 
-use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-use libprocess::Future;
-use mesos_api::v1::{CommandInfo, FrameworkId};
+use libprocess::{Future, SpawnError};
+use mesos_api::v1::FrameworkId;
 
-use crate::{Scheduler, SchedulerDriver};
+pub use crate::command::ExecutorCommand;
+use crate::{QueueError, Scheduler, SchedulerDriver};
 
 /// How often a run checks whether it was cancelled.
 const CANCEL_POLL: Duration = Duration::from_millis(20);
 /// How long to wait for a driver to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The command with which agents start the executor.
-#[derive(Clone, Debug)]
-pub struct ExecutorCommand {
-    /// The path of the program, which must be the same on every agent.
-    pub program: PathBuf,
-    /// The arguments, without the program's name.
-    pub arguments: Vec<String>,
-}
-
-impl ExecutorCommand {
-    /// Returns a command that runs the current executable with `argument`, which must select its executor
-    /// mode.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the path of the current executable cannot be determined.
-    pub fn this_program(argument: &str) -> io::Result<ExecutorCommand> {
-        Ok(ExecutorCommand { program: std::env::current_exe()?, arguments: vec![argument.to_owned()] })
-    }
-
-    /// Returns a `CommandInfo` that runs the program without a shell, with its path as `argv[0]`.
-    pub fn to_command_info(&self) -> CommandInfo {
-        let program = path_text(&self.program);
-        let mut arguments = vec![program.clone()];
-        arguments.extend(self.arguments.iter().cloned());
-        CommandInfo { shell: Some(false), value: Some(program), arguments, ..Default::default() }
-    }
-}
-
-fn path_text(path: &Path) -> String {
-    path.to_string_lossy().into_owned()
-}
 
 /// A cancellation token for stopping a run from another thread.
 #[derive(Clone, Debug, Default)]
@@ -108,6 +74,38 @@ impl AuthFailure {
             return Some(AuthFailure::InvalidCredentials);
         }
         message.contains("is not authenticated").then_some(AuthFailure::NotAuthenticated)
+    }
+}
+
+/// The usual reasons why a framework stops without a result.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    /// The run was cancelled.
+    #[error("cancelled")]
+    Cancelled,
+    /// See [`NoMaster`].
+    #[error("gave up waiting for a master")]
+    NoMaster(#[from] NoMaster),
+    /// The master rejected the framework. Holds the message of [`Scheduler::error`].
+    #[error("the master rejected the framework: {0}")]
+    Refused(String),
+    /// See [`QueueError`].
+    #[error(transparent)]
+    Queue(#[from] QueueError),
+    /// The scheduler could not read the input of its tasks.
+    #[error("could not read the input")]
+    Input(#[source] std::io::Error),
+    /// See [`SpawnError`].
+    #[error(transparent)]
+    Spawn(#[from] SpawnError),
+    /// The scheduler terminated without a result.
+    #[error("the scheduler terminated unexpectedly")]
+    Terminated,
+}
+
+impl Default for WaitErrors<RunError> {
+    fn default() -> Self {
+        WaitErrors { terminated: RunError::Terminated, cancelled: RunError::Cancelled }
     }
 }
 

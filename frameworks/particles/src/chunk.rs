@@ -13,6 +13,12 @@ pub const LINE_LENGTH_MAX: usize = 4096;
 /// Large enough that system calls take little time compared with parsing.
 const BUFFER_BYTES: usize = 256 * 1024;
 
+/// Splits `length` bytes into `n_parts` ranges whose sizes differ by at most one.
+pub(crate) fn split(length: u64, n_parts: u64) -> impl Iterator<Item = Range<u64>> {
+    let start = move |n: u64| n * (length / n_parts) + n.min(length % n_parts);
+    (0..n_parts).map(move |n| start(n)..start(n + 1))
+}
+
 /// Tallies the lines of `file` that start inside `range`.
 ///
 /// # Errors
@@ -83,7 +89,6 @@ fn tally_lines(reader: &mut impl BufRead, mut at: u64, end: u64) -> io::Result<T
 mod tests {
     use std::io::Cursor;
 
-    use mesos_compute::ledger::split;
     use proptest::prelude::*;
 
     use super::*;

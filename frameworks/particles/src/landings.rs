@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 /// log2 of the bins for each doubling of the distance. A bin is at most 6 % wide.
 const PER_OCTAVE_LOG2: u32 = 4;
 /// Exponents of the distances that have bins of their own. Smaller and larger distances fall into the first and the last bin.
@@ -11,7 +13,7 @@ const OCTAVES: std::ops::Range<i32> = -20..40;
 const BINS_PER_SIDE: i32 = (OCTAVES.end - OCTAVES.start) << PER_OCTAVE_LOG2;
 
 /// A histogram of landing positions. The width of a bin is proportional to its distance from the origin.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Landings {
     /// Counts by bin: 0 is the origin, ±1 are the bins next to it.
     bins: BTreeMap<i32, u64>,

@@ -2,30 +2,31 @@
 //!
 //! Each line of the file is a parabola `a,b,c`, y = a·x² + b·x + c. A particle lands at the larger root: left or right of
 //! the origin. The origin itself counts as right. Without a real root the particle never lands.
+//!
+//! Read `scheduler.rs` and `executor.rs` first. `examples/` has the `main` function that makes this crate a program.
 
 pub mod chunk;
+mod executor;
 pub mod generate;
-mod job;
+mod input;
 mod landings;
 mod parabola;
 pub mod plot;
+mod scheduler;
 mod tally;
 #[cfg(test)]
 mod tests;
 
-use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 use std::{fmt, io};
 
-use job::{Fingerprint, ParticlesJob, ParticlesWork};
-use libprocess::Node;
-use mesos_auth::Account;
-use mesos_compute::ledger::split;
-use mesos_compute::{Cluster, WorkError, run as run_job, run_executor};
-use mesos_detector::Masters;
-use mesos_driver::run::{Cancel, ExecutorCommand, ProgressObserver};
-use mesos_driver::{ExecutorError, Outcome};
+use libprocess::{Node, Promise};
+use mesos_api::v1::FrameworkInfo;
+use mesos_driver::run::{Cancel, ExecutorCommand, ProgressObserver, RunError, WaitErrors, wait_for_result};
+use mesos_driver::{
+    Account, ExecutorDriver, ExecutorError, Masters, Outcome, SchedulerDriver, SchedulerOptions,
+};
 use tally::Tally;
 
 /// The input, and how to split it.
@@ -72,9 +73,9 @@ pub enum ParticlesError {
         /// The number of malformed lines.
         n_malformed: u64,
     },
-    /// See [`WorkError`].
+    /// See [`RunError`].
     #[error(transparent)]
-    Work(#[from] WorkError),
+    Run(#[from] RunError),
 }
 
 /// The result of a run. Displays as `left = 2, right = 3, never = 1 (20 tasks, 7 lines, 1 malformed, 1.2 s)`.
@@ -128,40 +129,36 @@ pub fn run(
     cancel: &Cancel,
 ) -> Result<Summary, ParticlesError> {
     let started = node.clock().now();
-    let Options { input, tasks, strict, executor, account } = options;
-    let cluster = Cluster { node, masters: masters.into(), account };
-    let (path, fingerprint) = open(&input)?;
-    let ranges = split(fingerprint.length(), tasks.max(1));
-    let tasks = ranges.len() as u64;
-    let job = ParticlesJob { path, fingerprint, n_tasks: tasks };
-    let finished = run_job(cluster, job, ranges, executor, Box::new(progress), cancel)?;
+    let Options { input: path, tasks, strict, executor, account } = options;
+    let input = match input::Input::new(&path) {
+        Ok(input) if input.length > 0 => input,
+        Ok(_) => return Err(ParticlesError::Empty { path }),
+        Err(source) => return Err(ParticlesError::Input { path, source }),
+    };
+    let tasks = tasks.clamp(1, input.length);
+
+    let (promise, result) = Promise::new();
+    let driver_options = SchedulerOptions { account, ..SchedulerOptions::default() };
+    let scheduler = scheduler::ParticlesScheduler::new(input, tasks, executor, Box::new(progress), promise);
+    let framework =
+        FrameworkInfo { user: mesos_driver::user(), name: "particles".to_owned(), ..Default::default() };
+    let driver = SchedulerDriver::start_with(node, scheduler, framework, masters, driver_options)
+        .map_err(RunError::from)?;
+    let (mut parts, tasks_failed) = wait_for_result(driver, result, cancel, WaitErrors::default())?;
+
+    parts.sort_by_key(|part| part.range.start);
     let mut tally = Tally::default();
-    for (_, part) in finished.ledger.parts() {
-        tally.append(part);
-    }
+    parts.iter().for_each(|part| tally.append(&part.tally));
     if let (Some(first), true) = (tally.first_malformed.first(), strict) {
         return Err(ParticlesError::Malformed {
-            path: input,
+            path,
             line: first.line + 1,
             reason: first.reason.clone(),
             n_malformed: tally.malformed,
         });
     }
     let elapsed = node.clock().now() - started;
-    Ok(Summary { tally, tasks, tasks_failed: finished.tasks_failed, elapsed })
-}
-
-/// Returns the file's absolute path, which executors need because their working directory differs, and its
-/// fingerprint.
-fn open(input: &Path) -> Result<(PathBuf, Fingerprint), ParticlesError> {
-    let unreadable = |source| ParticlesError::Input { path: input.to_owned(), source };
-    let path = input.canonicalize().map_err(unreadable)?;
-    let fingerprint =
-        File::open(&path).and_then(|mut file| Fingerprint::of(&mut file)).map_err(unreadable)?;
-    match fingerprint.length() {
-        0 => Err(ParticlesError::Empty { path: input.to_owned() }),
-        _ => Ok((path, fingerprint)),
-    }
+    Ok(Summary { tally, tasks, tasks_failed, elapsed })
 }
 
 /// Runs the executor until the agent shuts it down. Call this only in a process that an agent launched as an
@@ -171,5 +168,5 @@ fn open(input: &Path) -> Result<(PathBuf, Fingerprint), ParticlesError> {
 ///
 /// Fails if the executor environment is missing or invalid, or the driver cannot start.
 pub fn executor() -> Result<Outcome, ExecutorError> {
-    run_executor::<ParticlesWork>()
+    ExecutorDriver::run(executor::ParticlesExecutor::default())
 }

@@ -1,7 +1,9 @@
 //! The trajectory of one particle, a parabola, and where it lands.
 
+use serde::{Deserialize, Serialize};
+
 /// The coefficients of y = a·x² + b·x + c, all finite.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Parabola {
     /// The coefficient of x².
     pub a: f64,

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use super::landings::Landings;
 use super::parabola::{MalformedLine, Parabola, Side};
 
@@ -12,7 +14,7 @@ pub(super) const N_SAMPLE_MAX: usize = 96;
 
 /// The result for a range of lines. The tallies of consecutive ranges add up to exactly the tally of the whole file, with
 /// the same sample, however the file was split.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tally {
     /// Lines read, blank and malformed ones included.
     pub lines: u64,
@@ -33,7 +35,7 @@ pub struct Tally {
 }
 
 /// A line that is not a parabola.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Malformed {
     /// The number of the line within the range, from 0.
     pub line: u64,
@@ -107,7 +109,7 @@ impl Tally {
 
 /// A sample of trajectories, selected by the hash of each line's offset. It is pseudorandom, but independent
 /// of how the file was split.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Sample {
     /// The trajectories with the smallest hashes, by hash and offset.
     chosen: BTreeMap<(u64, u64), Parabola>,

@@ -4,12 +4,16 @@
 
 use std::collections::BTreeSet;
 use std::io::Write;
+use std::path::Path;
 use std::time::Duration;
 
-use mesos_compute::testing::{Faults, no_program, start};
+use libprocess::Message;
+use mesos_api::v1::TaskInfo;
+use mesos_driver::{Executor, ExecutorCalls};
+use mesos_testkit::emulated::{Faults, no_program, start};
 
+use super::executor::{Part, ParticlesExecutor, Source};
 use super::generate::generate;
-use super::job::ParticlesWork;
 use super::*;
 
 fn file_of(lines: &[u8]) -> tempfile::NamedTempFile {
@@ -23,7 +27,7 @@ fn options(input: &Path, tasks: u64) -> Options {
 }
 
 fn run_with(options: Options, faults: Faults) -> Result<Summary, ParticlesError> {
-    let (node, cluster) = start::<ParticlesWork>(2, faults);
+    let (node, cluster) = start::<ParticlesExecutor>(2, faults);
     run(&node, cluster.upid().clone(), options, (), &Cancel::new())
 }
 
@@ -80,20 +84,27 @@ fn malformed_lines_are_named_and_are_an_error_only_if_strict() {
     assert!(text.contains("line 101: 1 fields"), "{text}");
 }
 
+/// An executor on a machine that does not have the file.
+#[derive(Default)]
+struct WithoutFile;
+
+impl Executor for WithoutFile {
+    fn launch_task(&mut self, calls: &mut ExecutorCalls<'_, Self>, task: TaskInfo) {
+        let mut part = Part::decode(task.data()).unwrap();
+        if let Some(Source::File(input)) = &mut part.source {
+            *input = input::Input::new(file_of(b"deleted at once").path()).unwrap();
+        }
+        calls.finish_item(task.task_id, &part.step());
+    }
+}
+
 #[test]
 fn executors_that_cannot_read_the_file_get_its_lines() {
     let lines = generated(50_000);
     let file = file_of(&lines);
-    let (node, cluster) = start::<ParticlesWork>(2, Faults::default());
-    let (path, fingerprint) = open(file.path()).unwrap();
-    // Executors find another fingerprint, as if their machine had an older file.
-    let job = ParticlesJob { path, fingerprint: fingerprint.of_another_file(), n_tasks: 4 };
-    let ranges = split(fingerprint.length(), 4);
-    let at = Cluster { node: &node, masters: cluster.upid().clone().into(), account: None };
-    let finished = run_job(at, job, ranges, no_program(), Box::new(()), &Cancel::new()).unwrap();
-    let mut tally = Tally::default();
-    finished.ledger.parts().for_each(|(_, part)| tally.append(part));
-    assert_eq!(tally, chunk::tally_data(&lines, 0));
+    let (node, cluster) = start::<WithoutFile>(2, Faults::default());
+    let summary = run(&node, cluster.upid().clone(), options(file.path(), 2), (), &Cancel::new()).unwrap();
+    assert_eq!(summary.tally, chunk::tally_data(&lines, 0));
     assert!(cluster.dispatch(|it, _| it.payloads).wait(Duration::from_secs(10)).unwrap());
 }
 

@@ -2,11 +2,14 @@
 //!
 //! Each point is determined by the run's seed and its own index. The result therefore does not depend on the
 //! number of tasks, their placement, or retries.
+//!
+//! Read `scheduler.rs` and `executor.rs` first. `examples/` has the `main` function that makes this crate a program.
 
 mod estimate;
-mod job;
+mod executor;
 pub mod kernel;
 pub mod plot;
+mod scheduler;
 #[cfg(test)]
 mod tests;
 
@@ -14,21 +17,19 @@ use std::fmt;
 use std::time::Duration;
 
 pub use estimate::Estimate;
-use job::{PiJob, PiWork};
-use libprocess::Node;
-use mesos_auth::Account;
-use mesos_compute::ledger::split;
-use mesos_compute::{Cluster, WorkError, run as run_job, run_executor};
-use mesos_detector::Masters;
-use mesos_driver::run::{Cancel, ExecutorCommand, ProgressObserver};
-use mesos_driver::{ExecutorError, Outcome};
+use libprocess::{Node, Promise};
+use mesos_api::v1::FrameworkInfo;
+use mesos_driver::run::{Cancel, ExecutorCommand, ProgressObserver, RunError, WaitErrors, wait_for_result};
+use mesos_driver::{
+    Account, ExecutorDriver, ExecutorError, Masters, Outcome, SchedulerDriver, SchedulerOptions,
+};
 
 /// The size of a run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The number of tasks. There are fewer if there are fewer points.
+    /// The number of tasks.
     pub tasks: u64,
-    /// The average number of points of a task.
+    /// The number of points of a task.
     pub points_per_task: u64,
     /// The random seed. The same seed gives the same points.
     pub seed: u64,
@@ -52,9 +53,9 @@ pub enum PiError {
     /// See [`WrongSize`].
     #[error(transparent)]
     WrongSize(#[from] WrongSize),
-    /// See [`WorkError`].
+    /// See [`RunError`].
     #[error(transparent)]
-    Work(#[from] WorkError),
+    Run(#[from] RunError),
 }
 
 /// The result of a run. Displays as `pi = 3.14159 ± 0.00026 (20 tasks, 40000000 points, 1.2 s)`.
@@ -85,7 +86,7 @@ impl fmt::Display for Summary {
 ///
 /// # Errors
 ///
-/// Returns `PiError::WrongSize` if the number of points is out of range, and `PiError::Work` if the run is
+/// Returns `PiError::WrongSize` if the number of points is out of range, and `PiError::Run` if the run is
 /// cancelled or fails.
 pub fn run(
     node: &Node,
@@ -95,27 +96,25 @@ pub fn run(
     cancel: &Cancel,
 ) -> Result<Summary, PiError> {
     let started = node.clock().now();
-    let Options { tasks, points_per_task, seed, executor, account } = options;
-    let cluster = Cluster { node, masters: masters.into(), account };
+    let Options { tasks, points_per_task, .. } = options;
     let points = tasks.checked_mul(points_per_task).filter(|points| (1..=1 << 63).contains(points));
-    let points = points.ok_or(WrongSize { tasks, points_per_task })?;
-    let ranges = split(points, tasks);
-    let tasks = ranges.len() as u64;
-    let job = PiJob { seed, points, points_per_task };
-    let finished = run_job(cluster, job, ranges, executor, Box::new(progress), cancel)?;
-    let mut estimate = Estimate { inside: 0, points: 0 };
-    let steps = finished.ledger.parts().map(|(range, inside)| {
-        estimate = Estimate { inside: estimate.inside + inside, points: range.end };
-        estimate
-    });
-    let steps = steps.collect();
-    Ok(Summary {
-        estimate,
-        steps,
-        tasks,
-        tasks_failed: finished.tasks_failed,
-        elapsed: node.clock().now() - started,
-    })
+    points.ok_or(WrongSize { tasks, points_per_task })?;
+
+    let (promise, result) = Promise::new();
+    let driver_options = SchedulerOptions { account: options.account.clone(), ..SchedulerOptions::default() };
+    let scheduler = scheduler::PiScheduler::new(options, Box::new(progress), promise);
+    let framework = FrameworkInfo { user: mesos_driver::user(), name: "pi".to_owned(), ..Default::default() };
+    let driver = SchedulerDriver::start_with(node, scheduler, framework, masters, driver_options)
+        .map_err(RunError::from)?;
+    let (mut batches, tasks_failed) = wait_for_result(driver, result, cancel, WaitErrors::default())?;
+
+    batches.sort_by_key(|batch| batch.end);
+    let (mut estimate, mut steps) = (Estimate { inside: 0, points: 0 }, Vec::new());
+    for batch in batches {
+        estimate = Estimate { inside: estimate.inside + batch.inside, points: batch.end };
+        steps.push(estimate);
+    }
+    Ok(Summary { estimate, steps, tasks, tasks_failed, elapsed: node.clock().now() - started })
 }
 
 /// Runs the executor until the agent shuts it down. Call this only in a process that an agent launched as an
@@ -125,5 +124,5 @@ pub fn run(
 ///
 /// Fails if the executor environment is missing or invalid, or the driver cannot start.
 pub fn executor() -> Result<Outcome, ExecutorError> {
-    run_executor::<PiWork>()
+    ExecutorDriver::run(executor::PiExecutor::default())
 }

@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mesos_compute::testing::{Faults, no_program, start};
+use mesos_driver::QueueError;
 use mesos_driver::run::ProgressCounters;
+use mesos_testkit::emulated::{Faults, no_program, start};
 
-use super::job::PiWork;
+use super::executor::PiExecutor;
 use super::kernel::count_inside;
 use super::*;
 
@@ -18,7 +19,7 @@ fn options(tasks: u64, points_per_task: u64) -> Options {
 }
 
 fn run_with(n_agents: usize, options: Options, faults: Faults) -> (Result<Summary, PiError>, usize) {
-    let (node, cluster) = start::<PiWork>(n_agents, faults);
+    let (node, cluster) = start::<PiExecutor>(n_agents, faults);
     let summary = run(&node, cluster.upid().clone(), options, (), &Cancel::new());
     let (torn_down, n_launched) =
         cluster.dispatch(|it, _| (it.torn_down, it.n_launched)).wait(Duration::from_secs(10)).unwrap();
@@ -71,15 +72,24 @@ fn an_executor_that_dies_with_many_tasks_counts_as_one_failure() {
 }
 
 #[test]
-fn a_run_fails_after_many_failures_in_a_row() {
-    let (summary, _) = run_with(1, options(5, 10), Faults { fail_all: true, ..Default::default() });
-    let text = summary.unwrap_err().to_string();
-    assert!(text.starts_with("20 tasks failed in a row; last error: TASK_FAILED"), "{text}");
+fn a_run_fails_soon_if_no_executor_starts() {
+    let (summary, n_launched) = run_with(1, options(5, 10), Faults { fail_all: true, ..Default::default() });
+    assert!(
+        matches!(summary, Err(PiError::Run(RunError::Queue(QueueError::CannotStart { .. })))),
+        "{summary:?}"
+    );
+    assert!(n_launched <= 15, "{n_launched}");
+}
+
+#[test]
+fn a_long_task_is_computed_in_steps() {
+    let (summary, _) = run_with(1, options(1, 110_000_000), Faults::default());
+    assert_eq!(summary.unwrap().estimate.inside, count_inside(7, 0..110_000_000));
 }
 
 #[test]
 fn a_cancelled_run_removes_its_framework() {
-    let (node, cluster) = start::<PiWork>(1, Faults::default());
+    let (node, cluster) = start::<PiExecutor>(1, Faults::default());
     let cancel = Cancel::new();
     struct CancelAtFirst(Cancel);
     impl ProgressObserver for CancelAtFirst {
@@ -89,13 +99,13 @@ fn a_cancelled_run_removes_its_framework() {
     }
     let options = options(1_000, 1 << 40);
     let result = run(&node, cluster.upid().clone(), options, CancelAtFirst(cancel.clone()), &cancel);
-    assert!(matches!(result, Err(PiError::Work(WorkError::Cancelled))), "{result:?}");
+    assert!(matches!(result, Err(PiError::Run(RunError::Cancelled))), "{result:?}");
     assert!(cluster.dispatch(|it, _| it.torn_down).wait(Duration::from_secs(10)).unwrap());
 }
 
 #[test]
 fn progress_is_reported() {
-    let (node, cluster) = start::<PiWork>(1, Faults::default());
+    let (node, cluster) = start::<PiExecutor>(1, Faults::default());
     #[derive(Clone, Default)]
     struct Last(Arc<Mutex<ProgressCounters>>);
     impl ProgressObserver for Last {
@@ -113,7 +123,7 @@ fn progress_is_reported() {
 
 #[test]
 fn impossible_sizes_are_refused() {
-    let (node, cluster) = start::<PiWork>(1, Faults::default());
+    let (node, cluster) = start::<PiExecutor>(1, Faults::default());
     for (tasks, points) in [(0, 5), (5, 0), (u64::MAX, 2)] {
         let result = run(&node, cluster.upid().clone(), options(tasks, points), (), &Cancel::new());
         assert!(matches!(result, Err(PiError::WrongSize(_))));

@@ -82,6 +82,11 @@ class Workload:
     def spawn(self, command, name, environment, ended):
         sandbox = os.path.join(self.disk.folder, name)
         os.makedirs(sandbox, exist_ok=True)
+        for uri in command.get("uris", []):
+            path = os.path.join(sandbox, uri["output_file"])
+            os.makedirs(os.path.dirname(path), exist_ok=True)
+            subprocess.run(["curl", "--silent", "--show-error", "--fail", "--output", path, uri["value"]], check=True)
+            os.chmod(path, 0o755 if uri.get("executable") else 0o644)
         variables = {it["name"]: it["value"] for it in command.get("environment", {}).get("variables", []) if "value" in it}
         line = ["/bin/sh", "-c", command["value"]] if command.get("shell", True) else command["arguments"]
         with open(os.path.join(sandbox, "stdout"), "ab") as out, open(os.path.join(sandbox, "stderr"), "ab") as error:

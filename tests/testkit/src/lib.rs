@@ -8,6 +8,8 @@
 #[cfg(feature = "cluster")]
 mod cluster;
 #[cfg(feature = "cluster")]
+pub mod emulated;
+#[cfg(feature = "cluster")]
 pub mod framework;
 mod wait;
 

@@ -7,6 +7,7 @@ use libprocess::{Future, Node, Pid, Runtime, SpawnError, StartError, Upid};
 use super::process::ExecutorProcess;
 use super::{EnvironmentError, Executor, ExecutorCalls, ExecutorEnvironment};
 use crate::Outcome;
+use crate::command::delete_shipped_copy;
 use crate::outcome::{OutcomeReceiver, actor_terminated};
 
 /// A handle to a running executor driver. Dropping it does not stop the driver; see [`stop`](Self::stop).
@@ -41,6 +42,7 @@ impl<E: Executor> ExecutorDriver<E> {
         let environment = ExecutorEnvironment::from_env()?;
         let node = environment.start_node()?;
         let outcome = ExecutorDriver::start(&node, executor, environment)?.join();
+        delete_shipped_copy();
         // Flush the last messages to the agent.
         let _ = node.shutdown().wait(Duration::from_secs(1));
         Ok(outcome)
@@ -64,6 +66,7 @@ impl<E: Executor> ExecutorDriver<E> {
             node.spawn(libprocess::Id::prefix("executor"), process)?;
             Ok::<_, ExecutorError>(outcome)
         })?;
+        delete_shipped_copy();
         Ok(outcome.unwrap_or_else(|_| actor_terminated()))
     }
 

@@ -67,7 +67,7 @@ impl FakeCluster {
         }
         if self.program.is_none() {
             let command = task.executor.clone().unwrap().command.unwrap();
-            let child = Command::new(command.value.unwrap())
+            let child = Command::new(hello())
                 .args(&command.arguments[1..])
                 .env("MESOS_FRAMEWORK_ID", "f")
                 .env("MESOS_EXECUTOR_ID", "hello")

@@ -14,10 +14,7 @@ use mesos_api::v1::{
     TaskState, TaskStatus, task_status,
 };
 use mesos_driver::run::ExecutorCommand;
-use mesos_driver::{ExecutorEnvironment, ExecutorProcess};
-
-use super::Work;
-use super::executor::WorkExecutor;
+use mesos_driver::{Executor, ExecutorEnvironment, ExecutorProcess};
 
 /// The faults to inject. Tasks are numbered from 1 in launch order.
 #[derive(Clone, Default)]
@@ -36,8 +33,8 @@ pub struct Faults {
     pub fail_all: bool,
 }
 
-/// A master, and agents with two cpus each.
-pub struct FakeCluster<W> {
+/// A master, and agents with two cpus each, which run executors of type `E`.
+pub struct FakeCluster<E> {
     faults: Faults,
     framework: Option<Upid>,
     suppressed: bool,
@@ -51,7 +48,7 @@ pub struct FakeCluster<W> {
     pub torn_down: bool,
     /// Whether any task carried more than 10,000 bytes of data.
     pub payloads: bool,
-    work: PhantomData<fn() -> W>,
+    executor: PhantomData<fn() -> E>,
 }
 
 #[derive(Default)]
@@ -72,7 +69,7 @@ struct RunningExecutor {
 ///
 /// # Panics
 /// If the node or the process cannot start.
-pub fn start<W: Work>(n_agents: usize, faults: Faults) -> (Node, Pid<FakeCluster<W>>) {
+pub fn start<E: Executor + Default>(n_agents: usize, faults: Faults) -> (Node, Pid<FakeCluster<E>>) {
     let node = Node::local().unwrap();
     let mut cluster = FakeCluster {
         faults,
@@ -85,7 +82,7 @@ pub fn start<W: Work>(n_agents: usize, faults: Faults) -> (Node, Pid<FakeCluster
         n_launched: 0,
         torn_down: false,
         payloads: false,
-        work: PhantomData,
+        executor: PhantomData,
     };
     (0..n_agents).for_each(|_| cluster.add_agent());
     let pid = node.spawn("master", cluster).unwrap();
@@ -94,10 +91,10 @@ pub fn start<W: Work>(n_agents: usize, faults: Faults) -> (Node, Pid<FakeCluster
 
 /// Returns a placeholder command. The fake cluster runs executors in this process.
 pub fn no_program() -> ExecutorCommand {
-    ExecutorCommand { program: "/bin/true".into(), arguments: vec![] }
+    ExecutorCommand::installed("/bin/true", "executor")
 }
 
-impl<W: Work> Process for FakeCluster<W> {
+impl<E: Executor + Default> Process for FakeCluster<E> {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install(Self::call);
         ctx.install(Self::register_executor);
@@ -106,7 +103,7 @@ impl<W: Work> Process for FakeCluster<W> {
     }
 }
 
-impl<W: Work> FakeCluster<W> {
+impl<E: Executor + Default> FakeCluster<E> {
     fn add_agent(&mut self) {
         self.n_agents += 1;
         self.agents.insert(format!("agent-{}", self.n_agents).into(), Agent::default());
@@ -124,8 +121,12 @@ impl<W: Work> FakeCluster<W> {
                 let accept = call.accept.unwrap();
                 self.recover_offers(&accept.offer_ids);
                 let tasks = accept.operations.into_iter().flat_map(|it| it.launch.unwrap().task_infos);
+                let n_before = self.n_launched;
                 tasks.for_each(|task| self.launch(task, ctx));
-                self.offer(ctx);
+                // A launch without tasks is a decline.
+                if self.n_launched > n_before {
+                    self.offer(ctx);
+                }
             }
             call::Type::Decline => self.recover_offers(&call.decline.unwrap().offer_ids),
             call::Type::Suppress => self.suppressed = true,
@@ -205,7 +206,7 @@ impl<W: Work> FakeCluster<W> {
         match (&executor.process, executor.registered) {
             (None, _) => {
                 let environment = environment(&agent_id, &executor_id, address);
-                let (process, _) = ExecutorProcess::new(WorkExecutor::<W>::default(), environment);
+                let (process, _) = ExecutorProcess::new(E::default(), environment);
                 executor.process = Some(ctx.spawn(Id::prefix("executor"), process).unwrap().upid().clone());
             }
             (Some(process), true) => {

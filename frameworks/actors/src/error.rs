@@ -1,0 +1,74 @@
+//! The errors of this crate.
+
+use std::time::Duration;
+
+use libprocess::ExitReason;
+
+/// Why a [`Cluster`](crate::Cluster) could not be created.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum ConnectError {
+    #[error(transparent)]
+    Masters(#[from] mesos_detector::InvalidMasters),
+    #[error("could not register with a master: {0}")]
+    NoMaster(String),
+    #[error("the master rejected the framework: {0}")]
+    Refused(String),
+    #[error(transparent)]
+    Account(#[from] mesos_auth::InvalidAccounts),
+    #[error(transparent)]
+    Environment(#[from] libprocess::EnvironmentError),
+    #[error("could not set up the TLS key of this program's actors")]
+    Key(#[source] std::io::Error),
+    #[error(transparent)]
+    Ship(#[from] mesos_driver::ShipError),
+    #[error(transparent)]
+    Bind(#[from] mesos_driver::BindError),
+    #[error(transparent)]
+    Node(#[from] libprocess::StartError),
+    #[error(transparent)]
+    Spawn(#[from] libprocess::SpawnError),
+}
+
+/// Why [`Cluster::spawn`](crate::Cluster::spawn) refused an actor.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum SpawnError {
+    #[error("`{0}` is not registered; add it with `ActorTypes::register`")]
+    UnknownType(&'static str),
+    #[error("`{0}` is not a valid actor name; use 1 to 100 ASCII letters, digits, `-`, `_` and `.`")]
+    Name(String),
+    #[error(transparent)]
+    Resources(#[from] mesos_api::resources::ParseError),
+    #[error("the resources `{0}` must include `cpus` and `mem`, as in `cpus:0.5;mem:64`")]
+    MissingResources(String),
+    #[error("the actor's initial state cannot be encoded: {0}")]
+    State(#[from] libprocess::EncodeError),
+    #[error("the actor's initial state has {0} bytes; the limit is 32 MiB")]
+    StateTooLarge(usize),
+    /// The name is reserved or in use, or the cluster is shutting down.
+    #[error(transparent)]
+    Node(#[from] libprocess::SpawnError),
+}
+
+/// Why an actor does not run, and will not be restarted.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum ActorError {
+    /// The program could not be downloaded, executed or reached three times on one agent, or ten times in a row.
+    #[error("the program cannot run on {hostname}: {reason}")]
+    CannotStart { hostname: String, reason: String },
+    #[error("the actor has reached its restart limit; its last instance {0}")]
+    RestartLimit(ExitReason),
+    #[error("the master has removed the framework: {0}")]
+    FrameworkRemoved(String),
+    #[error("the actor did not handle its queued messages and stop within {0:?}, and was killed")]
+    StopTimedOut(Duration),
+    #[error("the actor was being stopped when it {0}")]
+    StopFailed(ExitReason),
+    #[error("the actor has finished or was stopped")]
+    Stopped,
+}

@@ -1,0 +1,52 @@
+//! The interface between an actor's proxy and whatever runs its instances: a Mesos framework, or an emulation of one.
+
+use std::collections::BTreeSet;
+
+use libprocess::{Deferred, ExitReason, Future, Upid};
+use mesos_api::resources::Resources;
+
+pub(crate) trait Launcher: Send + Sync {
+    /// Starts a [host](crate::host::Host) as soon as an agent has room for it.
+    fn launch(&self, request: LaunchRequest);
+
+    /// Cancels a launch, or kills its host. Idempotent.
+    fn kill(&self, task_id: String);
+
+    /// Releases everything that the launcher holds.
+    fn shutdown(&self) -> Future<()>;
+}
+
+/// Asks for a host for one instance of an actor.
+pub(crate) struct LaunchRequest {
+    /// Unique to the instance. It is also the process ID of the host, so that no message reaches another instance.
+    pub(crate) task_id: String,
+    pub(crate) proxy: Upid,
+    pub(crate) resources: Resources,
+    /// The IDs of agents to use only as a last resort.
+    pub(crate) avoided: BTreeSet<String>,
+    pub(crate) events: Deferred<InstanceEvent>,
+}
+
+pub(crate) enum InstanceEvent {
+    /// The host is waiting for [`Start`](crate::host::Start).
+    HostStarted(Upid, Placement),
+    /// The actor has exited.
+    Exited(ExitReason),
+    /// The executor could not be started, or has died.
+    Crashed(Placement, String),
+    /// The instance is gone through no fault of its own: its agent was lost or drained, or its launch was dropped.
+    Lost(String),
+    FrameworkRemoved(String),
+}
+
+/// Where an instance of an actor runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Placement {
+    /// The ID of the instance's task, for `mesos logs` and `mesos why`.
+    pub task_id: String,
+    /// The ID of the agent. In a simulation, the address of its node.
+    pub agent_id: String,
+    /// The hostname of the agent.
+    pub hostname: String,
+}

@@ -1,0 +1,169 @@
+//! The executor: runs the host of one instance of an actor, and exits with it.
+
+use std::time::Duration;
+
+use libprocess::{ExitReason, FutureError, GroupSync, Node, Pid, Promise, Runtime, Upid, codec};
+use mesos_api::error::with_causes;
+use mesos_api::resources::Resources;
+use mesos_api::v1::{TaskId, TaskInfo, TaskState, TaskStatus};
+use mesos_driver::{Executor, ExecutorCalls, ExecutorDriver, ExecutorEnvironment, Outcome, bind_node_with};
+use serde::{Deserialize, Serialize};
+
+use super::key::SharedKey;
+use crate::host::Host;
+use crate::types::ActorTypes;
+
+/// The argument that makes a program an executor. Child processes would inherit an environment variable.
+pub(super) const ARGUMENT: &str = "--mesos-actor-executor";
+/// How long a killed actor has to finish its handler and `finalize`, and how long the node has to flush its messages.
+const GRACE_PERIOD: Duration = Duration::from_secs(3);
+const LAST_UPDATE_TIMEOUT: Duration = Duration::from_millis(200);
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct TaskData {
+    pub(super) proxy: Upid,
+    pub(super) key_pem: String,
+}
+
+/// Encodes the `data` field of a task or status update.
+pub(super) fn encode(value: &impl Serialize) -> Option<Vec<u8>> {
+    let mut data = Vec::new();
+    codec::encode(value, &mut data).ok().map(|()| data)
+}
+
+/// See [`ActorTypes::run_if_executor`].
+pub(crate) fn run_if_executor(types: &ActorTypes) {
+    if std::env::args_os().nth(1).is_none_or(|argument| argument != ARGUMENT) {
+        return;
+    }
+    let executor =
+        ActorExecutor { types: types.clone(), instance: None, has_reported: false, is_shutting_down: false };
+    let run = || ExecutorDriver::run_on_this_thread(executor, ExecutorEnvironment::from_env()?);
+    // The calling thread may belong to `#[tokio::main]`, inside which no other runtime can start.
+    match std::thread::spawn(run).join() {
+        Ok(Ok(Outcome::Stopped)) => std::process::exit(0),
+        Ok(Ok(Outcome::Aborted(why))) => eprintln!("the executor has aborted: {}", why.unwrap_or_default()),
+        Ok(Err(error)) => eprintln!("{}", with_causes(&error)),
+        Err(_already_printed) => {}
+    }
+    std::process::exit(1);
+}
+
+struct ActorExecutor {
+    types: ActorTypes,
+    instance: Option<Instance>,
+    /// Whether the terminal status update has been sent.
+    has_reported: bool,
+    is_shutting_down: bool,
+}
+
+struct Instance {
+    task_id: TaskId,
+    node: Node,
+    host: Pid<Host>,
+    _key: SharedKey,
+}
+
+type Calls<'a> = ExecutorCalls<'a, ActorExecutor>;
+
+impl Executor for ActorExecutor {
+    const NEEDS_REGISTRATION_INFO: bool = false;
+
+    fn launch_task(&mut self, calls: &mut Calls, task: TaskInfo) {
+        let (exit, exited) = Promise::new();
+        match self.start_host(&task, exit) {
+            Ok(instance) => {
+                self.report(task.task_id, TaskState::TaskRunning, None, encode(instance.host.upid()), calls);
+                self.instance = Some(instance);
+                calls.then(exited, Self::host_exited);
+            }
+            Err(error) => {
+                self.report(task.task_id, TaskState::TaskFailed, Some(with_causes(&*error)), None, calls)
+            }
+        }
+    }
+
+    fn kill_task(&mut self, calls: &mut Calls, _: &TaskId) {
+        self.kill(calls);
+    }
+
+    fn update_acknowledged(&mut self, calls: &mut Calls, status: &TaskStatus) {
+        if status.state().is_terminal() {
+            calls.stop();
+        }
+    }
+
+    fn shutdown(&mut self, calls: &mut Calls) {
+        if self.instance.is_some() && !self.has_reported {
+            self.is_shutting_down = true;
+            calls.defer_stop_connected();
+            self.kill(calls);
+        }
+    }
+}
+
+impl ActorExecutor {
+    fn start_host(
+        &self,
+        task: &TaskInfo,
+        exit: Promise<ExitReason>,
+    ) -> Result<Instance, Box<dyn std::error::Error>> {
+        let TaskData { proxy, key_pem } = codec::decode("task data", task.data())?;
+        let key = SharedKey::from_pem(key_pem)?;
+        // The actor gets threads of its own, so that the driver can kill it even if a handler never returns.
+        let runtime = Runtime::new(Resources::from_checked(&task.resources).cpus().to_f64().ceil() as usize)?;
+        let node = bind_node_with(&proxy.clone().into(), Node::builder().runtime(runtime).tls(key.tls()))?;
+        node.spawn(GroupSync::ID, GroupSync::lazy([proxy.address()]))?;
+        let host = node.spawn(task.task_id.as_str(), Host::new(self.types.clone(), proxy, exit))?;
+        Ok(Instance { task_id: task.task_id.clone(), node, host, _key: key })
+    }
+
+    fn kill(&mut self, calls: &mut Calls) {
+        let Some(Instance { task_id, node, host, .. }) = &self.instance else { return };
+        node.terminate(host);
+        let task_id = task_id.clone();
+        calls.timeout(GRACE_PERIOD, |executor, calls| {
+            executor.report(task_id, TaskState::TaskKilled, None, None, calls)
+        });
+    }
+
+    /// Flushes the actor's last messages, so that the news of its exit does not overtake them.
+    fn host_exited(&mut self, exit: Result<ExitReason, FutureError>, calls: &mut Calls) {
+        let Some(Instance { task_id, node, .. }) = &self.instance else { return };
+        let (task_id, flushed) = (task_id.clone(), calls.context().after(GRACE_PERIOD, node.shutdown()));
+        calls.then(flushed, move |executor, _, calls| match exit {
+            Ok(reason) => {
+                let state = if reason.is_normal() { TaskState::TaskFinished } else { TaskState::TaskFailed };
+                let reason = reason.truncated();
+                executor.report(task_id, state, Some(format!("The actor {reason}")), encode(&reason), calls);
+            }
+            Err(_) => executor.report(task_id, TaskState::TaskKilled, None, None, calls),
+        });
+    }
+
+    fn report(
+        &mut self,
+        task_id: TaskId,
+        state: TaskState,
+        message: Option<String>,
+        data: Option<Vec<u8>>,
+        calls: &mut Calls,
+    ) {
+        if self.has_reported {
+            return;
+        }
+        self.has_reported = state.is_terminal();
+        // Only TASK_STAGING is refused.
+        _ = calls.send_status_update(TaskStatus {
+            task_id,
+            state: state.into(),
+            message,
+            data,
+            ..Default::default()
+        });
+        // An agent that is gone, or is removing the framework, acknowledges nothing.
+        if self.is_shutting_down {
+            calls.after(LAST_UPDATE_TIMEOUT, |_, calls| calls.stop());
+        }
+    }
+}

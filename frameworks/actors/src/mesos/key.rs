@@ -1,0 +1,76 @@
+//! The TLS key that one run of a program shares with its executors, so that nobody else can send to its actors.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::AsRawFd;
+
+use libprocess::Tls;
+use rcgen::{CertificateParams, KeyPair};
+use rustix::fs::{MemfdFlags, memfd_create};
+
+pub(super) struct SharedKey {
+    /// A self-signed certificate, and its private key.
+    pub(super) pem: String,
+    /// libprocess reads keys from files, but others may read a sandbox. See memfd_create(2).
+    file: File,
+}
+
+impl SharedKey {
+    pub(super) fn generate() -> io::Result<SharedKey> {
+        let key = KeyPair::generate().map_err(io::Error::other)?;
+        // The certificate names no host, so it is accepted from any address.
+        let certificate = CertificateParams::default().self_signed(&key).map_err(io::Error::other)?;
+        SharedKey::from_pem(certificate.pem() + &key.serialize_pem())
+    }
+
+    pub(super) fn from_pem(pem: String) -> io::Result<SharedKey> {
+        let mut file = File::from(memfd_create("actors-key", MemfdFlags::CLOEXEC)?);
+        file.write_all(pem.as_bytes())?;
+        Ok(SharedKey { pem, file })
+    }
+
+    /// Returns the settings for mutual TLS that trust only this key. They are valid for as long as `self` exists.
+    pub(super) fn tls(&self) -> Tls {
+        let path = format!("/proc/self/fd/{}", self.file.as_raw_fd());
+        Tls { require_client_certificate: true, ..Tls::new(&path, &path, &path) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use libprocess::{Context, Message, Node, Process};
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+
+    #[derive(Serialize, Deserialize, Message)]
+    #[message(reply = u32)]
+    struct Count;
+
+    struct Counter(u32);
+
+    impl Process for Counter {
+        fn initialize(&mut self, ctx: &mut Context<Self>) {
+            ctx.install_ask(|counter, Count, _| {
+                counter.0 += 1;
+                counter.0
+            });
+        }
+    }
+
+    #[test]
+    fn only_a_node_with_the_same_key_reaches_an_actor() {
+        let (key, other) = (SharedKey::generate().unwrap(), SharedKey::generate().unwrap());
+        let node = |tls: Option<Tls>| Node::builder().listen("127.0.0.1:0").tls(tls).start().unwrap();
+        let counter = node(Some(key.tls())).spawn("counter", Counter(0)).unwrap();
+        let ask = |tls, timeout| node(tls).ask(&counter, Count, timeout).wait(timeout);
+        let trusting = Tls { verify: false, require_client_certificate: false, ..other.tls() };
+        for intruder in [None, Some(trusting)] {
+            ask(intruder, Duration::from_secs(2)).unwrap_err();
+        }
+        let copy = SharedKey::from_pem(key.pem.clone()).unwrap();
+        assert_eq!(ask(Some(copy.tls()), Duration::from_secs(60)), Ok(1));
+    }
+}

@@ -1,0 +1,140 @@
+//! The launcher for a real cluster: a framework with one task and one executor for each instance of an actor.
+//!
+//! The program and each executor have two nodes. The driver's node talks to Mesos, with the cluster's TLS settings. The actors'
+//! node talks only to the other processes of this run of the program, with the key in [`key`].
+
+mod executor;
+mod key;
+mod scheduler;
+
+use std::path::Path;
+use std::time::Duration;
+
+pub(crate) use executor::run_if_executor;
+use key::SharedKey;
+use libprocess::{Future, Node, Promise, Tls};
+use mesos_api::v1::FrameworkInfo;
+use mesos_api::v1::framework_info::{Capability, capability};
+use mesos_driver::run::ExecutorCommand;
+use mesos_driver::{Account, Masters, SchedulerDriver, SchedulerOptions, bind_node_with};
+use scheduler::ActorScheduler;
+
+use crate::error::ConnectError;
+use crate::launcher::{LaunchRequest, Launcher};
+
+/// How long actors keep running while the master has no connection to their program. If the program has exited and its machine is
+/// up, they notice that themselves.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How to [connect](crate::Cluster::connect) to a cluster.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ConnectOptions {
+    /// Where to find the leading master.
+    pub masters: Masters,
+    /// The framework's name. The default is the name of the executable.
+    pub name: String,
+    /// The role whose resources the actors use. The default is `*`.
+    pub role: String,
+    /// The Unix user that runs the actors. The default is the user of this process.
+    pub user: String,
+    /// The credential for authenticating with the master.
+    pub account: Option<Account>,
+    /// The TLS settings for connections to the masters. The default comes from the `LIBPROCESS_SSL_*` variables.
+    pub tls: Option<Tls>,
+    /// How long to wait for the first registration. The default is 15 s.
+    pub timeout: Duration,
+}
+
+impl ConnectOptions {
+    /// Returns the default options for `masters`, such as `m1:5050,m2:5050,m3:5050` or `file:///etc/mesos/masters`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `masters` or a `LIBPROCESS_SSL_*` variable is invalid.
+    pub fn new(masters: &str) -> Result<ConnectOptions, ConnectError> {
+        let program = std::env::current_exe().unwrap_or_default();
+        Ok(ConnectOptions {
+            masters: masters.parse()?,
+            name: program.file_name().map_or("actors".into(), |name| name.to_string_lossy().into_owned()),
+            role: "*".to_owned(),
+            user: mesos_driver::user(),
+            account: None,
+            tls: Tls::from_env()?,
+            timeout: Duration::from_secs(15),
+        })
+    }
+
+    /// Uses the client certificate and the credential in a directory created by `mesos keys init`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `client.json` is unreadable or malformed.
+    pub fn with_keys(self, directory: impl AsRef<Path>) -> Result<ConnectOptions, ConnectError> {
+        let file = |name| directory.as_ref().join(name);
+        let tls = Tls::new(file("client.crt"), file("client.key"), file("authority.crt")).with_env()?;
+        Ok(ConnectOptions { account: Some(Account::read(&file("client.json"))?), tls: Some(tls), ..self })
+    }
+}
+
+pub(crate) struct MesosLauncher {
+    driver: SchedulerDriver<ActorScheduler>,
+    nodes: [Node; 2],
+    _key: SharedKey,
+}
+
+/// Registers the framework. Returns the node for actors, and the launcher.
+pub(crate) fn connect(options: ConnectOptions) -> Result<(Node, MesosLauncher), ConnectError> {
+    let ConnectOptions { masters, name, role, user, account, tls, timeout } = options;
+    let capabilities =
+        [capability::Type::MultiRole, capability::Type::GpuResources, capability::Type::PartitionAware];
+    let framework = FrameworkInfo {
+        name,
+        user,
+        roles: vec![role],
+        checkpoint: Some(true),
+        failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
+        capabilities: capabilities.map(|kind| Capability { r#type: Some(kind.into()) }).to_vec(),
+        ..Default::default()
+    };
+    let key = SharedKey::generate().map_err(ConnectError::Key)?;
+    let (promise, registered) = Promise::new();
+    let scheduler =
+        ActorScheduler::new(ExecutorCommand::ship(executor::ARGUMENT, &masters)?, key.pem.clone(), promise);
+    let driver_node = bind_node_with(&masters, Node::builder().tls(tls))?;
+    let actors_node = bind_node_with(&masters, Node::builder().tls(key.tls()))?;
+    let no_answer = format!(
+        "no answer from {masters} within {timeout:?}; the masters must be able to reach {}",
+        driver_node.address()
+    );
+    let options = SchedulerOptions { account, ..SchedulerOptions::default() };
+    let driver = SchedulerDriver::start_with(&driver_node, scheduler, framework, masters, options)?;
+    let launcher = MesosLauncher { driver, nodes: [driver_node, actors_node.clone()], _key: key };
+
+    let registered = registered.wait(timeout).unwrap_or_else(|_| {
+        let why = launcher.driver.with(|scheduler, _| scheduler.why_no_master.take()).wait(timeout);
+        Err(ConnectError::NoMaster(why.ok().flatten().unwrap_or(no_answer)))
+    });
+    registered.inspect_err(|_| launcher.shutdown().settled(drop))?;
+    Ok((actors_node, launcher))
+}
+
+impl Launcher for MesosLauncher {
+    fn launch(&self, request: LaunchRequest) {
+        self.driver.with(|scheduler, calls| scheduler.launch(request, calls)).settled(drop);
+    }
+
+    fn kill(&self, task_id: String) {
+        self.driver.with(move |scheduler, calls| scheduler.kill(&task_id, calls)).settled(drop);
+    }
+
+    fn shutdown(&self) -> Future<()> {
+        self.driver.stop(false);
+        let nodes = self.nodes.clone();
+        self.driver
+            .terminated()
+            .map(move |()| Future::all(nodes.iter().map(Node::shutdown)))
+            .flatten()
+            .map(drop)
+    }
+}

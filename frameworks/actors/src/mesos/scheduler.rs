@@ -1,0 +1,181 @@
+//! The scheduler: launches a task for each request, and turns its status updates into events for the actor's proxy.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use libprocess::{ExitReason, Promise, Time, codec};
+use mesos_api::resources::Resources;
+use mesos_api::v1::{ExecutorInfo, FrameworkId, MasterInfo, Offer, TaskInfo, TaskState, TaskStatus};
+use mesos_driver::run::ExecutorCommand;
+use mesos_driver::{OfferRemainder, ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
+
+use super::executor::{TaskData, encode};
+use crate::error::ConnectError;
+use crate::launcher::{InstanceEvent, LaunchRequest, Placement};
+
+/// How long declined resources are withheld, and how long a request waits for an agent that it does not avoid.
+const OFFER_FILTER: Duration = Duration::from_secs(1);
+const WARN_IF_PENDING_FOR: Duration = Duration::from_secs(5);
+
+type Calls<'a> = SchedulerCalls<'a, ActorScheduler>;
+
+pub(super) struct ActorScheduler {
+    command: ExecutorCommand,
+    key_pem: String,
+    /// The requests without a task, oldest first, with their times of arrival.
+    pending: Vec<(LaunchRequest, Time)>,
+    launched: BTreeMap<String, (LaunchRequest, Placement)>,
+    registered: Option<Promise<Result<(), ConnectError>>>,
+    pub(super) why_no_master: Option<String>,
+    /// Why the driver has aborted.
+    error: Option<String>,
+}
+
+impl Scheduler for ActorScheduler {
+    const RECONCILIATION: Option<ReconciliationSchedule> =
+        Some(ReconciliationSchedule::every(Duration::from_secs(10)));
+
+    fn registered(&mut self, _: &mut Calls, _: &FrameworkId, _: &MasterInfo) {
+        if let Some(registered) = self.registered.take() {
+            registered.set(Ok(()));
+        }
+    }
+
+    fn no_master(&mut self, _: &mut Calls, why: &str, _: Duration) {
+        self.why_no_master = Some(why.to_owned());
+    }
+
+    /// Implicit reconciliation also finds replaced instances whose agent has returned.
+    fn reconcile(&mut self, calls: &mut Calls) {
+        let ids = |(_, it): &(_, Placement)| (it.task_id.as_str().into(), Some(it.agent_id.as_str().into()));
+        calls.reconcile_all(self.launched.values().map(ids).collect());
+    }
+
+    /// Spreads the actors: each request takes the offer with the most free CPUs.
+    fn resource_offers(&mut self, calls: &mut Calls, offers: Vec<Offer>) {
+        let mut offers: Vec<_> =
+            offers.into_iter().map(|offer| (OfferRemainder::new(&offer), offer, Vec::new())).collect();
+        for (request, since) in std::mem::take(&mut self.pending) {
+            let is_avoided = |offer: &Offer| request.avoided.contains(offer.agent_id.as_str());
+            let takes_any = calls.now().saturating_since(since) >= OFFER_FILTER;
+            offers.sort_by_cached_key(|(free, offer, _)| {
+                (is_avoided(offer), std::cmp::Reverse(free.resources().cpus()))
+            });
+            let mut usable = offers.iter_mut().filter(|(_, offer, _)| takes_any || !is_avoided(offer));
+            match usable.find_map(|(free, offer, tasks)| Some((free.take(&request.resources)?, offer, tasks)))
+            {
+                Some((resources, offer, tasks)) => tasks.push(self.add_task(request, offer, &resources)),
+                None => self.pending.push((request, since)),
+            }
+        }
+        calls.set_wants_offers(!self.pending.is_empty());
+        for (_, offer, tasks) in offers {
+            calls.launch(vec![offer.id], tasks, Some(refuse_for(OFFER_FILTER)));
+        }
+    }
+
+    fn status_update(&mut self, calls: &mut Calls, status: TaskStatus) {
+        let Some((request, placement)) = self.launched.get(status.task_id.as_str()) else {
+            if matches!(
+                status.state(),
+                TaskState::TaskStaging | TaskState::TaskStarting | TaskState::TaskRunning
+            ) {
+                calls.kill(status.task_id, status.agent_id, None);
+            }
+            return;
+        };
+        if let Some(event) = event_for(&status, placement) {
+            request.events.call(event);
+        }
+        if status.state().is_terminal() {
+            self.launched.remove(status.task_id.as_str());
+        }
+    }
+
+    fn error(&mut self, _: &mut Calls, message: &str) {
+        self.error = Some(message.to_owned());
+        if let Some(registered) = self.registered.take() {
+            registered.set(Err(ConnectError::Refused(message.to_owned())));
+        }
+        for request in self.pending.iter().map(|it| &it.0).chain(self.launched.values().map(|it| &it.0)) {
+            request.events.call(InstanceEvent::FrameworkRemoved(message.to_owned()));
+        }
+    }
+}
+
+impl ActorScheduler {
+    pub(super) fn new(
+        command: ExecutorCommand,
+        key_pem: String,
+        registered: Promise<Result<(), ConnectError>>,
+    ) -> Self {
+        let (pending, launched, registered) = (Vec::new(), BTreeMap::new(), Some(registered));
+        ActorScheduler { command, key_pem, pending, launched, registered, why_no_master: None, error: None }
+    }
+
+    pub(super) fn launch(&mut self, request: LaunchRequest, calls: &mut Calls) {
+        if let Some(error) = &self.error {
+            request.events.call(InstanceEvent::FrameworkRemoved(error.clone()));
+            return;
+        }
+        let task_id = request.task_id.clone();
+        self.pending.push((request, calls.now()));
+        calls.revive(Vec::new());
+        calls.after(WARN_IF_PENDING_FOR, move |scheduler, calls| {
+            if let Some((request, _)) = scheduler.pending.iter().find(|(it, _)| it.task_id == task_id)
+                && let Some(framework) = calls.framework_id()
+            {
+                let (actor, resources) = (request.proxy.id(), &request.resources);
+                tracing::warn!(actor, %resources, "an actor is waiting for resources; see `mesos why {framework}`");
+            }
+        });
+    }
+
+    /// If the kill is lost, reconciliation finds the task, and kills it again.
+    pub(super) fn kill(&mut self, task_id: &str, calls: &mut Calls) {
+        self.pending.retain(|(request, _)| request.task_id != task_id);
+        if let Some((_, placement)) = self.launched.remove(task_id) {
+            calls.kill(task_id.into(), Some(placement.agent_id.into()), None);
+        }
+    }
+
+    fn add_task(&mut self, request: LaunchRequest, offer: &Offer, resources: &Resources) -> TaskInfo {
+        let (task_id, name) = (request.task_id.clone(), request.proxy.id().to_owned());
+        let executor = ExecutorInfo {
+            executor_id: task_id.as_str().into(),
+            name: Some(name.clone()),
+            command: Some(self.command.to_command_info()),
+            ..Default::default()
+        };
+        let task = TaskInfo {
+            name,
+            task_id: task_id.as_str().into(),
+            agent_id: offer.agent_id.clone(),
+            resources: resources.to_messages(),
+            executor: Some(executor),
+            data: encode(&TaskData { proxy: request.proxy.clone(), key_pem: self.key_pem.clone() }),
+            ..Default::default()
+        };
+        let (agent_id, hostname) = (offer.agent_id.to_string(), offer.hostname.clone());
+        self.launched.insert(task_id.clone(), (request, Placement { task_id, agent_id, hostname }));
+        task
+    }
+}
+
+/// Only the executor's own updates have data. An answer to a reconciliation has none.
+fn event_for(status: &TaskStatus, placement: &Placement) -> Option<InstanceEvent> {
+    let why = if status.message().is_empty() { status.state().as_str_name() } else { status.message() };
+    let exit_reason = codec::decode("exit reason", status.data());
+    Some(match (status.state(), exit_reason) {
+        (TaskState::TaskStaging | TaskState::TaskStarting | TaskState::TaskKilling, _) => return None,
+        (TaskState::TaskRunning, _) => {
+            InstanceEvent::HostStarted(codec::decode("host", status.data()).ok()?, placement.clone())
+        }
+        (TaskState::TaskFinished | TaskState::TaskFailed, Ok(reason)) => InstanceEvent::Exited(reason),
+        (TaskState::TaskFinished, _) => InstanceEvent::Exited(ExitReason::Finished),
+        (TaskState::TaskFailed | TaskState::TaskError, _) => {
+            InstanceEvent::Crashed(placement.clone(), format!("{why}; see `mesos why {}`", status.task_id))
+        }
+        _ => InstanceEvent::Lost(why.to_owned()),
+    })
+}

@@ -1,0 +1,78 @@
+//! `ActorTypes`: how an executor turns a type's name and its encoded state back into an actor.
+
+use std::any::{TypeId, type_name};
+use std::collections::BTreeMap;
+
+use libprocess::{Context, Id, Process, Upid, codec};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::error::SpawnError;
+use crate::host::{Host, Start};
+
+const MAX_STATE_BYTES: usize = 32 << 20;
+
+type Constructor = fn(&Start, &mut Context<Host>) -> Result<Upid, ConstructError>;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConstructError {
+    #[error("`{0}` is not registered in the executor; register all types before `run_if_executor`")]
+    UnknownType(String),
+    #[error(transparent)]
+    Decode(#[from] libprocess::DecodeError),
+    #[error(transparent)]
+    Spawn(#[from] libprocess::SpawnError),
+}
+
+/// The types of actors that a program runs on the cluster.
+#[derive(Clone, Debug, Default)]
+pub struct ActorTypes(BTreeMap<&'static str, (TypeId, Constructor)>);
+
+impl ActorTypes {
+    /// Creates an empty set.
+    pub fn new() -> ActorTypes {
+        ActorTypes::default()
+    }
+
+    /// Adds a type. An actor's initial state travels to its agent in the form of [`libprocess::codec`]. Mark fields that
+    /// cannot travel with `#[serde(skip)]`, and set them in [`Process::initialize`].
+    #[must_use]
+    pub fn register<P: Process + Serialize + DeserializeOwned>(mut self) -> ActorTypes {
+        let construct: Constructor = |start, ctx| {
+            let actor: P = codec::decode(&start.type_name, &start.state)?;
+            Ok(ctx.spawn_child(Id::prefix(&start.name), actor)?.upid().clone())
+        };
+        self.0.insert(type_name::<P>(), (TypeId::of::<P>(), construct));
+        self
+    }
+
+    /// If an agent has started this process, runs its actor and exits. Otherwise returns `self`.
+    ///
+    /// Call it at the top of `main`, after setting up logging. Everything before the call also runs on the agents, without the
+    /// program's arguments, environment and files.
+    #[must_use]
+    pub fn run_if_executor(self) -> ActorTypes {
+        crate::mesos::run_if_executor(&self);
+        self
+    }
+
+    pub(crate) fn encode<P: Process + Serialize>(&self, name: &str, actor: &P) -> Result<Start, SpawnError> {
+        // Type names are not guaranteed to be unique.
+        if self.0.get(type_name::<P>()).is_none_or(|(id, _)| *id != TypeId::of::<P>()) {
+            return Err(SpawnError::UnknownType(type_name::<P>()));
+        }
+        let mut state = Vec::new();
+        codec::encode(actor, &mut state)?;
+        if state.len() > MAX_STATE_BYTES {
+            return Err(SpawnError::StateTooLarge(state.len()));
+        }
+        Ok(Start { name: name.to_owned(), type_name: type_name::<P>().to_owned(), state })
+    }
+
+    /// Spawns the actor as a child of the host.
+    pub(crate) fn construct(&self, start: &Start, ctx: &mut Context<Host>) -> Result<Upid, ConstructError> {
+        let unknown = || ConstructError::UnknownType(start.type_name.clone());
+        let (_, construct) = self.0.get(start.type_name.as_str()).ok_or_else(unknown)?;
+        construct(start, ctx)
+    }
+}

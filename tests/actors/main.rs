@@ -1,0 +1,41 @@
+//! Tests of `mesos-actors`: one program in every mode, and the faults of real and simulated clusters.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod program;
+mod real;
+mod simulated;
+
+use libtest_mimic::{Arguments, Trial};
+
+macro_rules! trials {
+    ($($test:path),* $(,)?) => {
+        vec![$(Trial::test(stringify!($test), || {
+            $test();
+            Ok(())
+        })),*]
+    };
+}
+
+fn main() {
+    // Lets a test make the executable unusable on one agent.
+    if std::env::var_os(real::BROKEN_AGENT).is_some() {
+        std::process::exit(127);
+    }
+    let _ = program::types().run_if_executor();
+    let trials = trials![
+        real::the_program_runs_in_one_process,
+        real::the_program_runs_on_a_cluster,
+        real::invalid_actors_are_refused,
+        real::a_killed_process_is_restarted,
+        real::an_actor_moves_when_its_machine_dies,
+        real::an_actor_keeps_its_state_when_the_master_restarts,
+        real::a_program_that_cannot_run_fails_once_or_uses_another_agent,
+        real::an_agent_downloads_the_program_once_for_all_runs,
+        simulated::the_program_runs_in_a_simulation,
+        simulated::an_actor_survives_crashes_and_lost_messages,
+        simulated::an_actor_is_replaced_only_after_a_long_stall,
+        simulated::messages_wait_until_an_agent_has_room,
+    ];
+    libtest_mimic::run(&Arguments::from_args(), trials).exit();
+}

@@ -1,0 +1,114 @@
+//! The actor under test, and a program that must behave the same in every mode.
+
+use std::time::Duration;
+
+use libprocess::{
+    Context, ExitReason, Future, FutureError, Message, Process, RestartPolicy, Undeliverable, Upid,
+};
+use mesos_actors::{ActorError, ActorOptions, ActorTypes, Cluster};
+use mesos_testkit::SOON;
+use serde::{Deserialize, Serialize};
+
+pub(crate) const RESOURCES: &str = "cpus:0.1;mem:64";
+
+#[derive(Serialize, Deserialize, Message)]
+#[message(reply = u64)]
+pub(crate) enum Request {
+    Add(u64),
+    /// Asks another counter to add the number, and replies with that counter's total.
+    AddTo(Upid, u64),
+    /// Joins a group, and replies when the group has this many members.
+    Meet(usize),
+    OsPid,
+    Panic,
+    Finish,
+}
+
+#[derive(Serialize, Deserialize, Message)]
+#[message(reply = ())]
+struct Unknown;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Counter(pub(crate) u64);
+
+impl Counter {
+    fn handle(&mut self, from: &Upid, request: Request, ctx: &mut Context<Self>) {
+        let from = from.clone();
+        match request {
+            Request::Add(n) => {
+                self.0 += n;
+                ctx.reply(self.0);
+            }
+            Request::AddTo(other, n) => {
+                let total = ctx.ask(other, Request::Add(n), SOON);
+                ctx.then(total, |_, total, ctx| ctx.send(from, total.unwrap()));
+            }
+            Request::Meet(n) => {
+                ctx.join("counters");
+                ctx.watch_group("counters", move |_, members, ctx| {
+                    if members.len() == n {
+                        ctx.send(&from, n as u64);
+                    }
+                });
+            }
+            Request::OsPid => ctx.reply(u64::from(std::process::id())),
+            // Unlike `panic!`, this prints nothing.
+            Request::Panic => std::panic::resume_unwind(Box::new("as requested")),
+            Request::Finish => {
+                ctx.reply(self.0);
+                ctx.terminate_self();
+            }
+        }
+    }
+}
+
+impl Process for Counter {
+    fn initialize(&mut self, ctx: &mut Context<Self>) {
+        ctx.install(Self::handle);
+    }
+}
+
+pub(crate) fn types() -> ActorTypes {
+    ActorTypes::new().register::<Counter>()
+}
+
+/// Waits for a future, in real or in virtual time.
+pub(crate) trait Wait {
+    fn wait_for<T: Send + 'static>(&mut self, future: Future<T>) -> Result<T, FutureError>;
+}
+
+pub(crate) fn run(cluster: &Cluster, world: &mut impl Wait) {
+    let ask = |name: &str, request| cluster.node().ask(cluster.pid(name), request, SOON);
+    let restart = RestartPolicy { max_restarts: 1, window: Duration::MAX, ..RestartPolicy::default() };
+    let options = ActorOptions { restart, stop_timeout: SOON, ..RESOURCES.into() };
+    let one = cluster.spawn("one", Counter(100), options.clone()).unwrap();
+    let two = cluster.spawn("two", Counter(200), options.clone()).unwrap();
+
+    // Messages that are sent before the actor runs arrive, in order.
+    let totals = Future::all((0..50).map(|_| ask("one", Request::Add(1))));
+    assert_eq!(world.wait_for(totals), Ok((101..=150).collect()));
+    assert_eq!(world.wait_for(ask("two", Request::AddTo(one.upid().clone(), 1))), Ok(151));
+    assert_eq!(
+        world.wait_for(Future::all(["one", "two"].map(|name| ask(name, Request::Meet(2))))),
+        Ok(vec![2, 2])
+    );
+    let unhandled = world.wait_for(cluster.node().ask(&one, Unknown, SOON));
+    assert_eq!(unhandled, Err(FutureError::Undeliverable(Undeliverable::NoHandler)));
+
+    // After a panic, the same name reaches a new instance, also from another actor.
+    let panicked = ExitReason::Panicked("as requested".to_owned());
+    assert_eq!(world.wait_for(ask("one", Request::Panic)), Err(FutureError::NoReply(panicked.clone())));
+    assert_eq!(world.wait_for(ask("two", Request::AddTo(one.upid().clone(), 1))), Ok(101));
+    cluster.node().send(&one, Request::Panic);
+    assert_eq!(world.wait_for(one.exited()), Ok(Err(ActorError::RestartLimit(panicked))));
+
+    // An actor's last reply arrives, and it is not restarted after a normal exit.
+    assert_eq!(world.wait_for(ask("two", Request::Finish)), Ok(200));
+    assert_eq!(world.wait_for(two.exited()), Ok(Ok(())));
+
+    // The name is free again. A shutdown delivers the messages that were sent before it.
+    cluster.spawn("two", Counter(300), options).unwrap();
+    let last = ask("two", Request::Add(1));
+    assert_eq!(world.wait_for(cluster.shutdown()), Ok(Ok(())));
+    assert_eq!(world.wait_for(last), Ok(301));
+}

@@ -1,0 +1,142 @@
+//! Actors in this process, and on real masters and agents.
+
+use std::time::Duration;
+
+use libprocess::{Future, FutureError, Process};
+use mesos_actors::{ActorError, ActorRef, Cluster, ConnectOptions, SpawnError};
+use mesos_testkit::{self as kit, Daemon, SOON, eventually_is, eventually_ok, get_json, signal};
+
+use crate::program::{self, Counter, RESOURCES, Request, Wait};
+
+pub(crate) const BROKEN_AGENT: &str = "BROKEN_AGENT";
+
+struct RealTime;
+
+impl Wait for RealTime {
+    fn wait_for<T: Send + 'static>(&mut self, future: Future<T>) -> Result<T, FutureError> {
+        future.wait(SOON)
+    }
+}
+
+fn connect(port: u16) -> Cluster {
+    let mut options = ConnectOptions::new(&format!("127.0.0.1:{port}")).unwrap();
+    options.timeout = SOON;
+    Cluster::connect(program::types(), options).unwrap()
+}
+
+/// Returns the PID of the process that runs the actor. Retries, because an instance may be dying.
+fn os_pid(cluster: &Cluster, actor: &ActorRef) -> u32 {
+    let ask = || cluster.node().ask(actor, Request::OsPid, Duration::from_secs(5)).wait(SOON);
+    eventually_ok(SOON, "the actor replies", ask) as u32
+}
+
+/// Shuts the program down, and checks that it leaves no framework behind.
+fn shut_down(cluster: &Cluster, port: u16) {
+    assert_eq!(cluster.shutdown().wait(SOON), Ok(Ok(())));
+    eventually_is(SOON, "frameworks", Some(0), || {
+        get_json(port, "/state")["frameworks"].as_array().map(Vec::len)
+    });
+}
+
+pub(crate) fn the_program_runs_in_one_process() {
+    program::run(&Cluster::in_process(program::types()).unwrap(), &mut RealTime);
+}
+
+pub(crate) fn the_program_runs_on_a_cluster() {
+    let local = kit::Local::start(&["--agents=2"]);
+    program::run(&connect(local.port), &mut RealTime);
+}
+
+pub(crate) fn invalid_actors_are_refused() {
+    #[derive(serde::Serialize)]
+    struct Unregistered;
+    impl Process for Unregistered {}
+
+    let cluster = Cluster::in_process(program::types()).unwrap();
+    cluster.spawn("taken", Counter(0), RESOURCES).unwrap();
+    let spawn = |name, resources| cluster.spawn(name, Counter(0), resources).unwrap_err();
+    let unregistered = cluster.spawn("a", Unregistered, RESOURCES).unwrap_err();
+    let errors = [
+        unregistered,
+        spawn("a/b", RESOURCES),
+        spawn("a", "cpus"),
+        spawn("a", "cpu:1;mem:1"),
+        spawn("taken", RESOURCES),
+    ];
+    use SpawnError::{MissingResources, Name, Node, Resources, UnknownType};
+    assert!(
+        matches!(errors, [UnknownType(_), Name(_), Resources(_), MissingResources(_), Node(_)]),
+        "{errors:?}"
+    );
+}
+
+pub(crate) fn a_killed_process_is_restarted() {
+    let mesos = kit::Cluster::start();
+    let cluster = connect(mesos.port);
+    let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
+    let first = os_pid(&cluster, &counter);
+    signal(first, "-KILL");
+    assert_ne!(os_pid(&cluster, &counter), first);
+    shut_down(&cluster, mesos.port);
+}
+
+pub(crate) fn an_actor_moves_when_its_machine_dies() {
+    let mut mesos = kit::Cluster::start();
+    let cluster = connect(mesos.port);
+    let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
+    let (first, placement) = (os_pid(&cluster, &counter), counter.ready().wait(SOON).unwrap().unwrap());
+    // The executor falls silent, and replacing the agent kills it.
+    signal(first, "-STOP");
+    mesos.agent = kit::agent(mesos.port, &mesos.dir.path().join("second"));
+    let second = os_pid(&cluster, &counter);
+    signal(first, "-KILL");
+    assert_ne!(second, first);
+    assert_ne!(counter.ready().wait(SOON).unwrap().unwrap().agent_id, placement.agent_id);
+    shut_down(&cluster, mesos.port);
+}
+
+pub(crate) fn an_actor_keeps_its_state_when_the_master_restarts() {
+    let mut mesos = kit::Cluster::start();
+    let cluster = connect(mesos.port);
+    let add = |actor: &ActorRef| cluster.node().ask(actor, Request::Add(1), SOON).wait(SOON);
+    let old = cluster.spawn("old", Counter(0), RESOURCES).unwrap();
+    assert_eq!(add(&old), Ok(1));
+    mesos.master.signal("-KILL");
+    mesos.master.wait(SOON);
+    assert_eq!(add(&old), Ok(2));
+    let new = cluster.spawn("new", Counter(0), RESOURCES).unwrap();
+    mesos.master = kit::master(mesos.port, mesos.dir.path());
+    assert_eq!(add(&new), Ok(1));
+    assert_eq!(add(&old), Ok(3));
+    shut_down(&cluster, mesos.port);
+}
+
+pub(crate) fn a_program_that_cannot_run_fails_once_or_uses_another_agent() {
+    let mesos = kit::Cluster::start();
+    let mut broken = kit::agent_command(mesos.port, &mesos.dir.path().join("broken"));
+    let cluster = connect(mesos.port);
+    // Fills most of the healthy agent, so that the broken agent is preferred.
+    os_pid(&cluster, &cluster.spawn("large", Counter(0), "cpus:3;mem:64").unwrap());
+    let _broken =
+        Daemon::start(broken.arg(format!(r#"--executor_environment_variables={{"{BROKEN_AGENT}":"1"}}"#)));
+    mesos.wait_for_agents(2);
+    let n_failed = || get_json(mesos.port, "/metrics/snapshot")["master/tasks_failed"].as_f64();
+
+    let failed = cluster.spawn("medium", Counter(0), "cpus:2;mem:64").unwrap().ready().wait(SOON);
+    assert!(matches!(failed, Ok(Err(ActorError::CannotStart { .. }))), "{failed:?}");
+    eventually_is(SOON, "failed tasks", Some(3.0), n_failed);
+    os_pid(&cluster, &cluster.spawn("small", Counter(0), RESOURCES).unwrap());
+    shut_down(&cluster, mesos.port);
+}
+
+pub(crate) fn an_agent_downloads_the_program_once_for_all_runs() {
+    let mesos = kit::Cluster::start();
+    for _ in 0..2 {
+        let cluster = connect(mesos.port);
+        os_pid(&cluster, &cluster.spawn("counter", Counter(0), RESOURCES).unwrap());
+        shut_down(&cluster, mesos.port);
+    }
+    let agent = get_json(mesos.port, "/slaves")["slaves"][0]["port"].as_u64().unwrap() as u16;
+    let cached = get_json(agent, "/metrics/snapshot")["containerizer/fetcher/cache_size_used_bytes"].as_f64();
+    assert_eq!(cached, Some(std::fs::metadata("/proc/self/exe").unwrap().len() as f64));
+}

@@ -1,0 +1,85 @@
+//! Actors on simulated agents.
+
+use std::time::Duration;
+
+use libprocess::sim::{self, SimNode, Simulation};
+use libprocess::{Future, FutureError};
+use mesos_actors::{ActorRef, Cluster, SimulatedAgents};
+
+use crate::program::{self, Counter, RESOURCES, Request, Wait};
+
+const AGENT: &str = "cpus:1;mem:1024";
+const MINUTE: Duration = Duration::from_secs(60);
+
+impl Wait for Simulation {
+    fn wait_for<T: Send + 'static>(&mut self, future: Future<T>) -> Result<T, FutureError> {
+        self.wait(future, 60 * MINUTE)
+    }
+}
+
+fn start(sim: &mut Simulation) -> (Cluster, SimulatedAgents) {
+    let [program, nodes @ ..] = [1, 2, 3].map(|n| sim.node(([10, 0, 0, n], 5051).into()));
+    let (cluster, agents) = Cluster::simulated(program::types(), sim, program).unwrap();
+    nodes.into_iter().for_each(|node| agents.add(sim, node, AGENT).unwrap());
+    (cluster, agents)
+}
+
+fn node_of(sim: &mut Simulation, actor: &ActorRef) -> SimNode {
+    let placement = sim.wait_for(actor.ready()).unwrap().unwrap();
+    sim.node_at(placement.agent_id.parse().unwrap()).unwrap()
+}
+
+pub(crate) fn the_program_runs_in_a_simulation() {
+    sim::check(0..20, |sim| {
+        sim.expect_panics();
+        program::run(&start(sim).0, sim);
+    });
+}
+
+pub(crate) fn an_actor_survives_crashes_and_lost_messages() {
+    sim::check(0..20, |sim| {
+        let (cluster, agents) = start(sim);
+        sim.network().loss(0.2);
+        let counter = cluster.spawn("counter", Counter(7), RESOURCES).unwrap();
+        // More crashes than the restart limit allows.
+        for _ in 0..8 {
+            let node = node_of(sim, &counter);
+            sim.crash(node);
+            let total = (0..100)
+                .find_map(|_| sim.wait_for(cluster.node().ask(&counter, Request::Add(0), MINUTE / 20)).ok());
+            assert_eq!(total, Some(7));
+            sim.restart(node);
+            agents.add(sim, node, AGENT).unwrap();
+        }
+    });
+}
+
+pub(crate) fn an_actor_is_replaced_only_after_a_long_stall() {
+    sim::check(0..5, |sim| {
+        let (cluster, _) = start(sim);
+        let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
+        let node = node_of(sim, &counter);
+        let totals = [Duration::ZERO, MINUTE, 2 * MINUTE].map(|stall| {
+            sim.stop(node);
+            sim.run_for(stall);
+            sim.resume(node);
+            sim.run_for(MINUTE);
+            let total = sim.wait_for(cluster.node().ask(&counter, Request::Add(1), MINUTE)).unwrap();
+            (total, sim.find(node, "counter(1)").is_some())
+        });
+        assert_eq!(totals, [(1, true), (2, true), (1, false)]);
+    });
+}
+
+pub(crate) fn messages_wait_until_an_agent_has_room() {
+    sim::check(0..5, |sim| {
+        let (cluster, _) = start(sim);
+        let running = ["one", "two"].map(|name| cluster.spawn(name, Counter(0), AGENT).unwrap());
+        assert_ne!(node_of(sim, &running[0]), node_of(sim, &running[1]));
+        let waiting = cluster.spawn("three", Counter(3), AGENT).unwrap();
+        let total = cluster.node().ask(&waiting, Request::Add(1), 10 * MINUTE);
+        assert_eq!(sim.wait(waiting.ready(), MINUTE), Err(FutureError::TimedOut(MINUTE)));
+        assert_eq!(sim.wait_for(running[0].stop()), Ok(Ok(())));
+        assert_eq!(sim.wait_for(total), Ok(4));
+    });
+}
