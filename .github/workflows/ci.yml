@@ -24,3 +24,11 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup component add clippy rustfmt
       - run: .ci/run
+
+  # Each guide selects other cargo features, so this rebuilds too much to be a step of .ci/run.
+  guides:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo xtask guides

@@ -53,6 +53,7 @@ const TASKS: &[Task] = &[
         script: "cargo build --workspace
                  tests/compat/jvm/run target/debug/mesos target/debug/libmesos.so \"$@\"",
     },
+    suite!("guides", "guides", "Build and run the program of each guide as a package outside the workspace"),
     suite!("ui", "e2e/ui", "Test the web UI in Chromium"),
     suite!("failover", "privileged/failover", "Test master failover across network namespaces (root)"),
     suite!("stalls", "privileged/stalls", "Test stalled processes and network outages (root)"),
