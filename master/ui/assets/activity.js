@@ -9,6 +9,11 @@ const WINDOW = 15
 const RETRY_DELAY = 2000
 const MAX_ROWS = 200
 const MAX_BOXES = 14
+/** Fixed places on the ring, clockwise from the right, so that the usual actors stay put and their arrows do not cross. */
+const SLOTS = {
+  master: { 'agent ↗': 0, health: 2, 'detector ↗': 4, contender: 5, 'scheduler ↗': 7, allocator: 9, viewer: 11, registrar: 12, 'registrar ↗': 13 },
+  agent: { 'executor ↗': 0, containerizer: 2, container: 4, gc: 5, 'master ↗': 7, 'status-update-manager': 12 },
+}
 const [WIDTH, HEIGHT, BOX_HEIGHT] = [1040, 480, 28]
 
 /** Requests one recording after another, while the browser tab is visible. */
@@ -73,8 +78,11 @@ function layout(arrows) {
   const kinds = [...ends.values()].sort((one, other) => other.count - one.count).slice(0, MAX_BOXES).map(({ kind }) => kind)
   const hub = kinds.find(kind => kind === 'master' || kind === 'agent')
   const box = (kind, x, y) => [kind, { kind, x: WIDTH / 2 + x, y: HEIGHT / 2 + y, width: 7 * kind.length + 24 }]
-  const ring = kinds.filter(kind => kind !== hub).sort().map((kind, n, { length }) => {
-    const angle = 2 * Math.PI * n / length
+  const fixed = new Map(Object.entries(SLOTS[hub] ?? {}).filter(([kind]) => kinds.includes(kind)))
+  // A step of 5 visits every slot, and spreads the first ones.
+  const free = Array.from({ length: MAX_BOXES }, (_, n) => 5 * n % MAX_BOXES).filter(slot => ![...fixed.values()].includes(slot))
+  const ring = kinds.filter(kind => kind !== hub).sort().map(kind => {
+    const angle = 2 * Math.PI * (fixed.get(kind) ?? free.shift()) / MAX_BOXES
     return box(kind, (WIDTH / 2 - 110) * Math.cos(angle), (HEIGHT / 2 - 24) * Math.sin(angle))
   })
   return new Map(hub ? [box(hub, 0, 0), ...ring] : ring)
@@ -91,7 +99,7 @@ function edgeOf(box, point) {
 function Arrow({ from, to, arrow: { parts, age } }) {
   const length = Math.hypot(to.x - from.x, to.y - from.y)
   const aside = distance => ({ x: (from.x + to.x) / 2 + distance * (from.y - to.y) / length, y: (from.y + to.y) / 2 + distance * (to.x - from.x) / length })
-  const [bend, label] = [aside(24), aside(21)]
+  const [bend, label] = [aside(24), aside(25)]
   const names = [...parts].sort((one, other) => one.age - other.age || one.count - other.count).map(({ name }) => name)
   // The label runs along the arrow, and is never upside down.
   const degrees = Math.atan((to.y - from.y) / (to.x - from.x)) * 180 / Math.PI

@@ -229,7 +229,7 @@ test('the actors pages show how an offer and a task travel', async () => {
       [`agents/${id}/actors`]: [/master ↗ → agent: .*RunTask/, /agent → containerizer/, /executor ↗ → agent: .*StatusUpdate/],
     }
     for (const [n, [path, hops]] of Object.entries(journeys).entries()) {
-      const page = await open(browser, small, `#/${path}`, { width: 1280, height: 900 })
+      const page = await open(browser, small, `#/${path}`, { scheme: 'light', width: 1280, height: 900 })
       await page.getByRole('table', { name: 'Actors' }).waitFor()
       // A message can fall between two recordings, so tasks run until every hop was seen.
       await until('every hop is drawn', async () => {
