@@ -70,7 +70,7 @@ pub(crate) fn role(text: &str) -> Result<String, mesos_api::roles::RoleError> {
 /// Starts the DNS server for apps.
 pub(crate) fn name_server(at: SocketAddr) -> anyhow::Result<NameServer> {
     let server = NameServer::start(at)
-        .with_context(|| format!("no name server at {at}; --dns_port chooses another port"))?;
+        .with_context(|| format!("cannot serve DNS at {at}; choose another --dns_port"))?;
     tracing::info!(at = %server.address(), "name server started");
     Ok(server)
 }

@@ -7,8 +7,8 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: No master leads. Tasks go on, but none starts, and frameworks get no offers.
-          description: A majority of the masters has to run and to reach each other. `mesos masters` shows which do.
+          summary: No master is the leader. Tasks keep running, but no new task starts, and frameworks get no offers.
+          description: A quorum of masters must be running and connected. `mesos masters` shows their states.
 
       - alert: MesosMasterIsDown
         expr: up{job="mesos-master"} == 0
@@ -16,7 +16,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The master {{ $labels.instance }} does not answer.
-          description: The cluster works while a majority does. `mesos masters`, and on its machine `systemctl status mesos-master`.
+          description: The cluster stays available while it has a quorum. Run `mesos masters`, and `systemctl status mesos-master` on that host.
 
       - alert: MesosMasterIsBusy
         expr: master_event_queue_messages + master_event_queue_dispatches > 10000
@@ -24,7 +24,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} events wait at the master {{ $labels.instance }}."
-          description: "`mesos frameworks` shows who is there, and the flag `--rate_limits` of masters limits what each sends."
+          description: "`mesos frameworks` lists the frameworks, and the master flag `--rate_limits` throttles their calls."
 
       - alert: MesosRegistryIsSlow
         expr: registrar_state_store_ms_p99 > 2000
@@ -32,7 +32,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The master {{ $labels.instance }} takes {{ $value }} ms to write the registry.
-          description: Its disk is slow, or those of a majority of the masters are.
+          description: Disk writes are slow on this master, or on a quorum of the masters.
 
       - alert: MesosAgentsAreLost
         expr: increase(master_slave_unreachable_completed[10m]) > 0
@@ -47,7 +47,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The agent {{ $labels.instance }} runs, but is not registered with a master.
-          description: On its machine `systemctl status mesos-agent` and `journalctl -u mesos-agent` say why.
+          description: Run `systemctl status mesos-agent` and `journalctl -u mesos-agent` on that host.
 
       - alert: MesosAgentCannotCheckpoint
         expr: slave_cannot_checkpoint == 1
@@ -69,8 +69,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: More than a fifth of all tasks that end fail.
-          description: "`mesos status` names the frameworks, and `mesos logs TASK` has what a task wrote."
+          summary: More than 20% of terminated tasks failed.
+          description: "`mesos status` names the frameworks, and `mesos logs TASK` shows a task's output."
 
       - alert: MesosIsFull
         expr: max(master_cpus_percent) > 0.95 or max(master_mem_percent) > 0.95

@@ -1,4 +1,4 @@
-# What Prometheus needs to watch a cluster. Take it into its own /etc/prometheus/prometheus.yml.
+# Prometheus scrape configuration for a cluster. Merge it into /etc/prometheus/prometheus.yml.
 rule_files: [alerts.yml]
 
 scrape_configs:
@@ -9,6 +9,6 @@ scrape_configs:
     # A list of all agents, which README.md shows how to make.
     file_sd_configs: [{files: [agents.json]}]
 
-# A cluster with keys needs these lines in both jobs. `mesos keys init` makes the files.
+# A cluster with TLS needs these lines in both jobs. `mesos keys init` makes the files.
 #    scheme: https
 #    tls_config: {ca_file: keys/authority.crt, cert_file: keys/client.crt, key_file: keys/client.key}

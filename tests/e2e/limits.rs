@@ -83,7 +83,8 @@ fn an_accept_with_a_huge_offer_id_or_many_tasks_is_refused() {
     .expect("sent");
     let mut lines = BufReader::new(stream).lines().map(|line| line.expect("a line"));
     let mut after = |what: &str, end: char| {
-        let line = lines.find(|line| line.to_ascii_lowercase().contains(what)).expect("the stream goes on");
+        let line =
+            lines.find(|line| line.to_ascii_lowercase().contains(what)).expect("the stream stays open");
         let from = line.to_ascii_lowercase().find(what).expect("found") + what.len();
         line[from..].split(end).next().unwrap_or_default().to_owned()
     };

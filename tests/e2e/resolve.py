@@ -13,7 +13,7 @@ ERRORS = {3: "NXDOMAIN", 5: "REFUSED"}
 
 
 def read_name(message, at):
-    """The name at this place, and the place after it."""
+    """Returns the DNS name at this offset, and the offset after the name."""
     labels, end = [], None
     while length := message[at]:
         if length >= 0xC0:  # The rest is elsewhere.

@@ -194,7 +194,7 @@ impl Streams {
             }
             tracing::warn!(
                 task = task(),
-                "the framework has too many unacknowledged updates; shortening a terminal one"
+                "the framework has too many unacknowledged updates; truncating a terminal update"
             );
             shorten(&mut update.status);
         }

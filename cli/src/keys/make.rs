@@ -162,7 +162,7 @@ fn sign(dir: &Path, ca: &Issuer<'_, KeyPair>, hosts: &[String]) -> anyhow::Resul
 
 fn params(name: &str, days: i64, hosts: &[String]) -> anyhow::Result<CertificateParams> {
     let mut params = CertificateParams::new(hosts)
-        .with_context(|| format!("`{}` are not all names or addresses of machines", hosts.join(", ")))?;
+        .with_context(|| format!("`{}` are not all valid hostnames or IP addresses", hosts.join(", ")))?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     params.not_before = OffsetDateTime::now_utc() - BACKDATE;

@@ -68,7 +68,7 @@ impl AccessFlags {
         let networks: Vec<_> = self.trusted_networks.iter().map(Network::to_string).collect();
         match (networks.join(", "), is_protected) {
             (networks, true) if networks.is_empty() => {}
-            (networks, true) => tracing::info!("trusting {networks}; clients there still need an account"),
+            (networks, true) => tracing::info!("trusting {networks}; clients there must still authenticate"),
             (networks, false) if networks.is_empty() => tracing::warn!(
                 "serving every user of this machine without authentication; other machines need --keys or --trusted_networks"
             ),

@@ -185,7 +185,7 @@ impl Session {
             .accounts
             .admit(Some(client), proof, ctx.now(), || check(&self.accounts, &challenge, &message.data));
         match checked {
-            Err(_) => self.fail("too many wrong secrets; try again later", ctx),
+            Err(_) => self.fail("too many failed logins; try again later", ctx),
             Ok(Some(principal)) => {
                 // Notify the master first: the client registers as soon as it receives the message.
                 self.finish(Ok(principal), ctx);

@@ -137,7 +137,7 @@ impl HttpFlags {
         let wants = |authenticator| closed.values().any(|schemes| schemes.contains(&authenticator));
         let nothing = closed.values().any(Vec::is_empty) && self.own_authenticators.is_empty();
         if accounts.is_none() && (daemon.needs_accounts || nothing || wants(Authenticator::Basic)) {
-            return missing(daemon.credentials, "the flags `--authenticate_…` need a file with accounts");
+            return missing(daemon.credentials, "the flags `--authenticate_…` need a credentials file");
         }
         if key.is_none() && wants(Authenticator::Jwt) {
             return missing("jwt_secret_key", "token authentication requires a key file");

@@ -79,7 +79,9 @@ fn read<T: DeserializeOwned>(answer: Response) -> Result<T, StoreError> {
     let why = String::from_utf8_lossy(&body).into_owned();
     Err(match answer.status {
         StatusCode::CONFLICT => StoreError::Conflict(why),
-        StatusCode::NOT_FOUND => StoreError::Refused("these masters keep no state of frameworks".to_owned()),
+        StatusCode::NOT_FOUND => {
+            StoreError::Refused("these masters have no framework state store".to_owned())
+        }
         // Leadership has changed or is about to.
         status if status.is_server_error() || status.is_redirection() => StoreError::Unavailable(why),
         _ => StoreError::Refused(why),

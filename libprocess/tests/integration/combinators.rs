@@ -14,7 +14,7 @@ fn bug<T>() -> T {
 }
 
 #[test]
-fn a_panic_reaches_whoever_waits() {
+fn a_panic_reaches_the_waiting_caller() {
     let panicked = Err(FutureError::Panicked("a bug".to_owned()));
     let idle = Node::local().unwrap().spawn("idle", Idle).unwrap();
     assert_eq!(idle.dispatch(|_, ctx| ctx.blocking(bug::<()>)).flatten().wait(SOON), panicked);

@@ -366,7 +366,7 @@ impl Process for Contender {
                 // `exited` is called immediately.
                 ctx.link(&allocator);
             } else {
-                self.fail_soon("its process master ended".to_owned(), ctx);
+                self.fail_soon("the master actor terminated".to_owned(), ctx);
             }
         } else if *pid == allocator && self.state == State::Terminating {
             self.start_next(ctx);

@@ -14,7 +14,7 @@ import time
 import urllib.error
 import urllib.request
 
-# Of the time of this client, when it was here.
+# The client uses this alias, which Python 3.10 removed.
 collections.Iterable = collections.abc.Iterable
 
 import dns.resolver
@@ -56,7 +56,7 @@ def until(what, check):
 
 
 def call(method, path, body=None):
-    """What this client does not know: the status of the answer, and its JSON."""
+    """Sends a request that the client does not support. Returns the HTTP status and the JSON body."""
     request = urllib.request.Request(f"http://127.0.0.1:{PORT}{path}", body and json.dumps(body).encode(), method=method)
     try:
         with urllib.request.urlopen(request) as answer:
@@ -66,7 +66,7 @@ def call(method, path, body=None):
 
 
 def refusals():
-    """What is wrong is refused as a whole, with the status and the field that clients look for."""
+    """An invalid request is rejected atomically, with the status and the field that clients look for."""
     good = {"id": "/good", "cmd": "true", "cpus": 0.1, "mem": 32, "instances": 0}
     assert call("POST", "/v2/apps", good)[0] == 201
     until("it is there", lambda: not call("GET", "/v2/deployments")[1])
@@ -135,7 +135,7 @@ def pods():
 
 
 def volumes():
-    """Data that outlives the tasks of its app."""
+    """Persistent volumes outlive the tasks of their app."""
     volume = {"containerPath": "data", "mode": "RW", "persistent": {"size": 10}}
     app = {"id": "/db", "cmd": "echo start >> data/log; cp data/log .; exec python3 -m http.server $PORT0", "cpus": 0.1, "mem": 32,
            "container": {"type": "MESOS", "volumes": [volume]}, "backoffSeconds": 0}
@@ -209,7 +209,7 @@ def main():
         assert refused.status_code == 409, refused
     print("ok: an app is created, and its events are told")
 
-    # An upgrade goes on when the scheduler dies, and the app serves all the time.
+    # A rolling upgrade resumes after a scheduler crash, without downtime.
     before = {task.id for task in client.list_tasks("/shop/web")}
     client.update_app("/shop/web", MarathonApp(cmd=command % "two"))
     service.send_signal(signal.SIGKILL)
@@ -234,7 +234,7 @@ def main():
     body = json.dumps({"version": versions[-1]}).encode()  # This client leaves the version out.
     urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{PORT}/v2/apps/shop/web", body, method="PUT"))
     until("it is as it was at first", lambda: not client.list_deployments() and answers(client, "/shop/web") == ["one"] * 3)
-    print("ok: it is scaled, repaired, and taken back to an earlier version")
+    print("ok: it is scaled, repaired, and rolled back to an earlier version")
 
     client.create_app("/greedy", MarathonApp(cmd="true", cpus=1000))
     item = until("it waits", lambda: [it for it in client.list_queue() if it.app.id == "/greedy"])[0]

@@ -112,11 +112,11 @@ def main():
     until("the agent finds it", lambda: active_agents(leader["port"]) == 1)
     try:
         reader.create("/a/mesos/json.info_0000000000", b"{}")
-        raise SystemExit("strangers may write to the path of an account")
+        raise SystemExit("unauthenticated clients can write to an ACL-protected znode")
     except NoAuthError:
         print("ok: only the account may announce masters")
 
-    # Another one follows it, and at no moment there is none.
+    # Another master takes over, and a leader znode exists at all times.
     masters.pop(leader["port"]).kill()
     history = []
 
@@ -133,7 +133,7 @@ def main():
     assert done.returncode == 0, done
     print("ok: a new leader takes the place of the old one")
 
-    # The cluster goes on without ZooKeeper.
+    # The cluster keeps running without ZooKeeper.
     os.killpg(server.process.pid, signal.SIGSTOP)
     until("the master notices that", lambda: b"cannot be announced" in open(f"{FOLDER}/master-{port}.log", "rb").read())
     assert active_agents(port) == 1
@@ -141,7 +141,7 @@ def main():
     until("it is announced again", lambda: [it["port"] for it in announced("/a/mesos")] == [port])
     print("ok: a cluster does not need its ZooKeeper")
 
-    # The leader changes while ZooKeeper is dead. That restarts with the announcement of the old one.
+    # The leader changes while ZooKeeper is down. ZooKeeper restarts with the old leader's znode.
     def leads(port):
         with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics/snapshot", timeout=5) as answer:
             return json.load(answer).get("master/elected") == 1
@@ -161,7 +161,7 @@ def main():
     until("the agent follows it", lambda: active_agents(port) == 1)
     print("ok: the leader changes while ZooKeeper is dead")
 
-    # The leader hangs. The only other master has no majority, so only the expiry of the session can delete the announcement.
+    # The leader hangs. The only other master has no quorum, so only session expiry can delete the leader's znode.
     hung = port
     masters[hung].send_signal(signal.SIGSTOP)
     until("its session expires", lambda: announced_ports() == [])

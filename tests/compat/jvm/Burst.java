@@ -51,7 +51,7 @@ public class Burst extends Events {
         show("registered");
     }
 
-    /** Asks what has become of the tasks, until the new master knows of all. */
+    /** Reconciles the tasks until the new master knows all of them. */
     @Override
     public void reregistered(SchedulerDriver driver, MasterInfo master) {
         show("another master leads");
@@ -69,7 +69,7 @@ public class Burst extends Events {
     }
 
     private synchronized boolean reconcile(SchedulerDriver driver) {
-        // No tasks would stand for all.
+        // An empty list would request implicit reconciliation.
         if (!running.isEmpty()) {
             driver.reconcileTasks(running.values());
         }

@@ -272,7 +272,7 @@ public class Frameworks {
         events.await("executorLost");
         offer(events);
 
-        // A driver that acknowledges by itself, in the same JVM at the same time.
+        // A driver with implicit acknowledgements, in the same JVM at the same time.
         MesosSchedulerDriver other = new MesosSchedulerDriver(new Events(), framework("other"), master);
         other.start();
         checkThrows(IllegalStateException.class, () -> other.acknowledgeStatusUpdate(

@@ -17,7 +17,7 @@ CAPABILITIES = (
     "AGENT_DRAINING",
     "TASK_RESOURCE_LIMITS",
 )
-# What the first version with each number of capabilities calls itself.
+# The earliest Mesos version for each number of capabilities.
 VERSIONS = {3: "1.4.3", 4: "1.5.3", 5: "1.6.2", 6: "1.7.3", 7: "1.9.0", 8: "1.11.0"}
 
 
@@ -35,7 +35,7 @@ RESOURCES = (
 
 
 def old_format(resource):
-    """As of Mesos before 1.4, in which agents of all versions describe themselves."""
+    """Converts to the format of Mesos before 1.4, which agents of all versions use to describe themselves."""
     rest = {key: value for key, value in resource.items() if key != "reservations"}
     for reservation in resource.get("reservations", []):
         rest["role"] = reservation["role"]
@@ -45,7 +45,7 @@ def old_format(resource):
 
 
 class Disk:
-    """What an agent finds again when it starts anew, and the processes that have outlived it."""
+    """The checkpointed state and surviving processes that an agent recovers after a restart."""
 
     def __init__(self, folder):
         self.folder, self.id, self.frameworks, self.tasks, self.executors, self.resources = folder, None, {}, {}, {}, []

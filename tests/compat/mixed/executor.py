@@ -17,7 +17,7 @@ class Executor:
         self.node = Node(Codec())
         self.upid, self.agent = self.node.spawn("executor(1)", self), os.environ["MESOS_SLAVE_PID"]
         self.ids = {"framework_id": os.environ["MESOS_FRAMEWORK_ID"], "executor_id": os.environ["MESOS_EXECUTOR_ID"]}
-        # What the agent has not acknowledged. It is told of this when it comes back.
+        # Not yet acknowledged by the agent. Resent when the executor reregisters.
         self.tasks, self.updates, self.end = {}, {}, threading.Event()
         self.node.link("executor(1)", self.agent)
         self.send("RegisterExecutorMessage", self.ids)

@@ -106,7 +106,7 @@ class Master(Schedulers):
     # -- agents
 
     def check_agent(self, message):
-        """What Apache's master demands of an agent that registers. It ignores others without an answer, or even ends."""
+        """Validates an agent's registration. Apache's master silently drops an invalid registration, or aborts."""
         info = message["slave"]
         version = re.match(r"(\d+)\.(\d+)\.(\d+)", message.get("version", ""))
         if not version or int(version[1]) < 1:

@@ -41,7 +41,7 @@ class Node:
         return "%s@127.0.0.1:%d" % (name, self.port)
 
     def kill(self):
-        """Ends the node as a killed program ends: its connections break, and nothing is said."""
+        """Simulates SIGKILL: closes the node's connections without sending any message."""
         if not self.running:
             return
         self.running = False

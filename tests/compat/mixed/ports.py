@@ -4,7 +4,7 @@ import itertools
 import os
 import socket
 
-# Below those that the kernel gives to sockets without a port, so none of them takes one before its daemon does.
+# Below the ephemeral port range, so an outgoing connection cannot take a port before its daemon binds it.
 CANDIDATES = (19_000 + n % 9_000 for n in itertools.count(os.getpid() * 97))
 
 

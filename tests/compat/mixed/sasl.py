@@ -12,7 +12,7 @@ def proof(principal, secret, challenge):
 
 
 class Authenticatee:
-    """Proves to a master who the process `client` is. Calls `done` with `completed`, `failed` or an error."""
+    """Authenticates the process `client` with a master. Calls `done` with `completed`, `failed` or an error."""
 
     def __init__(self, node, client, master, credential, done):
         self.node, self.credential, self.done, self.state = node, credential, done, "mechanisms"

@@ -46,7 +46,7 @@ class Workload:
                 self.wrong("this version does not know the reservations of %s", it)
 
     def check_resources(self, resources):
-        """The agent needs to have those that are persistent."""
+        """Persistent volumes must already exist on the agent."""
         self.check_format(resources)
         for it in resources:
             it = {key: value for key, value in it.items() if key != "allocation_info"}
@@ -106,7 +106,7 @@ class Workload:
                     **variables,
                 },
             )
-        # The agent of that time hears of it. It may have been started anew.
+        # Notify the current agent, which may have restarted since the launch.
         disk = self.disk
         threading.Thread(
             target=lambda: (process.wait(), disk.agent.node.events.put(lambda: ended(disk.agent, process))), daemon=True
@@ -275,7 +275,7 @@ class Workload:
             self.send(self.master, "StatusUpdateMessage", {"update": update, "pid": self.upid})
 
     def on_StatusUpdateMessage(self, sender, message):
-        """Of an executor. It is acknowledged as soon as the agent has it."""
+        """Handles an executor's status update, and acknowledges it on receipt."""
         update = message["update"]
         if "uuid" not in update:
             return self.wrong("an executor sends an update without a uuid")
@@ -336,7 +336,7 @@ class Workload:
             it.get("process") and signal_all(it["process"])
 
     def on_ShutdownFrameworkMessage(self, _, message):
-        """Ends all that the framework runs, and tells nobody of its tasks."""
+        """Kills everything that the framework runs, without sending status updates."""
         id = message["framework_id"]
         for key in [key for key in self.disk.tasks if key[0] == id]:
             process = self.disk.tasks.pop(key)["process"]
@@ -355,7 +355,7 @@ class Workload:
 
 
 def signal_all(process):
-    """Ends a task and all its children."""
+    """Kills a task and its child processes."""
     try:
         os.killpg(process.pid, signal.SIGTERM)
     except ProcessLookupError:

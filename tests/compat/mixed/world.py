@@ -92,7 +92,7 @@ class World:
         self.processes[name].kill()
         self.processes[name].wait()
 
-    # -- pretended ones
+    # -- fake Apache Mesos daemons
 
     def master(self, **options):
         return self.add(Master(**options))
@@ -108,7 +108,7 @@ class World:
         return it
 
     def end(self, failed):
-        """Ends all, and returns what Apache's daemons would have refused."""
+        """Stops all daemons, and returns the protocol violations that the fakes recorded."""
         wrong = ["%s at %s: %s" % (type(it).__name__, it.upid, text) for it in self.pretended for text in it.node.wrong]
         # Ends the tasks, too.
         for it in self.pretended:

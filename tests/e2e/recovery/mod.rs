@@ -165,7 +165,7 @@ fn an_agent_that_is_killed_at_any_moment_runs_no_task_twice_and_loses_none() {
         it.start_agent();
         it.until_registered();
     }
-    assert_eq!(processes_with(&stays), running, "a task that ran goes on");
+    assert_eq!(processes_with(&stays), running, "a running task survives");
     let ran = || fs::read_to_string(&ran).unwrap_or_default();
     let mut n_finished = 0;
     for n in 0..n_kills {

@@ -76,7 +76,7 @@ impl InProcessCluster {
 
     fn wait_for(&self, state: TaskState) {
         loop {
-            let event = self.events.recv_timeout(SOON).expect("the task goes on");
+            let event = self.events.recv_timeout(SOON).expect("the task keeps running");
             if matches!(event, Event::Update(status) if status.state() == state) {
                 return;
             }

@@ -197,7 +197,7 @@ test('the web UI follows the leader after a transfer and after a crash', async (
   const group = await Cluster.start({ masters: 3, agents: 1, name: 'group' })
   try {
     const leader = await group.leader()
-    // Whichever master is opened, the page is that of the leader.
+    // Every master redirects to the leader's web UI.
     const page = await open(browser, group, '#/agents')
     assert.equal(new URL(page.url()).host, leader)
     await page.getByRole('rowheader', { name: 'a1' }).waitFor()

@@ -40,7 +40,7 @@ fn a_task_does_not_exceed_its_pids_and_nothing_in_its_group_outlives_it() {
     );
     let failed = framework.until("starves", "TASK_FAILED");
     assert!(failed.message().contains("its limit of 40 processes"), "{failed:?}");
-    eventually(SOON, "no control group is left", || groups(test).is_empty());
+    eventually(SOON, "no cgroup is left", || groups(test).is_empty());
     remove_roots(test);
 }
 
@@ -75,6 +75,6 @@ fn a_running_container_is_resized_and_measured() {
     }
     assert!(usage["blkio_statistics"].is_object() && usage["cpus_user_time_secs"].is_number(), "{usage}");
     drop(framework);
-    eventually(SOON, "no control group is left", || groups(test).is_empty());
+    eventually(SOON, "no cgroup is left", || groups(test).is_empty());
     remove_roots(test);
 }

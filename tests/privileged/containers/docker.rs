@@ -48,7 +48,7 @@ fn enter(test: &str) -> Option<PathBuf> {
         .args([own, "--ignored", "--exact", test, "--nocapture"])
         .env(INSIDE, directory.path())
         .status();
-    for hierarchy in fs::read_dir("/sys/fs/cgroup").expect("control groups").flatten() {
+    for hierarchy in fs::read_dir("/sys/fs/cgroup").expect("cgroups").flatten() {
         let group = hierarchy.path().join(group_of(directory.path()));
         let inner = fs::read_dir(&group).into_iter().flatten().flatten().map(|it| it.path());
         inner.filter(|it| it.is_dir()).chain([group.clone()]).for_each(|it| drop(fs::remove_dir(it)));

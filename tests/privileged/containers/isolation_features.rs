@@ -170,7 +170,7 @@ fn a_task_of_a_group_has_limits_of_its_own() {
     assert_eq!(failed.limitation.expect("a limitation").resources[0].name, "mem");
     framework.until("well", "TASK_KILLED");
     drop(framework);
-    eventually(SOON, "no control group is left", || super::groups(test).is_empty());
+    eventually(SOON, "no cgroup is left", || super::groups(test).is_empty());
     super::remove_roots(test);
 }
 

@@ -70,7 +70,7 @@ fn root_of(test: &str) -> String {
 fn groups(test: &str) -> Vec<String> {
     let root = root_of(test);
     let mut found = Vec::new();
-    for hierarchy in fs::read_dir("/sys/fs/cgroup").expect("control groups").flatten() {
+    for hierarchy in fs::read_dir("/sys/fs/cgroup").expect("cgroups").flatten() {
         let groups = fs::read_dir(hierarchy.path().join(&root)).into_iter().flatten().flatten();
         let groups = groups.map(|entry| entry.path()).filter(|path| path.is_dir());
         found.extend(groups.map(|path| path.display().to_string()));
@@ -80,7 +80,7 @@ fn groups(test: &str) -> Vec<String> {
 
 /// Removes a test's root cgroups.
 fn remove_roots(test: &str) {
-    for hierarchy in fs::read_dir("/sys/fs/cgroup").expect("control groups").flatten() {
+    for hierarchy in fs::read_dir("/sys/fs/cgroup").expect("cgroups").flatten() {
         let root = hierarchy.path().join(root_of(test));
         if root.exists() {
             fs::remove_dir(root).expect("it is empty");
@@ -173,7 +173,7 @@ fn a_task_runs_in_an_image() {
     let provisioned = cluster.dir.path().join("agent/provisioner/containers");
     eventually(SOON, "the changes are gone", || fs::read_dir(&provisioned).is_ok_and(|it| it.count() == 0));
     drop(framework);
-    eventually(SOON, "no control group is left", || groups(test).is_empty());
+    eventually(SOON, "no cgroup is left", || groups(test).is_empty());
     remove_roots(test);
 }
 
@@ -218,7 +218,7 @@ fn a_task_gets_what_it_was_given_and_no_more() {
     assert!(ended.message().ends_with("MB) exceeds quota (20MB)"), "{ended:?}");
     framework.kill("spins");
     framework.until("spins", "TASK_KILLED");
-    eventually(SOON, "no control group is left", || groups(test).is_empty());
+    eventually(SOON, "no cgroup is left", || groups(test).is_empty());
     drop(framework);
     remove_roots(test);
 }

@@ -71,7 +71,7 @@ fn five_hundred_containers_leave_nothing_behind() {
     }
     drop(framework);
 
-    eventually(SOON, "no control group is left", || groups(test).is_empty());
+    eventually(SOON, "no cgroup is left", || groups(test).is_empty());
     remove_roots(test);
     let agent = cluster.dir.path().join("agent");
     for name in ["networks", "provisioner/containers", "terminals"] {

@@ -55,7 +55,7 @@ fn restarted_agent_recovers_or_cleans_up_all_isolator_state() {
     let seen = until_end(&cluster, "stays");
     assert!(seen.starts_with("nameserver 192.0.2.1\n8192\n"), "{seen}");
     assert!(seen.ends_with("protected\nend\n"), "{seen}");
-    assert!(seen.contains(":pids:/\n"), "it has a namespace for control groups: {seen}");
+    assert!(seen.contains(":pids:/\n"), "it has a cgroup namespace: {seen}");
 
     let work_dir = cluster.dir.path().join("agent");
     let count = |path: &str| fs::read_dir(work_dir.join(path)).map_or(0, Iterator::count);

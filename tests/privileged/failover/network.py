@@ -128,7 +128,7 @@ class Machine:
             )
 
     def processes(self):
-        """Without the fork server of an agent, which runs as long as that does."""
+        """Excludes an agent's fork server, which runs as long as the agent."""
         return [pid for pid in processes_in(self.namespace) if b"fork-server" not in arguments(pid)]
 
     def ask(self, port, path, timeout=1.0):

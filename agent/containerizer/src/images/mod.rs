@@ -271,7 +271,7 @@ pub enum ProgramError {
     #[error("the command is empty")]
     EmptyCommand,
     /// The command has no `value`, and the image has neither `Entrypoint` nor `Cmd`.
-    #[error("neither the command nor the image names a program")]
+    #[error("neither the command nor the image has an entrypoint")]
     NoProgram,
 }
 

@@ -94,8 +94,7 @@ impl Gids {
         let mut all =
             self.range.iter().flat_map(|it| it.begin..=it.end).filter_map(|it| u32::try_from(it).ok());
         let gid = all.find(|gid| !allocations.contains_key(gid));
-        let gid =
-            gid.ok_or_else(|| io::Error::other("all gids are in use; --volume_gid_range can be larger"))?;
+        let gid = gid.ok_or_else(|| io::Error::other("all GIDs are in use; increase --volume_gid_range"))?;
         let mut next = allocations.clone();
         next.insert(gid, volume.clone());
         let directory = self.filesystem.layout.work_dir();

@@ -156,7 +156,7 @@ impl Host<'_> {
                     .to_owned()
             }
             Administrator | Namespaces => {
-                "the capability SYS_ADMIN: if the agent is in a container, that one has to be privileged"
+                "the capability SYS_ADMIN: if the agent is in a container, the container must be privileged"
                     .to_owned()
             }
             Kernel(_, option) => format!("a kernel with CONFIG_{option}"),

@@ -103,7 +103,7 @@ impl Shared {
                 if !watched.logged.insert(port) {
                     continue;
                 }
-                tracing::warn!(container = %id, port, "a container listens on a port that it does not have");
+                tracing::warn!(container = %id, port, "a container listens on an unallocated port");
                 if let Some(exceeded) = watched.exceeded.take() {
                     exceeded.set(limitation(port));
                 }

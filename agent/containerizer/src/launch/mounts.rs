@@ -45,7 +45,7 @@ enum PathError {
     #[error("without an image, a volume may not cover `{0}` or lie in the agent's work directory")]
     Covers(PathBuf),
     #[error(
-        "inside a container with an image, secrets and images are volumes only for containers with an image"
+        "a nested container needs its own image to mount secret or image volumes if its parent has an image"
     )]
     ForeignRoot,
 }

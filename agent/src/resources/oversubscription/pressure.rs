@@ -53,7 +53,7 @@ impl Controller for Pressure {
         let (kind, why) = compared.find_map(|((most, percent), (kind, noun))| {
             let most = most.filter(|most| percent > *most)?;
             let why = format!(
-                "processes wait for {noun} {percent}% of the time, and must not for more than {most}%"
+                "processes wait for {noun} {percent}% of the time, which exceeds the limit of {most}%"
             );
             Some((kind, why))
         })?;
@@ -83,7 +83,7 @@ mod tests {
             correction.map(|it| format!("{}: {}", it.containers[0], it.why))
         };
         assert_eq!(at(0.0, [80.0, 10.0, 99.0]), None);
-        let why = "processes wait for processors 81.5% of the time, and must not for more than 80%";
+        let why = "processes wait for processors 81.5% of the time, which exceeds the limit of 80%";
         assert_eq!(at(1.0, [81.5, 0.0, 0.0]), Some(format!("wide: {why}")));
         assert_eq!(at(10.0, [90.0, 90.0, 0.0]), None, "the end of the first one has to show first");
         assert!(at(11.0, [0.0, 90.0, 0.0]).is_some_and(|it| it.starts_with("deep: ")));

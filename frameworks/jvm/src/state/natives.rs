@@ -87,7 +87,7 @@ methods! {
         let scheme = read_string(env, scheme)?;
         let account = String::from_utf8(read_bytes(env, &credentials)?).ok().filter(|_| scheme == "digest");
         let account = account.ok_or_else(|| {
-            Error::Argument("an account for ZooKeeper has the scheme `digest` and the text `user:password`".to_owned())
+            Error::Argument("ZooKeeper credentials need the scheme `digest` and the form `user:password`".to_owned())
         })?;
         start(env, &this, servers, (timeout, unit), path, Some(account))
     }

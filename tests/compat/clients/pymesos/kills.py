@@ -73,7 +73,7 @@ class Framework(Scheduler):
             one["data"] = encode_data(one.pop("command")["value"].encode())
             one["executor"] = executor(kind, command={"value": f"{sys.executable} {HERE}/kills_executor.py"})
         if kind == "driver":
-            # A worker of `mesos submit` for the command `true`. It gets no steps, and waits until it is killed.
+            # A worker of `mesos submit` for the command `true`. It gets no array tasks, and waits until it is killed.
             del one["command"]
             one["data"] = encode_data(b"\n\x04true")
             one["executor"] = executor(name, command={"value": f"{MESOS} submit-executor"})
@@ -168,7 +168,7 @@ def main():
         for n in range(N_KILLS // 2):
             framework.kill_workers(driver)
             framework.launch(driver, [KINDS[n % len(KINDS)]], f"short{n}", "true")
-            # The moments of the kills are the test. They follow the speed of the machine.
+            # The test depends on the timing of the kills, which scales with the machine's speed.
             time.sleep(random.uniform(0, min(start_takes, 0.5) * 0.7))
             if n < len(KINDS):
                 until("the first task of a kind", lambda: all("TASK_RUNNING" in framework.states(it) for it in framework.heard))

@@ -35,7 +35,7 @@ public class Later {
         driver.updateFramework(framework.toBuilder().setId(FrameworkID.newBuilder().setValue("another")).build(), A);
         events.await("error");
         if (driver.stop(false) != Status.DRIVER_ABORTED) {
-            throw new AssertionError("a driver goes on after an error");
+            throw new AssertionError("a driver keeps running after an error");
         }
     }
 
