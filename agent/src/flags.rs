@@ -231,11 +231,11 @@ pub struct Flags {
     /// Like --max_stdout_size, for `stderr`.
     #[arg(long, value_name = "SIZE", value_parser = log_size)]
     pub max_stderr_size: Option<Bytes>,
-    /// Number of rotated `stdout` files to keep, in logrotate syntax.
+    /// Number of rotated `stdout` files to keep, written as `rotate N`.
     #[arg(long, value_name = "OPTIONS", default_value = "rotate 1", value_parser = rotation::parse_rotate_count)]
     #[serde(serialize_with = "rotate")]
     pub logrotate_stdout_options: u32,
-    /// Number of rotated `stderr` files to keep, in logrotate syntax.
+    /// Number of rotated `stderr` files to keep, written as `rotate N`.
     #[arg(long, value_name = "OPTIONS", default_value = "rotate 1", value_parser = rotation::parse_rotate_count)]
     #[serde(serialize_with = "rotate")]
     pub logrotate_stderr_options: u32,

@@ -61,11 +61,11 @@ pub(super) fn refuse_unsupported(
     let images = || image.into_iter().chain(container.volumes.iter().filter_map(|it| it.image.as_ref()));
     if images().any(|image| image.r#type() != image::Type::Docker) {
         let what = "an image that is not in Docker or OCI format";
-        return Err(SandboxError::Unsupported(what, "appc/runtime, which is not supported"));
+        return Err(SandboxError::Unsupported(what));
     }
     if container.volumes.iter().any(shares_mounts) {
-        let what = "a volume whose mounts appear on the host (BIDIRECTIONAL)";
-        return Err(SandboxError::Unsupported(what, "a trust in tasks that it does not give"));
+        let what = "a volume with BIDIRECTIONAL mount propagation";
+        return Err(SandboxError::Unsupported(what));
     }
     let features = [
         (IsolationFeature::Image, images().next().is_some(), "an image", "docker/runtime"),
@@ -114,7 +114,7 @@ pub(super) fn refuse_unsupported(
         (IsolationFeature::Seccomp, asks(|it| it.seccomp.is_some()), "a seccomp profile", "linux/seccomp"),
     ];
     match features.into_iter().find(|(feature, asked, ..)| *asked && !grants.contains(feature)) {
-        Some((_, _, what, isolator)) => Err(SandboxError::Unsupported(what, isolator)),
+        Some((_, _, what, isolator)) => Err(SandboxError::MissingIsolator(what, isolator)),
         None => Ok(()),
     }
 }

@@ -23,7 +23,9 @@ pub(crate) enum SandboxError {
     #[error("the executor's command names no program")]
     NoProgram,
     #[error("this agent cannot create the container: {0} needs {1}, which its --isolation does not name")]
-    Unsupported(&'static str, &'static str),
+    MissingIsolator(&'static str, &'static str),
+    #[error("this agent cannot create the container: {0} is not supported")]
+    Unsupported(&'static str),
     #[error("the container's `{field}` would have no effect: {why}")]
     Ineffective { field: &'static str, why: &'static str },
     #[error("{0} needs an agent with --containerizers=docker,mesos")]
