@@ -66,6 +66,8 @@ fn read_versions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Versions,
 }
 
 /// The launch backoff after failures.
+///
+/// It cannot use `libprocess::Backoff`, which always doubles: Marathon's API lets each app set its `backoffFactor`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LaunchBackoff {
     pub(crate) until: Timestamp,

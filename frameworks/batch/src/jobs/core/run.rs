@@ -1,5 +1,8 @@
 //! A run of a job: one task, plus one for each retry.
 
+use std::time::Duration;
+
+use libprocess::Backoff;
 use mesos_api::Timestamp;
 use mesos_api::v1::TaskState;
 use serde::{Deserialize, Serialize};
@@ -8,8 +11,8 @@ use super::Overrides;
 
 /// The number of tasks kept per run.
 const TASKS: usize = 10;
-/// The maximum retry backoff, in seconds.
-const BACKOFF_MAX: u64 = 300;
+/// The delay before a failed task is retried.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 
 /// An unfinished run. It is persisted before its tasks are launched.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -106,8 +109,7 @@ impl Run {
 
     /// Schedules a retry with exponential backoff, starting at one second.
     pub(crate) fn back_off(&mut self, now: Timestamp) {
-        let secs =
-            1u64.checked_shl(self.n_failed.saturating_sub(1)).unwrap_or(BACKOFF_MAX).clamp(1, BACKOFF_MAX);
+        let secs = RETRY_BACKOFF.after(self.n_failed.saturating_sub(1)).delay().as_secs();
         self.waits_since = Timestamp(now.0 + secs * 1000);
     }
 }
