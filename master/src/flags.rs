@@ -285,7 +285,7 @@ impl Flags {
     }
 
     /// Validates the flags and converts them to the state machine's configuration.
-    pub(crate) fn rules(&self) -> Result<crate::cluster::ClusterConfig, InvalidFlag> {
+    pub(crate) fn cluster_config(&self) -> Result<crate::cluster::ClusterConfig, InvalidFlag> {
         let invalid =
             |flag, value: String, expected: &str| Err(InvalidFlag { flag, value, expected: expected.into() });
         if self.work_dir.is_none() && self.registry == RegistryKind::ReplicatedLog {

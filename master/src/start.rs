@@ -138,7 +138,7 @@ pub fn prepare_with(
     storage: Storage,
 ) -> Result<Prepared, StartError> {
     let security = flags.security.read()?;
-    let rules = ClusterConfig { acls: security.acls.clone(), ..flags.rules()? };
+    let config = ClusterConfig { acls: security.acls.clone(), ..flags.cluster_config()? };
     let initial_group = flags.initial_group(address)?;
     if matches!(storage, Storage::Memory) && flags.masters.len() > 1 {
         // A restarted master joins as a new member, so it cannot vote twice. But if a quorum restarts, the
@@ -155,7 +155,7 @@ pub fn prepare_with(
     let own_flags = Flags { others: Default::default(), ..flags.clone() };
     let template = MasterTemplate {
         address,
-        rules,
+        config,
         setup: MasterConfig {
             allocator: flags.allocator()?,
             ping_interval: *flags.agent_ping_timeout,

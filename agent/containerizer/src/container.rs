@@ -5,23 +5,23 @@
 //! A container moves forward through [`State`] and never returns to an earlier state:
 //!
 //! ```text
-//! Queued -> Preparing -> Waiting -> Running -> Ended
+//! Queued -> Preparing -> Waiting -> Running -> Terminated
 //! ```
 //!
 //! | from | event | method | to |
 //! | --- | --- | --- | --- |
 //! | `Queued` | the images are pulled, and the launch is no longer throttled | `start` | `Preparing` |
 //! | `Queued` | recovery finds the first process alive | `recovered` | `Running` |
-//! | `Queued` | a pull fails, recovery finds no process, or a new container is destroyed | `finish` | `Ended` |
+//! | `Queued` | a pull fails, recovery finds no process, or a new container is destroyed | `finish` | `Terminated` |
 //! | `Preparing` | the launcher is forked and isolated | `launched` | `Waiting` |
-//! | `Preparing` | creating the sandbox, an isolator or the fork fails | `finish` | `Ended` |
+//! | `Preparing` | creating the sandbox, an isolator or the fork fails | `finish` | `Terminated` |
 //! | `Waiting` | the URIs are fetched, or there are none | `start_program` | `Running` |
-//! | `Waiting`, `Running` | the first process exits | `finish` | `Ended` |
+//! | `Waiting`, `Running` | the first process exits | `finish` | `Terminated` |
 //!
 //! Only the methods in this table assign the state. Once a process exists, a destroy request, an exceeded limit or a
-//! failed fetch or update does not change the state: it kills the processes, and their exit leads to `Ended`. A destroy
+//! failed fetch or update does not change the state: it kills the processes, and their exit leads to `Terminated`. A destroy
 //! request during `Preparing` or recovery is recorded in `destroying` and executed when the pid is known.
-//! In `Ended` the actor cleans up the isolators, reports the [`Termination`] and terminates.
+//! In `Terminated` the actor cleans up the isolators, reports the [`Termination`] and terminates.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,7 +66,7 @@ enum State {
     /// The launcher was told to execute the program, or recovery found the first process alive.
     Running,
     /// The first process has exited; the remaining processes are being killed.
-    Ended,
+    Terminated,
 }
 
 /// A container whose launcher has been spawned and waits for the signal to continue.
@@ -484,7 +484,7 @@ impl Container {
     }
 
     fn limited(&mut self, limit: Limitation, ctx: &mut Context<Self>) {
-        if matches!(self.state, State::Ended) {
+        if matches!(self.state, State::Terminated) {
             return;
         }
         tracing::info!(container = %self.config.id, message = limit.message, "a container exceeded a limit");
@@ -530,7 +530,7 @@ impl Container {
         match signal {
             Signal::SIGKILL => self.destroy(ctx),
             // The program has not started yet and must not start.
-            Signal::SIGTERM if !matches!(self.state, State::Running | State::Ended) => self.destroy(ctx),
+            Signal::SIGTERM if !matches!(self.state, State::Running | State::Terminated) => self.destroy(ctx),
             _ if matches!(self.state, State::Running) => {
                 let (settings, config) = (self.settings.clone(), self.config.clone());
                 drop(ctx.blocking(move || settings.tracker.signal(&config.id, signal)));
@@ -555,7 +555,7 @@ impl Container {
             self.report_forked();
         }
         self.forked = None;
-        let launcher = match std::mem::replace(&mut self.state, State::Ended) {
+        let launcher = match std::mem::replace(&mut self.state, State::Terminated) {
             State::Waiting(launcher) => Some(Arc::new(launcher)),
             _ => self.launcher.take(),
         };
@@ -589,7 +589,7 @@ impl Container {
                 Termination { message, ..Default::default() }
             });
             termination.status = status;
-            container.send_report(ReportKind::Ended(termination));
+            container.send_report(ReportKind::Terminated(termination));
             ctx.terminate_self();
         });
     }
@@ -666,7 +666,7 @@ impl Process for Container {
             State::Waiting(_) | State::Running => {
                 self.settings.tracker.kill_and_wait(&self.config.id);
             }
-            State::Queued | State::Preparing | State::Ended => {}
+            State::Queued | State::Preparing | State::Terminated => {}
         }
     }
 }

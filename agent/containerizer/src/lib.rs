@@ -227,7 +227,7 @@ pub enum ReportKind {
         networks: Vec<NetworkInfo>,
     },
     /// The container has terminated and all of its processes have exited.
-    Ended(Termination),
+    Terminated(Termination),
 }
 
 /// How a container terminated.

@@ -151,7 +151,7 @@ impl Agent {
 
     fn container_report(&mut self, report: Report, ctx: &mut Context<Self>) {
         let caught_up = ctx.stalls().last_end.map(|end| end + CATCH_UP).filter(|at| *at > ctx.now());
-        if let (Some(at), ReportKind::Ended(_)) = (caught_up, &report.kind) {
+        if let (Some(at), ReportKind::Terminated(_)) = (caught_up, &report.kind) {
             ctx.delay(at - ctx.now(), |agent, ctx| agent.apply_container_report(report, ctx));
         } else {
             self.apply_container_report(report, ctx);
@@ -162,7 +162,7 @@ impl Agent {
         let container_id = report.container_id;
         match report.kind {
             ReportKind::Forked { pid, networks } => self.workload.forked(&container_id, pid, networks),
-            ReportKind::Ended(termination) => {
+            ReportKind::Terminated(termination) => {
                 ctx.metrics().counter("slave/executors_terminated").inc();
                 self.streams.close(&container_id);
                 self.drivers.forget(&container_id);

@@ -46,7 +46,9 @@ impl Master {
             }
             Effect::Allocator(call) => self.for_allocator.push(call),
             Effect::Convert(change) => self.convert(*change, ctx),
-            Effect::Registry { operation, then, asked } => self.persist(operation, then, asked, ctx),
+            Effect::Registry { operation, then, request_id } => {
+                self.persist(operation, then, request_id, ctx)
+            }
             Effect::Answer(request, outcome) => {
                 if let Some(promise) = self.requests.remove(&request) {
                     promise.set(outcome);
@@ -57,7 +59,7 @@ impl Master {
                 self.report(&change, ctx);
                 self.publish_to_subscribers(*change);
             }
-            Effect::TaskEnded(task) => self.cluster.rules.hooks.task_ended(&task.to_task()),
+            Effect::TaskEnded(task) => self.cluster.config.hooks.task_ended(&task.to_task()),
             Effect::Delay { after, then } => {
                 self.start_timer(after, then, ctx);
             }
@@ -112,14 +114,14 @@ impl Master {
         &mut self,
         operation: Operation,
         then: Continuation,
-        asked: Option<RequestId>,
+        request_id: Option<RequestId>,
         ctx: &mut Context<Self>,
     ) {
         let written =
             ctx.dispatch(&self.registrar, move |registrar, ctx| registrar.apply(operation, ctx)).flatten();
         ctx.then(written, move |master, result, ctx| match result {
             Ok(Ok(outcome)) => {
-                master.act_when_allowed(ctx, move |cluster| cluster.registry_done(then, asked, outcome));
+                master.act_when_allowed(ctx, move |cluster| cluster.registry_done(then, request_id, outcome));
             }
             Ok(Err(error)) => master.registry_failed(error, ctx),
             // The registrar terminated. The contender is linked to it and handles that.

@@ -27,10 +27,10 @@ impl Master {
     ) -> Future<Result<(), OperatorError>> {
         let (promise, answer) = Promise::new();
         self.n_requests += 1;
-        let asked = self.n_requests;
-        self.requests.insert(asked, promise);
-        if self.act(ctx, |cluster| cluster.operate(asked, request)).is_none() {
-            self.requests.remove(&asked);
+        let request_id = self.n_requests;
+        self.requests.insert(request_id, promise);
+        if self.act(ctx, |cluster| cluster.operate(request_id, request)).is_none() {
+            self.requests.remove(&request_id);
         }
         answer
     }

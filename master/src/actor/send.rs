@@ -12,7 +12,7 @@ use crate::cluster::frameworks::framework_options;
 impl Master {
     /// Sends the batched calls to the allocator as one event. A single DECLINE can produce thousands.
     pub(crate) fn flush_allocator_calls(&mut self) {
-        let (calls, regex) = (std::mem::take(&mut self.for_allocator), self.cluster.rules.regex);
+        let (calls, regex) = (std::mem::take(&mut self.for_allocator), self.cluster.config.regex);
         let Some(allocator) = self.allocator.as_ref().filter(|_| !calls.is_empty()) else { return };
         allocator.call(move |allocator, ctx| {
             for call in calls {

@@ -49,7 +49,7 @@ impl Cluster {
         // Only code in this OS process can send from the master's own node.
         let is_own = || Upid::parse_ip(self.info.pid()).is_some_and(|own| pid.is_on_same_node(&own));
         match (self.authenticated.0.get(pid), &info.principal) {
-            (None, _) if self.rules.authenticate_drivers && !is_own() => {
+            (None, _) if self.config.authenticate_drivers && !is_own() => {
                 Err(AuthenticationError::NotAuthenticated { pid: pid.clone() })
             }
             (Some(authenticated), Some(claimed)) if authenticated != claimed => {
@@ -68,7 +68,7 @@ impl Cluster {
 
     /// Returns true if the agent is authenticated or authentication is not required.
     pub(crate) fn is_agent_authenticated(&self, pid: &Upid) -> bool {
-        let has = !self.rules.authenticate_agents || self.authenticated.0.contains_key(pid);
+        let has = !self.config.authenticate_agents || self.authenticated.0.contains_key(pid);
         if !has {
             // The agent retries, and may have authenticated by then.
             tracing::warn!(agent = %quoted(pid), "ignoring an agent that has not authenticated; give it a --credential");
@@ -79,7 +79,7 @@ impl Cluster {
     /// Returns true if the agent is authorized to register and to make its static reservations.
     pub(crate) fn may_agent_register(&self, pid: &Upid, info: &AgentInfo) -> bool {
         let principal = self.authenticated.0.get(pid).map(String::as_str);
-        let permissions = Permissions::named(self.rules.acls.clone(), principal);
+        let permissions = Permissions::named(self.config.acls.clone(), principal);
         let reserved = Resources::try_from(&info.resources).unwrap_or_default().reservations();
         let allowed = permissions.allow(Action::RegisterAgent, None)
             && reserved.keys().all(|role| permissions.allow(Action::Reserve, Some(role)));

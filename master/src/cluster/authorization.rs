@@ -45,7 +45,7 @@ const SERVICES: &str = "services";
 
 impl Cluster {
     fn permissions_of(&self, info: &FrameworkInfo) -> Permissions {
-        Permissions::named(self.rules.acls.clone(), info.principal.as_deref())
+        Permissions::named(self.config.acls.clone(), info.principal.as_deref())
     }
 
     /// Authorizes a framework to subscribe with its roles.
@@ -71,7 +71,7 @@ impl Cluster {
         executor: Option<&ExecutorInfo>,
     ) -> Result<(), AuthorizationError> {
         let users = || users(&framework.info, task, executor);
-        if !self.rules.root_submissions && users().any(|user| user == ROOT) {
+        if !self.config.root_submissions && users().any(|user| user == ROOT) {
             return Err(AuthorizationError::RootNotAllowed { task_id: task.task_id.clone() });
         }
         // The app volumes of all tenants share one role, and an agent chowns a volume to the user of the task

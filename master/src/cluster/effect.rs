@@ -236,7 +236,7 @@ pub(crate) struct OperatorConversion {
     pub operation: mesos_api::v1::offer::Operation,
     pub conversion: Conversion,
     /// The operator request to answer.
-    pub asked: Option<RequestId>,
+    pub request_id: Option<RequestId>,
     /// Remaining attempts to apply the conversion in the allocator.
     pub tries: u32,
 }
@@ -295,7 +295,7 @@ pub(crate) enum Effect {
     /// [`Cluster::converted`]: crate::cluster::Cluster::converted
     Convert(Box<OperatorConversion>),
     /// Write an operation to the registry, run the continuation, and answer the operator request, if any.
-    Registry { operation: Operation, then: Continuation, asked: Option<RequestId> },
+    Registry { operation: Operation, then: Continuation, request_id: Option<RequestId> },
     /// Reply to an operator request.
     Answer(RequestId, Result<(), OperatorError>),
     /// Report a change to subscribers of the operator API.

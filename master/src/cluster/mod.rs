@@ -98,7 +98,7 @@ pub(crate) struct ClusterConfig {
 /// The state of one master.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    pub rules: ClusterConfig,
+    pub config: ClusterConfig,
     /// This master.
     pub info: MasterInfo,
     pub(crate) ids: Ids,
@@ -123,7 +123,7 @@ pub(crate) struct Cluster {
     /// The authenticated principals of agents and drivers.
     authenticated: AuthenticatedPeers,
     /// The operator request being handled.
-    asked: Option<RequestId>,
+    current_request: Option<RequestId>,
     /// Operator requests waiting for an agent to confirm an operation, by operation UUID.
     confirming: BTreeMap<Vec<u8>, (RequestId, AgentId)>,
     /// When each starved role was first seen below its quota guarantee, or last triggered preemption.
@@ -299,11 +299,11 @@ impl Cluster {
         for (id, offer) in self.inverse_offers.iter() {
             let (framework, agent) =
                 (self.frameworks.get(&offer.framework_id), self.agents.get(&offer.agent_id));
-            let asked = framework.is_some_and(|it| it.active && it.inverse_offers.contains(id));
+            let is_tracked = framework.is_some_and(|it| it.active && it.inverse_offers.contains(id));
             let planned = agent.is_some_and(|it| {
                 it.inverse_offers.contains(id) && it.unavailability == Some(offer.unavailability)
             });
-            if !asked || !planned {
+            if !is_tracked || !planned {
                 return Err(InvariantViolation::OrphanedInverseOffer { id: id.clone() });
             }
         }

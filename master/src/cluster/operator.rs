@@ -133,8 +133,8 @@ pub enum OperatorError {
 impl Cluster {
     /// Starts a request. The reply is an [`Effect::Answer`], either immediately or after the change is
     /// committed.
-    pub(crate) fn operate(&mut self, asked: RequestId, request: OperatorRequest) {
-        self.asked = Some(asked);
+    pub(crate) fn operate(&mut self, request_id: RequestId, request: OperatorRequest) {
+        self.current_request = Some(request_id);
         let begun = match request {
             OperatorRequest::MarkGone(id) => self.mark_gone(&id),
             OperatorRequest::Drain(id, config) => self.drain_agent(&id, config),
@@ -165,9 +165,9 @@ impl Cluster {
                 self.change_policy(RegistryOperation::StopMaintenance(Machines { ids }))
             }
         };
-        // `write_registry` and `convert_free` take `asked` and reply later. Otherwise reply now.
-        if let Some(asked) = self.asked.take() {
-            self.push(Effect::Answer(asked, begun));
+        // `write_registry` and `convert_free` take `current_request` and reply later. Otherwise reply now.
+        if let Some(request_id) = self.current_request.take() {
+            self.push(Effect::Answer(request_id, begun));
         }
     }
 }

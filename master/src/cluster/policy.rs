@@ -20,7 +20,7 @@ impl Cluster {
             _ => Vec::new(),
         };
         for role in roles {
-            validation::framework::allowed_role(role, &self.rules)
+            validation::framework::allowed_role(role, &self.config)
                 .map_err(|error| OperatorError::Refused(error.to_string()))?;
         }
         let then = Continuation::PolicyWritten(Box::new(kind.clone()));

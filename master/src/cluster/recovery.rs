@@ -26,15 +26,15 @@ impl Cluster {
             "recovered the registry"
         );
         if self.admitted_at_recovery > 0 {
-            self.push(Effect::Delay { after: self.rules.agent_reregister_timeout, then: Timeout::Recovery });
+            self.push(Effect::Delay { after: self.config.agent_reregister_timeout, then: Timeout::Recovery });
         }
         let n_agents = self.admitted_at_recovery;
         self.allocator(AllocatorCall::RecoverQuotas { n_agents, quotas });
         if !weights.is_empty() {
             self.allocator(AllocatorCall::UpdateWeights(weights));
-        } else if !self.rules.weights.is_empty() {
+        } else if !self.config.weights.is_empty() {
             // `--weights` applies only until the registry holds weights.
-            let weights = self.rules.weights.clone();
+            let weights = self.config.weights.clone();
             let weights = RegistryOperation::UpdateWeights(Weights { weights });
             self.write_registry(weights.clone(), Continuation::PolicyWritten(Box::new(weights)));
         }
@@ -44,8 +44,8 @@ impl Cluster {
     /// Prunes unreachable and gone agents that exceed the maximum age or count, oldest first.
     pub(crate) fn collect_registry_garbage(&mut self) {
         let expired = |lost: &ByAge<libprocess::Time>| -> Vec<AgentId> {
-            let excess = lost.len().saturating_sub(self.rules.registry_max_agent_count);
-            let old = |at: &libprocess::Time| self.now - *at > self.rules.registry_max_agent_age;
+            let excess = lost.len().saturating_sub(self.config.registry_max_agent_count);
+            let old = |at: &libprocess::Time| self.now - *at > self.config.registry_max_agent_age;
             lost.iter()
                 .enumerate()
                 .filter(|(nth, (_, at))| *nth < excess || old(at))

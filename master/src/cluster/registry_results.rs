@@ -11,7 +11,7 @@ impl Cluster {
     pub(crate) fn registry_done(
         &mut self,
         then: Continuation,
-        asked: Option<RequestId>,
+        request_id: Option<RequestId>,
         result: Result<(), Refused>,
     ) {
         let answer = match &then {
@@ -25,8 +25,8 @@ impl Cluster {
             _ => result.clone().map_err(|refused| OperatorError::Refused(refused.to_string())),
         };
         self.continue_with(then, result);
-        if let Some(asked) = asked {
-            self.push(Effect::Answer(asked, answer));
+        if let Some(request_id) = request_id {
+            self.push(Effect::Answer(request_id, answer));
         }
     }
 

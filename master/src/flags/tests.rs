@@ -65,7 +65,7 @@ fn errors_describe_the_valid_values() {
 
 #[test]
 fn rates_and_weights_are_read() {
-    let rules = |rate: &str, weights: &str, roles: Option<&str>| {
+    let config = |rate: &str, weights: &str, roles: Option<&str>| {
         let flags = Flags {
             registry: RegistryKind::InMemory,
             agent_removal_rate_limit: Some(rate.into()),
@@ -73,9 +73,9 @@ fn rates_and_weights_are_read() {
             roles: roles.into_iter().map(str::to_owned).collect(),
             ..Flags::default()
         };
-        flags.rules().map_err(|error| error.to_string())
+        flags.cluster_config().map_err(|error| error.to_string())
     };
-    let read = rules("10/2mins", " a = 2, b/c=0.5,", None).unwrap();
+    let read = config("10/2mins", " a = 2, b/c=0.5,", None).unwrap();
     assert_eq!(read.agent_removal_limit, Some((10, Duration::from_secs(120))));
     let read: Vec<_> = read.weights.iter().map(|it| (it.role().to_owned(), it.weight)).collect();
     assert_eq!(read, [("a".to_owned(), 2.0), ("b/c".to_owned(), 0.5)]);
@@ -83,7 +83,7 @@ fn rates_and_weights_are_read() {
         let expected = format!(
             "`--agent_removal_rate_limit` is `{rate}`; it is a number of agents per time, such as `10/1mins`"
         );
-        assert_eq!(rules(rate, "", None).unwrap_err(), expected);
+        assert_eq!(config(rate, "", None).unwrap_err(), expected);
     }
     for (weights, roles, expected) in [
         ("a", None, "it is a list of roles with their weights, such as `a=2,b=0.5`"),
@@ -93,7 +93,7 @@ fn rates_and_weights_are_read() {
         ("a=1", Some("b"), "role `a` is not among `--roles`"),
         ("=1", None, "Role name must not be empty"),
     ] {
-        let seen = rules("1/1secs", weights, roles).unwrap_err();
+        let seen = config("1/1secs", weights, roles).unwrap_err();
         assert_eq!(seen, format!("`--weights` is `{weights}`; {expected}"));
     }
 }

@@ -16,7 +16,7 @@ pub(crate) struct MasterTemplate {
     pub(crate) address: libprocess::Address,
     pub(crate) hostname: Option<String>,
     pub(crate) domain: Option<mesos_api::v1::DomainInfo>,
-    pub(crate) rules: ClusterConfig,
+    pub(crate) config: ClusterConfig,
     pub(crate) setup: MasterConfig,
     /// The ZooKeeper address at which the leader is announced, and the session timeout.
     pub(crate) zookeeper: Option<(Address, Duration)>,
@@ -58,7 +58,7 @@ impl MasterTemplate {
         registrar: Pid<Registrar>,
         lease: Lease,
     ) -> Master {
-        let cluster = Cluster::new(self.announce(id), Ids::new(id), self.rules.clone());
+        let cluster = Cluster::new(self.announce(id), Ids::new(id), self.config.clone());
         Master::new(cluster, self.setup.clone(), ended, registrar, lease)
     }
 }

@@ -247,7 +247,7 @@ impl Containers {
             Err(error) => {
                 tracing::warn!(container = %id, %error, "cannot create a container");
                 let ended = launch_failed(format!("the agent cannot create another container: {error}"));
-                report.call(Report { container_id: id, kind: ReportKind::Ended(ended) });
+                report.call(Report { container_id: id, kind: ReportKind::Terminated(ended) });
             }
         }
     }
@@ -259,7 +259,7 @@ impl Containers {
                 entry.was_forked = true;
                 entry.report.call(news);
             }
-            ReportKind::Ended(termination) => {
+            ReportKind::Terminated(termination) => {
                 entry.ended = Some(termination.clone());
                 let id = news.container_id;
                 // A container terminates only after its nested containers.
@@ -287,7 +287,7 @@ impl Containers {
             return;
         };
         let outer = id.parent.as_deref().cloned();
-        report.call(Report { container_id: id, kind: ReportKind::Ended(termination) });
+        report.call(Report { container_id: id, kind: ReportKind::Terminated(termination) });
         if let Some(outer) = outer {
             self.report_termination(outer);
         }
@@ -316,7 +316,7 @@ impl Containers {
         });
         ctx.then(cleaned, move |it, failed, ctx| {
             metrics::count(&failed.unwrap_or_default(), ctx);
-            it.forward_report(Report { container_id: id, kind: ReportKind::Ended(ended) });
+            it.forward_report(Report { container_id: id, kind: ReportKind::Terminated(ended) });
         });
     }
 }

@@ -115,7 +115,7 @@ impl Fixture {
     }
 
     fn until_ended(self) -> Termination {
-        let ReportKind::Ended(ended) = self.next_report() else { panic!("the container started") };
+        let ReportKind::Terminated(ended) = self.next_report() else { panic!("the container started") };
         let kept = self.containerizer.actor.dispatch(|it, _| it.containers.len());
         assert_eq!(kept.wait(LIMIT).unwrap(), 0);
         self.node.shutdown().wait(LIMIT).unwrap();

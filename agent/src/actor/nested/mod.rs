@@ -240,7 +240,7 @@ impl Agent {
                     launched.set(Ok(Launched::Now));
                 }
             }
-            ReportKind::Ended(termination) => {
+            ReportKind::Terminated(termination) => {
                 if let Some(launched) = inner.launched.take() {
                     launched.set(Err((StatusCode::BAD_REQUEST, termination.message.clone())));
                     self.nested.0.remove(&report.container_id);

@@ -81,7 +81,7 @@ impl Cluster {
         if info.domain.is_some() && self.info.domain.is_none() {
             return Err(AgentError::UnexpectedDomain);
         }
-        if info.domain.is_none() && self.rules.require_agent_domain {
+        if info.domain.is_none() && self.config.require_agent_domain {
             return Err(AgentError::MissingDomain);
         }
         Ok(())
@@ -97,7 +97,7 @@ impl Cluster {
     /// Builds the message that tells an agent how long to wait for a ping before reregistering.
     pub(crate) fn connection(&self) -> MasterSlaveConnection {
         MasterSlaveConnection {
-            total_ping_timeout_seconds: Some(self.rules.total_ping_timeout.as_secs_f64()),
+            total_ping_timeout_seconds: Some(self.config.total_ping_timeout.as_secs_f64()),
         }
     }
 

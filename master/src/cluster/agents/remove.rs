@@ -26,7 +26,7 @@ impl Cluster {
         self.push(Effect::ObserveConnection { agent_id: id.clone(), pid: None });
         self.lose_non_checkpointing_tasks(&id);
         let then = Timeout::AgentReregistration { id, connection };
-        self.push(Effect::Delay { after: self.rules.agent_reregister_timeout, then });
+        self.push(Effect::Delay { after: self.config.agent_reregister_timeout, then });
     }
 
     /// Marks the tasks of non-checkpointing frameworks lost. Their executors do not outlive the agent

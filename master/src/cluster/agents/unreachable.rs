@@ -74,7 +74,7 @@ impl Cluster {
             return;
         }
         let share = missing.len() as f64 / self.admitted_at_recovery.max(1) as f64;
-        let limit = self.rules.recovery_agent_removal_limit;
+        let limit = self.config.recovery_agent_removal_limit;
         if share > limit {
             self.fatal = Some(format!(
                 "{} of the {} agents in the registry did not reregister; --recovery_agent_removal_limit allows {:.0}%",

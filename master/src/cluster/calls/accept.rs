@@ -264,7 +264,7 @@ impl Cluster {
         }
         let (framework, agent) = self.framework_and_agent(framework_id, agent_id)?;
         validation::task::single(task, LaunchTarget { framework, agent, available: remaining })?;
-        self.rules.hooks.label(task, &framework.info, &agent.info);
+        self.config.hooks.label(task, &framework.info, &agent.info);
 
         let launch_executor = match &task.executor {
             Some(executor) => !agent.has_executor(framework_id, &executor.executor_id),
@@ -312,7 +312,7 @@ impl Cluster {
         let mut for_agent = group;
         let mut executor_for_agent = executor.clone();
         for (task, for_agent) in tasks.iter_mut().zip(&mut for_agent.tasks) {
-            self.rules.hooks.label(task, &framework.info, &agent.info);
+            self.config.hooks.label(task, &framework.info, &agent.info);
             for_agent.labels.clone_from(&task.labels);
             adapt(for_agent, agent);
         }

@@ -28,11 +28,11 @@ impl Cluster {
     ) -> Result<(), UpdateRefused> {
         self.count_call(id, mesos_api::v1::scheduler::call::Type::UpdateFramework);
         let old = &self.frameworks.get(id).ok_or(UpdateRefused::UnknownFramework)?.info;
-        validation::framework::info(&info, &self.rules)?;
+        validation::framework::info(&info, &self.config)?;
         validation::framework::update(old, &info)?;
         self.authorize_roles(&info)?;
         // Validate this last, because compiling regular expressions is expensive.
-        validation::framework::options(&info, &options, &self.rules)?;
+        validation::framework::options(&info, &options, &self.config)?;
         if self.change_framework(id, info, options) {
             self.broadcast_framework(id);
             self.framework_changed(id, ClusterChange::FrameworkUpdated);

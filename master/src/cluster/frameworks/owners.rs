@@ -86,7 +86,7 @@ impl Cluster {
     /// Returns true if the framework's owner must be stored first. If drivers need not authenticate, anyone
     /// can claim to have no principal, so storing that would protect nothing.
     pub(super) fn needs_owner(&self, id: &FrameworkId, info: &FrameworkInfo) -> bool {
-        (info.principal.is_some() || self.rules.authenticate_drivers) && self.owners.get(id).is_none()
+        (info.principal.is_some() || self.config.authenticate_drivers) && self.owners.get(id).is_none()
     }
 
     /// Asks the registry to store the owner. The subscription continues in [`Cluster::owner_stored`].

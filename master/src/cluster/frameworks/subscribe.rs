@@ -83,13 +83,13 @@ impl Cluster {
     fn check_subscription(&self, subscription: &mut Subscription) -> Result<(), SubscribeError> {
         let Subscription { connection, info, options, .. } = subscription;
         self.identify_driver(connection, info)?;
-        validation::framework::info(info, &self.rules)?;
+        validation::framework::info(info, &self.config)?;
         if info.id.as_ref().is_some_and(|id| self.frameworks.is_completed(id)) {
             return Err(SubscribeError::Removed);
         }
         self.authorize_roles(info)?;
         // After authorization, because it compiles regular expressions.
-        validation::framework::options(info, options, &self.rules)?;
+        validation::framework::options(info, options, &self.config)?;
         let Some(id) = &info.id else { return Ok(()) };
         if self.owners.get(id).is_some_and(|owner| owner.principal != info.principal) {
             return Err(FrameworkError::PrincipalChanged.into());

@@ -24,7 +24,7 @@ use mesos_registry::{Operation, Registry};
 use proptest::prelude::*;
 use uuid::Uuid;
 
-use super::tests::{agent_capabilities, command, framework, launch, resources, rules, unavailability};
+use super::tests::{agent_capabilities, command, config, framework, launch, resources, unavailability};
 use super::{Cluster, ClusterConfig};
 use crate::cluster::Ids;
 use crate::cluster::effect::{
@@ -47,7 +47,7 @@ use hosts::Host;
 use subscriber::Subscriber;
 
 struct History {
-    rules: ClusterConfig,
+    config: ClusterConfig,
     cluster: Cluster,
     registry: Registry,
     /// Operations that the registry has not written yet.
@@ -81,9 +81,9 @@ fn pid(host: u8) -> Upid {
     Upid::new("slave(1)", ([10, 0, 0, 1], 5051 + u16::from(host)).into())
 }
 
-fn new_master(n_failovers: u32, rules: &ClusterConfig) -> Cluster {
+fn new_master(n_failovers: u32, config: &ClusterConfig) -> Cluster {
     let info = mesos_api::v1::MasterInfo { id: format!("m{n_failovers}"), ..Default::default() };
-    let mut cluster = Cluster::new(info, Ids::new(Uuid::from_u128(u128::from(n_failovers))), rules.clone());
+    let mut cluster = Cluster::new(info, Ids::new(Uuid::from_u128(u128::from(n_failovers))), config.clone());
     cluster.has_subscribers = true;
     cluster
 }
@@ -91,10 +91,10 @@ fn new_master(n_failovers: u32, rules: &ClusterConfig) -> Cluster {
 impl History {
     fn new(limited: bool) -> History {
         let agent_removal_limit = limited.then_some((1, Duration::from_secs(20)));
-        let rules = ClusterConfig { agent_removal_limit, ..rules() };
+        let config = ClusterConfig { agent_removal_limit, ..cluster_config() };
         History {
-            cluster: new_master(0, &rules),
-            rules,
+            cluster: new_master(0, &config),
+            config,
             registry: Registry::default(),
             writes: VecDeque::new(),
             slow: false,
@@ -133,8 +133,8 @@ impl History {
                     Effect::Link(to) if self.hosts.iter().any(|(n, host)| host.left && pid(*n) == to) => {
                         exited.push(to);
                     }
-                    Effect::Registry { operation, then, asked } => {
-                        self.writes.push_back((operation, then, asked))
+                    Effect::Registry { operation, then, request_id } => {
+                        self.writes.push_back((operation, then, request_id))
                     }
                     Effect::Delay { then, .. } => self.timers.push(then),
                     Effect::Allocator(call) => self.allocator(call),
@@ -159,9 +159,9 @@ impl History {
     /// Commits the next `n` pending registry operations.
     fn write(&mut self, n: usize) {
         for _ in 0..n.min(self.writes.len()) {
-            let Some((operation, then, asked)) = self.writes.pop_front() else { return };
+            let Some((operation, then, request_id)) = self.writes.pop_front() else { return };
             let result = self.registry.apply(&operation);
-            self.cluster.registry_done(then, asked, result);
+            self.cluster.registry_done(then, request_id, result);
         }
     }
 
@@ -173,7 +173,7 @@ impl History {
         }
         self.writes.clear();
         self.n_failovers += 1;
-        self.cluster = new_master(self.n_failovers, &self.rules);
+        self.cluster = new_master(self.n_failovers, &self.config);
         self.cluster.at(Time::from_secs_f64(f64::from(self.now)));
         self.held.clear();
         self.inverse_offers.clear();

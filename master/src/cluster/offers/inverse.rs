@@ -35,11 +35,11 @@ impl Cluster {
             else {
                 continue;
             };
-            let asked = framework.inverse_offers.clone();
+            let outstanding = framework.inverse_offers.clone();
             let Some(agent) = self.agents.get(&agent_id) else { continue };
             // The allocator sends a duplicate if a schedule is changed and then changed back.
             if agent.unavailability != Some(unavailability)
-                || !asked.intersection(agent.inverse_offers.clone()).is_empty()
+                || !outstanding.intersection(agent.inverse_offers.clone()).is_empty()
             {
                 continue;
             }
@@ -57,7 +57,7 @@ impl Cluster {
             });
             let record = InverseOfferRecord { framework_id, agent_id, unavailability };
             self.add_inverse_offer(id.clone(), record);
-            if let Some(after) = self.rules.offer_timeout {
+            if let Some(after) = self.config.offer_timeout {
                 self.push(Effect::Delay { after, then: Timeout::Offer(id) });
             }
         }

@@ -65,7 +65,7 @@ impl Cluster {
             }
         }
         self.count_of(id, "offers/sent", shown.offers.len());
-        if let Some(after) = self.rules.offer_timeout {
+        if let Some(after) = self.config.offer_timeout {
             for offer in &shown.offers {
                 self.push(Effect::Delay { after, then: Timeout::Offer(offer.id.clone()) });
             }

@@ -100,17 +100,17 @@ impl Cluster {
         if !is_terminal(status) {
             return;
         }
-        let Some((asked, agent)) = self.confirming.remove(operation) else { return };
+        let Some((request_id, agent)) = self.confirming.remove(operation) else { return };
         let outcome = match status.state() {
             OperationState::OperationFinished => Ok(()),
             _ => Err(OperatorError::Failed { agent: agent.to_string(), why: status.message().to_owned() }),
         };
-        self.push(Effect::Answer(asked, outcome));
+        self.push(Effect::Answer(request_id, outcome));
     }
 
     pub(crate) fn confirmation_timed_out(&mut self, operation: &[u8]) {
-        if let Some((asked, agent)) = self.confirming.remove(operation) {
-            self.push(Effect::Answer(asked, Err(OperatorError::Unconfirmed(agent.to_string()))));
+        if let Some((request_id, agent)) = self.confirming.remove(operation) {
+            self.push(Effect::Answer(request_id, Err(OperatorError::Unconfirmed(agent.to_string()))));
         }
     }
 

@@ -98,12 +98,12 @@ impl Cluster {
         }
         let conversion = conversion(&operation, agent, Requester::Operator)
             .map_err(|error| OperatorError::Refused(error.to_string()))?;
-        let (agent_id, asked) = (agent_id.clone(), self.asked);
+        let (agent_id, request_id) = (agent_id.clone(), self.current_request);
         self.convert_unused(OperatorConversion {
             agent_id,
             operation,
             conversion,
-            asked,
+            request_id,
             tries: MAX_ATTEMPTS,
         })
     }
@@ -133,19 +133,19 @@ impl Cluster {
             self.rescind_offer_for(offer.id(), Some(filters));
         }
         // The request is answered when the conversion completes.
-        self.asked = None;
+        self.current_request = None;
         self.push(Effect::Convert(Box::new(change)));
         Ok(())
     }
 
     /// Handles the allocator's result. It fails if the allocator offered the resources in the meantime.
     pub(crate) fn converted(&mut self, change: OperatorConversion, outcome: Result<(), AllocatorError>) {
-        let asked = change.asked;
+        let request_id = change.request_id;
         let outcome = match outcome {
             Ok(()) => {
                 let sent = self.change_total(&change.agent_id, None, change.operation, change.conversion);
-                if let (Some(asked), Some(operation)) = (asked, sent) {
-                    self.confirming.insert(operation.clone(), (asked, change.agent_id));
+                if let (Some(request_id), Some(operation)) = (request_id, sent) {
+                    self.confirming.insert(operation.clone(), (request_id, change.agent_id));
                     let then = Timeout::Confirmation(operation);
                     return self.push(Effect::Delay { after: CONFIRMATION_TIMEOUT, then });
                 }
@@ -161,8 +161,8 @@ impl Cluster {
             }
             Err(why) => Err(OperatorError::AlreadyOffered(why.to_string())),
         };
-        if let Some(asked) = asked {
-            self.push(Effect::Answer(asked, outcome));
+        if let Some(request_id) = request_id {
+            self.push(Effect::Answer(request_id, outcome));
         }
     }
 

@@ -156,7 +156,7 @@ impl Cluster {
 
     /// Moves a framework to the completed list, and drops the metrics of the frameworks that this evicts.
     pub(crate) fn complete_framework(&mut self, id: &FrameworkId) {
-        for evicted in self.frameworks.inner.complete(id, self.rules.max_completed_frameworks) {
+        for evicted in self.frameworks.inner.complete(id, self.config.max_completed_frameworks) {
             self.push(Effect::RemoveFrameworkMetrics(evicted));
         }
     }

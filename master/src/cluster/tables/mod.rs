@@ -56,11 +56,11 @@ impl<T> Deref for Table<T> {
 }
 
 impl Cluster {
-    pub(crate) fn new(info: MasterInfo, ids: Ids, rules: ClusterConfig) -> Self {
+    pub(crate) fn new(info: MasterInfo, ids: Ids, config: ClusterConfig) -> Self {
         Cluster {
-            removals: RemovalQueue::new(rules.agent_removal_limit),
+            removals: RemovalQueue::new(config.agent_removal_limit),
             policy: Registry::default(),
-            rules,
+            config,
             info,
             ids,
             frameworks: Table::empty(),
@@ -73,7 +73,7 @@ impl Cluster {
             last_resources: Arc::default(),
             admitted_at_recovery: 0,
             authenticated: AuthenticatedPeers::default(),
-            asked: None,
+            current_request: None,
             confirming: BTreeMap::new(),
             starved_since: BTreeMap::new(),
             preempted: BTreeMap::new(),
@@ -96,8 +96,8 @@ impl Cluster {
     /// Writes an operation to the registry, then runs `then`. The current operator request, if any, is
     /// answered after the write.
     pub(crate) fn write_registry(&mut self, operation: RegistryOperation, then: Continuation) {
-        let asked = self.asked.take();
-        self.push(Effect::Registry { operation: operation.into(), then, asked });
+        let request_id = self.current_request.take();
+        self.push(Effect::Registry { operation: operation.into(), then, request_id });
     }
 
     pub(crate) fn count_of(&mut self, id: &FrameworkId, metric: impl Into<FrameworkMetric>, n: usize) {

@@ -133,7 +133,7 @@ impl Cluster {
     }
 
     pub(crate) fn run_task_end_hooks(&mut self, task: &Arc<TaskRecord>) {
-        if !self.rules.hooks.is_empty() {
+        if !self.config.hooks.is_empty() {
             self.push(Effect::TaskEnded(task.clone()));
         }
     }
@@ -325,7 +325,7 @@ impl Cluster {
     /// Appends a task to the completed tasks of a framework, evicting the oldest beyond the configured limit.
     pub(crate) fn add_completed_task(&mut self, framework_id: &FrameworkId, task: Arc<TaskRecord>) {
         if let Some(framework) = self.frameworks.inner.get_mut(framework_id) {
-            framework.complete(task, self.rules.max_completed_tasks);
+            framework.complete(task, self.config.max_completed_tasks);
         }
     }
 
@@ -344,7 +344,7 @@ impl Cluster {
         let on_agent = self.agents.inner.unreachable_tasks.entry(task.agent_id.clone()).or_default();
         on_agent.insert((task.framework_id.clone(), task.task_id.clone()));
         if let Some(framework) = self.frameworks.inner.get_mut(&task.framework_id) {
-            framework.unreachable_tasks.insert(task, self.rules.max_unreachable_tasks);
+            framework.unreachable_tasks.insert(task, self.config.max_unreachable_tasks);
         }
     }
 

@@ -23,18 +23,18 @@ pub(crate) struct TaskSummary {
 
 /// The subset of [`Task`](api::v1::Task) that a summary needs.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Shown {
+struct PartialTask {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(message, repeated, tag = "8")]
-    statuses: Vec<ShownStatus>,
+    statuses: Vec<PartialTaskStatus>,
     #[prost(string, optional, tag = "14")]
     user: Option<String>,
 }
 
 /// The subset of [`TaskStatus`](api::v1::TaskStatus) that a summary needs.
 #[derive(Clone, PartialEq, prost::Message)]
-struct ShownStatus {
+struct PartialTaskStatus {
     #[prost(enumeration = "TaskState", tag = "2")]
     state: i32,
     #[prost(string, tag = "4")]
@@ -51,7 +51,7 @@ impl TaskSummary {
     /// Builds a summary from an encoded `Task`.
     pub(super) fn read(task: &[u8], state: TaskState) -> TaskSummary {
         // Cannot fail: the bytes were encoded by this master or validated earlier.
-        let task = Shown::decode(task).unwrap_or_default();
+        let task = PartialTask::decode(task).unwrap_or_default();
         let last = task.statuses.last();
         let running = task.statuses.iter().find(|status| status.state() == TaskState::TaskRunning);
         let ended = last.filter(|_| state.is_terminal() || state == TaskState::TaskUnreachable);
@@ -67,7 +67,7 @@ impl TaskSummary {
 }
 
 /// Describes why a task terminated. Prefers the status message, except for resource limit violations.
-fn describe_termination(status: &ShownStatus) -> String {
+fn describe_termination(status: &PartialTaskStatus) -> String {
     let reason = status.reason.map(|_| status.reason());
     match reason {
         Some(Reason::ContainerLimitationMemory) => return "memory limit exceeded".to_owned(),

@@ -240,7 +240,7 @@ fn a_restarted_agent_is_not_mistaken_for_its_predecessor() {
 #[test]
 fn a_new_link_from_the_address_of_an_agent_has_to_authenticate_again() {
     let mut world = ClusterFixture::running(FrameworkInfo { checkpoint: Some(true), ..framework() });
-    world.cluster.rules.authenticate_agents = true;
+    world.cluster.config.authenticate_agents = true;
     world.cluster.set_authenticated(pid(1), "node".to_owned());
     let agent = world.cluster.agents.at(&pid(1)).cloned().unwrap();
     world.cluster.agent_exited(&pid(1));

@@ -107,7 +107,7 @@ fn the_operator_limits_regular_expressions() {
         ),
     ] {
         let regex = RegexLimits { instructions, ..RegexLimits::default() };
-        let mut world = ClusterFixture::with(ClusterConfig { regex, ..rules() });
+        let mut world = ClusterFixture::with(ClusterConfig { regex, ..cluster_config() });
         let options = OfferOptions { constraints: Some(constraints.clone()), ..OfferOptions::default() };
         let (connection, info) = (Connection::Stream(STREAM), framework());
         world.cluster.subscribe(Subscription { connection, info, force: false, options });
@@ -192,11 +192,13 @@ fn a_subscription_waits_until_its_owner_is_stored() {
 #[test]
 fn every_user_that_a_task_needs_is_authorized() {
     let acls = r#"{"run_tasks": [{"principals": {"type": "NONE"}, "users": {"values": ["root"]}}]}"#;
-    let limited =
-        ClusterConfig { acls: Some(std::sync::Arc::new(mesos_auth::Acls::read(acls).unwrap())), ..rules() };
+    let limited = ClusterConfig {
+        acls: Some(std::sync::Arc::new(mesos_auth::Acls::read(acls).unwrap())),
+        ..cluster_config()
+    };
     let is_allowed =
-        |rules: &ClusterConfig, of_framework: &str, user: &str, in_group: bool, is_docker: bool| {
-            let mut world = ClusterFixture::with(rules.clone());
+        |config: &ClusterConfig, of_framework: &str, user: &str, in_group: bool, is_docker: bool| {
+            let mut world = ClusterFixture::with(config.clone());
             world.stream(FrameworkInfo { user: of_framework.into(), ..framework() });
             let mut task = command("t", "cpus:1");
             task.command.as_mut().unwrap().user = Some(user.into());
@@ -212,7 +214,7 @@ fn every_user_that_a_task_needs_is_authorized() {
     assert!(!is_allowed(&limited, "nobody", "", false, false), "the agent's own user");
     assert!(!is_allowed(&limited, "nobody", "nobody", false, true), "the Docker engine");
     assert!(!is_allowed(
-        &ClusterConfig { root_submissions: false, ..rules() },
+        &ClusterConfig { root_submissions: false, ..cluster_config() },
         "nobody",
         "root",
         false,

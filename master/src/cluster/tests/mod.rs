@@ -53,7 +53,7 @@ struct ClusterFixture {
     counts: BTreeMap<String, usize>,
 }
 
-pub(super) fn rules() -> ClusterConfig {
+pub(super) fn cluster_config() -> ClusterConfig {
     ClusterConfig {
         acls: None,
         hooks: Default::default(),
@@ -95,11 +95,11 @@ fn capability(it: framework_info::capability::Type) -> framework_info::Capabilit
 
 impl ClusterFixture {
     fn new() -> ClusterFixture {
-        ClusterFixture::with(rules())
+        ClusterFixture::with(cluster_config())
     }
 
-    fn with(rules: ClusterConfig) -> ClusterFixture {
-        let mut cluster = Cluster::new(master(), Ids::new(Uuid::nil()), rules);
+    fn with(config: ClusterConfig) -> ClusterFixture {
+        let mut cluster = Cluster::new(master(), Ids::new(Uuid::nil()), config);
         cluster.at(Time::from_secs_f64(100.0));
         ClusterFixture {
             cluster,
@@ -139,9 +139,9 @@ impl ClusterFixture {
                         let filter = filters.map(|it| it.refuse_seconds());
                         self.log.push_str(&format!("  answered {status:?} filter={filter:?}\n"));
                     }
-                    Effect::Registry { operation, then, asked } => {
+                    Effect::Registry { operation, then, request_id } => {
                         let result = self.registry.apply(&operation);
-                        self.cluster.registry_done(then, asked, result);
+                        self.cluster.registry_done(then, request_id, result);
                     }
                     Effect::Convert(change) => {
                         let outcome = match self.meanwhile.pop() {
@@ -354,11 +354,11 @@ impl ClusterFixture {
 
     /// Returns the next master, recovered from this master's registry.
     fn failover(&self) -> ClusterFixture {
-        self.failover_to(rules())
+        self.failover_to(cluster_config())
     }
 
-    fn failover_to(&self, rules: ClusterConfig) -> ClusterFixture {
-        let mut next = ClusterFixture::with(rules);
+    fn failover_to(&self, config: ClusterConfig) -> ClusterFixture {
+        let mut next = ClusterFixture::with(config);
         // IDs must be unique across masters.
         next.cluster.ids = Ids::new(Uuid::from_u128(1));
         next.registry = self.registry.clone();

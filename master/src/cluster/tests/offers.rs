@@ -76,8 +76,10 @@ fn declined_resources_return_with_a_filter() {
 
 #[test]
 fn offers_time_out() {
-    let mut world =
-        ClusterFixture::with(ClusterConfig { offer_timeout: Some(Duration::from_secs(30)), ..rules() });
+    let mut world = ClusterFixture::with(ClusterConfig {
+        offer_timeout: Some(Duration::from_secs(30)),
+        ..cluster_config()
+    });
     world.stream(framework()).agent(1, "cpus:4;mem:1024").offer("S0", "cpus:4;mem:1024");
     let Some(Timeout::Offer(offer)) = world.timers.pop() else { panic!("no timer") };
     world.cluster.offer_timed_out(&offer);
@@ -126,8 +128,10 @@ fn frameworks_get_and_answer_inverse_offers() {
 
 #[test]
 fn outdated_inverse_offers_are_rescinded() {
-    let mut world =
-        ClusterFixture::with(ClusterConfig { offer_timeout: Some(Duration::from_secs(30)), ..rules() });
+    let mut world = ClusterFixture::with(ClusterConfig {
+        offer_timeout: Some(Duration::from_secs(30)),
+        ..cluster_config()
+    });
     world.stream(framework()).agent(1, "cpus:4;mem:1024").plan(Some(7)).ask(7);
     // The schedule changes, and the allocator makes one more decision based on the old schedule.
     world.plan(Some(8)).ask(7).ask(8).plan(Some(8));

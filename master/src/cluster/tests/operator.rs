@@ -113,7 +113,7 @@ fn reactivating_an_unregistered_agent_applies_on_its_return() {
 
 #[test]
 fn only_allowed_roles_have_weights() {
-    let mut world = ClusterFixture::with(ClusterConfig { roles: Some(vec!["a".into()]), ..rules() });
+    let mut world = ClusterFixture::with(ClusterConfig { roles: Some(vec!["a".into()]), ..cluster_config() });
     for (role, allowed) in [("a", true), ("*", true), ("b", false)] {
         let weights = vec![WeightInfo { role: Some(role.into()), weight: 2.0 }];
         let changed = world.cluster.change_policy(RegistryOperation::UpdateWeights(Weights { weights }));
@@ -124,11 +124,11 @@ fn only_allowed_roles_have_weights() {
 #[test]
 fn the_weights_flag_applies_when_the_registry_has_none() {
     let weight = |role: &str, weight| WeightInfo { role: Some(role.into()), weight };
-    let rules = ClusterConfig { weights: vec![weight("a", 2.0)], ..rules() };
-    let first = ClusterFixture::new().failover_to(rules.clone());
+    let config = ClusterConfig { weights: vec![weight("a", 2.0)], ..cluster_config() };
+    let first = ClusterFixture::new().failover_to(config.clone());
     assert_eq!(first.registry.weights(), Ok(vec![weight("a", 2.0)]));
     assert_eq!(first.cluster.policy.weights(), first.registry.weights());
-    let second = first.failover_to(ClusterConfig { weights: vec![weight("b", 3.0)], ..rules });
+    let second = first.failover_to(ClusterConfig { weights: vec![weight("b", 3.0)], ..config });
     assert_eq!(
         second.registry.weights(),
         Ok(vec![weight("a", 2.0)]),

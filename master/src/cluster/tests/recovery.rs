@@ -82,7 +82,8 @@ fn reconciliation_waits_for_agents_that_may_reregister() {
 #[test]
 fn too_many_missing_agents_are_fatal() {
     let mut old = ClusterFixture::running(framework());
-    let mut world = ClusterFixture::with(ClusterConfig { recovery_agent_removal_limit: 0.5, ..rules() });
+    let mut world =
+        ClusterFixture::with(ClusterConfig { recovery_agent_removal_limit: 0.5, ..cluster_config() });
     world.registry = std::mem::take(&mut old.registry);
     world.cluster.recover(&world.registry.clone()).unwrap();
     world.cluster.recovery_timed_out();
@@ -280,9 +281,9 @@ fn a_repeated_reregistration_is_written_once() {
     assert_eq!(effects.iter().filter(|it| written(it)).count(), 1);
     world.reconcile(&[("t1", Some("S0")), ("t1", None)]);
     for effect in effects {
-        if let Effect::Registry { operation, then, asked } = effect {
+        if let Effect::Registry { operation, then, request_id } = effect {
             let outcome = world.registry.apply(&operation);
-            world.cluster.registry_done(then, asked, outcome);
+            world.cluster.registry_done(then, request_id, outcome);
         }
     }
     world.settle();
@@ -395,7 +396,7 @@ fn old_unreachable_agents_are_forgotten_with_their_tasks() {
 
 #[test]
 fn the_oldest_of_too_many_lost_agents_are_forgotten() {
-    let mut world = ClusterFixture::with(ClusterConfig { registry_max_agent_count: 1, ..rules() });
+    let mut world = ClusterFixture::with(ClusterConfig { registry_max_agent_count: 1, ..cluster_config() });
     for n in 1..=4 {
         world.agent(n, "cpus:1");
     }

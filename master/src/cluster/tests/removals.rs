@@ -3,7 +3,7 @@
 use super::*;
 
 fn limited() -> ClusterConfig {
-    ClusterConfig { agent_removal_limit: Some((1, Duration::from_secs(60))), ..rules() }
+    ClusterConfig { agent_removal_limit: Some((1, Duration::from_secs(60))), ..cluster_config() }
 }
 
 /// Four agents at ports 1 to 4, one of which may become unreachable per minute.

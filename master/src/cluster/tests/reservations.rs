@@ -350,7 +350,7 @@ fn a_volume_is_authorized_by_its_recorded_creator() {
     let acls = r#"{"destroy_volumes": [{"principals": {"type": "NONE"}, "creator_principals": {"values": ["services"]}}]}"#;
     let mut world = ClusterFixture::with(ClusterConfig {
         acls: Some(std::sync::Arc::new(acls.parse().unwrap())),
-        ..rules()
+        ..cluster_config()
     });
     world.stream(database()).agent(1, "cpus:4;disk:100");
     let volume = |creator: &str| {

@@ -73,7 +73,7 @@ pub(crate) enum FrameworkError {
 /// The longest duration in Mesos: 2^63 - 1 nanoseconds.
 const FAILOVER_TIMEOUT_SECS_MAX: f64 = 9_223_372_036.0;
 
-pub(crate) fn info(info: &FrameworkInfo, rules: &ClusterConfig) -> Result<(), FrameworkError> {
+pub(crate) fn info(info: &FrameworkInfo, config: &ClusterConfig) -> Result<(), FrameworkError> {
     limits::framework(info)?;
     let capabilities = FrameworkCapabilities::of(&info.capabilities);
     roles(info, capabilities)?;
@@ -94,17 +94,17 @@ pub(crate) fn info(info: &FrameworkInfo, rules: &ClusterConfig) -> Result<(), Fr
         return Err(FrameworkError::InvalidFailoverTimeout { shown });
     }
     for role in roles_of(info, capabilities) {
-        allowed_role(&role, rules)?;
+        allowed_role(&role, config)?;
     }
-    if info.user == "root" && !rules.root_submissions {
+    if info.user == "root" && !config.root_submissions {
         return Err(FrameworkError::RootNotAllowed);
     }
     Ok(())
 }
 
 /// Checks a role against `--roles`.
-pub(crate) fn allowed_role(role: &str, rules: &ClusterConfig) -> Result<(), FrameworkError> {
-    match &rules.roles {
+pub(crate) fn allowed_role(role: &str, config: &ClusterConfig) -> Result<(), FrameworkError> {
+    match &config.roles {
         Some(allowed) if role != "*" && !allowed.iter().any(|it| it == role) => {
             Err(FrameworkError::RoleNotAllowed { role: role.to_string() })
         }
@@ -175,7 +175,7 @@ fn offer_filters(role: &str, filters: &OfferFilters) -> Result<(), FrameworkErro
 pub(crate) fn options(
     info: &FrameworkInfo,
     options: &OfferOptions,
-    rules: &ClusterConfig,
+    config: &ClusterConfig,
 ) -> Result<(), FrameworkError> {
     limits::roles(&options.suppressed_roles)?;
     let roles = roles_of(info, FrameworkCapabilities::of(&info.capabilities));
@@ -184,7 +184,7 @@ pub(crate) fn options(
         return Err(FrameworkError::UnknownSuppressedRoles { roles: set(unknown) });
     }
     match &options.constraints {
-        Some(constraints) => Constraints::compile_within(constraints, &roles, rules.regex)
+        Some(constraints) => Constraints::compile_within(constraints, &roles, config.regex)
             .map(drop)
             .map_err(FrameworkError::Constraints),
         None => Ok(()),

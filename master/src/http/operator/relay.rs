@@ -197,7 +197,7 @@ impl Master {
 
     /// Forwards the client's credentials, but only if agents are authenticated.
     fn add_authorization(&self, request: &Request, headers: &mut HeaderMap, ctx: &Context<Self>) {
-        let is_known = self.cluster.rules.authenticate_agents;
+        let is_known = self.cluster.config.authenticate_agents;
         let account = if is_known { self.account(request, ctx) } else { anonymous_authorization() };
         headers.insert(header::AUTHORIZATION, account);
     }

@@ -64,7 +64,7 @@ impl Snapshot {
             trusted_networks: master.setup.trusted_networks.clone(),
             cluster_name: master.setup.cluster_name.clone(),
             flags: master.setup.flags.clone(),
-            allowed_roles: cluster.rules.roles.clone(),
+            allowed_roles: cluster.config.roles.clone(),
             frameworks: cluster.frameworks.registered.clone(),
             completed: cluster.frameworks.completed.clone(),
             agents: cluster.agents.registered.clone(),
