@@ -461,22 +461,27 @@ fn agent_fails_if_the_master_sends_another_id() {
 
 #[test]
 fn writing_to_dev_stderr_keeps_earlier_output() {
+    assert_dev_stderr_keeps_earlier_output(None);
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn writing_to_dev_stderr_as_another_user_keeps_earlier_output() {
+    assert_dev_stderr_keeps_earlier_output(Some("nobody"));
+}
+
+fn assert_dev_stderr_keeps_earlier_output(user: Option<&str>) {
     let cluster = AgentFixture::start();
     let script = "echo 1; echo 2 > /dev/stdout; seq 3 50000; echo a >&2; echo b > /dev/stderr";
-    // Only root can switch to another user.
-    let users =
-        [None, Some("nobody")].into_iter().filter(|it| it.is_none() || nix::unistd::geteuid().is_root());
-    for user in users {
-        let id = user.unwrap_or("own");
-        let mut task = shell(id, script);
-        task.command.as_mut().unwrap().user = user.map(str::to_owned);
-        cluster.run(&framework(), task);
-        cluster.until_state(id, TaskState::TaskFinished);
-        // No wait is needed: the files are complete when the terminal update is sent.
-        let read = |name: &str| std::fs::read_to_string(cluster.sandbox(id).join(name)).unwrap();
-        assert_eq!(read("stderr"), "a\nb\n");
-        assert!(read("stdout").lines().map(|line| line.parse::<u32>().unwrap()).eq(1..=50_000));
-    }
+    let id = user.unwrap_or("own");
+    let mut task = shell(id, script);
+    task.command.as_mut().unwrap().user = user.map(str::to_owned);
+    cluster.run(&framework(), task);
+    cluster.until_state(id, TaskState::TaskFinished);
+    // No wait is needed: the files are complete when the terminal update is sent.
+    let read = |name: &str| std::fs::read_to_string(cluster.sandbox(id).join(name)).unwrap();
+    assert_eq!(read("stderr"), "a\nb\n");
+    assert!(read("stdout").lines().map(|line| line.parse::<u32>().unwrap()).eq(1..=50_000));
     cluster.stop();
 }
 
