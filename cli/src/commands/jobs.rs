@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use crate::args::without_list;
 use crate::change::{ChangeFlags, counted, resources};
 use crate::client::{Client, ClusterFlags, percent_encode};
+use crate::commands::scheduler_error::SchedulerError;
 use crate::error::CommandError;
 use crate::http::{self, Response};
 use crate::lists::{FRAMEWORKS, List, OutputFlags, amount, column, find, print_filtered};
@@ -318,11 +319,10 @@ impl JobsClient {
             );
             return Ok(answer.unwrap_or_default());
         }
-        let answer = answer.unwrap_or_default();
-        let detail = |it: &Value| Some(format!("{}: {}", it["path"].as_str()?, it["errors"][0].as_str()?));
-        let details = answer["details"].as_array().into_iter().flatten().filter_map(detail);
-        let why = details.reduce(|all, one| all + "; " + &one);
-        let why = why.or(answer["message"].as_str().map(str::to_owned)).unwrap_or(body);
+        let error = SchedulerError::from_body(&answer.unwrap_or_default());
+        let details =
+            error.details.iter().filter_map(|it| Some(format!("{}: {}", it.path, it.errors.first()?)));
+        let why = details.reduce(|all, one| all + "; " + &one).or(error.message).unwrap_or(body);
         Err(match status {
             400 | 422 => CommandError::Usage(why),
             401 | 403 => CommandError::NotAllowed(why),

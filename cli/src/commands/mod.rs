@@ -29,6 +29,7 @@ pub(crate) mod quota;
 pub(crate) mod reservations;
 pub(crate) mod roles;
 pub(crate) mod run;
+mod scheduler_error;
 pub(crate) mod service;
 pub(crate) mod simulate;
 pub(crate) mod status;

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::client::{Client, known, percent_encode};
+use crate::commands::scheduler_error::SchedulerError;
 use crate::error::CommandError;
 use crate::http;
 
@@ -190,17 +191,12 @@ pub(crate) fn path_of_pod(id: &str) -> String {
 
 /// Formats an error response, including the invalid fields.
 fn text(reply: &Value) -> String {
-    let message = reply["message"].as_str().unwrap_or_default();
-    let problems = reply["details"].as_array().into_iter().flatten().map(|it| {
-        let errors = it["errors"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        format!("{}: {}", it["path"].as_str().unwrap_or_default(), errors.collect::<Vec<_>>().join(", "))
-    });
-    let problems = problems.collect::<Vec<_>>().join("; ");
-    match reply["deployments"].as_array() {
-        Some(locks) if !locks.is_empty() => {
-            "another deployment is in progress; --force overrides it, and `mesos apps` shows it".to_owned()
-        }
-        _ if problems.is_empty() => message.to_owned(),
-        _ => problems,
+    let error = SchedulerError::from_body(reply);
+    if !error.deployments.is_empty() {
+        return "another deployment is in progress; --force overrides it, and `mesos apps` shows it"
+            .to_owned();
     }
+    let problems: Vec<_> =
+        error.details.iter().map(|it| format!("{}: {}", it.path, it.errors.join(", "))).collect();
+    if problems.is_empty() { error.message.unwrap_or_default() } else { problems.join("; ") }
 }
