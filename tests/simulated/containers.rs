@@ -187,7 +187,7 @@ impl Containers {
         ctx.then(ended, move |containers, outcome, _| {
             let Some((_, report)) = containers.running.remove(&container_id) else { return };
             let status = Some(if outcome.is_ok() { 0 } else { 9 });
-            let kind = ReportKind::Ended(Termination { status, ..Default::default() });
+            let kind = ReportKind::Terminated(Termination { status, ..Default::default() });
             report.call(Report { container_id, kind });
         });
     }
@@ -198,7 +198,7 @@ impl Containers {
                 *listener = report.clone();
                 ReportKind::Forked { pid: 1, networks: Vec::new() }
             }
-            None => ReportKind::Ended(Termination::default()),
+            None => ReportKind::Terminated(Termination::default()),
         };
         report.call(Report { container_id, kind });
     }

@@ -24,7 +24,9 @@ use mesos_registry::{Operation, Registry};
 use proptest::prelude::*;
 use uuid::Uuid;
 
-use super::tests::{agent_capabilities, command, config, framework, launch, resources, unavailability};
+use super::tests::{
+    agent_capabilities, cluster_config, command, framework, launch, resources, unavailability,
+};
 use super::{Cluster, ClusterConfig};
 use crate::cluster::Ids;
 use crate::cluster::effect::{
