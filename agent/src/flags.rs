@@ -478,7 +478,8 @@ mod tests {
         let mut flags = Flags::new("10.0.0.1:5050", "/var/lib/mesos");
         let shown = mesos_api::flag::shown(&flags);
         assert_eq!((shown["gc_delay"].as_str(), shown["launcher"].as_str()), ("1weeks", "posix"));
-        assert!(!shown.contains_key("resources") && !shown.contains_key("executor_environment_variables"));
+        assert!(!shown.contains_key("resources"));
+        assert!(!shown.contains_key("executor_environment_variables"));
         flags.resources = Some("cpus:4".into());
         flags.executor_environment_variables = [("A".to_owned(), "1".to_owned())].into();
         let shown = mesos_api::flag::shown(&flags);
@@ -493,7 +494,8 @@ mod tests {
             parsed.map_err(|error| error.to_string())
         };
         assert_eq!(parse("--recover=cleanup").unwrap().master, "m1:5050,m2:99");
-        assert!(parse("--gc_delay=soon").unwrap_err().contains("--gc_delay"));
+        let text = parse("--gc_delay=soon").unwrap_err();
+        assert!(text.contains("--gc_delay"), "{text:?}");
         let error = parse("--executor_environment_variables=[1]").unwrap_err();
         assert!(error.contains("not a JSON object of strings"), "{error}");
     }

@@ -318,7 +318,8 @@ fn calls_are_checked_in_order_and_errors_contain_the_reason() {
     };
     assert!(post(json, with_ids("").as_bytes()).starts_with("400 Failed to validate executor::Call"));
     let subscribe = with_ids(",\"type\":\"SUBSCRIBE\"");
-    assert!(post(json, subscribe.as_bytes()).contains("Expecting 'subscribe'"));
+    let actual = post(json, subscribe.as_bytes());
+    assert!(actual.contains("Expecting 'subscribe'"), "{actual:?}");
     let subscribe = with_ids(",\"type\":\"SUBSCRIBE\",\"subscribe\":{}");
     assert!(post(&format!("{json}\r\nAccept: text/html"), subscribe.as_bytes()).starts_with("406"));
     let unknown = subscribe.replace("\"F\"", "\"G\"");

@@ -270,13 +270,13 @@ mod tests {
         assert!(!pool.needs_collection());
         assert!(pool.find(&"invented7".into()).is_none());
         let kept = [(Name::CPUS, cpus), (Name::MEM, mem)];
-        assert!(
-            kept.iter().all(|(name, id)| pool.find(name) == Some(*id)) && pool.find(&Name::GPUS).is_some()
-        );
+        assert!(kept.iter().all(|(name, id)| pool.find(name) == Some(*id)));
+        assert!(pool.find(&Name::GPUS).is_some());
         assert_eq!(pool.names().collect::<Vec<_>>(), [&Name::CPUS]);
         let version = pool.names_version();
         pool.shrink(&total);
-        assert!(pool.names_version() != version && pool.names().next().is_none());
+        assert!(pool.names_version() != version);
+        assert!(pool.names().next().is_none());
     }
 
     #[test]

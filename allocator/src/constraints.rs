@@ -355,7 +355,8 @@ mod tests {
         assert!(allows("r", "rack:r2"), "the second group");
         assert!(allows("s", "rack:r9"), "a role without constraints");
         // If a name occurs more than once, the first attribute is used.
-        assert!(allows("r", "rack:r2;rack:r9") && !allows("r", "rack:r9;rack:r2"));
+        assert!(allows("r", "rack:r2;rack:r9"));
+        assert!(!allows("r", "rack:r9;rack:r2"));
     }
 
     #[test]
@@ -374,10 +375,8 @@ mod tests {
             let constraints: OfferConstraints = mesos_api::json::from_slice(json.as_bytes()).unwrap();
             let constraints = Constraints::compile(&constraints, &["*".into()]).unwrap();
             let at = |domain| AgentView { hostname: "h", attributes: &[], domain };
-            assert!(
-                constraints.allow("*", at(Some(&domain))) && !constraints.allow("*", at(None)),
-                "{selector}"
-            );
+            assert!(constraints.allow("*", at(Some(&domain))), "{selector}");
+            assert!(!constraints.allow("*", at(None)), "{selector}");
         }
     }
 
@@ -415,10 +414,10 @@ mod tests {
         }
         let empty: OfferConstraints =
             mesos_api::json::from_slice(br#"{"role_constraints": {"*": {}}}"#).unwrap();
-        assert!(Constraints::compile(&empty, &["*".into()]).unwrap_err().to_string().contains("no group"));
-        assert!(
-            Constraints::compile(&empty, &["a".into()]).unwrap_err().to_string().contains("not contained")
-        );
+        let text = Constraints::compile(&empty, &["*".into()]).unwrap_err().to_string();
+        assert!(text.contains("no group"), "{text:?}");
+        let text = Constraints::compile(&empty, &["a".into()]).unwrap_err().to_string();
+        assert!(text.contains("not contained"), "{text:?}");
     }
 
     #[test]
@@ -440,7 +439,8 @@ mod tests {
             assert_eq!(matches(regex, value), Ok(expected), "{regex} on {value}");
         }
         let tight = RegexLimits { bytes: 4096, instructions: 5 };
-        assert!(compile("abcdef", tight).unwrap_err().to_string().contains("more than 5"));
+        let error = compile("abcdef", tight).unwrap_err().to_string();
+        assert!(error.contains("more than 5"), "{error:?}");
         let wide = RegexLimits { bytes: 1 << 20, instructions: 10_000 };
         assert!(compile(".{400}", wide).is_ok());
     }
@@ -453,8 +453,10 @@ mod tests {
                 assert!(compile(&regex).unwrap_err().to_string().contains("with (?i)"), "{regex}");
             }
         }
-        assert!(compile(&"a{0}".repeat(2000)).unwrap_err().to_string().contains("longer than 4096"));
-        assert!(compile(&r"\pL{0}".repeat(40)).unwrap_err().to_string().contains("together exceed"));
+        let error = compile(&"a{0}".repeat(2000)).unwrap_err().to_string();
+        assert!(error.contains("longer than 4096"), "{error:?}");
+        let error = compile(&r"\pL{0}".repeat(40)).unwrap_err().to_string();
+        assert!(error.contains("together exceed"), "{error:?}");
         assert!(compile(&format!("{}a{}", "(".repeat(200), ")".repeat(200))).is_err());
         assert!(compile(r"(?i)[\w-]+[^.]\S").unwrap().is_match("Rack-1xy"));
         assert!(compile(r"(?x)a #comment").unwrap().is_match("a"));
@@ -471,6 +473,7 @@ mod tests {
             Constraints::compile(&mesos_api::json::from_slice(json.as_bytes()).unwrap(), &["*".into()])
         };
         assert!(compile(200).is_ok());
-        assert!(compile(300).unwrap_err().to_string().contains("together exceed 32768 bytes"));
+        let error = compile(300).unwrap_err().to_string();
+        assert!(error.contains("together exceed 32768 bytes"), "{error:?}");
     }
 }

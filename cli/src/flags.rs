@@ -108,7 +108,8 @@ mod tests {
         assert_eq!(masters("zk://z1:2181/mesos").unwrap().to_string(), "zk://z1:2181/mesos");
         let directory = tempfile::tempdir().unwrap();
         let file = format!("file://{}/masters", directory.path().display());
-        assert!(masters(&file).unwrap_err().to_string().contains("cannot read the masters"));
+        let error = masters(&file).unwrap_err().to_string();
+        assert!(error.contains("cannot read the masters"), "{error:?}");
         std::fs::write(directory.path().join("masters"), "m1\nm2\n").unwrap();
         assert_eq!(masters(&file).unwrap().to_string(), file);
     }

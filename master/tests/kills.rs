@@ -186,5 +186,6 @@ fn acknowledged_operations_survive_every_kill() {
     println!(
         "{n_kills} kills, {n_early} of them at the start; {least} operations acknowledged, {size} bytes of log"
     );
-    assert!(n_found >= n_kills - n_early && least as u64 > n_kills, "too little was written");
+    assert!(n_found >= n_kills - n_early, "too little was written");
+    assert!(least as u64 > n_kills, "too little was written");
 }

@@ -42,7 +42,8 @@ fn every_route_rejects_cross_site_requests() {
     ] {
         for (port, method, path) in routes {
             let (status, text) = request(port, method, path, headers, b"").expect("an answer");
-            assert!(status == 403 && text.contains(reason), "{method} {path} {headers:?}: {status} {text}");
+            assert!(status == 403, "{method} {path} {headers:?}: {status} {text}");
+            assert!(text.contains(reason), "{method} {path} {headers:?}: {status} {text}");
         }
     }
     let rebound =
@@ -51,7 +52,8 @@ fn every_route_rejects_cross_site_requests() {
     assert_eq!(message.expect("an answer").0, 403);
     for port in [master, agent] {
         let (status, text) = get(port, "/state?jsonp=f").expect("an answer");
-        assert!(status == 403 && text.contains("--jsonp"), "{status} {text}");
+        assert!(status == 403, "{status} {text}");
+        assert!(text.contains("--jsonp"), "{status} {text}");
     }
 }
 
@@ -80,7 +82,8 @@ fn a_replaced_flag_names_its_successor() {
     for (command, flag) in [("master", "--allow_master_changes_from"), ("service", "--allow_changes_from")] {
         let output = mesos().args([command, &format!("{flag}=10.0.0.0/8")]).output().expect("it runs");
         let error = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && error.contains("--trusted_networks"), "{command}: {error}");
+        assert!(!output.status.success(), "{command}: {error}");
+        assert!(error.contains("--trusted_networks"), "{command}: {error}");
     }
 }
 

@@ -30,7 +30,8 @@ fn operator_drains_and_reactivates_an_agent() {
     framework.until("web", "TASK_KILLED");
     assert_eq!(agents(&cluster, &["reactivate", "S0"]).0, Some(0));
     assert_eq!(agents(&cluster, &["deactivate", "S0"]).0, Some(0));
-    assert!(agents(&cluster, &["state:deactivated"]).1.contains("deactivated"));
+    let text = agents(&cluster, &["state:deactivated"]).1;
+    assert!(text.contains("deactivated"), "{text:?}");
 }
 
 #[test]

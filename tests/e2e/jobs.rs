@@ -126,7 +126,8 @@ fn killed_array_resumes_and_dependents_wait_for_it() {
     assert_eq!(std::fs::read_to_string(path.join("a.results/7.out")).expect("its output"), "seven\n");
     let n_runs = std::fs::read_to_string(path.join("ran")).expect("written").lines().count();
     assert!((1000..1700).contains(&n_runs), "{n_runs} array tasks ran: only interrupted ones may run twice");
-    assert!(run(&words).1.contains("had succeeded before; remove a.results"));
+    let actual = run(&words).1;
+    assert!(actual.contains("had succeeded before; remove a.results"), "{actual:?}");
 
     let (code, text) = run(&submit(&["--name=b", "--after=a", "--array=1-3"], "exit $(({} - 1))"));
     assert_eq!(code, 1, "{text}");

@@ -40,7 +40,8 @@ fn a_killed_executor_fails_its_task_and_leaves_no_process() {
         stat.rsplit(')').next().and_then(|rest| rest.split(' ').nth(2)?.parse().ok()).expect("ppid");
     signal(parent, "-KILL");
     assert_eq!(execute.wait(SOON).code(), Some(1));
-    assert!(execute.output().contains("TASK_FAILED"));
+    let text = execute.output();
+    assert!(text.contains("TASK_FAILED"), "{text:?}");
     no_process_left(&command);
 }
 
@@ -95,7 +96,8 @@ fn a_restarted_master_finds_its_agents_frameworks_and_tasks() {
     assert!(execute.is_running());
     signal(task, "-TERM");
     assert_eq!(execute.wait(SOON).code(), Some(1));
-    assert!(execute.output().contains("TASK_FAILED"));
+    let text = execute.output();
+    assert!(text.contains("TASK_FAILED"), "{text:?}");
 }
 
 #[test]

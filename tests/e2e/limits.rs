@@ -56,15 +56,11 @@ fn a_framework_with_a_huge_name_or_many_roles_is_refused() {
         post(master.port, SCHEDULER, &[JSON], call.as_bytes()).expect("an answer")
     };
     let (status, body) = subscribe(&"n".repeat(1_000_000));
-    assert!(
-        status == 200 && body.contains("has 1000000 bytes; at most 4096 are accepted"),
-        "{status} {body}"
-    );
+    assert!(status == 200, "{status} {body}");
+    assert!(body.contains("has 1000000 bytes; at most 4096 are accepted"), "{status} {body}");
     let (status, body) = subscribe("n");
-    assert!(
-        status == 200 && body.contains("There are 20000 roles; at most 1000 are accepted"),
-        "{status} {body}"
-    );
+    assert!(status == 200, "{status} {body}");
+    assert!(body.contains("There are 20000 roles; at most 1000 are accepted"), "{status} {body}");
     master.check(300);
 }
 
@@ -109,12 +105,11 @@ fn an_accept_with_a_huge_offer_id_or_many_tasks_is_refused() {
         post(master.port, SCHEDULER, &headers, call.as_bytes()).expect("an answer")
     };
     let (status, body) = accept(&"o".repeat(3 << 20), &tasks);
-    assert!(status == 400 && body.contains("has 3145728 bytes; at most 255 are accepted"), "{status} {body}");
+    assert!(status == 400, "{status} {body}");
+    assert!(body.contains("has 3145728 bytes; at most 255 are accepted"), "{status} {body}");
     let (status, body) = accept("o", &tasks);
-    assert!(
-        status == 400 && body.contains("There are 20000 tasks; at most 10000 are accepted"),
-        "{status} {body}"
-    );
+    assert!(status == 400, "{status} {body}");
+    assert!(body.contains("There are 20000 tasks; at most 10000 are accepted"), "{status} {body}");
     // Within the limits, each task gets its own status update.
     let (status, body) = accept(&"o".repeat(255), &tasks[..5_000]);
     assert_eq!((status, body.as_str()), (202, ""));

@@ -104,19 +104,22 @@ fn operator_tears_down_a_framework_and_starts_maintenance() {
 
     let (code, said) = mesos(&cluster, "maintenance schedule S0 --from now --for=1hrs");
     assert_eq!(code, 0, "{said}");
-    assert!(mesos(&cluster, "maintenance").1.contains("planned"));
+    let output = mesos(&cluster, "maintenance").1;
+    assert!(output.contains("planned"), "{output:?}");
     let (code, said) = mesos(&cluster, "agents drain S0 --yes");
     assert_eq!(code, 6, "{said}");
     assert!(said.contains("mesos maintenance start"), "{said}");
     let (code, said) = mesos(&cluster, "maintenance start S0 --yes");
     assert_eq!(code, 0, "{said}");
-    assert!(mesos(&cluster, "maintenance").1.contains("down"));
+    let output = mesos(&cluster, "maintenance").1;
+    assert!(output.contains("down"), "{output:?}");
     let agents = || get_json(cluster.port, "/slaves")["slaves"].as_array().map(Vec::len);
     eventually(SOON, "its agent is shut down", || agents() == Some(0));
     let host = get_json(cluster.port, "/maintenance/status")["down_machines"][0]["hostname"].clone();
     let (code, said) = mesos(&cluster, &format!("maintenance stop {}", host.as_str().expect("a name")));
     assert_eq!(code, 0, "{said}");
-    assert!(!mesos(&cluster, "maintenance").1.contains("down"));
+    let output = mesos(&cluster, "maintenance").1;
+    assert!(!output.contains("down"), "{output:?}");
 }
 
 #[test]

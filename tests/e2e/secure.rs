@@ -111,9 +111,12 @@ fn masters_an_agent_and_frameworks_work_together_over_tls() {
     let client = |kind: &str| format!("{}/client.{kind}", cluster.keys);
     let (certificate, key) = (client("crt"), client("key"));
     let as_admin = ["--cacert", &ca, "--location", "--cert", &certificate, "--key", &key, &state];
-    assert!(curl(&as_admin).contains("activated_slaves"));
-    assert!(curl(&["--cacert", &ca, "--location", &state]).contains("401"));
-    assert!(curl(&[&format!("http://{}/health", cluster.first())]).contains("TLS only"));
+    let actual = curl(&as_admin);
+    assert!(actual.contains("activated_slaves"), "{actual:?}");
+    let actual = curl(&["--cacert", &ca, "--location", &state]);
+    assert!(actual.contains("401"), "{actual:?}");
+    let actual = curl(&[&format!("http://{}/health", cluster.first())]);
+    assert!(actual.contains("TLS only"), "{actual:?}");
 }
 
 #[test]
@@ -165,7 +168,8 @@ fn changing_services_requires_authentication() {
         curl(&[&all[..], more].concat())
     };
     let app = ["-d", r#"{"id":"web","cmd":"exec sleep 600","cpus":0.1,"mem":32}"#];
-    assert!(ask(&app).contains("401"));
+    let text = ask(&app);
+    assert!(text.contains("401"), "{text:?}");
     let account = ["--cert", &*certificate, "--key", &key];
     let created = ask(&[&account[..], &app].concat());
     assert!(created.contains(r#""id":"/web""#), "{created}");

@@ -83,8 +83,11 @@ fn the_output_and_files_of_tasks_are_read() {
     let files = run(&cluster, &["files", "writes"]);
     let debug = run(&cluster, &["debug", "--for=0s", &format!("--out={}", bundle.display())]);
     cluster.agent.signal("-CONT");
-    assert!(files.0 == Some(5) && files.2.starts_with("mesos: agent "), "{files:?}");
-    assert!(debug.0 == Some(0) && debug.2.contains("skipping agent-") && bundle.exists(), "{debug:?}");
+    assert!(files.0 == Some(5), "{files:?}");
+    assert!(files.2.starts_with("mesos: agent "), "{files:?}");
+    assert!(debug.0 == Some(0), "{debug:?}");
+    assert!(debug.2.contains("skipping agent-"), "{debug:?}");
+    assert!(bundle.exists(), "{debug:?}");
 }
 
 #[test]
@@ -286,7 +289,8 @@ fn cli_and_api_attach_to_a_task_terminal() {
         output += &String::from_utf8(BASE64.decode(data).expect("Base64")).expect("text");
     }
     writes.write_all(b"0\r\n\r\n").expect("written");
-    assert!(read_until(&mut writes, "\r\n\r\n").contains("200 OK"));
+    let actual = read_until(&mut writes, "\r\n\r\n");
+    assert!(actual.contains("200 OK"), "{actual:?}");
 
     // Ctrl-P Ctrl-Q detaches, and the task keeps running.
     input.write_all(&[16, 17]).expect("written");

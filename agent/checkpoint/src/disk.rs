@@ -202,7 +202,8 @@ mod tests {
         assert!(!inner.join("home").exists());
         fs::remove_dir(&inner).unwrap();
         std::os::unix::fs::symlink(&host, &inner).unwrap();
-        assert!(disk.remove(&inner.join("home")).is_err() && host.join("home").exists());
+        assert!(disk.remove(&inner.join("home")).is_err());
+        assert!(host.join("home").exists());
         disk.remove(&work.join("none/at/all")).unwrap();
     }
 }

@@ -212,6 +212,7 @@ mod tests {
         let copied = run(None, "cat; echo bad >&2", b"hello\0\n");
         assert_eq!(copied, ("hello\0\n".to_owned(), "bad\n".to_owned()));
         let (output, _) = run(Some([100, 30]), "stty size; cat >/dev/null; echo end", b"");
-        assert!(output.contains("30 100\r\n") && output.ends_with("end\r\n"), "{output:?}");
+        assert!(output.contains("30 100\r\n"), "{output:?}");
+        assert!(output.ends_with("end\r\n"), "{output:?}");
     }
 }

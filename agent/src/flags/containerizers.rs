@@ -72,8 +72,12 @@ mod tests {
             parsed.map(|flags| flags.containerizers).map_err(|error| error.to_string())
         };
         let both = parse("--containerizers=docker, mesos").unwrap();
-        assert!(both.containerizers == "docker,mesos" && both.names("docker") && both.names("mesos"));
-        assert!(parse("--containerizers=docker,docker").unwrap_err().contains("or both"));
-        assert!(parse("--docker_mesos_image=i").unwrap_err().contains("does not launch containers"));
+        assert!(both.containerizers == "docker,mesos");
+        assert!(both.names("docker"));
+        assert!(both.names("mesos"));
+        let text = parse("--containerizers=docker,docker").unwrap_err();
+        assert!(text.contains("or both"), "{text:?}");
+        let text = parse("--docker_mesos_image=i").unwrap_err();
+        assert!(text.contains("does not launch containers"), "{text:?}");
     }
 }

@@ -16,8 +16,10 @@ fn isolators_are_found_by_name_and_an_error_contains_the_unknown_one() {
     assert_eq!(named("posix/mem").unwrap()[0].name(), "posix/mem");
     assert!(matches!(named("posix/cpu,posix/cpu"), Err(IsolationError::Twice(name)) if name == "posix/cpu"));
     assert!(matches!(named("gpu"), Err(IsolationError::Unknown(name)) if name == "gpu"));
-    assert!(named("volume/csi").err().unwrap().to_string().contains("no resource providers"));
-    assert!(named("linux/seccomp").err().unwrap().to_string().contains("--seccomp_config_dir"));
+    let error = named("volume/csi").err().unwrap().to_string();
+    assert!(error.contains("no resource providers"), "{error:?}");
+    let error = named("linux/seccomp").err().unwrap().to_string();
+    assert!(error.contains("--seccomp_config_dir"), "{error:?}");
 }
 
 #[test]

@@ -114,6 +114,7 @@ mod tests {
     fn the_resources_of_this_machine_are_detected() {
         let machine = Machine::detect(std::path::Path::new("/"));
         assert!(machine.cpus.is_some_and(|cpus| cpus >= 1.0));
-        assert!(machine.mem_mb.is_some() && machine.disk_mb.is_some());
+        assert!(machine.mem_mb.is_some());
+        assert!(machine.disk_mb.is_some());
     }
 }

@@ -264,7 +264,8 @@ fn a_frameworks_updates_are_limited_in_bytes_and_further_terminal_ones_are_short
     let end = head.unwrap();
     assert_eq!((end.state(), &end.data), (TaskState::TaskFailed, &None));
     let message = end.message.unwrap();
-    assert!(message.len() < 2000 && message.contains("left out"), "{message}");
+    assert!(message.len() < 2000, "{message}");
+    assert!(message.contains("left out"), "{message}");
     streams.update(large("other", 7, TaskState::TaskRunning), None).unwrap();
     assert!(streams.acknowledge(&key("t"), &[6; 16]).unwrap().terminal);
 }

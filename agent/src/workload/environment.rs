@@ -180,6 +180,7 @@ mod tests {
         assert!(variables.contains("MESOS_CHECKPOINT=0\n"), "{variables}");
         assert!(variables.contains("TOKEN=s3cret\n"), "{variables}");
         assert!(!variables.contains("JAVA_LIBRARY"), "an image has its own: {variables}");
-        assert!(!variables.contains("ELSEWHERE") && !variables.contains("RECOVERY"), "{variables}");
+        assert!(!variables.contains("ELSEWHERE"), "{variables}");
+        assert!(!variables.contains("RECOVERY"), "{variables}");
     }
 }

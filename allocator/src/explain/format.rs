@@ -59,6 +59,7 @@ mod tests {
         assert_eq!(bounded(&"short"), "short");
         let long = "ä".repeat(SHOWN_MAX);
         let shown = bounded(&format!("x{long}"));
-        assert!(shown.ends_with("ä...") && shown.len() <= SHOWN_MAX + 3, "{shown}");
+        assert!(shown.ends_with("ä..."), "{shown}");
+        assert!(shown.len() <= SHOWN_MAX + 3, "{shown}");
     }
 }

@@ -313,7 +313,9 @@ fn paths_with_empty_or_dotted_components_are_refused() {
     for path in ["", "a//b", "/a", "a/", ".", "a/."] {
         assert!(!sorter.add(path, 1), "{path}");
     }
-    assert!(sorter.add("a", 1) && !sorter.add("a", 2) && !sorter.add("b", 1));
+    assert!(sorter.add("a", 1));
+    assert!(!sorter.add("a", 2));
+    assert!(!sorter.add("b", 1));
 }
 
 mod properties;

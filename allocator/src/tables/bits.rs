@@ -86,7 +86,9 @@ mod tests {
         assert_eq!(set.iter().collect::<Vec<_>>(), [3, 63, 64, 200]);
         set.remove(64);
         set.remove(9999);
-        assert!(!set.contains(64) && set.contains(200) && !set.contains(9999));
+        assert!(!set.contains(64));
+        assert!(set.contains(200));
+        assert!(!set.contains(9999));
         assert_eq!((set.only(), bits(&[99]).only(), bits(&[]).only()), (None, Some(99), None));
     }
 
@@ -100,6 +102,7 @@ mod tests {
         set.subtract(&bits(&[500, 900]));
         assert!(set.is_covered_by(&bits(&[1]), &none));
         set.remove(1);
-        assert!(set.is_empty() && set.is_covered_by(&none, &none));
+        assert!(set.is_empty());
+        assert!(set.is_covered_by(&none, &none));
     }
 }

@@ -294,12 +294,15 @@ fn offer_constraints_are_explained_and_listed() {
 fn pauses_and_recovery_are_explained() {
     let mut cluster = AllocatorFixture::default();
     cluster.run("framework f role=r | pause");
-    assert!(explain(&cluster, "f").cycles_text.contains("until the master resumes"));
+    let text = explain(&cluster, "f").cycles_text;
+    assert!(text.contains("until the master resumes"), "{text:?}");
     cluster.run("resume");
-    assert!(explain(&cluster, "f").cycles_text.contains("every 1s"));
+    let text = explain(&cluster, "f").cycles_text;
+    assert!(text.contains("every 1s"), "{text:?}");
     let mut cluster = AllocatorFixture::default();
     cluster.run("framework f role=r | recover_cluster 10 q g=cpus:1 | agent a cpus:1");
-    assert!(explain(&cluster, "f").cycles_text.contains("until 8 agents have reregistered (now 1)"));
+    let text = explain(&cluster, "f").cycles_text;
+    assert!(text.contains("until 8 agents have reregistered (now 1)"), "{text:?}");
 }
 
 #[test]

@@ -130,5 +130,6 @@ fn invalid_requests_get_an_error_that_helps() {
 fn help_describes_the_parameters() {
     let node = node();
     let (_, help) = get(&node, "/help/allocator/explain");
-    assert!(help.contains("framework=ID") && help.contains("limit"), "{help}");
+    assert!(help.contains("framework=ID"), "{help}");
+    assert!(help.contains("limit"), "{help}");
 }

@@ -256,7 +256,8 @@ mod tests {
     fn acls_are_valid_and_deny_operator_actions_to_agents() {
         let acls = mesos_auth::Acls::read(&acls().to_string()).unwrap();
         let may = |who| acls.allow(mesos_auth::Action::Drain, Some(who), None);
-        assert!(may(ADMIN_PRINCIPAL) && !may(AGENT_PRINCIPAL));
+        assert!(may(ADMIN_PRINCIPAL));
+        assert!(!may(AGENT_PRINCIPAL));
         assert!(acls.allow(mesos_auth::Action::RegisterAgent, Some(AGENT_PRINCIPAL), None));
     }
 

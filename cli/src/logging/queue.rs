@@ -132,7 +132,8 @@ mod tests {
             }
         }
         assert_eq!(n_read + n_missing, 100_000);
-        assert!(n_missing > 0 && length < 3 * MAX_WAITING);
+        assert!(n_missing > 0);
+        assert!(length < 3 * MAX_WAITING);
     }
 
     #[test]
@@ -140,6 +141,7 @@ mod tests {
         let queue = Queue::default();
         queue.append(&[b'x'; 3 * MAX_LINE]);
         let text = queue.text();
-        assert!(text.len() < MAX_LINE + 100 && text.ends_with("… (8192 more bytes)\n"));
+        assert!(text.len() < MAX_LINE + 100);
+        assert!(text.ends_with("… (8192 more bytes)\n"));
     }
 }

@@ -164,7 +164,8 @@ mod tests {
                     found.extend(drain(&mut decoder).unwrap());
                 }
                 assert_eq!(found, records);
-                assert!(decoder.length.is_none() && decoder.buffer.is_empty());
+                assert!(decoder.length.is_none());
+                assert!(decoder.buffer.is_empty());
             }
         }
     }

@@ -109,8 +109,10 @@ mod tests {
 
     #[test]
     fn roles_form_a_tree() {
-        assert!(is_below("a/b", "a") && is_below("a/b/c", "a"));
-        assert!(!is_below("ab", "a") && !is_below("a", "a"));
+        assert!(is_below("a/b", "a"));
+        assert!(is_below("a/b/c", "a"));
+        assert!(!is_below("ab", "a"));
+        assert!(!is_below("a", "a"));
         assert_eq!(ancestors("a/b/c").collect::<Vec<_>>(), ["a/b", "a"]);
         assert_eq!(ancestors("a").count(), 0);
     }

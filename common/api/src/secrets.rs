@@ -81,6 +81,7 @@ mod tests {
         let executor: ExecutorInfo = crate::json::from_slice(executor.as_bytes()).unwrap();
         assert_eq!(crate::json::to_string(&executor).matches("aGlkZGVu").count(), 2);
         let shown = crate::json::to_string(&executor.without_secrets());
-        assert!(!shown.contains("aGlkZGVu") && shown.contains(r#""name":"db""#), "{shown}");
+        assert!(!shown.contains("aGlkZGVu"), "{shown}");
+        assert!(shown.contains(r#""name":"db""#), "{shown}");
     }
 }

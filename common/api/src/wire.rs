@@ -342,7 +342,8 @@ mod tests {
     fn the_list_of_missing_fields_is_bounded() {
         let body = [0x0a, 0].repeat(1000);
         let error = error::<crate::internal::ResourceOffersMessage>(&body);
-        assert!(error.len() < 1000 && error.ends_with(" and 3984 more"), "{error}");
+        assert!(error.len() < 1000, "{error}");
+        assert!(error.ends_with(" and 3984 more"), "{error}");
     }
 
     #[test]
@@ -381,15 +382,23 @@ mod tests {
     #[test]
     fn a_value_has_the_type_of_its_field() {
         let wrong = |bytes: &[u8]| error::<v1::TaskStatus>(bytes);
-        assert!(wrong(&[0x0a, 2, 0x08, 1]).contains("wrong wire type at `task_id.value`"));
-        assert!(wrong(&[0x08, 1]).contains("wrong wire type at `task_id`")); // a number for a message
-        assert!(wrong(&[0x12, 0]).contains("wrong wire type at `state`")); // a text for an enum
-        assert!(wrong(&[0x30, 1]).contains("wrong wire type at `timestamp`")); // a number for a double
-        assert!(wrong(&[0x25, 0, 0, 0, 0]).contains("wrong wire type at `message`")); // 32 bits for a text
-        assert!(wrong(&[0x0b, 0x0c]).contains("wrong wire type at `task_id`")); // a group
-        assert!(wrong(&[0x22, 1, 0xff]).contains("invalid UTF-8 at `message`"));
+        let actual = wrong(&[0x0a, 2, 0x08, 1]);
+        assert!(actual.contains("wrong wire type at `task_id.value`"), "{actual:?}");
+        let actual = wrong(&[0x08, 1]);
+        assert!(actual.contains("wrong wire type at `task_id`"), "{actual:?}"); // a number for a message
+        let actual = wrong(&[0x12, 0]);
+        assert!(actual.contains("wrong wire type at `state`"), "{actual:?}"); // a text for an enum
+        let actual = wrong(&[0x30, 1]);
+        assert!(actual.contains("wrong wire type at `timestamp`"), "{actual:?}"); // a number for a double
+        let actual = wrong(&[0x25, 0, 0, 0, 0]);
+        assert!(actual.contains("wrong wire type at `message`"), "{actual:?}"); // 32 bits for a text
+        let actual = wrong(&[0x0b, 0x0c]);
+        assert!(actual.contains("wrong wire type at `task_id`"), "{actual:?}"); // a group
+        let actual = wrong(&[0x22, 1, 0xff]);
+        assert!(actual.contains("invalid UTF-8 at `message`"), "{actual:?}");
         // A key has 32 bits.
-        assert!(wrong(&[0x80, 0x80, 0x80, 0x80, 0x10, 0]).contains("field number too large"));
+        let actual = wrong(&[0x80, 0x80, 0x80, 0x80, 0x10, 0]);
+        assert!(actual.contains("field number too large"), "{actual:?}");
     }
 
     #[test]

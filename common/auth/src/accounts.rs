@@ -212,7 +212,8 @@ mod tests {
             (r#"{"credentials":[{"principal":"a"}]}"#, "the account `a` has no secret"),
         ] {
             let error = Accounts::read(&file(text)).unwrap_err().to_string();
-            assert!(error.contains(reason) && error.contains("Expected {"), "{error}");
+            assert!(error.contains(reason), "{error}");
+            assert!(error.contains("Expected {"), "{error}");
         }
     }
 }

@@ -129,7 +129,8 @@ mod tests {
         assert_eq!((limited(acls, "a"), limited(acls, "b")), (false, true));
         assert!(limited(&acls.replacen('{', r#"{"permissive":false,"#, 1), "a"));
         let b = Permissions::named(Some(Arc::new(acls.parse().unwrap())), Some("b"));
-        assert!(b.allow_some(Action::RunTask) && !b.allow(Action::RunTask, None));
+        assert!(b.allow_some(Action::RunTask));
+        assert!(!b.allow(Action::RunTask, None));
     }
 
     #[test]
@@ -158,10 +159,12 @@ mod tests {
         let claims = [("cid".to_owned(), "c".to_owned())].into();
         let executor = Permissions::new(None, Some(Principal { name: None, claims }));
         assert_eq!(executor.own_container(), Some("c"));
-        assert!(executor.are_limited() && !executor.allow(Action::ViewTask, None));
+        assert!(executor.are_limited());
+        assert!(!executor.allow(Action::ViewTask, None));
         // A client that may view nothing must not share a cached view with unrestricted clients.
         assert_ne!(executor.scope(), Permissions::default().scope());
         let person = Permissions::named(None, Some("alice"));
-        assert!(person.own_container().is_none() && person.allow(Action::ViewTask, None));
+        assert!(person.own_container().is_none());
+        assert!(person.allow(Action::ViewTask, None));
     }
 }

@@ -227,7 +227,8 @@ mod tests {
         assert_eq!((executor.name, executor.claims["cid"].as_str()), (None, "c"));
         let of =
             |container: &str| key.verify_executor_token(&key.of_executor("f", "e", "c"), "f", "e", container);
-        assert!(of("c") && !of("d"));
+        assert!(of("c"));
+        assert!(!of("d"));
         for (claims, why) in [
             ("", InvalidToken::Malformed),
             ("[]", InvalidToken::Malformed),

@@ -227,14 +227,21 @@ mod tests {
 
     #[test]
     fn errors_show_a_valid_example() {
-        assert!(error(" , ").contains("m1:5050,m2:5050,m3:5050"));
-        assert!(error("m1:http").contains("`http` is not a valid port"));
-        assert!(error("zk://z1:2181").contains("zk://z1:2181,z2:2181,z3:2181/mesos"));
-        assert!(error("file://masters").contains("file:///etc/mesos/masters"));
-        assert!(error("master@m1:5050").contains("m1:5050"));
-        assert!(error("master@10.0.0.1").contains("master@10.0.0.1:5050"));
+        let text = error(" , ");
+        assert!(text.contains("m1:5050,m2:5050,m3:5050"), "{text:?}");
+        let text = error("m1:http");
+        assert!(text.contains("`http` is not a valid port"), "{text:?}");
+        let text = error("zk://z1:2181");
+        assert!(text.contains("zk://z1:2181,z2:2181,z3:2181/mesos"), "{text:?}");
+        let text = error("file://masters");
+        assert!(text.contains("file:///etc/mesos/masters"), "{text:?}");
+        let text = error("master@m1:5050");
+        assert!(text.contains("m1:5050"), "{text:?}");
+        let text = error("master@10.0.0.1");
+        assert!(text.contains("master@10.0.0.1:5050"), "{text:?}");
         let many: Vec<_> = (0..17).map(|n| format!("m{n}")).collect();
-        assert!(error(&many.join(",")).contains("17 masters"));
+        let text = error(&many.join(","));
+        assert!(text.contains("17 masters"), "{text:?}");
     }
 
     #[test]
@@ -259,6 +266,7 @@ mod tests {
         let masters: Masters = "no-such-host.invalid,127.0.0.1:99".parse().unwrap();
         assert_eq!(masters.first_address().unwrap(), "127.0.0.1:99".parse().unwrap());
         let masters: Masters = "no-such-host.invalid".parse().unwrap();
-        assert!(masters.first_address().unwrap_err().to_string().contains("no-such-host.invalid:5050"));
+        let error = masters.first_address().unwrap_err().to_string();
+        assert!(error.contains("no-such-host.invalid:5050"), "{error:?}");
     }
 }

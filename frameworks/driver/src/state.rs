@@ -200,7 +200,8 @@ mod tests {
             assert!(matches!(state.fetch(name), Err(StateError::Name(_))), "{name}");
         }
         let large = Variable { name: "a".into(), uuid: vec![], value: vec![0; VALUE_MAX + 1] };
-        assert!(state.store(&large).unwrap_err().to_string().contains("1000001 bytes"));
+        let error = state.store(&large).unwrap_err().to_string();
+        assert!(error.contains("1000001 bytes"), "{error:?}");
         assert!(matches!(state.fetch("a"), Err(StateError::ZooKeeper(Error::NoServer(_)))));
         assert!(ZooKeeperState::new("z1", "/state", None, Duration::from_secs(1)).is_err());
     }

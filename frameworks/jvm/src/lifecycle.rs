@@ -151,7 +151,8 @@ mod tests {
         assert_eq!(driver.join(), Status::NotStarted);
         assert_eq!(driver.stop(), (Status::NotStarted, false));
         assert_eq!(driver.abort(), (Status::NotStarted, false));
-        assert!(driver.start() && !driver.start());
+        assert!(driver.start());
+        assert!(!driver.start());
         driver
     }
 

@@ -257,6 +257,7 @@ mod tests {
         let answer = run_probe(&probe(Some("up"))).unwrap().unwrap();
         assert_eq!((answer.status, answer.body.as_str()), (302, "hi"));
         server.join().unwrap();
-        assert!(run_probe(&probe(None)).is_err() && run_probe(&probe(Some("/"))).is_err());
+        assert!(run_probe(&probe(None)).is_err());
+        assert!(run_probe(&probe(Some("/"))).is_err());
     }
 }

@@ -158,7 +158,8 @@ fn an_actix_web_scope_is_served_on_the_port_of_the_node() {
     assert_eq!(post(b"[1, 2]"), (200, "green tea: [1, 2]".to_owned()));
     assert_eq!([post(b"{").0, post(&[b' '; 101]).0, get("bug").0, get("missing").0], [400, 413, 500, 404]);
     let (_, feed) = get("feed");
-    assert!(feed.contains("one") && feed.ends_with("two\r\n0\r\n\r\n"), "{feed:?}");
+    assert!(feed.contains("one"), "{feed:?}");
+    assert!(feed.ends_with("two\r\n0\r\n\r\n"), "{feed:?}");
     node.terminate(&shop);
     node.wait(&shop).wait(SOON).unwrap();
     assert_eq!(get("feed").0, 404);

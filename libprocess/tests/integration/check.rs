@@ -112,7 +112,8 @@ fn a_failure_is_shrunk_to_the_one_fault_that_causes_it() {
     check(0..5, |sim| deposit_with_retries(sim, 0.0));
     let failure = try_check(0..5, |sim| deposit_with_retries(sim, 0.3)).unwrap_err();
     let Failure::Panic { faults, n_faults_before, diagram, .. } = &failure else { panic!("{failure}") };
-    assert!(*n_faults_before > 5 && faults.len() == 1, "{failure}");
+    assert!(*n_faults_before > 5, "{failure}");
+    assert!(faults.len() == 1, "{failure}");
     assert!(faults[0].to_string().starts_with("lose std::() from 10.0.0.2:5050"), "{failure}");
     assert_eq!(diagram.matches("p1--xp0").count(), 1, "{failure}");
 }
@@ -126,5 +127,6 @@ fn a_scenario_that_differs_between_runs_is_reported() {
         sim.run_for(SECOND);
     });
     let Err(Failure::Nondeterministic { first, second, .. }) = failure else { panic!("{failure:?}") };
-    assert!(first.contains("run0") && second.contains("run1"), "{first} / {second}");
+    assert!(first.contains("run0"), "{first} / {second}");
+    assert!(second.contains("run1"), "{first} / {second}");
 }

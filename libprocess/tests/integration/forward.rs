@@ -60,7 +60,8 @@ fn response_is_proxied() {
         &here,
         "POST /gate/to/desk/echo?a=%20b HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 2\r\n\r\nhi",
     );
-    assert!(answer.starts_with("HTTP/1.1 409 ") && answer.contains("X-Kept: yes"), "{answer}");
+    assert!(answer.starts_with("HTTP/1.1 409 "), "{answer}");
+    assert!(answer.contains("X-Kept: yes"), "{answer}");
     assert!(answer.ends_with("\r\n\r\nPOST a=%20b b\"hi\""), "{answer}");
     // HTTP/1.0 has no chunks, so the length of the text is that of the body.
     let answer = ask(&here, "GET /gate/to/desk/long HTTP/1.0\r\nHost: a\r\n\r\n");
@@ -68,7 +69,8 @@ fn response_is_proxied() {
     let address = there.address();
     there.shutdown().wait(SOON).unwrap();
     let answer = ask(&here, "GET /gate/to/desk/long HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
-    assert!(answer.starts_with("HTTP/1.1 502 ") && answer.contains(&address.to_string()), "{answer}");
+    assert!(answer.starts_with("HTTP/1.1 502 "), "{answer}");
+    assert!(answer.contains(&address.to_string()), "{answer}");
     here.shutdown().wait(SOON).unwrap();
 }
 

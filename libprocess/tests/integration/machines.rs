@@ -228,7 +228,8 @@ fn a_link_can_have_its_own_latency_and_a_node_slow_work() {
     assert!(first[0] < millis(1_010), "{first:?}");
     assert!((millis(1_300)..millis(1_400)).contains(&first[1]), "{first:?}");
     let worked = [0, 1].map(|n| pair.inspect(n, |beater| beater.worked).unwrap());
-    assert!(worked[0] < millis(2) && (secs(2)..secs(3)).contains(&worked[1]), "{worked:?}");
+    assert!(worked[0] < millis(2), "{worked:?}");
+    assert!((secs(2)..secs(3)).contains(&worked[1]), "{worked:?}");
 }
 
 #[test]

@@ -208,7 +208,8 @@ fn partition_is_detected_quickly_and_breaks_link_after_15_minutes() {
     sim.run_for(secs(1));
     sim.network().cut(b, a);
     sim.run_for(secs(6));
-    assert!(sim.log().contains("unresponsive ponger@"));
+    let text = sim.log();
+    assert!(text.contains("unresponsive ponger@"), "{text:?}");
     sim.run_for(secs(14 * 60));
     assert_eq!(sim.with(&pinger, |p| p.exits.len()), Some(0));
     sim.run_until(secs(60), |sim| sim.with(&pinger, |p| p.exits.len()) == Some(1)).unwrap();
@@ -272,7 +273,8 @@ fn panic_terminates_one_process_and_notifies_linkers() {
     bomb.call(|_, _| panic!("as asked"));
     sim.run_for(secs(1));
     assert_eq!(sim.with(&pinger, |p| p.exits[0].id().to_owned()).as_deref(), Some("bomb"));
-    assert!(sim.log().contains("panicked: as asked"));
+    let text = sim.log();
+    assert!(text.contains("panicked: as asked"), "{text:?}");
     let before = answered(&mut sim, &pinger);
     sim.run_for(secs(1));
     assert!(answered(&mut sim, &pinger) > before, "the others go on");

@@ -262,5 +262,6 @@ fn openssl_negotiates_tls_1_2_cipher_with_rsa_key() {
     assert!(agreed.contains("Cipher is ECDHE-RSA-AES128-GCM-SHA256"), "{agreed}");
     assert!(agreed.contains("Verify return code: 0 (ok)"), "{agreed}");
     // One of Apache's default ciphers.
-    assert!(connect("AES128-SHA").contains("handshake failure"));
+    let text = connect("AES128-SHA");
+    assert!(text.contains("handshake failure"), "{text:?}");
 }

@@ -323,7 +323,8 @@ mod tests {
             // Clients find the leader even if all other masters hang and no session expires.
             (0..100).for_each(|_| model.advance(model.leader));
             let first = model.children.first().map(|(it, _)| it.name.clone());
-            assert!(first.is_some() && first == model.own(model.leader, model.term), "seed {seed}");
+            assert!(first.is_some(), "seed {seed}");
+            assert!(first == model.own(model.leader, model.term), "seed {seed}");
             n_deleted += model.n_deleted;
         }
         assert!(n_deleted > 2000, "only {n_deleted} were deleted");

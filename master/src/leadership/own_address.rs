@@ -159,7 +159,8 @@ mod tests {
     fn the_error_for_an_unlisted_master_names_the_flags() {
         let error = found("h1:5050,h3:5050", "10.0.0.7:5050", Some("h7")).unwrap_err().to_string();
         assert!(error.contains("10.0.0.7:5050, called h7"), "{error}");
-        assert!(error.contains("h3: no such name") && error.contains("--hostname"), "{error}");
+        assert!(error.contains("h3: no such name"), "{error}");
+        assert!(error.contains("--hostname"), "{error}");
         let error = found("h1:5050", "10.0.0.1:5051", None).unwrap_err().to_string();
         assert!(error.contains("--port"), "{error}");
     }
@@ -176,10 +177,8 @@ mod tests {
             reachable(&masters, masters[0].clone(), address.parse().unwrap(), resolve)
         };
         let error = check("127.0.1.1:5050", [10, 0, 0, 2]).unwrap_err().to_string();
-        assert!(
-            error.contains("m2:5050 cannot reach it at 127.0.1.1:5050") && error.contains("--ip"),
-            "{error}"
-        );
+        assert!(error.contains("m2:5050 cannot reach it at 127.0.1.1:5050"), "{error}");
+        assert!(error.contains("--ip"), "{error}");
         assert!(check("10.0.0.1:5050", [10, 0, 0, 2]).is_ok());
         assert!(check("127.0.0.1:5050", [127, 0, 0, 1]).is_ok(), "all of them on one machine");
     }

@@ -81,7 +81,8 @@ mod tests {
     fn web_ui_loads_fast() {
         let files = first_load();
         let size: usize = files.iter().map(|name| file(name).unwrap().len()).sum();
-        assert!(files.contains(&"vendor/preact.mjs") && files.contains(&"ui.css"), "{files:?}");
+        assert!(files.contains(&"vendor/preact.mjs"), "{files:?}");
+        assert!(files.contains(&"ui.css"), "{files:?}");
         assert!(files.len() <= 15, "{} files: {files:?}", files.len());
         assert!(size <= 60_000, "{size} bytes");
         let all: usize = files::FILES.iter().map(|(_, content)| content.len()).sum();
@@ -92,7 +93,8 @@ mod tests {
     fn files_are_found_by_name() {
         let page = String::from_utf8(decompress(file("index.html").unwrap())).unwrap();
         let page = index(&page, version());
-        assert!(page.contains(&format!("assets/{}/app.js", version())) && !page.contains("{assets}"));
+        assert!(page.contains(&format!("assets/{}/app.js", version())), "{page:?}");
+        assert!(!page.contains("{assets}"), "{page:?}");
         assert_eq!(file("../Cargo.toml"), None);
     }
 }

@@ -122,12 +122,14 @@ mod tests {
         assert_eq!(drf.counts(), [0; 4], "{drf:?}");
         // [share, envy, efficiency, lies]
         let [share, envy, efficiency, lies] = of(Policy::AssetFairness).counts();
-        assert!(share > 50 && envy == 0 && efficiency == 0, "{share} {envy} {efficiency} {lies}");
+        assert!(share > 50, "{share} {envy} {efficiency} {lies}");
+        assert!(envy == 0, "{share} {envy} {efficiency} {lies}");
+        assert!(efficiency == 0, "{share} {envy} {efficiency} {lies}");
         let [share, envy, efficiency, lies] = of(Policy::Ceei).counts();
-        assert!(
-            share == 0 && envy == 0 && efficiency == 0 && lies > 50,
-            "{share} {envy} {efficiency} {lies}"
-        );
+        assert!(share == 0, "{share} {envy} {efficiency} {lies}");
+        assert!(envy == 0, "{share} {envy} {efficiency} {lies}");
+        assert!(efficiency == 0, "{share} {envy} {efficiency} {lies}");
+        assert!(lies > 50, "{share} {envy} {efficiency} {lies}");
         let [_, _, efficiency, _] = of(Policy::Slots(14)).counts();
         assert!(efficiency > 500, "{efficiency}");
     }
@@ -138,6 +140,9 @@ mod tests {
         // No task needs more than a tenth of a resource. Rounding costs a user at most one task, and a lie
         // can avoid that loss and gain one more.
         let [share, envy, efficiency, lies] = drf.worst();
-        assert!(share <= 0.1 && envy <= 0.1 && efficiency == 0.0 && lies <= 0.2, "{drf:?}");
+        assert!(share <= 0.1, "{drf:?}");
+        assert!(envy <= 0.1, "{drf:?}");
+        assert!(efficiency == 0.0, "{drf:?}");
+        assert!(lies <= 0.2, "{drf:?}");
     }
 }

@@ -16,7 +16,9 @@ fn run(scenario: &str, changes: &[(&str, &str)]) -> Outcome {
 fn a_framework_has_its_mandatory_slots_after_the_time_of_one_task() {
     let outcome = run("mandatory", &[]);
     let waits = &outcome.frameworks[1].waits;
-    assert!(waits.len() == 20 && waits.iter().all(|wait| *wait < 101.0) && mean(waits) > 20.0, "{waits:?}");
+    assert!(waits.len() == 20, "{waits:?}");
+    assert!(waits.iter().all(|wait| *wait < 101.0), "{waits:?}");
+    assert!(mean(waits) > 20.0, "{waits:?}");
 }
 
 #[test]
@@ -44,7 +46,8 @@ fn reserved_slots_keep_short_tasks_from_waiting_for_long_ones() {
     let [shared, reserved] = ["short-tasks", "short-tasks-reserved"]
         .map(|it| quantile(&run(it, &changes).frameworks[1].waits, 0.95));
     // With a reserved slot, a task waits only for other short ones, which take 5 s.
-    assert!(reserved < 10.0 && shared > 30.0, "{reserved} s with reserved slots, {shared} s without");
+    assert!(reserved < 10.0, "{reserved} s with reserved slots, {shared} s without");
+    assert!(shared > 30.0, "{reserved} s with reserved slots, {shared} s without");
 }
 
 #[test]
@@ -69,7 +72,9 @@ fn jobs_finish_sooner_in_a_shared_cluster_than_in_a_quarter_of_it() {
     let [parts, shared] = ["mix-partition", "mix"].map(|it| run(it, &changes));
     let [_, large, spark, mpi] = [0, 1, 2, 3]
         .map(|n| mean(&parts.frameworks[n].completions) / mean(&shared.frameworks[n].completions));
-    assert!(large > 1.2 && spark > 1.2 && (mpi - 1.0).abs() < 0.1, "speed-ups: {large}, {spark}, {mpi}");
+    assert!(large > 1.2, "speed-ups: {large}, {spark}, {mpi}");
+    assert!(spark > 1.2, "speed-ups: {large}, {spark}, {mpi}");
+    assert!((mpi - 1.0).abs() < 0.1, "speed-ups: {large}, {spark}, {mpi}");
 }
 
 #[test]
@@ -82,7 +87,9 @@ fn waiting_for_a_node_with_the_data_makes_tasks_local() {
     };
     let (parts, shared, patient) =
         (local("locality-partition", "0secs"), local("locality", "0secs"), local("locality", "5secs"));
-    assert!(parts < 0.25 && shared > parts && patient > 0.9, "local tasks: {parts}, {shared}, {patient}");
+    assert!(parts < 0.25, "local tasks: {parts}, {shared}, {patient}");
+    assert!(shared > parts, "local tasks: {parts}, {shared}, {patient}");
+    assert!(patient > 0.9, "local tasks: {parts}, {shared}, {patient}");
 }
 
 #[test]

@@ -50,7 +50,8 @@ fn all_jobs_complete_and_the_shares_are_equal() {
     let busy =
         outcome.samples.iter().filter(|it| it.used[0] > 0.98 && it.shares.iter().all(|share| *share > 0.2));
     let shares: Vec<f64> = busy.map(|it| it.shares[0]).collect();
-    assert!(shares.len() > 20 && (mean(&shares) - 0.5).abs() < 0.1, "{} {}", shares.len(), mean(&shares));
+    assert!(shares.len() > 20, "{} {}", shares.len(), mean(&shares));
+    assert!((mean(&shares) - 0.5).abs() < 0.1, "{} {}", shares.len(), mean(&shares));
 }
 
 #[test]
@@ -98,7 +99,8 @@ fn gang_scheduled_tasks_wait_for_each_other() {
     let outcome = run(&text.replacen("\"uniform 50 150\"", "\"uniform 20 60\"", 1), &[]);
     let ads = &outcome.frameworks[0];
     assert_eq!(ads.completions.len(), 5);
-    assert!(ads.working < 0.99 && ads.completions.iter().all(|time| *time >= 60.0), "{ads:?}");
+    assert!(ads.working < 0.99, "{ads:?}");
+    assert!(ads.completions.iter().all(|time| *time >= 60.0), "{ads:?}");
 }
 
 #[test]

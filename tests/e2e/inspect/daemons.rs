@@ -46,7 +46,8 @@ fn rejected_flags_are_explained() {
     ] {
         let done = mesos().args(words).output().expect("it runs");
         let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
-        assert!(done.status.code() == Some(code) && said.contains(why), "{words:?}: {said}");
+        assert!(done.status.code() == Some(code), "{words:?}: {said}");
+        assert!(said.contains(why), "{words:?}: {said}");
     }
 }
 
@@ -74,7 +75,8 @@ fn old_paths_and_profilers_answer() {
         (agent, "/memory-profiler/state", 200, "mimalloc_version"),
     ] {
         let answer = get(port, path).expect("an answer");
-        assert!(answer.0 == status && answer.1.contains(text), "{path}: {answer:?}");
+        assert!(answer.0 == status, "{path}: {answer:?}");
+        assert!(answer.1.contains(text), "{path}: {answer:?}");
     }
     let memory = get_json(master, "/memory-profiler/statistics");
     assert!(memory["committed"]["current"].as_u64() > Some(0), "{memory}");

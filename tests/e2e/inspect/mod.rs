@@ -64,11 +64,15 @@ fn lists_show_what_runs_and_what_failed() {
         ["exited with status 3", "  no tape\n", "mesos logs backup"].iter().all(|it| why.contains(it)),
         "{why}"
     );
-    assert!(run(&cluster, &["why", "task:web", "-o", "json"]).1.contains(r#""answer":"Task web is running"#));
+    let text = run(&cluster, &["why", "task:web", "-o", "json"]).1;
+    assert!(text.contains(r#""answer":"Task web is running"#), "{text:?}");
     // The syntax of the Apache Mesos CLI.
-    assert!(run(&cluster, &["task", "inspect", "backup"]).1.contains("exited with status 3"));
-    assert!(run(&cluster, &["framework", "inspect", "web"]).1.contains("connected"));
-    assert!(run(&cluster, &["agent", "inspect", "S0"]).1.contains("active"));
+    let text = run(&cluster, &["task", "inspect", "backup"]).1;
+    assert!(text.contains("exited with status 3"), "{text:?}");
+    let text = run(&cluster, &["framework", "inspect", "web"]).1;
+    assert!(text.contains("connected"), "{text:?}");
+    let text = run(&cluster, &["agent", "inspect", "S0"]).1;
+    assert!(text.contains("active"), "{text:?}");
     assert_eq!(run(&cluster, &["masters", "state:leader", "-o", "name"]).1.lines().count(), 1);
     let (_, agents, _) = run(&cluster, &["agents", "--no-header"]);
     assert_eq!(columns(&agents)[1..4], ["active", "1", "1/4"], "{agents}");
@@ -78,7 +82,8 @@ fn lists_show_what_runs_and_what_failed() {
 
     let ui = format!("http://{}/#/tasks?filter=state:failed\n", cluster.address());
     assert_eq!(run(&cluster, &["ui", "tasks", "state:failed"]).1, ui);
-    assert!(run(&cluster, &["api", "GET_AGENTS"]).1.contains("agent_info"));
+    let text = run(&cluster, &["api", "GET_AGENTS"]).1;
+    assert!(text.contains("agent_info"), "{text:?}");
     assert!(run(&cluster, &["why", "web", "S0"]).1.starts_with("S0: "));
 
     // Lists are as wide as the terminal.
@@ -279,11 +284,13 @@ fn contexts_name_clusters() {
     );
     assert_eq!(run(&["contexts", "add", "prod", "--master", "m1:5050"]).0, Some(0));
     assert!(run(&["agents"]).1.contains("active"), "the first context is chosen");
-    assert!(run(&["--context", "test", "agents"]).1.contains("active"));
+    let actual = run(&["--context", "test", "agents"]).1;
+    assert!(actual.contains("active"), "{actual:?}");
     let (code, said) = run(&["--context", "test", "agents", "deactivate", "S0"]);
     assert_eq!(code, Some(0), "{said}");
     assert!(said.contains("deactivated"), "{said}");
-    assert!(run(&["agents", "--context=test", "reactivate", "S0"]).1.contains("active"));
+    let actual = run(&["agents", "--context=test", "reactivate", "S0"]).1;
+    assert!(actual.contains("active"), "{actual:?}");
     assert_eq!(run(&["--context", "test", "execute", "--command=true"]).0, Some(0));
     let (code, why) = run(&["agents", "--context=dev"]);
     assert_eq!(code, Some(3), "{why}");
@@ -381,7 +388,7 @@ fn the_state_of_a_cluster_is_collected_without_secrets() {
 fn completions_are_valid_for_a_shell() {
     let done = mesos().args(["completion", "bash"]).output().expect("it runs");
     let script = String::from_utf8(done.stdout).expect("text");
-    assert!(script.contains("frameworks"));
+    assert!(script.contains("frameworks"), "{script:?}");
     let mut bash = std::process::Command::new("bash").arg("-n").stdin(Stdio::piped()).spawn().expect("bash");
     std::io::Write::write_all(bash.stdin.as_mut().expect("piped"), script.as_bytes()).expect("written");
     assert!(bash.wait().expect("it ends").success());

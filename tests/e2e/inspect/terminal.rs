@@ -111,7 +111,8 @@ fn output_fits_on_a_terminal_and_is_whole_in_a_pipe() {
         assert!(!text.contains('\x1b'), "{text}");
         let mut terminal = Terminal::start(&cluster.address(), words);
         assert_eq!(terminal.exit_code(), code, "{words}");
-        assert!(terminal.text().contains(on_terminal) && terminal.fits(), "{words}");
+        assert!(terminal.text().contains(on_terminal), "{words}");
+        assert!(terminal.fits(), "{words}");
     }
 }
 
@@ -122,7 +123,7 @@ fn top_begins_with_a_filter_and_follows_keys() {
     cluster.execute("report", "true").wait(SOON);
     let mut top = Terminal::start(&cluster.address(), "top tasks state:failed");
     top.shows("backup");
-    assert!(!top.text().contains("report"));
+    assert!(!top.text().contains("report"), "{:?}", top.text());
     top.press("1");
     top.shows("active");
     top.press("q");

@@ -58,7 +58,8 @@ fn a_secret_reaches_its_task_and_never_the_masters() {
     eventually(SOON, "the task has it", || std::fs::read_to_string(&seen).is_ok_and(|it| it == SECRET));
     for path in ["/services/v2/apps/web", "/state"] {
         let text = get_json(port, path).to_string();
-        assert!(text.contains("web.instance-") && !text.contains(SECRET), "{text}");
+        assert!(text.contains("web.instance-"), "{text}");
+        assert!(!text.contains(SECRET), "{text}");
     }
     create(port, &app("lacks", "db/none"));
     eventually(SOON, "a missing secret is named", || {

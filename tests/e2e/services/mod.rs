@@ -304,7 +304,8 @@ fn metrics_and_logging_have_the_shapes_of_marathon() {
     assert_eq!(send(port, "POST", "/v2/apps", &json!({"id": "a", "cmd": "x", "instances": 0})).0, 201);
     assert_eq!(get_json(port, "/metrics")["gauges"]["marathon.apps.active.gauge"], json!({"value": 1}));
     let text = |port, path| get(port, path).expect("an answer").1;
-    assert!(text(port, "/metrics/prometheus").contains("\nmarathon_apps_active_gauge 1\n"));
+    let actual = text(port, "/metrics/prometheus");
+    assert!(actual.contains("\nmarathon_apps_active_gauge 1\n"), "{actual:?}");
     assert!(text(cluster.port, "/metrics").contains("\nmaster_elected 1"), "the master keeps its own");
     let set = |level: &str| {
         send(port, "POST", "/logging", &json!({"logger": "a", "level": level, "durationSeconds": 1}))

@@ -14,6 +14,7 @@ fuzz_target!(|input: (&[u8], &[u8], &str)| {
     assert_eq!(fuzzing::answered(&accounts, challenge, &right).as_deref(), Some(name));
     // The hex digest may be upper case.
     if let Some(proven) = fuzzing::answered(&accounts, challenge, answer) {
-        assert!(proven == name && answer.eq_ignore_ascii_case(&right));
+        assert!(proven == name);
+        assert!(answer.eq_ignore_ascii_case(&right));
     }
 });

@@ -15,7 +15,8 @@ fuzz_target!(|text: &str| {
         assert_eq!(byte_size::parse(&byte_size::format(parsed)), Ok(parsed));
     }
     if ids::validate(text).is_ok() {
-        assert!(!text.contains('/') && text.len() <= ids::ID_BYTES_MAX);
+        assert!(!text.contains('/'));
+        assert!(text.len() <= ids::ID_BYTES_MAX);
     }
     if roles::validate(text).is_ok() {
         assert!(roles::ancestors(text).all(|ancestor| roles::validate(ancestor).is_ok()));

@@ -73,7 +73,8 @@ fn a_running_container_is_resized_and_measured() {
     for name in ["mem_total_memsw_bytes", "mem_kmem_usage_bytes", "processes", "cpus_nr_periods"] {
         assert!(usage[name].as_u64() > Some(0), "{name}: {usage}");
     }
-    assert!(usage["blkio_statistics"].is_object() && usage["cpus_user_time_secs"].is_number(), "{usage}");
+    assert!(usage["blkio_statistics"].is_object(), "{usage}");
+    assert!(usage["cpus_user_time_secs"].is_number(), "{usage}");
     drop(framework);
     eventually(SOON, "no cgroup is left", || groups(test).is_empty());
     remove_roots(test);

@@ -250,7 +250,8 @@ fn tasks_run_in_docker_containers() {
     assert_eq!(&lines[..3], ["of the host", "read-only", "green inside"], "{seen}");
     assert!(lines.contains(&"stdout"), "{seen}");
     assert_eq!(lines.last(), Some(&"0"), "{seen}");
-    assert!(read(&["files", "serves:stderr"]).contains("error\n"));
+    let text = read(&["files", "serves:stderr"]);
+    assert!(text.contains("error\n"), "{text:?}");
     eventually(SOON, "its memory and threads are counted", || {
         let usage = get_json(port, "/containers")[0]["statistics"].clone();
         usage["mem_rss_bytes"].as_u64() > Some(0) && usage["threads"].as_u64() > Some(0)

@@ -87,7 +87,8 @@ fn only_the_task_itself_sees_its_secrets() {
         );
         for text in seen {
             // Check the base64 encoding too.
-            assert!(!text.contains("hidden") && !text.contains("aGlkZGVu"), "{text}");
+            assert!(!text.contains("hidden"), "{text}");
+            assert!(!text.contains("aGlkZGVu"), "{text}");
         }
     }
     for (name, wrong) in [("missing", "db2"), ("outside", "../db"), ("link", "link")] {
@@ -124,8 +125,10 @@ fn a_profile_limits_system_calls() {
     launch("other", other("other.json"));
     launch("free", Some(SeccompInfo { unconfined: Some(true), profile_name: None }));
     launch("wrong", other("../default.json"));
-    assert!(until_end(&cluster, "default").contains("Invalid cross-device link"));
-    assert!(until_end(&cluster, "other").contains("Too many links"));
+    let text = until_end(&cluster, "default");
+    assert!(text.contains("Invalid cross-device link"), "{text:?}");
+    let text = until_end(&cluster, "other");
+    assert!(text.contains("Too many links"), "{text:?}");
     assert_eq!(until_end(&cluster, "free"), "end\n");
     assert!(framework.until("wrong", "TASK_FAILED").message().contains("is not the name of a file"));
     // A `mesos exec` command inherits the container's profile.

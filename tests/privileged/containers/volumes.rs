@@ -46,7 +46,8 @@ fn the_link_in_a_volume_does_not_lead_to_the_host() {
     client.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").expect("answered");
     let failed = framework.until("races", "TASK_FAILED");
     let errors = fs::read_to_string(found[0].with_file_name("stderr")).expect("written");
-    assert!(errors.contains("could not mount") && errors.contains("symbolic links"), "{errors}");
+    assert!(errors.contains("could not mount"), "{errors}");
+    assert!(errors.contains("symbolic links"), "{errors}");
     assert_eq!(
         failed.message(),
         format!("the container did not start: {}", errors.lines().last().unwrap_or_default())
@@ -81,7 +82,8 @@ fn images_have_volumes_and_are_volumes() {
         let done = execute("allowed/new");
         assert!(done.status.success(), "{done:?}");
         assert_eq!(fs::read_to_string(format!("{host}/allowed/new/name")).expect("written"), "two");
-        assert!(!execute("allowed/../other").status.success() && !directory.path().join("other").exists());
+        assert!(!execute("allowed/../other").status.success());
+        assert!(!directory.path().join("other").exists());
 
         let framework = Framework::start(cluster.port);
         let image = json!({ "type": "DOCKER", "docker": { "name": "test:1" } });

@@ -154,7 +154,8 @@ impl<E: Executor + Default> FakeCluster<E> {
         for (id, agent) in self.agents.iter_mut().filter(|(_, agent)| !agent.offered) {
             let used: u64 = agent.executors.values().map(|it| it.cpus + it.tasks.len() as u64).sum();
             let mem: usize = agent.executors.values().map(|it| 64 + it.tasks.len()).sum();
-            assert!(used <= 2000 && mem <= 1024, "more was launched than was offered");
+            assert!(used <= 2000, "more was launched than was offered");
+            assert!(mem <= 1024, "more was launched than was offered");
             let resources = format!("cpus:{};mem:{}", (2000 - used) as f64 / 1000.0, 1024 - mem);
             self.n_offers += 1;
             let offer_id: OfferId = format!("o{}", self.n_offers).into();

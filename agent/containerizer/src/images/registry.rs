@@ -389,7 +389,8 @@ mod tests {
         assert_eq!(with_causes(&missing), text);
 
         let said = std::fs::read_to_string(said).unwrap();
-        assert!(said.contains("layer 1 of 1") && said.contains("fetched"), "{said}");
+        assert!(said.contains("layer 1 of 1"), "{said}");
+        assert!(said.contains("fetched"), "{said}");
 
         // Corrupt each manifest, config and layer in turn, so that it no longer matches its digest.
         for path in documents.keys() {

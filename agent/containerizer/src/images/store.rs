@@ -218,7 +218,8 @@ mod tests {
             assert_eq!(unsafe { nix::libc::ioctl(root.as_raw_fd(), 0x8004_587D, &raw const no_flush) }, 0);
             drop(root);
             // A child that another test has just forked may briefly hold a file descriptor.
-            assert!((0..1000).any(|_| self.shell("umount mnt")) && self.shell("mount -o loop disk mnt"));
+            assert!((0..1000).any(|_| self.shell("umount mnt")));
+            assert!(self.shell("mount -o loop disk mnt"));
         }
     }
 

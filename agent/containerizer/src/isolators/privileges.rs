@@ -246,7 +246,8 @@ mod tests {
         assert_eq!(of(&isolator, "c".into(), &[], true), Ok(vec![0, 1, 10]));
         assert_eq!(of(&isolator, "c".into(), &[], false), Ok(vec![]));
         assert_eq!(of(&isolator, "c".into(), &[1010], false), Ok(vec![10]));
-        assert!(of(&isolator, "c".into(), &[1001], false).unwrap_err().to_string().contains("DAC_OVERRIDE"));
+        let error = of(&isolator, "c".into(), &[1001], false).unwrap_err().to_string();
+        assert!(error.contains("DAC_OVERRIDE"), "{error:?}");
         // A task does not inherit the capabilities of an executor that runs as root.
         let capabilities = Capabilities { effective: vec![0, 1, 10], bounding: vec![0, 1, 10] };
         isolator.given.insert(&"c".into(), GrantedCapabilities { capabilities, is_root: true });

@@ -213,7 +213,8 @@ mod tests {
         let before = mode();
         assert!(make_sandbox(&config, None).is_err());
         assert_eq!(mode(), before);
-        assert!(open_output_of(&config, "stdout").is_err() && !host.join("etc/stdout").exists());
+        assert!(open_output_of(&config, "stdout").is_err());
+        assert!(!host.join("etc/stdout").exists());
         fs::remove_file(outer.join("containers")).unwrap();
         make_sandbox(&config, None).unwrap();
         assert_eq!(fs::metadata(sandbox).unwrap().permissions().mode() & 0o777, 0o750);

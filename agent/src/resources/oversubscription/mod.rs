@@ -153,17 +153,25 @@ mod tests {
         let estimate = |text| estimator(text).err().map(|error| error.to_string()).unwrap_or_default();
         let control = |text| controller(text).err().map(|error| error.to_string()).unwrap_or_default();
         assert!(matches!((estimator("none"), controller("none")), (Ok(None), Ok(None))));
-        assert!(estimate("fix").contains("none, fixed and measured"));
-        assert!(estimate("fixed").contains("resources=cpus:4"));
-        assert!(estimate("fixed:resources=cpus(web):4").contains("reserved"));
-        assert!(estimate("fixed:resources").contains("KEY=VALUE"));
-        assert!(
-            estimate("fixed:resources=cpus:1;gpus:1").contains("only one task can have each of the gpus")
-        );
-        assert!(estimate("measured:margin=2").contains("0 to 1"));
-        assert!(estimate("measured:width=2").contains("has no parameter `width`"));
-        assert!(control("load").contains("load_threshold_5min"));
-        assert!(control("load:load_threshold_5min=high").contains("load_threshold_5min"));
-        assert!(control("pressure:cpu=101").contains("0 to 100"));
+        let actual = estimate("fix");
+        assert!(actual.contains("none, fixed and measured"), "{actual:?}");
+        let actual = estimate("fixed");
+        assert!(actual.contains("resources=cpus:4"), "{actual:?}");
+        let actual = estimate("fixed:resources=cpus(web):4");
+        assert!(actual.contains("reserved"), "{actual:?}");
+        let actual = estimate("fixed:resources");
+        assert!(actual.contains("KEY=VALUE"), "{actual:?}");
+        let actual = estimate("fixed:resources=cpus:1;gpus:1");
+        assert!(actual.contains("only one task can have each of the gpus"), "{actual:?}");
+        let actual = estimate("measured:margin=2");
+        assert!(actual.contains("0 to 1"), "{actual:?}");
+        let actual = estimate("measured:width=2");
+        assert!(actual.contains("has no parameter `width`"), "{actual:?}");
+        let actual = control("load");
+        assert!(actual.contains("load_threshold_5min"), "{actual:?}");
+        let actual = control("load:load_threshold_5min=high");
+        assert!(actual.contains("load_threshold_5min"), "{actual:?}");
+        let actual = control("pressure:cpu=101");
+        assert!(actual.contains("0 to 100"), "{actual:?}");
     }
 }

@@ -197,7 +197,8 @@ fn a_task_with_a_reused_id_does_not_get_the_updates_of_the_earlier_one() {
     // A task with a new id has no old checkpoints.
     scenario.log.clear();
     scenario.run(executor_task("u", "e"), None);
-    assert!(!scenario.log.contains("keep") && !scenario.log.contains("task.updates"), "{}", scenario.log);
+    assert!(!scenario.log.contains("keep"), "{}", scenario.log);
+    assert!(!scenario.log.contains("task.updates"), "{}", scenario.log);
 }
 
 #[test]

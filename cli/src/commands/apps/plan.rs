@@ -309,7 +309,8 @@ mod tests {
             apps_in(json!({"id": "db", "cmd": "db", "container": {"type": "MESOS", "volumes": [volume]}}));
         let plan = Plan::new(&running.unwrap(), BTreeMap::new(), &["/db".to_owned()].into());
         for text in [plan.text(), plan.short_summary()] {
-            assert!(text.contains("/db") && text.contains("is deleted: files (10 MB)"), "{text}");
+            assert!(text.contains("/db"), "{text}");
+            assert!(text.contains("is deleted: files (10 MB)"), "{text}");
         }
     }
 }

@@ -203,7 +203,8 @@ mod tests {
             assert_eq!((volume.host_path(), &*volume.container_path), ("/out", "/in"));
             assert_eq!(volume.mode(), volume::Mode::Ro);
         }
-        assert!(tasks(&["--command=true", "--volume=/out"]).unwrap_err().to_string().contains("HOST:TASK"));
+        let error = tasks(&["--command=true", "--volume=/out"]).unwrap_err().to_string();
+        assert!(error.contains("HOST:TASK"), "{error:?}");
     }
 
     #[test]
@@ -212,7 +213,9 @@ mod tests {
             r#"--task_group={"tasks":[{"command":{"value":"a"}},{"name":"b","command":{"value":"b"}}]}"#;
         let all = tasks(&["--name=g", group]).unwrap();
         assert_eq!(all.iter().map(|task| task.task_id.as_str()).collect::<Vec<_>>(), ["g.1", "b"]);
-        assert!(tasks(&["--task_group=[]"]).unwrap_err().to_string().contains("no tasks"));
-        assert!(tasks(&["--task=[]"]).unwrap_err().to_string().contains("JSON object"));
+        let error = tasks(&["--task_group=[]"]).unwrap_err().to_string();
+        assert!(error.contains("no tasks"), "{error:?}");
+        let error = tasks(&["--task=[]"]).unwrap_err().to_string();
+        assert!(error.contains("JSON object"), "{error:?}");
     }
 }

@@ -255,7 +255,8 @@ mod tests {
         }
         view.take(Err(anyhow::anyhow!("no master answered")), 13.0);
         let text = screen(&mut view);
-        assert!(text.contains("▯not live") && text.contains("no master answered"), "{text}");
+        assert!(text.contains("▯not live"), "{text}");
+        assert!(text.contains("no master answered"), "{text}");
     }
 
     #[test]
@@ -279,7 +280,8 @@ mod tests {
         let drain = ["agents", "drain", "S1"].map(str::to_owned).to_vec();
         assert_eq!(view.press(KeyCode::Char('d')), KeyAction::Run(drain));
         view.text = Some("S1 is used".to_owned());
-        assert!(screen(&mut view).contains("press any key to return"));
+        let text = screen(&mut view);
+        assert!(text.contains("press any key to return"), "{text:?}");
         assert_eq!((view.press(KeyCode::Char('q')), view.text), (KeyAction::Nothing, None));
     }
 }

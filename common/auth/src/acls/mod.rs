@@ -359,7 +359,8 @@ mod tests {
             );
         }
         // Clients must not share cached views.
-        assert!(acls.scope(Some("a")) != acls.scope(Some("b")) && !acls.allow_all(Some("a")));
+        assert!(acls.scope(Some("a")) != acls.scope(Some("b")));
+        assert!(!acls.allow_all(Some("a")));
     }
 
     #[test]

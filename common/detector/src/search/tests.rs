@@ -191,7 +191,8 @@ fn broken_link_is_retried_with_backoff() {
         attempts.push(harness.now - lost);
     }
     assert!(attempts[0] <= RETRY_MIN + Duration::from_millis(1), "{attempts:?}");
-    assert!(attempts[11] > RETRY_MAX / 2 && attempts[11] <= RETRY_MAX + SECOND, "{attempts:?}");
+    assert!(attempts[11] > RETRY_MAX / 2, "{attempts:?}");
+    assert!(attempts[11] <= RETRY_MAX + SECOND, "{attempts:?}");
     // A response resets the backoff.
     harness.receive(1, leader_is(1, None));
     harness.loses(1);
@@ -387,7 +388,8 @@ fn masters_are_silent_once_all_were_asked_and_none_has_answered() {
     harness.advance(FIRST_RESPONSE_TIMEOUT);
     assert!(harness.search.is_silent());
     harness.receive(2, leader_is(1, None));
-    assert!(!harness.search.is_silent() && harness.search.is_answered());
+    assert!(!harness.search.is_silent());
+    assert!(harness.search.is_answered());
     harness.loses(2);
     assert!(harness.search.is_silent());
 }

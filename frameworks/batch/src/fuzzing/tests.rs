@@ -185,7 +185,8 @@ fn nothing_is_deleted_as_a_side_effect() {
     api.check("PUT /v2/groups/s", then.clone(), 200);
     assert_eq!(api.ids(), "/s/busy /s/web /s/pod");
     (0..25).for_each(|n| _ = api.check("PUT /v2/apps/s/busy", json!({"cmd": format!("x{n}")}), 200));
-    assert!(api.check("PUT /v2/groups/s", then, 404).contains("/s/busy"));
+    let text = api.check("PUT /v2/groups/s", then, 404);
+    assert!(text.contains("/s/busy"), "{text:?}");
     assert_eq!(api.ids(), "/s/busy /s/web /s/pod");
 }
 
@@ -208,11 +209,10 @@ fn a_rollback_deletes_no_data() {
     api.store.entries().insert("services:db.instance-1".to_owned(), stored);
     api.restart();
     let deployment = api.get("/v2/deployments")[0]["id"].as_str().unwrap().to_owned();
-    assert!(
-        api.check(&format!("DELETE /v2/deployments/{deployment}"), Value::Null, 409)
-            .contains("delete /db first")
-    );
-    assert!(api.check("PUT /v2/groups?force=true", json!({"version": at}), 409).contains("delete /db first"));
+    let text = api.check(&format!("DELETE /v2/deployments/{deployment}"), Value::Null, 409);
+    assert!(text.contains("delete /db first"), "{text:?}");
+    let text = api.check("PUT /v2/groups?force=true", json!({"version": at}), 409);
+    assert!(text.contains("delete /db first"), "{text:?}");
 }
 
 #[test]

@@ -275,7 +275,8 @@ mod tests {
         assert_eq!(session.registered(&upid("impostor"), "f".into()), Registration::Ignored);
         assert_eq!(session.registered(&upid("master"), "f".into()), Registration::First("f".into()));
         assert_eq!(session.registered(&upid("master"), "f".into()), Registration::Ignored);
-        assert!(session.lost() && !session.lost());
+        assert!(session.lost());
+        assert!(!session.lost());
         assert_eq!(session.subscribe().framework_id, Some("f".into()));
         assert_eq!(session.registered(&upid("master"), "f".into()), Registration::Again);
     }

@@ -140,7 +140,8 @@ mod tests {
     fn a_credential_needs_a_secret() {
         let mut configuration = of("m1");
         configuration.credential = Some(Credential { principal: "p".into(), secret: None });
-        assert!(configuration.options().unwrap_err().to_string().contains("`p`"));
+        let error = configuration.options().unwrap_err().to_string();
+        assert!(error.contains("`p`"), "{error:?}");
         configuration.credential = Some(Credential { principal: "p".into(), secret: Some("s".into()) });
         assert_eq!(configuration.options().unwrap().account, Some(Account::new("p", "s")));
     }

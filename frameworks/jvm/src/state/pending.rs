@@ -85,7 +85,9 @@ mod tests {
         assert!(matches!(pending.wait(Some(Duration::ZERO)), Err(Error::Timeout)));
         assert!(!pending.is_done());
         pending.settle(Ok(StateResponse::Expunged(true)));
-        assert!(!pending.cancel() && pending.is_done() && !pending.is_cancelled());
+        assert!(!pending.cancel());
+        assert!(pending.is_done());
+        assert!(!pending.is_cancelled());
         pending.settle(Err(StateError::Name("later".to_owned())));
         assert_eq!(pending.wait(None).unwrap(), StateResponse::Expunged(true));
     }
@@ -93,7 +95,8 @@ mod tests {
     #[test]
     fn a_cancelled_request_has_no_result() {
         let pending = PendingRequest::default();
-        assert!(pending.cancel() && !pending.cancel());
+        assert!(pending.cancel());
+        assert!(!pending.cancel());
         pending.settle(Ok(StateResponse::Expunged(true)));
         assert!(matches!(pending.wait(None), Err(Error::Cancelled)));
     }

@@ -114,6 +114,7 @@ mod tests {
         ] {
             assert_eq!(Selector::parse(selector).unwrap().selects(&labels), selected, "{selector}");
         }
-        assert!(Selector::parse("env=prod").is_err() && Selector::parse(&["a"; 65].join(",")).is_err());
+        assert!(Selector::parse("env=prod").is_err());
+        assert!(Selector::parse(&["a"; 65].join(",")).is_err());
     }
 }

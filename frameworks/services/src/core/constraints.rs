@@ -141,29 +141,33 @@ mod tests {
 
     #[test]
     fn each_operator_compares_with_the_other_instances() {
-        assert!(may(&["rack", "UNIQUE"], "a", &["b"]) && !may(&["rack", "UNIQUE"], "a", &["a"]));
-        assert!(may(&["rack", "CLUSTER"], "a", &["a"]) && !may(&["rack", "CLUSTER"], "a", &["b"]));
-        assert!(may(&["rack", "CLUSTER", "a"], "a", &[]) && !may(&["rack", "CLUSTER", "b"], "a", &[]));
-        assert!(
-            may(&["rack", "MAX_PER", "2"], "a", &["a"]) && !may(&["rack", "MAX_PER", "2"], "a", &["a", "a"])
-        );
-        assert!(may(&["rack", "LIKE", "a|b"], "a", &[]) && !may(&["rack", "LIKE", "a"], "ab", &[]));
-        assert!(!may(&["rack", "UNLIKE", "a.*"], "ab", &[]) && may(&["rack", "IS", "a"], "a", &[]));
-        assert!(
-            may(&["rack", "GROUP_BY"], "a", &["a", "b"])
-                && !may(&["rack", "GROUP_BY"], "a", &["a", "a", "b"])
-        );
+        assert!(may(&["rack", "UNIQUE"], "a", &["b"]));
+        assert!(!may(&["rack", "UNIQUE"], "a", &["a"]));
+        assert!(may(&["rack", "CLUSTER"], "a", &["a"]));
+        assert!(!may(&["rack", "CLUSTER"], "a", &["b"]));
+        assert!(may(&["rack", "CLUSTER", "a"], "a", &[]));
+        assert!(!may(&["rack", "CLUSTER", "b"], "a", &[]));
+        assert!(may(&["rack", "MAX_PER", "2"], "a", &["a"]));
+        assert!(!may(&["rack", "MAX_PER", "2"], "a", &["a", "a"]));
+        assert!(may(&["rack", "LIKE", "a|b"], "a", &[]));
+        assert!(!may(&["rack", "LIKE", "a"], "ab", &[]));
+        assert!(!may(&["rack", "UNLIKE", "a.*"], "ab", &[]));
+        assert!(may(&["rack", "IS", "a"], "a", &[]));
+        assert!(may(&["rack", "GROUP_BY"], "a", &["a", "b"]));
+        assert!(!may(&["rack", "GROUP_BY"], "a", &["a", "a", "b"]));
         assert!(!may(&["rack", "GROUP_BY", "3"], "a", &["a", "b"]), "it waits for a third rack");
     }
 
     #[test]
     fn an_agent_without_the_field_passes_unlike_only() {
-        assert!(may(&["disk", "UNLIKE", "ssd"], "a", &[]) && !may(&["disk", "LIKE", ".*"], "a", &[]));
+        assert!(may(&["disk", "UNLIKE", "ssd"], "a", &[]));
+        assert!(!may(&["disk", "LIKE", ".*"], "a", &[]));
     }
 
     #[test]
     fn a_stored_expression_that_is_too_costly_admits_no_agent() {
         let costly = format!("(?i){}", r"[\s\S]".repeat(400));
-        assert!(!may(&["rack", "LIKE", &costly], "a", &[]) && !may(&["rack", "UNLIKE", &costly], "a", &[]));
+        assert!(!may(&["rack", "LIKE", &costly], "a", &[]));
+        assert!(!may(&["rack", "UNLIKE", &costly], "a", &[]));
     }
 }

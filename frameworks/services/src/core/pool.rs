@@ -90,9 +90,8 @@ mod tests {
         assert_eq!(amounts, [0.3, 0.2], "reserved ones first");
         let reserved = Access { roles: Some(&["eng".to_owned()]), ..Access::default() };
         assert!(pool.take_scalar("cpus", 0.1, |it| reserved.allows(it)).is_none());
-        assert!(
-            pool.take_scalar("cpus", 0.81, any).is_none() && pool.take_scalar("cpus", 0.8, any).is_some()
-        );
+        assert!(pool.take_scalar("cpus", 0.81, any).is_none());
+        assert!(pool.take_scalar("cpus", 0.8, any).is_some());
         assert_eq!(pool.take_scalar("disk", 0.0, any).unwrap(), []);
         let ports: Vec<_> =
             [11, 11, 0, 0, 0, 0].map(|port| pool.take_port(port, any).map(|(port, _)| port)).into();

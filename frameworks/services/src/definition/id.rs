@@ -132,7 +132,9 @@ mod tests {
             assert!(PathId::resolve(text, &shop).is_err(), "{text}");
         }
         let web = PathId::resolve("web", &shop).unwrap();
-        assert!(web.is_within(&shop) && web.is_within(&PathId::root()) && web.is_within(&web));
+        assert!(web.is_within(&shop));
+        assert!(web.is_within(&PathId::root()));
+        assert!(web.is_within(&web));
         assert!(!PathId::resolve("/shopping", &shop).unwrap().is_within(&shop));
         assert_eq!((web.parent(), shop.parent()), (shop, PathId::root()));
     }

@@ -280,7 +280,9 @@ mod tests {
             let answer = answer(&question, Some(&cluster(3)), true, nth).unwrap();
             Packet::parse(&answer).unwrap().answers[0].rdata.clone().into_owned()
         };
-        assert!(first(0) != first(1) && first(1) != first(2) && first(0) == first(3));
+        assert!(first(0) != first(1));
+        assert!(first(1) != first(2));
+        assert!(first(0) == first(3));
     }
 
     #[test]

@@ -194,7 +194,8 @@ mod tests {
         for store in snapshots(empty, commits) {
             let (read, commits) = start(&store);
             let later = snapshots(store, commits);
-            assert!(later.iter().all(|store| start(store).0 == read) && later.last() == Some(&read));
+            assert!(later.iter().all(|store| start(store).0 == read));
+            assert!(later.last() == Some(&read));
             seen.push(shown(&read));
         }
         seen.dedup();

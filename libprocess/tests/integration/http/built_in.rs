@@ -14,7 +14,7 @@ fn metrics_are_served_as_json_and_for_prometheus() {
     assert!(all["system/cpus_total"].as_f64() >= Some(1.0));
     assert!(got.text().contains("\"desk/letters\":2.0"), "{}", got.text());
     let got = client.get("/metrics");
-    assert!(got.text().contains("# TYPE desk_letters counter\ndesk_letters 2\n"));
+    assert!(got.text().contains("# TYPE desk_letters counter\ndesk_letters 2\n"), "{:?}", got.text());
     assert_eq!(client.get("/metrics/snapshot?timeout=soon").status, 400);
 }
 
@@ -50,8 +50,11 @@ fn the_built_in_endpoints_describe_the_node() {
     let all: serde_json::Value = serde_json::from_slice(&client.get("/help?format=json").body).unwrap();
     let ids: Vec<_> =
         all["processes"].as_array().unwrap().iter().map(|process| process["id"].as_str().unwrap()).collect();
-    assert!(ids.contains(&"desk(1)") && ids.contains(&"metrics") && !ids.contains(&"help"));
-    assert!(client.get("/help/desk(1)").text().contains("<a href=\"/help/desk(1)/echo/deeper\">"));
+    assert!(ids.contains(&"desk(1)"));
+    assert!(ids.contains(&"metrics"));
+    assert!(!ids.contains(&"help"));
+    let actual = client.get("/help/desk(1)").text().to_owned();
+    assert!(actual.contains("<a href=\"/help/desk(1)/echo/deeper\">"), "{actual:?}");
     let curl = |path: &str| format!("GET {path} HTTP/1.1\r\nHost: x\r\nUser-Agent: curl/8\r\n\r\n");
     let got = client.send(curl("/help/metrics/snapshot")).receive();
     assert_eq!(got.headers["content-type"], "text/x-markdown");

@@ -81,11 +81,14 @@ mod tests {
         let conf_state = field(1, &groups);
         let metadata = field(2, &conf_state);
         for bytes in [groups.clone(), field(7, &groups), field(9, &groups), field(9, &field(2, &groups))] {
-            assert!(message(&bytes).unwrap_err().to_string().contains("recursion"));
+            let error = message(&bytes).unwrap_err().to_string();
+            assert!(error.contains("recursion"), "{error:?}");
         }
-        assert!(message(&field(9, &metadata)).unwrap_err().to_string().contains("recursion"));
+        let error = message(&field(9, &metadata)).unwrap_err().to_string();
+        assert!(error.contains("recursion"), "{error:?}");
         for bytes in [groups.clone(), field(2, &groups)] {
-            assert!(conf_change(&bytes).unwrap_err().to_string().contains("recursion"));
+            let error = conf_change(&bytes).unwrap_err().to_string();
+            assert!(error.contains("recursion"), "{error:?}");
         }
     }
 

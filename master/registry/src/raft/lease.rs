@@ -90,7 +90,8 @@ mod tests {
         let lease = grant.lease();
         assert!(!lease.holds(Time::EPOCH));
         grant.set(1, Some(Time::from_nanos(10)));
-        assert!(lease.holds(Time::from_nanos(9)) && !lease.holds(Time::from_nanos(10)));
+        assert!(lease.holds(Time::from_nanos(9)));
+        assert!(!lease.holds(Time::from_nanos(10)));
         drop(grant);
         assert!(!lease.holds(Time::EPOCH));
     }
@@ -100,8 +101,10 @@ mod tests {
         let mut grant = LeaseWriter::new();
         let (any, first) = (grant.lease(), grant.lease().in_term(1));
         grant.set(1, Some(Time::from_nanos(10)));
-        assert!(any.holds(Time::EPOCH) && first.holds(Time::EPOCH));
+        assert!(any.holds(Time::EPOCH));
+        assert!(first.holds(Time::EPOCH));
         grant.set(3, Some(Time::from_nanos(20)));
-        assert!(any.holds(Time::from_nanos(15)) && !first.holds(Time::EPOCH));
+        assert!(any.holds(Time::from_nanos(15)));
+        assert!(!first.holds(Time::EPOCH));
     }
 }

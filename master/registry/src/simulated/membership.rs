@@ -87,7 +87,8 @@ fn a_master_on_an_empty_disk_has_no_vote_until_it_is_added() {
     group.run_for(Duration::from_secs(3));
     assert!(group.look(n, |member| member.waits_for_group()).unwrap());
     let why = group.why_inactive(n);
-    assert!(why.contains("with another disk") && why.contains(&format!("masters add {}", at(n))), "{why}");
+    assert!(why.contains("with another disk"), "{why}");
+    assert!(why.contains(&format!("masters add {}", at(n))), "{why}");
     assert_eq!(group.ask_for(leader, move |it, ctx| it.add(at(n), ctx)), Ok(()));
     assert_eq!(group.members(), [0, 1, 2].map(|n| at(n).to_string()));
     group.run_for(Duration::from_secs(1));
@@ -140,7 +141,8 @@ fn a_member_that_moved_takes_part_once_the_group_knows_its_address() {
     group.run_for(Duration::from_secs(2));
     assert_eq!(group.ask_for(leader, |it, ctx| it.add(at(3), ctx)), Ok(()));
     group.run_for(Duration::from_secs(1));
-    assert!(group.members().contains(&at(3).to_string()) && group.members().len() == 3);
+    assert!(group.members().contains(&at(3).to_string()));
+    assert!(group.members().len() == 3);
     assert_eq!(group.look(3, |member| (member.id(), member.leader().is_some())), Some((id, true)));
 }
 

@@ -151,7 +151,8 @@ fn a_new_leader_is_elected_within_two_seconds() {
     }
     took.sort();
     println!("the next leader acts after {:?}, at the latest after {:?}", took[10], took[19]);
-    assert!(took[10] < Duration::from_millis(1_500) && took[18] < Duration::from_secs(2), "{took:?}");
+    assert!(took[10] < Duration::from_millis(1_500), "{took:?}");
+    assert!(took[18] < Duration::from_secs(2), "{took:?}");
 }
 
 /// See `docs/failover.md` for the calculation.

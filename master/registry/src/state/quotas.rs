@@ -390,7 +390,8 @@ mod tests {
         }
         let refused =
             registry.apply(&crate::RegistryOperation::UpdateQuota(Quotas { configs: vec![infinite] }).into());
-        assert!(refused.unwrap_err().to_string().contains("NaN"));
+        let error = refused.unwrap_err().to_string();
+        assert!(error.contains("NaN"), "{error:?}");
     }
 
     #[test]

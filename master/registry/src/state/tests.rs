@@ -151,7 +151,8 @@ fn gone_agents_are_never_readmitted() {
 #[test]
 fn the_reason_of_a_refusal_has_a_limited_length() {
     let long = Refused::invalid("ä".repeat(10_000)).to_string();
-    assert!(long.len() < 510 && long.ends_with("ä..."), "{}", long.len());
+    assert!(long.len() < 510, "{}", long.len());
+    assert!(long.ends_with("ä..."), "{}", long.len());
 }
 
 /// The fastest of several rounds of marking agents unreachable and reachable, with a clone alive during each

@@ -219,11 +219,9 @@ mod tests {
             let reregistration = read(&message(tasks));
             let why = reregistration.valid.unwrap_err().to_string();
             assert!(why.contains(expected), "{why}");
-            assert!(
-                reregistration.tasks.is_empty()
-                    && reregistration.task_ids.is_empty()
-                    && reregistration.used.is_empty()
-            );
+            assert!(reregistration.tasks.is_empty());
+            assert!(reregistration.task_ids.is_empty());
+            assert!(reregistration.used.is_empty());
         }
     }
 
@@ -239,7 +237,8 @@ mod tests {
         let used: Vec<_> =
             reregistration.used.iter().map(|(id, used)| (id.as_str(), used.to_string())).collect();
         assert_eq!(used.iter().map(|(id, _)| *id).collect::<Vec<_>>(), ["many-roles", "one-role"]);
-        assert!(used[0].1.contains("1.5") && used[1].1.contains('2'), "{used:?}");
+        assert!(used[0].1.contains("1.5"), "{used:?}");
+        assert!(used[1].1.contains('2'), "{used:?}");
         let ids: Vec<_> = reregistration.task_ids.iter().map(|(_, task_id)| task_id.as_str()).collect();
         assert_eq!(ids, ["t1", "t3", "t4", "t2"]);
     }
@@ -251,11 +250,7 @@ mod tests {
         let error = Reregistration::read(&wrong.encode_to_vec()).unwrap_err().to_string();
         assert_eq!(error, "Missing required fields: tasks[1].state");
         let cut = message(vec![task("t1", "many-roles", "cpus:1")]).encode_to_vec();
-        assert!(
-            Reregistration::read(&cut[..cut.len() - 1])
-                .unwrap_err()
-                .to_string()
-                .contains("unexpected end of input")
-        );
+        let text = Reregistration::read(&cut[..cut.len() - 1]).unwrap_err().to_string();
+        assert!(text.contains("unexpected end of input"), "{text:?}");
     }
 }

@@ -163,7 +163,8 @@ mod tests {
     fn acknowledgements_need_a_valid_uuid() {
         let mut acknowledge = call(Type::Acknowledge);
         acknowledge.acknowledge = Some(call::Acknowledge { uuid: vec![1, 2], ..Default::default() });
-        assert!(scheduler(&acknowledge, None).unwrap_err().to_string().contains("2 bytes instead of 16"));
+        let error = scheduler(&acknowledge, None).unwrap_err().to_string();
+        assert!(error.contains("2 bytes instead of 16"), "{error:?}");
     }
 
     #[test]

@@ -261,7 +261,8 @@ mod tests {
         ] {
             assert!(!matches_row(text), "{text}");
         }
-        assert!(Filter::parse(&"x".repeat(1 << 20)).unwrap_err().to_string().contains("4000 bytes"));
+        let error = Filter::parse(&"x".repeat(1 << 20)).unwrap_err().to_string();
+        assert!(error.contains("4000 bytes"), "{error:?}");
         let filter = Filter::parse("state:a rack:r1 agent:b").unwrap();
         assert_eq!(filter.attributes::<Task>().collect::<Vec<_>>(), ["rack"]);
     }

@@ -328,7 +328,8 @@ mod tests {
             (r#"{"id":3,"view":"tasks","rows":100000}"#, 3, "from 0 to 1000"),
         ] {
             let (at, told) = read(text).unwrap_err();
-            assert!(at == id && told.to_string().contains(why), "{told}");
+            assert!(at == id, "{told}");
+            assert!(told.to_string().contains(why), "{told}");
         }
     }
 }

@@ -145,14 +145,14 @@ fn gpus_are_selected_by_nvidia_smi_index() {
     assert_eq!(choose(None, None).unwrap(), [2, 0, 1]);
     assert_eq!(choose(Some(&[0, 2]), Some(2)).unwrap(), [2, 1]);
     assert!(choose(None, Some(0)).unwrap().is_empty());
-    assert!(choose(None, Some(2)).unwrap_err().to_string().contains("needs --resources"));
-    assert!(choose(Some(&[0]), None).unwrap_err().to_string().contains("needs --resources"));
-    assert!(
-        choose(Some(&[0]), Some(2))
-            .unwrap_err()
-            .to_string()
-            .contains("names 1 GPUs, but --resources has gpus:2")
-    );
-    assert!(choose(Some(&[0, 0]), Some(2)).unwrap_err().to_string().contains("twice"));
-    assert!(choose(Some(&[3]), Some(1)).unwrap_err().to_string().contains("no GPU 3"));
+    let error = choose(None, Some(2)).unwrap_err().to_string();
+    assert!(error.contains("needs --resources"), "{error:?}");
+    let error = choose(Some(&[0]), None).unwrap_err().to_string();
+    assert!(error.contains("needs --resources"), "{error:?}");
+    let error = choose(Some(&[0]), Some(2)).unwrap_err().to_string();
+    assert!(error.contains("names 1 GPUs, but --resources has gpus:2"), "{error:?}");
+    let error = choose(Some(&[0, 0]), Some(2)).unwrap_err().to_string();
+    assert!(error.contains("twice"), "{error:?}");
+    let error = choose(Some(&[3]), Some(1)).unwrap_err().to_string();
+    assert!(error.contains("no GPU 3"), "{error:?}");
 }

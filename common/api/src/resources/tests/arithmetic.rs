@@ -85,7 +85,9 @@ fn shared_volume_copies_count_once_in_quantities() {
     let mut two = one.clone() + &one;
     assert_eq!((two.len(), two.iter().next().unwrap().copies()), (1, 2));
     assert_eq!(two.quantities().to_string(), "disk:10");
-    assert!(two.contains(&one) && !one.contains(&two) && one != two);
+    assert!(two.contains(&one));
+    assert!(!one.contains(&two));
+    assert!(one != two);
     two -= &one;
     assert_eq!(two, one);
     two -= &one;

@@ -83,7 +83,8 @@ fn leadership_transferred_back_is_kept() {
     answers(&mut member);
     member.receive(message(MessageType::MsgRequestVoteResponse, 4, |_| {}), Time::default());
     answers(&mut member);
-    assert!(member.is_raft_leader() && !member.leads());
+    assert!(member.is_raft_leader());
+    assert!(!member.leads());
     // A tick arrives before the new leader's first entry is applied.
     member.tick(Time::default());
     answers(&mut member);
@@ -154,7 +155,8 @@ fn a_member_that_lost_entries_has_no_vote_until_it_has_them_again() {
     let mut member = member();
     member.receive(heartbeat(1, 4), Time::default());
     let why = member.divergence().unwrap_or_default().to_owned();
-    assert!(why.contains("seen entry 4") && why.contains("ends at entry 3"), "{why}");
+    assert!(why.contains("seen entry 4"), "{why}");
+    assert!(why.contains("ends at entry 3"), "{why}");
     assert!(!votes(&mut member, 2));
     // The next leader sends the missing entry, and gets the acknowledgement.
     member.receive(append(3, (3, 1), Some(4)), Time::default());
@@ -169,7 +171,8 @@ fn a_member_that_lost_entries_has_no_vote_until_it_has_them_again() {
 fn a_leader_of_another_group_is_not_followed() {
     let mut member = member();
     member.receive(append(2, (1, 1), Some(2)), Time::default());
-    assert!(member.divergence().unwrap_or_default().contains("entry 2"));
+    let text = member.divergence().unwrap_or_default();
+    assert!(text.contains("entry 2"), "{text:?}");
     assert_eq!((answers(&mut member), member.last_index(), member.term()), (vec![], 3, 1));
     assert!(!votes(&mut member, 2));
     member.receive(append(3, (3, 1), None), Time::default());
