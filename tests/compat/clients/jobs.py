@@ -85,7 +85,7 @@ def main():
     until("it runs", lambda: client.get_run("prod.mail", run.id).status == JobRun.ACTIVE)
     print("ok: a client of Metronome defines, runs and changes a job")
 
-    # Its scheduler dies, and finds the run again.
+    # The job scheduler is killed, and recovers the run.
     service.send_signal(signal.SIGKILL)
     service.wait()
     service = start()
@@ -95,7 +95,7 @@ def main():
     print("ok: a run outlives its scheduler")
 
     other = chronos.connect(f"127.0.0.1:{CHRONOS}")
-    # Without `concurrent`, a second run is left out if the first one is slow.
+    # Without `concurrent`, a second run is skipped while the first run is active.
     common = {"owner": "bob@example.org", "disabled": False, "concurrent": True, "cpus": 0.1, "mem": 32, "disk": 0}
     other.add({"name": "Report_1", "command": f"echo report >> {FOLDER}/order", "schedule": "R2//PT2S", **common})
     other.add({"name": "After_it", "command": f"echo after >> {FOLDER}/order", "parents": ["Report_1"], **common})

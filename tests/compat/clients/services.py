@@ -107,7 +107,7 @@ def refusals():
 
 
 def pods():
-    """A pod whose containers find each other."""
+    """Tests that the containers of a pod can reach each other."""
     small = {"cpus": 0.1, "mem": 32}
     def pod(text):
         server = {"name": "server", "resources": small, "endpoints": [{"name": "web"}],
@@ -164,13 +164,13 @@ def call_master(path):
 
 
 def answers(client, app):
-    """What the instances of an app serve."""
+    """Returns the responses of an app's instances."""
     tasks = client.list_tasks(app)
     return [urllib.request.urlopen(f"http://{task.host}:{task.ports[0]}/version").read().decode().strip() for task in tasks]
 
 
 def resolved(name):
-    """The ports of an app, as a resolver finds them."""
+    """Resolves an app's ports through DNS."""
     resolver = dns.resolver.Resolver(configure=False)
     resolver.nameservers, resolver.port = ["127.0.0.1"], DNS_PORT
     return sorted(record.port for record in resolver.resolve(name, "SRV"))

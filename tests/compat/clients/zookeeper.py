@@ -38,7 +38,7 @@ def until(what, check):
         try:
             if result := check():
                 return result
-        # The server is paused and restarted, so the test's own session may end, too.
+        # The server is paused and restarted, so the test's own session may expire, too.
         except (OSError, ConnectionLoss, SessionExpiredError) as refused:
             error = refused
         time.sleep(0.02)
@@ -55,7 +55,7 @@ def active_agents(port):
 
 
 class Server:
-    """A ZooKeeper that notices lost clients within four seconds."""
+    """A ZooKeeper server whose sessions expire within four seconds."""
 
     def __init__(self):
         self.port = free_port()
@@ -84,13 +84,13 @@ def main():
     reader = server.client()
 
     def announced(path):
-        """The masters at a path, in the order of their numbers."""
+        """Returns the masters registered under a znode, ordered by sequence number."""
         while reader.exists(path):
             names = sorted(name for name in reader.get_children(path) if name.startswith("json.info_"))
             try:
                 return [json.loads(reader.get(f"{path}/{name}")[0]) for name in names]
             except NoNodeError:
-                pass  # It was deleted between the two questions.
+                pass  # The znode was deleted between the two requests.
         return []
 
     def master(name, port, *flags):
@@ -101,7 +101,7 @@ def main():
         start(name, MESOS, "agent", "--ip=127.0.0.1", f"--port={port}", f"--work_dir={FOLDER}/{name}",
               "--resources=cpus:1;mem:128", f"--master=zk://{address}{path}")
 
-    # Three masters with an account: only their leader is announced.
+    # Three masters with ZooKeeper credentials: only the leader creates a znode.
     ports = [free_port() for _ in range(3)]
     group = ",".join(f"127.0.0.1:{port}" for port in ports)
     flags = [f"--masters={group}", f"--zk=zk://us:secret@{address}/a/mesos", "--zk_session_timeout=4secs", "--quorum=2"]
@@ -174,7 +174,7 @@ def main():
     assert port != hung and reader.get_children("/a/mesos") == children, (hung, port, children)
     print("ok: a leader whose session has expired leaves its successor alone")
 
-    # A cluster of Apache Mesos gets masters of ours, and then its own again. The agent follows them, and keeps its id.
+    # Migrates an Apache Mesos cluster to our masters, then rolls back. The agent follows the leader, and keeps its ID.
     writer = server.client()
     writer.create("/apache/log_replicas/0000000001", makepath=True)
     theirs = [apache.Master() for _ in range(2)]

@@ -28,7 +28,7 @@ public class Burst extends Events {
     private static final double CPUS = 0.01;
     private final long start = System.nanoTime();
     private final int tasks;
-    /** Tasks that have not finished, as a master is asked about them. */
+    /** The unfinished tasks, in the form that reconciliation needs. */
     private final Map<TaskID, TaskStatus> running = new HashMap<>();
     private int launched;
     private int finished;
@@ -108,7 +108,7 @@ public class Burst extends Events {
         if (state == TaskState.TASK_STAGING || state == TaskState.TASK_STARTING || state == TaskState.TASK_RUNNING) {
             return;
         }
-        // An update may come twice, and another task takes the place of a lost one.
+        // Updates may be duplicated, and a lost task is replaced by a new task.
         if (running.remove(status.getTaskId()) == null || state != TaskState.TASK_FINISHED) {
             return;
         }

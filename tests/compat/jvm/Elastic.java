@@ -46,7 +46,7 @@ public class Elastic {
     private static void awaitExecutors(JavaSparkContext spark, int expected) throws InterruptedException {
         long deadline = System.nanoTime() + 60_000_000_000L;
         int executors;
-        // The driver is among them.
+        // The count includes the Spark driver.
         while ((executors = spark.sc().statusTracker().getExecutorInfos().length - 1) != expected) {
             check(System.nanoTime() < deadline, expected + " executors within 60 s, not " + executors);
             Thread.sleep(20);

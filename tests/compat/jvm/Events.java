@@ -18,7 +18,7 @@ public class Events implements Scheduler {
     /** An offer may come before the event that the test waits for. If it were dropped, its resources would never be offered again. */
     private final BlockingQueue<Object[]> offers = new LinkedBlockingQueue<>();
 
-    /** Waits for a callback, and returns its arguments. Drops those before it, but no offers. */
+    /** Waits for a callback, and returns its arguments. Drops earlier callbacks, except offers. */
     public Object[] await(String callback) throws InterruptedException {
         StringBuilder others = new StringBuilder();
         while (true) {
@@ -77,7 +77,7 @@ public class Events implements Scheduler {
 
     @Override
     public void offerRescinded(SchedulerDriver driver, OfferID offer) {
-        // They are all of one agent.
+        // All offers are from the same agent.
         offers.clear();
         add("offerRescinded", offer);
     }

@@ -83,7 +83,7 @@ public class Frameworks {
         System.out.println("ok: the status of a driver that cannot start");
     }
 
-    /** A framework ends while its executor runs. The caller looks for the shutdown in the output of that executor. */
+    /** Tears down a framework while its executor runs. The caller checks the executor's output for the shutdown. */
     private static void teardown() throws InterruptedException {
         Events events = new Events();
         MesosSchedulerDriver driver = new MesosSchedulerDriver(events, framework("ends"), master, false);
@@ -120,7 +120,7 @@ public class Frameworks {
         check(new MesosSchedulerDriver(first, framework("moves"), master).run() == Status.DRIVER_STOPPED, "a stopped driver");
         FrameworkID id = (FrameworkID) first.await("registered")[1];
         Events second = new Events();
-        // The master of this test has no accounts. Apache's driver would never register then.
+        // The master of this test has no credentials. Apache's driver would never register then.
         Credential credential = Credential.newBuilder().setPrincipal("p").setSecret("s").build();
         FrameworkInfo framework = framework("moves").toBuilder().setId(id).build();
         MesosSchedulerDriver driver = new MesosSchedulerDriver(second, framework, master, credential);
@@ -143,7 +143,7 @@ public class Frameworks {
         }
     }
 
-    /** After its driver was stopped by a callback, a framework gets another one. */
+    /** A framework fails over to a new driver after a callback stopped its first driver. */
     private static void returns(MesosSchedulerDriver stopped, FrameworkID id) throws InterruptedException {
         check(stopped.join() == Status.DRIVER_STOPPED, "a driver that was stopped when it lost its master");
         Events events = new LikeMarathon();
@@ -154,7 +154,7 @@ public class Frameworks {
         System.out.println("ok: a driver replaces one that has lost its master");
     }
 
-    /** The restarted master has accounts. */
+    /** The restarted master has a credentials file. */
     private static void credentials() throws InterruptedException {
         Credential right = Credential.newBuilder().setPrincipal("spark").setSecret("s3cret").build();
         FrameworkInfo framework = framework("account").toBuilder().setPrincipal("spark").build();
@@ -245,12 +245,12 @@ public class Frameworks {
         System.out.println("restart the master");
         events.await("disconnected");
         events.await("reregistered");
-        // The agent is back. Until then the master says nothing of its tasks.
+        // The agent has reregistered. Until then, the master does not reconcile its tasks.
         offer(events);
         driver.reconcileTasks(Collections.singleton(
             TaskStatus.newBuilder().setTaskId(id("1")).setState(TaskState.TASK_RUNNING).setSlaveId(agent).build()));
         await(events, driver, "1", TaskState.TASK_RUNNING);
-        // So Marathon learns that the master still answers.
+        // Marathon uses this as a heartbeat from the master.
         SlaveID nowhere = SlaveID.newBuilder().setValue("fake-agent").build();
         driver.reconcileTasks(Collections.singleton(
             TaskStatus.newBuilder().setTaskId(id("fake")).setState(TaskState.TASK_LOST).setSlaveId(nowhere).build()));
@@ -262,7 +262,7 @@ public class Frameworks {
 
         System.out.println("restart the agent");
         events.await("offerRescinded");
-        // The agent registers again when its executors are back.
+        // The agent reregisters after its executors have reregistered.
         offer(events);
         driver.sendFrameworkMessage(executor, agent, "again".getBytes());
         check(events.await("frameworkMessage")[1].equals("again"), "an executor that outlives its agent");

@@ -42,7 +42,7 @@ public class Tasks implements Executor {
         report(driver, task, TaskState.TASK_KILLED);
     }
 
-    /** Sends every message back. `end` ends the executor. */
+    /** Echoes every message. The message `end` terminates the executor. */
     @Override
     public void frameworkMessage(ExecutorDriver driver, byte[] data) {
         driver.sendFrameworkMessage(data);

@@ -53,10 +53,10 @@ class Disk:
 
 
 class Agent(Workload):
-    """`n_capabilities` tells its version: 1.4 has three, 1.11 has eight."""
+    """`n_capabilities` selects the emulated version: 1.4 has three, 1.11 has eight."""
 
     def __init__(self, master, disk, credential=None, n_capabilities=8, port=0):
-        # A version does not know the later capabilities of agents, nor the reasons that came with them.
+        # An old version knows neither the agent capabilities nor the status reasons that were added later.
         self.node = Node(Codec({"SlaveInfo.Capability.Type": n_capabilities}), port)
         self.upid = self.node.spawn("slave(1)", self)
         self.master, self.disk, self.credential = "master@" + master, disk, credential
@@ -81,7 +81,7 @@ class Agent(Workload):
     # -- registration
 
     def join(self):
-        """Finds the master anew, as after a change of the leader."""
+        """Detects the master again, as after a leader change."""
         self.registered = False
         self.attempt += 1
         self.node.link("slave(1)", self.master)
@@ -97,7 +97,7 @@ class Agent(Workload):
         self.authentications.append(result)
         if result == "completed":
             self.register(attempt)
-        elif result != "failed":  # Then Apache's agent ends.
+        elif result != "failed":  # Apache's agent exits in that case.
             self.node.later(0.5, self.join)
 
     def register(self, attempt):
@@ -168,7 +168,7 @@ class Agent(Workload):
             self.send_first(task)
 
     def exited(self, peer):
-        # An agent only notes that. Its detector tells it of the next leader.
+        # Apache's agent only logs this, and waits for its detector to report the next leader.
         self.heard.append("exited " + peer)
 
     # -- messages

@@ -7,11 +7,11 @@ WIRE = {"double": 1, "string": 2, "bytes": 2}
 
 
 class Invalid(Exception):
-    """Apache's library does not parse this message."""
+    """Apache's protobuf library would reject this message."""
 
 
 class Codec:
-    """The messages as one version of Apache Mesos knows them: `newest` has the highest known number of some enumerations."""
+    """The schema of one Apache Mesos version. `newest` holds the highest value that it knows of some enums."""
 
     def __init__(self, newest=()):
         self.newest = dict(newest)
@@ -29,7 +29,7 @@ class Codec:
                 field, kind = part.split("=")
                 number, kind = kind.split(":")
                 self.fields[name][int(number)] = (field.rstrip("!*"), kind, field[-1])
-        # An id is a message with a single field. Here it is this value.
+        # An ID is a message with a single field, and is represented by that field's value.
         self.plain = {name for name, fields in self.fields.items() if [it[0] for it in fields.values()] == ["value"]}
 
     def decode(self, name, data):
@@ -77,7 +77,7 @@ class Codec:
         return out
 
     def json(self, name, message):
-        """The message as Apache's daemons write it in JSON. Its bytes are left out."""
+        """Converts a message to the JSON of Apache's daemons, omitting `bytes` fields."""
         if name in self.plain:
             message = {"value": message}
         out = {}

@@ -9,7 +9,7 @@ from sasl import Authenticatee
 
 
 class Driver:
-    """`command` runs as a task on each agent that is offered, until there are `wanted`. Or an executor waits for the file `until`."""
+    """Runs `command` on each offered agent, up to `wanted` tasks. With `until`, a custom executor waits for that file."""
 
     def __init__(self, master, command=None, wanted=1, until=None, credential=None, info=None, id=None):
         self.node = Node(Codec())
@@ -53,7 +53,7 @@ class Driver:
     def exited(self, _):
         self.heard.append("exited")
         self.registered = False
-        # Its detector tells an Apache driver of the next leader.
+        # Apache's driver waits for its detector to report the next leader.
         self.node.later(0.5, self.join)
 
     def receive(self, sender, name, message):
@@ -69,7 +69,7 @@ class Driver:
         elif name == "StatusUpdate" and self.registered:
             status, update = message["update"]["status"], message["update"]
             self.states.setdefault(status["task_id"], []).append(status["state"])
-            # What is to be acknowledged has a uuid and comes from an agent.
+            # Only an update that has a UUID and comes from an agent is acknowledged.
             if update.get("uuid") and message.get("pid"):
                 self.send("ACKNOWLEDGE", slave_id=update["slave_id"], task_id=status["task_id"], uuid=update["uuid"])
         elif name == "ExecutorToFramework":

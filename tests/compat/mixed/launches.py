@@ -2,7 +2,7 @@
 
 
 def first(*checks):
-    """The text of the first check that is true."""
+    """Returns the message of the first check whose condition is true."""
     return next((text for is_wrong, text in checks if is_wrong), None)
 
 
@@ -73,7 +73,7 @@ class Launches:
             agent.executors[key[0], executor["executor_id"]] = executor
 
     def launched(self, framework, agent, is_new):
-        """What both messages to agents have."""
+        """Returns the fields that both launch messages have in common."""
         more = {"framework": framework.info}
         if not self.old:
             more["launch_executor"] = is_new

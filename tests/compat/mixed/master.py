@@ -25,13 +25,13 @@ class Agent:
 
 
 class Master(Schedulers):
-    """`accounts`, if there are any, are needed by agents and schedulers. `old` is a master of version 1.4."""
+    """If `accounts` is set, agents and schedulers must authenticate. `old` emulates version 1.4."""
 
     def __init__(self, port=0, accounts=None, old=False, agents=(), ping_timeout=1.0):
         self.node = Node(Codec(OLD if old else ()), port)
         self.upid, self.id, self.old, self.accounts = self.node.spawn("master", self), str(uuid.uuid4()), old, accounts
         self.address = "127.0.0.1:%d" % self.node.port
-        # `admitted` is the registry, which the next master begins with.
+        # `admitted` is the registry, which the next master recovers.
         self.admitted, self.agents, self.frameworks, self.offers, self.authenticated = set(agents), {}, {}, {}, {}
         self.completed, self.ping_timeout, self.counter, self.heard, self.operations = set(), ping_timeout, 0, [], {}
         self.ended = set()
@@ -55,7 +55,7 @@ class Master(Schedulers):
         }
 
     def registry(self):
-        """As the registrar of the leader tells it."""
+        """Returns the registry as the leader's registrar serves it."""
         agents = [{"info": self.node.codec.json("SlaveInfo", it.info)} for it in list(self.agents.values())]
         return {"master": {"info": self.node.codec.json("MasterInfo", self.info())}, "slaves": {"slaves": agents}}
 
@@ -86,7 +86,7 @@ class Master(Schedulers):
                 self.rescind(lambda offer: offer["framework_id"] == framework.id)
                 self.node.later(framework.info.get("failover_timeout", 0), self.remove_if_gone, framework)
 
-    # -- accounts
+    # -- authentication
 
     def on_AuthenticateMessage(self, sender, message):
         client = message["pid"]
@@ -252,7 +252,7 @@ class Master(Schedulers):
             if latest in ENDED and task["state"] not in ENDED:
                 agent.free.add(task["resources"])
             task.update(state=latest, status_update_state=status["state"], status_update_uuid=update["uuid"])
-        elif key not in self.ended:  # The agent may repeat itself before it is acknowledged.
+        elif key not in self.ended:  # The agent retries an update until it is acknowledged.
             self.wrong("a status of the unknown task %s", key)
 
     def on_ExitedExecutorMessage(self, _, message):
@@ -296,7 +296,7 @@ class Master(Schedulers):
 
 
 class Observer:
-    """Pings one agent. Apache's master has one for each."""
+    """Pings one agent. Apache's master has one observer per agent."""
 
     def __init__(self, master, agent, name):
         self.master, self.agent, self.upid = master, agent, master.node.spawn(name, self)

@@ -23,11 +23,11 @@ def address(upid):
 
 
 class Node:
-    """Serves all events one after another on one thread. `wrong` has what a node of Apache Mesos would refuse or not do."""
+    """Handles events sequentially on one thread. `wrong` collects violations of Apache's protocol."""
 
     def __init__(self, codec, port=0):
         self.codec, self.wrong, self.unknown = codec, [], []
-        # The documents that it gives over HTTP, by their paths.
+        # The documents served over HTTP, by path.
         self.processes, self.links, self.linked, self.documents = {}, {}, set(), {}
         self.events, self.sockets, self.running = queue.Queue(), set(), True
         self.listener = socket.create_server(("127.0.0.1", port), backlog=100)
@@ -117,7 +117,7 @@ class Node:
 
     def watch(self, where, link):
         try:
-            # The answers mean nothing.
+            # Responses are discarded.
             while link.recv(65536):
                 pass
         except OSError:
@@ -192,7 +192,7 @@ class Node:
 
 
 def read_request(stream):
-    """The method, path, headers and body of the next request, or None at the end."""
+    """The method, path, headers and body of the next request, or None at EOF."""
     first = stream.readline()
     if not first:
         return None

@@ -9,7 +9,7 @@ CANDIDATES = (19_000 + n % 9_000 for n in itertools.count(os.getpid() * 97))
 
 
 def free_port():
-    """A port that is not in use, and was not given before."""
+    """Returns a free port that no earlier call has returned."""
     for port in CANDIDATES:
         with socket.socket() as it:
             try:

@@ -4,7 +4,7 @@ import json
 
 
 def kind(resource):
-    """All but the amount and who it is allocated to. `role: "*"` says the same as no role."""
+    """Identifies a resource, ignoring its amount and allocation. `role: "*"` is equivalent to no role."""
     rest = {key: value for key, value in resource.items() if key not in ("scalar", "ranges", "allocation_info")}
     if rest.get("role") == "*":
         del rest["role"]
@@ -25,7 +25,7 @@ class Pool:
                 self.amounts[kind(it)] = self.amounts.get(kind(it), set()) | numbers
 
     def take(self, resources):
-        """Removes these, or returns what is missing."""
+        """Subtracts the resources, or reports the missing resource."""
         wanted = Pool(resources).amounts
         for key, amount in wanted.items():
             have = self.amounts.get(key, type(amount)())

@@ -41,7 +41,7 @@ class Authenticatee:
 
 
 class Session:
-    """A master's side. `done` gets the principal, or None."""
+    """The master's side of CRAM-MD5. Calls `done` with the principal, or None."""
 
     def __init__(self, node, authenticatee, credentials, done):
         self.node, self.peer, self.credentials, self.done = node, authenticatee, credentials, done

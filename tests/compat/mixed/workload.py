@@ -20,7 +20,7 @@ class Workload:
         self.launch(message, message["framework"], task, task.get("executor"))
 
     def on_RunTaskGroupMessage(self, _, message):
-        """The pretended default executor runs the tasks, and ends with the last one."""
+        """The fake default executor runs the tasks, and exits after the last task."""
         framework, executor = message["framework"], message["executor"]
         self.disk.executors[framework["id"], executor["executor_id"]] = {"info": executor, "upid": None, "queued": []}
         for task in message["task_group"]["tasks"]:
@@ -40,7 +40,7 @@ class Workload:
         self.check_resources(task["resources"])
 
     def check_format(self, resources):
-        """The agent's version has to understand them."""
+        """Checks that the emulated agent version supports these resources."""
         for it in resources:
             if it.get("reservations") and (not self.can("RESERVATION_REFINEMENT") or "role" in it or "reservation" in it):
                 self.wrong("this version does not know the reservations of %s", it)
@@ -306,7 +306,7 @@ class Workload:
         else:
             self.send_first(task)
 
-    # -- ends
+    # -- termination
 
     def on_KillTaskMessage(self, _, message):
         task = self.disk.tasks.get((message["framework_id"], message["task_id"]))

@@ -39,7 +39,7 @@ class World:
     def path(self, name):
         return os.path.join(self.folder, name)
 
-    # -- daemons of ours
+    # -- our daemons
 
     def start(self, name, *command):
         environment = {key: value for key, value in os.environ.items() if not key.upper().startswith(("MESOS_", "LIBPROCESS_"))}
@@ -110,7 +110,7 @@ class World:
     def end(self, failed):
         """Stops all daemons, and returns the protocol violations that the fakes recorded."""
         wrong = ["%s at %s: %s" % (type(it).__name__, it.upid, text) for it in self.pretended for text in it.node.wrong]
-        # Ends the tasks, too.
+        # Also kills the tasks.
         for it in self.pretended:
             if isinstance(it, Agent):
                 it.end_all()

@@ -69,7 +69,7 @@ class SilentExecutor(Executor):
         try:
             driver.sendStatusUpdate({"task_id": task["task_id"], "state": state})
         except Exception as error:
-            # An exception in this thread would be lost. The agent reports the end of the executor.
+            # An exception in this thread would be lost. The agent reports the executor's exit.
             print("cannot report %s to the agent: %r" % (state, error), file=sys.stderr, flush=True)
             os._exit(1)
 

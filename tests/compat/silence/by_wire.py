@@ -100,5 +100,5 @@ class Executor:
 error = (Scheduler(sys.argv[1], float(sys.argv[2])) if len(sys.argv) > 1 else Executor()).end.get()
 if error:
     print(error, file=sys.stderr, flush=True)
-# Ends without waiting for the threads, which still read from their connections.
+# Exits without waiting for the threads, which still read from their connections.
 os._exit(1 if error else 0)

@@ -29,7 +29,7 @@ class Node:
 
     def watch(self, peer):
         try:
-            # Reads and ignores the answers.
+            # Reads and ignores the responses.
             while self.links[peer].recv(4096):
                 pass
         except OSError:

@@ -83,7 +83,7 @@ class Master(Daemon):
 
 class Agent(Daemon):
     def __init__(self, cluster, name):
-        # Low priority: tasks use the whole processor, which masters and agents share with them only in this test.
+        # Low priority, so that CPU-bound tasks do not starve the masters and agents on the same host.
         super().__init__(cluster, name, [
             "agent", "--ip=" + cluster.network[name].ip, "--port=%d" % AGENT_PORT, "--master=" + cluster.masters_flag,
             "--resources=cpus:2;mem:2048;disk:1024;ports:[31000-31100]", "--registration_backoff_factor=200ms",
@@ -130,7 +130,7 @@ class Cluster:
                 daemon.process.wait()
 
     def leader(self, of=None):
-        """The leader that all masters in `of` name, itself included. `None` while they differ."""
+        """Returns the leader that all masters in `of` agree on, itself included, or `None` if they disagree."""
         of = of or self.masters
         named = {master.leader() for master in of}
         return next((master for master in of if named == {master.address}), None)

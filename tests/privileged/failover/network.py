@@ -1,6 +1,6 @@
 """A test network: each machine is a network namespace, connected to a switch. Needs root, `ip` and /dev/net/tun.
 
-No packet leaves the test: the only interface of a namespace ends at the switch.
+No packet leaves the test: the only interface of a namespace is attached to the switch.
 """
 
 import ctypes
@@ -73,14 +73,14 @@ def remove_leftovers():
 def is_running(pid):
     try:
         with open("/proc/%s/stat" % pid) as stat:
-            # Z is a zombie: it has ended.
+            # Z is a zombie: it has exited.
             return stat.read().rpartition(")")[2].split()[0] != "Z"
     except OSError:
         return False
 
 
 class Connection(http.client.HTTPConnection):
-    """An HTTP connection from within the machine itself, which works while the machine is cut off."""
+    """An HTTP connection from within the machine itself, which works while the machine is partitioned."""
 
     def __init__(self, machine, port, timeout):
         super().__init__(machine.ip, port, timeout=timeout)
@@ -116,7 +116,7 @@ class Machine:
         set_namespace(self.home)
 
     def start(self, command, log, **options):
-        """Starts a process on the machine. The kernel kills it when this process ends."""
+        """Starts a process on the machine. The kernel kills it when this process exits."""
 
         def prepare():
             set_namespace(self.fd)
@@ -132,7 +132,7 @@ class Machine:
         return [pid for pid in processes_in(self.namespace) if b"fork-server" not in arguments(pid)]
 
     def ask(self, port, path, timeout=1.0):
-        """Status, headers and body of a GET request. `None` without an answer."""
+        """Status, headers and body of a GET request. `None` if there is no response."""
         connection = Connection(self, port, timeout)
         try:
             connection.request("GET", path)
@@ -154,7 +154,7 @@ class Machine:
 
 
 class Network:
-    """The machines by name, and the delay, loss and cuts between them."""
+    """The machines by name, and the delay, loss and partitions between them."""
 
     def __init__(self, names, delay=0.001):
         self.machines = {}

@@ -16,7 +16,7 @@ import sys
 import time
 
 FRAME_MAX = 65536
-# The most frames in the buffer. Further ones are dropped, as in a real switch.
+# The buffer's capacity in frames. Excess frames are dropped, as in a real switch.
 BUFFERED_MAX = 20000
 BROADCAST = b"\xff" * 6
 IPV6 = b"\x86\xdd"

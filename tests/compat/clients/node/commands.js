@@ -2,7 +2,7 @@
 
 // Usage: node commands.js HOST PORT [INSTANCES] [COMMAND]
 //
-// A scheduler on npm's mesos-framework, unmodified. Runs a shell command INSTANCES times, waits for all of them, and ends
+// A scheduler on npm's mesos-framework, unmodified. Runs a shell command INSTANCES times, waits for all of them, and finishes
 // with a teardown. Exits with 0 if all have finished.
 
 const { Scheduler, Mesos } = require("mesos-framework");

@@ -39,7 +39,7 @@ class Framework(Scheduler):
 
     def statusUpdate(self, driver, status):
         heard = self.heard[status["task_id"]["value"]]
-        # An update is repeated until the agent has the acknowledgement.
+        # The agent retries an update until it is acknowledged.
         if not heard or heard[-1].get("uuid") != status.get("uuid"):
             heard.append(status)
 
@@ -93,7 +93,7 @@ def until(what, is_true, shown=lambda: ""):
 
 
 def is_registered():
-    # The metrics tell it, too, but only twice a second.
+    # The metrics also report this, but are rate-limited to two requests a second.
     return "INFO registered" in (WORK / "kills-agent.log").read_text()
 
 

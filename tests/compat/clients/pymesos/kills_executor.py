@@ -18,7 +18,7 @@ class ShellExecutor(PiExecutor):
     @staticmethod
     def update(driver, task, state):
         status = {"task_id": task["task_id"], "state": state}
-        # Without a limit: on a busy machine, many agents in a row die before they answer.
+        # Retry forever: on a busy machine, the agent is often killed again before it responds.
         while True:
             try:
                 return driver.sendStatusUpdate(status)

@@ -22,7 +22,7 @@ from leader import LeaderDetector
 
 CPUS, MEM = 0.5, 64
 HERE = os.path.dirname(os.path.abspath(__file__))
-# The time between two requests for the states of all tasks, in seconds.
+# The reconciliation interval, in seconds.
 RECONCILIATION_INTERVAL = 3.0
 # The states of tasks that have to run again. An unreachable task may come back.
 FAILED_STATES = (
@@ -50,7 +50,7 @@ class PiScheduler(Scheduler):
         self.n_messages = 0
         self.states = {}
         self.started = {}  # task id -> index
-        self.running = {}  # the started tasks that have not ended
+        self.running = {}  # the started tasks that have not terminated
         self.finished = set()
         self.failure = None
         self.lock = threading.RLock()
@@ -117,7 +117,7 @@ class PiScheduler(Scheduler):
                 if "data" in status:
                     self.result(status["data"])
                     self.finished.add(index)
-                    # The task was taken for lost before, and may wait to run again.
+                    # The task was presumed lost, and may be queued for a relaunch.
                     self.waiting = [other for other in self.waiting if other != index]
                 if len(self.finished) == self.n_tasks:
                     self.done.set()
@@ -130,7 +130,7 @@ class PiScheduler(Scheduler):
         tell(driver.acknowledgeStatusUpdate, status)
 
     def reconcile(self, driver):
-        """Asks for the states of all running tasks: a launch or an update may have been lost with a master."""
+        """Reconciles all running tasks: a launch or an update may have been lost with a master."""
         with self.lock:
             tasks = [{"task_id": {"value": task_id}} for task_id in self.running]
             if tasks:
@@ -145,7 +145,7 @@ class PiScheduler(Scheduler):
 
 
 def tell(call, *arguments):
-    """Calls the master and ignores errors, which are normal during a failover. Otherwise pymesos would end."""
+    """Calls the master and ignores errors, which are normal during a failover. Otherwise pymesos would abort."""
     try:
         call(*arguments)
     except Exception as error:

@@ -24,7 +24,7 @@ public class Later {
 
         driver.suppressOffers(B);
         driver.reviveOffers(A);
-        // No roles, not all.
+        // An empty list means no roles here, not all roles.
         driver.reviveOffers(Collections.emptyList());
         offer = next(events, driver, offer, "a");
         driver.updateFramework(framework, A);

@@ -11,7 +11,7 @@ import org.apache.mesos.Protos.Status;
  * methods by name. The test never uses the driver passed to its callbacks, so this class does not implement SchedulerDriver.
  */
 public class MesosSchedulerDriver {
-    /** In place of `org.apache.mesos.scheduler.Protos.OfferConstraints`. This one is empty. */
+    /** An empty stub for `org.apache.mesos.scheduler.Protos.OfferConstraints`. */
     public static class OfferConstraints {
         public byte[] toByteArray() {
             return new byte[0];
