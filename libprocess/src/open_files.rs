@@ -24,7 +24,7 @@ pub fn restore_limit_of(child: u32) {
     if let (Some(pid), Some(current)) = (pid, ORIGINAL.get()) {
         let maximum = getrlimit(Resource::Nofile).maximum;
         if let Err(error) = prlimit(Some(pid), Resource::Nofile, Rlimit { current: *current, maximum }) {
-            tracing::debug!(child, %error, "could not restore the limit of open files for a child");
+            tracing::debug!(child, %error, "could not restore RLIMIT_NOFILE for a child process");
         }
     }
 }

@@ -95,7 +95,9 @@ impl<P: Process> ProcessCell<P> {
     }
 
     fn handle(&mut self, event: Event) -> Flow {
-        self.ctx.upid().set_handler(HandlerId::DISPATCH);
+        if !matches!(event, Event::Message { .. } | Event::Wire(_)) {
+            self.ctx.upid().set_handler(HandlerId::DISPATCH);
+        }
         match event {
             Event::Message { from, message } => {
                 self.handlers.message(&mut self.process, from, message, &mut self.ctx);

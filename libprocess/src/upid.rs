@@ -44,6 +44,9 @@ pub(crate) const NOWHERE: Address = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECI
 #[derive(Clone)]
 pub struct Upid(Arc<Inner>);
 
+/// The order of the fields keeps `local`, which every sender reads, off the cache line of the reference count, which every
+/// message changes.
+#[repr(C)]
 struct Inner {
     id: Box<str>,
     address: Address,
@@ -273,7 +276,8 @@ impl Upid {
 
     #[inline]
     pub(crate) fn set_handler(&self, handler: HandlerId) {
-        if let Some(local) = self.local() {
+        // A needless store would take the cache line away from senders on other threads.
+        if let Some(local) = self.local().filter(|local| local.handler.load(Ordering::Relaxed) != handler.0) {
             local.handler.store(handler.0, Ordering::Relaxed);
         }
     }

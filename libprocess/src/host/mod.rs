@@ -4,6 +4,7 @@
 
 pub(crate) mod children;
 pub(crate) mod runtime;
+mod spin;
 mod watchdog;
 pub(crate) mod worker;
 

@@ -19,6 +19,7 @@ use actix_rt::ArbiterHandle;
 use crossbeam_queue::SegQueue;
 use futures_util::task::AtomicWaker;
 
+use super::spin::{MAX_SPIN, SpinPolicy};
 use super::{Arena, QueueReader};
 use crate::clock::STALL_MIN;
 use crate::event::Event;
@@ -34,6 +35,8 @@ const SLICE_EVENTS_MAX: usize = 1024;
 const SLICE_DURATION_MAX: Duration = Duration::from_millis(5);
 /// Events between two reads of the clock. A read costs about as much as the smallest event.
 const EVENTS_PER_CLOCK_READ: usize = 16;
+/// Polls of the inbox between two reads of the clock, while spinning.
+const POLLS_PER_CLOCK_READ: usize = 64;
 /// If events take longer than this on average, the clock is read after every event.
 const LONG_EVENT: Duration = Duration::from_micros(20);
 /// New connections avoid a worker whose time slice has lasted this long.
@@ -143,6 +146,8 @@ pub(crate) fn blocked() -> Blocked {
 
 thread_local! {
     static CURRENT: Cell<usize> = const { Cell::new(0) };
+    /// The number of events that this thread has posted to other workers since its own worker was last idle.
+    static N_POSTED: Cell<u32> = const { Cell::new(0) };
     static LOCAL: RefCell<Option<Rc<WorkerLocal>>> = const { RefCell::new(None) };
 }
 
@@ -185,6 +190,7 @@ fn now() -> Instant {
 pub(crate) struct Worker {
     shared: Arc<WorkerShared>,
     local: Rc<WorkerLocal>,
+    spin: SpinPolicy,
 }
 
 impl Worker {
@@ -206,7 +212,7 @@ impl Worker {
             let local = Rc::new(WorkerLocal { shared: Arc::downgrade(&mine), ..WorkerLocal::default() });
             CURRENT.set(mine.id);
             LOCAL.with(|slot| *slot.borrow_mut() = Some(local.clone()));
-            Worker { shared: mine, local }
+            Worker { shared: mine, local, spin: SpinPolicy::default() }
         });
         let _ = shared.address.set(address);
         shared
@@ -227,8 +233,9 @@ impl Worker {
     fn run_until_expired(&mut self, time_slice: &mut TimeSlice) -> bool {
         while !time_slice.is_expired() {
             self.shared.drain_inbox(&self.local);
-            let Some(index) = self.local.runnable.borrow_mut().pop_front() else {
-                if self.fall_asleep() {
+            let next = self.local.runnable.borrow_mut().pop_front();
+            let Some(index) = next else {
+                if !self.spin_for_reply() && self.fall_asleep() {
                     return false;
                 }
                 // Count this iteration too, or events for exited processes could extend the slice
@@ -241,6 +248,27 @@ impl Worker {
             }
         }
         true
+    }
+
+    /// Polls the inbox briefly if another worker is likely to reply soon. Returns true if an event has arrived.
+    fn spin_for_reply(&mut self) -> bool {
+        if !self.spin.try_acquire(N_POSTED.take()) {
+            return false;
+        }
+        let mut started = None;
+        let is_hit = loop {
+            if (0..POLLS_PER_CLOCK_READ).any(|_| {
+                std::hint::spin_loop();
+                !self.shared.inbox.is_empty()
+            }) {
+                break true;
+            }
+            if started.get_or_insert_with(now).elapsed() >= MAX_SPIN {
+                break false;
+            }
+        };
+        self.spin.record(is_hit);
+        is_hit
     }
 
     /// Marks the worker as asleep, so that the next event wakes it. Returns false if an event has arrived
@@ -531,6 +559,7 @@ impl Arena for WorkerShared {
                 self.wake_if_asleep(local);
             });
         } else {
+            N_POSTED.set(N_POSTED.get().saturating_add(1));
             self.deliver(key, InboxItem::Event(event));
         }
     }

@@ -233,7 +233,7 @@ async fn serve_on_arbiter(
                         () = shutdown_grace(stopping) => return,
                     };
                     if let Err(error) = served {
-                        tracing::debug!(%peer, %error, "a connection ended");
+                        tracing::debug!(%peer, %error, "a connection closed");
                     }
                 }
                 // The client disconnected without a request, or was refused.

@@ -78,7 +78,7 @@ impl Variables {
 
     fn path(&self, short: &str) -> Result<PathBuf, EnvironmentError> {
         let missing = || {
-            let expected = "the path of a file in PEM form, because LIBPROCESS_SSL_ENABLED is true";
+            let expected = "the path of a PEM file, because LIBPROCESS_SSL_ENABLED is true";
             EnvironmentError::new(&format!("{PREFIX}{short}"), "", expected)
         };
         self.text(short).map(PathBuf::from).ok_or_else(missing)

@@ -238,7 +238,7 @@ impl Connection {
                     self.count_half_read(bytes.len());
                 }
                 if receiver.unhandled.is_full() {
-                    tracing::debug!(peer = %self.address, "too many unhandled messages; reading is paused");
+                    tracing::debug!(peer = %self.address, "backpressure: too many unhandled messages");
                     activity.paused.store(true, Ordering::Relaxed);
                     receiver.record_progress(true);
                     receiver.unhandled.wait_for_room().await;
