@@ -6,9 +6,12 @@
 //!   throughput.
 //! - Lifecycle: a thread outside the library spawns a player and sends it a ball, and the player terminates.
 //!
-//! With two threads, libprocess and actix pin one player to each. ractor and kameo leave placement to tokio,
-//! which may run both on one thread.
+//! With two threads, actix pins one player to each, and so does the default placement of libprocess. ractor and kameo leave
+//! placement to tokio, which may run both on one thread.
+//!
+//! That is the part `local`. The part `cluster` places actors on an agent, and `remote` builds and runs `benches/remote-ask`.
 
+mod cluster;
 mod with_actix;
 mod with_kameo;
 mod with_libprocess;
@@ -17,7 +20,7 @@ mod with_ractor;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use mesos_benches::{TIMEOUT, best_of, is_full, print_load, sized, timed};
+use mesos_benches::{TIMEOUT, best_of, daemons, is_full, print_load, runs, sized, timed};
 
 const N_RUNS: usize = 5;
 
@@ -72,7 +75,25 @@ fn tokio_with(n_threads: usize) -> tokio::runtime::Runtime {
 }
 
 fn main() {
+    let types = cluster::types().run_if_executor();
     print_load();
+    daemons::run(|| {
+        if runs("local") {
+            compare_local();
+        }
+        if runs("cluster") {
+            cluster::measure(types)?;
+        }
+        if runs("remote") && is_full() {
+            let mut cargo = std::process::Command::new(env!("CARGO"));
+            cargo.args(["run", "--release"]).current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/remote-ask"));
+            cargo.status()?.success().then_some(()).ok_or("the remote part has failed")?;
+        }
+        Ok(())
+    })
+}
+
+fn compare_local() {
     println!("{:<32} {:>10} {:>18} {:>18} {:>18}", "nanoseconds", "libprocess", "actix", "ractor", "kameo");
     for (n_threads, threads) in [(1, "one thread"), (2, "two threads")] {
         let ours = measure::<with_libprocess::Libprocess>(n_threads);
@@ -89,6 +110,4 @@ fn main() {
             println!("{:<32} {:>10}{peers}", format!("{what}, {threads}"), ours[n].as_nanos());
         }
     }
-    // Players that have a partner never terminate.
-    std::process::exit(0);
 }

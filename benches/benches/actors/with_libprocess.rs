@@ -39,8 +39,8 @@ impl Library for Libprocess {
         )
     }
 
-    fn start(&self, thread: usize, done: Done) -> Pid<Player> {
-        self.0.spawn_on(thread, Id::prefix("player"), Player { partner: None, done }).expect("a player")
+    fn start(&self, _thread: usize, done: Done) -> Pid<Player> {
+        self.0.spawn(Id::prefix("player"), Player { partner: None, done }).expect("a player")
     }
 
     fn introduce(&self, player: &Pid<Player>, partner: Pid<Player>) {
