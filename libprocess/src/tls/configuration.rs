@@ -10,7 +10,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{
-    CipherSuite, ClientConfig, Error, RootCertStore, ServerConfig, SupportedCipherSuite,
+    CipherSuite, ClientConfig, Error, NamedGroup, RootCertStore, ServerConfig, SupportedCipherSuite,
     SupportedProtocolVersion,
 };
 
@@ -145,6 +145,8 @@ impl Tls {
     fn provider(&self) -> Result<Arc<CryptoProvider>, TlsError> {
         #[expect(deprecated, reason = "the provider with post-quantum algorithms takes minutes to compile")]
         let mut provider = ring::default_provider();
+        // Prefer X25519 (RFC 7748), as OpenSSL does. A key exchange with P-384 takes milliseconds.
+        provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519);
         if let Some(names) = &self.ciphers {
             let named: Vec<CipherSuite> = names.split(':').filter_map(cipher).collect();
             if named.is_empty() {
