@@ -103,7 +103,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
         resources: flags.resources,
         at_once_max: flags.at_once.map(|n| n as usize),
         role: flags.role,
-        executor: ExecutorCommand::this_program("submit-executor")?,
+        executor: ExecutorCommand::this_program("submit-executor")?.or_in_path("mesos"),
         account: http::account().cloned(),
     };
     let mut started = Instant::now();

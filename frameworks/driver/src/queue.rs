@@ -18,7 +18,7 @@ const EXECUTOR_CPUS_MIN: f64 = 0.05;
 const EXECUTOR_MEM_MB: u64 = 64;
 const TASK_CPUS: f64 = 0.001;
 const TASK_MEM_MB: u64 = 1;
-/// An agent is no longer used after this many executors in a row have failed to start on it.
+/// An agent is no longer used after this many executors have failed to start on it, unless another one has started.
 const MAX_START_FAILURES: u32 = 3;
 /// The queue gives up after this many other failures with no finished task in between.
 const MAX_FAILURES: u32 = 20;
@@ -54,6 +54,8 @@ struct AgentPool {
     hostname: String,
     executors: BTreeMap<ExecutorId, PooledExecutor>,
     n_start_failures: u32,
+    /// Whether any executor has started here. Later failures then have other causes.
+    can_start: bool,
 }
 
 struct PooledExecutor {
@@ -75,7 +77,7 @@ pub enum QueueEvent<T> {
 /// Why a [`TaskQueue`] gives up.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QueueError {
-    /// Three executors in a row have failed to start on every agent that had room for one.
+    /// Three executors have failed to start on every agent that had room for one.
     #[error("the executor cannot start on any agent; on {hostname}: {reason}")]
     CannotStart {
         /// The agent of the last failure.
@@ -123,6 +125,12 @@ impl<T: Message> TaskQueue<T> {
     ///
     /// [`QueueError::Unencodable`].
     pub fn assign(&mut self, offers: &[Offer]) -> Result<Vec<Vec<TaskInfo>>, QueueError> {
+        for offer in offers {
+            // An idle executor that has terminated causes no status update.
+            if let Some(pool) = self.agents.get_mut(&offer.agent_id) {
+                pool.executors.retain(|id, executor| executor.n_tasks > 0 || offer.executor_ids.contains(id));
+            }
+        }
         let unreserved = |offer| OfferRemainder::new(offer).resources().unreserved();
         let mut free: Vec<Resources> = offers.iter().map(unreserved).collect();
         let mut tasks = vec![Vec::new(); offers.len()];
@@ -223,7 +231,7 @@ impl<T: Message> TaskQueue<T> {
         let Some(pool) = self.agents.get_mut(&task.agent) else { return Ok(None) };
         let is_from_executor = status.source() == task_status::Source::Executor;
         if is_from_executor && let Some(executor) = pool.executors.get_mut(&task.executor) {
-            (executor.has_started, pool.n_start_failures) = (true, 0);
+            (executor.has_started, pool.can_start) = (true, true);
         }
         let is_active = matches!(status.state(), TaskStaging | TaskStarting | TaskRunning | TaskKilling);
         // The answer to a reconciliation has no data. The executor's own update is still being retried.
@@ -252,8 +260,11 @@ impl<T: Message> TaskQueue<T> {
         }
         if !is_from_executor {
             // When an executor terminates, all its tasks fail. Only the first of these updates counts.
-            let Some(executor) = pool.executors.remove(&task.executor) else { return Ok(None) };
-            if !executor.has_started && matches!(status.state(), TaskFailed | TaskError) {
+            if pool.executors.remove(&task.executor).is_none() {
+                return Ok(None);
+            }
+            if !pool.can_start && status.state() == TaskFailed {
+                let reason = format!("{reason}; see `mesos why {}`", status.task_id);
                 pool.n_start_failures += 1;
                 let (hostname, is_excluded_now) =
                     (pool.hostname.clone(), pool.n_start_failures == MAX_START_FAILURES);
@@ -331,7 +342,7 @@ impl<T: Message> TaskQueue<T> {
 
 impl AgentPool {
     fn is_usable(&self) -> bool {
-        self.n_start_failures < MAX_START_FAILURES
+        self.can_start || self.n_start_failures < MAX_START_FAILURES
     }
 }
 
@@ -463,6 +474,18 @@ mod tests {
         };
         assert_eq!(agents, "aaabbb");
         assert!(matches!(error, QueueError::CannotStart { .. }), "{error}");
+    }
+
+    #[test]
+    fn an_agent_that_has_run_a_task_is_never_excluded() {
+        let mut queue = queue(2, 1);
+        let first = launch(&mut queue, "a").remove(0);
+        queue.update(&status(&first, TaskState::TaskFinished, Source::Executor)).unwrap();
+        for _ in 0..10 {
+            let task = launch(&mut queue, "a").remove(0);
+            assert_ne!(task.executor, first.executor, "the offer does not list the first executor");
+            queue.update(&status(&task, TaskState::TaskFailed, Source::Agent)).unwrap();
+        }
     }
 
     #[test]

@@ -165,6 +165,7 @@ impl<E: Executor + Default> FakeCluster<E> {
                 id: offer_id,
                 framework_id: "f".into(),
                 agent_id: id.clone(),
+                executor_ids: agent.executors.keys().cloned().collect(),
                 hostname: id.to_string(),
                 resources: Resources::parse(&resources, "*").unwrap().to_messages(),
                 ..Default::default()

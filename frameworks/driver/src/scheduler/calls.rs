@@ -139,13 +139,14 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
     /// Returns `InvalidFramework` if the framework has no ID yet, or `framework.id` differs from it.
     pub fn update_framework(
         &mut self,
-        framework: FrameworkInfo,
+        mut framework: FrameworkInfo,
         suppressed_roles: Vec<String>,
         constraints: Option<OfferConstraints>,
     ) -> Result<(), InvalidFramework> {
         if self.session.framework_id().is_none_or(|id| framework.id.as_ref() != Some(id)) {
             return Err(InvalidFramework);
         }
+        framework.principal = framework.principal.or_else(|| self.session.framework().principal.clone());
         let update = v1_call::UpdateFramework {
             framework_info: framework,
             suppressed_roles,

@@ -218,7 +218,7 @@ impl<S: Scheduler> SchedulerProcess<S> {
 
     /// Authenticates with the master using CRAM-MD5 (RFC 2195), then subscribes.
     fn authenticate_and_subscribe(&mut self, account: Account, master: Upid, ctx: &mut Context<Self>) {
-        let process = ctx.upid().clone();
+        let (process, principal) = (ctx.upid().clone(), account.principal.clone());
         let proved = cram_md5::authenticate(account, &master, &process, ctx);
         ctx.then(proved, move |this, proved, ctx| {
             if this.session.master() != Some(&master) {
@@ -226,6 +226,7 @@ impl<S: Scheduler> SchedulerProcess<S> {
             }
             match proved {
                 Ok(Ok(())) => {
+                    this.session.authenticated_as(principal);
                     this.authenticated_with = Some(master);
                     this.subscribe(ctx);
                 }

@@ -200,6 +200,12 @@ impl Session {
         self.has_changed |= !self.is_connected();
     }
 
+    /// Records the principal that the master gives to an authenticated framework that names none. An `UPDATE_FRAMEWORK` without
+    /// it would be refused as a change of the principal.
+    pub(super) fn authenticated_as(&mut self, principal: String) {
+        self.framework.principal.get_or_insert(principal);
+    }
+
     /// Returns an `UPDATE_FRAMEWORK` call if anything changed while disconnected.
     pub(super) fn missed_update(&mut self) -> Option<Call> {
         let update = v1_call::UpdateFramework {
