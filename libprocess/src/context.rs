@@ -323,11 +323,11 @@ impl<P: Process> Context<P> {
     /// Fails in the same cases as `spawn`, or if the thread cannot be started.
     pub fn spawn_dedicated<Q: Process>(
         &mut self,
-        thread: &'static str,
+        thread: &str,
         id: impl Into<Id>,
         process: Q,
     ) -> Result<Pid<Q>, SpawnError> {
-        self.node.spawn_dedicated(thread, id.into().checked()?, process)
+        self.node.spawn_dedicated(thread, None, id.into().checked()?, process)
     }
 
     /// Terminates a local process before its next event, skipping its queue.

@@ -72,8 +72,8 @@ impl Groups {
         }
     }
 
-    /// Replaces the membership of another node.
-    fn replace(&mut self, node: Address, new: Membership) {
+    /// Replaces the membership of another node. Returns whether it has changed.
+    fn replace(&mut self, node: Address, new: Membership) -> bool {
         let old = self.by_node.remove(&node).unwrap_or_default();
         let changed = old.keys().chain(new.keys()).filter(|group| old.get(*group) != new.get(*group));
         let changed: BTreeSet<String> = changed.cloned().collect();
@@ -81,6 +81,15 @@ impl Groups {
             self.by_node.insert(node, new);
         }
         changed.iter().for_each(|group| self.notify(group));
+        !changed.is_empty()
+    }
+
+    /// Replaces the memberships of all nodes but `own`.
+    fn replace_all(&mut self, own: Address, mut new: BTreeMap<Address, Membership>) {
+        let nodes: BTreeSet<Address> = self.by_node.keys().chain(new.keys()).copied().collect();
+        for node in nodes.into_iter().filter(|node| *node != own) {
+            self.replace(node, new.remove(&node).unwrap_or_default());
+        }
     }
 }
 
@@ -144,6 +153,17 @@ struct Announcement {
     node: Address,
     membership: Membership,
     peers: Vec<Address>,
+    /// From a hub: the memberships of all nodes.
+    #[serde(default)]
+    relayed: BTreeMap<Address, Membership>,
+}
+
+/// A node's place in the topology.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Mesh,
+    Hub,
+    Leaf,
 }
 
 /// The process that shares a node's [groups](Context::join) with other nodes. Spawn it on each node:
@@ -158,7 +178,7 @@ pub struct GroupSync {
     /// Nodes that peers have named since the last interval.
     greeted: BTreeSet<Address>,
     is_announcement_queued: bool,
-    is_lazy: bool,
+    role: Role,
 }
 
 impl GroupSync {
@@ -173,18 +193,24 @@ impl GroupSync {
             peers: BTreeMap::new(),
             greeted: BTreeSet::new(),
             is_announcement_queued: false,
-            is_lazy: false,
+            role: Role::Mesh,
         }
     }
 
-    /// Like [`new`](Self::new), but contacts no seed until a group is joined, read or watched on this node. Nodes that do
-    /// not use groups then stay out of the full mesh of connections. The first read finds no remote members.
-    pub fn lazy(seeds: impl IntoIterator<Item = Address>) -> GroupSync {
-        GroupSync { is_lazy: true, ..GroupSync::new(seeds) }
+    /// Creates the centre of a star, which relays the memberships of its [leaves](Self::leaf). A star needs one connection for each
+    /// node, whereas the nodes of [`new`](Self::new) form a full mesh.
+    pub fn hub() -> GroupSync {
+        GroupSync { role: Role::Hub, ..GroupSync::new([]) }
+    }
+
+    /// Creates a process that talks only to the [hub](Self::hub) at `hub`, and only once a group has been joined, read or watched
+    /// on this node. The first read therefore finds no remote members.
+    pub fn leaf(hub: Address) -> GroupSync {
+        GroupSync { role: Role::Leaf, ..GroupSync::new([hub]) }
     }
 
     fn announce_to_all(&self, ctx: &mut Context<Self>) {
-        let contacts_seeds = !self.is_lazy || ctx.node().groups.lock().is_used;
+        let contacts_seeds = self.role != Role::Leaf || ctx.node().groups.lock().is_used;
         let seeds = self.seeds.iter().filter(|_| contacts_seeds);
         self.announce(self.peers.keys().chain(seeds).copied().collect::<BTreeSet<_>>(), ctx);
     }
@@ -192,7 +218,12 @@ impl GroupSync {
     fn announce(&self, to: impl IntoIterator<Item = Address>, ctx: &mut Context<Self>) {
         let node = ctx.address();
         let membership = ctx.node().groups.lock().by_node.get(&node).cloned().unwrap_or_default();
-        let announcement = Announcement { node, membership, peers: self.peers.keys().copied().collect() };
+        let (peers, relayed) = match self.role {
+            Role::Hub => (Vec::new(), ctx.node().groups.lock().by_node.clone()),
+            Role::Mesh => (self.peers.keys().copied().collect(), BTreeMap::new()),
+            Role::Leaf => Default::default(),
+        };
+        let announcement = Announcement { node, membership, peers, relayed };
         for peer in to.into_iter().filter(|peer| *peer != node) {
             ctx.send(Upid::new(Self::ID, peer), announcement.clone());
         }
@@ -224,13 +255,13 @@ impl GroupSync {
     }
 
     fn announcement(&mut self, from: &Upid, announcement: Announcement, ctx: &mut Context<Self>) {
-        let Announcement { node, membership, mut peers } = announcement;
+        let Announcement { node, membership, mut peers, relayed } = announcement;
         let is_full = self.peers.len() >= MAX_PEERS && !self.peers.contains_key(&node);
         if from.claimed_from().is_some() || node == ctx.address() || is_full {
             return;
         }
         if from.address() == node {
-            ctx.node().groups.lock().replace(node, membership);
+            self.replace(node, membership, relayed, ctx);
             if self.peers.insert(node, ctx.now()).is_none() {
                 ctx.link(from);
                 self.announce([node], ctx);
@@ -248,7 +279,23 @@ impl GroupSync {
 
     fn remove(&mut self, peer: Address, ctx: &mut Context<Self>) {
         self.peers.remove(&peer);
-        ctx.node().groups.lock().replace(peer, Membership::new());
+        self.replace(peer, Membership::new(), BTreeMap::new(), ctx);
+    }
+
+    fn replace(
+        &mut self,
+        peer: Address,
+        membership: Membership,
+        relayed: BTreeMap<Address, Membership>,
+        ctx: &mut Context<Self>,
+    ) {
+        if self.role == Role::Leaf {
+            return ctx.node().groups.lock().replace_all(ctx.address(), relayed);
+        }
+        let has_changed = ctx.node().groups.lock().replace(peer, membership);
+        if has_changed && self.role == Role::Hub {
+            self.membership_changed((), ctx);
+        }
     }
 }
 

@@ -53,7 +53,7 @@ pub enum SpawnError {
     ShuttingDown,
     /// The named dedicated thread could not be started.
     #[error("could not start the thread `{0}`")]
-    NoThread(&'static str),
+    NoThread(String),
 }
 
 /// The state that all parts of a node share.
@@ -181,13 +181,18 @@ impl NodeInner {
 
     pub(crate) fn spawn_dedicated<P: Process>(
         self: &Arc<Self>,
-        thread: &'static str,
+        thread: &str,
+        parent: Option<Parent>,
         id: Id,
         process: P,
     ) -> Result<Pid<P>, SpawnError> {
-        match self.environment().dedicated_arena(thread).map_err(|_| SpawnError::NoThread(thread))? {
-            Some(arena) => self.adopt(arena, None, id, process),
-            None => self.spawn(id, process),
+        match self
+            .environment()
+            .dedicated_arena(thread)
+            .map_err(|_| SpawnError::NoThread(thread.to_owned()))?
+        {
+            Some(arena) => self.adopt(arena, parent, id, process),
+            None => self.spawn_child(parent, id, process),
         }
     }
 

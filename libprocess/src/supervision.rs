@@ -105,6 +105,21 @@ impl<P: Process> Context<P> {
         self.node().spawn_child(Some(parent), id.into().checked()?, process)
     }
 
+    /// Like [`spawn_child`](Self::spawn_child), on a [dedicated thread](Self::spawn_dedicated).
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as `spawn_dedicated`.
+    pub fn spawn_dedicated_child<Q: Process>(
+        &mut self,
+        thread: &str,
+        id: impl Into<Id>,
+        process: Q,
+    ) -> Result<Pid<Q>, SpawnError> {
+        let parent = Parent { upid: self.upid().clone(), is_notified: true };
+        self.node().spawn_dedicated(thread, Some(parent), id.into().checked()?, process)
+    }
+
     /// Like [`spawn_child`](Self::spawn_child), for a child that is replaced by a new result of `create` when it
     /// panics or [fails](Self::fail).
     ///

@@ -39,7 +39,7 @@ pub enum Undeliverable {
     #[error("the sender is not accepted")]
     SenderRefused,
     /// [`Message::encode`](crate::Message::encode) failed, or the result exceeds 64 MiB.
-    #[error("the message cannot be encoded")]
+    #[error("the message cannot be encoded, or is too large")]
     Unencodable,
     /// [`Message::decode`](crate::Message::decode) failed.
     #[error("the message cannot be decoded")]

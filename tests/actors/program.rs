@@ -19,6 +19,9 @@ pub(crate) enum Request {
     AddTo(Upid, u64),
     /// Joins a group, and replies when the group has this many members.
     Meet(usize),
+    /// Increments the total, which must be this number.
+    Expect(u64),
+    Block,
     OsPid,
     Panic,
     Finish,
@@ -51,6 +54,10 @@ impl Counter {
                     }
                 });
             }
+            Request::Expect(n) => assert_eq!(std::mem::replace(&mut self.0, n + 1), n),
+            Request::Block => loop {
+                std::thread::park();
+            },
             Request::OsPid => ctx.reply(u64::from(std::process::id())),
             // Unlike `panic!`, this prints nothing.
             Request::Panic => std::panic::resume_unwind(Box::new("as requested")),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use libprocess::{Future, FutureError, Process};
-use mesos_actors::{ActorError, ActorRef, Cluster, ConnectOptions, SpawnError};
+use mesos_actors::{ActorError, ActorOptions, ActorRef, Cluster, ConnectOptions, SpawnError};
 use mesos_testkit::{self as kit, Daemon, SOON, eventually_is, eventually_ok, get_json, signal};
 
 use crate::program::{self, Counter, RESOURCES, Request, Wait};
@@ -18,10 +18,14 @@ impl Wait for RealTime {
     }
 }
 
-fn connect(port: u16) -> Cluster {
+fn options(port: u16) -> ConnectOptions {
     let mut options = ConnectOptions::new(&format!("127.0.0.1:{port}")).unwrap();
     options.timeout = SOON;
-    Cluster::connect(program::types(), options).unwrap()
+    options
+}
+
+fn connect(port: u16) -> Cluster {
+    Cluster::connect(program::types(), options(port)).unwrap()
 }
 
 /// Returns the PID of the process that runs the actor. Retries, because an instance may be dying.
@@ -95,20 +99,25 @@ pub(crate) fn an_actor_moves_when_its_machine_dies() {
     shut_down(&cluster, mesos.port);
 }
 
-pub(crate) fn an_actor_keeps_its_state_when_the_master_restarts() {
-    let mut mesos = kit::Cluster::start();
-    let cluster = connect(mesos.port);
+pub(crate) fn an_actor_keeps_its_state_when_a_secure_master_restarts() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), kit::free_port());
+    let keys = dir.path().join("keys");
+    assert_eq!(kit::capture(kit::mesos().args(["keys", "init"]).arg(&keys)).code, Some(0));
+    let start_master = || Daemon::start(kit::master_command(port, dir.path()).arg("--keys").arg(&keys));
+    let master = start_master();
+    let _agent = Daemon::start(kit::agent_command(port, dir.path()).arg("--keys").arg(&keys));
+    let cluster = Cluster::connect(program::types(), options(port).with_keys(&keys).unwrap()).unwrap();
     let add = |actor: &ActorRef| cluster.node().ask(actor, Request::Add(1), SOON).wait(SOON);
     let old = cluster.spawn("old", Counter(0), RESOURCES).unwrap();
     assert_eq!(add(&old), Ok(1));
-    mesos.master.signal("-KILL");
-    mesos.master.wait(SOON);
+
+    drop(master);
     assert_eq!(add(&old), Ok(2));
     let new = cluster.spawn("new", Counter(0), RESOURCES).unwrap();
-    mesos.master = kit::master(mesos.port, mesos.dir.path());
+    let _master = start_master();
     assert_eq!(add(&new), Ok(1));
     assert_eq!(add(&old), Ok(3));
-    shut_down(&cluster, mesos.port);
+    assert_eq!(cluster.shutdown().wait(SOON), Ok(Ok(())));
 }
 
 pub(crate) fn a_program_that_cannot_run_fails_once_or_uses_another_agent() {
@@ -139,4 +148,16 @@ pub(crate) fn an_agent_downloads_the_program_once_for_all_runs() {
     let agent = get_json(mesos.port, "/slaves")["slaves"][0]["port"].as_u64().unwrap() as u16;
     let cached = get_json(agent, "/metrics/snapshot")["containerizer/fetcher/cache_size_used_bytes"].as_f64();
     assert_eq!(cached, Some(std::fs::metadata("/proc/self/exe").unwrap().len() as f64));
+}
+
+pub(crate) fn a_blocked_actor_delays_no_other_and_fails_the_shutdown() {
+    let cluster = Cluster::in_process(program::types()).unwrap();
+    let stop_timeout = Duration::from_millis(100);
+    let blocked =
+        cluster.spawn("blocked", Counter(0), ActorOptions { stop_timeout, ..RESOURCES.into() }).unwrap();
+    cluster.node().send(&blocked, Request::Block);
+    for n in 0..4 {
+        os_pid(&cluster, &cluster.spawn(&format!("other-{n}"), Counter(0), RESOURCES).unwrap());
+    }
+    assert_eq!(cluster.shutdown().wait(SOON), Ok(Err(ActorError::StopTimedOut(stop_timeout))));
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use libprocess::sim::{self, SimNode, Simulation};
 use libprocess::{Future, FutureError};
-use mesos_actors::{ActorRef, Cluster, SimulatedAgents};
+use mesos_actors::{ActorError, ActorOptions, ActorRef, Cluster, SimulatedAgents};
 
 use crate::program::{self, Counter, RESOURCES, Request, Wait};
 
@@ -81,5 +81,51 @@ pub(crate) fn messages_wait_until_an_agent_has_room() {
         assert_eq!(sim.wait(waiting.ready(), MINUTE), Err(FutureError::TimedOut(MINUTE)));
         assert_eq!(sim.wait_for(running[0].stop()), Ok(Ok(())));
         assert_eq!(sim.wait_for(total), Ok(4));
+    });
+}
+
+pub(crate) fn messages_arrive_once_and_in_order_despite_losses() {
+    sim::check(0..10, |sim| {
+        let (cluster, _) = start(sim);
+        let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
+        let (program, agent) = (sim.node_at(cluster.node().address()).unwrap(), node_of(sim, &counter));
+        sim.network().loss(0.1).duplication(0.1);
+        for n in 0..100 {
+            cluster.node().send(&counter, Request::Expect(n));
+            sim.settle();
+            if n % 20 == 0 {
+                sim.network().reset(program, agent);
+            }
+            sim.run_for(Duration::from_millis(100));
+        }
+        sim.network().loss(0.0);
+        assert_eq!(sim.ask(program, &counter, Request::Add(0), MINUTE), Ok(100));
+    });
+}
+
+pub(crate) fn an_unreachable_instance_is_replaced() {
+    sim::check(0..5, |sim| {
+        let (cluster, _) = start(sim);
+        let options = ActorOptions { unreachable_timeout: MINUTE / 4, ..RESOURCES.into() };
+        let counter = cluster.spawn("counter", Counter(0), options).unwrap();
+        let node = node_of(sim, &counter);
+        sim.stop(node);
+        let reply = sim.wait_for(cluster.node().ask(&counter, Request::Add(1), MINUTE / 2));
+        assert!(matches!(reply, Err(FutureError::NoReply(_))), "{reply:?}");
+        assert_ne!(node_of(sim, &counter), node);
+    });
+}
+
+pub(crate) fn a_shutdown_reports_a_failure_that_the_program_has_not_seen() {
+    sim::check(0..1, |sim| {
+        sim.expect_panics();
+        let (cluster, _) = start(sim);
+        let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
+        for _ in 0..6 {
+            cluster.node().send(&counter, Request::Panic);
+            sim.run_for(Duration::from_secs(2));
+        }
+        let result = sim.wait_for(cluster.shutdown());
+        assert!(matches!(result, Ok(Err(ActorError::RestartLimit(_)))), "{result:?}");
     });
 }

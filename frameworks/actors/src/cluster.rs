@@ -42,12 +42,20 @@ pub struct ActorOptions {
     pub restart: RestartPolicy,
     /// How long [`ActorRef::stop`] waits before it kills the actor. The default is 10 s.
     pub stop_timeout: Duration,
+    /// An instance is replaced if its process has not acknowledged a message for this long, because it is stopped or cut off from the
+    /// program. A slow handler does not cause that. The default is 90 s.
+    pub unreachable_timeout: Duration,
 }
 
 impl<T: AsRef<str>> From<T> for ActorOptions {
     fn from(resources: T) -> ActorOptions {
         let resources = resources.as_ref().to_owned();
-        ActorOptions { resources, restart: RestartPolicy::default(), stop_timeout: Duration::from_secs(10) }
+        ActorOptions {
+            resources,
+            restart: RestartPolicy::default(),
+            stop_timeout: Duration::from_secs(10),
+            unreachable_timeout: Duration::from_secs(90),
+        }
     }
 }
 
@@ -109,7 +117,7 @@ impl Cluster {
     }
 
     fn new(node: NodeRef, types: ActorTypes, launcher: Arc<dyn Launcher>) -> Result<Cluster, ConnectError> {
-        node.spawn(GroupSync::ID, GroupSync::new([]))?;
+        node.spawn(GroupSync::ID, GroupSync::hub())?;
         Ok(Cluster { node, types, launcher, actors: Arc::new(Mutex::new(Some(BTreeMap::new()))) })
     }
 
@@ -125,7 +133,7 @@ impl Cluster {
 
     /// Runs `actor` on an agent that has the resources in `options`, and returns at once.
     ///
-    /// The actor waits for as long as no agent has room. Meanwhile, and during a restart, up to 32 MiB of messages are buffered.
+    /// The actor waits for as long as no agent has room. Meanwhile, and during a restart, up to 256 MiB of messages are buffered.
     /// Every instance starts as a copy of `actor`.
     ///
     /// # Errors
@@ -147,21 +155,23 @@ impl Cluster {
         if resources.cpus().is_zero() || resources.mem().is_zero() {
             return Err(SpawnError::MissingResources(options.resources));
         }
-        let (start, result) = (self.types.encode(name, &actor)?, FinalResult::default());
+        let (start, result) = (self.types.encode(name, &actor)?, Arc::<FinalResult>::default());
         let proxy = Proxy::new(self.launcher.clone(), start, resources, &options, result.clone());
 
         let mut guard = self.actors.lock();
         let actors = guard.as_mut().ok_or(libprocess::SpawnError::ShuttingDown)?;
         let actor = ActorRef { proxy: self.node.spawn(name, proxy)?, result };
-        actors.retain(|_, actor| actor.result.get().is_none());
+        actors.retain(|_, actor| !actor.result.is_settled());
         actors.insert(name.to_owned(), actor.clone());
         Ok(actor)
     }
 
-    /// [Stops](ActorRef::stop) all running actors, and then removes the framework. The result is the first error of these actors.
+    /// [Stops](ActorRef::stop) all running actors, and then removes the framework.
+    ///
+    /// The result is an error if an actor does not stop cleanly, or had failed for good and no method of its [`ActorRef`] has reported that.
     pub fn shutdown(&self) -> Future<Result<(), ActorError>> {
         let (actors, launcher) = (self.actors.lock().take().unwrap_or_default(), self.launcher.clone());
-        let running = actors.values().filter(|actor| actor.result.get().is_none());
+        let running = actors.values().filter(|actor| !actor.result.is_settled());
         let stopped = Future::all(running.map(ActorRef::stop));
         stopped.map(move |results| launcher.shutdown().map(|()| results.into_iter().collect())).flatten()
     }
@@ -179,7 +189,7 @@ impl fmt::Debug for Cluster {
 #[derive(Clone, Debug)]
 pub struct ActorRef {
     proxy: Pid<Proxy>,
-    result: FinalResult,
+    result: Arc<FinalResult>,
 }
 
 impl ActorRef {
@@ -188,20 +198,21 @@ impl ActorRef {
         self.proxy.upid()
     }
 
-    /// Resolves when an instance is running, or with the reason why none will run.
+    /// Resolves when an instance has been spawned, or with the reason why none will be. Its `initialize` may still be running.
     pub fn ready(&self) -> Future<Result<Placement, ActorError>> {
         let result = self.result.clone();
-        let error = move |_| result.get().cloned().and_then(Result::err).unwrap_or(ActorError::Stopped);
+        let error = move |_| result.deliver().err().unwrap_or(ActorError::Stopped);
         self.proxy.dispatch(Proxy::ready).flatten().outcome().map(|ready| ready.map_err(error))
     }
 
     /// Resolves when the actor has exited and will not be restarted. Its name is then free. `Ok` stands for a normal exit.
     pub fn exited(&self) -> Future<Result<(), ActorError>> {
         let result = self.result.clone();
-        self.proxy.exited().map(move |()| result.get().cloned().unwrap_or(Err(ActorError::Stopped)))
+        self.proxy.exited().map(move |()| result.deliver())
     }
 
-    /// Terminates the actor after it has handled the messages that were sent before. Resolves like [`exited`](Self::exited).
+    /// Terminates the actor after it has handled the messages that were queued before. An actor that is still waiting to start, and has no
+    /// messages, never starts. Resolves like [`exited`](Self::exited).
     pub fn stop(&self) -> Future<Result<(), ActorError>> {
         self.proxy.call(Proxy::stop);
         self.exited()

@@ -47,7 +47,7 @@ impl SimulatedAgents {
     pub fn add(&self, sim: &Simulation, node: SimNode, resources: &str) -> Result<(), SpawnError> {
         let resources = Resources::parse(resources, "*")?;
         let node = sim.reference(node).ok_or(libprocess::SpawnError::ShuttingDown)?;
-        node.spawn(GroupSync::ID, GroupSync::lazy([self.0.upid().address()]))?;
+        node.spawn(GroupSync::ID, GroupSync::leaf(self.0.upid().address()))?;
         Ok(self.add_node(node, Some(resources))?)
     }
 

@@ -63,9 +63,9 @@ pub enum ActorError {
     CannotStart { hostname: String, reason: String },
     #[error("the actor has reached its restart limit; its last instance {0}")]
     RestartLimit(ExitReason),
-    #[error("the master has removed the framework: {0}")]
+    #[error("the framework was removed or rejected by the master: {0}")]
     FrameworkRemoved(String),
-    #[error("the actor did not handle its queued messages and stop within {0:?}, and was killed")]
+    #[error("the actor did not handle its queued messages and stop within {0:?}")]
     StopTimedOut(Duration),
     #[error("the actor was being stopped when it {0}")]
     StopFailed(ExitReason),

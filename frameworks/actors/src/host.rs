@@ -21,13 +21,20 @@ pub(crate) struct Start {
 }
 
 /// Proxy to host: a message for the actor. It needs this envelope because a node may not send on behalf of another node.
-#[derive(Serialize, Deserialize, Message)]
+#[derive(Clone, Serialize, Deserialize, Message)]
 pub(crate) struct Forward {
+    /// Counts from 0 for each instance.
+    pub(crate) sequence: u64,
     pub(crate) from: Upid,
     pub(crate) name: String,
     #[serde(with = "serde_bytes")]
     pub(crate) body: Vec<u8>,
 }
+
+/// Proxy to host: how many messages have arrived in sequence? See [`outbox`](crate::outbox).
+#[derive(Serialize, Deserialize, Message)]
+#[message(reply = u64)]
+pub(crate) struct Poll;
 
 /// Proxy to host: terminate the actor after its queued messages. Idempotent.
 #[derive(Serialize, Deserialize, Message)]
@@ -41,6 +48,7 @@ pub(crate) struct Host {
     types: ActorTypes,
     proxy: Upid,
     actor: Option<Upid>,
+    n_received: u64,
     /// Set when the actor exits. Abandoned if the host exits first.
     exit: Option<Promise<ExitReason>>,
 }
@@ -49,6 +57,7 @@ impl Process for Host {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install_ask(Self::start);
         ctx.install(Self::forward);
+        ctx.install_ask(|host, Poll, _| host.n_received);
         ctx.install(Self::stop);
     }
 
@@ -67,7 +76,7 @@ impl Process for Host {
 
 impl Host {
     pub(crate) fn new(types: ActorTypes, proxy: Upid, exit: Promise<ExitReason>) -> Host {
-        Host { types, proxy, actor: None, exit: Some(exit) }
+        Host { types, proxy, actor: None, n_received: 0, exit: Some(exit) }
     }
 
     fn start(&mut self, start: Start, ctx: &mut Context<Self>) {
@@ -82,8 +91,9 @@ impl Host {
         }
     }
 
-    fn forward(&mut self, Forward { from, name, body }: Forward, ctx: &mut Context<Self>) {
-        if let Some(actor) = &self.actor {
+    fn forward(&mut self, Forward { sequence, from, name, body }: Forward, ctx: &mut Context<Self>) {
+        if let Some(actor) = self.actor.as_ref().filter(|_| sequence == self.n_received) {
+            self.n_received += 1;
             ctx.send_raw_as(&from, actor, &name, body.into());
         }
     }

@@ -15,6 +15,7 @@ mod error;
 mod host;
 mod launcher;
 mod mesos;
+mod outbox;
 mod proxy;
 mod types;
 

@@ -1,24 +1,22 @@
 //! The proxy: the process that has an actor's stable name. It runs on the program's node, forwards messages to the current
 //! instance of the actor, and replaces an instance that has failed.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use libprocess::{
-    Backoff, Context, ExitReason, Future, Process, Promise, RestartHistory, Undeliverable, Upid,
+    Backoff, Context, ExitReason, Future, Process, Promise, RestartHistory, Timer, Undeliverable, Upid,
 };
 use mesos_api::resources::Resources;
 
 use crate::cluster::ActorOptions;
 use crate::error::ActorError;
-use crate::host::{ActorExited, Forward, RELINK_DELAY, Start, Stop};
+use crate::host::{ActorExited, Forward, Poll, RELINK_DELAY, Start, Stop};
 use crate::launcher::{InstanceEvent, LaunchRequest, Launcher, Placement};
+use crate::outbox::Outbox;
 
-/// The most memory for the messages that wait for an instance.
-const MAX_BUFFERED_BYTES: usize = 32 << 20;
-/// The memory of a buffered message, apart from its name and body.
-const MESSAGE_OVERHEAD: usize = 128;
 const MAX_START_FAILURES_PER_AGENT: usize = 3;
 const MAX_START_FAILURES: usize = 10;
 /// The delay after a failure that is not the actor's own.
@@ -27,10 +25,30 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 const HANDSHAKE_ATTEMPTS: u32 = 10;
 /// How long to wait for the launcher to say why a host is gone.
 const REASON_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause before a poll, so that one poll acknowledges many messages.
+const POLL_DELAY: Duration = Duration::from_millis(5);
+const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The final result of an actor. It outlives the proxy.
-pub(crate) type FinalResult = Arc<OnceLock<Result<(), ActorError>>>;
+#[derive(Debug, Default)]
+pub(crate) struct FinalResult {
+    result: OnceLock<Result<(), ActorError>>,
+    is_delivered: AtomicBool,
+}
+
+impl FinalResult {
+    /// Returns the result for the program. Call it after the proxy has exited.
+    pub(crate) fn deliver(&self) -> Result<(), ActorError> {
+        self.is_delivered.store(true, Ordering::Relaxed);
+        self.result.get().cloned().unwrap_or(Err(ActorError::Stopped))
+    }
+
+    /// Returns whether the actor has exited, and has left no error that the program has yet to see.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.result.get().is_some_and(|result| result.is_ok() || self.is_delivered.load(Ordering::Relaxed))
+    }
+}
 
 /// The states of an instance, in order.
 enum State {
@@ -47,18 +65,20 @@ pub(crate) struct Proxy {
     start: Start,
     resources: Resources,
     stop_timeout: Duration,
+    unreachable_timeout: Duration,
     /// Identifies the current instance. Events of earlier instances are ignored.
     task_id: String,
     state: State,
-    buffer: Vec<Forward>,
-    buffered_bytes: usize,
+    outbox: Outbox,
+    /// Set from the start of a poll until the host answers. It replaces the instance if it fires.
+    poll_deadline: Option<Timer>,
     restarts: RestartHistory,
     relaunch_backoff: Backoff,
     /// The agent of each failed start since the actor last ran.
     start_failures: Vec<String>,
     is_stopping: bool,
     ready: Vec<Promise<Placement>>,
-    result: FinalResult,
+    result: Arc<FinalResult>,
 }
 
 impl Process for Proxy {
@@ -81,11 +101,13 @@ impl Process for Proxy {
         });
     }
 
+    fn unresponsive(&mut self, host: &Upid, _: &mut Context<Self>) {
+        tracing::warn!(actor = self.start.name, address = %host.address(), "an actor's process is not responding");
+    }
+
     fn finalize(&mut self, ctx: &mut Context<Self>) {
         self.launcher.kill(self.task_id.clone());
-        for Forward { from, name, .. } in self.buffer.drain(..) {
-            ctx.report_undeliverable(&from, &name, Undeliverable::NoProcess);
-        }
+        self.clear_outbox(ctx);
     }
 }
 
@@ -95,17 +117,18 @@ impl Proxy {
         start: Start,
         resources: Resources,
         options: &ActorOptions,
-        result: FinalResult,
+        result: Arc<FinalResult>,
     ) -> Proxy {
         Proxy {
             launcher,
             start,
             resources,
             stop_timeout: options.stop_timeout,
+            unreachable_timeout: options.unreachable_timeout,
             task_id: String::new(),
             state: State::Launching,
-            buffer: Vec::new(),
-            buffered_bytes: 0,
+            outbox: Outbox::default(),
+            poll_deadline: None,
             restarts: RestartHistory::new(options.restart),
             relaunch_backoff: RELAUNCH_BACKOFF,
             start_failures: Vec::new(),
@@ -116,21 +139,53 @@ impl Proxy {
     }
 
     fn forward(&mut self, from: &Upid, name: &str, body: Bytes, ctx: &mut Context<Self>) {
-        let size = MESSAGE_OVERHEAD + name.len() + body.len();
-        let message = Forward { from: from.clone(), name: name.to_owned(), body: body.into() };
-        match &self.state {
-            _ if self.is_stopping => ctx.report_undeliverable(from, name, Undeliverable::NoProcess),
-            _ if size > MAX_BUFFERED_BYTES => {
-                ctx.report_undeliverable(from, name, Undeliverable::Unencodable)
-            }
-            State::Running(host, _) => ctx.send(host, message),
-            _ if self.buffered_bytes + size > MAX_BUFFERED_BYTES => {
-                ctx.report_undeliverable(from, name, Undeliverable::MailboxFull)
-            }
-            _ => {
-                self.buffered_bytes += size;
-                self.buffer.push(message);
-            }
+        let queued = match self.is_stopping {
+            true => Err(Undeliverable::NoProcess),
+            false => self.outbox.push(from.clone(), name, body.into()),
+        };
+        match queued {
+            Ok(()) => self.flush(ctx),
+            Err(reason) => ctx.report_undeliverable(from, name, reason),
+        }
+    }
+
+    /// Sends what the window allows. `Stop` is sent only when the host has every message.
+    fn flush(&mut self, ctx: &mut Context<Self>) {
+        let State::Running(host, _) = &self.state else { return };
+        while let Some(message) = self.outbox.send_next() {
+            ctx.send(host, message);
+        }
+        if self.outbox.is_empty() && self.is_stopping {
+            ctx.send(host, Stop);
+        } else if !self.outbox.is_empty() && self.poll_deadline.is_none() {
+            self.poll_deadline = Some(ctx.timeout(self.unreachable_timeout, |proxy, ctx| {
+                let why = format!("its process has not responded for {:?}", proxy.unreachable_timeout);
+                proxy.replace(ExitReason::Failed(why), Duration::ZERO, ctx);
+            }));
+            Self::poll_after(POLL_DELAY, host.clone(), ctx);
+        }
+    }
+
+    fn poll_after(delay: Duration, host: Upid, ctx: &mut Context<Self>) {
+        ctx.delay(delay, move |proxy, ctx| {
+            let (n_expected, reply) = (proxy.outbox.n_sent(), ctx.ask(&host, Poll, POLL_TIMEOUT));
+            ctx.then(reply, move |proxy, reply, ctx| match reply {
+                _ if host.id() != proxy.task_id => {}
+                Ok(n_received) => {
+                    proxy.poll_deadline.take().map(|deadline| deadline.cancel());
+                    proxy.outbox.acknowledge(n_received, n_expected);
+                    proxy.flush(ctx);
+                }
+                Err(_) => Self::poll_after(RELINK_DELAY, host, ctx),
+            });
+        });
+    }
+
+    /// Drops the messages for an instance that is gone. It may have handled some, so the next instance must not get them.
+    fn clear_outbox(&mut self, ctx: &mut Context<Self>) {
+        self.poll_deadline.take().map(|deadline| deadline.cancel());
+        for Forward { from, name, .. } in std::mem::take(&mut self.outbox).into_unsent() {
+            ctx.report_undeliverable(&from, &name, Undeliverable::NoProcess);
         }
     }
 
@@ -202,15 +257,11 @@ impl Proxy {
 
     fn connected(&mut self, host: Upid, placement: Placement, ctx: &mut Context<Self>) {
         ctx.link(&host);
-        std::mem::take(&mut self.buffer).into_iter().for_each(|message| ctx.send(&host, message));
-        if self.is_stopping {
-            ctx.send(&host, Stop);
-        }
-        self.buffered_bytes = 0;
         self.start_failures.clear();
         self.relaunch_backoff.reset();
         self.ready.drain(..).for_each(|ready| ready.set(placement.clone()));
         self.state = State::Running(host, placement);
+        self.flush(ctx);
     }
 
     fn start_failed(&mut self, placement: Placement, reason: String, ctx: &mut Context<Self>) {
@@ -236,13 +287,14 @@ impl Proxy {
 
     /// Gives up on the current instance, and launches the next one after `delay`.
     fn replace(&mut self, reason: ExitReason, delay: Duration, ctx: &mut Context<Self>) {
-        // Buffered requests were not sent to this instance, so they keep waiting.
+        // If the instance never ran, the queued messages wait for the next one.
         if let State::Running(host, _) = std::mem::replace(&mut self.state, State::Launching) {
             if self.is_stopping {
                 return self.fail(ActorError::StopFailed(reason), ctx);
             }
             ctx.unlink(host);
             ctx.report_exit(&reason);
+            self.clear_outbox(ctx);
         }
         tracing::warn!(actor = self.start.name, ?delay, "restarting an actor that {reason}");
         self.launcher.kill(self.task_id.clone());
@@ -261,7 +313,7 @@ impl Proxy {
     }
 
     pub(crate) fn stop(&mut self, ctx: &mut Context<Self>) {
-        if matches!(self.state, State::Launching) && self.buffer.is_empty() {
+        if matches!(self.state, State::Launching) && self.outbox.is_empty() {
             return self.finish(&ExitReason::Terminated, ctx);
         }
         if !std::mem::replace(&mut self.is_stopping, true) {
@@ -273,21 +325,19 @@ impl Proxy {
     }
 
     fn send_stop(&mut self, ctx: &mut Context<Self>) {
-        if let State::Running(host, _) = &self.state {
-            ctx.send(host, Stop);
-        }
+        self.flush(ctx);
         ctx.delay(STOP_RESEND_INTERVAL, Self::send_stop);
     }
 
     fn finish(&mut self, reason: &ExitReason, ctx: &mut Context<Self>) {
-        _ = self.result.set(Ok(()));
+        _ = self.result.result.set(Ok(()));
         ctx.report_exit(reason);
         ctx.terminate_self();
     }
 
     fn fail(&mut self, error: ActorError, ctx: &mut Context<Self>) {
-        _ = self.result.set(Err(error.clone()));
-        // Reported before the buffer is dropped, so that buffered requests fail with this error.
+        _ = self.result.result.set(Err(error.clone()));
+        // Reported before the outbox is cleared, so that queued requests fail with this error.
         ctx.report_exit(&ExitReason::Failed(error.to_string()));
         ctx.fail(error);
     }

@@ -2,6 +2,7 @@
 
 use std::any::{TypeId, type_name};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use libprocess::{Context, Id, Process, Upid, codec};
 use serde::Serialize;
@@ -11,6 +12,8 @@ use crate::error::SpawnError;
 use crate::host::{Host, Start};
 
 const MAX_STATE_BYTES: usize = 32 << 20;
+/// Bounds the threads and file descriptors when all actors run in one process.
+const MAX_THREADS: usize = 64;
 
 type Constructor = fn(&Start, &mut Context<Host>) -> Result<Upid, ConstructError>;
 
@@ -40,7 +43,7 @@ impl ActorTypes {
     pub fn register<P: Process + Serialize + DeserializeOwned>(mut self) -> ActorTypes {
         let construct: Constructor = |start, ctx| {
             let actor: P = codec::decode(&start.type_name, &start.state)?;
-            Ok(ctx.spawn_child(Id::prefix(&start.name), actor)?.upid().clone())
+            Ok(ctx.spawn_dedicated_child(&next_thread(), Id::prefix(&start.name), actor)?.upid().clone())
         };
         self.0.insert(type_name::<P>(), (TypeId::of::<P>(), construct));
         self
@@ -75,4 +78,10 @@ impl ActorTypes {
         let (_, construct) = self.0.get(start.type_name.as_str()).ok_or_else(unknown)?;
         construct(start, ctx)
     }
+}
+
+/// Names a thread for a new instance, so that its long handlers delay neither connections nor other actors. A simulation ignores it.
+fn next_thread() -> String {
+    static N_INSTANCES: AtomicUsize = AtomicUsize::new(0);
+    format!("actor-{}", N_INSTANCES.fetch_add(1, Ordering::Relaxed) % MAX_THREADS)
 }

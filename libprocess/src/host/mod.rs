@@ -71,7 +71,7 @@ pub(crate) trait Environment: Send + Sync {
     /// Adds a line to the log of a simulation.
     fn record(&self, _line: std::fmt::Arguments<'_>) {}
     /// Returns the arena of the named dedicated thread, or `None` on a single-threaded host.
-    fn dedicated_arena(&self, _name: &'static str) -> Result<Option<Arc<dyn Arena>>, runtime::RuntimeError> {
+    fn dedicated_arena(&self, _name: &str) -> Result<Option<Arc<dyn Arena>>, runtime::RuntimeError> {
         Ok(None)
     }
 }

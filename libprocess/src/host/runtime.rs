@@ -25,7 +25,7 @@ struct Inner {
     workers: Vec<Arc<WorkerShared>>,
     blocking: tokio::runtime::Handle,
     /// Dedicated workers by name. They run only the processes explicitly spawned on them.
-    dedicated: Mutex<BTreeMap<&'static str, Arc<WorkerShared>>>,
+    dedicated: Mutex<BTreeMap<String, Arc<WorkerShared>>>,
 }
 
 /// A thread could not be started.
@@ -133,13 +133,13 @@ impl Runtime {
     }
 
     /// Returns the named dedicated worker. Its thread starts on first use and runs until the program exits.
-    pub(crate) fn dedicated_worker(&self, name: &'static str) -> Result<Arc<WorkerShared>, RuntimeError> {
+    pub(crate) fn dedicated_worker(&self, name: &str) -> Result<Arc<WorkerShared>, RuntimeError> {
         let mut dedicated = self.0.dedicated.lock();
         if let Some(worker) = dedicated.get(name) {
             return Ok(worker.clone());
         }
         let worker = Runtime::start(name, 1, false)?.workers()[0].clone();
-        dedicated.insert(name, worker.clone());
+        dedicated.insert(name.to_owned(), worker.clone());
         Ok(worker)
     }
 

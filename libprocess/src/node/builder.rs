@@ -252,7 +252,7 @@ impl Environment for RealEnvironment {
         Box::pin(subprocess::run(subprocess))
     }
 
-    fn dedicated_arena(&self, name: &'static str) -> Result<Option<Arc<dyn Arena>>, RuntimeError> {
+    fn dedicated_arena(&self, name: &str) -> Result<Option<Arc<dyn Arena>>, RuntimeError> {
         Ok(Some(self.runtime.dedicated_worker(name)?))
     }
 

@@ -62,3 +62,22 @@ fn membership_converges_after_loss_partitions_and_crashes() {
         expect(sim, 2);
     });
 }
+
+#[test]
+fn leaves_learn_of_each_other_only_through_their_hub() {
+    check(0..10, |sim| {
+        let [hub, one, other] = nodes(sim);
+        sim.network().partition(&[one], &[other]);
+        sim.spawn(hub, GroupSync::ID, GroupSync::hub()).unwrap();
+        for leaf in [one, other] {
+            sim.spawn(leaf, GroupSync::ID, GroupSync::leaf(sim.address(hub))).unwrap();
+            sim.spawn(leaf, "member", Idle).unwrap().call(|_, ctx| ctx.join("workers"));
+        }
+        let observer = sim.reference(one).unwrap();
+        sim.run_for(Duration::from_secs(1));
+        assert_eq!(observer.members("workers").len(), 2);
+        sim.crash(other);
+        sim.run_for(Duration::from_secs(30));
+        assert_eq!(observer.members("workers").len(), 1);
+    });
+}

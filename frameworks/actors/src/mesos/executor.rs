@@ -110,10 +110,10 @@ impl ActorExecutor {
     ) -> Result<Instance, Box<dyn std::error::Error>> {
         let TaskData { proxy, key_pem } = codec::decode("task data", task.data())?;
         let key = SharedKey::from_pem(key_pem)?;
-        // The actor gets threads of its own, so that the driver can kill it even if a handler never returns.
+        // These workers run the host and the actor's children. The driver keeps its own thread, so that it can always exit.
         let runtime = Runtime::new(Resources::from_checked(&task.resources).cpus().to_f64().ceil() as usize)?;
         let node = bind_node_with(&proxy.clone().into(), Node::builder().runtime(runtime).tls(key.tls()))?;
-        node.spawn(GroupSync::ID, GroupSync::lazy([proxy.address()]))?;
+        node.spawn(GroupSync::ID, GroupSync::leaf(proxy.address()))?;
         let host = node.spawn(task.task_id.as_str(), Host::new(self.types.clone(), proxy, exit))?;
         Ok(Instance { task_id: task.task_id.clone(), node, host, _key: key })
     }

@@ -17,7 +17,8 @@ pub(super) struct SharedKey {
 
 impl SharedKey {
     pub(super) fn generate() -> io::Result<SharedKey> {
-        let key = KeyPair::generate().map_err(io::Error::other)?;
+        // The default, P-384, would add milliseconds to each handshake.
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
         // The certificate names no host, so it is accepted from any address.
         let certificate = CertificateParams::default().self_signed(&key).map_err(io::Error::other)?;
         SharedKey::from_pem(certificate.pem() + &key.serialize_pem())

@@ -20,11 +20,7 @@ use mesos_driver::{Account, Masters, SchedulerDriver, SchedulerOptions, bind_nod
 use scheduler::ActorScheduler;
 
 use crate::error::ConnectError;
-use crate::launcher::{LaunchRequest, Launcher};
-
-/// How long actors keep running while the master has no connection to their program. If the program has exited and its machine is
-/// up, they notice that themselves.
-const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
+use crate::launcher::{InstanceEvent, LaunchRequest, Launcher};
 
 /// How to [connect](crate::Cluster::connect) to a cluster.
 #[derive(Clone, Debug)]
@@ -44,6 +40,9 @@ pub struct ConnectOptions {
     pub tls: Option<Tls>,
     /// How long to wait for the first registration. The default is 15 s.
     pub timeout: Duration,
+    /// How long actors keep running after the master has lost its connection to the program. The default is 2 minutes. If the program
+    /// has exited and its machine is up, the actors notice that themselves.
+    pub failover_timeout: Duration,
 }
 
 impl ConnectOptions {
@@ -62,6 +61,7 @@ impl ConnectOptions {
             account: None,
             tls: Tls::from_env()?,
             timeout: Duration::from_secs(15),
+            failover_timeout: Duration::from_secs(120),
         })
     }
 
@@ -85,7 +85,7 @@ pub(crate) struct MesosLauncher {
 
 /// Registers the framework. Returns the node for actors, and the launcher.
 pub(crate) fn connect(options: ConnectOptions) -> Result<(Node, MesosLauncher), ConnectError> {
-    let ConnectOptions { masters, name, role, user, account, tls, timeout } = options;
+    let ConnectOptions { masters, name, role, user, account, tls, timeout, failover_timeout } = options;
     let capabilities =
         [capability::Type::MultiRole, capability::Type::GpuResources, capability::Type::PartitionAware];
     let framework = FrameworkInfo {
@@ -93,7 +93,7 @@ pub(crate) fn connect(options: ConnectOptions) -> Result<(Node, MesosLauncher), 
         user,
         roles: vec![role],
         checkpoint: Some(true),
-        failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
+        failover_timeout: Some(failover_timeout.as_secs_f64()),
         capabilities: capabilities.map(|kind| Capability { r#type: Some(kind.into()) }).to_vec(),
         ..Default::default()
     };
@@ -121,7 +121,12 @@ pub(crate) fn connect(options: ConnectOptions) -> Result<(Node, MesosLauncher), 
 
 impl Launcher for MesosLauncher {
     fn launch(&self, request: LaunchRequest) {
-        self.driver.with(|scheduler, calls| scheduler.launch(request, calls)).settled(drop);
+        let events = request.events.clone();
+        self.driver.with(|scheduler, calls| scheduler.launch(request, calls)).settled(move |queued| {
+            if queued.is_err() {
+                events.call(InstanceEvent::FrameworkRemoved("its driver has stopped".to_owned()));
+            }
+        });
     }
 
     fn kill(&self, task_id: String) {

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use libprocess::{ExitReason, Promise, Time, codec};
 use mesos_api::resources::Resources;
-use mesos_api::v1::{ExecutorInfo, FrameworkId, MasterInfo, Offer, TaskInfo, TaskState, TaskStatus};
+use mesos_api::v1::{
+    ExecutorInfo, FrameworkId, MasterInfo, Offer, TaskInfo, TaskState, TaskStatus, task_status,
+};
 use mesos_driver::run::ExecutorCommand;
 use mesos_driver::{OfferRemainder, ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
 
@@ -92,7 +94,9 @@ impl Scheduler for ActorScheduler {
         }
     }
 
-    fn error(&mut self, _: &mut Calls, message: &str) {
+    fn error(&mut self, calls: &mut Calls, message: &str) {
+        // A framework that is merely aborted would keep its tasks.
+        calls.stop(false);
         self.error = Some(message.to_owned());
         if let Some(registered) = self.registered.take() {
             registered.set(Err(ConnectError::Refused(message.to_owned())));
@@ -164,7 +168,10 @@ impl ActorScheduler {
 
 /// Only the executor's own updates have data. An answer to a reconciliation has none.
 fn event_for(status: &TaskStatus, placement: &Placement) -> Option<InstanceEvent> {
-    let why = if status.message().is_empty() { status.state().as_str_name() } else { status.message() };
+    // Memory statistics follow the first line after an OOM kill.
+    let why = status.message().lines().next().unwrap_or(status.state().as_str_name());
+    let crashed =
+        || InstanceEvent::Crashed(placement.clone(), format!("{why}; see `mesos why {}`", status.task_id));
     let exit_reason = codec::decode("exit reason", status.data());
     Some(match (status.state(), exit_reason) {
         (TaskState::TaskStaging | TaskState::TaskStarting | TaskState::TaskKilling, _) => return None,
@@ -173,9 +180,10 @@ fn event_for(status: &TaskStatus, placement: &Placement) -> Option<InstanceEvent
         }
         (TaskState::TaskFinished | TaskState::TaskFailed, Ok(reason)) => InstanceEvent::Exited(reason),
         (TaskState::TaskFinished, _) => InstanceEvent::Exited(ExitReason::Finished),
-        (TaskState::TaskFailed | TaskState::TaskError, _) => {
-            InstanceEvent::Crashed(placement.clone(), format!("{why}; see `mesos why {}`", status.task_id))
-        }
+        (TaskState::TaskFailed | TaskState::TaskError, _) => crashed(),
+        // The agent has refused the task, for example because its user does not exist there.
+        (TaskState::TaskDropped, _) if status.source() == task_status::Source::Agent => crashed(),
+        (TaskState::TaskKilled, _) => InstanceEvent::Lost("its task was killed".to_owned()),
         _ => InstanceEvent::Lost(why.to_owned()),
     })
 }
