@@ -1,5 +1,5 @@
 //! No task is lost when a real process is stopped with SIGSTOP for longer than its peers take to notice.
-//! `tests/stalls/run` covers one-minute stalls, network outages, and more kinds of frameworks.
+//! `tests/privileged/stalls/run` covers one-minute stalls, network outages, and more kinds of frameworks.
 
 use std::process::Command;
 use std::time::Duration;
@@ -103,4 +103,25 @@ fn stall_of_any_process_loses_no_tasks() {
             thread.spawn_scoped(scope, move || stall(victim)).expect("a thread");
         }
     });
+}
+
+#[test]
+fn a_check_that_is_cut_short_by_the_exit_of_its_task_does_not_count() {
+    let cluster = Cluster::start();
+    let framework = Framework::plain(cluster.port);
+    let ids = ["a", "b", "c", "d"];
+    let member = |id| {
+        let file = cluster.dir.path().join(id).display().to_string();
+        let mut task = checked(task(id, &format!("until [ -e {file} ]; do sleep 0.1; done")));
+        let check = task.health_check.as_mut().expect("a check");
+        check.command =
+            Some(CommandInfo { value: Some(format!("touch {file}; sleep 600")), ..Default::default() });
+        (check.grace_period_seconds, check.timeout_seconds) = (Some(0.0), Some(600.0));
+        task
+    };
+    framework.launch_group(ids.map(member).to_vec());
+    for id in ids {
+        let last = framework.until_it(id, "is terminal", |status| status.state().is_terminal());
+        assert_eq!(last.state().as_str_name(), "TASK_FINISHED", "{last:?}");
+    }
 }

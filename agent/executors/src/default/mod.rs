@@ -30,6 +30,9 @@ use crate::{AgentCall, AgentCallResponse};
 
 /// How long the executor waits for the agent to acknowledge the last updates before it exits anyway.
 const ACK_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the result of a check that was killed before its timeout is held back. When a task exits, the agent kills its running
+/// check first, and reports the exit afterwards.
+const KILLED_CHECK_DELAY: Duration = Duration::from_secs(5);
 
 /// `mesos executor default`: runs until all of its tasks have terminated.
 pub fn main() -> ExitCode {
@@ -60,15 +63,15 @@ enum PendingCall {
     Other,
     /// Launches a check command in a container nested in the task's.
     Check(RunningCheck),
-    /// Waits for that check container to exit.
-    CheckEnd(RunningCheck),
+    /// Waits for that check container to exit. The timer kills it at its timeout.
+    CheckEnd(RunningCheck, Timer),
 }
 
 /// A check command that the agent is running.
 struct RunningCheck {
     container_id: ContainerId,
     timeout: Duration,
-    /// See [`AgentLink::epoch`]. If the agent has stalled since then, a failure is not the task's fault.
+    /// See [`ExecutorCalls::connection_epoch`]. If the agent has stalled since then, a failure is not the task's fault.
     epoch: u64,
     done: Promise<ProbeResult>,
 }
@@ -173,18 +176,23 @@ impl DefaultExecutor {
             PendingCall::Check(check) if is_ok => {
                 // Start the timeout only now, so that a slow agent does not fail the check.
                 let (of, stop) = (task_id.clone(), kill(check.container_id.clone(), Signal::SIGKILL));
-                calls.timeout(check.timeout, move |executor, calls| {
+                let timer = calls.timeout(check.timeout, move |executor, calls| {
                     executor.ask(&of, PendingCall::Other, &stop, calls)
                 });
                 let call = wait(check.container_id.clone());
-                self.ask(&task_id, PendingCall::CheckEnd(check), &call, calls);
+                self.ask(&task_id, PendingCall::CheckEnd(check, timer), &call, calls);
             }
-            PendingCall::CheckEnd(check) if is_ok => {
+            PendingCall::CheckEnd(check, timer) if is_ok => {
                 let ended = Response::decode(&*told.body).ok().and_then(|response| response.wait_container);
                 self.ask(&task_id, PendingCall::Other, &remove(check.container_id), calls);
                 let result = ProbeResult::of_exit(ended.and_then(|ended| ended.exit_status));
+                let is_before_timeout = timer.cancel();
                 if result.is_healthy(&[]) || calls.connection_epoch() == Some(check.epoch) {
-                    check.done.set(result);
+                    if is_before_timeout && matches!(result, ProbeResult::Inconclusive(_)) {
+                        calls.timeout(KILLED_CHECK_DELAY, |_, _| check.done.set(result));
+                    } else {
+                        check.done.set(result);
+                    }
                 }
             }
             // No result: the task may have terminated.
