@@ -4,7 +4,8 @@ use std::time::Instant;
 
 use libprocess::{Context, Message, Process};
 use mesos_actors::{ActorRef, ActorTypes, Cluster, ConnectOptions};
-use mesos_benches::daemons::{Daemon, scratch};
+use mesos_benches::daemons::{Daemon, eventually, scratch};
+use mesos_benches::http::get_json;
 use mesos_benches::{Result, TIMEOUT, Target, ms, note, percentile, row, sized};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -48,6 +49,11 @@ pub(crate) fn measure(types: ActorTypes) -> Result<()> {
             .ok_or("the actor was not replaced")?;
         replaced.push(ms(start));
         actor.stop().wait(TIMEOUT)??;
+        // Otherwise the next spawn would be timed together with the destruction of this container.
+        eventually("the executor is gone", || {
+            get_json(master.address, "/state")
+                .is_ok_and(|state| state["frameworks"][0]["executors"][0].is_null())
+        })?;
     }
     note("size of the program", std::fs::metadata("/proc/self/exe")?.len() as f64 / 1e6, "MB");
     note("spawn until the first reply, with the download", placed.remove(0), "ms");

@@ -22,7 +22,8 @@ use std::time::Duration;
 
 use mesos_benches::{TIMEOUT, best_of, daemons, is_full, print_load, runs, sized, timed};
 
-const N_RUNS: usize = 5;
+const N_ROUNDS: usize = 6;
+const N_RUNS: usize = 2;
 
 /// Notified by a player for each ball that has no hits left.
 type Done = mpsc::Sender<()>;
@@ -96,12 +97,20 @@ fn main() {
 fn compare_local() {
     println!("{:<32} {:>10} {:>18} {:>18} {:>18}", "nanoseconds", "libprocess", "actix", "ractor", "kameo");
     for (n_threads, threads) in [(1, "one thread"), (2, "two threads")] {
-        let ours = measure::<with_libprocess::Libprocess>(n_threads);
-        let peers = [
-            measure::<with_actix::Actix>(n_threads),
-            measure::<with_ractor::Ractor>(n_threads),
-            measure::<with_kameo::Kameo>(n_threads),
+        let libraries = [
+            measure::<with_libprocess::Libprocess>,
+            measure::<with_actix::Actix>,
+            measure::<with_ractor::Ractor>,
+            measure::<with_kameo::Kameo>,
         ];
+        // The libraries take turns, because the speed of a virtual machine changes within seconds.
+        let mut best = libraries.map(|measure| measure(n_threads));
+        for _ in (1..N_ROUNDS).filter(|_| is_full()) {
+            for (best, measure) in best.iter_mut().zip(libraries) {
+                best.iter_mut().zip(measure(n_threads)).for_each(|(best, time)| *best = time.min(*best));
+            }
+        }
+        let [ours, peers @ ..] = best;
         for (n, what) in ["one ball", "1,000 balls", "lifecycle"].iter().enumerate().filter(|_| is_full()) {
             let beside = |peer: &[Duration; 3]| {
                 format!(" {:>10} ({:>4.1}x)", peer[n].as_nanos(), peer[n].div_duration_f64(ours[n]))
