@@ -116,6 +116,10 @@ pub(crate) fn run(cluster: &Cluster, world: &mut impl Wait) {
     // The name is free again. A shutdown delivers the messages that were sent before it.
     cluster.spawn("two", Counter(300), options).unwrap();
     let last = ask("two", Request::Add(1));
+    assert_eq!(
+        world.wait_for(Future::all([cluster.shutdown(), cluster.shutdown()])),
+        Ok(vec![Ok(()), Ok(())])
+    );
     assert_eq!(world.wait_for(cluster.shutdown()), Ok(Ok(())));
     assert_eq!(world.wait_for(last), Ok(301));
 }

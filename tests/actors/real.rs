@@ -156,8 +156,10 @@ pub(crate) fn a_blocked_actor_delays_no_other_and_fails_the_shutdown() {
     let blocked =
         cluster.spawn("blocked", Counter(0), ActorOptions { stop_timeout, ..RESOURCES.into() }).unwrap();
     cluster.node().send(&blocked, Request::Block);
-    for n in 0..4 {
-        os_pid(&cluster, &cluster.spawn(&format!("other-{n}"), Counter(0), RESOURCES).unwrap());
+    for _ in 0..100 {
+        let other = cluster.spawn("other", Counter(0), RESOURCES).unwrap();
+        os_pid(&cluster, &other);
+        assert_eq!(other.stop().wait(SOON), Ok(Ok(())));
     }
     assert_eq!(cluster.shutdown().wait(SOON), Ok(Err(ActorError::StopTimedOut(stop_timeout))));
 }

@@ -125,6 +125,7 @@ pub(crate) fn a_shutdown_reports_a_failure_that_the_program_has_not_seen() {
             cluster.node().send(&counter, Request::Panic);
             sim.run_for(Duration::from_secs(2));
         }
+        cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
         let result = sim.wait_for(cluster.shutdown());
         assert!(matches!(result, Ok(Err(ActorError::RestartLimit(_)))), "{result:?}");
     });

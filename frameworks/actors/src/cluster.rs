@@ -1,12 +1,11 @@
 //! The handles that a program uses: `Cluster` and `ActorRef`.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::sim::{SimNode, Simulation};
-use libprocess::{Future, GroupSync, Node, NodeRef, Pid, Process, RestartPolicy, Upid};
+use libprocess::{Future, GroupSync, Node, NodeRef, Pid, Process, Promise, RestartPolicy, Upid};
 use mesos_api::resources::Resources;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -29,8 +28,15 @@ pub struct Cluster {
     node: NodeRef,
     types: ActorTypes,
     launcher: Arc<dyn Launcher>,
-    /// `None` after the shutdown has begun.
-    actors: Arc<Mutex<Option<BTreeMap<String, ActorRef>>>>,
+    phase: Arc<Mutex<Phase>>,
+}
+
+enum Phase {
+    /// Holds the actors that a shutdown has to stop or report.
+    Running(Vec<ActorRef>),
+    /// Holds the callers that wait for the result.
+    ShuttingDown(Vec<Promise<Result<(), ActorError>>>),
+    ShutDown(Result<(), ActorError>),
 }
 
 /// How to run an actor. A string converts to the default options with those resources.
@@ -118,7 +124,7 @@ impl Cluster {
 
     fn new(node: NodeRef, types: ActorTypes, launcher: Arc<dyn Launcher>) -> Result<Cluster, ConnectError> {
         node.spawn(GroupSync::ID, GroupSync::hub())?;
-        Ok(Cluster { node, types, launcher, actors: Arc::new(Mutex::new(Some(BTreeMap::new()))) })
+        Ok(Cluster { node, types, launcher, phase: Arc::new(Mutex::new(Phase::Running(Vec::new()))) })
     }
 
     /// Returns the program's node. Use it to `send` to and `ask` the actors, and to spawn local actors that talk to them.
@@ -158,22 +164,47 @@ impl Cluster {
         let (start, result) = (self.types.encode(name, &actor)?, Arc::<FinalResult>::default());
         let proxy = Proxy::new(self.launcher.clone(), start, resources, &options, result.clone());
 
-        let mut guard = self.actors.lock();
-        let actors = guard.as_mut().ok_or(libprocess::SpawnError::ShuttingDown)?;
+        let Phase::Running(actors) = &mut *self.phase.lock() else {
+            return Err(libprocess::SpawnError::ShuttingDown.into());
+        };
         let actor = ActorRef { proxy: self.node.spawn(name, proxy)?, result };
-        actors.retain(|_, actor| !actor.result.is_settled());
-        actors.insert(name.to_owned(), actor.clone());
+        actors.retain(|actor| !actor.result.is_settled());
+        actors.push(actor.clone());
         Ok(actor)
     }
 
-    /// [Stops](ActorRef::stop) all running actors, and then removes the framework.
+    /// [Stops](ActorRef::stop) all running actors, and then removes the framework. If no master leads, the framework is removed
+    /// after its failover timeout. Every call gets the same result.
     ///
     /// The result is an error if an actor does not stop cleanly, or had failed for good and no method of its [`ActorRef`] has reported that.
     pub fn shutdown(&self) -> Future<Result<(), ActorError>> {
-        let (actors, launcher) = (self.actors.lock().take().unwrap_or_default(), self.launcher.clone());
-        let running = actors.values().filter(|actor| !actor.result.is_settled());
-        let stopped = Future::all(running.map(ActorRef::stop));
-        stopped.map(move |results| launcher.shutdown().map(|()| results.into_iter().collect())).flatten()
+        let (promise, future) = Promise::new();
+        let mut phase = self.phase.lock();
+        match &mut *phase {
+            Phase::ShutDown(result) => promise.set(result.clone()),
+            Phase::ShuttingDown(waiting) => waiting.push(promise),
+            Phase::Running(actors) => {
+                let actors = std::mem::take(actors);
+                *phase = Phase::ShuttingDown(vec![promise]);
+                drop(phase);
+                self.stop_all(&actors);
+            }
+        }
+        future
+    }
+
+    fn stop_all(&self, actors: &[ActorRef]) {
+        let (launcher, phase) = (self.launcher.clone(), self.phase.clone());
+        let stopped =
+            Future::all(actors.iter().filter(|actor| !actor.result.is_settled()).map(ActorRef::stop));
+        let released = stopped.map(move |results| launcher.shutdown().outcome().map(|_| results)).flatten();
+        released.settled(move |results| {
+            let result = results.map_or(Err(ActorError::Stopped), |results| results.into_iter().collect());
+            let before = std::mem::replace(&mut *phase.lock(), Phase::ShutDown(result.clone()));
+            if let Phase::ShuttingDown(waiting) = before {
+                waiting.into_iter().for_each(|promise| promise.set(result.clone()));
+            }
+        });
     }
 }
 
@@ -213,6 +244,9 @@ impl ActorRef {
 
     /// Terminates the actor after it has handled the messages that were queued before. An actor that is still waiting to start, and has no
     /// messages, never starts. Resolves like [`exited`](Self::exited).
+    ///
+    /// `Ok` means that the last instance has exited normally. It is not a receipt: earlier instances may have lost messages, and so may
+    /// an actor that terminates itself. Use `ask` to know that a message was handled.
     pub fn stop(&self) -> Future<Result<(), ActorError>> {
         self.proxy.call(Proxy::stop);
         self.exited()

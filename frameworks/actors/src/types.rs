@@ -2,9 +2,9 @@
 
 use std::any::{TypeId, type_name};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use libprocess::{Context, Id, Process, Upid, codec};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -43,7 +43,11 @@ impl ActorTypes {
     pub fn register<P: Process + Serialize + DeserializeOwned>(mut self) -> ActorTypes {
         let construct: Constructor = |start, ctx| {
             let actor: P = codec::decode(&start.type_name, &start.state)?;
-            Ok(ctx.spawn_dedicated_child(&next_thread(), Id::prefix(&start.name), actor)?.upid().clone())
+            let thread = ThreadLease::least_used();
+            let actor =
+                ctx.spawn_dedicated_child(&format!("actor-{}", thread.0), Id::prefix(&start.name), actor)?;
+            actor.exited().settled(|_| drop(thread));
+            Ok(actor.upid().clone())
         };
         self.0.insert(type_name::<P>(), (TypeId::of::<P>(), construct));
         self
@@ -80,8 +84,23 @@ impl ActorTypes {
     }
 }
 
-/// Names a thread for a new instance, so that its long handlers delay neither connections nor other actors. A simulation ignores it.
-fn next_thread() -> String {
-    static N_INSTANCES: AtomicUsize = AtomicUsize::new(0);
-    format!("actor-{}", N_INSTANCES.fetch_add(1, Ordering::Relaxed) % MAX_THREADS)
+/// The number of instances on each dedicated thread of this program.
+static THREAD_LOADS: Mutex<[usize; MAX_THREADS]> = Mutex::new([0; MAX_THREADS]);
+
+/// The index of an instance's thread, where its long handlers delay neither connections nor other actors. A simulation ignores it.
+struct ThreadLease(usize);
+
+impl ThreadLease {
+    fn least_used() -> ThreadLease {
+        let mut loads = THREAD_LOADS.lock();
+        let index = (0..MAX_THREADS).min_by_key(|&index| loads[index]).unwrap_or_default();
+        loads[index] += 1;
+        ThreadLease(index)
+    }
+}
+
+impl Drop for ThreadLease {
+    fn drop(&mut self) {
+        THREAD_LOADS.lock()[self.0] -= 1;
+    }
 }

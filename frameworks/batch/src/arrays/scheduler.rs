@@ -269,7 +269,8 @@ impl ArrayScheduler {
         self.lost(&status.task_id);
         self.failures_in_a_row += 1;
         if self.failures_in_a_row >= FAILURES_MAX {
-            self.complete(Err(ArrayError::Failing { n: self.failures_in_a_row, last: why.to_owned() }));
+            let last = format!("{why}; see `mesos why {}`", status.task_id);
+            self.complete(Err(ArrayError::Failing { n: self.failures_in_a_row, last }));
             calls.stop(false);
         }
         self.write(calls);
