@@ -107,19 +107,20 @@ pub(crate) fn run(cluster: &Cluster, world: &mut impl Wait) {
     assert_eq!(world.wait_for(ask("one", Request::Panic)), Err(FutureError::NoReply(panicked.clone())));
     assert_eq!(world.wait_for(ask("two", Request::AddTo(one.upid().clone(), 1))), Ok(101));
     cluster.node().send(&one, Request::Panic);
-    assert_eq!(world.wait_for(one.exited()), Ok(Err(ActorError::RestartLimit(panicked))));
+    let failure = Err(ActorError::RestartLimit(panicked));
+    assert_eq!(world.wait_for(one.exited()), Ok(failure.clone()));
 
     // An actor's last reply arrives, and it is not restarted after a normal exit.
     assert_eq!(world.wait_for(ask("two", Request::Finish)), Ok(200));
     assert_eq!(world.wait_for(two.exited()), Ok(Ok(())));
 
-    // The name is free again. A shutdown delivers the messages that were sent before it.
+    // The name is free again. A shutdown delivers the messages that were sent before it, and repeats the failure.
     cluster.spawn("two", Counter(300), options).unwrap();
     let last = ask("two", Request::Add(1));
     assert_eq!(
         world.wait_for(Future::all([cluster.shutdown(), cluster.shutdown()])),
-        Ok(vec![Ok(()), Ok(())])
+        Ok(vec![failure.clone(); 2])
     );
-    assert_eq!(world.wait_for(cluster.shutdown()), Ok(Ok(())));
+    assert_eq!(world.wait_for(cluster.shutdown()), Ok(failure));
     assert_eq!(world.wait_for(last), Ok(301));
 }

@@ -135,7 +135,7 @@ pub(crate) fn a_program_that_cannot_run_fails_once_or_uses_another_agent() {
     assert!(matches!(failed, Ok(Err(ActorError::CannotStart { .. }))), "{failed:?}");
     eventually_is(SOON, "failed tasks", Some(3.0), n_failed);
     os_pid(&cluster, &cluster.spawn("small", Counter(0), RESOURCES).unwrap());
-    shut_down(&cluster, mesos.port);
+    assert_eq!(cluster.shutdown().wait(SOON), failed.map(|result| result.map(drop)));
 }
 
 pub(crate) fn an_agent_downloads_the_program_once_for_all_runs() {

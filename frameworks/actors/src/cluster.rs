@@ -32,7 +32,7 @@ pub struct Cluster {
 }
 
 enum Phase {
-    /// Holds the actors that a shutdown has to stop or report.
+    /// Holds the running actors, and one that has failed for good.
     Running(Vec<ActorRef>),
     /// Holds the callers that wait for the result.
     ShuttingDown(Vec<Promise<Result<(), ActorError>>>),
@@ -46,7 +46,8 @@ pub struct ActorOptions {
     pub resources: String,
     /// Applies when the actor exits or its process dies. The loss of an agent does not count against the limit.
     pub restart: RestartPolicy,
-    /// How long [`ActorRef::stop`] waits before it kills the actor. The default is 10 s.
+    /// How long [`ActorRef::stop`] waits before it kills the actor. In one process, a running handler cannot be killed, so
+    /// the actor exits when that handler returns. The default is 10 s.
     pub stop_timeout: Duration,
     /// An instance is replaced if its process has not acknowledged a message for this long, because it is stopped or cut off from the
     /// program. A slow handler does not cause that. The default is 90 s.
@@ -168,7 +169,11 @@ impl Cluster {
             return Err(libprocess::SpawnError::ShuttingDown.into());
         };
         let actor = ActorRef { proxy: self.node.spawn(name, proxy)?, result };
-        actors.retain(|actor| !actor.result.is_settled());
+        let mut has_failure = false;
+        actors.retain(|actor| match actor.result.get() {
+            Some(result) => result.is_err() && !std::mem::replace(&mut has_failure, true),
+            None => true,
+        });
         actors.push(actor.clone());
         Ok(actor)
     }
@@ -176,7 +181,7 @@ impl Cluster {
     /// [Stops](ActorRef::stop) all running actors, and then removes the framework. If no master leads, the framework is removed
     /// after its failover timeout. Every call gets the same result.
     ///
-    /// The result is an error if an actor does not stop cleanly, or had failed for good and no method of its [`ActorRef`] has reported that.
+    /// The result is an error if an actor does not stop cleanly, or if any actor had failed for good before.
     pub fn shutdown(&self) -> Future<Result<(), ActorError>> {
         let (promise, future) = Promise::new();
         let mut phase = self.phase.lock();
@@ -195,8 +200,7 @@ impl Cluster {
 
     fn stop_all(&self, actors: &[ActorRef]) {
         let (launcher, phase) = (self.launcher.clone(), self.phase.clone());
-        let stopped =
-            Future::all(actors.iter().filter(|actor| !actor.result.is_settled()).map(ActorRef::stop));
+        let stopped = Future::all(actors.iter().map(ActorRef::stop));
         let released = stopped.map(move |results| launcher.shutdown().outcome().map(|_| results)).flatten();
         released.settled(move |results| {
             let result = results.map_or(Err(ActorError::Stopped), |results| results.into_iter().collect());
@@ -232,14 +236,14 @@ impl ActorRef {
     /// Resolves when an instance has been spawned, or with the reason why none will be. Its `initialize` may still be running.
     pub fn ready(&self) -> Future<Result<Placement, ActorError>> {
         let result = self.result.clone();
-        let error = move |_| result.deliver().err().unwrap_or(ActorError::Stopped);
+        let error = move |_| result.get().cloned().and_then(Result::err).unwrap_or(ActorError::Stopped);
         self.proxy.dispatch(Proxy::ready).flatten().outcome().map(|ready| ready.map_err(error))
     }
 
     /// Resolves when the actor has exited and will not be restarted. Its name is then free. `Ok` stands for a normal exit.
     pub fn exited(&self) -> Future<Result<(), ActorError>> {
         let result = self.result.clone();
-        self.proxy.exited().map(move |()| result.deliver())
+        self.proxy.exited().map(move |()| result.get().cloned().unwrap_or(Err(ActorError::Stopped)))
     }
 
     /// Terminates the actor after it has handled the messages that were queued before. An actor that is still waiting to start, and has no

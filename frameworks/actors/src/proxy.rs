@@ -1,7 +1,6 @@
 //! The proxy: the process that has an actor's stable name. It runs on the program's node, forwards messages to the current
 //! instance of the actor, and replaces an instance that has failed.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -31,24 +30,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The final result of an actor. It outlives the proxy.
-#[derive(Debug, Default)]
-pub(crate) struct FinalResult {
-    result: OnceLock<Result<(), ActorError>>,
-    is_delivered: AtomicBool,
-}
-
-impl FinalResult {
-    /// Returns the result for the program. Call it after the proxy has exited.
-    pub(crate) fn deliver(&self) -> Result<(), ActorError> {
-        self.is_delivered.store(true, Ordering::Relaxed);
-        self.result.get().cloned().unwrap_or(Err(ActorError::Stopped))
-    }
-
-    /// Returns whether the actor has exited, and has left no error that the program has yet to see.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.result.get().is_some_and(|result| result.is_ok() || self.is_delivered.load(Ordering::Relaxed))
-    }
-}
+pub(crate) type FinalResult = OnceLock<Result<(), ActorError>>;
 
 /// The states of an instance, in order.
 enum State {
@@ -330,13 +312,13 @@ impl Proxy {
     }
 
     fn finish(&mut self, reason: &ExitReason, ctx: &mut Context<Self>) {
-        _ = self.result.result.set(Ok(()));
+        _ = self.result.set(Ok(()));
         ctx.report_exit(reason);
         ctx.terminate_self();
     }
 
     fn fail(&mut self, error: ActorError, ctx: &mut Context<Self>) {
-        _ = self.result.result.set(Err(error.clone()));
+        _ = self.result.set(Err(error.clone()));
         // Reported before the outbox is cleared, so that queued requests fail with this error.
         ctx.report_exit(&ExitReason::Failed(error.to_string()));
         ctx.fail(error);
