@@ -1,6 +1,6 @@
 //! A `tracing` span for each handled message, with a context that follows messages across nodes.
 //!
-//! The IDs are those of [W3C Trace Context](https://www.w3.org/TR/trace-context/). They come from the thread's own
+//! The IDs follow [W3C Trace Context](https://www.w3.org/TR/trace-context/). They come from the thread's own
 //! generator, so that tracing does not change the course of a simulation.
 
 use std::cell::{Cell, RefCell};

@@ -70,7 +70,7 @@ impl Runtime {
     ///
     /// # Errors
     ///
-    /// The outer error is the one returned by `start`. The inner error is that of its future.
+    /// The outer error comes from `start`, and the inner error from its future.
     pub fn on_this_thread<T, E>(
         start: impl FnOnce(Runtime) -> Result<Future<T>, E>,
     ) -> Result<Result<T, FutureError>, E> {

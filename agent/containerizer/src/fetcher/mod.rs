@@ -154,7 +154,7 @@ fn fetch(item: &Item, request: &FetchRequest) -> Result<(), FetchError> {
     Ok(())
 }
 
-/// Splits `URI#sha256=HEX` into the URI and the digest that its content must have. The syntax is that of PEP 503.
+/// Splits `URI#sha256=HEX` into the URI and the digest that its content must have. PEP 503 defines this syntax.
 fn split_digest(uri: &str) -> (&str, Option<&str>) {
     uri.rsplit_once("#sha256=").map_or((uri, None), |(uri, digest)| (uri, Some(digest)))
 }
