@@ -10,6 +10,7 @@ mod inspect;
 mod jobs;
 mod kill;
 mod limits;
+mod machines;
 mod masters;
 mod operators;
 mod overload;

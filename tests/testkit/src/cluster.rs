@@ -7,7 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use crate::{SOON, eventually, eventually_is, eventually_some};
+use crate::{SOON, eventually, eventually_is, eventually_ok, eventually_some};
 
 /// The `mesos` binary.
 pub fn mesos() -> Command {
@@ -210,6 +210,33 @@ pub fn wait_for_master(port: u16) {
     eventually_is(SOON, "the master serves `/state`", Some(200), || {
         get(port, "/state").map(|(status, _)| status)
     });
+}
+
+/// Runs `mesos status` against `masters`, an [`address_list`], until its output satisfies `is_expected`.
+#[track_caller]
+fn wait_for_status(masters: &str, what: &str, is_expected: impl Fn(&CapturedOutput) -> bool) -> String {
+    eventually_ok(SOON, what, || {
+        let output = capture(mesos().arg("status").env("MESOS_MASTER", masters));
+        if is_expected(&output) {
+            return Ok(output.stdout);
+        }
+        // Each poll starts a process.
+        std::thread::sleep(Duration::from_millis(200));
+        Err(format!("{output:?}"))
+    })
+}
+
+/// Waits until `mesos status` exits with 8 and prints `text`. Returns its output.
+#[track_caller]
+pub fn wait_for_problem(masters: &str, text: &str) -> String {
+    let what = format!("`mesos status` reports {text:?}");
+    wait_for_status(masters, &what, |output| output.code == Some(8) && output.stdout.contains(text))
+}
+
+/// Waits until `mesos status` exits with 0.
+#[track_caller]
+pub fn wait_for_no_problems(masters: &str) {
+    wait_for_status(masters, "`mesos status` reports no problems", |output| output.code == Some(0));
 }
 
 /// Formats loopback ports as the value of `--masters` or `--master`.

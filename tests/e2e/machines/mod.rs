@@ -1,0 +1,1 @@
+//! Machines that reboot, change, fill up or have a wrong clock, and what `mesos status` reports about them.
