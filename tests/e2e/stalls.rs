@@ -1,12 +1,13 @@
 //! No task is lost when a real process is stopped with SIGSTOP for longer than its peers take to notice.
 //! `tests/privileged/stalls/run` covers one-minute stalls, network outages, and more kinds of frameworks.
 
-use std::process::Command;
+use std::fs::File;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use mesos_api::v1::{CommandInfo, HealthCheck, TaskInfo, health_check};
 use mesos_testkit::framework::{Framework, task};
-use mesos_testkit::{Cluster, SOON, eventually, free_port};
+use mesos_testkit::{Cluster, Daemon, SOON, eventually, free_port};
 
 /// A peer counts as unresponsive after 4 s.
 const STALL: Duration = Duration::from_secs(7);
@@ -124,4 +125,27 @@ fn a_check_that_is_cut_short_by_the_exit_of_its_task_does_not_count() {
         let last = framework.until_it(id, "is terminal", |status| status.state().is_terminal());
         assert_eq!(last.state().as_str_name(), "TASK_FINISHED", "{last:?}");
     }
+}
+
+#[test]
+fn execute_prints_the_final_output_after_a_stall_of_the_agent() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
+    let master = mesos_testkit::master_with_long_agent_timeout(port, dir.path());
+    let cluster = Cluster { port, master, agent: mesos_testkit::agent(port, dir.path()), dir };
+    let stderr = cluster.dir.path().join("stderr");
+    let mut command = mesos_testkit::mesos();
+    command.args(["execute", "--command=seq 500000"]).env("MESOS_MASTER", cluster.address());
+    let mut execute = Daemon::start(command.stdout(Stdio::piped()).stderr(File::create(&stderr).unwrap()));
+    // The full pipe keeps the command from reading the rest of the output.
+    eventually(SOON, "the task has finished", || {
+        mesos_testkit::get_json(port, "/metrics/snapshot")["master/tasks_finished"] == 1.0
+    });
+    cluster.agent.signal("-STOP");
+    let reader = std::thread::spawn(move || (execute.output(), execute.wait(SOON)));
+    eventually(SOON, "a read times out", || {
+        reader.is_finished() || std::fs::read_to_string(&stderr).unwrap().contains("reconnecting")
+    });
+    cluster.agent.signal("-CONT");
+    let (output, status) = reader.join().unwrap();
+    assert_eq!((output.lines().count(), status.code()), (500_000, Some(0)));
 }

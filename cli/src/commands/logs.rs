@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::{ArgAction, Args};
 
@@ -10,12 +10,11 @@ use crate::client::{Client, ClusterFlags};
 use crate::commands::apps::task_filter;
 use crate::error::CommandError;
 use crate::task_io::output::{Output, StartAt, TASK_OUTPUT_FILES};
+use crate::task_io::retry_during_outage;
 use crate::task_io::sandbox::{Sandbox, Task, tasks};
 
 /// Polling interval while there is no new output.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long `--follow` waits for a master that restarts or fails over.
-const MASTER_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -92,7 +91,7 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
         eprintln!("no task matches yet; waiting");
         while found.is_empty() {
             std::thread::sleep(POLL_INTERVAL);
-            found = retry_without_leader(|| tasks(&client, &filter))?;
+            found = retry_during_outage(|| tasks(&client, &filter))?;
         }
     }
     if found.is_empty() {
@@ -108,9 +107,8 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     let mut is_first = true;
     while !all.is_empty() {
         if flags.follow && !is_first {
-            let started = retry_without_leader(|| tasks(&client, &filter))?
-                .into_iter()
-                .filter(|task| !task.has_ended());
+            let started =
+                retry_during_outage(|| tasks(&client, &filter))?.into_iter().filter(|task| !task.has_ended());
             let new = started.filter(|task| known.insert(task.key()));
             all.extend(new.map(|task| FollowedTask::new(task, StartAt::Start)));
         }
@@ -121,12 +119,17 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
         for it in &mut all {
             if flags.follow && !it.ended {
                 // Check the state before reading, so that output written before termination is never missed.
-                if let Some(now) = retry_without_leader(|| it.task.now(&client))? {
+                if let Some(now) = retry_during_outage(|| it.task.now(&client))? {
                     it.ended = now.has_ended();
                     it.task = now;
                 }
             }
-            match it.read(&client, &files, has_labels) {
+            let read = match it.ended {
+                // No later round would repeat this read.
+                true => retry_during_outage(|| it.read(&client, &files, has_labels)),
+                false => it.read(&client, &files, has_labels),
+            };
+            match read {
                 Ok(has_read) => is_quiet &= !has_read,
                 Err(error) if flags.follow && !it.ended => {
                     // The agent may be restarting.
@@ -151,27 +154,6 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Repeats a read-only request while no leading master answers, for at most [`MASTER_TIMEOUT`].
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-fn retry_without_leader<T>(mut request: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let is_transient = |error: &anyhow::Error| {
-        matches!(error.downcast_ref(), Some(CommandError::NoAnswer(_)))
-            || matches!(error.downcast_ref(), Some(mesos_client::Error::NoLeader(_)))
-    };
-    let (start, mut has_warned) = (Instant::now(), false);
-    loop {
-        match request() {
-            Err(error) if is_transient(&error) && start.elapsed() < MASTER_TIMEOUT => {
-                if !std::mem::replace(&mut has_warned, true) {
-                    eprintln!("lost the connection to the master; reconnecting");
-                }
-                std::thread::sleep(POLL_INTERVAL);
-            }
-            result => return result,
-        }
-    }
 }
 
 /// Prints the log of an agent or of the leading master.
@@ -221,18 +203,5 @@ impl FollowedTask {
             let reason = reason.map(|reason| format!(", {reason}")).unwrap_or_default();
             eprintln!("{} — {}{reason} —", self.task.id, self.task.state);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_requests_that_no_master_answered_are_repeated() {
-        let mut results = vec![Ok(7), Err(CommandError::NoAnswer(vec![]).into())];
-        assert_eq!(retry_without_leader(|| results.pop().unwrap()).unwrap(), 7);
-        let mut results = vec![Ok(7), Err(CommandError::NotAllowed(String::new()).into())];
-        assert!(retry_without_leader(|| results.pop().unwrap()).is_err());
     }
 }

@@ -9,7 +9,9 @@ use mesos_api::v1::{TaskState, TaskStatus};
 use mesos_batch::execute::Event;
 
 use crate::client::Client;
-use crate::task_io::{Output, SessionOptions, StartAt, TASK_OUTPUT_FILES, Task, exec_session};
+use crate::task_io::{
+    Output, SessionOptions, StartAt, TASK_OUTPUT_FILES, Task, exec_session, retry_during_outage,
+};
 
 /// How often the output of running tasks is read.
 const READ_INTERVAL: Duration = Duration::from_millis(200);
@@ -96,11 +98,15 @@ impl EventPrinter {
         if !has_ended {
             eprintln!("{text}");
         }
+        // No later read would make up for a failed one. Do not wait for a lost agent, or once for each task.
+        let has_exited =
+            matches!(status.state(), TaskState::TaskFinished | TaskState::TaskFailed | TaskState::TaskKilled);
+        let should_retry = has_exited && self.problem.is_none();
         // The sandbox may not exist until the task is running.
         if (runs || has_ended)
             && let Some(task) = self.launched.remove(id)
         {
-            match task.sandbox(&self.client) {
+            match retry_if(should_retry, || task.sandbox(&self.client)) {
                 Ok(sandbox) => {
                     let mut output = Output::new(sandbox, &TASK_OUTPUT_FILES).fail_on_closed_pipe();
                     output.label = (!self.is_one).then(|| id.to_owned());
@@ -116,7 +122,7 @@ impl EventPrinter {
         }
         if has_ended {
             if let Some(mut output) = self.running.remove(id)
-                && let Err(error) = read_rest(&mut output)
+                && let Err(error) = retry_if(should_retry, || read_rest(&mut output))
             {
                 self.problem = Some(format!("{error:#}"));
             }
@@ -135,6 +141,10 @@ impl EventPrinter {
             self.problem = Some(format!("{error:#}"));
         }
     }
+}
+
+fn retry_if<T>(condition: bool, mut request: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    if condition { retry_during_outage(request) } else { request() }
 }
 
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the final output")]
