@@ -87,6 +87,10 @@ pub struct List {
     /// The account's remaining storage quota. `None` if it is unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub room: Option<Size>,
+    /// The entries were restored from a backup, and the operator has not accepted the restore yet. They may be
+    /// older than the running tasks, so a scheduler must not act on them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restore_pending: bool,
 }
 
 /// A number of entries, and the total size of their names and values in bytes.

@@ -80,6 +80,14 @@ impl Permissions {
         self.executor().is_none() && self.acls.as_ref().is_none_or(lists_allow)
     }
 
+    /// Returns true if the client may see every task, change every service, destroy every volume and mark agents
+    /// gone. Backups and restores imply all of these. They have no ACL of their own, because a permissive ACL file
+    /// that does not mention it would grant it to every tenant.
+    pub fn is_administrator(&self) -> bool {
+        let implied = [Action::ViewTask, Action::DeployService, Action::DestroyVolume, Action::MarkGone];
+        implied.into_iter().all(|action| self.allow_all(action))
+    }
+
     /// Returns true if the client may perform `action` on every object.
     pub(crate) fn allow_all(&self, action: Action) -> bool {
         let lists_allow = |acls: &Arc<Acls>| acls.allow_every(action, self.name());

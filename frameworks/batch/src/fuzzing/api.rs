@@ -32,7 +32,7 @@ impl Store for MemoryStore {
         };
         let entries =
             self.entries().iter().filter(|(name, _)| name.starts_with(&query.prefix)).map(entry).collect();
-        Future::ready(Ok(List { version: Version(1), entries, room: None }))
+        Future::ready(Ok(List { version: Version(1), entries, ..List::default() }))
     }
 
     fn change(&self, change: Transaction) -> Future<Result<Version, StoreError>> {

@@ -126,7 +126,7 @@ impl Writer {
     fn list(&self, prefix: &str) -> List {
         let below = self.entries.iter().filter(|(name, _)| name.starts_with(prefix));
         let entries = below.map(|(name, entry)| (name.clone(), entry.clone())).collect();
-        List { version: Version(self.n_changes), entries, room: None }
+        List { version: Version(self.n_changes), entries, ..List::default() }
     }
 
     /// Appends a change, which is fsynced before this returns.

@@ -84,7 +84,7 @@ impl Entries {
     /// The entries whose names start with `prefix`, and their combined version. `room` is not filled in.
     pub fn list(&self, prefix: &str) -> List {
         let entries = self.below(prefix).map(|(name, entry)| (name.clone(), Entry::clone(entry)));
-        List { version: self.version_below(prefix), entries: entries.collect(), room: None }
+        List { version: self.version_below(prefix), entries: entries.collect(), ..List::default() }
     }
 
     /// The remaining capacity within `limits`.
