@@ -180,13 +180,13 @@ impl std::fmt::Debug for Timer {
 }
 
 struct ClockState {
-    /// Wall-clock and monotonic time at node start. The node's time is derived from both, so that it never
-    /// runs backwards.
+    /// Wall-clock and monotonic time at node start. The node's monotonic clock counts from `base`.
     base: Time,
     started: Instant,
     /// The total amount by which tests have advanced the clock.
     advanced: Duration,
     paused_at: Option<Time>,
+    wall_paused_at: Option<Time>,
     /// When the node was last seen running. Monotonic time, so that advancing the clock in a test is not a stall.
     last_running: Instant,
     stalls: Stalls,
@@ -210,6 +210,7 @@ impl ClockInner {
             started: Instant::now(),
             advanced: Duration::ZERO,
             paused_at: None,
+            wall_paused_at: None,
             last_running: Instant::now(),
             stalls: Stalls::default(),
         };
@@ -224,6 +225,12 @@ impl ClockInner {
     pub(crate) fn now(&self) -> Time {
         let state = self.state.lock();
         state.paused_at.unwrap_or_else(|| state.base + state.started.elapsed()) + state.advanced
+    }
+
+    /// Reads the system time, which tests pause and advance together with the monotonic clock.
+    pub(crate) fn wall_time(&self) -> Time {
+        let state = self.state.lock();
+        state.wall_paused_at.unwrap_or_else(Time::machine) + state.advanced
     }
 
     /// Converts a past instant to this clock's time.
@@ -291,6 +298,7 @@ impl ClockInner {
         let mut state = self.state.lock();
         if state.paused_at.is_none() {
             state.paused_at = Some(state.base + state.started.elapsed());
+            state.wall_paused_at = Some(Time::machine());
         }
     }
 
@@ -303,7 +311,9 @@ impl ClockInner {
     }
 
     pub(crate) fn resume(&self) {
-        self.state.lock().paused_at = None;
+        let mut state = self.state.lock();
+        (state.paused_at, state.wall_paused_at) = (None, None);
+        drop(state);
         self.changed.notify_one();
     }
 

@@ -351,9 +351,16 @@ impl<P: Process> Context<P> {
         self.ending = Some(Box::new(ExitReason::Failed(reason.to_string())));
     }
 
-    /// Returns the current time on this node's clock.
+    /// Reads this node's monotonic clock, for timeouts, leases and backoff. It never runs backwards, and does not
+    /// follow when the system time is set. A reading has no meaning on another node or after a restart.
     pub fn now(&self) -> Time {
         self.node.environment().now()
+    }
+
+    /// Reads this node's wall clock, for timestamps and schedules. It steps forward or back when the system time is
+    /// set, and timers do not follow: to wait for a date, read it again at intervals.
+    pub fn wall_time(&self) -> Time {
+        self.node.environment().wall_time()
     }
 
     /// This process's random number generator.

@@ -4,8 +4,10 @@ use std::fmt;
 use std::ops::{Add, AddAssign, Sub};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// A point in time on a node's clock, in nanoseconds since the Unix epoch. In a simulation the clock is virtual. Time
-/// never runs backwards on one node.
+/// A point in time on a node's clock, in nanoseconds since the Unix epoch. In a simulation the clock is virtual.
+///
+/// A node has a [monotonic clock](crate::Context::now) and a [wall clock](crate::Context::wall_time). They agree only
+/// until the system time is set, so do not compare a reading of one with a reading of the other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Time(u64);
 
@@ -38,7 +40,7 @@ impl Time {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// The system time. Only for hosts; actors use `ctx.now()`.
+    /// The system time. Only for hosts; actors use `ctx.wall_time()`.
     #[allow(clippy::disallowed_methods)]
     pub(crate) fn machine() -> Time {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -57,6 +59,14 @@ impl Add<Duration> for Time {
 impl AddAssign<Duration> for Time {
     fn add_assign(&mut self, after: Duration) {
         *self = *self + after;
+    }
+}
+
+impl Sub<Duration> for Time {
+    type Output = Time;
+    /// Saturates at the epoch.
+    fn sub(self, before: Duration) -> Time {
+        Time(self.0.saturating_sub(u64::try_from(before.as_nanos()).unwrap_or(u64::MAX)))
     }
 }
 

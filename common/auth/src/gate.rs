@@ -140,7 +140,7 @@ impl AuthPolicy {
         match (authenticator, &self.key) {
             (Authenticator::Basic, _) => self.by_basic_auth(proof.trim(), request),
             (Authenticator::Jwt, None) => Err(Unauthenticated::BadCredentials),
-            (Authenticator::Jwt, Some(key)) => match key.check(proof.trim(), request.now) {
+            (Authenticator::Jwt, Some(key)) => match key.check(proof.trim(), request.wall_time) {
                 Ok(client) if client.name.is_none() && !self.has_executors => {
                     Err(Unauthenticated::Token(InvalidToken::MissingSubject))
                 }
@@ -166,7 +166,7 @@ impl AuthPolicy {
     fn by_session(&self, request: &RequestInfo<'_>) -> Option<Principal> {
         let is_for_people = matches!(request.realm, Some(Realm::ReadOnly | Realm::ReadWrite | LOGIN));
         let counts = is_for_people && !request.headers.contains_key(header::AUTHORIZATION);
-        self.by_cookie(request.headers, request.now).filter(|_| counts)
+        self.by_cookie(request.headers, request.wall_time).filter(|_| counts)
     }
 
     /// Authenticates by HTTP Basic (RFC 7617).
@@ -324,7 +324,8 @@ mod tests {
             path,
             headers: &headers,
             peer: None,
-            now: Time::from_secs_f64(1e9),
+            now: Time::EPOCH,
+            wall_time: Time::from_secs_f64(1e9),
             certificate,
             untrusted: None,
         };
@@ -378,7 +379,8 @@ mod tests {
                     path: "/master/x",
                     headers: &headers,
                     peer: None,
-                    now: Time::from_secs_f64(1e9),
+                    now: Time::EPOCH,
+                    wall_time: Time::from_secs_f64(1e9),
                     certificate: None,
                     untrusted: Some("another machine"),
                 };
@@ -441,6 +443,7 @@ mod tests {
                 headers: &headers.into_iter().collect(),
                 peer: Some(([10, 0, 0, 1], 9).into()),
                 now: Time::from_secs_f64(secs),
+                wall_time: Time::EPOCH,
                 certificate: None,
                 untrusted: None,
             };

@@ -25,14 +25,14 @@ const RELAY_TOKEN_LIFETIME: Duration = Duration::from_secs(60);
 
 impl AuthPolicy {
     /// Serves `/login`: `GET` returns the client's identity, `POST` logs in, and `DELETE` logs out.
-    pub fn login(&self, request: &Request, now: Time) -> Response {
+    pub fn login(&self, request: &Request, now: Time, wall_time: Time) -> Response {
         let response = match request.method {
-            Method::POST => self.sign_in(request, now),
+            Method::POST => self.sign_in(request, now, wall_time),
             Method::DELETE => Response::ok().header("Set-Cookie", &set_cookie("", request, "; Max-Age=0")),
             _ => {
                 let closed: Vec<_> = self.closed.keys().map(|realm| realm.name()).collect();
                 let name = request.principal.as_ref().and_then(|client| client.name.as_deref());
-                let by_cookie = self.by_cookie(&request.headers, now).is_some();
+                let by_cookie = self.by_cookie(&request.headers, wall_time).is_some();
                 Response::json(
                     json!({ "principal": name, "closed": closed, "session": by_cookie }).to_string(),
                 )
@@ -42,7 +42,7 @@ impl AuthPolicy {
     }
 
     /// Accepts `{"principal": …, "secret": …}` or `{"token": …}`.
-    fn sign_in(&self, request: &Request, now: Time) -> Response {
+    fn sign_in(&self, request: &Request, now: Time, wall_time: Time) -> Response {
         // Prevents login CSRF: other sites cannot send this content type.
         if request.header("Content-Type") != Some("application/json") {
             let why = "Expecting 'Content-Type' of application/json";
@@ -58,15 +58,15 @@ impl AuthPolicy {
                 match self.accounts.admit(client, (name, secret.as_bytes()), now, known) {
                     Ok(account) => (
                         account.filter(|_| self.operators_may_use(Authenticator::Basic)),
-                        now + SESSION_LIFETIME,
+                        wall_time + SESSION_LIFETIME,
                     ),
                     Err(wait) => return too_many("wrong secrets", wait),
                 }
             }
             token => match self.key.as_ref().filter(|_| self.operators_may_use(Authenticator::Jwt)) {
                 None => return refused("Token authentication is not enabled."),
-                Some(key) => match key.check(token, now) {
-                    Ok(client) => (client.name.clone(), expires(&client).min(now + SESSION_LIFETIME)),
+                Some(key) => match key.check(token, wall_time) {
+                    Ok(client) => (client.name.clone(), expires(&client).min(wall_time + SESSION_LIFETIME)),
                     Err(why) => return refused(&format!("Invalid token: {why}.")),
                 },
             },
@@ -90,18 +90,20 @@ impl AuthPolicy {
 
     /// Returns the session's principal. Cookies are shared between the ports of a host, so cross-origin
     /// requests are rejected.
-    pub(crate) fn by_cookie(&self, headers: &HeaderMap, now: Time) -> Option<Principal> {
+    pub(crate) fn by_cookie(&self, headers: &HeaderMap, wall_time: Time) -> Option<Principal> {
         let cookie = cookie_of(headers).filter(|_| is_same_origin(headers))?;
-        self.sessions.as_ref()?.check(cookie, now).ok()
+        self.sessions.as_ref()?.check(cookie, wall_time).ok()
     }
 
     /// Returns the `Authorization` header for calling another daemon on behalf of `name`. `None` if there is
     /// neither an account nor a token key.
-    pub fn authorization_for(&self, name: &str, now: Time) -> Option<String> {
+    pub fn authorization_for(&self, name: &str, wall_time: Time) -> Option<String> {
         if let Some(secret) = self.accounts.secret_of(name) {
             return Some(Account { principal: name.to_owned(), secret: secret.clone() }.basic());
         }
-        self.key.as_ref().map(|key| format!("Bearer {}", key.account_token(name, now + RELAY_TOKEN_LIFETIME)))
+        self.key
+            .as_ref()
+            .map(|key| format!("Bearer {}", key.account_token(name, wall_time + RELAY_TOKEN_LIFETIME)))
     }
 }
 
@@ -172,7 +174,7 @@ mod tests {
             peer: None,
             principal: None,
         };
-        let response = gate.login(&request, now);
+        let response = gate.login(&request, Time::EPOCH, now);
         let cookie = response.headers.get(header::SET_COOKIE).ok_or(response.status.as_u16())?;
         Ok(cookie.to_str().unwrap().to_owned())
     }
@@ -190,7 +192,8 @@ mod tests {
             path: "/master/live",
             headers: &headers,
             peer: None,
-            now,
+            now: Time::EPOCH,
+            wall_time: now,
             certificate: None,
             untrusted: None,
         };

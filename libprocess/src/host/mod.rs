@@ -59,6 +59,7 @@ pub(crate) trait Arena: Send + Sync {
 /// What differs between a real host and a simulation: time, randomness, blocking work and child processes.
 pub(crate) trait Environment: Send + Sync {
     fn now(&self) -> Time;
+    fn wall_time(&self) -> Time;
     fn stalls(&self) -> Stalls;
     /// Runs `thunk` once `after` has elapsed, unless the timer or all of its owner's timers are cancelled.
     fn schedule(&self, after: Duration, owner: Option<Owner>, thunk: Box<dyn FnOnce() + Send>) -> Timer;

@@ -185,6 +185,7 @@ async fn answer_with_body(
         headers: &head.headers,
         peer: head.peer_addr,
         now: node.environment().now(),
+        wall_time: node.environment().wall_time(),
         certificate: state.certificate.as_deref(),
         untrusted: untrusted.as_deref(),
     })?;
@@ -236,6 +237,7 @@ pub(crate) async fn answer_simulated(
             headers: &headers,
             peer: None,
             now: node.environment().now(),
+            wall_time: node.environment().wall_time(),
             certificate: None,
             untrusted: None,
         })?;

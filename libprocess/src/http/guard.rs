@@ -19,8 +19,10 @@ pub struct RequestInfo<'a> {
     pub headers: &'a HeaderMap,
     /// The client's address. `None` in a simulation.
     pub peer: Option<SocketAddr>,
-    /// The time on the node's clock.
+    /// The time on the node's monotonic clock, for rate limits.
     pub now: Time,
+    /// The time on the node's wall clock, for the expiry of credentials.
+    pub wall_time: Time,
     /// The name in the client's certificate, if it presented a valid one.
     pub certificate: Option<&'a str>,
     /// The reason that the node's [`AccessPolicy`](crate::access::AccessPolicy) does not trust this request,

@@ -223,6 +223,10 @@ impl Environment for RealEnvironment {
         self.clock.now()
     }
 
+    fn wall_time(&self) -> Time {
+        self.clock.wall_time()
+    }
+
     fn stalls(&self) -> crate::Stalls {
         // A blocked worker has not read its connections either.
         let (stalls, blocked) = (self.clock.stalls(), worker::blocked());

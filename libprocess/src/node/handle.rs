@@ -233,9 +233,14 @@ pub struct ClockHandle {
 }
 
 impl ClockHandle {
-    /// The current time.
+    /// Reads the [monotonic clock](crate::Context::now).
     pub fn now(&self) -> Time {
         self.clock.now()
+    }
+
+    /// Reads the [wall clock](crate::Context::wall_time).
+    pub fn wall_time(&self) -> Time {
+        self.clock.wall_time()
     }
 
     /// Pauses the clock. Timers then fire only through [`advance`](Self::advance).

@@ -60,6 +60,10 @@ impl Environment for SimEnvironment {
         self.world.upgrade().map_or(Time::EPOCH, |world| world.clock(self.node))
     }
 
+    fn wall_time(&self) -> Time {
+        self.world.upgrade().map_or(Time::EPOCH, |world| world.wall_time(self.node))
+    }
+
     fn stalls(&self) -> Stalls {
         self.world.upgrade().map_or_else(Stalls::default, |world| world.stalls(self.node))
     }

@@ -26,6 +26,8 @@ pub(super) struct Machine {
     rate: u128,
     /// The highest reading so far. A clock that was set back stands still until it reaches this time again.
     last_reading: Time,
+    /// How far the wall clock is ahead of the monotonic clock, in nanoseconds.
+    wall_offset: i128,
     /// How long blocking work takes.
     blocking: Range<Duration>,
     stopped: Option<Stopped>,
@@ -51,6 +53,7 @@ impl Machine {
             reading: now,
             rate: UNIT_RATE,
             last_reading: now,
+            wall_offset: 0,
             blocking,
             stopped: None,
             stalls,
@@ -109,13 +112,26 @@ impl<'a> Clock<'a> {
         self.change(|machine, clock| machine.reading = clock + by)
     }
 
-    /// Steps the clock back. Processes never see time run backwards: it stands still until the clock catches
-    /// up.
+    /// Steps the clock back. The wall clock follows, and the monotonic clock stands still until the clock
+    /// catches up.
     pub fn back(&mut self, by: Duration) -> &mut Self {
         let nanos = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
         self.change(|machine, clock| {
             machine.reading = Time::from_nanos(clock.as_nanos().saturating_sub(nanos));
         })
+    }
+
+    /// Sets the [wall clock](crate::Context::wall_time), as `date --set` or NTP does. The monotonic clock and
+    /// timers are unaffected.
+    pub fn set_wall_time(&mut self, time: Time) -> &mut Self {
+        let mut state = self.world.state.lock();
+        let now = state.now();
+        let node = &mut state.nodes[self.node];
+        node.machine.wall_offset =
+            i128::from(time.as_nanos()) - i128::from(node.machine.clock(now).as_nanos());
+        let address = node.address;
+        state.log.note(now, format_args!("wall clock of {address} set to {time:?}"));
+        self
     }
 
     fn change(&mut self, f: impl FnOnce(&mut Machine, Time)) -> &mut Self {
@@ -159,6 +175,13 @@ impl World {
         let mut state = self.state.lock();
         let now = state.now();
         state.nodes[node].machine.read(now)
+    }
+
+    pub(super) fn wall_time(&self, node: usize) -> Time {
+        let state = self.state.lock();
+        let machine = &state.nodes[node].machine;
+        let nanos = i128::from(machine.clock(state.now()).as_nanos()) + machine.wall_offset;
+        Time::from_nanos(u64::try_from(nanos.max(0)).unwrap_or(u64::MAX))
     }
 
     pub(super) fn stalls(&self, node: usize) -> Stalls {

@@ -350,6 +350,11 @@ impl Simulation {
         self.world.clock(node.0)
     }
 
+    /// The time on a node's [wall clock](crate::Context::wall_time).
+    pub fn wall_time_at(&self, node: SimNode) -> Time {
+        self.world.wall_time(node.0)
+    }
+
     /// Sets the latency of blocking work ([`Context::blocking`]), such as disk I/O, on a node. Each latency
     /// is sampled from `range`, in world time. The default is 50 µs to 2 ms.
     ///

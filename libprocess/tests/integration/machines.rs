@@ -139,6 +139,20 @@ fn a_clock_can_be_set_and_does_not_run_backwards() {
 }
 
 #[test]
+fn setting_the_wall_clock_affects_neither_timers_nor_other_nodes() {
+    let mut pair = Pair::new(1);
+    let [a, b] = pair.nodes;
+    let began = pair.sim.now();
+    for date in [began + secs(3_600), began - secs(3_600)] {
+        pair.sim.clock(a).set_wall_time(date);
+        pair.sim.run_for(millis(1_250));
+        assert_eq!(pair.sim.wall_time_at(a), date + millis(1_250));
+        assert_eq!([pair.sim.now_at(a), pair.sim.wall_time_at(b)], [pair.sim.now(); 2]);
+    }
+    assert_eq!(pair.beats(), [2, 2]);
+}
+
+#[test]
 fn events_for_a_stopped_node_wait_until_it_continues() {
     let mut pair = Pair::new(2);
     let [_, b] = pair.nodes;

@@ -34,7 +34,7 @@ pub(crate) fn version(request: Request) -> Answer {
 impl Master {
     /// `/login`, for the web UI.
     pub(crate) fn login(&mut self, request: Request, ctx: &mut Context<Self>) -> Response {
-        self.setup.security.login(&request, ctx.now())
+        self.setup.security.login(&request, ctx.now(), ctx.wall_time())
     }
 
     /// `/flags`: the flags that have a value, and which of them differ from their defaults.

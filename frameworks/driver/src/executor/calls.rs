@@ -45,7 +45,7 @@ impl<'a, E: Executor> ExecutorCalls<'a, E> {
         }
         let environment = &self.link.environment;
         let uuid = self.ctx.uuid().as_bytes().to_vec();
-        let timestamp = status.timestamp.unwrap_or(self.ctx.now().as_secs_f64());
+        let timestamp = status.timestamp.unwrap_or(self.ctx.wall_time().as_secs_f64());
         status.timestamp = Some(timestamp);
         status.source = Some(task_status::Source::Executor as i32);
         status.agent_id = Some(environment.agent_id.clone());
@@ -212,9 +212,14 @@ impl<'a, E: Executor> ExecutorCalls<'a, E> {
         self.ctx.pid().call(move |process, _| process.abort(reason));
     }
 
-    /// Returns the current time on the node's clock.
+    /// Reads the node's monotonic clock, for timeouts and backoff.
     pub fn now(&self) -> Time {
         self.ctx.now()
+    }
+
+    /// Reads the node's wall clock, for timestamps and schedules. It steps when the system time is set.
+    pub fn wall_time(&self) -> Time {
+        self.ctx.wall_time()
     }
 
     /// The environment that the agent set for this executor.

@@ -268,9 +268,14 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         });
     }
 
-    /// Returns the current time on the node's clock.
+    /// Reads the node's monotonic clock, for timeouts and backoff.
     pub fn now(&self) -> Time {
         self.ctx.now()
+    }
+
+    /// Reads the node's wall clock, for timestamps and schedules. It steps when the system time is set.
+    pub fn wall_time(&self) -> Time {
+        self.ctx.wall_time()
     }
 
     /// Returns a random UUID. In a simulation it is derived from the seed.
@@ -307,7 +312,7 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
             true => TaskState::TaskDropped,
             false => TaskState::TaskLost,
         };
-        let now = self.ctx.now().as_secs_f64();
+        let now = self.ctx.wall_time().as_secs_f64();
         let tasks = operations.into_iter().flat_map(|operation| {
             let group = operation.launch_group.into_iter().flat_map(|it| it.task_group.tasks);
             operation.launch.into_iter().flat_map(|it| it.task_infos).chain(group)

@@ -207,7 +207,7 @@ impl Master {
     fn account(&self, request: &Request, ctx: &Context<Self>) -> HeaderValue {
         let known = || {
             let name = request.principal.as_ref()?.name.as_deref()?;
-            HeaderValue::try_from(self.setup.security.authorization_for(name, ctx.now())?).ok()
+            HeaderValue::try_from(self.setup.security.authorization_for(name, ctx.wall_time())?).ok()
         };
         request
             .headers
