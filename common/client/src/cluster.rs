@@ -1,6 +1,8 @@
 //! Requests to the leading master: discovery, redirects, and retries during an election.
 
 use std::io::{BufRead, Lines};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use mesos_api::error::ErrorCode;
@@ -13,6 +15,8 @@ use crate::{Body, Error, HttpClient, NoLeader, Response};
 const MAX_REDIRECTS: usize = 4;
 /// How long a command waits for a leader. Long enough for three elections.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a master may be silent before the next master is asked as well.
+const HEDGE_DELAY: Duration = Duration::from_millis(500);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// A cheap endpoint that only the leader serves.
 const LEADER_PROBE_PATH: &str = "/maintenance/status";
@@ -23,6 +27,8 @@ pub struct Client {
     http: HttpClient,
     masters: Vec<HostPort>,
     election_timeout: Duration,
+    /// The index of the master through which the leader was last reached. It is asked first.
+    preferred: Arc<AtomicUsize>,
 }
 
 impl Client {
@@ -43,7 +49,7 @@ impl Client {
             // `read` never returns a file.
             Masters::File(path) => return Err(Error::NestedMastersFile(path)),
         };
-        Ok(Client { http, masters, election_timeout: ELECTION_TIMEOUT })
+        Ok(Client { http, masters, election_timeout: ELECTION_TIMEOUT, preferred: Arc::default() })
     }
 
     /// Sets how long a request is retried while there is no leader. The default is 5 s; zero disables retries.
@@ -51,7 +57,7 @@ impl Client {
         Client { election_timeout, ..self }
     }
 
-    /// The masters, in the order in which they are tried.
+    /// The masters, in the order in which they were listed.
     pub fn masters(&self) -> &[HostPort] {
         &self.masters
     }
@@ -116,8 +122,9 @@ impl Client {
 
     fn get_once(&self, path: &str) -> Result<(HostPort, String), Error> {
         let (mut failures, mut no_leader) = (Vec::new(), None);
-        for master in &self.masters {
-            let response = match self.http.send(master, "GET", path, "") {
+        for (index, response) in self.hedged_responses(path) {
+            let master = &self.masters[index];
+            let response = match response {
                 Ok(response) => response,
                 Err(error @ Error::Tls(_)) => return Err(error),
                 Err(error) => {
@@ -128,6 +135,7 @@ impl Client {
             let followed = self.http.follow_redirects(master, response, "GET");
             match followed.and_then(|(at, response)| Ok((from_leader(&at, response)?, at))) {
                 Ok((response, leader)) => {
+                    self.preferred.store(index, Ordering::Relaxed);
                     if response.code() == ErrorCode::UnknownEndpoint && path.starts_with("/views/") {
                         return Err(Error::NoViews { leader });
                     }
@@ -139,6 +147,30 @@ impl Client {
             }
         }
         Err(no_leader.unwrap_or(Error::Unreachable(failures)))
+    }
+
+    /// Sends `GET path` to one master after another, and yields each master's index and response in order of arrival. A
+    /// machine that is off or frozen costs [`HEDGE_DELAY`] instead of a timeout; see hedged requests in Dean and Barroso,
+    /// "The Tail at Scale" (2013).
+    fn hedged_responses(&self, path: &str) -> impl Iterator<Item = (usize, Result<Response, Error>)> {
+        let (n, first) = (self.masters.len(), self.preferred.load(Ordering::Relaxed));
+        let (sender, responses) = mpsc::channel();
+        let mut unasked = (first..n).chain(0..first);
+        let next = move || {
+            for index in unasked.by_ref() {
+                let (http, master) = (self.http.clone(), self.masters[index].clone());
+                let (path, sender) = (path.to_owned(), sender.clone());
+                let ask = move || drop(sender.send((index, http.send(&master, "GET", &path, ""))));
+                if n == 1 || std::thread::Builder::new().spawn(ask.clone()).is_err() {
+                    ask();
+                }
+                if let Ok(response) = responses.recv_timeout(HEDGE_DELAY) {
+                    return Some(response);
+                }
+            }
+            responses.recv().ok()
+        };
+        std::iter::from_fn(next).take(n)
     }
 
     /// Retries a request while the masters elect a leader.
@@ -250,7 +282,12 @@ mod tests {
     }
 
     fn client(masters: Vec<HostPort>) -> Client {
-        Client { http: HttpClient::new(), masters, election_timeout: 12 * ELECTION_TIMEOUT }
+        Client {
+            http: HttpClient::new(),
+            masters,
+            election_timeout: 12 * ELECTION_TIMEOUT,
+            preferred: Arc::default(),
+        }
     }
 
     const OK: &str = "200 OK\r\n\r\n7";
@@ -285,6 +322,15 @@ mod tests {
         assert_eq!(retried.call_json("null").unwrap(), Reply::Response("7".to_owned()));
         let failed = client(vec![master(&[OK, "503 Service Unavailable\r\n\r\nlost", OK, OK])]);
         assert_eq!(failed.call_json("null").unwrap_err().to_string(), "lost");
+    }
+
+    #[test]
+    fn a_frozen_master_is_passed_over_and_not_asked_first_again() {
+        let frozen = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = client(vec![frozen.local_addr().unwrap().into(), master(&[OK, OK])]);
+        assert_eq!(client.hedged_responses("/").next().unwrap().0, 1);
+        assert_eq!(client.get("/").unwrap(), "7");
+        assert_eq!(client.preferred.load(Ordering::Relaxed), 1);
     }
 
     #[test]
