@@ -44,6 +44,12 @@ const TASKS: &[Task] = &[
         about: "Run the ignored tests in their own namespaces (root)",
         script: "tests/privileged/run \"$@\"",
     },
+    Task {
+        name: "nemesis",
+        about: "Inject random faults into a busy cluster; takes [SEEDS [SECONDS]], by default 1-20 120 (root)",
+        script: "NEMESIS_SEEDS=${1:-1-20} NEMESIS_SECONDS=${2:-120} \
+                 cargo test --workspace --test nemesis -- --ignored --nocapture",
+    },
     suite!("clients", "compat/clients", "Test with third-party clients of Mesos and Marathon"),
     suite!("mixed", "compat/mixed", "Test with peers that speak Apache Mesos's wire protocol"),
     suite!("silence", "compat/silence", "Test that idle connections stay open"),

@@ -1,0 +1,305 @@
+//! The faults. Each one is repaired before the next one starts. Unless a fault is brief, `mesos status` must report it,
+//! and must exit with 0 after the repair.
+
+use std::fs::{self, File};
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use rand::Rng;
+use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
+use serde_json::Value;
+
+use crate::cluster::{Cluster, MASTERS, WORKER, apply, cli, cli_succeeds, items, wait_for};
+use crate::machine::{Machine, Role};
+use crate::workload::{Definition, FIRST_MARKER, Workload, service_processes};
+use crate::{SeededRng, log};
+
+/// Longer than the agent timeout.
+const LONG_FAULT: Duration = Duration::from_secs(14);
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Fault {
+    KillLeader,
+    KillTwoMasters,
+    KillAgent,
+    KillService,
+    PauseLeader,
+    PauseAgent,
+    DisconnectLeader,
+    DisconnectAny,
+    PowerOffLeader,
+    PowerOffAll,
+    /// The worker boots with another address, hostname, memory size, number of CPUs and rack.
+    RebootChanged,
+    /// The clock of the leader's machine or of the worker is off by an hour or a year.
+    WrongClock,
+    /// An agent's disk runs out of bytes or of inodes.
+    FullDisk,
+    /// All masters lose their disks, and are restored from a backup that lacks the newest app.
+    Restore,
+}
+
+impl Fault {
+    pub(crate) const ALL: [Fault; 14] = [
+        Fault::KillLeader,
+        Fault::KillTwoMasters,
+        Fault::KillAgent,
+        Fault::KillService,
+        Fault::PauseLeader,
+        Fault::PauseAgent,
+        Fault::DisconnectLeader,
+        Fault::DisconnectAny,
+        Fault::PowerOffLeader,
+        Fault::PowerOffAll,
+        Fault::RebootChanged,
+        Fault::WrongClock,
+        Fault::FullDisk,
+        Fault::Restore,
+    ];
+
+    pub(crate) fn named(name: &str) -> Fault {
+        let fault = Fault::ALL.into_iter().find(|fault| format!("{fault:?}") == name);
+        fault.unwrap_or_else(|| panic!("`{name}` is not one of {:?}", Fault::ALL))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Length {
+    /// Up to 3 s. The next fault may hit the cluster while it recovers.
+    Brief,
+    UntilReported,
+    /// At least [`LONG_FAULT`].
+    Long,
+}
+
+impl Length {
+    pub(crate) const ALL: [Length; 3] = [Length::Brief, Length::UntilReported, Length::Long];
+}
+
+/// What `mesos status` has to report.
+#[derive(Debug)]
+enum Report {
+    /// A problem whose text has all these words.
+    Problem(Vec<String>),
+    NoLeader,
+}
+
+impl Report {
+    fn problem(words: &[&str]) -> Report {
+        Report::Problem(words.iter().map(|word| word.to_string()).collect())
+    }
+
+    fn check(&self) -> anyhow::Result<()> {
+        let output = cli(&["status", "--output=json"]);
+        let is_reported = match (self, output.code) {
+            (Report::NoLeader, Some(5)) => true,
+            (Report::Problem(words), Some(8)) => {
+                items(&serde_json::from_str::<Value>(&output.stdout)?["problems"]["rows"]).any(|row| {
+                    let text = format!("{} {}", row["what"], row["detail"]).to_lowercase();
+                    words.iter().all(|word| text.contains(word))
+                })
+            }
+            _ => false,
+        };
+        ensure!(is_reported, "{self:?} is not in {output:?}");
+        Ok(())
+    }
+}
+
+pub(crate) struct Nemesis<'a> {
+    pub(crate) cluster: &'a mut Cluster,
+    pub(crate) workload: &'a Workload,
+    pub(crate) rng: SeededRng,
+    pub(crate) report_within: Duration,
+}
+
+impl Nemesis<'_> {
+    /// Injects a fault, and repairs it.
+    pub(crate) fn inject(&mut self, fault: Fault, length: Length) {
+        let (leader, any) = (self.cluster.leader(), self.rng.random_range(0..=WORKER));
+        let n = match fault {
+            Fault::KillAgent | Fault::PauseAgent | Fault::DisconnectAny | Fault::FullDisk => any,
+            Fault::RebootChanged => WORKER,
+            Fault::WrongClock if any == WORKER => WORKER,
+            _ => leader,
+        };
+        let host = self.machine(n).hardware.hostname.clone();
+        log(format!("{fault:?}, {length:?}, on {host}"));
+        let (role, daemon_is_missing) = match fault {
+            Fault::KillLeader | Fault::PauseLeader => (Role::Master, Report::problem(&["master", &host])),
+            _ => (Role::Agent, Report::problem(&["agent", &host])),
+        };
+        match fault {
+            Fault::KillLeader | Fault::KillAgent => {
+                self.machine(n).kill(role);
+                self.hold(length, &daemon_is_missing);
+                self.machine(n).start(role);
+            }
+            Fault::KillTwoMasters => {
+                let pair = [any % 3, (any + 1) % 3];
+                pair.iter().for_each(|n| self.machine(*n).kill(Role::Master));
+                self.hold(length, &Report::NoLeader);
+                pair.iter().for_each(|n| self.machine(*n).start(Role::Master));
+            }
+            Fault::KillService => {
+                if let Some(pid) = service_processes(self.cluster).into_keys().choose(&mut self.rng) {
+                    // Fails if the process has just exited.
+                    let _ = nix::sys::signal::kill(
+                        nix::unistd::Pid::from_raw(pid as i32),
+                        nix::sys::signal::SIGKILL,
+                    );
+                }
+            }
+            Fault::PauseLeader | Fault::PauseAgent => {
+                self.machine(n).signal(role, "-STOP");
+                self.hold(length, &daemon_is_missing);
+                self.machine(n).signal(role, "-CONT");
+            }
+            Fault::DisconnectLeader | Fault::DisconnectAny => {
+                self.machine(n).set_connected(false);
+                self.hold(length, &daemon_is_missing);
+                self.machine(n).set_connected(true);
+            }
+            Fault::PowerOffLeader => {
+                self.machine(n).power_off();
+                self.hold(length, &daemon_is_missing);
+                self.machine(n).hardware.mem_mb -= 4;
+                self.machine(n).power_on();
+            }
+            Fault::PowerOffAll => self.power_off_all(length),
+            Fault::RebootChanged => {
+                self.machine(n).power_off();
+                self.hold(length, &daemon_is_missing);
+                self.change_hardware(n);
+                self.machine(n).power_on();
+            }
+            Fault::WrongClock => {
+                let hours = *[-365 * 24, -1, 1, 365 * 24].choose(&mut self.rng).expect("an offset");
+                log(format!("  by {hours} h"));
+                self.machine(n).set_clock(hours * 3600);
+                self.hold(length, &Report::problem(&["clock", &host]));
+                self.machine(n).set_clock(0);
+            }
+            Fault::FullDisk => self.fill_disk(n, length),
+            Fault::Restore => self.restore(),
+        }
+        if length != Length::Brief {
+            let repaired = Instant::now();
+            self.cluster.wait_for_agents();
+            cli_succeeds(&["status"]);
+            log(format!("  quiet after {:.1} s", repaired.elapsed().as_secs_f64()));
+        }
+        self.cluster.check_daemons();
+    }
+
+    fn machine(&mut self, n: usize) -> &mut Machine {
+        &mut self.cluster.machines[n]
+    }
+
+    fn hold(&mut self, length: Length, report: &Report) {
+        self.hold_until(length, || report.check());
+    }
+
+    /// Returns when the fault is to be repaired.
+    fn hold_until(&mut self, length: Length, is_reported: impl FnMut() -> anyhow::Result<()>) {
+        if length == Length::Brief {
+            return std::thread::sleep(Duration::from_millis(self.rng.random_range(200..3000)));
+        }
+        let start = Instant::now();
+        wait_for("`mesos status` reports the fault", is_reported);
+        let elapsed = start.elapsed();
+        log(format!("  reported after {:.1} s", elapsed.as_secs_f64()));
+        assert!(elapsed < self.report_within, "`mesos status` reported the fault only after {elapsed:?}");
+        if length == Length::Long {
+            std::thread::sleep(LONG_FAULT.saturating_sub(elapsed));
+        }
+    }
+
+    fn power_off_all(&mut self, length: Length) {
+        self.cluster.machines.iter_mut().for_each(Machine::power_off);
+        self.hold(length, &Report::NoLeader);
+        let mut order = Vec::from_iter(0..=WORKER);
+        order.shuffle(&mut self.rng);
+        for n in order {
+            self.machine(n).power_on();
+            std::thread::sleep(Duration::from_millis(self.rng.random_range(0..1500)));
+        }
+    }
+
+    fn change_hardware(&mut self, n: usize) {
+        let hardware = &mut self.cluster.machines[n].hardware;
+        hardware.address = self.rng.random_range(10..250);
+        hardware.hostname = format!("worker-{}", hardware.address);
+        hardware.cpus = self.rng.random_range(2..8);
+        hardware.mem_mb = self.rng.random_range(3000..5000);
+        hardware.rack += 1;
+    }
+
+    fn fill_disk(&mut self, n: usize, length: Length) {
+        let (ballast, of_inodes) = (self.machine(n).dir.join("agent/ballast"), self.rng.random());
+        let report =
+            Report::problem(&[if of_inodes { "inode" } else { "disk" }, &self.machine(n).hardware.hostname]);
+        fs::create_dir(&ballast).expect("a directory");
+        let mut files = (0_u64..).map(|n| ballast.join(n.to_string()));
+        let mut fill = || {
+            for mut file in files.by_ref().map_while(|path| File::create(path).ok()) {
+                if !of_inodes && std::io::copy(&mut std::io::repeat(0), &mut file).is_err() {
+                    break;
+                }
+            }
+        };
+        fill();
+        self.hold_until(length, || {
+            // Takes what the garbage collector has freed.
+            fill();
+            report.check()
+        });
+        fs::remove_dir_all(&ballast).expect("removed");
+    }
+
+    fn restore(&mut self) {
+        // A restore loses the writes since the backup, so make only the one that is meant to be lost.
+        let _paused = self.workload.pause();
+        let backup =
+            self.machine(0).dir.join(format!("{}.backup", self.rng.random::<u32>())).display().to_string();
+        cli_succeeds(&["masters", "backup", &backup]);
+        apply(
+            "PUT",
+            "/services/v2/apps/newest?force=true",
+            &Definition { marker: FIRST_MARKER, instances: 1 }.to_json(),
+        );
+        let pid = wait_for("the newest app runs", || {
+            let found =
+                service_processes(self.cluster).into_iter().find(|(_, marker)| *marker == FIRST_MARKER);
+            found.map(|(pid, _)| pid).ok_or_else(|| anyhow::anyhow!("no process"))
+        });
+
+        for machine in &mut self.cluster.machines[..WORKER] {
+            machine.kill(Role::Master);
+            fs::remove_dir_all(machine.dir.join("master")).expect("removed");
+        }
+        let work_dir = format!("--work_dir={}", self.machine(0).dir.join("master").display());
+        cli_succeeds(&["masters", "restore", MASTERS[0], &format!("--from={backup}"), &work_dir]);
+        (0..WORKER).for_each(|n| self.machine(n).start(Role::Master));
+        self.hold(Length::UntilReported, &Report::problem(&["restore"]));
+        for master in &MASTERS[1..] {
+            cli_succeeds(&["masters", "add", master]);
+        }
+        self.cluster.wait_for_agents();
+        wait_for("the difference names the newest app", || {
+            let output = cli(&["masters", "diff"]);
+            ensure!(output.stdout.contains("newest"), "{output:?}");
+            Ok(())
+        });
+        assert!(
+            service_processes(self.cluster).contains_key(&pid),
+            "an app was killed before the operator agreed"
+        );
+        self.workload.record_restore();
+        cli_succeeds(&["masters", "accept", "--yes"]);
+        wait_for("the newest app is killed", || {
+            ensure!(!service_processes(self.cluster).contains_key(&pid), "it runs");
+            Ok(())
+        });
+    }
+}

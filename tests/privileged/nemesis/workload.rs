@@ -1,0 +1,368 @@
+//! The clients of the cluster, and what must hold for each of them after the last fault.
+//!
+//! | client | invariant |
+//! | --- | --- |
+//! | store | no acknowledged write is lost, no rejected write is applied, and no read is stale |
+//! | apps | the last acknowledged definition is in effect, and exactly its processes run |
+//! | databases | a database never runs twice at once, and always starts with the same volume |
+//! | jobs | no run starts twice, every acknowledged run starts or fails, and the schedule continues |
+//! | array | every step has exactly one result |
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use anyhow::ensure;
+use mesos_testkit::{Daemon, SOON, mesos};
+use parking_lot::{RwLock, RwLockWriteGuard};
+use rand::{Rng, SeedableRng};
+use serde_json::{Value, json};
+
+use crate::cluster::{Cluster, MASTERS, Outcome, apply, cli_succeeds, get, items, request, wait_for};
+use crate::machine::{Machine, shell};
+use crate::{SeededRng, log};
+
+/// Every service runs `sleep MARKER`, with a marker of at least this value that identifies its definition.
+pub(crate) const FIRST_MARKER: u64 = 100_000;
+/// Each database's name and marker, and whether it runs beside a master.
+const DATABASES: [(&str, u64, bool); 2] = [("orders", 900_001, false), ("users", 900_002, true)];
+const POD_MARKERS: [u64; 2] = [900_003, 900_004];
+const ARRAY_STEPS: u64 = 100;
+
+trait Client: Send {
+    /// Makes one change.
+    fn step(&mut self, rng: &mut SeededRng);
+    /// Waits for the invariant, and returns a summary.
+    fn check(&self, cluster: &Cluster) -> String;
+}
+
+/// A client on its own thread, which ends when `stop` is dropped.
+struct Running {
+    stop: Sender<()>,
+    thread: JoinHandle<Box<dyn Client>>,
+}
+
+pub(crate) struct Workload {
+    dir: PathBuf,
+    clients: Vec<Running>,
+    /// Each step of a client holds a read lock.
+    pause: Arc<RwLock<()>>,
+    array: Daemon,
+}
+
+impl Workload {
+    /// Tasks record their starts in `dir`.
+    pub(crate) fn start(dir: &Path, seed: u64) -> Workload {
+        start_databases(dir);
+        let pause = Arc::new(RwLock::new(()));
+        let spawn = |mut client: Box<dyn Client>, mean_interval_ms: u64| {
+            let ((stop, stopped), pause) = (channel(), pause.clone());
+            let mut rng = SeededRng::seed_from_u64(seed ^ mean_interval_ms);
+            let thread = std::thread::spawn(move || {
+                loop {
+                    let interval = Duration::from_millis(rng.random_range(0..2 * mean_interval_ms));
+                    if stopped.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {
+                        return client;
+                    }
+                    let _running = pause.read();
+                    client.step(&mut rng);
+                }
+            });
+            Running { stop, thread }
+        };
+        let clients = vec![
+            spawn(Box::new(Store::new("x")), 300),
+            spawn(Box::new(Store::new("y")), 400),
+            spawn(Box::new(Apps::new()), 4000),
+            spawn(Box::new(Jobs::new(dir)), 3000),
+        ];
+        Workload { dir: dir.to_owned(), clients, pause, array: start_array(dir) }
+    }
+
+    /// No client sends a request until the guard is dropped.
+    pub(crate) fn pause(&self) -> RwLockWriteGuard<'_, ()> {
+        self.pause.write()
+    }
+
+    /// A restored scheduler cannot know which runs started after the backup, so those runs may start again.
+    pub(crate) fn record_restore(&self) {
+        shell(&format!("echo restore >> {}/runs", self.dir.display()));
+    }
+
+    /// Stops the clients, checks all invariants, and checks that nothing remains when everything is deleted.
+    pub(crate) fn check(mut self, cluster: &Cluster) {
+        let stop = |Running { stop, thread }| {
+            drop(stop);
+            thread.join().expect("the client saw no violation")
+        };
+        let clients: Vec<_> = self.clients.into_iter().map(stop).collect();
+        cluster.wait_for_agents();
+        let mut summary: Vec<_> = clients.iter().map(|client| client.check(cluster)).collect();
+        summary.push(check_databases(&self.dir));
+        check_array(&self.dir, &mut self.array);
+
+        apply("DELETE", "/services/v2/groups/?force=true", &Value::Null);
+        for job in ["manual", "tick"] {
+            apply("DELETE", &format!("/jobs/v1/jobs/{job}?stopCurrentJobRuns=true"), &Value::Null);
+        }
+        wait_for("no process or reservation remains", || {
+            let left = service_processes(cluster);
+            ensure!(left.is_empty(), "{left:?}");
+            for agent in items(&get("/slaves")?["slaves"]) {
+                ensure!(
+                    agent["reserved_resources"] == json!({}) && agent["used_resources"]["cpus"] == 0.0,
+                    "{agent}"
+                );
+            }
+            Ok(())
+        });
+        cli_succeeds(&["status"]);
+        log(format!("no violation: {}", summary.join(", ")));
+    }
+}
+
+/// The markers of all running services, by PID.
+pub(crate) fn service_processes(cluster: &Cluster) -> BTreeMap<u32, u64> {
+    let all = cluster.machines.iter().flat_map(Machine::processes);
+    let sleeping = all.filter_map(|(pid, line)| Some((pid, line.strip_prefix("sleep ")?.parse().ok()?)));
+    sleeping.filter(|(_, marker)| *marker >= FIRST_MARKER).collect()
+}
+
+fn lines(file: PathBuf) -> Vec<String> {
+    fs::read_to_string(file).unwrap_or_default().lines().map(str::to_owned).collect()
+}
+
+/// Appends words to a shared list, by compare-and-set.
+#[derive(Default)]
+struct Store {
+    name: &'static str,
+    n_attempts: usize,
+    /// The longest list that was read or acknowledged. Every later read must start with it.
+    known: String,
+    rejected: BTreeSet<String>,
+}
+
+impl Store {
+    fn new(name: &'static str) -> Store {
+        Store { name, ..Store::default() }
+    }
+
+    /// Returns the list and its version.
+    fn read(&self) -> anyhow::Result<[String; 2]> {
+        let entry = &get("/store?prefix=list")?["entries"]["list"];
+        let [list, version] =
+            ["value", "version"].map(|key| entry[key].as_str().unwrap_or_default().to_owned());
+        assert!(list.starts_with(&self.known), "store: read {list:?} after {:?}", self.known);
+        assert_eq!(
+            list.split(' ').find(|word| self.rejected.contains(*word)),
+            None,
+            "store: a rejected write"
+        );
+        Ok([list, version])
+    }
+}
+
+impl Client for Store {
+    fn step(&mut self, _: &mut SeededRng) {
+        let Ok([list, version]) = self.read() else { return };
+        self.n_attempts += 1;
+        let word = format!("{}{}", self.name, self.n_attempts);
+        let longer = format!("{list}{word} ");
+        self.known = list;
+        match request("POST", "/store", &json!({ "set": { "list": longer }, "if": { "list": version } })) {
+            Outcome::Done(_) => self.known = longer,
+            Outcome::Rejected(_) | Outcome::NotDelivered => drop(self.rejected.insert(word)),
+            Outcome::Unknown => {}
+        }
+    }
+
+    fn check(&self, _: &Cluster) -> String {
+        let [list, _] = wait_for("the store is readable", || self.read());
+        let n_writes = list.matches(self.name).count();
+        assert!(n_writes > 0, "store: no write succeeded");
+        format!("{n_writes} writes")
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Definition {
+    pub(crate) marker: u64,
+    pub(crate) instances: usize,
+}
+
+impl Definition {
+    pub(crate) fn to_json(self) -> Value {
+        json!({ "cmd": format!("exec sleep {}", self.marker), "instances": self.instances, "cpus": 0.1, "mem": 32 })
+    }
+
+    fn from_json(app: &Value) -> Option<Definition> {
+        let marker = app["cmd"].as_str()?.rsplit(' ').next()?.parse().ok()?;
+        Some(Definition { marker, instances: app["instances"].as_u64()? as usize })
+    }
+}
+
+/// Creates, upgrades, scales and deletes three apps.
+struct Apps {
+    /// For each app, the last acknowledged definition and those with an unknown outcome. `None` is a deletion.
+    possible: [Vec<Option<Definition>>; 3],
+    n_changes: u64,
+}
+
+impl Apps {
+    fn new() -> Apps {
+        let containers = POD_MARKERS.map(|marker| {
+            let exec = json!({ "command": { "shell": format!("exec sleep {marker}") } });
+            json!({ "name": format!("c{marker}"), "exec": exec, "resources": { "cpus": 0.1, "mem": 32 } })
+        });
+        apply("POST", "/services/v2/pods", &json!({ "id": "/pod", "containers": containers }));
+        Apps { possible: std::array::from_fn(|_| vec![None]), n_changes: 0 }
+    }
+}
+
+impl Client for Apps {
+    fn step(&mut self, rng: &mut SeededRng) {
+        self.n_changes += 1;
+        let (n, instances) = (rng.random_range(0..self.possible.len()), rng.random_range(0..4));
+        let wanted = match (rng.random_range(0..4), self.possible[n][0]) {
+            (0, _) => None,
+            (1, Some(current)) => Some(Definition { instances, ..current }),
+            _ => Some(Definition { marker: FIRST_MARKER + self.n_changes, instances }),
+        };
+        let (method, body) = wanted.map_or(("DELETE", Value::Null), |it| ("PUT", it.to_json()));
+        match request(method, &format!("/services/v2/apps/app{n}?force=true"), &body) {
+            Outcome::Done(_) => self.possible[n] = vec![wanted],
+            Outcome::Unknown => self.possible[n].push(wanted),
+            Outcome::Rejected(_) | Outcome::NotDelivered => {}
+        }
+    }
+
+    fn check(&self, cluster: &Cluster) -> String {
+        wait_for("exactly the defined services run", || {
+            let apps = get("/services/v2/apps")?;
+            let mut wanted = [POD_MARKERS, DATABASES.map(|(_, marker, _)| marker)].concat();
+            for (n, possible) in self.possible.iter().enumerate() {
+                let id = format!("/app{n}");
+                let defined =
+                    items(&apps["apps"]).find(|app| app["id"] == id).and_then(Definition::from_json);
+                ensure!(possible.contains(&defined), "{id} is {defined:?}, not one of {possible:?}");
+                wanted.extend(defined.iter().flat_map(|it| std::iter::repeat_n(it.marker, it.instances)));
+            }
+            let mut running: Vec<_> = service_processes(cluster).into_values().collect();
+            running.sort_unstable();
+            wanted.sort_unstable();
+            ensure!(running == wanted, "{running:?} run instead of {wanted:?}");
+            let tasks = get("/views/tasks?filter=framework:marathon+state:staging,starting,running,killing")?;
+            ensure!(tasks["matching"] == wanted.len(), "the master lists {tasks}");
+            let deployments = get("/services/v2/deployments")?;
+            ensure!(deployments == json!([]), "{deployments}");
+            Ok(format!("{} changes of apps", self.n_changes))
+        })
+    }
+}
+
+/// Starts runs of the job `manual`. The job `tick` has a schedule. Neither is retried.
+struct Jobs {
+    /// A line for each start: the job and the run's ID.
+    starts: PathBuf,
+    acknowledged: Vec<String>,
+}
+
+impl Jobs {
+    fn new(dir: &Path) -> Jobs {
+        let starts = dir.join("runs");
+        let record = |job| format!("echo {job} $MESOS_JOB_RUN_ID >> {}", starts.display());
+        let run = json!({ "cmd": record("manual") + "; sleep 3", "cpus": 0.1, "mem": 32, "disk": 0 });
+        apply("POST", "/jobs/v1/jobs", &json!({ "id": "manual", "run": run }));
+        let tick = json!({
+            "name": "tick", "command": record("tick"), "schedule": "R//PT3S", "retries": 0, "cpus": 0.1, "mem": 32, "disk": 0,
+        });
+        apply("POST", "/jobs/v1/scheduler/iso8601", &tick);
+        Jobs { starts, acknowledged: Vec::new() }
+    }
+}
+
+impl Client for Jobs {
+    fn step(&mut self, _: &mut SeededRng) {
+        if let Outcome::Done(run) = request("POST", "/jobs/v1/jobs/manual/runs", &Value::Null) {
+            self.acknowledged.push(format!("manual {}", run["id"].as_str().expect("an ID")));
+        }
+    }
+
+    fn check(&self, _: &Cluster) -> String {
+        let n_ticks = || lines(self.starts.clone()).iter().filter(|line| line.starts_with("tick")).count();
+        let before = n_ticks();
+        let job = wait_for("the schedule continues, and all other runs end", || {
+            ensure!(n_ticks() >= before + 2, "tick has the runs {}", get("/jobs/v1/jobs/tick/runs")?);
+            let runs = get("/jobs/v1/jobs/manual/runs")?;
+            ensure!(runs == json!([]), "{runs}");
+            get("/jobs/v1/jobs/manual?embed=history")
+        });
+        let starts = lines(self.starts.clone());
+        for between_restores in starts.split(|line| line == "restore") {
+            let mut seen = BTreeSet::new();
+            assert_eq!(between_restores.iter().find(|run| !seen.insert(*run)), None, "a run started twice");
+        }
+        let not_started: Vec<_> = self.acknowledged.iter().filter(|run| !starts.contains(run)).collect();
+        let n_failed = job["history"]["failureCount"].as_u64().expect("a count");
+        assert!(
+            not_started.len() as u64 <= n_failed,
+            "{n_failed} runs failed, but {not_started:?} never started"
+        );
+        format!("{} runs", starts.len())
+    }
+}
+
+/// A database marks its volume at its first start. Every start records the mark, or that the volume is in use.
+fn start_databases(dir: &Path) {
+    for (name, marker, has_master) in DATABASES {
+        let command = format!(
+            "exec >> {} 9< data; flock -n 9 || echo in use; [ -e data/mark ] || echo $MESOS_TASK_ID > data/mark; \
+             cat data/mark; exec sleep {marker}",
+            dir.join(name).display()
+        );
+        let volume = json!({ "containerPath": "data", "mode": "RW", "persistent": { "size": 10 } });
+        let app = json!({
+            "id": name, "cmd": command, "cpus": 0.1, "mem": 32, "constraints": [["master", "LIKE", has_master.to_string()]],
+            "container": { "type": "MESOS", "volumes": [volume] },
+        });
+        apply("POST", "/services/v2/apps", &app);
+        mesos_testkit::eventually(SOON, "a database starts", || !lines(dir.join(name)).is_empty());
+    }
+}
+
+fn check_databases(dir: &Path) -> String {
+    let starts = DATABASES.map(|(name, ..)| lines(dir.join(name)));
+    for marks in &starts {
+        assert!(marks.iter().all(|mark| *mark == marks[0]), "a database found {marks:?}");
+    }
+    format!("{} starts of databases", starts.concat().len())
+}
+
+fn start_array(dir: &Path) -> Daemon {
+    let log = File::create(dir.join("array.log")).expect("a log file");
+    let mut command = mesos();
+    command
+        .args([
+            "submit",
+            "--name=array",
+            &format!("--array=1-{ARRAY_STEPS}"),
+            "--at_once=2",
+            "--resources=cpus:0.1;mem:64",
+        ])
+        .args(["--", "sh", "-c", &format!("[ -e {}/hurry ] || sleep 3", dir.display())]);
+    command.env("MESOS_MASTER", MASTERS.join(",")).current_dir(dir);
+    Daemon::start(command.stdout(log.try_clone().expect("a descriptor")).stderr(log))
+}
+
+fn check_array(dir: &Path, array: &mut Daemon) {
+    fs::write(dir.join("hurry"), "").expect("written");
+    array.wait(SOON);
+    let step = |line: &String| serde_json::from_str::<Value>(line).expect("JSON")["step"].as_u64();
+    let mut steps: Vec<_> = lines(dir.join("array.results/results.jsonl")).iter().filter_map(step).collect();
+    steps.sort_unstable();
+    assert_eq!(steps, Vec::from_iter(1..=ARRAY_STEPS), "{:?}", lines(dir.join("array.log")).last());
+}
