@@ -246,7 +246,8 @@ pub struct Flags {
     /// Refuse to start if a checkpoint is corrupt. With `false`, skip the checkpoint and continue.
     #[arg(long, default_value_t = true, action = ArgAction::Set)]
     pub strict: bool,
-    /// Configuration changes allowed across a restart: none, or added resources and attributes.
+    /// Configuration changes allowed across a restart while tasks are running: none, or added resources and
+    /// attributes. Without running tasks, as after a reboot, every change is allowed.
     #[arg(long, default_value = "equal")]
     pub reconfiguration_policy: ReconfigurationPolicy,
     /// Oversubscription settings.

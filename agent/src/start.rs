@@ -6,6 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -28,7 +29,7 @@ use nix::unistd::geteuid;
 use crate::actor::oversubscription::Oversubscription;
 use crate::actor::{Agent, Host, NotRegistered, Setup};
 use crate::flags::Flags;
-use crate::recovery::{self, RecoveredState};
+use crate::recovery;
 use crate::resources::oversubscription::ConfigError;
 use crate::resources::{self, Machine, boot_id};
 
@@ -112,6 +113,7 @@ pub enum StartError {
 pub struct Handle {
     pid: Pid<Agent>,
     failure: Arc<OnceLock<String>>,
+    has_shut_down: Arc<AtomicBool>,
     ended: Arc<dyn Fn() -> Future<()> + Send + Sync>,
 }
 
@@ -137,6 +139,18 @@ impl Handle {
     pub fn shut_down(&self, reason: &str) {
         let reason = reason.to_owned();
         self.pid.call(move |agent, ctx| agent.shut_down(&reason, ctx));
+    }
+
+    /// Like [`Handle::shut_down`], but the next agent with the same `work_dir` keeps the agent ID, as it does
+    /// after a reboot.
+    pub fn halt(&self, reason: &str) {
+        let reason = reason.to_owned();
+        self.pid.call(move |agent, ctx| agent.halt(&reason, ctx));
+    }
+
+    /// Returns whether the agent has completed an orderly shutdown. False after a panic.
+    pub fn has_shut_down(&self) -> bool {
+        self.has_shut_down.load(Ordering::Acquire)
     }
 
     /// Returns a one-line status. It is `Err` while the agent is not registered.
@@ -226,12 +240,13 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
     if let Some(guard) = agent.security.gate.clone().guard() {
         node.set_guard(guard);
     }
+    let has_shut_down = agent.has_shut_down.clone();
     let pid = node.spawn(Id::prefix("slave"), agent)?;
     // A separate actor, so that sandboxes stay readable. Spawning fails if another agent on this node has
     // already started it.
     let _ = node.spawn("files", files);
     let (waiting, upid) = (node.clone(), pid.upid().clone());
-    Ok(Handle { pid, failure, ended: Arc::new(move || waiting.wait(&upid)) })
+    Ok(Handle { pid, failure, has_shut_down, ended: Arc::new(move || waiting.wait(&upid)) })
 }
 
 /// Opens the binary that containers execute through a read-only mount. Only needed as root, because only root
@@ -376,7 +391,7 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
     resources::apply_hooks(&mut info, &flags.hooks, &flags.default_role)?;
     let layout = Layout::new(&flags.work_dir);
     let completed_max = flags.max_completed_executors_per_framework;
-    let mut recovered = recovery::read(&*host.disk, &layout, &host.boot_id, flags.strict, completed_max)?;
+    let recovered = recovery::read(&*host.disk, &layout, &host.boot_id, flags.strict, completed_max)?;
     if let Some(old) = &recovered.info
         && let Some(what) = recovery::reconfigured(old, &info, flags.reconfiguration_policy)
     {
@@ -384,12 +399,9 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
             let work_dir = flags.work_dir.display().to_string();
             return Err(StartError::Reconfigured { what, master: flags.master, work_dir });
         }
-        tracing::warn!(
-            "{what} changed since the last start; no tasks are running, so starting as a new agent"
+        tracing::info!(
+            "{what} changed since the last start; no tasks are running, so the agent keeps its id"
         );
-        let old = old.id.iter().flat_map(|id| [layout.agent(id), layout.agent_meta(id)]);
-        let over = old.map(|directory| (directory, None)).chain(recovered.over).collect();
-        recovered = RecoveredState { resources: recovered.resources, over, ..RecoveredState::default() };
     }
     let failure = Arc::default();
     let (flags, ended) = (Arc::new(flags), Arc::clone(&failure));

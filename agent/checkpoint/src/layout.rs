@@ -60,6 +60,11 @@ impl Layout {
         self.meta().join("boot_id")
     }
 
+    /// The checkpointed `LastRegistration`. Unlike [`Layout::latest_agent`], it outlives the agent ID.
+    pub fn last_registration(&self) -> PathBuf {
+        self.meta().join("last_registration")
+    }
+
     /// The symlink to the current agent ID's checkpoint directory.
     pub fn latest_agent(&self) -> PathBuf {
         self.meta().join("slaves").join(LATEST)

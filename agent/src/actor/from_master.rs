@@ -154,6 +154,11 @@ impl Agent {
             // An anonymous message comes from within this process.
             self.retire(&reason, ctx);
         } else if self.accept_from_master(from, "shutdown", ctx) {
+            // A refusal is a failure, so that the service manager starts the agent again. A registered agent
+            // is shut down only on an operator's order, and a restart would undo that order.
+            if self.state == AgentState::Disconnected {
+                let _ = self.failure.set(format!("the master refused its registration: {reason}"));
+            }
             self.shut_down(&reason, ctx);
         }
     }

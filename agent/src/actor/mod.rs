@@ -6,6 +6,7 @@ mod executor_auth;
 mod from_executor;
 mod from_master;
 mod full_disk;
+mod identity;
 mod leader;
 mod metrics;
 pub(crate) mod nested;
@@ -21,11 +22,12 @@ mod updates;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use libprocess::{Context, Id, Limiter, Pid, Process, Rng, SpawnError, Time, Timer, Upid};
-use mesos_api::internal::StatusUpdate;
+use mesos_api::internal::{LastRegistration, StatusUpdate};
 use mesos_api::v1::{AgentId, AgentInfo, ContainerId, Task};
 use mesos_auth::AuthPolicy;
 use mesos_checkpoint::journal::Journal;
@@ -62,6 +64,17 @@ pub(crate) enum AgentState {
     Running,
     /// Shutting down all executors, or only those that cannot survive an agent restart.
     Terminating,
+}
+
+/// What a terminating agent leaves for the next agent in its work directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ExitMode {
+    /// The agent ID, and the executors of checkpointing frameworks.
+    KeepExecutors,
+    /// The agent ID.
+    KeepId,
+    /// Only reservations and volumes.
+    DiscardId,
 }
 
 /// Why an agent is not registered with a master.
@@ -157,8 +170,12 @@ pub struct Agent {
     pub(crate) oversubscription: Oversubscription,
     /// State recovered from checkpoints. Consumed at startup.
     recovered: RecoveredState,
-    /// Whether the agent is exiting and leaving checkpointed executors running.
-    leaving: bool,
+    /// As checkpointed.
+    last_registration: Option<LastRegistration>,
+    /// Applies in the state `Terminating`.
+    exit_mode: ExitMode,
+    /// Set at the end of an orderly shutdown.
+    pub(crate) has_shut_down: Arc<AtomicBool>,
 }
 
 impl Agent {
@@ -199,7 +216,9 @@ impl Agent {
             operations: Operations::default(),
             oversubscription: setup.oversubscription,
             recovered: setup.recovered,
-            leaving: false,
+            last_registration: None,
+            exit_mode: ExitMode::DiscardId,
+            has_shut_down: Arc::default(),
         }
     }
 
@@ -273,14 +292,18 @@ impl Agent {
     }
 
     fn exit_if_shut_down(&mut self, ctx: &mut Context<Self>) {
-        let is_done = self.workload.is_shut_down() || self.leaving && self.workload.can_survive_restart();
+        let is_done = self.workload.is_shut_down()
+            || self.exit_mode == ExitMode::KeepExecutors && self.workload.can_survive_restart();
         if self.state == AgentState::Terminating && is_done {
-            if !self.leaving {
+            if self.exit_mode == ExitMode::DiscardId {
                 // Nothing is left to recover, so the next agent starts with a new ID.
                 self.write(Write::Remove { path: self.workload.settings.layout.latest_agent() }.durable());
             }
             // Flush pending writes, such as the last sentinel, first.
-            journal::then(self, |_, ctx| ctx.terminate_self());
+            journal::then(self, |agent, ctx| {
+                agent.has_shut_down.store(true, Ordering::Release);
+                ctx.terminate_self();
+            });
             journal::run(self, ctx);
         }
     }

@@ -11,7 +11,7 @@ use mesos_api::v1::ContainerId;
 use mesos_checkpoint::{ExecutorPath, FORKED_PID, Write, journal};
 use mesos_containerizer::tracker::orphans::forked;
 
-use super::{Agent, AgentState};
+use super::{Agent, AgentState, ExitMode};
 use crate::recovery::RecoveredContainer;
 use crate::workload::Workload;
 
@@ -31,7 +31,11 @@ impl Agent {
         self.operations.recover(std::mem::take(&mut recovered.operations));
         self.recover_standalone(std::mem::take(&mut recovered.standalone), ctx);
         let over = recovered.over.clone();
+        self.last_registration = recovered.last_registration.take();
         let updates = self.workload.recover(recovered);
+        if self.has_new_address() {
+            self.workload.address_changed();
+        }
         if let Some(helpers) = &self.helpers {
             helpers.updates.call(|manager, _| manager.recover(updates));
             helpers.collector.call(|collector, ctx| collector.schedule_since(over, ctx));
@@ -154,9 +158,17 @@ impl Agent {
         tracing::info!("agent exiting; executors of checkpointing frameworks keep running");
         self.launch_queued_tasks(ctx);
         self.state = AgentState::Terminating;
-        self.leaving = true;
+        self.exit_mode = ExitMode::KeepExecutors;
         self.act(ctx, Workload::leave);
         self.exit_if_shut_down(ctx);
+    }
+
+    /// Shuts down all executors and terminates the agent. The next agent keeps the ID.
+    pub(crate) fn halt(&mut self, reason: &str, ctx: &mut Context<Self>) {
+        if self.state != AgentState::Terminating {
+            self.exit_mode = ExitMode::KeepId;
+        }
+        self.shut_down(reason, ctx);
     }
 
     /// Unregisters from the master, shuts down all executors and terminates the agent. The master does not

@@ -177,6 +177,7 @@ impl Agent {
                 checkpointed_resources: self.workload.checkpointed_resources.clone(),
                 version,
                 agent_capabilities: capabilities(),
+                last_registration: self.outdated_registration(),
                 resource_version_uuid,
             };
             ctx.send(&master, message);
@@ -184,6 +185,7 @@ impl Agent {
             self.launch_queued_tasks(ctx);
             let mut message = self.workload.reregistration();
             message.version = version;
+            message.last_registration = self.outdated_registration();
             message.agent_capabilities = capabilities();
             message.resource_version_uuid = resource_version_uuid;
             ctx.send(&master, message);
@@ -312,6 +314,7 @@ impl Agent {
         self.registration.registered_with = Some(master.clone());
         // Link to the address that the master advertises: `exited` reports that one.
         ctx.link(master);
+        self.checkpoint_registration(ctx);
         self.resume_updates();
         let (_, resource_version_uuid) = self.version();
         let message = UpdateSlaveMessage {

@@ -7,7 +7,7 @@ mod reconfigured;
 use std::path::PathBuf;
 
 use libprocess::Time;
-use mesos_api::internal::StatusUpdate;
+use mesos_api::internal::{LastRegistration, StatusUpdate};
 use mesos_api::v1::{
     AgentInfo, ContainerId, ContainerInfo, DrainConfig, ExecutorInfo, FrameworkInfo, Operation, Resource,
     Task,
@@ -21,6 +21,8 @@ pub(crate) use self::reconfigured::reconfigured;
 pub(crate) struct RecoveredState {
     /// The checkpointed `AgentInfo`, including the ID. `None` if the agent never registered.
     pub(crate) info: Option<AgentInfo>,
+    /// `None` if no agent of this release has registered from the work directory.
+    pub(crate) last_registration: Option<LastRegistration>,
     /// Whether the machine has rebooted since, in which case no container is still running.
     pub(crate) rebooted: bool,
     /// Set if the agent was being drained.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use libprocess::Time;
 use mesos_api::error::with_causes;
-use mesos_api::internal::{ResourceState, StatusUpdateRecord, status_update_record};
+use mesos_api::internal::{LastRegistration, ResourceState, StatusUpdateRecord, status_update_record};
 use mesos_api::v1::{
     AgentId, AgentInfo, ContainerId, ContainerInfo, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo,
     Task,
@@ -67,6 +67,8 @@ impl Reader<'_> {
             state.unwrap_or_default();
         let then = self.text(&self.layout.boot_id())?;
         self.recovered.rebooted = then.is_some_and(|then| then != boot_id);
+        self.recovered.last_registration =
+            self.message::<LastRegistration>(&self.layout.last_registration(), "LastRegistration")?;
         self.read_standalone()?;
         let latest = self.disk.link_target(&self.layout.latest_agent())?;
         let latest =

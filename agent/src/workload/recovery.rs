@@ -227,21 +227,30 @@ impl Workload {
 
     /// Destroys the executors that did not reregister in time.
     pub(crate) fn recovery_timeout(&mut self) {
-        let late = self.executors().filter(|(_, executor)| executor.state == ExecutorState::Recovering);
-        let late: Vec<_> = late
+        let waited = &self.settings.flags.executor_reregistration_timeout;
+        let message = format!("the executor did not reregister within {waited} after the agent restarted");
+        self.destroy_all_recovering(Reason::ExecutorReregistrationTimeout, &message);
+    }
+
+    /// Destroys the recovered executors, because the agent has a new IP address. The old address is in their
+    /// environment, and in the endpoints that their frameworks have published.
+    pub(crate) fn address_changed(&mut self) {
+        self.destroy_all_recovering(Reason::AgentRestarted, "the agent restarted with another IP address");
+    }
+
+    fn destroy_all_recovering(&mut self, reason: Reason, message: &str) {
+        let recovering = self.executors().filter(|(_, executor)| executor.state == ExecutorState::Recovering);
+        let recovering: Vec<_> = recovering
             .map(|(framework, executor)| {
                 (executor.container_id.clone(), state_or_lost(&framework.info, TaskState::TaskGone))
             })
             .collect();
-        for (container_id, state) in late {
-            let waited = &self.settings.flags.executor_reregistration_timeout;
-            let message =
-                format!("the executor did not reregister within {waited} after the agent restarted");
+        for (container_id, state) in recovering {
             if let Some(executor) = self.executor_mut(&container_id) {
                 executor.pending_termination = Some(Termination {
                     state: Some(state),
-                    reason: Some(Reason::ExecutorReregistrationTimeout),
-                    message,
+                    reason: Some(reason),
+                    message: message.to_owned(),
                     ..Default::default()
                 });
             }

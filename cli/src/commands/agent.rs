@@ -40,6 +40,16 @@ pub(crate) struct AgentFlags {
 /// How long to wait for executors to terminate when the agent shuts down.
 pub(crate) const EXECUTORS_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Why the daemon stops.
+enum Stop {
+    /// SIGINT or SIGTERM.
+    Interrupted,
+    /// SIGUSR1.
+    Retired,
+    /// The agent actor terminated by itself.
+    Terminated,
+}
+
 pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitCode> {
     let log_file = flags.log.start("agent")?;
     let AgentFlags { port, listen, log, mut agent } = *flags;
@@ -78,17 +88,21 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
         })
     })?;
     // The agent also exits when the master shuts it down.
-    let [interrupted, ended] = [interrupted, agent.ended()].map(|it| it.map(|()| false));
-    let retires = wait_for(first([interrupted, retired.map(|()| true), ended])) == Some(true);
+    let stop = wait_for(first([
+        interrupted.map(|()| Stop::Interrupted),
+        retired.map(|()| Stop::Retired),
+        agent.ended().map(|()| Stop::Terminated),
+    ]));
     notify::stopping();
-    if retires {
-        agent.retire("the agent was told to unregister");
-    } else {
-        agent.leave();
+    let mut has_crashed = false;
+    match stop {
+        Some(Stop::Interrupted) => agent.leave(),
+        Some(Stop::Retired) => agent.retire("the agent was told to unregister"),
+        Some(Stop::Terminated) | None => has_crashed = !agent.has_shut_down(),
     }
     let _ = agent.ended().wait(EXECUTORS_TIMEOUT);
     let _ = node.shutdown().wait(SHUTDOWN_TIMEOUT);
-    match agent.failure() {
+    match agent.failure().or(has_crashed.then_some("its actor terminated unexpectedly")) {
         Some(reason) => Err(anyhow::anyhow!(reason.to_owned()).context("the agent failed")),
         None => Ok(ExitCode::SUCCESS),
     }

@@ -23,6 +23,6 @@ pub use registrar::{
 };
 pub use state::{
     AGENT_DRAINING, AgentAdminState, ByAge, Drain, Entries, FrameworkOwner, InvalidRegistry, MachineKey,
-    Machines, Marked, Operation, Prune, QUOTA_V2, QuotaError, Quotas, Refused, Registry, RegistryOperation,
-    STORE, StoreChange, WeightError, Weights,
+    MachineRename, Machines, Marked, Operation, Prune, QUOTA_V2, QuotaError, Quotas, Refused, Registry,
+    RegistryOperation, STORE, StoreChange, WeightError, Weights,
 };

@@ -140,6 +140,9 @@ pub(crate) fn send_agent(to: &Upid, message: AgentMessage, ctx: &mut Context<Mas
         AgentMessage::AcknowledgeOperation(m) => ctx.send(to, m),
         AgentMessage::ReconcileOperations(m) => ctx.send(to, m),
         AgentMessage::RetryAfter(m) => ctx.send(to, m),
+        AgentMessage::Disconnected => {
+            ctx.send(to, mesos_api::internal::PingSlaveMessage { connected: false })
+        }
         AgentMessage::Shutdown(m) => ctx.send(to, m),
     }
 }

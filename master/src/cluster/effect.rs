@@ -75,6 +75,8 @@ pub(crate) enum AgentMessage {
     ReconcileOperations(ReconcileOperationsMessage),
     /// Asks the agent to reregister with its full state.
     RetryAfter(RetryAfter),
+    /// Tells an agent that considers itself registered to reregister. Sent as a ping with `connected` unset.
+    Disconnected,
     Shutdown(ShutdownMessage),
 }
 

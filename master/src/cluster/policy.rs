@@ -75,9 +75,9 @@ impl Cluster {
                     self.shut_down_if_machine_is_down(&id);
                 }
             }
-            RegistryOperation::UpdateSchedule(_) | RegistryOperation::StopMaintenance(_) => {
-                self.apply_schedule()
-            }
+            RegistryOperation::UpdateSchedule(_)
+            | RegistryOperation::StopMaintenance(_)
+            | RegistryOperation::RenameMachine(_) => self.apply_schedule(),
             _ => {}
         }
     }

@@ -20,6 +20,9 @@ const DRIVER_TIMEOUT: Duration = Duration::from_secs(75);
 impl Cluster {
     /// Records that the agent or driver at `pid` became unresponsive or responsive again.
     pub(crate) fn set_responsive(&mut self, pid: &Upid, is_responsive: bool) {
+        if !is_responsive {
+            self.remove_duplicate(pid);
+        }
         if let Some(id) = self.agents.at(pid).cloned() {
             self.set_agent_responsive(&id, is_responsive);
         }

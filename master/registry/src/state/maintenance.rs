@@ -10,7 +10,7 @@ use mesos_api::v1::machine_info::Mode;
 use mesos_api::v1::maintenance::Schedule;
 use mesos_api::v1::{MachineId, MachineInfo, Unavailability};
 
-use super::operation::Machines;
+use super::operation::{MachineRename, Machines};
 use super::{Refused, Registry};
 
 /// Identifies a machine. Keys are equal if both fields are equal; hostnames are case-insensitive.
@@ -107,7 +107,32 @@ impl Registry {
 
     pub(super) fn stop_maintenance(&mut self, machines: &Machines) -> Result<(), Refused> {
         let keys = self.check_mode(machines, Mode::Down)?;
-        for key in &keys {
+        self.unschedule(&keys);
+        Ok(())
+    }
+
+    pub(super) fn rename_machine(&mut self, rename: &MachineRename) -> Result<(), Refused> {
+        let (old, new) = (MachineKey::of(&rename.old), checked(&rename.new)?);
+        let Some(info) = self.machine(&old).filter(|_| old != new).cloned() else { return Ok(()) };
+        if self.machine(&new).is_none() {
+            let info = MachineInfo { id: rename.new.clone(), ..info };
+            self.machines.insert(new, Arc::new(Machine { info }));
+            let schedules = &mut Arc::make_mut(&mut self.rest).schedules;
+            for window in schedules.iter_mut().flat_map(|schedule| &mut schedule.windows) {
+                if window.machine_ids.iter().any(|id| MachineKey::of(id) == old) {
+                    window.machine_ids.push(rename.new.clone());
+                }
+            }
+        }
+        if !rename.keep_old {
+            self.unschedule(&[old]);
+        }
+        Ok(())
+    }
+
+    /// Removes machines from the schedule. `keys` must be sorted.
+    fn unschedule(&mut self, keys: &[MachineKey]) {
+        for key in keys {
             self.machines.remove(key);
         }
         let schedules = &mut Arc::make_mut(&mut self.rest).schedules;
@@ -118,7 +143,6 @@ impl Registry {
             schedule.windows.retain(|window| !window.machine_ids.is_empty());
         }
         schedules.retain(|schedule| !schedule.windows.is_empty());
-        Ok(())
     }
 
     /// Checks that all machines are scheduled and in `mode`, and returns their sorted keys.

@@ -27,7 +27,9 @@ use mesos_api::internal::registry::{
 use mesos_api::store::Version;
 use mesos_api::v1::{AgentId, AgentInfo, DrainInfo, FrameworkId, TimeInfo};
 pub(crate) use operation::Batch;
-pub use operation::{Drain, Machines, Marked, Operation, Prune, Quotas, RegistryOperation, Weights};
+pub use operation::{
+    Drain, MachineRename, Machines, Marked, Operation, Prune, Quotas, RegistryOperation, Weights,
+};
 pub use owners::FrameworkOwner;
 use prost::Message as _;
 pub use quotas::{InvalidRegistry, QuotaError, WeightError};
@@ -255,6 +257,7 @@ impl Registry {
             RegistryOperation::UpdateSchedule(schedule) => self.update_schedule(schedule),
             RegistryOperation::StartMaintenance(machines) => self.start_maintenance(machines),
             RegistryOperation::StopMaintenance(machines) => self.stop_maintenance(machines),
+            RegistryOperation::RenameMachine(rename) => self.rename_machine(rename),
             RegistryOperation::ChangeStore(change) => self.change_store(change),
             RegistryOperation::AddOwner(owner) => self.add_owner(owner),
             RegistryOperation::RemoveOwner(id) => {

@@ -23,7 +23,7 @@ pub struct Operation {
     /// `None` only if a newer master wrote an operation that this version does not know.
     #[prost(
         oneof = "RegistryOperation",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
     )]
     pub kind: Option<RegistryOperation>,
 }
@@ -92,6 +92,24 @@ pub enum RegistryOperation {
     /// Deletes the owner record of a removed framework.
     #[prost(message, tag = "20")]
     RemoveOwner(FrameworkId),
+    /// Transfers a machine's maintenance window and mode to its new hostname and IP address. Does nothing if
+    /// the machine is not scheduled.
+    #[prost(message, tag = "21")]
+    RenameMachine(MachineRename),
+}
+
+/// The argument of [`RegistryOperation::RenameMachine`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct MachineRename {
+    /// The machine as it is scheduled.
+    #[prost(message, required, tag = "1")]
+    pub old: MachineId,
+    /// The new name. If it is already scheduled, it keeps its own window and mode.
+    #[prost(message, required, tag = "2")]
+    pub new: MachineId,
+    /// Whether `old` stays in the schedule, for other agents that still have that name.
+    #[prost(bool, tag = "3")]
+    pub keep_old: bool,
 }
 
 /// The argument of [`RegistryOperation::MarkUnreachable`] and [`RegistryOperation::MarkGone`].

@@ -1,6 +1,7 @@
 //! The agent table and the events that modify it.
 
 mod drain;
+mod identity;
 mod register;
 mod remove;
 mod reregister;
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::{Add, Sub};
 use std::sync::Arc;
 
+pub(crate) use identity::Duplicate;
 use imbl::{OrdMap, OrdSet};
 use indexmap::IndexSet;
 use libprocess::{Time, Upid};
@@ -58,6 +60,8 @@ pub(crate) struct Agent {
     /// When it last reregistered.
     pub reregistered: Option<Time>,
     pub total: Resources,
+    /// Checkpointed reservations and volumes that exceed the agent's resources, and are not part of `total`.
+    pub shortfall: Resources,
     /// Resources used by each framework's tasks and executors.
     pub used: OrdMap<FrameworkId, Resources>,
     pub executors: OrdMap<FrameworkId, OrdMap<ExecutorId, Arc<ExecutorInfo>>>,
@@ -116,8 +120,11 @@ impl Agent {
 
 /// Returns the key of the agent's machine in the maintenance schedule.
 pub(crate) fn machine_of(info: &AgentInfo, pid: &Upid) -> MachineKey {
-    let ip = Some(pid.address().ip().to_string());
-    MachineKey::of(&MachineId { hostname: Some(info.hostname.clone()), ip })
+    MachineKey::of(&machine_id(info, pid))
+}
+
+fn machine_id(info: &AgentInfo, pid: &Upid) -> MachineId {
+    MachineId { hostname: Some(info.hostname.clone()), ip: Some(pid.address().ip().to_string()) }
 }
 
 /// A registration waiting for its registry write.
@@ -226,6 +233,8 @@ pub(crate) struct Agents {
     pub admin_states: OrdMap<AgentId, AgentAdminState>,
     /// The tasks of each unreachable agent.
     pub unreachable_tasks: BTreeMap<AgentId, BTreeSet<(FrameworkId, TaskId)>>,
+    /// Processes that claim the ID of another agent, by address.
+    pub duplicates: OrdMap<Upid, Duplicate>,
     removed: IndexSet<AgentId>,
 }
 

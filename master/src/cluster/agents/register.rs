@@ -33,7 +33,9 @@ impl Cluster {
         if !self.may_agent_register(from, &message.slave) {
             return;
         }
-        if self.is_down(&message.slave, from) {
+        message.slave.id = None;
+        let previous = self.previous_machine(&message.slave, from, message.last_registration.as_ref());
+        if self.is_down(&message.slave, from) || self.was_taken_down(previous.as_ref()) {
             return self.shut_down(from, "Machine is `DOWN`");
         }
         if let Some(id) = self.agents.at(from).cloned() {
@@ -47,7 +49,14 @@ impl Cluster {
                 let message = self.registered_message(&id);
                 return self.send(from, message);
             }
-            self.remove_other_agent_at(from, None);
+        }
+        if let Some(last) = &message.last_registration {
+            self.remove_predecessor(last);
+        }
+        self.vacate_address(&message.slave, from, previous.as_ref());
+        self.remove_other_agent_at(from, None);
+        if let Some(previous) = previous {
+            self.transfer_maintenance(previous, &message.slave, from);
         }
         // Reply only after the registry write. If this master replied first and then failed, the next leader
         // would not know the agent, and its tasks would be orphaned.
@@ -123,6 +132,7 @@ impl Cluster {
             message.resource_version_uuid,
         );
         self.add_agent(agent, Vec::new(), Vec::new());
+        self.record_shortfall(&id, &message.checkpointed_resources);
         let message = self.registered_message(&id);
         self.send(&pid, message);
         self.shut_down_if_machine_is_down(&id);
@@ -164,6 +174,7 @@ impl Cluster {
             registered: self.now,
             reregistered: None,
             total,
+            shortfall: Resources::new(),
             used: OrdMap::new(),
             executors: OrdMap::new(),
             tasks: OrdSet::new(),
@@ -179,16 +190,29 @@ impl Cluster {
 }
 
 /// Returns the agent's configured resources with its checkpointed reservations and persistent volumes
-/// applied.
+/// applied. If the agent has shrunk, volumes take precedence, a scalar reservation gets what is left, and
+/// anything else that does not fit is omitted.
 pub(crate) fn total(info: &AgentInfo, checkpointed: &[mesos_api::v1::Resource]) -> Resources {
-    let mut total = Resources::from_checked(&info.resources);
-    for entry in Resources::from_checked(checkpointed).iter() {
-        // A reservation or volume replaces the resources it was created from.
-        let plain: Resources = std::iter::once(entry.clone().before_operations()).collect();
-        if total.contains(&plain) {
-            total -= &plain;
-            total.push(entry.clone());
+    let configured = Resources::from_checked(&info.resources);
+    let checkpointed = Resources::from_checked(checkpointed);
+    let mut entries: Vec<_> = checkpointed.into_iter().collect();
+    let needed: Resources = entries.iter().map(|entry| entry.clone().before_operations()).collect();
+    if !configured.contains(&needed) {
+        entries.sort_by_key(|entry| !entry.is_persistent_volume());
+    }
+    let mut total = configured;
+    for mut entry in entries {
+        let plain = entry.clone().before_operations();
+        if !total.contains_entry(&plain) {
+            let missing = Resources::from_iter([plain.clone()]) - &total;
+            let left = plain.scalar().and_then(|amount| amount.checked_sub(missing.scalar(plain.name())));
+            if !left.is_some_and(|left| entry.shrink(left)) {
+                continue;
+            }
         }
+        // A reservation or volume replaces the resources it was created from.
+        total.subtract(&entry.clone().before_operations());
+        total.push(entry);
     }
     total
 }

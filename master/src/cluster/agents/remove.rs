@@ -14,6 +14,7 @@ impl Cluster {
     /// Handles a broken link: the agent exited or its connection closed.
     pub(crate) fn agent_exited(&mut self, pid: &Upid) {
         self.clear_authentication(pid);
+        self.remove_duplicate(pid);
         let Some(id) = self.agents.at(pid).cloned() else { return };
         let Some(agent) = self.agents.get(&id).filter(|agent| agent.connected) else { return };
         tracing::info!(agent = %id, %pid, "agent disconnected");

@@ -57,12 +57,6 @@ impl Cluster {
         if !self.is_agent_authenticated(from) {
             return;
         }
-        // An agent with this ID is connected from another address. Either the sender is spoofing the ID, or
-        // the master has not yet noticed that the old link broke, in which case a retry will succeed.
-        if let Some(agent) = self.agents.get(&id).filter(|it| it.connected && it.pid != *from) {
-            let (from, at) = (quoted(from), &agent.pid);
-            return tracing::warn!(%from, agent = %id, %at, "ignoring the reregistration of an agent: it is connected from another address");
-        }
         // While this message was queued, its sender exited and another agent registered at the same address.
         // If that agent is in fact the older one, a retry will succeed.
         let here = self.agents.at(from).filter(|it| **it != id).and_then(|it| self.agents.get(it));
@@ -81,16 +75,23 @@ impl Cluster {
         if !self.may_agent_register(from, info) {
             return;
         }
-        if self.is_down(info, from) {
+        if !self.claim_id(&id, info, from) {
+            return;
+        }
+        let previous = self.previous_machine(info, from, message.last_registration.as_ref());
+        if self.is_down(info, from) || self.was_taken_down(previous.as_ref()) {
             return self.shut_down(from, "Machine is `DOWN`");
         }
+        self.vacate_address(info, from, previous.as_ref());
+        // An agent that has moved always waits for a registry write, which commits after the transfer.
+        let has_moved = previous.is_some();
+        if let Some(previous) = previous {
+            self.transfer_maintenance(previous, info, from);
+        }
         let operation = if let Some(agent) = self.agents.get(&id) {
-            if agent.pid.address().ip() != from.address().ip() || agent.info.hostname != info.hostname {
-                return self.shut_down(from, "Agent attempted to reregister with different IP / hostname");
-            }
-            (agent.info != *info).then(|| RegistryOperation::UpdateAgent((**info).clone()))
+            (has_moved || agent.info != *info).then(|| RegistryOperation::UpdateAgent((**info).clone()))
         } else if let Some(recovered) = self.agents.recovered.get(&id) {
-            (recovered != info).then(|| RegistryOperation::UpdateAgent((**info).clone()))
+            (has_moved || recovered != info).then(|| RegistryOperation::UpdateAgent((**info).clone()))
         } else {
             Some(RegistryOperation::MarkReachable((**info).clone()))
         };
@@ -163,6 +164,7 @@ impl Cluster {
         agent.reregistered = Some(self.now);
         (agent.tasks, agent.used) = (task_ids, used);
         let duplicates = self.add_agent(agent, executors, tasks);
+        self.record_shortfall(&id, &message.checkpointed_resources);
 
         let connection = Some(self.connection());
         self.send(
@@ -279,6 +281,9 @@ impl Cluster {
         }
         let Some(was_connected) = self.agents.get(&id).map(|agent| agent.connected) else { return };
         self.record_reregistration(&id, &message, info.clone(), total.clone());
+        self.record_shortfall(&id, &message.checkpointed_resources);
+        let unavailability = self.machine_of_agent(&info, &pid).and_then(|machine| machine.unavailability);
+        self.set_unavailability(&id, unavailability);
         self.allocator(AllocatorCall::UpdateAgent { id: id.clone(), info, total, capabilities });
 
         let reconciliations = self.missing_tasks(&id, &task_ids);

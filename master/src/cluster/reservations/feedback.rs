@@ -157,6 +157,11 @@ impl Cluster {
             tracing::warn!(agent = %id, message = status.message(), "an operation failed; reconciling with the agent");
             self.send(from, AgentMessage::RetryAfter(RetryAfter { after_ms: 0 }));
         }
+        // The freed resources may cover a shortfall. Reregistration recomputes the agent's total.
+        let has_shortfall = self.agents.get(&id).is_some_and(|agent| !agent.shortfall.is_empty());
+        if is_new && has_shortfall && kind == mesos_api::v1::offer::operation::Type::Unreserve {
+            self.send(from, AgentMessage::Disconnected);
+        }
         if let Some(framework_id) = framework_id.filter(|_| has_id) {
             self.send_operation_status(&framework_id, status);
         }

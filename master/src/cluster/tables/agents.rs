@@ -7,13 +7,15 @@ use libprocess::{Time, Upid, quoted};
 use mesos_api::internal::{LostSlaveMessage, ReregisterSlaveMessage, ShutdownMessage};
 use mesos_api::resources::{Conversion, Resources};
 use mesos_api::v1::machine_info::Mode;
-use mesos_api::v1::{AgentId, AgentInfo, ExecutorInfo, MachineInfo, TimeInfo, Unavailability, Uuid};
+use mesos_api::v1::{
+    AgentId, AgentInfo, ExecutorInfo, MachineInfo, Resource, TimeInfo, Unavailability, Uuid,
+};
 use mesos_registry::{AgentAdminState, Registry, RegistryOperation};
 
 use super::ClusterChange;
 use super::resources::attach_executor;
 use crate::cluster::Cluster;
-use crate::cluster::agents::{Agent, LostAgent, machine_of};
+use crate::cluster::agents::{Agent, Duplicate, LostAgent, machine_of, total};
 use crate::cluster::capabilities::AgentCapabilities;
 use crate::cluster::effect::{AgentMessage, AllocatorCall, Continuation, Effect, FrameworkEvent};
 use crate::cluster::tasks::TaskRecord;
@@ -276,6 +278,26 @@ impl Cluster {
     pub(crate) fn set_drain_sent(&mut self, id: &AgentId, at: Option<Time>) {
         if let Some(agent) = self.agents.inner.get_mut(id) {
             agent.drain_sent = at;
+        }
+    }
+
+    pub(crate) fn add_duplicate(&mut self, pid: &Upid, duplicate: Duplicate) {
+        self.agents.inner.duplicates.insert(pid.clone(), duplicate);
+    }
+
+    pub(crate) fn remove_duplicate(&mut self, pid: &Upid) {
+        self.agents.inner.duplicates.remove(pid);
+    }
+
+    /// Records which of the reservations and volumes that an agent has checkpointed exceed its resources.
+    pub(crate) fn record_shortfall(&mut self, id: &AgentId, checkpointed: &[Resource]) {
+        let Some(agent) = self.agents.inner.get_mut(id) else { return };
+        agent.shortfall = match checkpointed {
+            [] => Resources::new(),
+            _ => Resources::from_checked(checkpointed) - &total(&agent.info, checkpointed),
+        };
+        if !agent.shortfall.is_empty() {
+            tracing::warn!(agent = %id, missing = %quoted(&agent.shortfall), "the reservations of an agent no longer fit");
         }
     }
 

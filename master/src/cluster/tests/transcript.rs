@@ -85,6 +85,7 @@ impl ClusterFixture {
             AgentMessage::RetryAfter(_) => "come back".to_owned(),
             AgentMessage::Drain(m) => format!("drain mark_gone={}", m.config.mark_gone()),
             AgentMessage::Acknowledge(m) => format!("acknowledge {}", m.task_id),
+            AgentMessage::Disconnected => "disconnected".to_owned(),
             AgentMessage::Shutdown(m) => format!("shut down: {}", m.message()),
         };
         self.log.push_str(&format!("-> agent {text}\n"));

@@ -110,6 +110,8 @@ fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     all.extend(failed_tasks(seen));
     all.extend(framework_problems(seen).take(PER_KIND_MAX));
     all.extend(roles_without_their_guarantee(seen).take(PER_KIND_MAX));
+    all.extend(duplicate_agents(seen).take(PER_KIND_MAX));
+    all.extend(reservation_shortfalls(seen).take(PER_KIND_MAX));
     all.extend(drains(seen).take(PER_KIND_MAX));
     all.extend(masters_behind(seen));
     all.extend(machines_down(seen));
@@ -275,6 +277,48 @@ fn roles_without_their_guarantee(seen: &ViewSnapshot) -> impl Iterator<Item = Pr
             command: format!("mesos why role:{}", role.name),
             ..Problem::default()
         })
+    })
+}
+
+fn duplicate_agents(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
+    seen.snapshot.duplicates.iter().map(|(pid, duplicate)| {
+        let id = &duplicate.id;
+        let host = seen.snapshot.agent_info(id).map_or(id.as_str(), |info| &info.hostname);
+        Problem {
+            key: format!("duplicate {pid}"),
+            what: format!("Another machine claims to be agent {host}"),
+            detail: format!(
+                "{} at {} has a copy of its work directory, and is not admitted",
+                duplicate.hostname,
+                pid.address()
+            ),
+            link: format!("#/agents/{id}"),
+            see: "Agent",
+            command: format!("mesos agents id:{id}"),
+            ..Problem::default()
+        }
+    })
+}
+
+fn reservation_shortfalls(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
+    seen.snapshot.agents.values().filter(|agent| !agent.shortfall.is_empty()).map(|agent| {
+        let missing = agent.shortfall.iter().map(|entry| {
+            let owner = match entry.persistence() {
+                Some(volume) => format!("the volume {}", volume.id),
+                None => format!("the role {}", entry.reservation_role().unwrap_or("*")),
+            };
+            format!("{}:{} for {owner}", entry.name().as_str(), entry.value())
+        });
+        let missing: Vec<_> = missing.collect();
+        Problem {
+            key: format!("shortfall {}", agent.id),
+            what: format!("The reservations on {} no longer fit", agent.info.hostname),
+            detail: format!("it lacks {}", named(&missing.iter().map(String::as_str).collect::<Vec<_>>())),
+            link: format!("#/agents/{}", agent.id),
+            see: "Agent",
+            command: format!("mesos agents show {}", agent.id),
+            ..Problem::default()
+        }
     })
 }
 

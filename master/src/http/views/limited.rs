@@ -90,6 +90,7 @@ pub(crate) fn limited_agent(agent: &Agent, permissions: &Permissions) -> Agent {
     Agent {
         info: Arc::new(info),
         total: seen(&agent.total),
+        shortfall: seen(&agent.shortfall),
         used: agent
             .used
             .iter()

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
-use libprocess::Time;
 use libprocess::access::Network;
+use libprocess::{Time, Upid};
 use mesos_api::v1::{AgentId, AgentInfo, FrameworkId, MasterInfo, TaskState};
 use mesos_auth::Permissions;
 use mesos_registry::{AgentAdminState, ByAge, Registry};
 
 use crate::actor::Master;
-use crate::cluster::agents::{Agent, AgentTotals, LostAgent};
+use crate::cluster::agents::{Agent, AgentTotals, Duplicate, LostAgent};
 use crate::cluster::frameworks::Framework;
 use crate::cluster::offers::{InverseOffers, Offers};
 
@@ -44,6 +44,7 @@ pub(crate) struct Snapshot {
     /// When each unreachable agent was marked.
     pub(crate) unreachable: ByAge<Time>,
     pub(crate) lost: OrdMap<AgentId, LostAgent>,
+    pub(crate) duplicates: OrdMap<Upid, Duplicate>,
     pub(crate) policy: Registry,
     /// Task counts by state, excluding completed and unreachable tasks.
     pub(crate) tasks: BTreeMap<TaskState, usize>,
@@ -75,6 +76,7 @@ impl Snapshot {
             inverse_offers: cluster.inverse_offers.clone(),
             unreachable: cluster.agents.unreachable.clone(),
             lost: cluster.agents.lost.clone(),
+            duplicates: cluster.agents.duplicates.clone(),
             policy: cluster.policy.clone(),
             tasks: cluster.tasks_by_state().clone(),
             n_failed: master.counted("master/tasks_failed"),

@@ -1,0 +1,38 @@
+//! Remembers the ID, hostname and IP address with which the agent was last registered.
+//!
+//! The registry stores no IP addresses, so after a failover only the agent can tell the master which entry of
+//! the maintenance schedule refers to its machine.
+
+use libprocess::Context;
+use mesos_api::internal::LastRegistration;
+use mesos_api::v1::MachineId;
+use mesos_checkpoint::{Write, journal};
+
+use super::Agent;
+
+impl Agent {
+    fn current_registration(&self) -> LastRegistration {
+        let hostname = Some(self.workload.info.hostname.clone());
+        let machine = MachineId { hostname, ip: Some(self.workload.settings.ip.clone()) };
+        LastRegistration { agent_id: self.id().cloned().unwrap_or_default(), machine }
+    }
+
+    /// Returns the last registration if the agent's ID, hostname or IP address has changed since.
+    pub(super) fn outdated_registration(&self) -> Option<LastRegistration> {
+        self.last_registration.clone().filter(|last| *last != self.current_registration())
+    }
+
+    pub(super) fn has_new_address(&self) -> bool {
+        self.last_registration.as_ref().is_some_and(|last| last.machine.ip() != self.workload.settings.ip)
+    }
+
+    /// Checkpoints the registration that the master has just confirmed.
+    pub(super) fn checkpoint_registration(&mut self, ctx: &mut Context<Self>) {
+        let current = self.current_registration();
+        if self.last_registration.as_ref() != Some(&current) {
+            self.write(Write::message(self.workload.settings.layout.last_registration(), &current).durable());
+            self.last_registration = Some(current);
+            journal::run(self, ctx);
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Agents that return with another hostname, address, size or ID, and copies of agents.
+
+use mesos_api::v1::maintenance::{Schedule, Window};
+use mesos_api::v1::resource::{ReservationInfo, reservation_info};
+use mesos_api::v1::{AgentId, MachineId};
+
+use super::*;
+use crate::cluster::agents::Agent;
+
+fn s0() -> AgentId {
+    id("S0").into()
+}
+
+fn new_address() -> Upid {
+    Upid::new("slave(1)", ([10, 0, 0, 2], 1).into())
+}
+
+fn machine(hostname: &str, ip: &str) -> MachineId {
+    MachineId { hostname: Some(hostname.into()), ip: Some(ip.into()) }
+}
+
+fn last_registration() -> Option<LastRegistration> {
+    Some(LastRegistration { agent_id: s0(), machine: machine("host", "10.0.0.1") })
+}
+
+impl ClusterFixture {
+    fn with_s0() -> ClusterFixture {
+        let mut world = ClusterFixture::new();
+        world.agent(1, "cpus:4;mem:1024");
+        world
+    }
+
+    fn s0(&self) -> &Agent {
+        self.cluster.agents.get(&s0()).unwrap()
+    }
+
+    fn schedule_s0(&mut self) {
+        let window =
+            Window { machine_ids: vec![machine("host", "10.0.0.1")], unavailability: unavailability(7) };
+        let schedule = Schedule { windows: vec![window] };
+        self.cluster.change_policy(RegistryOperation::UpdateSchedule(schedule)).unwrap();
+        self.settle();
+    }
+
+    fn reregister_renamed(&mut self, from: &Upid) {
+        let mut message = reregistration("S0", vec![]);
+        (message.slave.hostname, message.last_registration) = ("renamed".into(), last_registration());
+        self.cluster.reregister_agent(from, message);
+        self.settle();
+    }
+
+    fn register_renamed(&mut self) {
+        let slave = AgentInfo { hostname: "renamed".into(), ..AgentInfo::default() };
+        let (version, last_registration) = (Some("1.11.0".to_owned()), last_registration());
+        let message = RegisterSlaveMessage { slave, version, last_registration, ..Default::default() };
+        self.cluster.register_agent(&new_address(), message);
+        self.settle();
+    }
+
+    fn scheduled_machines(&self) -> &[MachineId] {
+        &self.registry.schedule().unwrap().windows[0].machine_ids
+    }
+}
+
+#[test]
+fn deactivation_and_maintenance_follow_an_agent_to_its_new_name() {
+    let outages: [fn(&mut ClusterFixture); 4] = [
+        |world| world.cluster.agent_exited(&pid(1)),
+        |world| world.cluster.set_responsive(&pid(1), false),
+        |world| assert!(world.cluster.mark_unreachable(&s0(), "health check timed out")),
+        |world| *world = world.failover(),
+    ];
+    for outage in outages {
+        let mut world = ClusterFixture::with_s0();
+        world.cluster.deactivate_agent(&s0()).unwrap();
+        world.schedule_s0();
+        outage(&mut world);
+        world.settle();
+        world.reregister_renamed(&new_address());
+        let agent = world.s0();
+        assert_eq!((&agent.pid, agent.connected, agent.active), (&new_address(), true, false));
+        assert_eq!(agent.unavailability, Some(unavailability(7)));
+        assert_eq!(world.scheduled_machines(), [machine("renamed", "10.0.0.2")]);
+    }
+}
+
+#[test]
+fn a_machine_stays_scheduled_for_its_other_agents() {
+    let mut world = ClusterFixture::with_s0();
+    world.agent(2, "cpus:1").schedule_s0();
+    world.cluster.agent_exited(&pid(1));
+    world.reregister_renamed(&new_address());
+    assert_eq!(world.scheduled_machines(), [machine("host", "10.0.0.1"), machine("renamed", "10.0.0.2")]);
+}
+
+#[test]
+fn a_machine_that_is_down_stays_down_under_a_new_name() {
+    let mut world = ClusterFixture::with_s0();
+    world.schedule_s0();
+    let machines = Machines { ids: vec![machine("host", "10.0.0.1")] };
+    world.cluster.change_policy(RegistryOperation::StartMaintenance(machines.clone())).unwrap();
+    world.settle();
+    world.reregister_renamed(&new_address());
+    world.register_renamed();
+    assert_eq!(world.registry.admitted().len(), 0);
+    world.cluster.change_policy(RegistryOperation::StopMaintenance(machines)).unwrap();
+    world.settle();
+    world.register_renamed();
+    assert_eq!(world.registry.admitted().len(), 1);
+}
+
+#[test]
+fn a_new_agent_replaces_its_predecessor_unless_the_predecessor_responds() {
+    for has_exited in [true, false] {
+        let mut world = ClusterFixture::with_s0();
+        if has_exited {
+            world.cluster.agent_exited(&pid(1));
+        }
+        world.register_renamed();
+        assert_eq!(world.cluster.agents.get(&s0()).is_none(), has_exited);
+    }
+}
+
+#[test]
+fn agents_that_swap_addresses_keep_their_state() {
+    let mut world = ClusterFixture::with_s0();
+    world.agent(2, "cpus:4;mem:1024");
+    let s1 = AgentId::from(id("S1"));
+    world.cluster.deactivate_agent(&s1).unwrap();
+    world.settle();
+    world.cluster.agent_exited(&pid(1));
+    world.cluster.agent_exited(&pid(2));
+    world.reregister_renamed(&pid(2));
+    world.come_back(1, reregistration("S1", vec![]));
+    assert_eq!(world.cluster.agents.at(&pid(1)), Some(&s1));
+    assert_eq!(world.cluster.agents.at(&pid(2)), Some(&s0()));
+    assert!(world.cluster.agents.admin_state(&s1).deactivated);
+}
+
+#[test]
+fn a_copy_of_an_agent_is_refused_even_while_the_agent_restarts() {
+    let mut world = ClusterFixture::with_s0();
+    world.reregister_renamed(&new_address());
+    world.cluster.now = Time::from_secs_f64(200.0);
+    world.reregister_renamed(&new_address());
+    world.cluster.agent_exited(&pid(1));
+    world.reregister_renamed(&new_address());
+    assert_eq!((&world.s0().pid, world.cluster.agents.duplicates.len()), (&pid(1), 1));
+    world.cluster.agent_exited(&new_address());
+    assert!(world.cluster.agents.duplicates.is_empty());
+}
+
+#[test]
+fn a_reservation_gets_what_is_left_until_its_agent_grows_again() {
+    let reserved = |text: &str| {
+        let mut reserved = resources(text);
+        reserved[0].reservations.push(ReservationInfo {
+            r#type: Some(reservation_info::Type::Dynamic.into()),
+            role: Some("db".into()),
+            ..ReservationInfo::default()
+        });
+        Resources::from_checked(&reserved)
+    };
+    let mut world = ClusterFixture::with_s0();
+    for (size, shortfall) in [("mem:1020", reserved("mem:4")), ("mem:1024", Resources::new())] {
+        world = world.failover();
+        let mut message = reregistration("S0", vec![]);
+        message.slave.resources = resources(size);
+        message.checkpointed_resources = reserved("mem:1024").to_messages();
+        world.come_back(1, message);
+        assert_eq!((&world.s0().total, &world.s0().shortfall), (&reserved(size), &shortfall));
+    }
+}
