@@ -83,8 +83,10 @@ pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
                 format!("{get} {} to exit", span(it.as_secs_f64()))
             });
             let mut plan = format!("{}: {} {how}", hosts(&agents), describe_workload(&client, &agents)?);
+            let lost = if gone { volumes_lost(&client, &agents)? } else { Vec::new() };
             if gone {
-                plan += &format!(", and the agents can never return{}", volumes_lost(&client, &agents)?);
+                plan += ", and the agents can never return";
+                plan.extend(lost.iter().map(|loss| format!("; {loss}")));
             }
             named.flags.confirm(&plan, has_tasks || gone || agents.len() > 1)?;
             let max_grace_period = grace.map(|grace| protobuf::Duration {
@@ -104,6 +106,7 @@ pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
                         .then(|| format!("`mesos maintenance start {host}` kills its tasks"))
                 })?;
             }
+            lost.iter().for_each(|loss| eprintln!("{loss}"));
             if wait { wait_for(&client, agents, gone) } else { Ok(ExitCode::SUCCESS) }
         }
         AgentsCommand::Deactivate(named) => {
@@ -150,18 +153,17 @@ fn describe_workload(client: &Client, agents: &[Agent]) -> anyhow::Result<String
     Ok(format!("{tasks} of {}", counted(frameworks.len() as f64, "framework")))
 }
 
-/// Lists the persistent volumes lost with these agents, each entry after a semicolon. Empty if there are
-/// none.
-fn volumes_lost(client: &Client, agents: &[Agent]) -> anyhow::Result<String> {
+/// Lists the persistent volumes lost with these agents, in one sentence for each agent that has any.
+fn volumes_lost(client: &Client, agents: &[Agent]) -> anyhow::Result<Vec<String>> {
     let registered = client.agents()?;
     let lost = agents.iter().filter_map(|Agent { id, host, .. }| {
         // The master does not know the resources of an unreachable agent.
         let Some(agent) = registered.iter().find(|it| has_id(it, id)) else {
-            return Some(format!("; {host}: the data in any persistent volumes is lost"));
+            return Some(format!("{host}: the data in any persistent volumes is lost"));
         };
         let volumes: Vec<_> = agent.total_resources.iter().filter_map(volume_id).collect();
         (!volumes.is_empty())
-            .then(|| format!("; {host}: the data in its persistent volumes is lost: {}", volumes.join(", ")))
+            .then(|| format!("{host}: the data in its persistent volumes is lost: {}", volumes.join(", ")))
     });
     Ok(lost.collect())
 }
@@ -230,12 +232,16 @@ impl AgentSelection {
     ) -> anyhow::Result<ExitCode> {
         let (client, agents) = self.flags.agents(&self.names)?;
         let work = if ends { describe_workload(&client, &agents)? + " " } else { String::new() };
-        let lost = if ends { volumes_lost(&client, &agents)? } else { String::new() };
-        self.flags.confirm(&format!("{}: {work}{effect}{lost}", hosts(&agents)), ends || agents.len() > 1)?;
+        let lost = if ends { volumes_lost(&client, &agents)? } else { Vec::new() };
+        let mut plan = format!("{}: {work}{effect}", hosts(&agents));
+        plan.extend(lost.iter().map(|loss| format!("; {loss}")));
+        self.flags.confirm(&plan, ends || agents.len() > 1)?;
         for agent in &agents {
             client.call(call(agent.id.as_str().into()))?;
             crate::output::print(&format!("{}: {}\n", agent.host, done(agent)));
         }
+        // With --yes, the plan was not shown.
+        lost.iter().for_each(|loss| eprintln!("{loss}"));
         Ok(ExitCode::SUCCESS)
     }
 }

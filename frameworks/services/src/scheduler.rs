@@ -194,7 +194,13 @@ impl Scheduler for Marathon {
 
     /// Asks for the states of all instances, and then for tasks that have none.
     fn reconcile(&mut self, calls: &mut Calls<'_>) {
-        let known = self.services.tasks().map(|(task, agent)| (task.into(), Some(agent.into()))).collect();
+        let stopped = self.services.resident_tasks(|instance| instance.is_waiting());
+        let known = self
+            .services
+            .tasks()
+            .chain(stopped)
+            .map(|(task, agent)| (task.into(), Some(agent.into())))
+            .collect();
         // Wait until pending launches have been sent, or the master would report those tasks as gone.
         self.pending_writes.defer(DeferredEffect::Reconcile(known));
         PendingWrites::write(self, calls);
@@ -237,6 +243,11 @@ impl Scheduler for Marathon {
         // first.
         self.pending_writes.defer(DeferredEffect::Acknowledge(Box::new(status)));
         self.after_change(calls);
+    }
+
+    fn agent_lost(&mut self, calls: &mut Calls<'_>, agent: &AgentId) {
+        let resident = self.services.resident_tasks(|instance| instance.agent_id == agent.as_str());
+        calls.reconcile_tasks(resident.map(|(task, agent)| (task.into(), Some(agent.into()))).collect());
     }
 
     fn framework_message(

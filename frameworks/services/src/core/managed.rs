@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::replace::Counts;
+use super::residency::DataLoss;
 use super::{Instance, Timestamp};
 use crate::definition::{App, Service};
 
@@ -37,6 +38,8 @@ pub(crate) struct ManagedService {
     /// Set when the service is deleted, while its instances are being killed.
     #[serde(default, rename = "isLeaving")]
     pub(crate) is_being_deleted: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) data_loss: Option<DataLoss>,
     /// Instances by ID. Each is persisted as a separate entry.
     #[serde(skip)]
     pub(crate) instances: BTreeMap<String, Instance>,
@@ -113,6 +116,7 @@ impl ManagedService {
             configs: [(version, version)].into(),
             created: Some(version),
             is_being_deleted: false,
+            data_loss: None,
             instances: BTreeMap::new(),
             delay: LaunchBackoff::default(),
             last_failure: None,

@@ -9,6 +9,7 @@
 //! | `replace` | rolling upgrades |
 //! | `tasks`, `health` | status updates, check results and timeouts |
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
+//! | `residency` | volumes whose agent has a new ID, or is gone |
 //! | `once` | one-off tasks for jobs |
 //! | `stored` | persistence |
 
@@ -26,6 +27,7 @@ pub(super) mod once;
 mod pool;
 mod ports;
 mod replace;
+mod residency;
 mod stored;
 mod tasks;
 #[cfg(test)]
@@ -63,6 +65,9 @@ pub(super) struct Services {
     owners: HashMap<String, PathId>,
     /// A superset of the services that have instances to launch.
     queued: BTreeSet<PathId>,
+    /// The services with volumes on an unreachable agent. They need offers, because the volumes may reappear
+    /// under a new agent ID.
+    stranded: BTreeSet<PathId>,
     /// The roles of all services, as of the last write to the store.
     roles: BTreeSet<String>,
     /// Volumes that await destruction, by the ID of their former instance.
@@ -182,6 +187,7 @@ impl Services {
     fn settle(&mut self, id: &PathId, now: Timestamp) {
         self.changed.insert(id.clone());
         self.queued.remove(id);
+        self.stranded.remove(id);
         let Some(managed) = self.all.get_mut(id) else { return };
         let config = managed.config;
         let is_old = |it: &Instance| it.config != config;
@@ -193,6 +199,9 @@ impl Services {
             let counts = managed.counts();
             let service = managed.enforced();
             let has_volumes = !service.persistent_volumes().is_empty();
+            if has_volumes && managed.instances.values().any(Instance::is_stranded) {
+                self.stranded.insert(id.clone());
+            }
             let next = replace::next(managed.wanted, counts, service.upgrade_strategy(), has_volumes);
             let is_known = |it: &Instance| !it.is_checked() || !it.awaits_check;
             let is_unhealthy = |it: &Instance| is_old(it) && !it.counts_as_healthy() && is_known(it);

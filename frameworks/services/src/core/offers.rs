@@ -1,6 +1,6 @@
 //! Launches instances on offers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesos_api::v1::offer::{Operation, operation};
@@ -26,7 +26,8 @@ impl Services {
     /// Returns the roles that need offers now.
     pub(crate) fn wanted_roles(&self, now: Timestamp) -> BTreeSet<String> {
         let roles = self.waiting(now).filter_map(|(_, managed)| managed.enforced().role());
-        roles.chain(self.roles_to_free()).map(str::to_owned).collect()
+        let stranded = self.stranded.iter().filter_map(|id| self.all.get(id)?.enforced().role());
+        roles.chain(stranded).chain(self.roles_to_free()).map(str::to_owned).collect()
     }
 
     /// Returns all roles that the framework subscribes to.
@@ -58,6 +59,7 @@ impl Services {
         now: Timestamp,
         mut uuid: impl FnMut() -> Uuid,
     ) -> Vec<Operation> {
+        self.follow_volumes(offer, now);
         let mut operations = self.clean(offer, now);
         let mut waiting: Vec<_> =
             self.waiting(now).map(|(id, managed)| (managed.queue.since, id.clone())).collect();
@@ -174,20 +176,19 @@ fn fit(
     if is_in_maintenance(offer, now) {
         return Err(Mismatch::AgentMaintenance);
     }
-    let domain = offer.domain.as_ref().and_then(|it| it.fault_domain.as_ref());
     let mut instance = again.cloned().unwrap_or_else(|| Instance {
         id: new_id(id, uuid()),
         launches: 0,
-        agent_id: offer.agent_id.to_string(),
-        host: offer.hostname.clone(),
-        agent_address: offer.url.as_ref().and_then(|url| url.address.ip.as_ref()?.parse().ok()),
-        region: domain.map(|it| it.region.name.clone()),
-        zone: domain.map(|it| it.zone.name.clone()),
+        agent_id: String::new(),
+        host: String::new(),
+        agent_address: None,
+        region: None,
+        zone: None,
         role: service.role().unwrap_or("*").to_owned(),
         version: managed.enforced,
         config,
         staged_at: now,
-        fields: constraints::fields(&service, offer),
+        fields: BTreeMap::new(),
         tasks: Vec::new(),
         volumes: new_volumes(id, &service, uuid),
         phase: Phase::Active,
@@ -201,6 +202,7 @@ fn fit(
     let mut left = pool.clone();
     let taken = take(&service, &mut instance, offer, &mut left, settings.principal.as_deref(), now)?;
     *pool = left;
+    instance.set_agent(offer, &service);
     // A `Vec` grows to a capacity of four, but most instances have one task.
     instance.tasks.shrink_to_fit();
     instance.launches += 1;

@@ -18,6 +18,18 @@ const KILL_RETRY_SECS: u64 = 30;
 impl Services {
     /// Handles a status update.
     pub(crate) fn status(&mut self, status: &TaskStatus, now: Timestamp) {
+        self.update_task(status, now);
+        if status.state() == TaskState::TaskGoneByOperator
+            && let Some((id, instance)) = self.instance(status.task_id.as_str())
+            && instance.is_waiting()
+            && status.agent_id.as_ref().is_some_and(|agent| agent.as_str() == instance.agent_id)
+        {
+            let (id, instance_id) = (id.clone(), instance.id.clone());
+            self.abandon_volumes(&id, &instance_id, now);
+        }
+    }
+
+    fn update_task(&mut self, status: &TaskStatus, now: Timestamp) {
         let task_id = status.task_id.as_str();
         let instance_id = instance_of(task_id).to_owned();
         let Some(id) = self.owners.get(&instance_id).cloned() else { return self.handle_orphan(status, now) };
@@ -25,6 +37,13 @@ impl Services {
         let Some(instance) = managed.instances.get_mut(&instance_id) else { return };
         let (condition, was_healthy) = (instance.condition(), instance.is_healthy());
         let was_waiting = instance.is_waiting();
+        // See `resident_tasks`: the termination is already known.
+        if was_waiting
+            && has_terminated(status.state())
+            && status.reason() == task_status::Reason::Reconciliation
+        {
+            return;
+        }
         let Some(task) = instance.task_mut(task_id).filter(|_| !was_waiting) else {
             // A task from an earlier launch, whose agent was unreachable.
             return self.handle_orphan(status, now);

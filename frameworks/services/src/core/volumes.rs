@@ -107,7 +107,7 @@ pub(super) fn find(pool: &mut OfferRemainder, volume: &LocalVolume) -> Option<Re
     pool.take_one(None, |it| it.persistence().is_some_and(|it| it.id == volume.persistence_id))
 }
 
-fn persistence_id(resource: &Resource) -> Option<&str> {
+pub(super) fn persistence_id(resource: &Resource) -> Option<&str> {
     Some(resource.disk.as_ref()?.persistence.as_ref()?.id.as_str())
 }
 
@@ -192,11 +192,15 @@ impl Services {
         };
         let before = self.unneeded.len();
         self.unneeded.retain(|instance, unneeded| {
+            let own =
+                offer.resources.iter().filter(|it| owner_of(&it.reservations) == Some(instance.as_str()));
+            if own.clone().next().is_some() {
+                // The agent may have a new ID.
+                unneeded.agent_id = offer.agent_id.to_string();
+            }
             if !is_here(unneeded) {
                 return now.secs_since(unneeded.since) < GIVEN_UP_AFTER;
             }
-            let own =
-                offer.resources.iter().filter(|it| owner_of(&it.reservations) == Some(instance.as_str()));
             let (volumes, mut rest): (Vec<_>, Vec<_>) =
                 own.cloned().partition(|it| persistence_id(it).is_some());
             if volumes.is_empty() && rest.is_empty() {

@@ -129,3 +129,67 @@ fn a_volume_is_kept_if_the_first_update_is_task_finished() {
     world.settle();
     assert_eq!(running_instances(&world), [instance::instance_of(&first)]);
 }
+
+/// Returns a cluster whose database runs on the agent `a`, and the database's task ID.
+fn database_on_a() -> (ServicesFixture, String) {
+    let mut world = ServicesFixture::new(&["a", "b"]);
+    world.update(json!([database("a", 1)]), false).unwrap();
+    world.settle();
+    let task = world.tasks.keys().next().unwrap().clone();
+    (world, task)
+}
+
+fn rename_a_to_c(world: &mut ServicesFixture) {
+    let resources = world.agents.remove("a").unwrap();
+    world.agents.insert("c".to_owned(), resources);
+    world.tasks.clear();
+}
+
+fn send_agent_a_is_gone(world: &mut ServicesFixture, task: &str) {
+    let state = TaskState::TaskGoneByOperator as i32;
+    let status =
+        TaskStatus { task_id: task.into(), state, agent_id: Some("a".into()), ..TaskStatus::default() };
+    world.services.status(&status, world.now);
+    world.act();
+}
+
+#[test]
+fn an_instance_follows_its_volume_to_a_new_agent_id() {
+    for state in [TaskState::TaskLost, TaskState::TaskUnreachable] {
+        let (mut world, task) = database_on_a();
+        world.send_status(&task, state);
+        assert!(world.services.wanted_roles(world.now.after_secs(60)).contains("marathon"));
+        rename_a_to_c(&mut world);
+        world.settle();
+        send_agent_a_is_gone(&mut world, &task);
+        let (_, instance) = world.services.instance(&task).unwrap();
+        assert_eq!((instance.is_running(), &*instance.host, n_volumes(&world)), (true, "c", 1));
+        assert!(world.services.wanted_roles(world.now).is_empty());
+    }
+}
+
+#[test]
+fn the_volume_of_a_deleted_app_is_destroyed_under_a_new_agent_id() {
+    let (mut world, task) = database_on_a();
+    world.send_status(&task, TaskState::TaskLost);
+    world.remove("/db");
+    rename_a_to_c(&mut world);
+    world.settle();
+    assert_eq!(n_volumes(&world), 0);
+}
+
+#[test]
+fn an_instance_on_a_gone_agent_is_replaced_but_its_volume_is_not_destroyed() {
+    for state in [TaskState::TaskRunning, TaskState::TaskUnreachable, TaskState::TaskKilled] {
+        let (mut world, task) = database_on_a();
+        world.send_status(&task, state);
+        assert_eq!(world.services.resident_tasks(|_| true).collect::<Vec<_>>(), [(task.clone(), "a")]);
+        send_agent_a_is_gone(&mut world, &task);
+        rename_a_to_c(&mut world);
+        world.restart();
+        world.settle();
+        assert!(world.services.instance(&task).is_none());
+        assert_eq!((running_instances(&world).len(), n_volumes(&world)), (1, 2));
+        assert_eq!(world.services.all[&id("/db")].data_loss.as_ref().unwrap().host, "a");
+    }
+}

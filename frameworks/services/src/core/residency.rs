@@ -1,0 +1,84 @@
+//! Ties instances with persistent volumes to their data instead of an agent ID: follows the volumes to a new
+//! agent ID, and replaces an instance whose agent is gone.
+
+use mesos_api::v1::{Offer, TaskState};
+use serde::{Deserialize, Serialize};
+
+use super::pool::owner_of;
+use super::{Instance, Phase, Services, Timestamp, constraints, volumes};
+use crate::definition::{PathId, Service};
+
+/// The most recent loss of a service's persistent volumes.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct DataLoss {
+    /// The hostname of the agent that was marked gone.
+    pub(crate) host: String,
+    pub(crate) at: Timestamp,
+}
+
+impl Instance {
+    /// Copies the agent's ID, name, address and attributes from its offer. All can change between launches.
+    pub(super) fn set_agent(&mut self, offer: &Offer, service: &Service) {
+        let domain = offer.domain.as_ref().and_then(|it| it.fault_domain.as_ref());
+        self.agent_id = offer.agent_id.to_string();
+        self.host.clone_from(&offer.hostname);
+        self.agent_address = offer.url.as_ref().and_then(|url| url.address.ip.as_ref()?.parse().ok());
+        self.region = domain.map(|it| it.region.name.clone());
+        self.zone = domain.map(|it| it.zone.name.clone());
+        self.fields = constraints::fields(service, offer);
+    }
+
+    /// Returns whether the instance has volumes on an unreachable agent.
+    pub(super) fn is_stranded(&self) -> bool {
+        !self.volumes.is_empty() && matches!(self.phase, Phase::Unreachable(_) | Phase::Inactive(_))
+    }
+}
+
+impl Services {
+    /// Moves instances to the agent of `offer` if it has their volumes under a new agent ID.
+    pub(super) fn follow_volumes(&mut self, offer: &Offer, now: Timestamp) {
+        let offered = offer.resources.iter().filter(|it| volumes::persistence_id(it).is_some());
+        for instance_id in offered.filter_map(|it| owner_of(&it.reservations)) {
+            let Some(id) = self.owners.get(instance_id).cloned() else { continue };
+            let Some(managed) = self.all.get_mut(&id) else { continue };
+            let service = managed.enforced().clone();
+            let Some(instance) = managed.instances.get_mut(instance_id) else { continue };
+            let may_move = instance.is_waiting() || instance.is_stranded();
+            if !may_move || instance.agent_id == offer.agent_id.as_str() {
+                continue;
+            }
+            instance.set_agent(offer, &service);
+            // An agent kills all its tasks before it takes a new ID.
+            for task in instance.tasks.iter_mut().filter(|task| !task.has_terminated()) {
+                (task.state, task.since) = (Some(TaskState::TaskGone), now);
+            }
+            instance.phase = Phase::Waiting;
+            self.dirty.instances.insert(instance_id.to_owned());
+            self.drive(&id, now);
+        }
+    }
+
+    /// Returns the last task ID and the agent ID of each instance that has volumes and satisfies `is_wanted`.
+    /// Reconciling that task is the only way to learn that the agent of a stopped instance is gone.
+    pub(crate) fn resident_tasks(
+        &self,
+        is_wanted: impl Fn(&Instance) -> bool,
+    ) -> impl Iterator<Item = (String, &str)> {
+        let resident = self.all.values().filter(|it| !it.enforced().persistent_volumes().is_empty());
+        let instances = resident.flat_map(|it| it.instances.values()).filter(move |it| is_wanted(it));
+        instances.filter_map(|it| Some((it.task_id(it.tasks.first()?), &*it.agent_id)))
+    }
+
+    /// Removes a stopped instance whose agent an operator has marked gone, so that a new instance replaces it.
+    /// The volumes are not destroyed: if the machine does return, the operator can still recover the data.
+    pub(super) fn abandon_volumes(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {
+        let Some(managed) = self.all.get_mut(id) else { return };
+        let Some(instance) = managed.instances.remove(instance_id) else { return };
+        tracing::warn!(app = %id, host = instance.host, "the data of an instance is lost: its agent was marked gone");
+        managed.data_loss = Some(DataLoss { host: instance.host, at: now });
+        self.owners.remove(instance_id);
+        self.dirty.instances.insert(instance.id);
+        self.dirty.services.insert(id.clone());
+        self.drive(id, now);
+    }
+}
